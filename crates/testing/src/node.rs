@@ -55,7 +55,11 @@ impl Node {
 
     /// As [`Self::spawn`], with this standard input.
     pub fn spawn_with_stdin(mut command: Command, stdin: Stdio) -> io::Result<Self> {
-        let mut child = Process::spawn(command.stdout(Stdio::piped()).stdin(stdin))?;
+        Self::when_ready(Process::spawn(command.stdout(Stdio::piped()).stdin(stdin))?)
+    }
+
+    /// Waits for READY of a node whose standard output is piped.
+    pub fn when_ready(mut child: Process) -> io::Result<Self> {
         let stdout = BufReader::new(child.stdout.take().expect("piped"));
         // In a thread, because a pipe has no timeout.
         let (sender, printed) = channel();

@@ -32,8 +32,8 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Cluster",
-        "cluster join data-dir cluster-listen cluster-advertise cluster-discover copies repair-after cluster-compress log-entries \
-         catalogue-memory",
+        "cluster join cluster-peers cluster-secret-file data-dir cluster-listen cluster-advertise cluster-discover copies repair-after \
+         cluster-compress log-entries catalogue-memory",
     ),
     ("Configuration file", "config print-config"),
 ];

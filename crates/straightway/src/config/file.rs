@@ -126,7 +126,9 @@ impl ConfigFile {
         let says_yes = |value: &Spanned<DeValue<'_>>| {
             text(value.get_ref()).is_some_and(|text| yes_or_no(&text) == Ok(true))
         };
-        let is_member = table.contains_key("join") || table.get("cluster").is_some_and(says_yes);
+        let is_member = table.contains_key("join")
+            || table.contains_key("cluster_peers")
+            || table.get("cluster").is_some_and(says_yes);
         let (mut options, mut more) = (toml::Table::new(), toml::Table::new());
         let (mut routes, mut tokens) = (Vec::new(), Vec::new());
         for (key, value) in table {

@@ -8,13 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use straightway_cache::{IoMode, ZeroCopyConfig};
+use straightway_cluster::Start;
 use straightway_codec::OptimizerMode;
 use straightway_proxy::route::{NoProxy, OutgoingProxy, RouteTls};
 
 use super::settings::{
     AccessLog, ClientLimits, ClusterSettings, DiskSettings, KeptHeaders, MoreSettings, Network,
-    NodeSettings, PathPrefix, Protocol, ProxyPeers, RouteSettings, ServedHost, TlsPaths,
-    TokenAccess, TokenSettings,
+    NodeSettings, PathPrefix, PeerSettings, Protocol, ProxyPeers, RouteSettings, ServedHost,
+    TlsPaths, TokenAccess, TokenSettings,
 };
 use crate::feed::FeedLimits;
 
@@ -27,6 +28,7 @@ pub(crate) struct Settings {
     pub(crate) events: Events,
     /// The cluster that the node is a member of.
     pub(crate) cluster: Option<ClusterSettings>,
+    pub(crate) peers: PeerSettings,
     pub(crate) live: Live,
 }
 
@@ -211,6 +213,7 @@ impl Settings {
             memory,
             index_memory,
             catalogue_memory,
+            peers,
             routes,
             offline,
             web,
@@ -235,6 +238,9 @@ impl Settings {
         let tokens = own_token.into_iter().chain(tokens).collect();
         // Only `--allow-origin` takes `*` for all pages.
         let pages = origins.into_iter().filter(|page| page != "*").chain(allow_origins).collect();
+        let cluster = cluster.or_else(|| {
+            (!peers.names.is_empty()).then(|| ClusterSettings::new(Start::First, &listen))
+        });
         if disks.is_empty() {
             disks.push(DiskSettings { path: cache.clone(), size: None });
         }
@@ -267,6 +273,7 @@ impl Settings {
             },
             events: Events { node_name, feed, optimizer, json_log },
             cluster,
+            peers,
             live: Live {
                 access: Access { tokens, private, insecure },
                 pages,
@@ -343,16 +350,16 @@ mod tests {
         let more: MoreOptions = text.clone().try_into().expect("options");
         text.retain(|key, _| ServeOptions::ALL.iter().any(|setting| setting.key == key));
         let node: ServeOptions = text.try_into().expect("options");
-        let Settings { listeners, requests, storage, events, cluster, live } =
+        let Settings { listeners, requests, storage, events, cluster, peers, live } =
             Settings::new(node.settings().ok()?, more.settings().ok()?);
-        let others = (listeners, requests, storage, events, cluster);
+        let others = (listeners, requests, storage, events, cluster, peers);
         Some((format!("{live:?}"), format!("{others:?}")))
     }
 
     #[test]
     fn a_setting_is_declared_live_if_and_only_if_it_is_in_the_live_group() {
         let token = tempfile::NamedTempFile::new().expect("a file");
-        std::fs::write(&token, "s3cret").expect("written");
+        std::fs::write(&token, "s3cret".repeat(6)).expect("written");
         let samples = [SAMPLES, &[token.path().to_str().expect("text")]].concat();
         let before = groups(None).expect("good");
         // Tables have no text, and only a running cluster makes a ticket.

@@ -12,6 +12,7 @@ use crate::feed::FeedLimits;
 
 mod clients;
 mod more;
+mod peers;
 mod secret;
 mod tokens;
 
@@ -20,6 +21,7 @@ pub use clients::{ClientLimits, Network, ProxyPeers, RequestRate};
 pub(crate) use more::DiskSettings;
 pub(crate) use more::is_credential;
 pub use more::{KeptHeaders, MoreSettings};
+pub(crate) use peers::PeerSettings;
 pub use secret::Secret;
 pub(crate) use straightway_proxy::route::has_host_characters;
 pub use straightway_proxy::route::{

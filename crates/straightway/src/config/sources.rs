@@ -45,8 +45,15 @@ impl Sources {
         let ConfigFile { path, options, more, findings, .. } = file;
         let (options, more_options) =
             (self.options.clone().over(options), self.more.clone().over(more));
-        let node = options.settings()?;
         let mut more = more_options.settings()?;
+        let peers = more.peers.list().map_err(|error| ConfigError::Value {
+            key: "cluster_peers",
+            message: error.to_string(),
+        })?;
+        // The options of a cluster are read only for a member.
+        let implied =
+            ServeOptions { cluster: peers.map(|_| "yes".to_owned()), ..ServeOptions::default() };
+        let node = implied.over(options.clone()).settings()?;
         more.size_share = options.size.as_deref().and_then(|text| percent(text).ok()?);
         more.keep_size = options.size.is_none() || more.size_share.is_some();
         more.disks = options.cache.as_deref().and_then(|text| disks(text).ok()).unwrap_or_default();

@@ -11,9 +11,15 @@ use crate::storage::Storage;
 /// Adds the faults that a start with this file would meet. Opens neither the cache nor a listener.
 pub(crate) fn check_start(file: &mut ConfigFile) {
     let (Ok(node), Ok(more)) = (file.options.settings(), file.more.settings()) else { return };
-    let Settings { listeners, storage, live, .. } = Settings::new(node, more);
+    let Settings { listeners, storage, peers, live, .. } = Settings::new(node, more);
     if let Some(message) = live.routing.missing_url() {
         file.add_finding("mirror", message, false);
+    }
+    if let Err(error) = peers.list() {
+        // A missing setting may come from a flag or a variable.
+        let is_incomplete = peers.names.is_empty() || peers.secret.is_none();
+        let key = if peers.names.is_empty() { "cluster_secret_file" } else { "cluster_peers" };
+        file.add_finding(key, format!("cluster_peers {error}"), is_incomplete);
     }
     let cache = || Storage::builder(&storage);
     if let Err(error) = cache().check() {

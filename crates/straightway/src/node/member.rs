@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use straightway_cluster::{Cluster, ClusterConfig, JoinRole, Start};
+use straightway_cluster::node::{PeerDiscovery, PeerList};
+use straightway_cluster::{Cluster, ClusterConfig, ClusterError, JoinRole, Start};
 use straightway_proxy::MissedPurges;
 use tokio::runtime::Runtime;
 
@@ -15,7 +16,7 @@ use super::names::{host_name, url};
 use crate::config::groups::Settings;
 use crate::config::settings::ClusterSettings;
 use crate::objects::cluster::{
-    CacheStore, ClusterObserver, import, is_import_due, report_lost_disks, sweep,
+    CacheStore, ClusterObserver, check_new, import, is_import_due, report_lost_disks, sweep,
 };
 use crate::storage::Storage;
 
@@ -35,6 +36,8 @@ pub struct Membership {
 const FIRST_WORD: Duration = Duration::from_secs(5);
 /// The lifetime of the first ticket.
 const TICKET_LIFETIME: Duration = Duration::from_hours(1);
+/// The number of the member that has founded its cluster.
+const FOUNDER: u64 = 1;
 /// Threads for the cluster's connections.
 const CLUSTER_THREADS: usize = 2;
 
@@ -126,15 +129,25 @@ fn data_folder(source: io::Error) -> NodeError {
 /// Makes the node a member of its cluster. Returns the runtime of its connections, the cluster, and information about the member.
 pub(super) async fn join(
     config: ClusterConfig,
-    has_routes: bool,
+    settings: &Settings,
     storage: &Storage,
     observer: &Arc<ClusterObserver>,
 ) -> Result<(ClusterRuntime, (Cluster, Membership)), NodeError> {
+    let may_found = match config.start {
+        Start::First => check_new(storage, &settings.storage.path, &config.data_dir).await,
+        Start::Join(_) => Ok(()),
+    };
+    // With peers, it is not known yet whether a cluster will be founded.
+    let peers = match settings.peers.list().map_err(NodeError::Cluster)? {
+        Some(list) => Some((list, may_found.map(|()| storage.stats().objects))),
+        None => may_found.map(|()| None).map_err(NodeError::Cluster)?,
+    };
+    let has_routes = settings.live.routing.has_origins();
     let runtime = cluster_runtime()?;
     observer.open(storage);
     let marker = config.data_dir.join(ROUTES_MARKER);
     follow_purges(&marker, has_routes, storage, observer).await.map_err(data_folder)?;
-    let starting = member(config, storage.clone(), observer.clone());
+    let starting = member(config, peers, storage.clone(), observer.clone());
     let started = runtime.handle().spawn(starting).await;
     let member = started.map_err(|_| NodeError::Expelled {
         reason: "could not start its part of the cluster".to_owned(),
@@ -145,28 +158,42 @@ pub(super) async fn join(
 /// Starts the node's part of the cluster.
 async fn member(
     config: ClusterConfig,
+    peers: Option<(PeerList, Result<u64, ClusterError>)>,
     storage: Storage,
     observer: Arc<ClusterObserver>,
 ) -> Result<(Cluster, Membership), NodeError> {
-    let first = config.start == Start::First;
+    let prints_ticket = config.start == Start::First && peers.is_none();
     let data_dir = config.data_dir.clone();
     let held = storage.clone();
     observer.is_new.store(is_import_due(&data_dir), Ordering::Release);
     let store = Arc::new(CacheStore::new(storage));
-    let cluster =
-        Cluster::start(config, store, observer.clone()).await.map_err(NodeError::Cluster)?;
+    let started = match peers {
+        Some((list, objects)) => {
+            let started =
+                PeerDiscovery::start(list, objects, config, store, observer.clone()).await;
+            started.map(|(cluster, discovery)| (cluster, Some(discovery)))
+        }
+        None => {
+            Cluster::start(config, store, observer.clone()).await.map(|cluster| (cluster, None))
+        }
+    };
+    let (cluster, discovery) = started.map_err(NodeError::Cluster)?;
     observer.joined(cluster.clone());
     let ready = cluster.ready(FIRST_WORD).await;
     tokio::select! {
-        imported = import(&cluster, &held, &data_dir, first) => imported
+        imported = import(&cluster, &held, &data_dir, cluster.id() == FOUNDER) => imported
             .map_err(data_folder)?,
         reason = cluster.failed() => return Err(NodeError::Expelled { reason }),
     }
     observer.is_new.store(false, Ordering::Release);
     tokio::spawn(report_lost_disks(cluster.clone(), held.clone()));
     tokio::spawn(sweep(cluster.clone(), held, observer));
+    // Only now, because a founder imports its objects only while it is alone.
+    if let Some(discovery) = discovery {
+        discovery.admit_peers().await;
+    }
     let mut ticket = None;
-    if ready && first {
+    if ready && prints_ticket {
         let issued = cluster.ticket(TICKET_LIFETIME, JoinRole::Voter).await;
         ticket = Some(issued.map_err(NodeError::Cluster)?.to_string());
     }

@@ -5,7 +5,7 @@ use std::thread::available_parallelism;
 
 use straightway_artifacts::{Artifacts, keep};
 use straightway_cache::{CacheInfo, MemoryStats, Observer};
-use straightway_cluster::{Cluster, Start};
+use straightway_cluster::Cluster;
 use straightway_proxy::tls_config;
 use tokio::task::JoinHandle;
 
@@ -23,9 +23,7 @@ use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::Sources;
 use crate::feed::{Feed, FeedError};
 use crate::objects::CacheEvents;
-use crate::objects::cluster::{
-    ArtifactsView, ClusterObserver, check_keeps, check_new, warn_of_member,
-};
+use crate::objects::cluster::{ArtifactsView, ClusterObserver, check_keeps, warn_of_member};
 use crate::server::DataServer;
 use crate::server::inherited::Inherited;
 use crate::server::listen::Listener;
@@ -90,7 +88,7 @@ impl Node {
 
     /// As [`Self::start`], with further settings.
     pub async fn start_with(settings: NodeSettings, more: MoreSettings) -> Result<Self, NodeError> {
-        Self::start_from(Settings::new(settings, more), Launch::default()).await
+        Box::pin(Self::start_from(Settings::new(settings, more), Launch::default())).await
     }
 
     /// As [`Self::start_with`], with what only the program's own command line has.
@@ -131,13 +129,9 @@ impl Node {
         };
         let joined = match &settings.cluster {
             Some(cluster) => {
-                if cluster.start == Start::First {
-                    let checked = check_new(&storage, &files.path, &files.data_dir).await;
-                    checked.map_err(NodeError::Cluster)?;
-                }
                 let config = cluster_config(&settings, cluster, &data_addresses, is_encrypted);
-                let has_routes = live.routing.has_origins();
-                let joined = join(config, has_routes, &storage, &observer).await?;
+
+                let joined = join(config, &settings, &storage, &observer).await?;
                 let (_, (cluster, _)) = &joined;
                 limit_catalogue(cluster, files.catalogue_memory, &storage);
                 Some(joined)

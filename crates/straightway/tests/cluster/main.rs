@@ -30,6 +30,7 @@ mod objects;
 mod offline;
 mod origins;
 mod partition;
+mod peers;
 #[path = "../process/mod.rs"]
 mod process;
 mod protocols;

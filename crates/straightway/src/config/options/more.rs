@@ -2,6 +2,8 @@
 use std::sync::Arc;
 
 use http::Uri;
+use straightway_cluster::net::ClusterSecret;
+use straightway_cluster::node::PeerName;
 use straightway_proxy::route::RouteTls;
 use straightway_proxy::route_tls;
 
@@ -9,12 +11,13 @@ use super::declare::{Effect, Setting, Typed, options, read};
 use super::mirror::add_mirror;
 use super::{ConfigError, RouteOptions, TokenOptions};
 use crate::config::pem;
+use crate::config::secret_text::{is_placeholder, node_token, unquoted};
 use crate::config::settings::{
     HostHeader, MoreSettings, OriginAddress, RouteSettings, ServedHost, TokenAccess, TokenSettings,
     bandwidth,
 };
 use crate::config::units::{clean, size};
-use crate::config::values::{choice, host_header, listener, path, token, yes_or_no};
+use crate::config::values::{choice, host_header, listener, path, text_of, token, yes_or_no};
 
 options! {
     /// Further settings of a node, as typed. In `straightway.toml` the same names with underscores, next to those of
@@ -66,6 +69,12 @@ options! {
         /// Memory limit of the object index; near it, the oldest objects are evicted [default: 512MiB for each TiB of the cache, up to a quarter of the memory; at least 64MiB and what an existing cache needs]
         #[arg(env = "STRAIGHTWAY_INDEX_MEMORY", value_name = "SIZE")]
         index_memory: Option<String>, Restart => more.index_memory = Some(size(text)?),
+        /// Form a cluster without tickets: the DNS name of every node, this one included, as HOST or HOST:PORT; repeatable or comma-separated
+        #[arg(env = "STRAIGHTWAY_CLUSTER_PEERS", value_name = "NAMES", value_delimiter = ',')]
+        cluster_peers: Vec<String>, Restart => more.peers.names.extend(peer_names(text)?),
+        /// File with the secret that all nodes of --cluster-peers share, of at least 32 characters
+        #[arg(env = "STRAIGHTWAY_CLUSTER_SECRET_FILE", value_name = "FILE")]
+        cluster_secret_file: Option<String>, Restart => more.peers.secret = Some(cluster_secret(text)?),
         /// Memory limit of a cluster's catalogue; above it, a PUT evicts the oldest objects from all members [default: a sixteenth of the cache, from 16MiB to 1GiB, and what an existing catalogue needs]
         #[arg(env = "STRAIGHTWAY_CATALOGUE_MEMORY", value_name = "SIZE")]
         catalogue_memory: Option<String>, Restart => more.catalogue_memory = Some(size(text)?),
@@ -165,6 +174,22 @@ fn authorities(file: &str) -> Result<RouteTls, String> {
     let certificates = pem::certificates(&path(file))
         .map_err(|error| format!("{file} cannot be used: {error}"))?;
     route_tls(&certificates, None, None)
+}
+
+/// Templates also separate names by spaces or lines, and leave a comma at the end.
+fn peer_names(text: &str) -> Result<Vec<PeerName>, String> {
+    let names = clean(text).split(',').flat_map(str::split_whitespace).map(str::parse::<PeerName>);
+    names.collect::<Result<_, _>>().map_err(|error| error.to_string())
+}
+
+fn cluster_secret(file: &str) -> Result<ClusterSecret, String> {
+    // Tools that print Base64 break long lines.
+    let text: String = text_of(&path(file))?.lines().map(str::trim).collect();
+    let secret = node_token(&text);
+    if is_placeholder(unquoted(secret)) {
+        return Err(format!("{file} holds a placeholder; put only the secret in it"));
+    }
+    ClusterSecret::new(secret).map_err(|error| error.to_string())
 }
 
 fn burst(text: &str) -> Result<u32, String> {

@@ -122,7 +122,7 @@ options! {
         /// Join the cluster that issued this ticket; a node that has joined before continues as the same member
         #[arg(env = "STRAIGHTWAY_JOIN", value_name = "TICKET", hide_env_values = true)]
         join: Option<String>, Restart => member(node, by_ticket(text)?),
-        /// UDP address for members of the cluster [default: the data listener's address, port 8082 or any free port]
+        /// UDP address for members of the cluster; with --cluster-peers also TCP [default: the data listener's address, port 8082 or any free port]
         #[arg(env = "STRAIGHTWAY_CLUSTER_LISTEN", value_name = "ADDR")]
         cluster_listen: Option<String>, Restart => if let Some(cluster) = &mut node.cluster { cluster.listen = listener(text)? },
         /// Addresses under which other members reach this node; repeatable or comma-separated [default: the one it listens on]

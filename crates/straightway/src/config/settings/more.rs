@@ -7,8 +7,8 @@ use http::HeaderName;
 use straightway_proxy::route::{NoProxy, OutgoingProxy, RouteTls};
 
 use super::{
-    ClientLimits, Network, PathPrefix, Protocol, ProxyPeers, RouteSettings, ServedHost,
-    TokenSettings,
+    ClientLimits, Network, PathPrefix, PeerSettings, Protocol, ProxyPeers, RouteSettings,
+    ServedHost, TokenSettings,
 };
 
 /// Settings beyond [`NodeSettings`](super::NodeSettings). The default is how a node behaves without them.
@@ -39,6 +39,8 @@ pub struct MoreSettings {
     pub index_memory: Option<u64>,
     /// Most memory that a cluster's catalogue may take, in bytes; `None`: the default, which follows the size of the cache.
     pub catalogue_memory: Option<u64>,
+    /// How the nodes of a cluster find each other without tickets.
+    pub(crate) peers: PeerSettings,
     /// Requests that go to origins, or to the node's own objects with answers of their own; the first route that fits counts.
     pub routes: Vec<RouteSettings>,
     /// Whether no origin is asked. Stale responses are then served without a limit, unless their origin forbade that.

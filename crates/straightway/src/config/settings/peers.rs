@@ -1,0 +1,28 @@
+//! The names and the secret by which the nodes of a cluster find each other.
+use straightway_cluster::ClusterError;
+use straightway_cluster::net::ClusterSecret;
+use straightway_cluster::node::{PeerList, PeerName};
+
+/// Two settings that need each other, but may come from different sources.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PeerSettings {
+    pub(crate) names: Vec<PeerName>,
+    pub(crate) secret: Option<ClusterSecret>,
+}
+
+impl PeerSettings {
+    /// Both together; `None` if neither is set. An error's message follows the key `cluster_peers`.
+    pub(crate) fn list(&self) -> Result<Option<PeerList>, ClusterError> {
+        let what = match (&self.secret, self.names.is_empty()) {
+            (None, true) => return Ok(None),
+            (Some(secret), false) => {
+                return PeerList::new(self.names.clone(), secret.clone()).map(Some);
+            }
+            (Some(_), true) => "is missing beside cluster_secret_file; list one name for each node",
+            (None, false) => {
+                "needs cluster_secret_file; make one with `openssl rand -hex 32`, and give it to all nodes"
+            }
+        };
+        Err(ClusterError::Config { what: what.to_owned() })
+    }
+}
