@@ -34,7 +34,7 @@ enum Task {
         ///
         /// Leaves out all other tests in `tests/`, examples in the documentation, counts without debug assertions, loom, Miri,
         /// fuzzing, and links in the documentation of the code.
-        #[arg(long, conflicts_with_all = ["ci", "all", "slow", "only", "clients", "package"])]
+        #[arg(long, conflicts_with_all = ["ci", "all", "slow", "only", "clients", "package", "chart"])]
         quick: bool,
         /// Also check formatting, tidy and clippy, and run the public cases for HTTP caches
         #[arg(long)]
@@ -55,6 +55,9 @@ enum Task {
         /// Pack the crates, then build and test the Debian package in release mode: same as `--only package`
         #[arg(long, conflicts_with_all = ["only", "clients"])]
         package: bool,
+        /// Lint the Helm chart, and run its rendered pods as local processes: same as `--only chart`
+        #[arg(long, conflicts_with_all = ["only", "clients", "package"])]
+        chart: bool,
     },
     /// Check the rules of this repository (CONTRIBUTING.md)
     Tidy {
@@ -139,9 +142,9 @@ fn main() -> ExitCode {
     }
     let good = match command {
         Task::Test { quick: true, .. } => test::run_quick(),
-        Task::Test { ci, all, slow, mut only, clients, package, .. } => {
+        Task::Test { ci, all, slow, mut only, clients, package, chart, .. } => {
             let named = clients.then_some("clients").or(package.then_some("package"));
-            only.extend(named.map(str::to_owned));
+            only.extend(named.or(chart.then_some("chart")).map(str::to_owned));
             let levels = [(slow, Level::Slow), (all, Level::All), (ci, Level::Ci)];
             let level = levels.into_iter().find_map(|(is_set, level)| is_set.then_some(level));
             test::run(level.unwrap_or(Level::Tests), &only)

@@ -1,5 +1,6 @@
 //! `cargo xtask test`: runs steps in order, each with a deadline, and ends with one line of totals.
 mod autobahn;
+mod chart;
 mod deadline;
 mod output;
 mod package;
@@ -79,6 +80,7 @@ const STEPS: &[Step] = &[
     step("portable", Some(Level::All), 45, |tally, _| portable::portable(tally)),
     step("deny", Some(Level::All), 10, |tally, _| deny(tally)),
     step("clients", Some(Level::Slow), 90, |tally, _| proxy::clients(tally)),
+    step("chart", None, 70, |tally, _| chart::chart(tally)),
     // Each of these builds the node a second time.
     step("package", None, 90, |tally, _| package::package(tally)),
     step("fuzz-node", None, 60, |tally, _| fuzz_node(tally)),

@@ -96,7 +96,7 @@ const FROM_PYPI: &[(&str, &str)] = &[
 ];
 
 /// Where programs are installed that Debian does not have, or has too old.
-const PLACE: &str = "target/clients";
+pub(super) const PLACE: &str = "target/clients";
 /// Folders below [`PLACE`] in which npm, micromamba, cargo and pip put programs.
 const FOLDERS: [&str; 8] = [
     "node_modules/.bin",
@@ -109,12 +109,9 @@ const FOLDERS: [&str; 8] = [
     "oras/bin",
 ];
 /// Programs from conda-forge, and the package of each. Each gets an environment with its name, because their libraries conflict.
-const FROM_CONDA: [(&str, &str); 4] = [
-    ("llama-server", "llama.cpp=*=cpu*"),
-    ("ollama", "ollama=*=cpu*"),
-    ("helm", "kubernetes-helm"),
-    ("oras", "oras"),
-];
+const FROM_CONDA: [(&str, &str); 4] =
+    [("llama-server", "llama.cpp=*=cpu*"), ("ollama", "ollama=*=cpu*"), HELM, ("oras", "oras")];
+pub(super) const HELM: (&str, &str) = ("helm", "kubernetes-helm");
 
 /// Has package managers install through the node, from registries that the tests start, and other programs keep their files in it.
 pub(super) fn clients(tally: &mut Tally) {
@@ -139,7 +136,7 @@ pub(super) fn clients(tally: &mut Tally) {
         }
     }
     install_from_pypi();
-    install_from_conda();
+    install_from_conda(&FROM_CONDA);
     let here = std::env::current_dir().unwrap_or_default().join(PLACE);
     let mut path = std::env::var("PATH").unwrap_or_default();
     for folder in FOLDERS {
@@ -152,13 +149,17 @@ pub(super) fn clients(tally: &mut Tally) {
 
 /// Installs the missing ones of [`FROM_PYPI`] in a virtual environment. The tests name those that are still missing.
 fn install_from_pypi() {
-    let environment = format!("{PLACE}/python");
-    let programs = Path::new(&environment).join("bin");
+    let programs = Path::new(PLACE).join("python/bin");
     let missing = FROM_PYPI.iter().filter(|(program, _)| !programs.join(program).exists());
     let packages: Vec<&str> = missing.map(|(_, package)| *package).collect();
-    if packages.is_empty() {
-        return;
+    if !packages.is_empty() {
+        pip_install(&packages);
     }
+}
+
+/// Installs packages in the virtual environment `python` below [`PLACE`].
+pub(super) fn pip_install(packages: &[&str]) {
+    let environment = format!("{PLACE}/python");
     println!("installing {} in {environment} by pip3", packages.join(" "));
     // Without a pip of its own, because that would need the package python3-venv.
     if succeeds(Command::new("python3").args(["-m", "venv", "--without-pip", &environment])) {
@@ -168,9 +169,9 @@ fn install_from_pypi() {
     }
 }
 
-/// Installs the missing ones of [`FROM_CONDA`], if micromamba is there.
-fn install_from_conda() {
-    for (program, package) in FROM_CONDA {
+/// Installs the missing programs from their packages, if micromamba is there.
+pub(super) fn install_from_conda(programs: &[(&str, &str)]) {
+    for &(program, package) in programs {
         let environment = format!("{PLACE}/{program}");
         let is_there = Path::new(&environment).join("bin").join(program).exists();
         if !is_there && !super::is_installed(program) && super::is_installed("micromamba") {

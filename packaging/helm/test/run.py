@@ -1,0 +1,358 @@
+#!/usr/bin/env python3
+"""Tests the Helm chart, and runs its rendered pods as local processes. `cargo xtask test --chart` installs what that needs.
+
+Usage, as root: run.py PROGRAM [ARGUMENTS OF UNITTEST, such as -k tls]
+The pods' logs stay in target/chart.
+"""
+
+import contextlib
+import json
+import os
+import shutil
+import socket
+import ssl
+import sys
+import threading
+import time
+import tomllib
+import unittest
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import yaml
+from hub import COMMIT, FILES, MODEL, Hub
+from network import DNS_CACHE_SECONDS, GATEWAY, Network, run
+from release import CHART, NAME, SERVICE_HOST, Json, Release, helm, render, wait_until
+
+TOP = CHART.parents[2]
+OTHER_VALUES: Json = {
+    "replicaCount": 5,
+    "auth": {"existingSecret": "auth"},
+    "tls": {"existingSecret": "tls"},
+    "secretMounts": ["hub"],
+    "config": {"workers": 2},
+    "service": {"type": "NodePort", "nodePort": 30080},
+    "serviceMonitor": {"enabled": True, "labels": {"release": "prometheus"}},
+    "podLabels": {"team": "ml"},
+    "tolerations": [{"operator": "Exists"}],
+}
+
+
+class Rendering(unittest.TestCase):
+    def test_lint(self) -> None:
+        for values in ({}, OTHER_VALUES, {"persistence": {"enabled": False}}):
+            helm(values, "lint", "--strict")
+
+    def test_the_chart_names_the_version_of_the_program(self) -> None:
+        version = tomllib.loads((TOP / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+        self.assertEqual(yaml.safe_load((CHART / "Chart.yaml").read_text())["appVersion"], version)
+
+    def test_wrong_values_are_refused(self) -> None:
+        cases: list[tuple[Json, str]] = [
+            ({"replicaCount": 0}, "replicaCount"),
+            ({"replicaCount": 2}, "replicaCount"),
+            ({"replicas": 3}, "replicas"),
+            ({"persistence": {"size": "100GiB"}}, "size"),
+            ({"terminationGracePeriodSeconds": 10}, "terminationGracePeriodSeconds"),
+            ({"config": {"admin": ":8081"}}, "config.admin is managed by the chart"),
+            ({"replicaCount": 3, "persistence": {"enabled": False}}, "a cluster needs persistence"),
+        ]
+        for values, message in cases:
+            with self.subTest(values), self.assertRaisesRegex(RuntimeError, message):
+                render(values)
+
+    def test_settings_keep_their_types(self) -> None:
+        route = {"fill_connections": 4, "request_headers": {"x.y": 'é "1.0" <\\>\n'}}
+        config = {"size": 10**12, "mirror": [], "http2": False, "memory": 0, "route": [route, route]}
+        text = render({"config": config})["ConfigMap", NAME]["data"]["straightway.toml"]
+        self.assertEqual(tomllib.loads(text, parse_float=str), config)
+
+    def test_an_upgrade_changes_the_pods_and_no_immutable_field(self) -> None:
+        before, same, after = (render(values)["StatefulSet", NAME]["spec"] for values in ({}, {}, OTHER_VALUES))
+        self.assertEqual(before, same)
+        self.assertEqual({key for key in after if before[key] != after[key]}, {"replicas", "template"})
+        self.assertNotEqual(before["template"]["metadata"]["annotations"], after["template"]["metadata"]["annotations"])
+
+    def test_the_longest_release_name_fits(self) -> None:
+        for kind, name in render(OTHER_VALUES, "a" * 53):
+            self.assertLessEqual(len(name), 52 if kind == "StatefulSet" else 63)
+
+    def test_each_pod_is_scraped_once(self) -> None:
+        objects = render(OTHER_VALUES)
+        monitor = objects["ServiceMonitor", NAME]["spec"]
+        labels = monitor["selector"]["matchLabels"].items()
+        (service,) = (item for item in objects.values() if labels <= item["metadata"]["labels"].items())
+        self.assertEqual([port["name"] for port in service["spec"]["ports"]], [monitor["endpoints"][0]["port"]])
+
+
+class Running(unittest.TestCase):
+    program: Path
+    network: Network
+
+    def setUp(self) -> None:
+        folder = TOP / "target/chart" / self.id().rpartition(".")[2]
+        shutil.rmtree(folder, ignore_errors=True)
+        folder.mkdir(parents=True)
+        self.hub, self.release = Hub(), Release(self.program, folder, self.network)
+        self.addCleanup(self.hub.stop)
+        self.addCleanup(self.release.close)
+        self.pods = self.release.pods
+        self.headers: dict[str, str] = {}
+
+    def origin(self) -> str:
+        host = GATEWAY[4] if 4 in self.release.ip_versions else f"[{GATEWAY[6]}]"
+        return f"http://{host}:{self.hub.server_port}"
+
+    def install(self, **values: object) -> None:
+        self.release.apply(**{"config": {"mirror": [f"huggingface={self.origin()}"]}, "persistence": {"size": "2Gi"}, **values})
+
+    def start(self, *ordinals: int) -> None:
+        self.release.start(*ordinals)
+        self.release.wait_ready()
+
+    def keep_model_and_stop_hub(self) -> None:
+        self.pods[0].exec("straightway", "warm", "--keep", "forever", f"huggingface:{MODEL}")
+        self.hub.stop()
+        self.pull()
+
+    def get(self, path: str) -> bytes:
+        with contextlib.closing(self.release.connect()) as connection:
+            address = connection.sock.getpeername()[0]
+            connection.request("GET", f"/huggingface/{path}", headers=self.headers)
+            response = connection.getresponse()
+            body = response.read()
+        self.assertEqual(response.status, 200, f"{path} from {address} at {time.strftime('%X', time.gmtime())}: {body[:300]!r}")
+        self.assertNotIn(address, str(response.headers), "clients must stay with the Service")
+        return body
+
+    def pull(self) -> None:
+        """Gets each part of the model from every endpoint of the Service."""
+        turns = range(len(self.pods))
+        for _ in turns:
+            self.assertEqual(json.loads(self.get(f"api/models/{MODEL}/revision/main"))["sha"], COMMIT)
+        for name, body in FILES.items():
+            for _ in turns:
+                self.assertTrue(self.get(f"{MODEL}/resolve/{COMMIT}/{name}") == body, f"{name} has wrong bytes")
+
+    @contextlib.contextmanager
+    def pulling(self) -> Iterator[None]:
+        """Pulls the model again and again, without retries."""
+        done = threading.Event()
+
+        def repeat() -> None:
+            while not done.wait(0.2):
+                self.pull()
+
+        with ThreadPoolExecutor() as pool:
+            pulls = pool.submit(repeat)
+            try:
+                yield
+            finally:
+                done.set()
+            pulls.result()
+        self.pull()
+
+    def status(self, ordinal: int) -> Json:
+        return dict(json.loads(self.pods[ordinal].exec("straightway", "cluster", "status", "--json")))
+
+    def wait_for_one_healthy_cluster(self) -> None:
+        """Waits until the pods are the only members, and the model has all its replicas."""
+
+        def agree() -> bool:
+            views = [self.status(ordinal) for ordinal in self.pods]
+            return all(sorted(member["id"] for member in view["members"]) == sorted(view["node"] for view in views) for view in views)
+
+        def is_replicated() -> bool:
+            return all("\nstraightway_cache_keeps_short 0\n" in pod.get("monitor", "/metrics")[1] for pod in self.pods.values())
+
+        wait_until("the pods agree on the members", agree)
+        wait_until("no replica is missing", is_replicated)
+
+    def assert_waiting(self, *ordinals: int) -> None:
+        pods = [self.pods[ordinal] for ordinal in ordinals]
+        wait_until("the pods have started", lambda: all(pod.check_ready() or pod.probe("startupProbe") for pod in pods))
+        # No event shows that a cluster is not founded, so watch for longer than a founding takes.
+        for _ in range(3 * DNS_CACHE_SECONDS):
+            self.assertEqual([pod.name for pod in pods if pod.check_ready()], [])
+            time.sleep(1)
+        self.assertTrue(all(pod.probe("livenessProbe") for pod in pods))
+
+    def issue_certificate(self) -> None:
+        """Puts a certificate that names only the Service into the Secret, but not its authority."""
+        ca, ca_key, cert, key = (self.release.folder / name for name in ("ca.crt", "ca.key", "tls.crt", "tls.key"))
+        request = ["openssl", "req", "-x509", "-newkey", "rsa:2048", "-nodes", "-days", "90"]
+        if not ca.exists():
+            run(*request, "-subj", "/CN=CA", "-keyout", ca_key, "-out", ca, "-addext", "keyUsage=critical,keyCertSign")
+            self.release.client_tls = ssl.create_default_context(cafile=ca)
+        extensions = ["-addext", "basicConstraints=CA:FALSE", "-addext", f"subjectAltName=DNS:{SERVICE_HOST}"]
+        run(*request, "-subj", "/CN=mirror", "-keyout", key, "-out", cert, "-CA", ca, "-CAkey", ca_key, *extensions)
+        self.release.set_secret("tls", {file.name: file.read_text() for file in (cert, key)})
+
+    def serves_newest_certificate(self) -> bool:
+        with contextlib.closing(self.release.connect()) as connection:
+            assert isinstance(connection.sock, ssl.SSLSocket)
+            return connection.sock.getpeercert(True) == ssl.PEM_cert_to_DER_cert((self.release.folder / "tls.crt").read_text())
+
+    def test_one_node_with_the_default_volume(self) -> None:
+        self.install(persistence={})
+        self.start(0)
+        self.keep_model_and_stop_hub()
+        self.pods[0].exec("straightway", "export", f"huggingface:{MODEL}", "-o", "/tmp/bundle.tar")
+        self.pods[0].exec("straightway", "rm", f"huggingface:{MODEL}")
+        self.pods[0].exec("sh", "-c", "cat /tmp/bundle.tar | straightway import --keep forever -")
+        self.release.restart(0)
+        self.pull()
+        with self.assertRaises(ConnectionRefusedError, msg="other pods can reach the admin listener"):
+            socket.create_connection((self.pods[0].address, 8081), timeout=60)
+
+    def test_one_node_with_the_secrets_of_the_guide(self) -> None:
+        blocks = (TOP / "docs/guides/kubernetes.md").read_text().split("```")
+        (values,) = (yaml.safe_load(block.removeprefix("yaml")) for block in blocks if block.startswith("yaml\n# values.yaml"))
+        values["config"]["mirror"] = [f"{kind}={self.origin()}" for kind in values["config"]["mirror"]]
+        for route in values["config"]["route"]:
+            route["origin"] = self.origin()
+        self.hub.token, self.headers = "of-the-hub", {"Authorization": "Bearer of-the-team"}
+        self.release.set_secret(values["auth"]["existingSecret"], {"token": "of-the-admin"})
+        self.release.set_secret(values["secretMounts"][0], {"hub": "of-the-hub", "team": "of-the-team"})
+        self.issue_certificate()
+        self.install(**values | {"tls": {"existingSecret": "tls"}, "persistence": {"size": "1Gi"}})
+        self.start(0)
+        self.keep_model_and_stop_hub()
+        self.headers = {}
+        self.assertRaisesRegex(AssertionError, "401", self.pull)
+
+    def test_a_model_is_served_through_restarts_and_a_lost_volume(self) -> None:
+        self.install(replicaCount=3)
+        self.release.start(2, 1)
+        self.assert_waiting(2, 1)
+        self.start(0)
+        self.keep_model_and_stop_hub()
+        with self.pulling():
+            self.release.restart(2, 1, 0)
+            self.release.delete(0)
+            self.release.delete_claim(0)
+            self.start(0)
+            # A drain goes on as soon as the pod is ready. The purge needs a majority, so the new member must vote.
+            self.release.delete(1)
+            self.pods[0].exec("straightway", "purge", "--tag", "unused")
+            self.start(1)
+        self.wait_for_one_healthy_cluster()
+
+    def test_all_pods_move_at_once_and_an_empty_one_founds_no_second_cluster(self) -> None:
+        self.install(replicaCount=3)
+        self.release.start(0, 1)
+        self.assert_waiting(0, 1)
+        self.start(2)
+        self.keep_model_and_stop_hub()
+        self.release.kill(0, 1, 2)
+        self.start(1, 2, 0)
+        self.pull()
+        self.release.kill(0, 1, 2)
+        self.release.delete_claim(0)
+        self.release.start(0)
+        self.assert_waiting(0)
+        self.start(1, 2)
+        with self.pulling():
+            self.wait_for_one_healthy_cluster()
+            self.release.restart(2)
+
+    def test_a_wrong_secret_is_refused_until_all_members_have_it(self) -> None:
+        self.release.ip_versions = (4, 6)
+        self.release.set_secret("old", {"token": "admin", "cluster-secret": "o" * 32})
+        self.release.set_secret("new", {"token": "admin", "cluster-secret": "n" * 32})
+        self.install(replicaCount=3, auth={"existingSecret": "old"})
+        self.start(1, 0, 2)
+        self.keep_model_and_stop_hub()
+        self.release.apply(replicaCount=4, auth={"existingSecret": "new"})
+        self.release.start(3)
+        self.assertEqual(self.pods[3].process.wait(120), 1)
+        self.assertRegex(self.pods[3].log.read_text(), "(?s)error:.*cluster secret")
+        self.release.kill(3)
+        with self.pulling():
+            self.release.restart(2, 1, 0)
+            self.start(3)
+        self.wait_for_one_healthy_cluster()
+
+    def test_a_new_release_continues_with_the_old_claims(self) -> None:
+        self.install(replicaCount=3)
+        self.start(0, 2, 1)
+        self.keep_model_and_stop_hub()
+        with ThreadPoolExecutor() as pool:
+            list(pool.map(self.release.delete, range(3)))
+        shutil.rmtree(self.release.folder / "Secret")
+        self.install(replicaCount=3)
+        self.start(0, 1, 2)
+        self.pull()
+        self.wait_for_one_healthy_cluster()
+
+    def test_tls_on_ipv6_with_a_renewed_certificate(self) -> None:
+        self.release.ip_versions = (6,)
+        self.issue_certificate()
+        self.install(replicaCount=3, tls={"existingSecret": "tls"})
+        self.start(2, 0, 1)
+        self.keep_model_and_stop_hub()
+        self.issue_certificate()
+        wait_until("all pods have the new certificate", lambda: all(self.serves_newest_certificate() for _ in self.pods))
+        for pod in self.pods.values():
+            pod.exec("straightway", "export", f"huggingface:{MODEL}", "-o", "/tmp/bundle.tar")
+            self.assertNotIn("ERROR", pod.log.read_text())
+        with self.pulling():
+            self.release.delete(1)
+            self.release.delete_claim(1)
+            self.start(1)
+            self.wait_for_one_healthy_cluster()
+
+    def test_an_upgrade_switches_tls_on(self) -> None:
+        self.install(replicaCount=3)
+        self.start(0, 1, 2)
+        self.keep_model_and_stop_hub()
+        self.issue_certificate()
+        self.release.apply(tls={"existingSecret": "tls"})
+        self.release.restart(2, 1, 0)
+        self.pull()
+        self.wait_for_one_healthy_cluster()
+
+    def test_growing_from_one_to_three_to_five_and_shrinking(self) -> None:
+        self.install()
+        self.start(0)
+        self.keep_model_and_stop_hub()
+        self.release.apply(replicaCount=3)
+        self.release.start(1, 2)
+        self.assert_waiting(1, 2)
+        self.release.restart(0)
+        with self.pulling():
+            self.wait_for_one_healthy_cluster()
+            self.release.apply(replicaCount=5)
+            self.start(3, 4)
+            self.release.restart(2, 1, 0)
+            self.wait_for_one_healthy_cluster()
+        for ordinal in (4, 3):
+            self.pods[0].exec("straightway", "cluster", "remove", str(self.status(ordinal)["node"]))
+            self.assertEqual(self.pods[ordinal].process.wait(120), 1)
+            # Kubernetes restarts it, and it must not join again.
+            self.release.kill(ordinal)
+            self.release.start(ordinal)
+            self.assertEqual(self.pods[ordinal].process.wait(120), 1)
+            self.release.kill(ordinal)
+        self.release.apply(replicaCount=3)
+        with self.pulling():
+            self.release.restart(2, 1, 0)
+        self.wait_for_one_healthy_cluster()
+
+
+def main() -> None:
+    if len(sys.argv) < 2 or os.geteuid() != 0:
+        sys.exit(__doc__)
+    if sys.argv[1] != "--isolated":
+        # All processes, mounts and links end with these namespaces, however the test ends.
+        unshare = ["unshare", "--net", "--pid", "--mount-proc", "--kill-child"]
+        os.execvp("unshare", [*unshare, sys.executable, "-B", __file__, "--isolated", *sys.argv[1:]])
+    os.umask(0o022)
+    run("mount", "-t", "tmpfs", "run", "/run")
+    Running.program, Running.network = Path(sys.argv[2]).resolve(strict=True), Network()
+    unittest.main(argv=[sys.argv[0], *sys.argv[3:]], verbosity=2)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,35 @@
+//! The Helm chart, which is linted, and whose rendered pods run as local processes.
+use std::process::Command;
+
+use super::Tally;
+use super::proxy::{HELM, NODE, PLACE, install_from_conda, pip_install, succeeds};
+
+/// Programs that the step calls, each with its Debian package and its purpose.
+const PROGRAMS: &[(&str, &str, &str)] = &[
+    ("ip", "iproute2", "makes the pods' network"),
+    ("mkfs.ext4", "e2fsprogs", "makes their volumes"),
+    ("openssl", "openssl", "makes their certificates"),
+    ("pgrep", "procps", "finds their processes"),
+    ("pip3", "python3-pip", "installs PyYAML"),
+];
+
+/// Runs the chart's test with the program that the tests have built.
+pub(super) fn chart(tally: &mut Tally) {
+    if super::answers("id", "-u").as_deref() != Some("0") {
+        tally.skips.insert("SKIP chart: only root may make namespaces and volumes".to_owned());
+        return;
+    }
+    install_from_conda(&[HELM]);
+    let place = std::env::current_dir().unwrap_or_default().join(PLACE);
+    let helm_folder = place.join("helm/bin");
+    if !super::is_installed("helm") && !helm_folder.join("helm").exists() {
+        tally.skips.insert("SKIP chart: helm is missing (install it or micromamba)".to_owned());
+        return;
+    }
+    super::install(tally, "chart", PROGRAMS);
+    pip_install(&["PyYAML>=6,<7"]);
+    let path = format!("{}:{}", std::env::var("PATH").unwrap_or_default(), helm_folder.display());
+    let mut test = Command::new(place.join("python/bin/python"));
+    test.args(["-B", "packaging/helm/test/run.py", NODE]).env("PATH", path);
+    tally.note("chart", super::build_tests() && succeeds(&mut test));
+}
