@@ -20,9 +20,11 @@ use crate::keep::record::KeepRecord;
 use crate::keep::table::KeepTable;
 use crate::units::human_bytes;
 
-/// How long a member may take for its offer, and how long a new one waits for the secrets.
+/// How long a member may take for its offer, and how long one with responses waits for the secrets.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 const OFFER_PAUSE: Duration = Duration::from_millis(50);
+/// How long a new member waits for them. Without them, it would refuse the others' tokens of Xet until a pass brings them.
+const SECRETS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member that was to be removed gets its places back after this time, unless the operator still waits.
 const LEAVING_TIME: Duration = Duration::from_secs(45);
 /// How long one question waits for the end of a pass.
@@ -119,12 +121,20 @@ impl Replicator {
         let brings_responses = knows_none() && own.table().storage.disks.stats().objects > 0
             || own.table().all().iter().any(|held| held.source.is_none());
         let learning = async {
-            while knows_none() && own.cluster.catalogue().members().len() > 1 {
+            while knows_none() {
                 own.exchange_offers().await;
+                // A member that is starting makes no offer, so those that start together must not all wait.
+                let earliest =
+                    own.cluster.catalogue().members().into_iter().min_by_key(|it| it.joined);
+                if earliest.is_some_and(|it| it.id == own.cluster.id()) {
+                    break;
+                }
                 sleep(OFFER_PAUSE).await;
             }
         };
-        drop(timeout(OFFER_TIMEOUT, learning).await);
+        drop(
+            timeout(if brings_responses { OFFER_TIMEOUT } else { SECRETS_TIMEOUT }, learning).await,
+        );
         if brings_responses || knows_none() {
             own.store().share_own_secret().await;
         }
