@@ -262,6 +262,11 @@ impl Proxy {
         }
     }
 
+    /// Takes note of what another member has handed to a client of a mirror. `None`: the question is of another kind.
+    pub fn answer_for_mirrors(&self, question: &[u8]) -> Option<Vec<u8>> {
+        self.xet.answer_member(question).or_else(|| self.mirrors.versions.answer_member(question))
+    }
+
     /// The answer to another member's [`STRIPE_QUESTION`](crate::STRIPE_QUESTION).
     pub fn stripe_offer(&self) -> Vec<u8> {
         let store = &self.bodies().store;

@@ -25,7 +25,7 @@ pub(crate) struct MirrorService {
     pub(super) lessons: Lessons,
     pub(super) lfs_links: RecentLinks,
     pub(super) redirects: BodyRedirects,
-    pub(super) versions: VersionTables,
+    pub(crate) versions: VersionTables,
 }
 
 impl MirrorService {

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::fields::is_outage;
 use super::keys;
-use super::served::{IndexFinding, ServedIndex, reader};
+use super::served::{IndexFinding, IndexNote, ServedIndex, reader};
 use super::service::MirrorService;
 use super::steps::StepSource;
 use super::visit::Visit;
@@ -71,7 +71,8 @@ impl MirrorService {
                     (*accept).clone_into(&mut page.accept);
                 }
                 let renewed = (ties.duty == Some(NodeDuty::RenewMembers)).then(|| page.clone());
-                if self.versions.note(client, &ties.describes, page, &response)
+                let note = IndexNote::new(client, ties.describes, page, &response);
+                if self.versions.note(note, self.cache.bodies.origins.members.as_ref()).await
                     && response.result.served != Served::Stale
                     && let Some(page) = renewed
                 {

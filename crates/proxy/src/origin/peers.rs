@@ -55,6 +55,9 @@ pub const CERTIFICATE_QUESTION: &[u8] = b"certificate";
 /// How long a member may take to answer it. Two questions fit into the time limit of one connection.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// How long a client waits while a member answers a question from its memory.
+const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Most members that are asked for a response that one of them may have owned.
 const MAX_FORMER_OWNERS: usize = 3;
 /// After this many misses in a row that no former owner has had, the responses have moved or the members have not changed.
@@ -115,6 +118,17 @@ impl Peers {
     /// The other members that answer, and the ways to them.
     pub(crate) fn others(&self, route: &RouteSettings) -> Vec<(u64, Route)> {
         self.cluster.others().iter().filter_map(|member| way_to(member, route)).collect()
+    }
+
+    /// The other members that answer.
+    pub(crate) fn other_ids(&self) -> Vec<u64> {
+        self.cluster.others().iter().map(|member| member.id).collect()
+    }
+
+    /// `None`: the member does not answer in time, or does not know the question.
+    pub(crate) async fn ask(&self, member: u64, question: Bytes) -> Option<Bytes> {
+        self.meet(member).await;
+        self.cluster.ask(member, question, QUESTION_TIMEOUT).await
     }
 
     /// The members that may have owned a key before this one, the latest first. Empty if it is not worth asking them.

@@ -1,4 +1,4 @@
-//! The secrets with which mirrors hash logins into keys.
+//! The secrets with which mirrors hash logins into keys, and seal the tickets of Xet.
 //!
 //! A node has that of its cache. The members of a cluster tell each other theirs, so that a replica is found under the key that it came
 //! with. All make new keys with the oldest one.
@@ -58,18 +58,13 @@ impl ResponseStore {
         }
     }
 
-    /// Random bytes that last as long as the stored responses. No other member has the same as its own.
-    pub(crate) fn secret(&self) -> [u8; 16] {
-        self.cache.secret()
-    }
-
     /// The oldest shared secret, unless this member has brought responses with its own into the cluster.
     pub(crate) fn original_secret(&self) -> [u8; 16] {
-        let (own, all) = (self.secret(), self.secrets.all.load());
+        let (own, all) = (self.cache.secret(), self.secrets.all.load());
         all.iter().find(|it| it.bytes == own).or(all.first()).map_or(own, |it| it.bytes)
     }
 
-    /// All with which stored keys may have been made.
+    /// All with which stored keys may have been made, the oldest shared one first.
     pub(crate) fn all_secrets(&self) -> Vec<[u8; 16]> {
         let mut all: Vec<_> = self.secrets.all.load().iter().map(|own| own.bytes).collect();
         all.extend(Some(self.cache.secret()).filter(|own| !all.contains(own)));

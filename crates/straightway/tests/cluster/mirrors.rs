@@ -85,6 +85,22 @@ fn after_an_upload_each_member_has_the_new_page_and_the_file_that_it_names() {
             assert_eq!(nodes.get(at, &service.path(0), &[]).text(), body, "at member {at}");
         }
     }
+    a_page_at_one_member_counts_at_the_others(&nodes, service);
+}
+
+/// Only a member that knows of the page finds the stored file behind a signed link that has expired.
+fn a_page_at_one_member_counts_at_the_others(nodes: &Nodes, service: &Service) {
+    let mut number = 0;
+    // A stalled member may miss the note, or give the file another owner.
+    nodes.wait_for("all members serve the link that the origin refuses", |nodes| {
+        number += 1;
+        let wheel = format!("/files/p{number}-1-py3-none-any.whl?Signature=1");
+        let link = format!("<a href=\"{wheel}#sha256={}\">", sha256(b"wheel"));
+        service.origin.answers(&format!("/simple/p{number}/"), [Reply::ok(link)]);
+        service.origin.answers(&wheel, [Reply::ok("wheel"), Reply::status(403)]);
+        assert_eq!(nodes.get(0, &format!("/pypi/simple/p{number}/"), &[]).status, 200);
+        (0..3).all(|at| nodes.get(at, &format!("/pypi{wheel}"), &[]).body == b"wheel")
+    });
 }
 
 #[test]

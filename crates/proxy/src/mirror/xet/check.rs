@@ -3,148 +3,262 @@
 //! Clients check no hash, and a term is only a range, which the mirror sends unverified. So one task reads the whole file beside them, as a
 //! client that is cut off if the digest is wrong, and notes a checksum for each term. A term ends only if it has that checksum, and the
 //! last one gets its checksum only after the end of the file. That holds wherever the bytes come from, and even if they are not stored.
+//!
+//! In a cluster, one member reads, and another one takes over if it fails. Before a term ends, its member merges its [`TermLedger`] with
+//! those of all members that answer. So the checksum outlives that member, and a reading with other bytes cannot complete the download.
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt as _;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use straightway_mirrors::TermLayout;
-use tokio::sync::{Mutex, watch};
-use tokio::time::timeout;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
 
+use super::ledger::{LedgerPage, ReaderClaim, TermLedger};
 use crate::body::delivery::stream::Delivery;
 use crate::body::progress::new_checksum;
+use crate::body::service::BodyService;
 use crate::error::ProxyError;
+use crate::origin::peers::Peers;
 use crate::upstream::OriginError;
+
+/// Begins a question to a member. The JSON of a file's name, its length and a [`LedgerPage`] follows, and the answer is a page.
+pub(super) const LEDGER_QUESTION: &[u8] = b"xet ";
 
 /// Terms that are read before a client asks for them. More would leave the page cache before that client reads them.
 const TERMS_AHEAD: u64 = 2;
 /// How long the reading waits for a client to go on. Afterwards it has to begin again.
 const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
+/// After this time without a new checksum, a member asks whether another one still reads.
+const READER_PATIENCE: Duration = Duration::from_secs(1);
+/// Most calls of one member in an exchange. The longest file has 33 pages.
+const MAX_CALLS: usize = 40;
+/// How long a member looks for a ledger while others do not answer, as happens just after a start, and its pause between attempts.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+const SEARCH_PAUSE: Duration = Duration::from_millis(200);
 
 /// The checksums of one version of a file. Once they are right, they serve all later downloads without a second read.
 #[derive(Debug)]
 pub(super) struct FileCheck {
-    /// Random. A client that has terms of one check must not finish with another one.
-    pub(super) number: u64,
+    /// The same on all members.
+    name: String,
     layout: TermLayout,
+    bodies: Arc<BodyService>,
     state: watch::Sender<CheckState>,
-    /// Held while the reading is begun.
-    beginning: Mutex<()>,
 }
 
 #[derive(Debug, Default)]
 struct CheckState {
-    phase: CheckPhase,
-    sums: Vec<u64>,
-    /// The highest term that a client has asked for.
-    wanted: u64,
+    ledger: TermLedger,
+    /// The round for which a [`ReadingTask`] runs.
+    task: Option<u64>,
 }
 
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-enum CheckPhase {
-    #[default]
-    Idle,
-    Reading,
-    Right,
-    Wrong,
+/// Gets the checksums of one round: it reads the file, unless another member does.
+struct ReadingTask {
+    check: Arc<FileCheck>,
+    round: u64,
 }
-
-/// Makes a check idle if its task is dropped or gives up.
-struct ReadingGuard(Arc<FileCheck>);
 
 impl FileCheck {
-    pub(super) fn new(number: u64, layout: TermLayout) -> Self {
-        Self { number, layout, state: watch::Sender::default(), beginning: Mutex::new(()) }
+    pub(super) fn new(name: String, layout: TermLayout, bodies: Arc<BodyService>) -> Self {
+        Self { name, layout, bodies, state: watch::Sender::default() }
     }
 
-    /// Whether clients may have got bytes that are not those of the file.
-    pub(super) fn is_wrong(&self) -> bool {
-        self.state.borrow().phase == CheckPhase::Wrong
-    }
-
-    /// Awaits `whole` if the file has to be read, and gives `spawn` the task that does so. `was_wrong` tells whether the body has broken off
-    /// because of its digest.
-    pub(super) async fn begin<E, W: FnOnce(&ProxyError) -> bool + Send + 'static>(
-        self: Arc<Self>,
-        whole: impl Future<Output = Result<Delivery, E>>,
-        was_wrong: W,
-        spawn: impl FnOnce(BoxFuture<'static, ()>),
-    ) -> Result<(), E> {
-        let _turn = self.beginning.lock().await;
-        if self.state.borrow().phase != CheckPhase::Idle {
-            return Ok(());
+    /// The number for new URLs. `None`: the file has just been found wrong.
+    pub(super) async fn number(&self) -> Option<u64> {
+        let first = || self.state.borrow().ledger.numbers.first().copied();
+        self.exchange().await;
+        if first().is_none() {
+            let new = getrandom::u64().ok()?;
+            self.state.send_modify(|CheckState { ledger, .. }| {
+                if ledger.numbers.is_empty() {
+                    ledger.numbers.insert(new);
+                }
+            });
+            self.exchange().await;
         }
-        let body = whole.await?;
-        self.state.send_modify(|state| state.phase = CheckPhase::Reading);
-        let guard = ReadingGuard(self.clone());
-        spawn(Box::pin(async move {
-            if guard.0.read(body).await.is_err_and(|error| was_wrong(&error)) {
-                guard.0.state.send_modify(|state| state.phase = CheckPhase::Wrong);
+        first()
+    }
+
+    /// Whether the downloads with this number may go on.
+    pub(super) fn has(&self, number: u64) -> bool {
+        self.state.borrow().ledger.numbers.contains(&number)
+    }
+
+    /// As [`Self::has`], with the knowledge of the other members. `None`: one that does not answer may have the number.
+    pub(super) async fn find(&self, number: u64) -> Option<bool> {
+        let began = Instant::now();
+        while !self.has(number) && !self.exchange().await && !self.has(number) {
+            (began.elapsed() < SEARCH_TIMEOUT).then_some(())?;
+            sleep(SEARCH_PAUSE).await;
+        }
+        Some(self.has(number))
+    }
+
+    /// Has the file read up to this term. `whole` is awaited if this member has to do that. `was_wrong` tells whether the body has broken
+    /// off because of its digest.
+    pub(super) async fn want(
+        self: &Arc<Self>,
+        number: u64,
+        term: u64,
+        whole: BoxFuture<'static, Option<Delivery>>,
+        was_wrong: impl FnOnce(&ProxyError) -> bool + Send + 'static,
+    ) {
+        if self.state.borrow().ledger.known() >= self.layout.count() {
+            return;
+        }
+        let mut new = None;
+        self.state.send_modify(|CheckState { ledger, task }| {
+            // A late request of a failed download would fetch the wrong bytes again, and so fail the next one too.
+            if !ledger.numbers.contains(&number) {
+                return;
             }
-            drop(guard);
-        }));
-        Ok(())
+            ledger.wanted = ledger.wanted.max(term);
+            new = (task.replace(ledger.round) != Some(ledger.round)).then_some(ledger.round);
+        });
+        if let Some(round) = new {
+            let task = ReadingTask { check: self.clone(), round };
+            self.bodies.background.spawn(task.run(whole, was_wrong));
+        }
+        self.exchange().await;
     }
 
-    /// Lets the reading go on to this term.
-    pub(super) fn want(&self, term: u64) {
-        self.state.send_modify(|state| state.wanted = state.wanted.max(term));
+    /// The checksum with which a wanted term may end. The timeouts of the origin limit the wait. `None`: the reading has failed.
+    pub(super) async fn sum(&self, number: u64, term: u64) -> Option<u64> {
+        let is_decided = |CheckState { ledger, task }: &CheckState| {
+            term < ledger.known()
+                || *task != Some(ledger.round)
+                || !ledger.numbers.contains(&number)
+        };
+        let sum = self.state.subscribe().wait_for(is_decided).await.ok()?.ledger.sum(term);
+        self.exchange().await;
+        sum.filter(|_| self.has(number))
     }
 
-    /// The checksum of a term that is wanted. The timeouts of the origin limit the wait. `None`: the reading has failed.
-    pub(super) async fn sum(&self, term: u64) -> Option<u64> {
-        let (mut states, term) = (self.state.subscribe(), usize::try_from(term).ok()?);
-        let is_known =
-            |state: &CheckState| state.phase != CheckPhase::Reading || term < state.sums.len();
-        let state = states.wait_for(is_known).await.ok()?;
-        state.sums.get(term).copied().filter(|_| state.phase != CheckPhase::Wrong)
+    /// Merges the page of another member, and returns the one for that member.
+    pub(super) fn answer(&self, page: &LedgerPage) -> LedgerPage {
+        self.state.send_modify(|state| state.ledger.merge(page));
+        self.state.borrow().ledger.page(Some(page))
+    }
+
+    /// Merges the ledger with those of the other members. Returns whether all have answered.
+    async fn exchange(&self) -> bool {
+        let Some(members) = &self.bodies.origins.members else { return true };
+        let lacks_member = members.lacks_member();
+        let all = members.other_ids().into_iter().map(|id| self.exchange_with(members, id));
+        join_all(all).await.iter().all(Option::is_some) && !lacks_member
+    }
+
+    async fn exchange_with(&self, members: &Peers, member: u64) -> Option<()> {
+        let mut last = None;
+        for _ in 0..MAX_CALLS {
+            let sent = self.state.borrow().ledger.page(last.as_ref());
+            let text = serde_json::to_vec(&(&self.name, self.layout.file_bytes(), &sent)).ok()?;
+            let answer = members.ask(member, [LEDGER_QUESTION, &text].concat().into()).await?;
+            let answer: LedgerPage = serde_json::from_slice(&answer).ok()?;
+            self.state.send_modify(|state| state.ledger.merge(&answer));
+            if self.state.borrow().ledger.is_settled(&sent, &answer) {
+                return Some(());
+            }
+            last = Some(answer);
+        }
+        None
+    }
+}
+
+impl ReadingTask {
+    async fn run(
+        self,
+        whole: BoxFuture<'static, Option<Delivery>>,
+        was_wrong: impl FnOnce(&ProxyError) -> bool,
+    ) {
+        if self.wait_for_turn().await
+            && let Some(body) = whole.await
+            && self.read(body).await.is_err_and(|error| was_wrong(&error))
+        {
+            self.change(TermLedger::void);
+            self.check.exchange().await;
+        }
+    }
+
+    /// Waits until a checksum is wanted and no other member reads. `false`: there is no need to read.
+    async fn wait_for_turn(&self) -> bool {
+        let mut patience = Duration::ZERO;
+        while self.wait(IDLE_TIMEOUT, |own| own.known() <= own.wanted).await {
+            let known = self.check.state.borrow().ledger.known();
+            if !self.wait(patience, |own| own.known() > known).await && self.claim().await {
+                return true;
+            }
+            patience = READER_PATIENCE;
+        }
+        false
+    }
+
+    /// Whether this member has become the reader.
+    async fn claim(&self) -> bool {
+        let claim = ReaderClaim::Candidate(getrandom::u64().unwrap_or_default());
+        self.change(|own| own.claim = claim);
+        self.check.exchange().await;
+        let mut has_won = false;
+        self.change(|own| {
+            has_won = own.claim == claim && !self.is_over(own);
+            own.claim = if has_won { ReaderClaim::Reading } else { ReaderClaim::None };
+        });
+        has_won
     }
 
     async fn read(&self, mut body: Delivery) -> Result<(), ProxyError> {
-        let (mut states, mut unread) = (self.state.subscribe(), Bytes::new());
-        for term in 0..self.layout.count() {
-            let is_near = states.wait_for(|state| term <= state.wanted + TERMS_AHEAD);
-            if timeout(IDLE_TIMEOUT, is_near).await.is_err() {
+        let (layout, mut unread) = (self.check.layout, Bytes::new());
+        for term in 0..layout.count() {
+            if !self.wait(IDLE_TIMEOUT, |own| term.saturating_sub(TERMS_AHEAD) <= own.wanted).await
+            {
                 return Ok(());
             }
-            let (mut sum, mut rest) = (new_checksum(), self.layout.bytes(term));
+            let (mut sum, mut rest) = (new_checksum(), layout.bytes(term));
             while !rest.is_empty() {
                 let bytes = take(&mut body, &mut unread, rest.end - rest.start).await?;
                 sum.update(&bytes);
                 rest.start += bytes.len() as u64;
             }
-            let is_last = term + 1 == self.layout.count();
+            let is_last = term + 1 == layout.count();
             if is_last && (!unread.is_empty() || body.next().await.transpose()?.is_some()) {
                 return Err(OriginError::WrongDigest.into());
             }
-            self.note(term, sum.finalize(), is_last)?;
+            self.change(|own| own.note(term, sum.finalize()));
+            self.check.exchange().await;
         }
         Ok(())
     }
 
-    /// Fails if an earlier reading, which did not come to the digest, had other bytes.
-    fn note(&self, term: u64, sum: u64, is_last: bool) -> Result<(), OriginError> {
-        let earlier = usize::try_from(term).ok();
-        match earlier.and_then(|term| self.state.borrow().sums.get(term).copied()) {
-            Some(earlier) if earlier != sum => return Err(OriginError::WrongDigest),
-            Some(_) => {}
-            None => self.state.send_modify(|state| {
-                state.sums.push(sum);
-                state.phase = if is_last { CheckPhase::Right } else { CheckPhase::Reading };
-            }),
-        }
-        Ok(())
+    /// Waits for a condition. `false`: the time has passed, or the task is over.
+    async fn wait(&self, limit: Duration, holds: impl Fn(&TermLedger) -> bool) -> bool {
+        let mut states = self.check.state.subscribe();
+        let waiting = states.wait_for(|own| self.is_over(&own.ledger) || holds(&own.ledger));
+        matches!(timeout(limit, waiting).await, Ok(Ok(own)) if !self.is_over(&own.ledger))
+    }
+
+    fn is_over(&self, ledger: &TermLedger) -> bool {
+        ledger.round != self.round || ledger.known() >= self.check.layout.count()
+    }
+
+    /// Does nothing in a later round, which has a task of its own.
+    fn change(&self, change: impl FnOnce(&mut TermLedger)) {
+        self.check.state.send_modify(|state| {
+            if state.ledger.round == self.round {
+                change(&mut state.ledger);
+            }
+        });
     }
 }
 
-impl Drop for ReadingGuard {
+impl Drop for ReadingTask {
     fn drop(&mut self) {
-        self.0.state.send_modify(|state| {
-            if state.phase == CheckPhase::Reading {
-                state.phase = CheckPhase::Idle;
-            }
+        self.change(|own| own.claim = ReaderClaim::None);
+        self.check.state.send_modify(|state| {
+            state.task.take_if(|round| *round == self.round);
         });
     }
 }
@@ -160,39 +274,4 @@ pub(super) async fn take(
         *unread = body.next().await.ok_or(OriginError::Replaced)??;
     }
     Ok(unread.split_to(unread.len().min(usize::try_from(limit).unwrap_or(usize::MAX))))
-}
-
-#[cfg(test)]
-mod tests {
-    use futures_util::stream;
-
-    use super::*;
-
-    const TERM: usize = 2 << 20;
-
-    /// Reads a file of two terms whose first one consists of this byte. It breaks off before the second one unless `is_whole`.
-    async fn read(check: &Arc<FileCheck>, byte: u8, is_whole: bool) {
-        let end =
-            if is_whole { Ok(Bytes::from_static(b"0")) } else { Err(OriginError::TimedOut.into()) };
-        let body = Delivery::of_stream(stream::iter([Ok(vec![byte; TERM].into()), end]), None);
-        let was_wrong = |error: &ProxyError| error.to_string().contains("digest");
-        let mut task = None;
-        let begun = check.clone().begin(async { Ok::<_, ()>(body) }, was_wrong, |own| {
-            task = Some(own);
-        });
-        begun.await.expect("a body");
-        task.expect("a task").await;
-    }
-
-    #[tokio::test]
-    async fn a_second_reading_confirms_only_the_same_bytes() {
-        for (byte, is_right) in [(1, true), (2, false)] {
-            let layout = TermLayout::of(TERM as u64 + 1).expect("a layout");
-            let check = Arc::new(FileCheck::new(0, layout));
-            read(&check, 1, false).await;
-            assert!(check.sum(0).await.is_some() && check.sum(1).await.is_none());
-            read(&check, byte, true).await;
-            assert_eq!((check.sum(1).await.is_some(), check.is_wrong()), (is_right, !is_right));
-        }
-    }
 }

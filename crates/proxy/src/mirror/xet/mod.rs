@@ -6,10 +6,11 @@
 //! ```text
 //!   service --> ticket (seals the login and the file)
 //!      +------> holder --> MirrorService::get: the head, a range for each term, the whole file for check
-//!      +------> term ----> check (compares each term with a verified read of the whole file)
+//!      +------> term ----> check (compares each term with a verified read of the whole file) --> ledger (shared by the members)
 //! ```
 mod check;
 mod holder;
+mod ledger;
 pub(crate) mod service;
 mod term;
 mod ticket;

@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 use serde_json::json;
 use straightway_caching::Forward;
 use straightway_caching::range::{Decision, decide};
-use straightway_mirrors::{TermLayout, XET_FOLDER, XetFile, XetRequest, XetRevision};
+use straightway_mirrors::{TermLayout, XET_FOLDER, XetRequest, XetRevision};
 
-use super::check::FileCheck;
+use super::check::{FileCheck, LEDGER_QUESTION};
 use super::holder::{TicketHolder, XetRefusal};
 use super::term::framed;
 use super::ticket::{TicketKey, TicketLogin, TicketScope, XetTicket};
@@ -20,6 +20,7 @@ use crate::body::delivery::stream::Delivery;
 use crate::bounded_table::BoundedTable;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
+use crate::mirror::keys::hash;
 use crate::mirror::service::MirrorService;
 use crate::ranges::content_range;
 use crate::reason::Reason;
@@ -34,16 +35,20 @@ const MAX_CHECKS: usize = 4096;
 
 const UNKNOWN_TOKEN: XetRefusal = XetRefusal::Own(
     StatusCode::UNAUTHORIZED,
-    "the token has expired, or is not of this node; a load balancer must keep a client at one node",
+    "the token has expired, or is of another node or cluster; ask for a new one",
 );
 /// After this status, clients ask for new URLs.
 const UNKNOWN_URL: XetRefusal = XetRefusal::Own(
     StatusCode::FORBIDDEN,
-    "the URL has expired, or is not of this node; a load balancer must keep a client at one node",
+    "the URL has expired, or is of another node or cluster; ask for the list of terms again",
 );
 const UNVERIFIED: XetRefusal = XetRefusal::Own(
     StatusCode::GONE,
-    "the file does not have its digest, or the node has restarted; download it again",
+    "the file does not have its digest, or every node that knew the download has restarted; download it again",
+);
+const UNKNOWN_DOWNLOAD: XetRefusal = XetRefusal::Own(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "no member that answers can continue this download; try later, or download the file again",
 );
 const INTERRUPTED: XetRefusal =
     XetRefusal::Own(StatusCode::BAD_GATEWAY, "the file broke off before it could be verified");
@@ -86,9 +91,16 @@ impl XetService {
         ))
     }
 
+    /// `None`: the question of another member is not about Xet.
+    pub(crate) fn answer_member(&self, question: &[u8]) -> Option<Vec<u8>> {
+        let (name, len, page) =
+            serde_json::from_slice(question.strip_prefix(LEDGER_QUESTION)?).ok()?;
+        serde_json::to_vec(&self.check(name, TermLayout::of(len)?).answer(&page)).ok()
+    }
+
     pub(crate) async fn answer(
         &self,
-        request: &ProxyRequest,
+        request: &Arc<ProxyRequest>,
         asked: XetRequest<'_>,
     ) -> Result<ProxyResponse, ProxyError> {
         let ticket = self.ticket(&request.route, &asked, &request.headers);
@@ -176,7 +188,8 @@ impl XetService {
                 return Err(XetRefusal::Own(StatusCode::RANGE_NOT_SATISFIABLE, why));
             }
         };
-        let check = self.check_for(&request.route, &file)?;
+        let check = self.check(file_name(&request.route, &file.tag), file.layout);
+        let check = check.number().await.ok_or(INTERRUPTED)?;
         let scope = TicketScope::Terms { tag: file.tag, len, check };
         let token = self.seal(&request.route, &XetTicket::new(file.target, scope, holder.login))?;
         let base = json!(mirror_url(request)).to_string().trim_matches('"').to_owned();
@@ -187,7 +200,7 @@ impl XetService {
 
     async fn send_term(
         &self,
-        request: &ProxyRequest,
+        request: &Arc<ProxyRequest>,
         ticket: Option<XetTicket>,
         term: u64,
     ) -> Answer {
@@ -195,23 +208,32 @@ impl XetService {
         let TicketScope::Terms { tag, len, check: number } = &ticket.scope else {
             return Err(UNKNOWN_URL);
         };
-        // Before the expiry, because new URLs would let the client finish with another check.
-        let check = self.checks.lock().get((route_name(&request.route), tag, len));
-        let (check, _) =
-            check.filter(|(own, _)| own.number == *number && !own.is_wrong()).ok_or(UNVERIFIED)?;
-        let layout = TermLayout::of(*len).filter(|own| term < own.count() && !ticket.has_expired());
-        let (layout, holder) = (layout.ok_or(UNKNOWN_URL)?, self.holder(request, ticket.login));
+        let layout = TermLayout::of(*len).filter(|own| term < own.count()).ok_or(UNKNOWN_URL)?;
+        let check = self.check(file_name(&request.route, tag), layout);
+        // Before the expiry, because new URLs would let the client finish with another ledger.
+        if !check.find(*number).await.ok_or(UNKNOWN_DOWNLOAD)? {
+            return Err(UNVERIFIED);
+        }
+        if ticket.has_expired() {
+            return Err(UNKNOWN_URL);
+        }
+        let holder = self.holder(request, ticket.login);
         // The range first: the whole file would come in one response, which the requests for other terms overtake.
         let part = holder.read(&ticket.target, tag, Some(&layout.bytes(term))).await?;
-        let whole = async { holder.read(&ticket.target, tag, None).await.map(|part| part.body) };
-        let background = &self.mirrors.cache.bodies.background;
-        check.clone().begin(whole, self.blame(tag), |task| background.spawn(task)).await?;
-        check.want(term);
-        if term + 1 == layout.count() && check.sum(term).await.is_none() {
-            return Err(if check.is_wrong() { UNVERIFIED } else { INTERRUPTED });
+        let whole = {
+            let (mirrors, request, tag) = (self.mirrors.clone(), request.clone(), tag.clone());
+            let (target, login) = (ticket.target, holder.login);
+            async move {
+                let holder = TicketHolder { mirrors: &mirrors, request: &request, login };
+                holder.read(&target, &tag, None).await.ok().map(|part| part.body)
+            }
+        };
+        check.want(*number, term, Box::pin(whole), self.blame(tag)).await;
+        if term + 1 == layout.count() && check.sum(*number, term).await.is_none() {
+            return Err(if check.has(*number) { INTERRUPTED } else { UNVERIFIED });
         }
         let (result, len) = (part.result, layout.framed_bytes(term));
-        let body = framed(part, layout, term, check);
+        let body = framed(part, layout, term, check, *number);
         let mut response = respond(request, "application/octet-stream", body, result);
         // Clients ask for all of a term, so other ranges are ignored.
         if wanted(request, len) == Decision::Single(0..len) {
@@ -221,16 +243,15 @@ impl XetService {
         Ok(response)
     }
 
-    /// The number of the check for new URLs of a file.
-    fn check_for(&self, route: &Route, file: &XetFile) -> Result<u64, XetRefusal> {
-        let key = (route_name(route), &file.tag, file.layout.file_bytes());
-        let checks = self.checks.lock();
-        if let Some((check, _)) = checks.get(&key).filter(|(check, _)| !check.is_wrong()) {
-            return Ok(check.number);
+    fn check(&self, name: String, layout: TermLayout) -> Arc<FileCheck> {
+        let (key, checks) = ((name, layout.file_bytes()), self.checks.lock());
+        if let Some((check, _)) = checks.get(&key) {
+            return check;
         }
-        let number = getrandom::u64().map_err(|_| INTERRUPTED)?;
-        checks.insert(&key, Arc::new(FileCheck::new(number, file.layout)));
-        Ok(number)
+        let check =
+            Arc::new(FileCheck::new(key.0.clone(), layout, self.mirrors.cache.bodies.clone()));
+        checks.insert(&key, check.clone());
+        check
     }
 
     /// Tells whether the file with this tag has broken off because of its digest. Readers of a shared transfer are not told why.
@@ -259,16 +280,24 @@ impl XetService {
             XetRequest::Reconstruction(_) => fields.get(AUTHORIZATION)?.to_str().ok()?,
             XetRequest::Term(_, token) => token,
         };
-        self.key(route)?.open(text.rsplit(' ').next()?)
+        let text = text.rsplit(' ').next()?;
+        self.keys(route).find_map(|key| key.open(text))
     }
 
     fn seal(&self, route: &Route, ticket: &XetTicket) -> Result<String, XetRefusal> {
-        self.key(route).and_then(|key| key.seal(ticket)).ok_or(TOO_LONG)
+        self.keys(route).next().and_then(|key| key.seal(ticket)).ok_or(TOO_LONG)
     }
 
-    fn key(&self, route: &Route) -> Option<TicketKey> {
-        TicketKey::new(self.mirrors.cache.bodies.store.secret(), &route_name(route))
+    /// The first one is of the cluster's oldest secret. The others open the tickets from before the members had agreed on that.
+    fn keys(&self, route: &Route) -> impl Iterator<Item = TicketKey> {
+        let (secrets, route) = (self.mirrors.cache.bodies.store.all_secrets(), route_name(route));
+        secrets.into_iter().filter_map(move |secret| TicketKey::new(secret, &route))
     }
+}
+
+/// Names a version of a file among the members. It is a hash, because the origin chooses the length of a tag.
+fn file_name(route: &Route, tag: &str) -> String {
+    hash([0; 16], &[route_name(route).as_bytes(), tag.as_bytes()])
 }
 
 /// Tells a route from the others, and outlasts a reload.

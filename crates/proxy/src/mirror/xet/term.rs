@@ -23,6 +23,7 @@ struct TermReader {
     chunk_end: u64,
     sum: Digest,
     check: Arc<FileCheck>,
+    number: u64,
     term: u64,
 }
 
@@ -32,9 +33,10 @@ pub(super) fn framed(
     layout: TermLayout,
     term: u64,
     check: Arc<FileCheck>,
+    number: u64,
 ) -> Delivery {
     let (rest, unread, sum) = (layout.bytes(term), Bytes::new(), new_checksum());
-    let reader = TermReader { part, unread, chunk_end: rest.start, rest, sum, check, term };
+    let reader = TermReader { part, unread, chunk_end: rest.start, rest, sum, check, number, term };
     let pieces = stream::try_unfold(Box::new(reader), |mut reader| async move {
         Ok(reader.next().await?.map(|bytes| (bytes, reader)))
     });
@@ -59,7 +61,9 @@ impl TermReader {
         self.sum.update(&bytes);
         rest.start += bytes.len() as u64;
         part.start = rest.start;
-        if rest.is_empty() && self.check.sum(self.term).await != Some(self.sum.finalize()) {
+        if rest.is_empty()
+            && self.check.sum(self.number, self.term).await != Some(self.sum.finalize())
+        {
             return Err(OriginError::WrongDigest.into());
         }
         Ok(Some(bytes))

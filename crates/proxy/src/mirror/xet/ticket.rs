@@ -30,7 +30,7 @@ pub(super) enum TicketScope {
     File,
     /// That of each file in the revision whose tokens the target hands out.
     Revision,
-    /// The terms of one version of the file at the target, as long as the check with this number lasts.
+    /// The terms of one version of the file at the target, as long as its ledger has this number.
     Terms { tag: String, len: u64, check: u64 },
 }
 

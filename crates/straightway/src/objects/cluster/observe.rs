@@ -228,6 +228,11 @@ impl Observer for ClusterObserver {
                 let leaf = self.certificate.as_ref().and_then(ServedCertificate::leaf);
                 return leaf.ok_or_else(|| "it has no TLS".to_owned());
             }
+            if let Some(answer) =
+                self.origins.get().and_then(|own| own.answer_for_mirrors(question))
+            {
+                return Ok(answer.into());
+            }
             if question == STRIPE_QUESTION {
                 return Ok(self.origins.get().ok_or("it has no routes")?.stripe_offer().into());
             }

@@ -1,0 +1,215 @@
+//! [`TermLedger`]: the checksums of the terms that clients may have got of one file, and how members merge theirs. No I/O.
+//!
+//! The URL of a term names a ledger by a random number. A ledger takes on the numbers of another one only with all of its checksums, so a
+//! client cannot finish under a ledger that is unaware of its earlier terms. Two checksums for one term, or a wrong digest, begin a new
+//! round without any numbers. The later round wins, so a member that was away cannot bring them back.
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+/// Checksums in one page, so that its JSON fits into a call between members.
+const PAGE_SUMS: usize = 2048;
+/// A ledger has several numbers only if members have begun it at the same time.
+const MAX_NUMBERS: usize = 64;
+
+#[derive(Debug, Default)]
+pub(super) struct TermLedger {
+    pub(super) round: u64,
+    pub(super) numbers: BTreeSet<u64>,
+    /// Each checksum is mixed with the entry before it, so one equal entry shows that all earlier ones are equal.
+    chain: Vec<u64>,
+    /// The highest term that a client has asked for.
+    pub(super) wanted: u64,
+    /// This member's own. It is given up for a higher one of another member.
+    pub(super) claim: ReaderClaim,
+}
+
+/// Decides which member reads the whole file. Two readers would only waste work.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) enum ReaderClaim {
+    #[default]
+    None,
+    /// With a random rank.
+    Candidate(u64),
+    Reading,
+}
+
+/// A ledger with a part of its chain, for another member.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct LedgerPage {
+    round: u64,
+    numbers: BTreeSet<u64>,
+    /// The length of the whole chain.
+    known: usize,
+    from: usize,
+    chain: Vec<u64>,
+    wanted: u64,
+    claim: ReaderClaim,
+}
+
+impl TermLedger {
+    /// The number of terms that have a checksum.
+    pub(super) fn known(&self) -> u64 {
+        self.chain.len() as u64
+    }
+
+    pub(super) fn sum(&self, term: u64) -> Option<u64> {
+        let (own, earlier) = self.chain.get(..=usize::try_from(term).ok()?)?.split_last()?;
+        Some(own ^ mixed(earlier))
+    }
+
+    /// Adds the checksum of the next term, or compares that of an earlier one.
+    pub(super) fn note(&mut self, term: u64, sum: u64) {
+        match self.sum(term) {
+            Some(earlier) if earlier != sum => self.void(),
+            Some(_) => {}
+            None => self.chain.push(sum ^ mixed(&self.chain)),
+        }
+    }
+
+    /// Ends the downloads so far, because their clients may have bytes that are not those of the file.
+    pub(super) fn void(&mut self) {
+        *self = Self { round: self.round.saturating_add(1), ..Self::default() };
+    }
+
+    /// The page for a member that has sent `last`. Without one, it is taken to lack at most the newest checksum.
+    pub(super) fn page(&self, last: Option<&LedgerPage>) -> LedgerPage {
+        let (Self { round, wanted, claim, .. }, known) = (self, self.chain.len());
+        let common = match last {
+            Some(last) if last.round == *round => last.known.min(known),
+            Some(_) => 0,
+            None => known.saturating_sub(1),
+        };
+        let (from, numbers) = (common.saturating_sub(1), self.numbers.clone());
+        let chain = self.chain.iter().skip(from).take(PAGE_SUMS).copied().collect();
+        LedgerPage { round: *round, numbers, known, from, chain, wanted: *wanted, claim: *claim }
+    }
+
+    pub(super) fn merge(&mut self, page: &LedgerPage) {
+        if page.round < self.round {
+            return;
+        }
+        if page.round > self.round {
+            *self = Self { round: page.round, ..Self::default() };
+        }
+        self.wanted = self.wanted.max(page.wanted);
+        if page.claim > self.claim {
+            self.claim = ReaderClaim::None;
+        }
+        let common = self.chain.get(page.from..).filter(|own| page.from == 0 || !own.is_empty());
+        let Some(common) = common else { return };
+        if common.iter().zip(&page.chain).any(|(own, other)| own != other) {
+            return self.void();
+        }
+        let new = page.chain.iter().skip(common.len());
+        self.chain.extend(new);
+        if page.is_last() {
+            self.numbers = self.numbers.union(&page.numbers).take(MAX_NUMBERS).copied().collect();
+        }
+    }
+
+    /// Whether both members know all that the other one knew, once the answer to a page is merged.
+    pub(super) fn is_settled(&self, sent: &LedgerPage, answer: &LedgerPage) -> bool {
+        answer.known >= sent.known
+            && [sent, answer].iter().all(|page| page.round == self.round && page.is_last())
+    }
+}
+
+impl LedgerPage {
+    fn is_last(&self) -> bool {
+        self.from.saturating_add(self.chain.len()) == self.known
+    }
+}
+
+/// A permutation of the last entry.
+fn mixed(chain: &[u64]) -> u64 {
+    chain.last().map_or(0, |last| last.wrapping_mul(0x9e37_79b9_7f4a_7c15).rotate_left(29))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Only its first checksum depends on `first`.
+    fn ledger(number: u64, first: u64, terms: u64) -> TermLedger {
+        let mut ledger = TermLedger { numbers: [number].into(), ..TermLedger::default() };
+        (0..terms).for_each(|term| ledger.note(term, if term == 0 { first } else { !term }));
+        ledger
+    }
+
+    /// Returns the number of calls.
+    fn exchange(own: &mut TermLedger, other: &mut TermLedger) -> usize {
+        let mut last = None;
+        let calls = (1..9).find(|_| {
+            let sent = own.page(last.as_ref());
+            assert!(serde_json::to_vec(&sent).expect("JSON").len() < 60_000);
+            other.merge(&sent);
+            let answer = last.insert(other.page(Some(&sent)));
+            own.merge(answer);
+            own.is_settled(&sent, answer)
+        });
+        calls.expect("an end")
+    }
+
+    #[test]
+    fn ledgers_of_the_same_bytes_become_one() {
+        for (here, there, calls) in [
+            (0, 0, 1),
+            (1, 0, 1),
+            (5000, 4999, 1),
+            (3, 9, 1),
+            (9, 3, 2),
+            (0, 5000, 3),
+            (5000, 0, 4),
+        ] {
+            let (mut own, mut other) = (ledger(1, 7, here), ledger(2, 7, there));
+            assert_eq!(exchange(&mut own, &mut other), calls, "{here} {there}");
+            for merged in [own, other] {
+                assert_eq!(merged.chain, ledger(0, 7, here.max(there)).chain);
+                assert_eq!(merged.numbers, [1, 2].into());
+            }
+        }
+    }
+
+    #[test]
+    fn other_bytes_end_the_numbers_for_good() {
+        for (here, there) in [(1, 1), (9, 9), (9, 8), (1, 5000), (5000, 1)] {
+            let (mut own, mut other) = (ledger(1, 7, here), ledger(2, 8, there));
+            exchange(&mut own, &mut other);
+            let mut returned = ledger(1, 7, 0);
+            exchange(&mut returned, &mut own);
+            assert!([own, other, returned].iter().all(|it| it.numbers.is_empty()));
+        }
+    }
+
+    #[test]
+    fn a_number_is_not_learned_without_all_its_checksums() {
+        let (mut own, other) = (TermLedger::default(), ledger(1, 7, 5000));
+        for last in [None, Some(own.page(None))] {
+            own.merge(&other.page(last.as_ref()));
+            assert!(own.numbers.is_empty());
+        }
+    }
+
+    #[test]
+    fn a_second_reading_confirms_only_the_same_bytes() {
+        for (sum, expected) in [(!1, Some(7)), (1, None)] {
+            let mut own = ledger(1, 7, 2);
+            own.note(1, sum);
+            assert_eq!(own.sum(0), expected);
+        }
+    }
+
+    #[test]
+    fn only_the_higher_claim_stays() {
+        use ReaderClaim::{Candidate, None, Reading};
+        for (claims, expected) in [
+            ([Candidate(2), Candidate(1)], [Candidate(2), None]),
+            ([Candidate(2), Reading], [None, Reading]),
+        ] {
+            let [mut own, mut other] = claims.map(|claim| TermLedger { claim, ..ledger(1, 7, 0) });
+            exchange(&mut own, &mut other);
+            assert_eq!([own.claim, other.claim], expected);
+        }
+    }
+}
