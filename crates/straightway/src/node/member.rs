@@ -16,7 +16,8 @@ use super::names::{host_name, url};
 use crate::config::groups::Settings;
 use crate::config::settings::ClusterSettings;
 use crate::objects::cluster::{
-    CacheStore, ClusterObserver, check_new, import, is_import_due, report_lost_disks, sweep,
+    CacheStore, ClusterObserver, check_new, founder_priority, import, is_import_due,
+    report_lost_disks, sweep,
 };
 use crate::storage::Storage;
 
@@ -139,7 +140,9 @@ pub(super) async fn join(
     };
     // With peers, it is not known yet whether a cluster will be founded.
     let peers = match settings.peers.list().map_err(NodeError::Cluster)? {
-        Some(list) => Some((list, may_found.map(|()| storage.stats().objects))),
+        Some(list) => {
+            Some((list, may_found.and(Ok(founder_priority(storage, &config.data_dir).await))))
+        }
         None => may_found.map(|()| None).map_err(NodeError::Cluster)?,
     };
     let has_routes = settings.live.routing.has_origins();
@@ -168,9 +171,9 @@ async fn member(
     observer.is_new.store(is_import_due(&data_dir), Ordering::Release);
     let store = Arc::new(CacheStore::new(storage));
     let started = match peers {
-        Some((list, objects)) => {
+        Some((list, priority)) => {
             let started =
-                PeerDiscovery::start(list, objects, config, store, observer.clone()).await;
+                PeerDiscovery::start(list, priority, config, store, observer.clone()).await;
             started.map(|(cluster, discovery)| (cluster, Some(discovery)))
         }
         None => {

@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use serde::{Deserialize, Serialize};
 
 use super::names::PeerName;
+use crate::ids::ClusterId;
 
 /// A node's public key.
 pub(super) type Key = [u8; 32];
@@ -21,8 +22,8 @@ pub(super) struct Announcement {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Stage {
-    /// It is in no cluster. `vote` is the node that it wants to found one.
-    New { objects: u64, vote: Option<Key> },
+    /// It is in no cluster. `vote` is the node that it wants to found one, which is that of the highest `priority`.
+    New { priority: u64, vote: Option<Key> },
     /// `admits`: it has started, and is in touch with a majority.
     Member { cluster: [u8; 16], admits: bool },
 }
@@ -62,6 +63,18 @@ impl Round {
         let strangers =
             self.0.iter().filter(|(_, found)| matches!(found, Found::OtherSecret { .. }));
         strangers.map(|(name, _)| name.to_string()).collect()
+    }
+
+    /// For a member's log: each peer with another secret or of another cluster, with advice.
+    pub(super) fn outsiders(&self, own: ClusterId) -> Vec<String> {
+        let outsiders = self.0.iter().filter_map(|(name, found)| match found {
+Found::OtherSecret { .. } => Some(format!("{name} has another cluster secret; give all nodes the same --cluster-secret-file")),
+Found::Node(Announcement { stage: Stage::Member { cluster, .. }, .. }) if *cluster != own.0 => {
+Some(format!("{name} is a member of another cluster; correct --cluster-peers, or empty the data directory of the node that should join the others"))
+}
+_ => None,
+});
+        outsiders.collect()
     }
 
     /// For the log: each name without a usable answer, with the reason.

@@ -49,13 +49,12 @@ pub(super) fn next_step(own: &Key, round: &Round) -> Step {
                     admitting.push(TicketMember { key: NodeKey(node.key), addresses });
                 }
             }
-            Stage::New { objects, vote } => {
-                candidates.extend(round.name_of(&node.key).map(|_| (objects, node.key)));
+            Stage::New { priority, vote } => {
+                candidates.extend(round.name_of(&node.key).map(|_| (priority, node.key)));
                 votes += usize::from(vote == Some(*own));
             }
         }
     }
-    // Only the founder's objects outlast the founding, so it is the node that has most.
     let founder = candidates.iter().max().filter(|_| candidates.len() == round.0.len());
     match (found, founder) {
         (Some(_), _) if admitting.is_empty() => Step::Wait(NO_MAJORITY),
@@ -92,8 +91,8 @@ mod tests {
 
     #[test]
     fn each_view_has_its_step() {
-        let new = |key| node(key, Stage::New { objects: 0, vote: Some([1; 32]) });
-        let undecided = |key, objects| node(key, Stage::New { objects, vote: None });
+        let new = |key| node(key, Stage::New { priority: 0, vote: Some([1; 32]) });
+        let undecided = |key, priority| node(key, Stage::New { priority, vote: None });
         let member =
             |key, cluster, admits| node(key, Stage::Member { cluster: [cluster; 16], admits });
         let silent = || Found::Nothing(String::new());
@@ -131,7 +130,7 @@ mod tests {
         for seed in 0..300 {
             let (mut random, mut keys) = (Random::new(seed), 0..=u8::MAX);
             let mut empty =
-                || (keys.next().unwrap(), Stage::New { objects: 0, vote: None }, Vec::new());
+                || (keys.next().unwrap(), Stage::New { priority: 0, vote: None }, Vec::new());
             let mut nodes = [empty(), empty(), empty()];
             for _ in 0..150 {
                 let at = usize::try_from(random.below(3)).unwrap();
@@ -161,8 +160,8 @@ mod tests {
                             founded += 1;
                             Stage::Member { cluster: [0; 16], admits: false }
                         }
-                        Step::Vote(key) => Stage::New { objects: 0, vote: Some(key) },
-                        _ => Stage::New { objects: 0, vote: None },
+                        Step::Vote(key) => Stage::New { priority: 0, vote: Some(key) },
+                        _ => Stage::New { priority: 0, vote: None },
                     };
                 }
             }

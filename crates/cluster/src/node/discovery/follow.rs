@@ -1,8 +1,8 @@
 //! Discovery in a running member: greets the peers that it misses, and records which name is its own.
 //!
 //! A node that has lost its data folder joins as a new member. Its former self would count as a voter that is down, so the next restart
-//! would cost the majority. Therefore a member removes the silent holder of its first name. A member whose name changes
-//! later removes none, because stale DNS may lead another member's name to it.
+//! would cost the majority. Therefore a member first records its name as a claim, and owns it once it has removed the earlier holders. A
+//! member whose name changes later removes none, because stale DNS may lead another member's name to it.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::announcement::Round;
 use super::greeter::Greeter;
 use super::names::PeerName;
-use crate::ids::RaftId;
+use crate::catalogue::Member;
 use crate::node::cluster::{Cluster, Node};
 use crate::node::peers::directory::peer_name_of;
 
@@ -21,30 +21,29 @@ const PAUSE: Duration = Duration::from_secs(1);
 const FULL_ROUND: u64 = 30;
 /// Rounds in a row in which a predecessor must be silent. This member may have only just begun to dial it.
 const SILENT_ROUNDS: u32 = 4;
+/// Follows a name that is only claimed. If the claimant is lost too, the next one knows from it to remove both.
+const CLAIMED: char = '?';
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs until the member is gone.
 pub(super) async fn follow(greeter: Arc<Greeter>) {
-    let (mut silent_rounds, mut strangers) = (0, Vec::new());
+    let (mut silent_rounds, mut outsiders) = (0, Vec::new());
     for count in 0_u64.. {
         let Some(node) = greeter.node.upgrade() else { return };
         let mut names = greeter.list.names.clone();
-        let lacks_name = recorded_name(&node).is_none() && !node.peers.is_learner(node.peers.id);
-        let is_full =
-            count.is_multiple_of(FULL_ROUND) || lacks_name || !Cluster(node.clone()).may_serve();
+
+        let is_full = count.is_multiple_of(FULL_ROUND)
+            || lacks_name(&node)
+            || !Cluster(node.clone()).may_serve();
         names.retain(|name| {
-            is_full || !holders(&node, name).iter().any(|id| node.peers.is_connected(*id))
+            is_full || !holders(&node, name).iter().any(|member| node.peers.is_connected(member.id))
         });
         drop(node);
         let round = greeter.round(names).await;
         if is_full && let Some(node) = greeter.node.upgrade() {
-            if std::mem::replace(&mut strangers, round.strangers()) != strangers
-                && !strangers.is_empty()
-            {
-                tracing::warn!(
-                    peers = strangers.join(", "),
-                    "peers have another cluster secret; give all nodes the same --cluster-secret-file"
-                );
+            let before = std::mem::replace(&mut outsiders, round.outsiders(node.admission.cluster));
+            for outsider in outsiders.iter().filter(|outsider| !before.contains(outsider)) {
+                tracing::warn!("{outsider}");
             }
             silent_rounds = match own_name(&node, &round) {
                 Some(name) => take_name(&node, name, &round, silent_rounds).await,
@@ -55,19 +54,24 @@ pub(super) async fn follow(greeter: Arc<Greeter>) {
     }
 }
 
-/// This member's peer name in the catalogue.
-pub(super) fn recorded_name(node: &Node) -> Option<String> {
-    peer_name_of(&*node.peers.catalogue.member(node.peers.id)?).map(str::to_owned)
+/// Whether this member has yet to own a name. A learner needs none.
+pub(super) fn lacks_name(node: &Node) -> bool {
+    owned_name(node).is_none() && !node.peers.is_learner(node.peers.id)
 }
 
-/// The members that have recorded this name.
-fn holders(node: &Node, name: &PeerName) -> Vec<RaftId> {
-    let (name, members) = (name.to_string(), node.peers.catalogue.members());
+fn owned_name(node: &Node) -> Option<String> {
+    peer_name_of(&*node.peers.catalogue.member(node.peers.id)?)
+        .filter(|name| !name.ends_with(CLAIMED))
+        .map(str::to_owned)
+}
+
+/// The members that own or claim this name.
+fn holders(node: &Node, name: &PeerName) -> Vec<Arc<Member>> {
+    let (name, mut members) = (name.to_string(), node.peers.catalogue.members());
+    members.retain(|member| {
+        peer_name_of(member).is_some_and(|own| own.trim_end_matches(CLAIMED) == name)
+    });
     members
-        .iter()
-        .filter(|member| peer_name_of(member) == Some(&name))
-        .map(|member| member.id)
-        .collect()
 }
 
 /// The name that leads to this node. If the list has the node's host name, as for a pod, any other is a stale record of a reused address.
@@ -78,13 +82,14 @@ fn own_name<'a>(node: &Node, round: &'a Round) -> Option<&'a PeerName> {
 
 /// Takes the name if it is free or can be freed. Returns for how many rounds its holders have now been silent.
 async fn take_name(node: &Node, name: &PeerName, round: &Round, silent_rounds: u32) -> u32 {
-    if recorded_name(node) == Some(name.to_string())
+    if owned_name(node) == Some(name.to_string())
         || node.leader.barrier(BARRIER_TIMEOUT).await.is_err()
     {
         return 0;
     }
-    let predecessors = if recorded_name(node).is_none() { holders(node, name) } else { Vec::new() };
-    for member in predecessors.into_iter().filter_map(|id| node.peers.catalogue.member(id)) {
+    let predecessors = if owned_name(node).is_none() { holders(node, name) } else { Vec::new() };
+    for member in predecessors.iter().filter(|member| member.id < node.peers.id) {
+        *node.peers.own_name.lock() = Some(format!("{name}{CLAIMED}"));
         let has_greeted = round.nodes().any(|(_, other)| other.key == member.key.0);
         if has_greeted || node.peers.is_connected(member.id) || node.peers.mesh.answers(member.id) {
             return 0;

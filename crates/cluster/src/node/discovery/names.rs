@@ -96,7 +96,7 @@ impl PeerList {
     /// The order of the names and repetitions do not matter.
     ///
     /// # Errors
-    /// [`ClusterError::Config`] for fewer than 2 or more than 64 names.
+    /// [`ClusterError::Config`] for fewer than 2 or more than 64 names, or for adjacent ports of one host.
     pub fn new(mut names: Vec<PeerName>, secret: ClusterSecret) -> Result<Self, ClusterError> {
         names.sort_by_cached_key(ToString::to_string);
         names.dedup_by_key(|name| name.to_string());
@@ -105,6 +105,15 @@ impl PeerList {
             let what = format!(
                 "needs 2 to {MEMBERS} names and has {}; list one name for each node, this one included",
                 names.len()
+            );
+            return Err(ClusterError::Config { what });
+        }
+        let is_next = |name: &&PeerName| {
+            names.iter().any(|other| other.host == name.host && other.port == name.port - 1)
+        };
+        if let Some(name) = names.iter().find(is_next) {
+            let what = format!(
+                "has {name} and the port before it, but each node needs two ports; leave a gap"
             );
             return Err(ClusterError::Config { what });
         }

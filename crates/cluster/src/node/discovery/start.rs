@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::announcement::Stage;
 use super::decide::{Step, next_step};
-use super::follow::{follow, recorded_name};
+use super::follow::{follow, lacks_name};
 use super::greeter::Greeter;
 use super::names::PeerList;
 use crate::error::ClusterError;
@@ -35,12 +35,11 @@ const SETTLE_CHECK: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub struct PeerDiscovery {
     greeter: Arc<Greeter>,
-    is_new: bool,
 }
 
 impl PeerDiscovery {
     /// As [`Cluster::start`], but a node that is no member and has no ticket first waits until its peers let it join or found a cluster.
-    /// `objects` is the number of objects that it would bring into a new cluster, or why it must not be part of one.
+    /// The node with the highest `priority` founds. An error is the lowest priority, and is returned if this node would have to found.
     ///
     /// Cancel-safe: the next start goes on from the data folder.
     ///
@@ -48,7 +47,7 @@ impl PeerDiscovery {
     /// Also [`ClusterError::Config`] if the peers refuse the secret.
     pub async fn start(
         list: PeerList,
-        objects: Result<u64, ClusterError>,
+        priority: Result<u64, ClusterError>,
         mut config: ClusterConfig,
         store: Arc<dyn ObjectStore>,
         observer: Arc<dyn Observer>,
@@ -61,12 +60,11 @@ impl PeerDiscovery {
         let listener = TcpListener::bind(&choices[..]).await.map_err(|error| ClusterError::Config {
             what: format!("cannot listen for the cluster on {} (TCP): {error}; free that port, or name another with --cluster-listen", config.listen),
         })?;
-        // A node that must not be part of a new cluster wins the vote, and then ends with its reason.
-        let (objects, mut veto) =
-            objects.map_or_else(|error| (u64::MAX, Some(error)), |objects| (objects, None));
+        let (priority, mut veto) = priority
+            .map_or_else(|error| (0, Some(error)), |priority| (priority.saturating_add(1), None));
         let stage = match identity.record().cluster {
             Some(cluster) => Stage::Member { cluster: cluster.0, admits: false },
-            None => Stage::New { objects, vote: None },
+            None => Stage::New { priority, vote: None },
         };
         let is_new = matches!(stage, Stage::New { .. }) && config.start == Start::First;
         let greeter = Arc::new(Greeter {
@@ -82,7 +80,7 @@ impl PeerDiscovery {
         tasks.spawn(greeter.clone().serve(listener));
         let cluster = loop {
             if is_new {
-                config.start = find_cluster(&greeter, objects).await?;
+                config.start = find_cluster(&greeter, priority).await?;
             }
             if let Some(veto) = veto.take_if(|_| config.start == Start::First) {
                 return Err(veto);
@@ -104,15 +102,21 @@ impl PeerDiscovery {
         greeter.node.set(&cluster.0);
         tasks.spawn(follow(greeter.clone()));
         *cluster.0.discovery.lock() = tasks;
-        Ok((cluster, Self { greeter, is_new }))
+        Ok((cluster, Self { greeter }))
     }
 
-    /// Admits nodes with the secret from now on. Then waits, for at most 30 seconds, until the cluster could spare another member,
+    /// Admits nodes with the secret from now on. Then waits, for at most 30 seconds, until the majority could spare another voter,
     /// because that is what a rolling restart takes readiness to mean.
     pub async fn admit_peers(self) {
         let Some(node) = self.greeter.node.upgrade() else { return };
         node.admission.standing_ticket.get_or_init(|| self.greeter.list.secret.ticket());
-        let deadline = Instant::now() + if self.is_new { SETTLE_NEW } else { SETTLE_AGAIN };
+        // Decided by the name, because a new member may have been restarted.
+        let deadline = Instant::now()
+            + if lacks_name(&node) || node.peers.by_distance().is_empty() {
+                SETTLE_NEW
+            } else {
+                SETTLE_AGAIN
+            };
         while !self.is_settled(&node) && Instant::now() < deadline {
             sleep(SETTLE_CHECK).await;
         }
@@ -124,9 +128,10 @@ impl PeerDiscovery {
         let state = node.leader.progress.detail().conf_state;
         let (voters, least) =
             (state.voters.len(), if self.greeter.list.names.len() < 3 { 1 } else { 3 });
-        let has_voters = state.voters_outgoing.is_empty() && voters % 2 == 1 && voters >= least;
-        others.all(|id| peers.mesh.answers(id))
-            && (!self.is_new || has_voters && recorded_name(node).is_some())
+        let is_promoted =
+            voters % 2 == 1 || state.voters.contains(&peers.id) || peers.is_learner(peers.id);
+        let has_voters = state.voters_outgoing.is_empty() && voters >= least && is_promoted;
+        has_voters && !lacks_name(node) && others.all(|id| peers.mesh.answers(id))
     }
 }
 
@@ -150,13 +155,13 @@ async fn listen_address(
     }
 }
 
-async fn find_cluster(greeter: &Arc<Greeter>, objects: u64) -> Result<Start, ClusterError> {
+async fn find_cluster(greeter: &Arc<Greeter>, priority: u64) -> Result<Start, ClusterError> {
     let mut waiting = Waiting::default();
     loop {
         let round = greeter.round(greeter.list.names.clone()).await;
         let step = next_step(&greeter.key, &round);
         let vote = if let Step::Vote(founder) = step { Some(founder) } else { None };
-        *greeter.stage.lock() = Stage::New { objects, vote };
+        *greeter.stage.lock() = Stage::New { priority, vote };
         match step {
             Step::Found => {
                 tracing::info!("all peers are new, so this node founds the cluster");

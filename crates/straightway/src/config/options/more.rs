@@ -186,8 +186,8 @@ fn cluster_secret(file: &str) -> Result<ClusterSecret, String> {
     // Tools that print Base64 break long lines.
     let text: String = text_of(&path(file))?.lines().map(str::trim).collect();
     let secret = node_token(&text);
-    if is_placeholder(unquoted(secret)) {
-        return Err(format!("{file} holds a placeholder; put only the secret in it"));
+    if is_placeholder(unquoted(secret)) || secret.starts_with("# ") {
+        return Err(format!("{file} holds a placeholder or a comment; put only the secret in it"));
     }
     ClusterSecret::new(secret).map_err(|error| error.to_string())
 }

@@ -20,7 +20,7 @@ use tokio::time::{Instant, sleep};
 use super::store::options;
 use crate::clock::now_ms;
 use crate::objects::fields::Fields;
-use crate::objects::names::{is_object_key, object_key};
+use crate::objects::names::{is_object_key, is_url, object_key};
 use crate::storage::Storage;
 use straightway_proxy::{Hashing, MissedPurges, is_response};
 
@@ -43,6 +43,19 @@ const REASONS: usize = 16;
 /// Whether the first start of a member has yet to end.
 pub(crate) fn is_due(data_dir: &Path) -> bool {
     !data_dir.join(MARKER).exists()
+}
+
+/// How much this node would gain by founding a cluster rather than joining it: only the founder retains the objects that clients have put.
+/// Among nodes without those, one with any content goes first.
+pub(crate) async fn founder_priority(storage: &Storage, data_dir: &Path) -> u64 {
+    let (mut priority, mut walk) = (storage.stats().objects.min(1), storage.walk());
+    if is_due(data_dir) {
+        while let Some(found) = walk.next().await {
+            priority +=
+                u64::from(found.is_ok_and(|meta| !is_object_key(&meta.key) && !is_url(&meta.key)));
+        }
+    }
+    priority
 }
 
 /// Imports or removes the older objects.

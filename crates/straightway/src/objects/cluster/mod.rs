@@ -32,7 +32,7 @@ mod write;
 pub(crate) use artifacts_view::ArtifactsView;
 pub(crate) use description::Description;
 pub(crate) use former::{check_keeps, check_new, warn_of_member};
-pub(crate) use import::{is_due as is_import_due, run as import};
+pub(crate) use import::{founder_priority, is_due as is_import_due, run as import};
 pub(crate) use lost_disks::run as report_lost_disks;
 pub(crate) use member::Member;
 pub(crate) use observe::ClusterObserver;
