@@ -1,6 +1,7 @@
 //! A node: started from checked settings, run until a signal, reloaded and stopped.
 mod checks;
 mod error;
+mod first_share;
 mod member;
 mod names;
 mod notify;

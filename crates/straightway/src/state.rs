@@ -43,6 +43,8 @@ pub struct NodeState {
     /// `None`: the node has no TLS.
     pub(crate) certificate: Option<ServedCertificate>,
     cluster: Option<Cluster>,
+    /// Whether this member is not ready because it still copies kept files.
+    pub(crate) lacks_share: AtomicBool,
     pub(crate) tokens: Tokens,
     pub(crate) client_lists: ClientLists,
     pub(crate) feed: Feed,
@@ -107,6 +109,7 @@ impl NodeState {
             url,
             certificate,
             cluster,
+            lacks_share: AtomicBool::new(false),
             tokens: Tokens::new(&live.access),
             client_lists: ClientLists::default(),
             feed,

@@ -105,6 +105,13 @@ impl Keeps {
         }
     }
 
+    /// Returns once this member has copied its share of the kept files, or has got no further for a minute. Cancel-safe.
+    pub async fn fetch_share(&self) {
+        if let Some(replicas) = &self.replicas {
+            replicas.fetch_share().await;
+        }
+    }
+
     /// Answers [`Cluster::pull_unlogged`].
     pub async fn open_bulk(self: Arc<Self>, question: Vec<u8>) -> Option<Box<dyn ChunkSource>> {
         self.replicas.as_ref()?.open_bulk(&question).await

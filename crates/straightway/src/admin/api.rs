@@ -1,6 +1,7 @@
 //! The routes of the admin listener.
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -174,6 +175,9 @@ fn ready(node: &NodeState) -> Result<Response<Answer>, Problem> {
     if node.cluster().is_some_and(|cluster| !cluster.may_serve()) {
         let reason = "the node holds no serve lease: it must ask a majority for each request";
         return Err(Problem::busy(reason));
+    }
+    if node.lacks_share.load(Ordering::Relaxed) {
+        return Err(Problem::busy("the node is copying its share of the kept files"));
     }
     // One of several disks costs only its share.
     let disks = node.storage.reports();

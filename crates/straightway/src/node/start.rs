@@ -3,6 +3,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 
+use futures_util::future::{self, FutureExt as _, OptionFuture};
 use straightway_artifacts::{Artifacts, keep};
 use straightway_cache::{CacheInfo, MemoryStats, Observer};
 use straightway_cluster::Cluster;
@@ -11,6 +12,7 @@ use tokio::task::JoinHandle;
 
 use super::checks::check_exposure;
 use super::error::NodeError;
+use super::first_share::FirstShare;
 use super::member::{ClusterRuntime, Membership, cluster_config, join, limit_catalogue};
 use super::names::{host_name, url};
 use super::reload::Reloader;
@@ -153,6 +155,7 @@ impl Node {
         let bound = Listeners { data: data_now, plain: plain_now, ..listeners.clone() };
         let reloader = Reloader::new(sources, renewable, bound, files.disks.clone());
         let url = url(&data_addresses, is_encrypted);
+        let share = FirstShare::due(&settings, &storage);
         let artifacts = open_artifacts(&settings, &storage, cluster.as_ref()).await?;
         observer.answers_keeps(Arc::downgrade(&artifacts.keeps));
         let parts =
@@ -182,9 +185,11 @@ impl Node {
         let listeners = data.chain(plain).collect();
         let data = DataServer::start(&state, listeners, acceptor.as_ref(), workers)
             .map_err(|source| NodeError::System { what: "a network thread", source })?;
+        let share = OptionFuture::from(share.map(|share| share.copy(state.clone())));
         let admin = AdminServer::start(&state, admin_listener, monitor);
         tokio::spawn(reloader.run(Arc::downgrade(&state), requests));
-        let keeping = tokio::spawn(state.artifacts.clone().maintain());
+        let keeping =
+            tokio::spawn(future::join(state.artifacts.clone().maintain(), share).map(drop));
         state.artifacts.keeps.first_survey().await;
         Ok(Self { state, ready, data, admin, keeping, pulls, runtime })
     }

@@ -46,6 +46,7 @@ impl Site {
         let mut command = Node::command(&self.file(volume, "cache"), &flags);
         fs::write(self.file(volume, "secret"), secret).unwrap();
         command.arg("--cluster-secret-file").arg(self.file(volume, "secret"));
+        command.args(["--offline", "--mirror", "huggingface=http://127.0.0.1:9"]);
         command.stderr(File::create(self.file(volume, "log")).unwrap());
         command
     }
@@ -70,7 +71,7 @@ impl Site {
 
 impl Drop for Site {
     fn drop(&mut self) {
-        for volume in (0..5).filter(|_| std::thread::panicking()) {
+        for volume in (0..7).filter(|_| std::thread::panicking()) {
             println!("--- volume {volume}:\n{}", self.log(volume));
         }
     }
@@ -150,12 +151,55 @@ fn members_find_each_other_after_all_have_moved_or_swapped_addresses() {
 }
 
 #[test]
+fn a_ready_replacement_has_the_kept_model_and_can_bring_it_into_a_new_cluster() {
+    let site = Site::new();
+    let [first, second, lost] = site.start([0, 1, 2]);
+    let (model, weights) = (tempfile::tempdir().unwrap(), vec![7; 8 << 20]);
+    fs::write(model.path().join("weights"), &weights).unwrap();
+    let mut import = Command::new(env!("CARGO_BIN_EXE_straightway"));
+    import.args([
+        "--url",
+        &format!("http://{}", first.data),
+        "--admin-url",
+        &format!("http://{}", first.admin),
+    ]);
+    import.arg("import").arg(model.path()).args([
+        "--as",
+        "huggingface:team/model",
+        "--keep",
+        "forever",
+    ]);
+    wait_until("the model is kept", || import.status().unwrap().success());
+    lost.kill();
+
+    // The replacement is killed once it has joined, before it can take the place.
+    let interrupted = site.begin(3, 2);
+    wait_until("it has joined", || site.file(3, "data").join("imported").exists());
+    drop(interrupted);
+    let replacement = Node::when_ready(site.begin(3, 2)).unwrap();
+    assert_eq!(status(&replacement)["members"].as_array().unwrap().len(), 3);
+    wait_until("it is ready", || {
+        Client::connect(replacement.admin).unwrap().get("/health/ready").unwrap().status == 200
+    });
+
+    [first, second, replacement].into_iter().for_each(Node::kill);
+    fs::remove_dir_all(site.file(3, "data")).unwrap();
+    for node in &site.start([4, 5, 3]) {
+        let path = "/huggingface/team/model/resolve/main/weights";
+        wait_until("the model is served", || {
+            node.client().get(path).is_ok_and(|got| got.body == weights)
+        });
+    }
+}
+
+#[test]
 fn slips_in_the_settings_are_refused_before_a_file_is_made() {
     let site = Site::new();
     for (peers, secret, told) in [
         ("localhost:1,localhost:2", "", "needs cluster_secret_file"),
         ("", SECRET, "is missing beside cluster_secret_file"),
         ("localhost,LOCALHOST:8082", SECRET, "needs 2 to 64 names and has 1"),
+        ("localhost:1,localhost:2", SECRET, "each node needs two ports"),
         ("http://localhost", SECRET, "write HOST or HOST:PORT"),
         ("localhost:1,localhost:2", "short", "fewer than 32 characters"),
         ("localhost:1,localhost:2", "{{ vault_straightway_cluster_secret }}", "placeholder"),

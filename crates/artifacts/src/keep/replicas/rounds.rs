@@ -1,6 +1,8 @@
-//! Has all members make passes while an operator waits: for a new keep, and before a member is removed.
+//! Has all members make passes while an operator waits: for a new keep, and before a member is removed. A new member
+//! makes passes until it is ready.
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -22,6 +24,8 @@ const NO_MEMBER: u64 = 0;
 /// How often the rounds for a keep are made until a majority has it, and the pause between.
 const MAJORITY_ATTEMPTS: usize = 5;
 const MAJORITY_PAUSE: Duration = Duration::from_secs(2);
+/// A new member gives up waiting for its share after this time without progress.
+const SHARE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Most passes at a time.
 const MAX_PASSES: usize = 64;
 
@@ -61,6 +65,29 @@ impl Replicator {
             lacks_room: false,
             lacks_majority: true,
         })
+    }
+
+    /// Makes passes until no voter that answers has replicas left to fetch, or this one gets no further.
+    pub(in crate::keep) async fn fetch_share(&self) {
+        let mut progress = Instant::now();
+        while progress.elapsed() < SHARE_TIMEOUT {
+            // A pass finds nothing missing if it knows no keeps or hears no holders.
+            let is_current = !self.others().is_empty() && self.cluster.ready(POLL).await;
+            self.members.catch_up().await;
+            let (is_behind, mut listing) =
+                (self.members.agreed.is_behind.load(Ordering::Acquire), Duration::ZERO);
+            let report = self.pass(None, &mut listing).await;
+            if is_current && !is_behind && !report.is_unsettled {
+                return;
+            }
+            if report.has_changed || !self.cluster.may_serve() {
+                progress = Instant::now();
+            }
+            sleep(IDLE_PAUSE.max(listing * 4).min(POLL)).await;
+        }
+        tracing::warn!(
+            "replicas of kept files may still be missing; check `straightway stat` before you stop another member"
+        );
     }
 
     /// Has the other voters take over the replicas of a member. Fails if it would still take kept content with it.
