@@ -17,6 +17,7 @@ const MAY_SKIP: &[(&str, &str)] = &[
         "SKIP caching cases: ",
         "they are not part of the project; its own tests cover the same rules",
     ),
+    ("SKIP long test: ", "`cargo xtask test --all` runs it"),
     ("SKIP cluster clocks: ", "time namespaces need root and a kernel that has them"),
     ("SKIP cluster upgrade: ", "needs the program of an earlier version (CONTRIBUTING.md)"),
     (

@@ -62,6 +62,9 @@ fn kept_artifacts_outlast_random_steps() {
     let setting = |name, usual| std::env::var(name).map_or(usual, |text| text.parse().unwrap());
     let first = setting("LIFE_SEED", 1);
     let runs = setting("LIFE_RUNS", rounds(std::env::var_os("LIFE_SEED").is_some().into(), 1));
+    if runs == 0 {
+        println!("SKIP long test: the random life of a cluster needs --all or LIFE_SEED");
+    }
     for seed in first..first + runs {
         let mut random = Random::new(!seed);
         live(seed, &[(); 12].map(|()| random.one_of(STEPS)));

@@ -85,6 +85,7 @@ fn flood(site: &ClusterSite, mib: usize) {
 fn a_file_larger_than_a_member_is_warmed_and_imported_with_fewer_replicas() {
     // Only files above 32 MiB are spread, which takes too long for each run.
     if rounds(true, false) {
+        println!("SKIP long test: a file larger than a member needs --all");
         return;
     }
     let (hub, folder) = (Publisher::start(), tempfile::tempdir().unwrap());
