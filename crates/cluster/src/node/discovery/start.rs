@@ -1,5 +1,5 @@
 //! Starts a member that has a list of peers.
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -62,6 +62,11 @@ impl PeerDiscovery {
         })?;
         let (priority, mut veto) = priority
             .map_or_else(|error| (0, Some(error)), |priority| (priority.saturating_add(1), None));
+        let addresses = advertised(&config, config.listen);
+        config.http = addresses
+            .first()
+            .and_then(|own| with_ip(&config.http, own.ip()))
+            .unwrap_or(config.http);
         let stage = match identity.record().cluster {
             Some(cluster) => Stage::Member { cluster: cluster.0, admits: false },
             None => Stage::New { priority, vote: None },
@@ -71,7 +76,7 @@ impl PeerDiscovery {
             list,
             key: identity.key().0,
             listen: config.listen.ip(),
-            addresses: advertised(&config, config.listen),
+            addresses,
             stage: Mutex::new(stage),
             node: Later::default(),
         });
@@ -153,6 +158,13 @@ async fn listen_address(
         }
         waiting.pause("the names of --cluster-peers are not in DNS yet", "").await;
     }
+}
+
+/// The URL of a listener on all addresses, as the peers reach it. `None`: it has an address of its own.
+fn with_ip(url: &str, ip: IpAddr) -> Option<String> {
+    let (scheme, address) = url.split_once("://")?;
+    let address = address.parse::<SocketAddr>().ok().filter(|own| own.ip().is_unspecified())?;
+    Some(format!("{scheme}://{}", SocketAddr::new(ip, address.port())))
 }
 
 async fn find_cluster(greeter: &Arc<Greeter>, priority: u64) -> Result<Start, ClusterError> {
