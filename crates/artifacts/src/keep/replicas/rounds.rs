@@ -72,7 +72,9 @@ impl Replicator {
         let mut progress = Instant::now();
         while progress.elapsed() < SHARE_TIMEOUT {
             // A pass finds nothing missing if it knows no keeps or hears no holders.
-            let is_current = !self.others().is_empty() && self.cluster.ready(POLL).await;
+            let hears_others =
+                !self.others().is_empty() || self.cluster.catalogue().members().len() == 1;
+            let is_current = hears_others && self.cluster.ready(POLL).await;
             self.members.catch_up().await;
             let (is_behind, mut listing) =
                 (self.members.agreed.is_behind.load(Ordering::Acquire), Duration::ZERO);
