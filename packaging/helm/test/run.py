@@ -286,6 +286,20 @@ class Running(unittest.TestCase):
         self.pull()
         self.wait_for_one_healthy_cluster()
 
+    def test_the_last_volume_brings_the_model_into_a_new_cluster(self) -> None:
+        self.install(replicaCount=3)
+        self.start(0, 1, 2)
+        self.keep_model_and_stop_hub()
+        self.release.kill(0, 1)
+        for ordinal in (0, 1):
+            self.release.delete_claim(ordinal)
+            self.release.start(ordinal)
+        self.assert_waiting(0, 1)
+        self.pods[2].exec("rm", "-r", "/var/lib/straightway/straightway.data")
+        self.release.restart(2)
+        self.pull()
+        self.wait_for_one_healthy_cluster()
+
     def test_tls_on_ipv6_with_a_renewed_certificate(self) -> None:
         self.release.ip_versions = (6,)
         self.issue_certificate()
