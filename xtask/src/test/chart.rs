@@ -10,7 +10,7 @@ const PROGRAMS: &[(&str, &str, &str)] = &[
     ("mkfs.ext4", "e2fsprogs", "makes their volumes"),
     ("openssl", "openssl", "makes their certificates"),
     ("pgrep", "procps", "finds their processes"),
-    ("pip3", "python3-pip", "installs PyYAML"),
+    ("pip3", "python3-pip", "installs PyYAML and ruff"),
 ];
 
 /// Runs the chart's test with the program that the tests have built.
@@ -27,7 +27,10 @@ pub(super) fn chart(tally: &mut Tally) {
         return;
     }
     super::install(tally, "chart", PROGRAMS);
-    pip_install(&["PyYAML>=6,<7"]);
+    pip_install(&["PyYAML>=6,<7", "ruff>=0.14,<0.15"]);
+    let mut lint = Command::new(place.join("python/bin/ruff"));
+    lint.args(["check", "--no-cache", "--extend-select=ANN,B", "packaging/helm/test"]);
+    tally.note("chart", succeeds(&mut lint));
     let path = format!("{}:{}", std::env::var("PATH").unwrap_or_default(), helm_folder.display());
     let mut test = Command::new(place.join("python/bin/python"));
     test.args(["-B", "packaging/helm/test/run.py", NODE]).env("PATH", path);
