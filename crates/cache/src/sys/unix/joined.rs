@@ -5,7 +5,7 @@ use std::os::fd::AsRawFd;
 
 use crate::zero_copy::FileRange;
 
-/// A read-only mapping of several ranges. As for [`super::mapping::Mapping`], reading its bytes reads the file.
+/// A read-only mapping of several ranges. As for `Mapping`, reading its bytes reads the file.
 #[derive(Debug)]
 pub(crate) struct Joined {
     start: *mut libc::c_void,
