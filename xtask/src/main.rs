@@ -1,5 +1,6 @@
 //! Commands for developers: `cargo xtask test|tidy|stress|soak|ratchet|bench|dist`.
 #![forbid(unsafe_code)]
+mod bench;
 mod digest;
 mod dist;
 mod ratchet;
@@ -12,7 +13,7 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use clap::builder::PossibleValuesParser;
-use clap::{Parser, Subcommand, ValueEnum};
+use clap::{Parser, Subcommand};
 use test::Level;
 
 #[derive(Debug, Parser)]
@@ -90,44 +91,11 @@ enum Task {
     Bench {
         /// The benchmark to run
         #[arg(value_enum, default_value = "all")]
-        what: Bench,
+        what: bench::Benchmark,
         /// Passed on to the benchmark. For `node`: names of parts, `--binary PATH`, `--docs` and more (bench/README.md)
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-}
-
-#[derive(Debug, Clone, Copy, ValueEnum)]
-enum Bench {
-    /// Lookups, beside foyer and cacache
-    Lookup,
-    /// The node's whole workloads, hits, misses, ranges and stores, beside nginx, Traffic Server and Varnish; as root
-    #[value(aliases = ["http", "proxy"])]
-    Node,
-    /// Hot hits while cold objects are read from a slow disk, beside nginx and Varnish; as root
-    Cold,
-    /// 1.5 million small objects: memory, restart, lists and purges
-    Keys,
-    /// A model of 4 GiB behind a mirror: eight clients at once, a second pull, the cost of verification, and a cold pull from a slow origin
-    Mirror,
-    /// Acquiring and releasing buffers, beside malloc, mimalloc and other pools
-    Pool,
-    /// Serialising, building and parsing packets, and their checksums, beside etherparse, smoltcp and pnet
-    Packet,
-    /// UDP packets a second, beside iperf3; as root
-    Udp,
-    /// Encoding and reading events, beside JSON, postcard and prost
-    Codec,
-    /// Events to many subscribers, beside Bun, ws, tokio-tungstenite and axum
-    Feed,
-    /// Appending to a Raft log, beside redb and fjall
-    Log,
-    /// Raft messages, beside protobuf, prost, tokio-util's codec and tonic
-    Wire,
-    /// Committed writes and replicated objects of three nodes, beside etcd
-    Cluster,
-    /// All of them
-    All,
 }
 
 fn main() -> ExitCode {
@@ -156,7 +124,7 @@ fn main() -> ExitCode {
         Task::Soak(options) => soak::run(&options).failures.is_empty(),
         Task::Ratchet(options) => matches!(test::count_requests(options), ratchet::Outcome::Passed),
         Task::Dist(options) => dist::run(&options),
-        Task::Bench { what, arguments } => bench(what, &arguments),
+        Task::Bench { what, arguments } => bench::run(what, &arguments),
     };
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
@@ -176,59 +144,4 @@ fn build_command(program: &str) -> Command {
         }
     }
     command
-}
-
-/// Where the JavaScript libraries for comparison are installed.
-const RIVALS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/bench-js");
-
-/// Installs Bun and ws from npm. If that fails, the benchmark leaves them out.
-fn install_rivals() {
-    println!("installing bun and ws into {RIVALS} (npm install)");
-    let made = std::fs::create_dir_all(RIVALS);
-    let packages = ["install", "--no-audit", "--no-fund", "--prefix", RIVALS, "bun@1.4", "ws@8"];
-    if made.is_err() || !Command::new("npm").args(packages).status().is_ok_and(|s| s.success()) {
-        println!("npm did not install them; they are left out");
-    }
-}
-
-fn bench(what: Bench, arguments: &[String]) -> bool {
-    let bins: &[&str] = match what {
-        Bench::Lookup => &["lookup"],
-        Bench::Node => &["node"],
-        Bench::Cold => &["cold"],
-        Bench::Keys => &["keys"],
-        Bench::Mirror => &["mirror"],
-        Bench::Pool => &["pool"],
-        Bench::Packet => &["packet"],
-        Bench::Udp => &["udp"],
-        Bench::Codec => &["codec"],
-        Bench::Feed => &["feed"],
-        Bench::Log => &["log"],
-        Bench::Wire => &["wire"],
-        Bench::Cluster => &["cluster"],
-        Bench::All => &[
-            "lookup", "node", "cold", "keys", "mirror", "pool", "packet", "udp", "codec", "feed",
-            "log", "wire", "cluster",
-        ],
-    };
-    if bins.contains(&"feed") {
-        install_rivals();
-    }
-    // The measured node. The other programs are built in a workspace of their own.
-    let build = || cargo().args(["build", "--release", "--package", "straightway"]).status();
-    (arguments.iter().any(|argument| argument == "--binary")
-        || build().is_ok_and(|status| status.success()))
-        && bins.iter().all(|bin| {
-            // These need none of the Rust libraries for comparison, which take long to build.
-            let is_server = ["node", "cold", "keys", "mirror"].contains(bin);
-            let manifest = if is_server { "bench/servers/Cargo.toml" } else { "bench/Cargo.toml" };
-            let run = ["run", "--release", "--target-dir", "bench/target", "--manifest-path"];
-            let run = run.into_iter().chain([manifest, "--bin", bin, "--"]);
-            cargo()
-                .args(run)
-                .args(arguments)
-                .env("BENCH_JS", RIVALS)
-                .status()
-                .is_ok_and(|status| status.success())
-        })
 }

@@ -11,7 +11,7 @@ use crate::Processes;
 use crate::load::Target;
 
 fn serve(folder: &Path, name: &str, how: &[&str]) -> (Child, String, String) {
-    let built = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/release/straightway");
+    let built = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/straightway");
     let binary = std::env::var("STRAIGHTWAY").unwrap_or_else(|_| built.to_owned());
     let mut child = Command::new(binary)
         .args(["serve", "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--size", "1GiB", "--node-name", name])
@@ -56,7 +56,7 @@ pub async fn cluster(folder: &Path) -> (Processes, Target) {
     let mut processes = Processes(vec![first]);
     let mut nodes = vec![(data, admin.clone())];
     for n in 1..3 {
-        let binary = concat!(env!("CARGO_MANIFEST_DIR"), "/../target/release/straightway");
+        let binary = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/straightway");
         let binary = std::env::var("STRAIGHTWAY").unwrap_or_else(|_| binary.to_owned());
         let told = Command::new(binary).args(["--admin-url", &admin, "cluster", "ticket", "--json"]).output().expect("a ticket");
         let told: serde_json::Value = serde_json::from_slice(&told.stdout).expect("JSON");
