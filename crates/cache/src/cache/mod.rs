@@ -8,6 +8,7 @@ pub(crate) mod memory;
 mod renew;
 pub(crate) mod retain;
 pub(crate) mod send;
+pub(crate) mod transfer;
 mod warmed;
 
 use std::io;
@@ -19,6 +20,7 @@ use bytes::Bytes;
 use futures_core::Stream;
 use straightway_buffer::{LargeBufferPool, Reason};
 
+use crate::cache::transfer::Transfers;
 use crate::check::presence::{Place, Presence};
 use crate::config::CacheBuilder;
 use crate::device::CacheFile;
@@ -57,6 +59,7 @@ struct OpenCache {
     threads: Threads,
     info: CacheInfo,
     place: Arc<Place>,
+    transfers: Transfers,
 }
 
 impl CacheBuilder {
@@ -118,7 +121,9 @@ impl RawDiskCache {
     pub(crate) fn start(opened: Opened) -> Result<Self, CacheError> {
         let Opened { engine, place, queues, info, scrub_rate } = opened;
         let threads = Threads::start(&engine, queues, scrub_rate)?;
-        Ok(Self(Arc::new(OpenCache { engine, threads, info, place: Arc::new(place) })))
+        let place = Arc::new(place);
+        let transfers = Transfers::default();
+        Ok(Self(Arc::new(OpenCache { engine, threads, info, place, transfers })))
     }
 
     /// Stores `data` under `key`.

@@ -239,7 +239,7 @@ impl RawDiskCache {
     }
 
     /// The first slice that lies in the mapping, and its part that is sent next.
-    pub(crate) fn first_mapped(&self, slices: &[IoSlice<'_>]) -> Option<(usize, FileRange)> {
+    fn first_mapped(&self, slices: &[IoSlice<'_>]) -> Option<(usize, FileRange)> {
         self.first_mapped_within(slices, PART_BYTES)
     }
 
@@ -257,7 +257,7 @@ impl RawDiskCache {
 }
 
 /// Sends the slices before the one at `index`, and of that one as much as `part` says.
-pub(crate) fn send_part(
+fn send_part(
     reads: &ReadSide,
     socket: BorrowedFd<'_>,
     slices: &[IoSlice<'_>],
@@ -330,6 +330,6 @@ impl FromDisk {
     }
 }
 
-pub(crate) fn is_passing(error: &io::Error) -> bool {
+fn is_passing(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }

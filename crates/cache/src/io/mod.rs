@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 pub(crate) mod pool;
 pub(crate) mod probe;
+pub(crate) mod reactor;
 pub(crate) mod stall;
 pub(crate) mod standard;
 pub(crate) mod uring;

@@ -1,9 +1,12 @@
 //! Sending to a socket, and waiting for room in it.
-use std::io::{self, IoSlice, PipeReader, PipeWriter};
-use std::os::fd::BorrowedFd;
+use std::io::{self, IoSlice};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, poll};
+use mio::unix::SourceFd;
+use mio::{Interest, Registry, Token};
 use rustix::fs::OFlags;
+use rustix::net::sockopt::{self, Timeout};
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 
 /// Sends slices as one message. `more`: others follow at once, so that the system does not send a short packet.
@@ -28,29 +31,60 @@ const FLAG_NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
 #[cfg(target_vendor = "apple")]
 const FLAG_NO_SIGNAL: SendFlags = SendFlags::empty();
 
-/// Whether calls on the socket may wait.
-pub(crate) fn is_blocking(socket: BorrowedFd<'_>) -> io::Result<bool> {
-    Ok(!rustix::fs::fcntl_getfl(socket)?.contains(OFlags::NONBLOCK))
+/// Whether a send may wait for room in the socket. `sendfile` has no flag against that, and macOS ignores the one of `sendmsg`.
+pub(crate) fn may_wait(socket: BorrowedFd<'_>, by_sendfile: bool) -> io::Result<bool> {
+    let lacks_flag = by_sendfile || cfg!(any(not(target_os = "linux"), straightway_fallback));
+    Ok(lacks_flag && !rustix::fs::fcntl_getfl(socket)?.contains(OFlags::NONBLOCK))
 }
 
-/// Dropping it ends the waits of its [`Waiter`].
-pub(crate) type Canceller = PipeWriter;
+/// Calls `send` while the socket has the shortest send timeout. Linux rounds it up to a timer tick.
+pub(crate) fn with_least_timeout(
+    socket: BorrowedFd<'_>,
+    send: impl FnOnce() -> io::Result<usize>,
+) -> io::Result<usize> {
+    let timeout = sockopt::socket_timeout(socket, Timeout::Send)?;
+    sockopt::set_socket_timeout(socket, Timeout::Send, Some(Duration::from_micros(1)))?;
+    let sent = send();
+    sockopt::set_socket_timeout(socket, Timeout::Send, timeout)?;
+    sent
+}
 
-/// Waits for sockets until it is cancelled.
-pub(crate) struct Waiter(PipeReader);
+/// A socket whose room is reported to a [`mio::Poll`] until this is dropped.
+pub(crate) struct Registration<'a> {
+    registry: &'a Registry,
+    socket: BorrowedFd<'a>,
+    /// Registered in place of `socket` if another transfer waits for that, because epoll takes a descriptor only once.
+    duplicate: Option<OwnedFd>,
+}
 
-impl Waiter {
-    pub(crate) fn new() -> io::Result<(Self, Canceller)> {
-        io::pipe().map(|(reader, writer)| (Self(reader), writer))
+impl<'a> Registration<'a> {
+    pub(crate) fn new(
+        registry: &'a Registry,
+        socket: BorrowedFd<'a>,
+        token: Token,
+    ) -> io::Result<Self> {
+        let register = |raw| registry.register(&mut SourceFd(&raw), token, Interest::WRITABLE);
+        // kqueue would replace the other transfer's registration without an error.
+        let is_registered = cfg!(target_os = "linux")
+            && match register(socket.as_raw_fd()) {
+                Ok(()) => true,
+                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => false,
+                Err(error) => return Err(error),
+            };
+        if is_registered {
+            return Ok(Self { registry, socket, duplicate: None });
+        }
+        let duplicate = socket.try_clone_to_owned()?;
+        register(duplicate.as_raw_fd())?;
+        Ok(Self { registry, socket, duplicate: Some(duplicate) })
     }
+}
 
-    /// Waits until the socket takes bytes; `false`: the wait was cancelled.
-    pub(crate) fn wait_for_room(&self, socket: BorrowedFd<'_>) -> io::Result<bool> {
-        // Nothing is written to the pipe, but macOS reports a hang-up only if some event is asked for.
-        let mut ends = [PollFd::new(&socket, PollFlags::OUT), PollFd::new(&self.0, PollFlags::IN)];
-        match poll(&mut ends, None) {
-            Ok(_) | Err(rustix::io::Errno::INTR) => Ok(ends[1].revents().is_empty()),
-            Err(error) => Err(error.into()),
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        let raw = self.duplicate.as_ref().map_or(self.socket.as_raw_fd(), AsRawFd::as_raw_fd);
+        if let Err(error) = self.registry.deregister(&mut SourceFd(&raw)) {
+            tracing::debug!(%error, "a socket could not be deregistered");
         }
     }
 }

@@ -1,12 +1,9 @@
 //! Sending to a socket, and waiting for room in it.
 use std::io::{self, IoSlice};
 use std::os::windows::io::BorrowedSocket;
-use std::sync::{Arc, Weak};
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-
-/// The time after which a wait notices that it was cancelled. `WSAPoll` takes no pipe that could wake it.
-const POLL_TIMEOUT: Timespec = Timespec { tv_sec: 0, tv_nsec: 20_000_000 };
+use mio::net::TcpStream;
+use mio::{Interest, Registry, Token};
 
 /// Waits if the socket is blocking, because Windows has no flag against that.
 pub(crate) fn send_slices(
@@ -18,27 +15,40 @@ pub(crate) fn send_slices(
 }
 
 /// Windows does not tell, so any socket may be blocking.
-pub(crate) fn is_blocking(_: BorrowedSocket<'_>) -> io::Result<bool> {
+pub(crate) fn may_wait(_: BorrowedSocket<'_>, _by_sendfile: bool) -> io::Result<bool> {
     Ok(true)
 }
 
-pub(crate) type Canceller = Arc<()>;
+/// Sets no timeout, because a socket cannot be used any more after a send has timed out.
+pub(crate) fn with_least_timeout(
+    _: BorrowedSocket<'_>,
+    send: impl FnOnce() -> io::Result<usize>,
+) -> io::Result<usize> {
+    send()
+}
 
-pub(crate) struct Waiter(Weak<()>);
+pub(crate) struct Registration<'a> {
+    registry: &'a Registry,
+    /// mio registers only sockets that it owns.
+    duplicate: TcpStream,
+}
 
-impl Waiter {
-    pub(crate) fn new() -> io::Result<(Self, Canceller)> {
-        let canceller = Arc::new(());
-        Ok((Self(Arc::downgrade(&canceller)), canceller))
+impl<'a> Registration<'a> {
+    pub(crate) fn new(
+        registry: &'a Registry,
+        socket: BorrowedSocket<'a>,
+        token: Token,
+    ) -> io::Result<Self> {
+        let mut duplicate = TcpStream::from_std(socket.try_clone_to_owned()?.into());
+        registry.register(&mut duplicate, token, Interest::WRITABLE)?;
+        Ok(Self { registry, duplicate })
     }
+}
 
-    pub(crate) fn wait_for_room(&self, socket: BorrowedSocket<'_>) -> io::Result<bool> {
-        loop {
-            let ready = poll(&mut [PollFd::new(&socket, PollFlags::OUT)], Some(&POLL_TIMEOUT))?;
-            let is_wanted = self.0.strong_count() > 0;
-            if ready > 0 || !is_wanted {
-                return Ok(is_wanted);
-            }
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = self.registry.deregister(&mut self.duplicate) {
+            tracing::debug!(%error, "a socket could not be deregistered");
         }
     }
 }

@@ -1,0 +1,255 @@
+//! Sends a whole object to a socket from the caller's task.
+//!
+//! No thread belongs to a transfer. The task sends by [`RawDiskCache::try_send`], the pool for blocking I/O reads and verifies, and the
+//! [`Reactor`] reports room in the socket.
+use std::io::{self, IoSlice};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::{Buf, Bytes};
+use parking_lot::Mutex;
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::fd::BorrowedFd;
+use rustix::net::sockopt;
+use straightway_buffer::Reason;
+
+use crate::cache::RawDiskCache;
+use crate::cache::send::PART_BYTES;
+use crate::error::CacheError;
+use crate::io::reactor::Reactor;
+use crate::read::Object;
+use crate::sys::socket::{may_wait, with_least_timeout};
+use crate::zero_copy::ReadPath;
+
+/// Bytes that are copied at a time: the largest pooled buffer.
+const COPY_BYTES: u64 = 64 * 1024;
+/// A writable socket takes this many bytes, however small its buffer is.
+const LEAST_ROOM_BYTES: usize = 1024;
+/// How long blocking sockets get no `sendfile` after one has made it wait.
+const SENDFILE_PAUSE: Duration = Duration::from_secs(1);
+/// The failed operation in errors.
+pub(crate) const SENDING: &str = "sending an object";
+
+/// The state that the transfers of a cache share.
+#[derive(Debug, Default)]
+pub(super) struct Transfers {
+    /// Started when a socket is full for the first time.
+    reactor: Mutex<Option<Arc<Reactor>>>,
+    /// When `sendfile` last waited for a blocking socket.
+    last_wait: Mutex<Option<Instant>>,
+}
+
+impl Transfers {
+    async fn writable(&self, socket: BorrowedFd<'_>) -> io::Result<()> {
+        let reactor = match &mut *self.reactor.lock() {
+            Some(reactor) => reactor.clone(),
+            none => none.insert(Arc::new(Reactor::start()?)).clone(),
+        };
+        reactor.writable(socket).await
+    }
+
+    /// A wait holds up the caller's thread for one timer tick. Its cause, such as the system's limit on memory for TCP, may affect
+    /// thousands of sockets at once, so the pause applies to all of them.
+    fn is_sendfile_paused(&self) -> bool {
+        self.last_wait.lock().is_some_and(|wait| wait.elapsed() < SENDFILE_PAUSE)
+    }
+}
+
+/// One object on its way to one socket.
+pub(super) struct Transfer<'a> {
+    cache: &'a RawDiskCache,
+    object: Object,
+    socket: BorrowedFd<'a>,
+    way: ReadPath,
+    sent: u64,
+    /// A verified copy of the next bytes, or empty.
+    copy: Bytes,
+    /// Of the sent bytes, those that left by [`ReadPath::Sendfile`].
+    sendfile_bytes: u64,
+    /// Of the sent bytes, those that left by [`ReadPath::Mapped`].
+    mapped_bytes: u64,
+}
+
+impl<'a> Transfer<'a> {
+    pub(super) fn new(cache: &'a RawDiskCache, object: Object, socket: BorrowedFd<'a>) -> Self {
+        Self {
+            cache,
+            object,
+            socket,
+            way: way_of(cache),
+            sent: 0,
+            copy: Bytes::new(),
+            sendfile_bytes: 0,
+            mapped_bytes: 0,
+        }
+    }
+
+    /// Sends the body, and returns its length.
+    pub(super) async fn run(mut self) -> Result<u64, CacheError> {
+        let cache = self.cache;
+        let failed = |source| cache.io_error(SENDING, source);
+        while self.sent < self.object.len() {
+            match self.send_next().await? {
+                Ok(bytes) => {
+                    self.sent += bytes as u64;
+                    if self.sent < self.object.len() {
+                        // A peer that keeps up never makes this task wait.
+                        tokio::task::yield_now().await;
+                    }
+                }
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    cache.0.transfers.writable(self.socket).await.map_err(failed)?;
+                }
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(failed(error)),
+            }
+        }
+        self.record();
+        Ok(self.sent)
+    }
+
+    /// Sends some of the next bytes. The outer error is that of reading, and the inner one that of the socket.
+    async fn send_next(&mut self) -> Result<io::Result<usize>, CacheError> {
+        if self.copy.is_empty() {
+            if let Some(mapped) = self.verified_slice().await? {
+                return Ok(self.send_mapped(&mapped));
+            }
+            self.copy = self.object.read(self.next(COPY_BYTES), Reason::SmallRead).await?;
+        }
+        Ok(self.send(&self.copy, ReadPath::Pread).inspect(|bytes| self.copy.advance(*bytes)))
+    }
+
+    /// The next bytes in the mapping, if they may be sent before the next `await`. `None`: they have to be copied, because pages are not
+    /// tracked here, or because the system has dropped them again right after the read.
+    async fn verified_slice(&self) -> Result<Option<Bytes>, CacheError> {
+        if self.way == ReadPath::Pread {
+            return Ok(None);
+        }
+        let next = self.next(PART_BYTES as u64);
+        if !self.object.is_ready(next.clone()) {
+            self.object.prepare(next.clone()).await?;
+            if !self.object.is_ready(next.clone()) {
+                return Ok(None);
+            }
+        }
+        Ok(self.object.slices().and_then(|slices| slices.slice(next)))
+    }
+
+    /// The next range to send, inside one window.
+    fn next(&self, most_bytes: u64) -> Range<u64> {
+        self.sent..self.object.window_at(self.sent).end.min(self.sent + most_bytes)
+    }
+
+    fn send_mapped(&mut self, mapped: &[u8]) -> io::Result<usize> {
+        let by_reference = self.way == ReadPath::Sendfile
+            && !(self.cache.0.transfers.is_sendfile_paused() && may_wait(self.socket, true)?);
+        if by_reference {
+            self.send(mapped, ReadPath::Sendfile)
+                .inspect(|sent| self.sendfile_bytes += *sent as u64)
+        } else {
+            self.send(mapped, ReadPath::Mapped).inspect(|sent| self.mapped_bytes += *sent as u64)
+        }
+    }
+
+    /// Sends some of the bytes, or fails with [`io::ErrorKind::WouldBlock`], whether the socket is blocking or not.
+    fn send(&self, bytes: &[u8], way: ReadPath) -> io::Result<usize> {
+        let send = |bytes| self.cache.try_send(self.socket, &[IoSlice::new(bytes)], way);
+        if !may_wait(self.socket, way == ReadPath::Sendfile)? {
+            return send(bytes);
+        }
+        // `O_NONBLOCK` is not set for the call, because it would also fail the reads of other threads.
+        let offered = bytes.len().min(room_bytes(self.socket)?);
+        let sent = with_least_timeout(self.socket, || send(&bytes[..offered]));
+        let has_waited = match &sent {
+            Ok(sent) => *sent < offered,
+            Err(error) => error.kind() == io::ErrorKind::WouldBlock,
+        };
+        if has_waited {
+            *self.cache.0.transfers.last_wait.lock() = Some(Instant::now());
+        }
+        sent
+    }
+
+    /// Counts the transfer under each way that it took. Copies were counted when they were read.
+    fn record(&self) {
+        let is_empty = self.object.is_empty();
+        for (way, bytes) in
+            [(ReadPath::Sendfile, self.sendfile_bytes), (ReadPath::Mapped, self.mapped_bytes)]
+        {
+            if bytes > 0 || is_empty && way == self.way {
+                self.cache.record(way, bytes);
+            }
+        }
+    }
+}
+
+/// How bytes reach a socket.
+fn way_of(cache: &RawDiskCache) -> ReadPath {
+    if !cache.engine().reads.tracks_pages() {
+        return ReadPath::Pread;
+    }
+    let by_reference = cache.info().sendfile && cache.zero_copy().config().enable_sendfile;
+    if by_reference { ReadPath::Sendfile } else { ReadPath::Mapped }
+}
+
+/// The bytes that a socket is expected to take without a wait. Fails with [`io::ErrorKind::WouldBlock`] if it is full.
+///
+/// A writable socket has a third of its buffer free, unless `TCP_NOTSENT_LOWAT` or a lack of memory limits it further.
+fn room_bytes(socket: BorrowedFd<'_>) -> io::Result<usize> {
+    let buffer_bytes = sockopt::socket_send_buffer_size(socket)?;
+    if poll(&mut [PollFd::new(&socket, PollFlags::OUT)], Some(&Timespec::default()))? == 0 {
+        return Err(io::ErrorKind::WouldBlock.into());
+    }
+    Ok((buffer_bytes / 4).max(LEAST_ROOM_BYTES))
+}
+
+#[cfg(test)]
+#[cfg(all(target_os = "linux", not(straightway_fallback), not(miri), not(loom)))]
+mod tests {
+    use std::io::Read;
+    use std::os::unix::net::UnixStream;
+
+    use straightway_testing::{flip_on_disk, random_bytes};
+
+    use super::*;
+
+    async fn send(cache: &RawDiskCache) -> (Result<Option<u64>, CacheError>, Vec<u8>) {
+        let (mut reader, writer) = UnixStream::pair().expect("two sockets");
+        let received = std::thread::spawn(move || {
+            let mut bytes = Vec::new();
+            reader.read_to_end(&mut bytes).map(|_| bytes)
+        });
+        let sent = cache.sendfile_to_socket("k", writer).await;
+        (sent, received.join().expect("ended").expect("read"))
+    }
+
+    #[tokio::test]
+    async fn without_a_page_map_every_body_is_copied_and_later_damage_is_found() {
+        crate::sys::page_map::IS_MISSING.set(true);
+        for len in [300, 100_000, 1_500_000] {
+            let dir = tempfile::tempdir().expect("a folder");
+            let (path, body) = (dir.path().join("cache"), random_bytes(1, len));
+            let opened =
+                crate::open::open(RawDiskCache::builder(&path).size(16 << 20), |file| file);
+            let cache = RawDiskCache::start(opened.expect("opens")).expect("starts");
+            cache.store("k", body.clone().into()).await.expect("stored");
+            let object = cache.open("k").await.expect("looked up").expect("found");
+            let last = object.len() - 1..object.len();
+            object.prepare(last.clone()).await.expect("sound");
+            assert!(!object.is_ready(last.clone()), "{len}");
+            assert!((0..200).all(|_| object.way_to_send(object.len(), false) == ReadPath::Pread));
+            assert!(send(&cache).await.1 == body, "{len}");
+            let stats = cache.zero_copy_stats().await;
+            assert_eq!((stats.bytes_copied, stats.bytes_served), (object.len(), object.len()));
+
+            let place = cache.locate(&object.slice(last.clone()).expect("mapped"));
+            let _writer = flip_on_disk(&path, place.expect("in the file").offset);
+            let (sent, received) = send(&cache).await;
+            assert!(matches!(sent, Err(CacheError::Corrupt { .. })), "{len} {sent:?}");
+            assert!(received.len() < len && body.starts_with(&received), "{len}");
+            let read = object.read(last, Reason::SmallRead).await;
+            assert!(matches!(read, Err(CacheError::Corrupt { .. })), "{len} {read:?}");
+        }
+    }
+}

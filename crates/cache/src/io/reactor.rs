@@ -1,0 +1,132 @@
+//! One thread that waits for room in any number of sockets.
+//!
+//! The reactor of the caller's runtime cannot do this. The runtime may have none, and its reactor refuses a socket that tokio has
+//! registered already, so each transfer would need a second descriptor.
+use std::collections::HashMap;
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::thread::JoinHandle;
+
+use mio::{Events, Poll, Registry, Token, Waker};
+use parking_lot::Mutex;
+use rustix::fd::BorrowedFd;
+use tokio::sync::oneshot;
+
+use crate::sys::socket::Registration;
+
+/// The event that ends the thread.
+const STOP: Token = Token(0);
+/// Limit on the events that one system call returns.
+const MOST_EVENTS: usize = 256;
+
+/// The thread and its sockets. Dropping it ends the thread.
+#[derive(Debug)]
+pub(crate) struct Reactor {
+    registry: Registry,
+    shared: Arc<Shared>,
+    next_token: AtomicUsize,
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Debug)]
+struct Shared {
+    /// One entry for each unfinished [`Reactor::writable`]. `None`: the thread has ended.
+    waiting: Mutex<Option<HashMap<Token, oneshot::Sender<()>>>>,
+    stop: Waker,
+}
+
+impl Reactor {
+    pub(crate) fn start() -> io::Result<Self> {
+        let poll = Poll::new()?;
+        let registry = poll.registry().try_clone()?;
+        let stop = Waker::new(&registry, STOP)?;
+        let shared = Arc::new(Shared { waiting: Mutex::new(Some(HashMap::new())), stop });
+        let thread = std::thread::Builder::new().name("sw-sockets".to_owned()).spawn({
+            let shared = shared.clone();
+            move || {
+                if let Err(error) = shared.dispatch(poll) {
+                    tracing::error!(%error, "waiting for sockets failed, so transfers to full sockets fail");
+                }
+                let _unanswered = shared.waiting.lock().take();
+            }
+        })?;
+        Ok(Self {
+            registry,
+            shared,
+            next_token: AtomicUsize::new(STOP.0 + 1),
+            thread: Some(thread),
+        })
+    }
+
+    /// Waits until the socket has room or has failed. Cancel-safe.
+    pub(crate) async fn writable(&self, socket: BorrowedFd<'_>) -> io::Result<()> {
+        let ended = || io::Error::other("the thread that waits for sockets has ended");
+        let token = self.new_token();
+        let (notify, notified) = oneshot::channel();
+        self.shared.waiting.lock().as_mut().ok_or_else(ended)?.insert(token, notify);
+        let _entry = Entry { shared: &self.shared, token };
+        // Registering reports room that the socket has already, so no event is lost since the failed send.
+        let _registration = Registration::new(&self.registry, socket, token)?;
+        notified.await.map_err(|_| ended())
+    }
+
+    fn new_token(&self) -> Token {
+        loop {
+            // The counter can wrap where it has 32 bits.
+            let token = Token(self.next_token.fetch_add(1, Ordering::Relaxed));
+            if token != STOP {
+                return token;
+            }
+        }
+    }
+}
+
+impl Drop for Reactor {
+    fn drop(&mut self) {
+        // A task that the thread wakes may drop the last clone of the cache, and a thread cannot wait for itself.
+        if self.shared.stop.wake().is_ok()
+            && let Some(thread) = self.thread.take()
+            && thread.thread().id() != std::thread::current().id()
+        {
+            drop(thread.join());
+        }
+    }
+}
+
+impl Shared {
+    /// Notifies the waiting transfers until [`STOP`] arrives.
+    fn dispatch(&self, mut poll: Poll) -> io::Result<()> {
+        let mut events = Events::with_capacity(MOST_EVENTS);
+        loop {
+            match poll.poll(&mut events, None) {
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                polled => polled?,
+            }
+            for event in &events {
+                if event.token() == STOP {
+                    return Ok(());
+                }
+                if let Some(notify) = self.remove(event.token()) {
+                    let _was_cancelled = notify.send(());
+                }
+            }
+        }
+    }
+
+    fn remove(&self, token: Token) -> Option<oneshot::Sender<()>> {
+        self.waiting.lock().as_mut()?.remove(&token)
+    }
+}
+
+/// Removes a cancelled wait from [`Shared::waiting`].
+struct Entry<'a> {
+    shared: &'a Shared,
+    token: Token,
+}
+
+impl Drop for Entry<'_> {
+    fn drop(&mut self) {
+        self.shared.remove(self.token);
+    }
+}
