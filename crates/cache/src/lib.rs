@@ -21,6 +21,7 @@
 mod cache;
 mod check;
 mod clock;
+pub mod compat;
 mod config;
 mod device;
 mod disks;

@@ -1,4 +1,4 @@
-//! Second forms of the API, under names that the design documents use.
+//! Second forms of the API, under names that the design documents use. [`crate::compat`] has those whose shapes differ.
 //!
 //! Programs written to these names keep working. The cache itself does not need them: [`RawDiskCache::open`] returns an
 //! [`Object`], which does all of this and more.

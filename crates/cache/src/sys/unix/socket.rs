@@ -1,6 +1,6 @@
 //! Sending to a socket, and waiting for room in it.
 use std::io::{self, IoSlice};
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::time::Duration;
 
 use mio::unix::SourceFd;
@@ -30,6 +30,20 @@ const FLAG_NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
 /// std and tokio set `SO_NOSIGPIPE` on their sockets instead.
 #[cfg(target_vendor = "apple")]
 const FLAG_NO_SIGNAL: SendFlags = SendFlags::empty();
+
+/// A duplicate of a socket that is known only by its number. The caller must keep that descriptor open during the call.
+pub(crate) fn duplicate_raw(raw: RawFd) -> io::Result<OwnedFd> {
+    if raw < 0 {
+        return Err(rustix::io::Errno::BADF.into());
+    }
+    // SAFETY: the number is not -1, and the borrow ends with this call. That the descriptor is open and the caller's cannot be checked: it
+    // is the documented contract of `compat::RawDiskCache::sendfile_to_socket`. A breach cannot corrupt memory. getsockopt(2) fails with
+    // EBADF for a closed descriptor and with ENOTSOCK for a file, mapped or not, and the original is never closed.
+    let socket = unsafe { BorrowedFd::borrow_raw(raw) };
+    // Before duplicating, because closing the duplicate of a file would release the process's record locks on it.
+    sockopt::socket_type(socket)?;
+    socket.try_clone_to_owned()
+}
 
 /// Whether a send may wait for room in the socket. `sendfile` has no flag against that, and macOS ignores the one of `sendmsg`.
 pub(crate) fn may_wait(socket: BorrowedFd<'_>, by_sendfile: bool) -> io::Result<bool> {

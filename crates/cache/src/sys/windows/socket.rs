@@ -1,6 +1,6 @@
 //! Sending to a socket, and waiting for room in it.
 use std::io::{self, IoSlice};
-use std::os::windows::io::BorrowedSocket;
+use std::os::windows::io::{BorrowedSocket, OwnedSocket, RawSocket};
 
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
@@ -12,6 +12,15 @@ pub(crate) fn send_slices(
     _more: bool,
 ) -> io::Result<usize> {
     socket2::SockRef::from(&socket).send_vectored(slices)
+}
+
+pub(crate) fn duplicate_raw(raw: RawSocket) -> io::Result<OwnedSocket> {
+    if raw >= usize::MAX as RawSocket {
+        return Err(rustix::io::Errno::NOTSOCK.into());
+    }
+    // SAFETY: the number is not `INVALID_SOCKET`, and the borrow ends with this call. That the socket is open and the caller's is the
+    // documented contract of `compat::RawDiskCache::sendfile_to_socket`. `WSADuplicateSocketW` fails for any other kind of handle.
+    unsafe { BorrowedSocket::borrow_raw(raw) }.try_clone_to_owned()
 }
 
 /// Windows does not tell, so any socket may be blocking.
