@@ -2,16 +2,17 @@
 //! --example zero_copy_example`. Each printed claim is checked first.
 use bytes::{Bytes, BytesMut};
 use raft::prelude::{Entry, Message, MessageType as RaftType};
-use straightway_wire::raft::{deserialize_raft_message_fast, serialize_raft_message_fast};
-use straightway_wire::raft_utils::{
+use straightway_wire::compat::raft_utils::{
     create_heartbeat_message, create_raft_rpc_request, is_heartbeat_message, should_stream_message,
 };
-use straightway_wire::{
-    ChunkWriter, FrameParser, LARGE_MESSAGE_THRESHOLD, Limits, MessageHeader, MessageParser,
-    MessageType, RpcResponse, Segments, WireError, ZeroCopyMessage, encode_frame,
-    read_message_zero_copy, serialize_header_zero_copy, serialize_payload_zero_copy,
-    write_message_zero_copy,
+use straightway_wire::compat::{
+    LARGE_MESSAGE_THRESHOLD, MessageHeader, MessageType, RaftProtocolHandler, RpcResponse,
+    WireError, ZeroCopyMessage, read_message_zero_copy, serialize_header_zero_copy,
+    serialize_payload_zero_copy, write_message_zero_copy,
 };
+use straightway_wire::raft::{deserialize_raft_message_fast, serialize_raft_message_fast};
+use straightway_wire::{ChunkWriter, FrameParser, Limits, MessageParser, Segments, encode_frame};
+use tokio::sync::mpsc;
 
 /// Runs all parts.
 #[tokio::main(flavor = "current_thread")]
@@ -21,7 +22,8 @@ async fn main() -> Result<(), WireError> {
     frames()?;
     raft()?;
     chunks()?;
-    streams().await
+    streams().await?;
+    handler().await
 }
 
 fn messages() {
@@ -72,16 +74,23 @@ fn frames() -> Result<(), WireError> {
     Ok(())
 }
 
-fn raft() -> Result<(), WireError> {
+fn append() -> Message {
     let entry = Entry { index: 8, term: 3, data: vec![7; 3000].into(), ..Entry::default() };
     let mut message = Message { from: 1, to: 2, term: 3, ..Message::default() };
     message.set_msg_type(RaftType::MsgAppend);
-    message.set_entries(vec![entry].into());
+    message.mut_entries().push(entry);
+    message
+}
+
+fn raft() -> Result<(), WireError> {
+    let message = append();
     let bytes = serialize_raft_message_fast(&message)?;
     let back = deserialize_raft_message_fast(bytes.clone())?;
     assert_eq!(back, message);
-    assert!(bytes.as_ptr_range().contains(&back.entries[0].data.as_ptr()));
-    println!("a Raft message of {} bytes: its entry is a slice of them", bytes.len());
+    // It is a copy if raft-rs is built with prost, which keeps the data in a `Vec`.
+    let is_slice = bytes.as_ptr_range().contains(&back.entries[0].data.as_ptr());
+    let entry = if is_slice { "a slice of them" } else { "a copy" };
+    println!("a Raft message of {} bytes: its entry is {entry}", bytes.len());
 
     let request = create_raft_rpc_request(&message, Some([9; 16]))?;
     assert!(!should_stream_message(&request));
@@ -129,6 +138,18 @@ async fn streams() -> Result<(), WireError> {
     let (header, back) = read?;
     assert_eq!(back, payload);
     println!("{} bytes through a pipe of 16 KiB", header.payload_len);
+    Ok(())
+}
+
+async fn handler() -> Result<(), WireError> {
+    let (mut send, mut peer) = tokio::io::duplex(1024);
+    let (raft_rx_tx, mut raft_rx) = mpsc::unbounded_channel();
+    let request = create_raft_rpc_request(&append(), Some([9; 16]))?;
+    RaftProtocolHandler::process_message_zero_copy(&mut send, request, raft_rx_tx).await?;
+    assert_eq!(raft_rx.recv().await, Some((1, append())));
+    let (_, answer) = read_message_zero_copy(&mut peer).await?;
+    assert!(RpcResponse::decode(&answer)?.success);
+    println!("a handled Raft message: in the channel, and acknowledged on the stream");
     Ok(())
 }
 

@@ -179,6 +179,11 @@ pub enum WireError {
         /// The first error.
         first: String,
     },
+    /// The receiving end of the channel of Raft messages was dropped.
+    #[error(
+        "a Raft message cannot be delivered, because its channel is closed; close the connection"
+    )]
+    NoReceiver,
 }
 
 impl WireError {

@@ -3,7 +3,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
-use raft::prelude::Message;
 
 use crate::compress::refused;
 use crate::error::WireError;
@@ -13,8 +12,7 @@ use crate::hello::{Hello, Notice, encode_error};
 use crate::kind::MessageType;
 use crate::metrics::WireMetrics;
 use crate::pending::Pending;
-use crate::raft::{deserialize_raft_message_fast, memory_of};
-use crate::ring::Ring;
+use crate::raft_sink::RaftSink;
 use crate::rpc::{RpcReply, RpcRequestView, RpcResponseView, encode_response};
 use crate::segments::Segments;
 
@@ -24,45 +22,6 @@ pub const ERROR_NO_ID: u16 = 1;
 pub const ERROR_PAYLOAD: u16 = 2;
 /// The payload of the answer to a heartbeat.
 const ECHO: &[u8] = &[1];
-
-/// A bounded destination of Raft messages.
-pub trait RaftSink: Send + Sync {
-    /// Takes a message from the member `from`.
-    ///
-    /// # Errors
-    /// [`WireError::Full`] if there is no room; Raft will send the message again. Any other error refuses the message for
-    /// good.
-    fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError>;
-
-    /// As [`RaftSink::deliver`], for sinks that slow the peer down instead of dropping messages. Without room, the message
-    /// is returned, and the handler reports [`Event::Busy`].
-    ///
-    /// # Errors
-    /// As [`RaftSink::deliver`].
-    fn offer(&self, from: u64, message: Frame) -> Result<Option<Frame>, WireError> {
-        self.deliver(from, message).map(|()| None)
-    }
-}
-
-impl<T: RaftSink + ?Sized> RaftSink for Arc<T> {
-    fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
-        T::deliver(self, from, message)
-    }
-
-    fn offer(&self, from: u64, message: Frame) -> Result<Option<Frame>, WireError> {
-        T::offer(self, from, message)
-    }
-}
-
-/// A ring to the thread that owns Raft. It counts the bytes of whole frames, because the entries keep them in memory.
-impl RaftSink for Ring<(u64, Message)> {
-    fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
-        let bytes = memory_of(&message.payload);
-        let message = deserialize_raft_message_fast(message.payload)?;
-        let full = |_| WireError::Full { what: "the queue of Raft messages" };
-        self.try_push((from, message), bytes).map_err(full)
-    }
-}
 
 /// A service that answers calls.
 pub trait RpcService: Send + Sync {
@@ -223,7 +182,7 @@ impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
         out: &mut Segments,
     ) -> Result<Option<Event>, WireError> {
         let Some(id) = header.request_id else {
-            encode_error(out, None, ERROR_NO_ID, "a request without an id cannot be answered")?;
+            refuse_without_id(out)?;
             return Ok(None);
         };
         let request = match RpcRequestView::decode(payload) {
@@ -257,7 +216,8 @@ impl<S: RaftSink, R: RpcService> RaftProtocolHandler<S, R> {
     }
 }
 
-fn heartbeat(
+/// Writes the echo that a heartbeat asks for, if it does.
+pub(crate) fn heartbeat(
     header: &MessageHeader,
     payload: &[u8],
     out: &mut Segments,
@@ -275,6 +235,11 @@ fn heartbeat(
             Err(WireError::Invalid { what: "a heartbeat", reason })
         }
     }
+}
+
+/// Tells the peer that its request lacks an id.
+pub(crate) fn refuse_without_id(out: &mut Segments) -> Result<(), WireError> {
+    encode_error(out, None, ERROR_NO_ID, "a request without an id cannot be answered")
 }
 
 fn without_id(what: &'static str) -> WireError {

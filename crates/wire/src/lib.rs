@@ -23,7 +23,7 @@
 #![forbid(unsafe_code)]
 
 mod assembler;
-mod compat;
+pub mod compat;
 mod compress;
 mod crc;
 pub mod error;
@@ -43,12 +43,13 @@ mod parser;
 mod payload;
 mod pending;
 pub mod raft;
+mod raft_sink;
 mod ring;
 mod rpc;
 mod segments;
 mod stream;
 
-pub use compat::utils as raft_utils;
+pub use compat::raft_utils;
 pub use compat::{
     RpcRequest, RpcResponse, SharedMessage, ZeroCopyMessage, serialize_header_zero_copy,
 };
@@ -56,9 +57,7 @@ pub use compress::{COMPRESS_FROM, Compressor, Decompressor, FEATURE_LZ4, FEATURE
 pub use crc::{Crc32c, crc32c};
 pub use error::WireError;
 pub use frame::{Frame, FrameMark, begin_frame, encode_frame, encode_frame_borrowed, end_frame};
-pub use handler::{
-    ERROR_NO_ID, ERROR_PAYLOAD, Event, RaftProtocolHandler, RaftSink, RpcService, Ticket,
-};
+pub use handler::{ERROR_NO_ID, ERROR_PAYLOAD, Event, RaftProtocolHandler, RpcService, Ticket};
 pub use header::{
     Compressed, Compression, MAGIC, MIN_HEADER_SIZE, MessageHeader, RequestId, StreamPart,
     StreamRole, TraceContext,
@@ -81,6 +80,7 @@ pub use metrics::{DirectionSnapshot, LATENCY_BOUNDS_US, SIZE_BOUNDS, WireMetrics
 pub use parser::{FrameParser, ParserStats};
 pub use payload::{deserialize_payload, serialize_payload_zero_copy};
 pub use pending::{Pending, PendingReply};
+pub use raft_sink::RaftSink;
 pub use ring::Ring;
 pub use rpc::{
     RequestIds, RpcReply, RpcRequestView, RpcResponseView, encode_request, encode_response,

@@ -25,7 +25,7 @@ pub use facts::{Facts, Lane, Refusal, Severity, lane_of};
 pub use sink::{Sink, WireBuffer};
 pub use validate::validate;
 
-pub use crate::compat::utils;
+pub use crate::compat::raft_utils as utils;
 
 use crate::error::WireError;
 

@@ -1,4 +1,4 @@
-//! Constructors and tests for common messages, public as `straightway_wire::raft_utils`.
+//! Constructors and tests for common messages.
 use raft::prelude::Message;
 
 use super::message::ZeroCopyMessage;
@@ -11,8 +11,8 @@ use crate::raft::serialize_raft_message_fast;
 /// entries.
 ///
 /// ```
-/// use straightway_wire::raft_utils::{create_heartbeat_message, create_raft_rpc_request};
-/// use straightway_wire::raft_utils::{is_heartbeat_message, should_stream_message};
+/// use straightway_wire::compat::raft_utils::{create_heartbeat_message, create_raft_rpc_request};
+/// use straightway_wire::compat::raft_utils::{is_heartbeat_message, should_stream_message};
 ///
 /// let raft = raft::prelude::Message { to: 2, from: 1, term: 7, ..Default::default() };
 /// let message = create_raft_rpc_request(&raft, Some([1; 16]))?;

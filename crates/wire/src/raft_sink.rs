@@ -1,0 +1,71 @@
+//! The queues through which received Raft messages reach the owner of Raft.
+use std::sync::Arc;
+
+use raft::prelude::Message;
+use tokio::sync::mpsc::error::TrySendError;
+use tokio::sync::mpsc::{Sender, UnboundedSender};
+
+use crate::error::WireError;
+use crate::frame::Frame;
+use crate::raft::{deserialize_raft_message_fast, memory_of};
+use crate::ring::Ring;
+
+const FULL: WireError = WireError::Full { what: "the queue of Raft messages" };
+
+/// A destination of Raft messages.
+pub trait RaftSink: Send + Sync {
+    /// Takes a message from the member `from`.
+    ///
+    /// # Errors
+    /// [`WireError::Full`] if there is no room; Raft will send the message again. Any other error refuses the message for
+    /// good.
+    fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError>;
+
+    /// As [`RaftSink::deliver`], for sinks that slow the peer down instead of dropping messages. Without room, the message
+    /// is returned, and the handler reports [`Event::Busy`].
+    ///
+    /// # Errors
+    /// As [`RaftSink::deliver`].
+    fn offer(&self, from: u64, message: Frame) -> Result<Option<Frame>, WireError> {
+        self.deliver(from, message).map(|()| None)
+    }
+}
+
+impl<T: RaftSink + ?Sized> RaftSink for Arc<T> {
+    fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
+        T::deliver(self, from, message)
+    }
+
+    fn offer(&self, from: u64, message: Frame) -> Result<Option<Frame>, WireError> {
+        T::offer(self, from, message)
+    }
+}
+
+/// A ring to the thread that owns Raft. It counts the bytes of whole frames, because the entries keep them in memory.
+impl RaftSink for Ring<(u64, Message)> {
+    fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
+        let bytes = memory_of(&message.payload);
+        let message = deserialize_raft_message_fast(message.payload)?;
+        self.try_push((from, message), bytes).map_err(|_| FULL)
+    }
+}
+
+/// A channel to the task that owns Raft. It limits the number of messages, whereas a [`Ring`] also limits their bytes.
+impl RaftSink for Sender<(u64, Message)> {
+    fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
+        let permit = self.try_reserve().map_err(|error| match error {
+            TrySendError::Full(()) => FULL,
+            TrySendError::Closed(()) => WireError::NoReceiver,
+        })?;
+        permit.send((from, deserialize_raft_message_fast(message.payload)?));
+        Ok(())
+    }
+}
+
+/// A channel without a limit, which a peer can fill faster than Raft empties it. Use it only with trusted peers.
+impl RaftSink for UnboundedSender<(u64, Message)> {
+    fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
+        let message = deserialize_raft_message_fast(message.payload)?;
+        self.send((from, message)).map_err(|_| WireError::NoReceiver)
+    }
+}
