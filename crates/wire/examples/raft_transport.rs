@@ -71,7 +71,7 @@ async fn run(id: u64, peer: &mut Peer) -> Result<(), Box<dyn Error>> {
             }
             message = peer.receive() => {
                 let message = message?;
-                let lane = lane_of(message.msg_type).unwrap_or(Lane::Control);
+                let lane = lane_of(message.get_msg_type()).unwrap_or(Lane::Control);
                 // Refuse messages that would make raft-rs panic, and outdated ones.
                 if validate(&message, &Facts::of(&node, 3 - id, lane)).is_ok() {
                     node.step(message)?;

@@ -8,6 +8,20 @@
 #![doc = include_str!("../examples/raft_transport.rs")]
 //! ```
 //!
+//! # raft-rs with prost
+//!
+//! raft-rs is built with either rust-protobuf or prost, and this crate works with both. Its default feature chooses the first, so
+//! leave that out for the second:
+//!
+//! ```toml
+//! [dependencies]
+//! raft = { version = "0.7", default-features = false, features = ["prost-codec"] }
+//! straightway-wire = { git = "https://github.com/straightway-cache/straightway", default-features = false }
+//! ```
+//!
+//! prost needs `protoc` on the `PATH`. The bytes on the wire are the same, so members may differ. But prost keeps the data of an
+//! entry in a `Vec`, so it is copied once when it is encoded, and once when it is decoded.
+//!
 //! # How it works
 //!
 //! ```text

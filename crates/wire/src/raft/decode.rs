@@ -1,17 +1,16 @@
-//! Decodes Raft messages. Their entries are slices of the input.
+//! Decodes Raft messages. Their entries are slices of the input, if the codec of raft-rs allows that.
 //!
 //! This decoder is stricter than that of the protobuf library, which is never used on bytes from the network. It refuses
 //! groups and unknown enum values, skips other unknown fields, limits counts, and allocates nothing for a length that is
 //! only declared.
-use std::ops::Range;
-
 use bytes::Bytes;
 use raft::prelude::{
     ConfChange, ConfChangeSingle, ConfChangeV2, ConfState, Entry, HardState, Message, MessageType,
     Snapshot, SnapshotMetadata,
 };
-use straightway_buffer::{Reason, count_copied};
 
+use super::field::ByteField;
+use super::input::IntoWireBytes;
 use super::kinds::{change_type, entry_type, message_type, transition};
 use super::proto::{Fault, Reader};
 use super::{MAX_CHANGES, MAX_ENTRIES, MAX_MEMBERS};
@@ -20,62 +19,8 @@ use crate::error::WireError;
 /// Most entries for which memory is reserved before they are decoded.
 const FEW_ENTRIES: usize = 256;
 
-mod sealed {
-    pub trait Sealed {}
-}
-
-/// Received bytes. Decoded messages share the memory of [`Bytes`]. Borrowed bytes are copied once, and counted, if they
-/// contain a payload.
-pub trait IntoWireBytes: sealed::Sealed {
-    /// All of them.
-    #[doc(hidden)]
-    fn whole(&self) -> &[u8];
-    /// A shared slice of them. The range has to be valid.
-    #[doc(hidden)]
-    fn share(&self, shared: &mut Option<Bytes>, range: Range<usize>) -> Bytes;
-}
-
-macro_rules! owned {
-    ($type:ty) => {
-        impl sealed::Sealed for $type {}
-        impl IntoWireBytes for $type {
-            fn whole(&self) -> &[u8] {
-                self
-            }
-
-            #[inline]
-            fn share(&self, _shared: &mut Option<Bytes>, range: Range<usize>) -> Bytes {
-                self.slice(range)
-            }
-        }
-    };
-}
-owned!(Bytes);
-owned!(&Bytes);
-
-macro_rules! borrowed {
-    ($type:ty $(, $n:ident)?) => {
-        impl $(<const $n: usize>)? sealed::Sealed for $type {}
-        impl $(<const $n: usize>)? IntoWireBytes for $type {
-            fn whole(&self) -> &[u8] {
-                self.as_ref()
-            }
-
-            fn share(&self, shared: &mut Option<Bytes>, range: Range<usize>) -> Bytes {
-                let whole = shared.get_or_insert_with(|| {
-                    count_copied(self.len(), Reason::Gather);
-                    Bytes::copy_from_slice(self.as_ref())
-                });
-                whole.slice(range)
-            }
-        }
-    };
-}
-borrowed!(&[u8]);
-borrowed!(&Vec<u8>);
-borrowed!(&[u8; N], N);
-
-/// Decodes a message. Its entries, contexts and snapshot are slices of `data`.
+/// Decodes a message. Its entries, contexts and snapshot are slices of `data`, or copies with
+/// [`prost-codec`](crate#raft-rs-with-prost).
 ///
 /// The contents are not checked; see [`validate`](super::validate()).
 #[expect(clippy::needless_pass_by_value, reason = "a buffer, or a reference to one")]
@@ -129,14 +74,14 @@ pub(super) struct Source<'a, D: IntoWireBytes> {
 
 impl<D: IntoWireBytes> Source<'_, D> {
     #[inline]
-    fn bytes(&mut self, reader: &mut Reader<'_>) -> Result<Bytes, Fault> {
+    fn bytes<F: ByteField>(&mut self, reader: &mut Reader<'_>) -> Result<F, Fault> {
         let inside = reader.nested()?;
         if inside.is_empty() {
-            return Ok(Bytes::new());
+            return Ok(F::default());
         }
         // No underflow, because a nested value is shorter than the whole.
         let from = self.len - inside.distance();
-        Ok(self.data.share(&mut self.shared, from..from + inside.len()))
+        Ok(F::take(self.data, &mut self.shared, from..from + inside.len()))
     }
 }
 
@@ -169,7 +114,7 @@ impl Take for Message {
         let mut entries = Vec::new();
         while !reader.is_empty() {
             match reader.tag()? {
-                0x08 => message.msg_type = message_type(reader.varint()?)?,
+                0x08 => message.set_msg_type(message_type(reader.varint()?)?),
                 0x10 => message.to = reader.varint()?,
                 0x18 => message.from = reader.varint()?,
                 0x20 => message.term = reader.varint()?,
@@ -187,7 +132,7 @@ impl Take for Message {
                         return Err(Fault::TooManyEntries);
                     }
                     // No honest peer sends entries so small that their list takes many times the memory of the message.
-                    if entries.len() == 1 && message.msg_type != MessageType::MsgAppend {
+                    if entries.len() == 1 && message.get_msg_type() != MessageType::MsgAppend {
                         return Err(Fault::Entries);
                     }
                     entries.push(Entry::default());
@@ -226,7 +171,7 @@ impl Take for Entry {
         let entry = self;
         while !reader.is_empty() {
             match reader.tag()? {
-                0x08 => entry.entry_type = entry_type(reader.varint()?)?,
+                0x08 => entry.set_entry_type(entry_type(reader.varint()?)?),
                 0x10 => entry.term = reader.varint()?,
                 0x18 => entry.index = reader.varint()?,
                 0x22 => entry.data = source.bytes(&mut reader)?,
@@ -354,7 +299,7 @@ impl Take for ConfChange {
         while !reader.is_empty() {
             match reader.tag()? {
                 0x08 => change.id = reader.varint()?,
-                0x10 => change.change_type = change_type(reader.varint()?)?,
+                0x10 => change.set_change_type(change_type(reader.varint()?)?),
                 0x18 => change.node_id = reader.varint()?,
                 0x22 => change.context = source.bytes(&mut reader)?,
                 tag => reader.skip(tag, 4)?,
@@ -373,7 +318,7 @@ impl Take for ConfChangeSingle {
         let change = self;
         while !reader.is_empty() {
             match reader.tag()? {
-                0x08 => change.change_type = change_type(reader.varint()?)?,
+                0x08 => change.set_change_type(change_type(reader.varint()?)?),
                 0x10 => change.node_id = reader.varint()?,
                 tag => reader.skip(tag, 2)?,
             }
@@ -391,7 +336,7 @@ impl Take for ConfChangeV2 {
         let change = self;
         while !reader.is_empty() {
             match reader.tag()? {
-                0x08 => change.transition = transition(reader.varint()?)?,
+                0x08 => change.set_transition(transition(reader.varint()?)?),
                 0x12 if change.changes.len() == MAX_CHANGES => return Err(Fault::TooManyChanges),
                 0x12 => {
                     let single = ConfChangeSingle::nested(&mut reader, source)?;

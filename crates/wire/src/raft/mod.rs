@@ -6,6 +6,8 @@
 mod decode;
 mod encode;
 mod facts;
+mod field;
+mod input;
 mod kinds;
 mod proto;
 mod sink;
@@ -16,12 +18,13 @@ use raft::prelude::{
     ConfChange, ConfChangeSingle, ConfChangeV2, ConfState, Entry, EntryType, HardState, Snapshot,
 };
 
-pub use decode::{IntoWireBytes, deserialize_raft_message_fast, memory_of};
+pub use decode::{deserialize_raft_message_fast, memory_of};
 pub use encode::{
     encode_raft_message, encoded_len, serialize_raft_message_fast, serialize_raft_message_into,
     serialize_raft_message_vectored,
 };
 pub use facts::{Facts, Lane, Refusal, Severity, lane_of};
+pub use input::IntoWireBytes;
 pub use sink::{Sink, WireBuffer};
 pub use validate::validate;
 
@@ -59,6 +62,13 @@ record!(ConfChange, "a change of one member", encode_conf_change_v1, decode_conf
 
 /// The change of members in an entry, converted to the newer form. An [`EntryType::EntryNormal`] has none.
 pub fn decode_conf_change(entry_type: EntryType, data: &Bytes) -> Result<ConfChangeV2, WireError> {
+    conf_change_in(entry_type, data)
+}
+
+fn conf_change_in(
+    entry_type: EntryType,
+    data: impl IntoWireBytes,
+) -> Result<ConfChangeV2, WireError> {
     match entry_type {
         EntryType::EntryConfChangeV2 => decode_conf_change_v2(data),
         EntryType::EntryConfChange => {

@@ -1,7 +1,6 @@
 //! The protobuf wire format: varints with seven bits in each byte, tagged fields, and nested messages with a length prefix.
 //! This module neither allocates nor recurses over bytes from the network.
-use bytes::Bytes;
-
+use super::field::ByteField;
 use super::sink::Sink;
 
 /// Longest varint.
@@ -73,7 +72,7 @@ pub(super) fn nested_len(len: usize) -> usize {
 
 /// Encoded length of a byte string. An empty one is omitted.
 #[inline]
-pub(super) fn bytes_len(bytes: &Bytes) -> usize {
+pub(super) fn bytes_len(bytes: &[u8]) -> usize {
     if bytes.is_empty() { 0 } else { nested_len(bytes.len()) }
 }
 
@@ -130,11 +129,11 @@ impl<'a, S: Sink + ?Sized> Out<'a, S> {
 
     /// A byte string, unless it is empty. The sink may keep it by reference.
     #[inline]
-    pub(super) fn bytes(&mut self, tag: u8, bytes: &Bytes) {
+    pub(super) fn bytes(&mut self, tag: u8, bytes: &impl ByteField) {
         if !bytes.is_empty() {
             self.tagged(tag, bytes.len() as u64);
             self.flush();
-            self.sink.payload(bytes);
+            bytes.put(self.sink);
         }
     }
 

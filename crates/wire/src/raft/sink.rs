@@ -9,6 +9,12 @@ pub trait Sink {
     fn head(&mut self, bytes: &[u8]);
     /// The bytes of an entry, a snapshot or a context.
     fn payload(&mut self, bytes: &Bytes);
+    /// A payload that cannot be kept by reference, as all are with [`prost-codec`](crate#raft-rs-with-prost). It goes to
+    /// [`Sink::head`] unless the sink tells them apart.
+    #[inline]
+    fn borrowed_payload(&mut self, bytes: &[u8]) {
+        self.head(bytes);
+    }
 }
 
 /// Payloads shorter than [`Segments::cut`] are copied, others are kept by reference.
@@ -23,6 +29,10 @@ impl Sink for Segments {
         } else {
             self.push(bytes.clone());
         }
+    }
+
+    fn borrowed_payload(&mut self, bytes: &[u8]) {
+        self.push_copy(bytes);
     }
 }
 

@@ -7,7 +7,8 @@ use raft::prelude::{ConfState, EntryType, Message, MessageType};
 use raft::{CAMPAIGN_TRANSFER, INVALID_ID};
 
 use super::facts::{Facts, Refusal, Severity, lane_of};
-use super::{MAX_MEMBERS, decode_conf_change};
+use super::kinds::{entry_type, message_type};
+use super::{MAX_MEMBERS, conf_change_in};
 
 /// Terms and indices have to be below this, so that sums with them never overflow.
 const MAX_NUMBER: u64 = 1 << 62;
@@ -21,11 +22,17 @@ const MAX_PENDING_READS: usize = 4096;
 
 /// Whether a node with these `facts` may step `message`.
 pub fn validate(message: &Message, facts: &Facts) -> Result<(), Refusal> {
-    let judge = Judge { message, facts };
+    // With prost, the field is a number, and raft-rs panics over an unknown one.
+    let number = message.msg_type as u64;
+    let Ok(msg_type) = message_type(number) else {
+        let judge = Judge { message, msg_type: MessageType::default(), facts };
+        return judge.hostile("a message has a known type", number, 0);
+    };
+    let judge = Judge { message, msg_type, facts };
     judge.envelope()?;
     judge.numbers()?;
     judge.extras()?;
-    match message.msg_type {
+    match msg_type {
         MessageType::MsgAppend => judge.append(),
         MessageType::MsgHeartbeat => judge.heartbeat(),
         MessageType::MsgSnapshot => judge.snapshot(),
@@ -46,6 +53,7 @@ pub fn validate(message: &Message, facts: &Facts) -> Result<(), Refusal> {
 
 struct Judge<'a> {
     message: &'a Message,
+    msg_type: MessageType,
     facts: &'a Facts,
 }
 
@@ -53,7 +61,7 @@ type Verdict = Result<(), Refusal>;
 
 impl Judge<'_> {
     fn refuse(&self, severity: Severity, rule: &'static str, found: u64, expected: u64) -> Verdict {
-        Err(Refusal { rule, severity, msg_type: self.message.msg_type, found, expected })
+        Err(Refusal { rule, severity, msg_type: self.msg_type, found, expected })
     }
 
     #[cold]
@@ -76,8 +84,8 @@ impl Judge<'_> {
 
     /// Checks sender, receiver and lane.
     fn envelope(&self) -> Verdict {
-        let Self { message, facts } = *self;
-        match lane_of(message.msg_type) {
+        let Self { message, facts, .. } = *self;
+        match lane_of(self.msg_type) {
             Some(lane) if lane == facts.lane => {}
             Some(_) => return self.hostile("a message uses the lane of its type", 0, 0),
             None => return self.hostile("a message of this type is not sent", 0, 0),
@@ -97,7 +105,7 @@ impl Judge<'_> {
         for number in [m.term, m.log_term, m.index, m.commit, m.commit_term, m.reject_hint] {
             self.at_most("terms and indices stay below 2^62", number, MAX_NUMBER - 1)?;
         }
-        if m.msg_type == MessageType::MsgReadIndex {
+        if self.msg_type == MessageType::MsgReadIndex {
             // The library forwards this message without a term, and panics if it has one.
             self.must_be("a request to read has no term", m.term, 0)?;
         } else if m.term == 0 {
@@ -116,7 +124,7 @@ impl Judge<'_> {
         self.must_be("priorities are not used", m.priority.cast_unsigned(), 0)?;
         self.must_be("priorities are not used", m.deprecated_priority, 0)?;
         self.must_be("snapshots are not requested", m.request_snapshot, 0)?;
-        let (entries, context) = match m.msg_type {
+        let (entries, context) = match self.msg_type {
             MessageType::MsgAppend => (usize::MAX, 0),
             MessageType::MsgReadIndex | MessageType::MsgReadIndexResp => (1, 0),
             MessageType::MsgHeartbeat | MessageType::MsgHeartbeatResponse => (0, MAX_CONTEXT),
@@ -129,13 +137,13 @@ impl Judge<'_> {
             m.context.len() as u64,
             context as u64,
         )?;
-        let snapshot = m.snapshot.is_some() && m.msg_type != MessageType::MsgSnapshot;
+        let snapshot = m.snapshot.is_some() && self.msg_type != MessageType::MsgSnapshot;
         self.must_be("only snapshot messages have a snapshot", snapshot.into(), 0)
     }
 
     /// A term has only one leader.
     fn by_leader(&self) -> Verdict {
-        let Self { message, facts } = *self;
+        let Self { message, facts, .. } = *self;
         if message.term == facts.term && facts.leader != INVALID_ID {
             self.must_be("one member leads in a term", message.from, facts.leader)?;
         }
@@ -163,9 +171,10 @@ impl Judge<'_> {
                 return self.hostile("terms of entries do not decrease", entry.term, term);
             }
             term = entry.term;
-            if entry.entry_type != EntryType::EntryNormal
-                && decode_conf_change(entry.entry_type, &entry.data).is_err()
-            {
+            let Ok(kind) = entry_type(entry.entry_type as u64) else {
+                return self.hostile("an entry has a known type", index, 0);
+            };
+            if kind != EntryType::EntryNormal && conf_change_in(kind, &entry.data).is_err() {
                 return self.hostile("a change of members can be read", index, 0);
             }
         }
@@ -175,7 +184,7 @@ impl Judge<'_> {
     }
 
     fn heartbeat(&self) -> Verdict {
-        let Self { message, facts } = *self;
+        let Self { message, facts, .. } = *self;
         self.by_leader()?;
         // A heartbeat of an old leader is answered without reading it. In any other one, the commit index covers only
         // entries that this member has acknowledged. The library panics if they are missing.
@@ -187,7 +196,7 @@ impl Judge<'_> {
     }
 
     fn snapshot(&self) -> Verdict {
-        let Self { message, facts } = *self;
+        let Self { message, facts, .. } = *self;
         self.by_leader()?;
         let metadata = message.get_snapshot().get_metadata();
         if metadata.index == 0 || metadata.term == 0 {
@@ -206,7 +215,7 @@ impl Judge<'_> {
 
     /// If a leader accepted an index beyond its log, it would send entries from there, and count the missing ones as stored.
     fn acknowledgement(&self) -> Verdict {
-        let Self { message: m, facts } = *self;
+        let Self { message: m, facts, .. } = *self;
         if m.term != facts.term || facts.leader != facts.self_id {
             return Ok(());
         }
@@ -220,10 +229,10 @@ impl Judge<'_> {
     }
 
     fn vote_request(&self) -> Verdict {
-        let Self { message: m, facts } = *self;
+        let Self { message: m, facts, .. } = *self;
         self.place()?;
         let behind = (m.log_term, m.index) < (facts.last_term, facts.last_index);
-        if m.msg_type == MessageType::MsgRequestPreVote && facts.term == 0 && behind {
+        if self.msg_type == MessageType::MsgRequestPreVote && facts.term == 0 && behind {
             // The library would answer with its own term, and panic because it has none.
             return self.stale("without a term nothing is refused", m.index, facts.last_index);
         }

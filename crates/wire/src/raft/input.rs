@@ -1,0 +1,60 @@
+//! The forms in which the decoder takes its input.
+use std::ops::Range;
+
+use bytes::Bytes;
+use straightway_buffer::{Reason, count_copied};
+
+mod sealed {
+    pub trait Sealed {}
+}
+
+/// Received bytes. Decoded messages share the memory of [`Bytes`]. Borrowed bytes are copied once, and counted, if they
+/// contain a payload.
+pub trait IntoWireBytes: sealed::Sealed {
+    /// All of them.
+    #[doc(hidden)]
+    fn whole(&self) -> &[u8];
+    /// A shared slice of them. The range has to be valid.
+    #[doc(hidden)]
+    fn share(&self, shared: &mut Option<Bytes>, range: Range<usize>) -> Bytes;
+}
+
+macro_rules! owned {
+    ($type:ty) => {
+        impl sealed::Sealed for $type {}
+        impl IntoWireBytes for $type {
+            fn whole(&self) -> &[u8] {
+                self
+            }
+
+            #[inline]
+            fn share(&self, _shared: &mut Option<Bytes>, range: Range<usize>) -> Bytes {
+                self.slice(range)
+            }
+        }
+    };
+}
+owned!(Bytes);
+owned!(&Bytes);
+
+macro_rules! borrowed {
+    ($type:ty $(, $n:ident)?) => {
+        impl $(<const $n: usize>)? sealed::Sealed for $type {}
+        impl $(<const $n: usize>)? IntoWireBytes for $type {
+            fn whole(&self) -> &[u8] {
+                self.as_ref()
+            }
+
+            fn share(&self, shared: &mut Option<Bytes>, range: Range<usize>) -> Bytes {
+                let whole = shared.get_or_insert_with(|| {
+                    count_copied(self.len(), Reason::Gather);
+                    Bytes::copy_from_slice(self.as_ref())
+                });
+                whole.slice(range)
+            }
+        }
+    };
+}
+borrowed!(&[u8]);
+borrowed!(&Vec<u8>);
+borrowed!(&[u8; N], N);
