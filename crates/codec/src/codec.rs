@@ -2,11 +2,7 @@
 use straightway_buffer::{BufferPool, PooledBuffer};
 
 use crate::error::CodecError;
-
-/// Size of the first buffer when the length is unknown.
-const FIRST_TRY_BYTES: usize = 512;
-/// Largest message.
-pub(crate) const MAX_MESSAGE_BYTES: usize = 16 << 20;
+use crate::output::{FIRST_BUFFER_BYTES, MAX_MESSAGE_BYTES};
 
 /// An encoding of values of type `T`.
 pub trait Codec<T> {
@@ -33,38 +29,29 @@ pub trait Codec<T> {
     where
         T: 'a;
 
-    /// Encodes into a buffer from the pool. If the first buffer is too small, a larger one replaces it.
+    /// Encodes into a buffer from the pool.
+    ///
+    /// The codecs of this crate serialise the value once. Bytes that outgrow the first buffer pass through memory of the
+    /// thread, which keeps less than 4 MiB and is never wiped. For secrets, use [`Self::encode_into`].
+    ///
+    /// The provided method can only call [`Self::encode_into`], and so repeats it with a buffer of four times the size.
     ///
     /// # Errors
     /// [`CodecError::TooLarge`] beyond 16 MiB, [`CodecError::Buffer`].
     fn encode(&self, value: &T, pool: &BufferPool) -> Result<PooledBuffer, CodecError> {
-        with_room(pool, FIRST_TRY_BYTES, 0, |buffer| self.encode_into(value, buffer).map(drop))
-    }
-}
-
-/// Writes into a buffer with `headroom` in front. If the buffer is full, starts again with a larger one.
-pub(crate) fn with_room(
-    pool: &BufferPool,
-    hint: usize,
-    headroom: usize,
-    mut write: impl FnMut(&mut PooledBuffer) -> Result<(), CodecError>,
-) -> Result<PooledBuffer, CodecError> {
-    let mut len = hint.clamp(64, MAX_MESSAGE_BYTES) + headroom;
-    loop {
-        let mut buffer = pool.acquire(len)?;
-        buffer.set_headroom(headroom)?;
-        match write(&mut buffer) {
-            Err(CodecError::Full { .. }) if len < MAX_MESSAGE_BYTES => {
-                len = (buffer.capacity() + headroom).saturating_mul(4).min(MAX_MESSAGE_BYTES);
+        let mut len = FIRST_BUFFER_BYTES;
+        loop {
+            let mut buffer = pool.acquire(len)?;
+            match self.encode_into(value, &mut buffer) {
+                Err(CodecError::Full { .. }) if len < MAX_MESSAGE_BYTES => {
+                    len = buffer.capacity().saturating_mul(4).min(MAX_MESSAGE_BYTES);
+                }
+                Ok(_) if buffer.len() <= MAX_MESSAGE_BYTES => return Ok(buffer),
+                Ok(_) | Err(CodecError::Full { .. }) => {
+                    return Err(CodecError::TooLarge { limit: MAX_MESSAGE_BYTES });
+                }
+                Err(error) => return Err(error),
             }
-            Err(CodecError::Full { .. }) => {
-                return Err(CodecError::TooLarge { limit: MAX_MESSAGE_BYTES });
-            }
-            Err(error) => return Err(error),
-            Ok(()) if buffer.len() > MAX_MESSAGE_BYTES => {
-                return Err(CodecError::TooLarge { limit: MAX_MESSAGE_BYTES });
-            }
-            Ok(()) => return Ok(buffer),
         }
     }
 }

@@ -10,12 +10,12 @@ use rkyv::ser::allocator::ArenaHandle;
 use rkyv::{Archive, Serialize};
 use straightway_buffer::{BufferPool, PoolConfig, PoolStats, PooledBuffer, SharedPacket};
 
-use crate::archive::{Archived, RkyvCodec, WireType, type_id};
-use crate::codec::with_room;
-use crate::compress::{Dictionary, EVENTS};
+use crate::archive::{Archived, WireType, write_archive};
 use crate::error::CodecError;
 use crate::header::{Flags, HEADER_BYTES, Header, Priority};
+use crate::name::type_id;
 use crate::optimizer::{SerializationOptimizer, Slot};
+use crate::output::to_buffer;
 use crate::sink::Sink;
 
 /// Free bytes in front of a message. They fit the longest WebSocket frame header, rounded up to keep the archive aligned.
@@ -47,7 +47,6 @@ pub struct Encoder {
     rare: BufferPool,
     optimizer: Arc<SerializationOptimizer>,
     cache: Mutex<HashMap<(u32, u64), Kept>>,
-    dictionary: &'static Dictionary,
 }
 
 #[derive(Debug)]
@@ -93,7 +92,6 @@ impl Encoder {
             rare: BufferPool::new(rare)?,
             optimizer,
             cache: Mutex::default(),
-            dictionary: &EVENTS,
         })
     }
 
@@ -156,10 +154,9 @@ impl Encoder {
             (0, planned) => planned as usize,
             (known, _) => HEADER_BYTES + known,
         };
-        let message = with_room(pool, hint, HEADROOM, |buffer| {
-            buffer.set_len(HEADER_BYTES)?;
-            buffer[..HEADER_BYTES].copy_from_slice(&header.encode());
-            RkyvCodec.encode_any(value, buffer).map(drop)
+        let message = to_buffer(pool, hint, HEADROOM, |sink, arena| {
+            sink.append(&header.encode());
+            write_archive(value, sink, arena)
         })?;
         if let Some(started) = started {
             slot.record(message.len(), started.elapsed());
@@ -198,6 +195,7 @@ impl Encoder {
 
     /// The compressed form of a message: the same header, and the payload as a zstd frame. `None` if the plan advises
     /// against compression, or the result is not smaller.
+    #[cfg(feature = "zstd")]
     pub fn compress<T: WireType>(
         &self,
         message: &[u8],
@@ -212,7 +210,7 @@ impl Encoder {
         into.set_len(HEADER_BYTES)?;
         into[..HEADER_BYTES].copy_from_slice(&header.encode());
         Header::set_flags(&mut into, Flags::ZSTD);
-        let len = self.dictionary.compress(payload, &mut into)?;
+        let len = crate::compress::EVENTS.compress(payload, &mut into)?;
         slot.record_compression(payload.len(), len.unwrap_or(payload.len()));
         Ok(len.map(|_| into))
     }

@@ -1,16 +1,23 @@
 //! A value with its metadata: [`Envelope`]. The header holds most of the metadata. Id, source, destination and content type
 //! follow in an extension.
-use straightway_buffer::{BufferPool, PooledBuffer};
+use rkyv::ser::allocator::Arena;
+use straightway_buffer::{BufferPool, PooledBuffer, Reason};
 
-use crate::archive::{Archived, RkyvCodec, WireType, rebuild, type_id};
-use crate::codec::{Codec, with_room};
-use crate::compress::{EVENTS, plain_len};
+use crate::archive::{Archived, WireType, rebuild, write_archive};
+use crate::codec::Codec;
 use crate::encoding::{ArchivedEncoding, Compression, Encoding};
 use crate::error::CodecError;
-use crate::extension::{ArchivedExtension, Extension, Terms, put, put_extension, split_extension};
+use crate::extension::{
+    ArchivedExtension, ExtensionRef, FIXED_BYTES, Terms, set_extension_len, split_extension,
+    write_extension,
+};
 use crate::header::{Flags, Header, Priority};
-use crate::json::JsonCodec;
+use crate::json::{JsonCodec, write_json};
+use crate::name::type_id;
+use crate::output::{FIRST_BUFFER_BYTES, MAX_MESSAGE_BYTES, to_buffer};
+use crate::packing::{pack, unpack};
 use crate::registry::TypeRegistry;
+use crate::sink::Sink;
 
 /// The metadata of a message.
 #[derive(Debug, Clone, PartialEq, Eq, Default, serde::Serialize, serde::Deserialize)]
@@ -32,6 +39,9 @@ pub struct MessageMetadata {
 
 /// A value on its way, with its metadata.
 ///
+/// The design documents call this `ZeroCopyMessage`. [`compat::ZeroCopyMessage`](crate::compat::ZeroCopyMessage) has their
+/// exact shape, and says how the two differ.
+///
 /// ```
 /// use straightway_codec::event::Gap;
 /// use straightway_codec::Envelope;
@@ -39,6 +49,7 @@ pub struct MessageMetadata {
 /// let envelope = Envelope::new("42", Gap::default()).with_priority(3).with_ttl(60);
 /// assert_eq!((envelope.version, envelope.metadata.ttl), (1, Some(60)));
 /// ```
+#[doc(alias = "ZeroCopyMessage")]
 #[derive(Debug, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub struct Envelope<T> {
     /// An id that answers can refer to.
@@ -105,32 +116,38 @@ impl<T: WireType> Envelope<T> {
     /// Encodes the whole message: header, extension and payload, encoded and compressed as the metadata say.
     pub fn encode(&self, pool: &BufferPool) -> Result<PooledBuffer, CodecError> {
         if self.metadata.compression.is_none() {
-            return with_room(pool, 512, 0, |buffer| {
-                self.start(buffer)?;
-                self.put_payload(buffer)
-            });
+            return self.encode_with(pool, 0, |sink, arena| self.write_payload(sink, arena));
         }
-        let plain = with_room(pool, 512, 0, |buffer| self.put_payload(buffer))?;
-        // Make room for the uncompressed form, so that compression never fails for lack of room.
-        with_room(pool, 512 + plain.len(), 0, |buffer| {
-            self.start(buffer)?;
-            match EVENTS.compress(&plain, buffer)? {
-                Some(_) => Header::set_flags(buffer, Flags::ZSTD),
-                None => put(buffer, &plain)?,
-            }
-            Ok(())
-        })
+        let plain =
+            to_buffer(pool, FIRST_BUFFER_BYTES, 0, |sink, arena| self.write_payload(sink, arena))?;
+        // There is room for the uncompressed form, so that compression never fails for lack of room.
+        let mut message = self.encode_with(pool, plain.len(), |_, _| Ok(()))?;
+        let is_packed = pack(&plain, &mut message)?;
+        let unwritten = if is_packed { &[] } else { &plain[..] };
+        if message.len() + unwritten.len() > MAX_MESSAGE_BYTES {
+            return Err(CodecError::TooLarge { limit: MAX_MESSAGE_BYTES });
+        }
+        message.fill_from(unwritten, Reason::Gather);
+        if is_packed {
+            Header::set_flags(&mut message, Flags::ZSTD);
+        }
+        Ok(message)
     }
 
-    fn put_payload(&self, into: &mut PooledBuffer) -> Result<(), CodecError> {
+    fn write_payload(&self, sink: &mut Sink<'_>, arena: &mut Arena) -> Result<(), CodecError> {
         match self.metadata.content_type {
-            Encoding::Rkyv => RkyvCodec.encode_into(&self.payload, into).map(drop),
-            Encoding::Json => JsonCodec.encode_into(&self.payload, into).map(drop),
+            Encoding::Rkyv => write_archive(&self.payload, sink, arena),
+            Encoding::Json => write_json(&self.payload, sink),
         }
     }
 
-    /// Writes header and extension.
-    fn start(&self, into: &mut PooledBuffer) -> Result<(), CodecError> {
+    /// Writes header and extension, and lets `write_rest` continue. The first buffer has `spare_bytes` for the payload.
+    fn encode_with(
+        &self,
+        pool: &BufferPool,
+        spare_bytes: usize,
+        write_rest: impl FnOnce(&mut Sink<'_>, &mut Arena) -> Result<(), CodecError>,
+    ) -> Result<PooledBuffer, CodecError> {
         let Self { timestamp, metadata, version, .. } = self;
         // 0 would mean no lifetime, so a message that expires at once gets 1 ms.
         let ttl_ms = metadata.ttl.map_or(0, |seconds| seconds.saturating_mul(1000).max(1));
@@ -146,14 +163,23 @@ impl<T: WireType> Envelope<T> {
             offset: 0,
             time_us: timestamp.saturating_mul(1000),
         };
-        put(into, &header.encode())?;
-        let extension = Extension {
-            id: self.id.clone(),
-            source: metadata.source.clone(),
-            destination: metadata.destination.clone(),
+        let extension = ExtensionRef {
+            id: &self.id,
+            source: metadata.source.as_deref(),
+            destination: metadata.destination.as_deref(),
             encoding: metadata.content_type,
         };
-        put_extension(&extension, terms, into)
+        let texts = [Some(extension.id), extension.source, extension.destination];
+        let text_bytes: usize = texts.into_iter().flatten().map(str::len).sum();
+        let hint = FIRST_BUFFER_BYTES.max(FIXED_BYTES + text_bytes + spare_bytes);
+        let mut extension_len = 0;
+        let mut message = to_buffer(pool, hint, 0, |sink, arena| {
+            sink.append(&header.encode());
+            extension_len = write_extension(&extension, terms, sink, arena)?;
+            write_rest(sink, arena)
+        })?;
+        set_extension_len(&mut message, extension_len)?;
+        Ok(message)
     }
 
     /// Reads a message in place, with or without an extension. The registry checks its type and version.
@@ -173,8 +199,7 @@ impl<T: WireType> Envelope<T> {
         if encoding_of(extension) == Encoding::Json {
             return Err(CodecError::NotInPlace { what: "JSON" });
         }
-        let checked = registry.check(&header, payload)?;
-        let payload = checked.view::<T>()?;
+        let payload = registry.view::<T>(&header, payload)?;
         let id = extension.map_or("", |extension| extension.id.as_str());
         let text = |pick: fn(&ArchivedExtension) -> Option<&rkyv::string::ArchivedString>| {
             extension.and_then(pick).map(rkyv::string::ArchivedString::as_str)
@@ -205,19 +230,13 @@ impl<T: WireType> Envelope<T> {
         }
         let (header, rest) = Header::parse(message)?;
         let (extension, packed) = split_extension(&header, rest)?;
-        let mut plain = None;
-        if header.flags.has(Flags::ZSTD) {
-            let len = plain_len(packed).unwrap_or(limit);
-            if len > limit {
-                return Err(CodecError::TooLarge { limit });
-            }
-            EVENTS.decompress(packed, plain.insert(pool.acquire(len.max(1))?))?;
-        }
+        let plain =
+            header.flags.has(Flags::ZSTD).then(|| unpack(packed, pool, limit)).transpose()?;
         let payload = plain.as_deref().unwrap_or(packed);
         let (content_type, compression) =
             (encoding_of(extension), header.flags.has(Flags::ZSTD).then_some(Compression::Zstd));
         let value = match content_type {
-            Encoding::Rkyv => rebuild::<T>(registry.check(&header, payload)?.view::<T>()?)?,
+            Encoding::Rkyv => rebuild::<T>(registry.view::<T>(&header, payload)?)?,
             Encoding::Json => {
                 let info = registry.version_of(header.type_id, header.version)?;
                 if info.name != T::NAME {

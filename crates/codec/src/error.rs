@@ -56,7 +56,7 @@ pub enum CodecError {
         /// The requested type.
         wanted: &'static str,
     },
-    /// The bytes are not a valid value of the type.
+    /// The bytes are not a valid value of the type, or nest deeper than [`MAX_DEPTH`](crate::MAX_DEPTH) allows.
     #[error("the {len} bytes are not a valid {name}; they were damaged, or have another type")]
     Invalid {
         /// The type.

@@ -7,17 +7,21 @@
 //! ```
 //! Readers that do not know [`Flags::TERMS`] still find the archive, because its root is at the end. They take lifetime and
 //! version from the header, where the longest lifetime is 49 days.
+use rkyv::ser::allocator::Arena;
+use rkyv::with::{AsString, Map};
 use rkyv::{Archive, Deserialize, Serialize};
-use straightway_buffer::PooledBuffer;
 
-use crate::archive::{RkyvCodec, WireType, view};
-use crate::codec::Codec;
+use crate::archive::{WireType, view, write_archive};
 use crate::encoding::Encoding;
 use crate::error::CodecError;
 use crate::header::{Flags, HEADER_BYTES, Header};
-use crate::sink::append;
+use crate::output::MAX_MESSAGE_BYTES;
+use crate::sink::Sink;
 
 const TERMS_BYTES: usize = 12;
+/// Most bytes of a header and an extension, without the texts.
+pub(crate) const FIXED_BYTES: usize =
+    HEADER_BYTES + 4 + TERMS_BYTES + size_of::<ArchivedExtension>();
 
 /// The fields that do not fit into a header.
 #[derive(Debug, Default, Archive, Serialize, Deserialize, serde::Serialize, serde::Deserialize)]
@@ -25,6 +29,18 @@ pub(crate) struct Extension {
     pub(crate) id: String,
     pub(crate) source: Option<String>,
     pub(crate) destination: Option<String>,
+    pub(crate) encoding: Encoding,
+}
+
+/// An [`Extension`] that borrows its texts. Both have the same archive.
+#[derive(Archive, Serialize)]
+pub(crate) struct ExtensionRef<'a> {
+    #[rkyv(with = AsString)]
+    pub(crate) id: &'a str,
+    #[rkyv(with = Map<AsString>)]
+    pub(crate) source: Option<&'a str>,
+    #[rkyv(with = Map<AsString>)]
+    pub(crate) destination: Option<&'a str>,
     pub(crate) encoding: Encoding,
 }
 
@@ -88,29 +104,29 @@ impl Terms {
     }
 }
 
-/// Appends an extension. `terms` are lifetime and version, if they do not fit into the header.
-pub(crate) fn put_extension(
-    extension: &Extension,
+/// Writes an extension, and returns its length for [`set_extension_len`]. `terms` are lifetime and version, if they do not
+/// fit into the header.
+pub(crate) fn write_extension(
+    extension: &ExtensionRef<'_>,
     terms: Option<(u64, u32)>,
-    into: &mut PooledBuffer,
-) -> Result<(), CodecError> {
-    let length_at = into.len();
-    put(into, &[0; 4])?;
+    sink: &mut Sink<'_>,
+    arena: &mut Arena,
+) -> Result<usize, CodecError> {
+    sink.append(&[0; 4]);
+    let start = sink.len();
     if let Some((ttl, version)) = terms {
-        put(into, &ttl.to_le_bytes())?;
-        put(into, &version.to_le_bytes())?;
+        sink.append(&ttl.to_le_bytes());
+        sink.append(&version.to_le_bytes());
     }
-    RkyvCodec.encode_into(extension, into)?;
-    let len = u32::try_from(into.len() - length_at - 4)
-        .map_err(|_| CodecError::TooLarge { limit: 1 << 32 })?;
-    into[length_at..length_at + 4].copy_from_slice(&len.to_le_bytes());
-    Ok(())
+    write_archive(extension, sink, arena)?;
+    Ok(sink.len() - start)
 }
 
-/// Appends bytes.
-pub(crate) fn put(into: &mut PooledBuffer, bytes: &[u8]) -> Result<(), CodecError> {
-    use std::io::Write as _;
-    append(into, |sink| sink.write_all(bytes)).map(drop)
+/// Fills in the length of the extension that follows the header of a message.
+pub(crate) fn set_extension_len(message: &mut [u8], len: usize) -> Result<(), CodecError> {
+    let len = u32::try_from(len).map_err(|_| CodecError::TooLarge { limit: MAX_MESSAGE_BYTES })?;
+    message[HEADER_BYTES..][..4].copy_from_slice(&len.to_le_bytes());
+    Ok(())
 }
 
 /// Splits the bytes behind a header into the extension, if there is one, and the payload.

@@ -52,11 +52,13 @@ pub struct FallbackManager {
 impl Default for FallbackManager {
     fn default() -> Self {
         let ours = |name, encoding, zstd| Agreed { subprotocol: Some(name), encoding, zstd };
-        Self::with_subprotocols([
+        let all = [
             ours(RKYV_ZSTD_SUBPROTOCOL, Encoding::Rkyv, true),
             ours(RKYV_SUBPROTOCOL, Encoding::Rkyv, false),
             ours(JSON_SUBPROTOCOL, Encoding::Json, false),
-        ])
+        ];
+        let usable = all.into_iter().filter(|agreed| cfg!(feature = "zstd") || !agreed.zstd);
+        Self::with_subprotocols(usable.collect::<Vec<_>>())
     }
 }
 

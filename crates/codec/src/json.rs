@@ -1,11 +1,12 @@
 //! JSON, for browsers and for peers that cannot read this build's archives.
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use straightway_buffer::PooledBuffer;
+use straightway_buffer::{BufferPool, PooledBuffer};
 
 use crate::codec::Codec;
 use crate::error::CodecError;
-use crate::sink::append;
+use crate::output::{FIRST_BUFFER_BYTES, to_buffer};
+use crate::sink::{Sink, append};
 
 /// JSON through serde. Unknown fields are ignored. Missing ones take their default if the type has `#[serde(default)]`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -21,10 +22,18 @@ impl JsonCodec {
         value: &T,
         into: &mut PooledBuffer,
     ) -> Result<usize, CodecError> {
-        let (len, done) = append(into, |sink| serde_json::to_writer(sink, value))?;
-        let name = std::any::type_name::<T>();
-        done.map(|()| len).map_err(|error| CodecError::Json { name, reason: error.to_string() })
+        append(into, |sink| write_json(value, sink))
     }
+}
+
+/// Writes a value as JSON.
+pub(crate) fn write_json<T: Serialize + ?Sized>(
+    value: &T,
+    sink: &mut Sink<'_>,
+) -> Result<(), CodecError> {
+    let name = std::any::type_name::<T>();
+    serde_json::to_writer(sink, value)
+        .map_err(|error| CodecError::Json { name, reason: error.to_string() })
 }
 
 impl<T: Serialize + DeserializeOwned> Codec<T> for JsonCodec {
@@ -39,6 +48,10 @@ impl<T: Serialize + DeserializeOwned> Codec<T> for JsonCodec {
 
     fn encode_into(&self, value: &T, into: &mut PooledBuffer) -> Result<usize, CodecError> {
         self.encode_any(value, into)
+    }
+
+    fn encode(&self, value: &T, pool: &BufferPool) -> Result<PooledBuffer, CodecError> {
+        to_buffer(pool, FIRST_BUFFER_BYTES, 0, |sink, _| write_json(value, sink))
     }
 
     fn decode(&self, bytes: &[u8]) -> Result<T, CodecError> {

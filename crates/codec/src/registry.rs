@@ -6,14 +6,17 @@ use std::collections::HashMap;
 
 use straightway_buffer::{BufferPool, PooledBuffer};
 
-use crate::archive::{Archived, RkyvCodec, WireType, fingerprint, rebuild, type_id, view};
-use crate::codec::{Codec, with_room};
+use crate::archive::{Archived, RkyvCodec, WireType, rebuild, view};
+use crate::codec::Codec;
 use crate::error::CodecError;
+use crate::fingerprint::fingerprint;
 use crate::header::Header;
 use crate::json::JsonCodec;
+use crate::name::type_id;
 
 type Validate = fn(&[u8]) -> Result<(), CodecError>;
 type Transcode = fn(&[u8], &mut PooledBuffer) -> Result<(), CodecError>;
+type Convert = fn(&[u8], &BufferPool) -> Result<PooledBuffer, CodecError>;
 
 /// One version of a type.
 #[derive(Debug, Clone, Copy)]
@@ -51,18 +54,13 @@ impl TypeInfo {
             },
         })
     }
-
-    /// Whether the bytes are a valid archive of this version.
-    pub(crate) fn validate(&self, bytes: &[u8]) -> Result<(), CodecError> {
-        (self.validate)(bytes)
-    }
 }
 
 #[derive(Debug, Clone, Copy)]
 struct Conversion {
     from: u16,
     to: u16,
-    convert: Transcode,
+    convert: Convert,
 }
 
 /// One type in all versions that are known here.
@@ -170,9 +168,9 @@ impl RegistryBuilder {
         if known.conversions.iter().any(|other| (other.from, other.to) == (from, to)) {
             return refuse("this conversion is registered");
         }
-        let convert: Transcode = |bytes, into| {
+        let convert: Convert = |bytes, pool| {
             let old = rebuild::<From>(view::<From>(bytes)?)?;
-            RkyvCodec.encode_into(&To::from(old), into).map(drop)
+            RkyvCodec.encode(&To::from(old), pool)
         };
         known.conversions.push(Conversion { from, to, convert });
         Ok(self)
@@ -229,6 +227,49 @@ impl TypeRegistry {
         Ok(Checked { info, payload })
     }
 
+    /// Whether the bytes are a valid value of the current version of a type, named by its name or an alias.
+    ///
+    /// A whole message, with its [`Header`], is refused if the header names another registered type or another version. A
+    /// bare archive does not say what it is. Only its layout is checked then, so an archive of another type with the same
+    /// layout is valid too. Keep the header, and use [`Self::check`], where that matters.
+    ///
+    /// # Errors
+    /// [`CodecError::UnknownType`], [`CodecError::Invalid`]; [`CodecError::WrongType`] and [`CodecError::UnknownVersion`]
+    /// for whole messages.
+    pub fn validate_type(&self, name: &str, bytes: &[u8]) -> Result<(), CodecError> {
+        let wanted = self.get_type_info(name);
+        let wanted = wanted.ok_or(CodecError::UnknownType { id: type_id(name) })?;
+        // A text at the start of an archive can look like a header. So the rest has to be what the header says, too.
+        let message = Header::parse(bytes).and_then(|(header, rest)| self.check(&header, rest));
+        match message.map(|message| message.info) {
+            Ok(found) if found.id != wanted.id => {
+                Err(CodecError::WrongType { found: found.name, wanted: wanted.name })
+            }
+            Ok(found) if found.version != wanted.version => {
+                let (name, version, known) = (found.name, found.version, wanted.version);
+                Err(CodecError::UnknownVersion { name, version, known })
+            }
+            Ok(_) => Ok(()),
+            Err(CodecError::UnknownVersion { name, version, known }) if name == wanted.name => {
+                Err(CodecError::UnknownVersion { name, version, known })
+            }
+            Err(_) => (wanted.validate)(bytes),
+        }
+    }
+
+    /// [`Self::check`] and [`Checked::view`] with one validation.
+    pub(crate) fn view<'a, T: WireType>(
+        &self,
+        header: &Header,
+        payload: &'a [u8],
+    ) -> Result<&'a Archived<T>, CodecError> {
+        let info = self.version_of(header.type_id, header.version)?;
+        if info.name == T::NAME && info.version == T::VERSION {
+            return view::<T>(payload);
+        }
+        self.check(header, payload)?.view::<T>()
+    }
+
     /// Reads a message of any known version as version `T::VERSION` of its type.
     ///
     /// # Errors
@@ -238,11 +279,10 @@ impl TypeRegistry {
         header: &Header,
         payload: &'a [u8],
     ) -> Result<Read<'a, T>, CodecError> {
-        let checked = self.check(header, payload)?;
-        if checked.info.version == T::VERSION {
-            return checked.view::<T>().map(Read::InPlace);
+        if header.version == T::VERSION {
+            return self.view::<T>(header, payload).map(Read::InPlace);
         }
-        checked.require::<T>()?;
+        self.check(header, payload)?.require::<T>()?;
         let converted = self.convert(header.type_id, header.version, T::VERSION, payload)?;
         rebuild::<T>(view::<T>(&converted)?).map(Read::Converted)
     }
@@ -265,9 +305,7 @@ impl TypeRegistry {
         let pool = pool()?;
         let step =
             |from, to| known.conversions.iter().find(|step| (step.from, step.to) == (from, to));
-        let run = |step: &Conversion, bytes: &[u8]| {
-            with_room(&pool, bytes.len(), 0, |into| (step.convert)(bytes, into))
-        };
+        let run = |step: &Conversion, bytes: &[u8]| (step.convert)(bytes, &pool);
         if let Some(direct) = step(from, to) {
             return run(direct, payload);
         }
@@ -325,7 +363,7 @@ impl TypeRegistry {
 }
 
 impl<'a> Checked<'a> {
-    /// The value, in place.
+    /// The value, in place. This validates the payload again; [`TypeRegistry::read`] does both steps with one validation.
     ///
     /// # Errors
     /// [`CodecError::WrongType`], or [`CodecError::UnknownVersion`] for another version of the right type.
@@ -335,7 +373,7 @@ impl<'a> Checked<'a> {
             let (name, version) = (self.info.name, self.info.version);
             return Err(CodecError::UnknownVersion { name, version, known: T::VERSION });
         }
-        // Validate again instead of trusting the first check: that costs 25 ns and saves an unsafe block.
+        // The fields are public, so the payload may have changed since it was checked.
         view::<T>(self.payload)
     }
 

@@ -1,75 +1,176 @@
-//! A writer that lets serialisers append to a pooled buffer.
-use std::io;
+//! The writer that serialisers write to: the free part of a buffer and, if the message may grow, chunks behind it.
+use std::slice::IterMut;
+use std::{fmt, io, mem};
 
 use rkyv::rancor::{Source, fail};
 use rkyv::ser::{Positional, Writer};
 use straightway_buffer::PooledBuffer;
 
 use crate::error::CodecError;
+use crate::scratch::chunk_bytes;
+
+/// Takes the bytes written so far and a long write behind them. Returns whether it had room.
+pub(crate) type TakeLong<'a> = &'a mut dyn FnMut([&[u8]; 2]) -> bool;
 
 /// Appends to a buffer. Positions count from the end of the earlier contents.
 ///
 /// The bytes are produced here, not copied from another buffer, so they are not counted as copied.
-#[derive(Debug)]
 pub struct Sink<'a> {
-    /// The free memory behind the earlier contents.
+    /// The memory that is being filled, and the number of bytes in it.
     room: &'a mut [u8],
     at: usize,
+    /// The position of the first byte of `room`. It wraps below zero if the archive begins inside `room`.
+    room_position: usize,
+    /// Bytes written before `room`.
+    passed: usize,
+    limit: usize,
     full: bool,
+    /// The unused chunks, and the size of the used ones.
+    chunks: IterMut<'a, Vec<u8>>,
+    used_chunk_bytes: usize,
+    /// Present until the first room overflows.
+    take_long: Option<TakeLong<'a>>,
 }
 
+/// A sink has no room for a write.
 #[derive(Debug, thiserror::Error)]
 #[error("the buffer is full")]
-struct Full;
+pub(crate) struct Full;
 
-/// Lets `write` append to a buffer. Returns the number of bytes and the result of `write`. The buffer does not change unless
-/// both succeed.
+/// Lets `write` append to a buffer, and returns the number of bytes. The buffer does not change on an error.
 ///
 /// # Errors
-/// [`CodecError::Full`].
-pub(crate) fn append<T, E>(
+/// [`CodecError::Full`], and that of `write`.
+#[inline]
+pub(crate) fn append(
     into: &mut PooledBuffer,
-    write: impl FnOnce(&mut Sink<'_>) -> Result<T, E>,
-) -> Result<(usize, Result<T, E>), CodecError> {
+    write: impl FnOnce(&mut Sink<'_>) -> Result<(), CodecError>,
+) -> Result<usize, CodecError> {
     let start = into.len();
-    let mut sink = Sink { room: &mut into.as_mut_capacity()[start..], at: 0, full: false };
+    let mut sink = Sink::new(&mut into.as_mut_capacity()[start..], &mut [], usize::MAX, None);
     let outcome = write(&mut sink);
-    let Sink { at, full, .. } = sink;
-    if full {
+    let Ok(len) = sink.finish() else {
         return Err(CodecError::Full { capacity: into.capacity() });
-    }
-    if outcome.is_ok() {
-        into.set_len(start + at)?;
-    }
-    Ok((at, outcome))
+    };
+    outcome?;
+    into.set_len(start + len)?;
+    Ok(len)
 }
 
-impl Sink<'_> {
-    fn put(&mut self, bytes: &[u8]) -> bool {
-        let end = self.at + bytes.len();
-        match self.room.get_mut(self.at..end) {
-            Some(room) if !self.full => {
-                room.copy_from_slice(bytes);
-                self.at = end;
-                true
-            }
-            _ => {
-                self.full = true;
-                false
-            }
+impl<'a> Sink<'a> {
+    /// A sink for at most `limit` bytes, which fills `room` and then one chunk after the other.
+    ///
+    /// If the write that overflows `room` is longer than all before it, `take_long` gets all bytes so far, and `room` is
+    /// filled again from its start. This spares a long text or byte vector the way through the chunks.
+    #[inline]
+    pub(crate) fn new(
+        room: &'a mut [u8],
+        chunks: &'a mut [Vec<u8>],
+        limit: usize,
+        take_long: Option<TakeLong<'a>>,
+    ) -> Self {
+        Self {
+            room,
+            at: 0,
+            room_position: 0,
+            passed: 0,
+            limit,
+            full: false,
+            chunks: chunks.iter_mut(),
+            used_chunk_bytes: 0,
+            take_long,
         }
+    }
+
+    /// Number of bytes written.
+    #[inline]
+    pub(crate) fn len(&self) -> usize {
+        self.passed + self.at
+    }
+
+    /// The number of bytes written, if all of them fitted.
+    #[inline]
+    pub(crate) fn finish(&self) -> Result<usize, Full> {
+        if self.full || self.len() > self.limit { Err(Full) } else { Ok(self.len()) }
+    }
+
+    /// Makes the next byte position 0, because rkyv aligns by the position in the archive.
+    #[inline]
+    pub(crate) fn begin_archive(&mut self) {
+        self.room_position = self.at.wrapping_neg();
+    }
+
+    /// Appends bytes. If they do not fit, [`Self::finish`] reports it.
+    #[inline]
+    pub(crate) fn append(&mut self, bytes: &[u8]) {
+        self.full |= self.put(bytes).is_err();
+    }
+
+    #[inline]
+    fn put(&mut self, bytes: &[u8]) -> Result<(), Full> {
+        let end = self.at + bytes.len();
+        let Some(room) = self.room.get_mut(self.at..end) else { return self.overflow(bytes) };
+        room.copy_from_slice(bytes);
+        self.at = end;
+        Ok(())
+    }
+
+    #[cold]
+    fn overflow(&mut self, bytes: &[u8]) -> Result<(), Full> {
+        let fits = self.len() + bytes.len() <= self.limit;
+        let outcome = if fits { self.put_beyond_room(bytes) } else { Err(Full) };
+        self.full |= outcome.is_err();
+        outcome
+    }
+
+    fn put_beyond_room(&mut self, mut bytes: &[u8]) -> Result<(), Full> {
+        if let Some(take_long) = self.take_long.take()
+            && bytes.len() > self.at
+            && take_long([&self.room[..self.at], bytes])
+        {
+            self.pass(self.at + bytes.len());
+            return Ok(());
+        }
+        while let Some((front, back)) = bytes.split_at_checked(self.room.len() - self.at) {
+            let chunk = self.chunks.next().ok_or(Full)?;
+            if chunk.is_empty() {
+                *chunk = vec![0; chunk_bytes(self.used_chunk_bytes)];
+            }
+            self.used_chunk_bytes += chunk.len();
+            let filled = mem::replace(&mut self.room, chunk);
+            filled[self.at..].copy_from_slice(front);
+            self.pass(filled.len());
+            bytes = back;
+        }
+        self.put(bytes)
+    }
+
+    /// Continues at the start of `room`, behind `len` further bytes.
+    fn pass(&mut self, len: usize) {
+        self.passed += len;
+        self.room_position = self.room_position.wrapping_add(len);
+        self.at = 0;
+    }
+}
+
+impl fmt::Debug for Sink<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sink").field("len", &self.len()).finish_non_exhaustive()
     }
 }
 
 impl Positional for Sink<'_> {
+    #[inline]
     fn pos(&self) -> usize {
-        self.at
+        self.room_position.wrapping_add(self.at)
     }
 }
 
 impl<E: Source> Writer<E> for Sink<'_> {
+    #[inline]
     fn write(&mut self, bytes: &[u8]) -> Result<(), E> {
-        if !self.put(bytes) {
+        // rkyv writes its padding even where there is none.
+        if !bytes.is_empty() && self.put(bytes).is_err() {
             fail!(Full);
         }
         Ok(())
@@ -77,8 +178,14 @@ impl<E: Source> Writer<E> for Sink<'_> {
 }
 
 impl io::Write for Sink<'_> {
+    #[inline]
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.put(bytes) { Ok(bytes.len()) } else { Err(io::ErrorKind::WriteZero.into()) }
+        self.write_all(bytes).map(|()| bytes.len())
+    }
+
+    #[inline]
+    fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.put(bytes).map_err(|Full| io::ErrorKind::WriteZero.into())
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -5,6 +5,7 @@
 //! of the statistics ([`decide()`]), with hysteresis, and is published in one atomic word.
 mod applied;
 mod decide;
+mod strategy;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -14,8 +15,7 @@ use parking_lot::{Mutex, RwLock};
 
 pub(crate) use applied::Applied;
 pub use decide::{Plan, decide};
-
-pub use crate::compat::OptimizationStrategy;
+pub use strategy::OptimizationStrategy;
 
 /// The mode of the optimizer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -1,12 +1,7 @@
-//! Alternative forms of the API, for programs that use these names. The rest of the crate needs none of them: a
-//! [`Plan`] holds what a list of [`OptimizationStrategy`] says, and [`TypeRegistry::check`] validates messages.
+//! A [`Plan`] as a list of strategies, for programs that choose their own.
 use std::time::Duration;
 
-use crate::archive::type_id;
-use crate::error::CodecError;
-use crate::header::Header;
-use crate::optimizer::{Applied, Plan, SerializationOptimizer};
-use crate::registry::TypeRegistry;
+use super::{Applied, Plan, SerializationOptimizer};
 
 /// A way to write a type that saves time or memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -93,37 +88,6 @@ fn decisions(strategies: &[OptimizationStrategy], name: &str) -> Applied {
         }
     }
     applied
-}
-
-impl TypeRegistry {
-    /// Whether the bytes are a valid value of the current version of a type, named by its name or an alias.
-    ///
-    /// A whole message, with its [`Header`], is refused if the header names another registered type or another version. A
-    /// bare archive does not say what it is. Only its layout is checked then, so an archive of another type with the same
-    /// layout is valid too. Keep the header, and use [`Self::check`], where that matters.
-    ///
-    /// # Errors
-    /// [`CodecError::UnknownType`], [`CodecError::Invalid`]; [`CodecError::WrongType`] and [`CodecError::UnknownVersion`]
-    /// for whole messages.
-    pub fn validate_type(&self, name: &str, bytes: &[u8]) -> Result<(), CodecError> {
-        let wanted = self.get_type_info(name);
-        let wanted = wanted.ok_or(CodecError::UnknownType { id: type_id(name) })?;
-        // A text at the start of an archive can look like a header. So the rest has to be what the header says, too.
-        let message = Header::parse(bytes).and_then(|(header, rest)| self.check(&header, rest));
-        match message.map(|message| message.info) {
-            Ok(found) if found.id != wanted.id => {
-                Err(CodecError::WrongType { found: found.name, wanted: wanted.name })
-            }
-            Ok(found) if found.version != wanted.version => {
-                let (name, version, known) = (found.name, found.version, wanted.version);
-                Err(CodecError::UnknownVersion { name, version, known })
-            }
-            Err(CodecError::UnknownVersion { name, version, known }) if name == wanted.name => {
-                Err(CodecError::UnknownVersion { name, version, known })
-            }
-            _ => wanted.validate(bytes),
-        }
-    }
 }
 
 #[cfg(test)]

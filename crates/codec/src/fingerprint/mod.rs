@@ -1,0 +1,50 @@
+//! The checksum of a type's layout.
+//!
+//! It is the checksum of the example's archive, unless that archive can vary. rkyv inserts the entries of a `HashMap` or
+//! `HashSet` into a table of its own in the order of iteration, which is random. That order shows in the archive exactly if
+//! two keys want the same slot. The checksum is then taken of an outline of the example, in which entries are sorted.
+mod outline;
+mod tables;
+
+use straightway_buffer::{BufferPool, PoolConfig};
+
+use self::outline::{Collection, Outline};
+use self::tables::Table;
+use crate::archive::{Archived, RkyvCodec, WireType};
+use crate::codec::Codec;
+use crate::error::CodecError;
+
+/// A checksum of the layout of [`WireType::example`]: differs when fields, their order, enum tags or the format do.
+/// Exchanged when two sides meet, because validation does not tell types apart.
+///
+/// It is the same at each call and in each process if the example is, whatever the order of its hash maps and sets.
+pub fn fingerprint<T: WireType>() -> u32 {
+    let example = T::example();
+    // Encoding fails only if the example is larger than a message. The checksum is then that of no bytes, on both sides.
+    let pool = BufferPool::new(PoolConfig::tiered());
+    let archive = pool.map_err(CodecError::from).and_then(|pool| RkyvCodec.encode(&example, &pool));
+    let archive = archive.as_deref().unwrap_or_default();
+    let outline = Outline::of(&example);
+    if archive.is_empty() || !depends_on_order(&tables::find(archive), &outline.collections) {
+        return checksum(archive);
+    }
+    // The sizes stand for the fields that serde skips.
+    let sizes = [archive.len(), size_of::<Archived<T>>()].map(|size| (size as u64).to_le_bytes());
+    checksum(&[sizes.as_flattened(), &outline.bytes].concat())
+}
+
+/// Whether an archive with these tables may differ between two equal values. It does unless the opposite is proven.
+fn depends_on_order(tables: &[Table<'_>], collections: &[Collection]) -> bool {
+    let is_fixed = |collection: &Collection| match collection {
+        Collection::FixedOrder => true,
+        Collection::RandomOrder { key_hashes } => {
+            tables.iter().any(|table| table.has_in_first_slots(key_hashes))
+        }
+    };
+    tables.len() > collections.len() || !collections.iter().all(is_fixed)
+}
+
+fn checksum(bytes: &[u8]) -> u32 {
+    let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes);
+    u32::try_from(sum).unwrap_or(u32::MAX)
+}

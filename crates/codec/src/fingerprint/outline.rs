@@ -1,0 +1,338 @@
+//! The outline of a value: its numbers, texts, enum tags and their types, in an order that does not depend on any hasher.
+//!
+//! Names of fields are left out, as they are in an archive. The bytes are frozen, because peers compare their checksum.
+use std::any::type_name;
+use std::hash::{Hash, Hasher};
+
+use rkyv::hash::FxHasher64;
+use serde::ser::{self, Serialize, Serializer};
+use serde_json::Error;
+
+/// A hash map or set with at least two entries.
+pub(super) enum Collection {
+    /// It iterates in the same order in every process.
+    FixedOrder,
+    /// `key_hashes` are those that rkyv computes if the keys derive `Hash`.
+    RandomOrder { key_hashes: Vec<u64> },
+}
+
+/// A value as serde shows it.
+#[derive(Default)]
+pub(super) struct Outline {
+    pub(super) bytes: Vec<u8>,
+    pub(super) collections: Vec<Collection>,
+    /// Gets the input of a derived `Hash`, except for sequences and arrays. A wrong hash matches no table.
+    hasher: FxHasher64,
+}
+
+/// The entries of a map or sequence, before they are sorted.
+pub(super) struct Entries<'a> {
+    parent: &'a mut Outline,
+    items: Vec<Outline>,
+    key_hashes: Vec<u64>,
+    /// The name of the collection's Rust type; empty if serde does not pass the collection itself.
+    type_name: &'static str,
+}
+
+impl Outline {
+    pub(super) fn of(value: &(impl Serialize + ?Sized)) -> Self {
+        let mut outline = Self::default();
+        outline.add(value);
+        outline
+    }
+
+    /// Adds a part. One that serde refuses is only marked, so that the other parts still count.
+    fn add(&mut self, value: &(impl Serialize + ?Sized)) {
+        if value.serialize(&mut *self).is_err() {
+            self.mark("error", &[]);
+        }
+    }
+
+    fn mark(&mut self, kind: &str, bytes: &[u8]) {
+        self.bytes.extend(kind.bytes().chain((bytes.len() as u64).to_le_bytes()));
+        self.bytes.extend(bytes);
+    }
+
+    fn variant(&mut self, index: u32) -> &mut Self {
+        index.hash(&mut self.hasher);
+        self.mark("variant", &index.to_le_bytes());
+        self
+    }
+
+    fn entries(&mut self, type_name: &'static str) -> Entries<'_> {
+        Entries { parent: self, items: Vec::new(), key_hashes: Vec::new(), type_name }
+    }
+}
+
+impl Entries<'_> {
+    fn add_key(&mut self, key: &(impl Serialize + ?Sized)) {
+        let entry = Outline::of(key);
+        self.key_hashes.push(entry.hasher.finish());
+        self.items.push(entry);
+    }
+
+    fn add_value(&mut self, value: &(impl Serialize + ?Sized)) {
+        if let Some(entry) = self.items.last_mut() {
+            entry.add(value);
+        }
+    }
+
+    fn finish(mut self, kind: &str) {
+        self.parent.mark(kind, &(self.items.len() as u64).to_le_bytes());
+        if self.items.len() > 1 {
+            self.parent.collections.extend(classify(self.type_name, self.key_hashes));
+        }
+        self.items.sort_unstable_by(|a, b| a.bytes.cmp(&b.bytes));
+        for entry in self.items {
+            self.parent.mark("entry", &entry.bytes);
+            self.parent.collections.extend(entry.collections);
+        }
+    }
+}
+
+/// The kind of a collection, by the name of its type. `None` if rkyv writes no hash table for it.
+fn classify(type_name: &str, key_hashes: Vec<u64>) -> Option<Collection> {
+    match last_segment(type_name) {
+        "IndexMap" | "IndexSet" => Some(Collection::FixedOrder),
+        "HashMap" | "HashSet" => Some(match last_argument(type_name).map(last_segment) {
+            Some("BuildHasherDefault" | "FxBuildHasher") => Collection::FixedOrder,
+            _ => Collection::RandomOrder { key_hashes },
+        }),
+        _ => None,
+    }
+}
+
+/// `C` of `a::b::C<D, E>`.
+fn last_segment(type_name: &str) -> &str {
+    let path = type_name.split_once('<').map_or(type_name, |(path, _)| path);
+    path.rsplit_once("::").map_or(path, |(_, name)| name)
+}
+
+/// `E<F, G>` of `C<D, E<F, G>>`. `None` if there are fewer than two arguments.
+fn last_argument(type_name: &str) -> Option<&str> {
+    let arguments = type_name.strip_suffix('>')?;
+    let mut depth = 0;
+    let comma = arguments.rfind(|letter| {
+        depth += i32::from(matches!(letter, '>' | ')')) - i32::from(matches!(letter, '<' | '('));
+        letter == ',' && depth == 0
+    })?;
+    Some(&arguments[comma + 1..])
+}
+
+macro_rules! integers {
+    ($($method:ident: $type:ty),*) => {$(
+        fn $method(self, value: $type) -> Result<(), Error> {
+            value.hash(&mut self.hasher);
+            self.mark(stringify!($type), &value.to_le_bytes());
+            Ok(())
+        }
+    )*};
+}
+
+impl<'a> Serializer for &'a mut Outline {
+    type Ok = ();
+    type Error = Error;
+    type SerializeSeq = Entries<'a>;
+    type SerializeMap = Entries<'a>;
+    type SerializeTuple = Self;
+    type SerializeTupleStruct = Self;
+    type SerializeTupleVariant = Self;
+    type SerializeStruct = Self;
+    type SerializeStructVariant = Self;
+
+    integers!(serialize_u8: u8, serialize_u16: u16, serialize_u32: u32, serialize_u64: u64);
+    integers!(serialize_i8: i8, serialize_i16: i16, serialize_i32: i32, serialize_i64: i64);
+    integers!(serialize_u128: u128, serialize_i128: i128);
+
+    fn serialize_bool(self, value: bool) -> Result<(), Error> {
+        self.mark("bool", &[]);
+        self.serialize_u8(value.into())
+    }
+
+    fn serialize_char(self, value: char) -> Result<(), Error> {
+        self.mark("char", &[]);
+        self.serialize_u32(value.into())
+    }
+
+    fn serialize_f32(self, value: f32) -> Result<(), Error> {
+        self.mark("f32", &value.to_le_bytes());
+        Ok(())
+    }
+
+    fn serialize_f64(self, value: f64) -> Result<(), Error> {
+        self.mark("f64", &value.to_le_bytes());
+        Ok(())
+    }
+
+    fn serialize_str(self, value: &str) -> Result<(), Error> {
+        value.hash(&mut self.hasher);
+        self.mark("str", value.as_bytes());
+        Ok(())
+    }
+
+    fn serialize_bytes(self, value: &[u8]) -> Result<(), Error> {
+        value.hash(&mut self.hasher);
+        self.mark("bytes", value);
+        Ok(())
+    }
+
+    fn serialize_none(self) -> Result<(), Error> {
+        self.variant(0);
+        Ok(())
+    }
+
+    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<(), Error> {
+        value.serialize(self.variant(1))
+    }
+
+    fn serialize_unit(self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn serialize_unit_struct(self, _: &str) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn serialize_unit_variant(self, _: &str, index: u32, _: &str) -> Result<(), Error> {
+        self.variant(index);
+        Ok(())
+    }
+
+    fn serialize_newtype_struct<T: Serialize + ?Sized>(
+        self,
+        _: &str,
+        value: &T,
+    ) -> Result<(), Error> {
+        value.serialize(self)
+    }
+
+    fn serialize_newtype_variant<T: Serialize + ?Sized>(
+        self,
+        _: &str,
+        index: u32,
+        _: &str,
+        value: &T,
+    ) -> Result<(), Error> {
+        value.serialize(self.variant(index))
+    }
+
+    fn serialize_tuple(self, _: usize) -> Result<Self, Error> {
+        Ok(self)
+    }
+
+    fn serialize_tuple_struct(self, _: &str, _: usize) -> Result<Self, Error> {
+        Ok(self)
+    }
+
+    fn serialize_tuple_variant(
+        self,
+        _: &str,
+        index: u32,
+        _: &str,
+        _: usize,
+    ) -> Result<Self, Error> {
+        Ok(self.variant(index))
+    }
+
+    fn serialize_struct(self, _: &str, _: usize) -> Result<Self, Error> {
+        Ok(self)
+    }
+
+    fn serialize_struct_variant(
+        self,
+        _: &str,
+        index: u32,
+        _: &str,
+        _: usize,
+    ) -> Result<Self, Error> {
+        Ok(self.variant(index))
+    }
+
+    fn serialize_seq(self, _: Option<usize>) -> Result<Entries<'a>, Error> {
+        Ok(self.entries(""))
+    }
+
+    fn serialize_map(self, _: Option<usize>) -> Result<Entries<'a>, Error> {
+        Ok(self.entries(""))
+    }
+
+    fn collect_seq<I: IntoIterator<Item: Serialize>>(self, items: I) -> Result<(), Error> {
+        let mut entries = self.entries(type_name::<I>());
+        items.into_iter().for_each(|item| entries.add_key(&item));
+        ser::SerializeSeq::end(entries)
+    }
+
+    fn collect_map<K: Serialize, V: Serialize, I>(self, pairs: I) -> Result<(), Error>
+    where
+        I: IntoIterator<Item = (K, V)>,
+    {
+        let mut entries = self.entries(type_name::<I>());
+        for (key, value) in pairs {
+            entries.add_key(&key);
+            entries.add_value(&value);
+        }
+        ser::SerializeMap::end(entries)
+    }
+}
+
+impl ser::SerializeSeq for Entries<'_> {
+    type Ok = ();
+    type Error = Error;
+
+    fn serialize_element<T: Serialize + ?Sized>(&mut self, item: &T) -> Result<(), Error> {
+        self.add_key(item);
+        Ok(())
+    }
+
+    fn end(self) -> Result<(), Error> {
+        self.finish("seq");
+        Ok(())
+    }
+}
+
+impl ser::SerializeMap for Entries<'_> {
+    type Ok = ();
+    type Error = Error;
+
+    fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<(), Error> {
+        self.add_key(key);
+        Ok(())
+    }
+
+    fn serialize_value<T: Serialize + ?Sized>(&mut self, value: &T) -> Result<(), Error> {
+        self.add_value(value);
+        Ok(())
+    }
+
+    fn end(self) -> Result<(), Error> {
+        self.finish("map");
+        Ok(())
+    }
+}
+
+/// Implements serde's traits for values whose fields have a fixed order.
+macro_rules! fields {
+    ($($trait:ident::$method:ident($($name:ty)?)),*) => {$(
+        impl ser::$trait for &mut Outline {
+            type Ok = ();
+            type Error = Error;
+
+            fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? field: &T) -> Result<(), Error> {
+                self.add(field);
+                Ok(())
+            }
+
+            fn end(self) -> Result<(), Error> {
+                Ok(())
+            }
+        }
+    )*};
+}
+
+fields!(
+    SerializeTuple::serialize_element(),
+    SerializeTupleStruct::serialize_field(),
+    SerializeTupleVariant::serialize_field(),
+    SerializeStruct::serialize_field(&str),
+    SerializeStructVariant::serialize_field(&str)
+);
