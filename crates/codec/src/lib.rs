@@ -74,6 +74,7 @@
 #[cfg(feature = "unaligned")]
 mod archive;
 mod codec;
+pub mod compat;
 #[cfg(feature = "zstd")]
 pub mod compress;
 mod depth;

@@ -1,0 +1,167 @@
+//! Writes and validates archives of any type, including those with shared pointers.
+use std::any::TypeId;
+use std::collections::HashMap;
+
+use rkyv::api::access_with_context;
+use rkyv::api::high::{HighDeserializer, HighSerializer, to_bytes_in_with_alloc};
+use rkyv::bytecheck::CheckBytes;
+use rkyv::erased::{ErasedPtr, Metadata};
+use rkyv::rancor::{BoxedError, Source, Strategy};
+use rkyv::ser::allocator::ArenaHandle;
+use rkyv::util::AlignedVec;
+use rkyv::validation::archive::ArchiveValidator;
+use rkyv::validation::shared::{SharedValidator, ValidationState};
+use rkyv::validation::{SharedContext, Validator};
+use rkyv::{Archive, Deserialize, Serialize};
+
+use super::error::CodecError;
+use crate::depth::{max_depth, validator};
+use crate::output::to_vec;
+use crate::sink::Sink;
+
+/// Every type that derives rkyv's `Archive`, `Serialize` and `Deserialize`. It is the bound for generic code.
+///
+/// Validation refuses archives that nest deeper than [`MAX_DEPTH`](crate::MAX_DEPTH) allows. An `Rc` or `Arc` that repeats an
+/// earlier one continues that one's nesting. So if N repeats lead to each other, the limit is divided by N + 1.
+pub trait Archivable:
+    Archive<
+        Archived: for<'a> CheckBytes<
+            Strategy<Validator<ArchiveValidator<'a>, Chains<'a>>, BoxedError>,
+        > + Deserialize<Self, HighDeserializer<BoxedError>>,
+    > + for<'a, 'b> Serialize<HighSerializer<&'a mut Sink<'b>, ArenaHandle<'a>, BoxedError>>
+    + Sized
+{
+}
+
+impl<T> Archivable for T where
+    T: Archive<
+            Archived: for<'a> CheckBytes<
+                Strategy<Validator<ArchiveValidator<'a>, Chains<'a>>, BoxedError>,
+            > + Deserialize<T, HighDeserializer<BoxedError>>,
+        > + for<'a, 'b> Serialize<HighSerializer<&'a mut Sink<'b>, ArenaHandle<'a>, BoxedError>>
+{
+}
+
+/// The alignment that rkyv gives its own buffers.
+pub(super) const ALIGNMENT: usize = AlignedVec::<16>::ALIGNMENT;
+
+/// `prefix` and the archive of a value, in a vector from `allocate`.
+#[inline]
+pub(super) fn encode<T: Archivable>(
+    prefix: &[u8],
+    value: &T,
+    allocate: impl FnMut(usize) -> Vec<u8>,
+) -> Result<Vec<u8>, CodecError> {
+    let archive = to_vec(allocate, |sink, arena| {
+        sink.append(prefix);
+        to_bytes_in_with_alloc::<_, _, BoxedError>(value, sink, arena.acquire()).map(drop)
+    });
+    archive.map_err(CodecError::serialization)
+}
+
+/// Validates an archive at any address, and rebuilds its value.
+pub(super) fn decode<T: Archivable>(bytes: &[u8]) -> Result<T, CodecError> {
+    with_aligned::<T, _>(bytes, |bytes| {
+        rkyv::deserialize::<T, BoxedError>(access::<T>(bytes)?).map_err(CodecError::deserialization)
+    })
+}
+
+/// Whether the bytes, at any address, are a valid archive.
+pub(super) fn is_valid<T: Archivable>(bytes: &[u8]) -> bool {
+    with_aligned::<T, _>(bytes, |bytes| access::<T>(bytes).is_ok())
+}
+
+/// Validates an archive in place.
+pub(super) fn access<T: Archivable>(bytes: &[u8]) -> Result<&T::Archived, CodecError> {
+    let levels = max_depth::<T::Archived>();
+    let (archived, repeats) = access_within::<T>(bytes, levels)?;
+    if repeats > 0 {
+        // A path through N repeats has N + 1 parts. rkyv limits each part, and does not tell their actual depth.
+        access_within::<T>(bytes, levels / (repeats + 1))?;
+    }
+    Ok(archived)
+}
+
+/// The archived value, and the most repeated shared pointers on one path.
+fn access_within<T: Archivable>(
+    bytes: &[u8],
+    levels: usize,
+) -> Result<(&T::Archived, usize), CodecError> {
+    let mut repeats = 0;
+    let archived = {
+        let mut context = Validator::new(validator(bytes, levels), Chains::new(&mut repeats));
+        access_with_context::<T::Archived, _, BoxedError>(bytes, &mut context)
+    };
+    Ok((archived.map_err(CodecError::deserialization)?, repeats))
+}
+
+/// Calls `read` with the bytes, or with an aligned copy if the format needs one.
+fn with_aligned<T: Archive, R>(bytes: &[u8], read: impl FnOnce(&[u8]) -> R) -> R {
+    let needs_alignment = align_of::<rkyv::Archived<u64>>() > 1 || align_of::<T::Archived>() > 1;
+    if !needs_alignment || bytes.as_ptr().addr().is_multiple_of(ALIGNMENT) {
+        return read(bytes);
+    }
+    let mut copy = AlignedVec::<ALIGNMENT>::with_capacity(bytes.len());
+    copy.extend_from_slice(bytes);
+    read(&copy)
+}
+
+/// Validates shared pointers, and measures their chains.
+///
+/// rkyv validates a shared value only once, so its limit on depth misses a list of nodes that each point to the one before.
+/// Dropping such a list still recurses through all of it.
+#[derive(Debug)]
+pub struct Chains<'a> {
+    validator: SharedValidator,
+    /// The most repeats on a path below each validated shared value, by its address.
+    finished: HashMap<usize, usize>,
+    /// The same so far for the innermost value that is being validated. At the end, that is the root.
+    repeats: &'a mut usize,
+    /// The same for the values around it.
+    outer_repeats: Vec<usize>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("shared pointers form a cycle")]
+struct Cycle;
+
+impl<'a> Chains<'a> {
+    #[inline]
+    fn new(repeats: &'a mut usize) -> Self {
+        let validator = SharedValidator::new();
+        Self { validator, finished: HashMap::new(), repeats, outer_repeats: Vec::new() }
+    }
+}
+
+impl<E: Source> SharedContext<E> for Chains<'_> {
+    fn start_shared(
+        &mut self,
+        type_id: TypeId,
+        pointer: ErasedPtr,
+        metadata_is_eq: unsafe fn(Metadata, Metadata) -> bool,
+    ) -> Result<ValidationState, E> {
+        let address = pointer.data_address().addr();
+        let state = SharedContext::<E>::start_shared(
+            &mut self.validator,
+            type_id,
+            pointer,
+            metadata_is_eq,
+        )?;
+        match state {
+            ValidationState::Started => self.outer_repeats.push(std::mem::take(self.repeats)),
+            // rkyv accepts a cycle of weak pointers here, but cannot deserialise it.
+            ValidationState::Pending => return Err(E::new(Cycle)),
+            ValidationState::Finished => {
+                let below = self.finished.get(&address).copied().unwrap_or_default();
+                *self.repeats = (*self.repeats).max(below + 1);
+            }
+        }
+        Ok(state)
+    }
+
+    fn finish_shared(&mut self, type_id: TypeId, pointer: ErasedPtr) -> Result<(), E> {
+        self.finished.insert(pointer.data_address().addr(), *self.repeats);
+        *self.repeats = (*self.repeats).max(self.outer_repeats.pop().unwrap_or_default());
+        self.validator.finish_shared(type_id, pointer)
+    }
+}

@@ -1,0 +1,79 @@
+//! A buffer with a position, whose memory returns to a pool.
+use std::sync::{Arc, Mutex};
+
+use straightway_buffer::{Reason, copy_counted};
+
+use super::error::ZeroCopyError;
+use super::pool::{MemoryPool, lock};
+
+/// A buffer of fixed length with one position for reads and writes, like a file.
+///
+/// Creating and dropping it lock the pool, so the thread must not hold that lock.
+#[derive(Debug)]
+pub struct ZeroCopyBuffer {
+    data: Vec<u8>,
+    position: usize,
+    pool: Arc<Mutex<MemoryPool>>,
+}
+
+impl ZeroCopyBuffer {
+    /// `size` zeros from the pool, at position 0.
+    pub fn new(size: usize, pool: Arc<Mutex<MemoryPool>>) -> Self {
+        let data = lock(&pool).allocate(size);
+        Self { data, position: 0, pool }
+    }
+
+    /// Writes as many bytes as fit, advances, and returns their number. It does not fail.
+    pub fn write(&mut self, data: &[u8]) -> Result<usize, ZeroCopyError> {
+        let written = copy_counted(&mut self.data[self.position..], data, Reason::Cursor);
+        self.position += written;
+        Ok(written)
+    }
+
+    /// Reads as many bytes as remain and fit, advances, and returns their number. It does not fail.
+    pub fn read(&mut self, buffer: &mut [u8]) -> Result<usize, ZeroCopyError> {
+        let read = copy_counted(buffer, &self.data[self.position..], Reason::Cursor);
+        self.position += read;
+        Ok(read)
+    }
+
+    /// Moves to a position, counted from the start.
+    ///
+    /// # Errors
+    /// [`ZeroCopyError::InvalidPosition`] behind the end. The position is then unchanged.
+    pub fn seek(&mut self, position: usize) -> Result<(), ZeroCopyError> {
+        if position > self.len() {
+            return Err(ZeroCopyError::InvalidPosition { position, max: self.len() });
+        }
+        self.position = position;
+        Ok(())
+    }
+
+    /// The size that it was created with.
+    pub fn len(&self) -> usize {
+        self.data.len()
+    }
+
+    /// Whether its size is 0.
+    pub fn is_empty(&self) -> bool {
+        self.data.is_empty()
+    }
+
+    /// Bytes between the position and the end.
+    pub fn remaining(&self) -> usize {
+        self.len() - self.position
+    }
+}
+
+/// All bytes, whatever the position. With them, an archive is read without a copy.
+impl AsRef<[u8]> for ZeroCopyBuffer {
+    fn as_ref(&self) -> &[u8] {
+        &self.data
+    }
+}
+
+impl Drop for ZeroCopyBuffer {
+    fn drop(&mut self) {
+        lock(&self.pool).deallocate(std::mem::take(&mut self.data));
+    }
+}

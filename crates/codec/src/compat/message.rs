@@ -1,0 +1,109 @@
+//! A value with its metadata, as one archive.
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use rkyv::{Archive, Deserialize, Serialize};
+
+use crate::encoding::Encoding;
+
+/// A value with its metadata. Encode it with an [`RkyvCodec`](super::RkyvCodec), like any other value.
+///
+/// [`Envelope`](crate::Envelope) has the same fields and builders, but other bytes, so neither reads the other's messages:
+///
+/// | | `ZeroCopyMessage` | `Envelope` |
+/// |---|---|---|
+/// | payload | any [`Archivable`](super::Archivable) type | a [`WireType`](crate::WireType) |
+/// | bytes | one archive | a header that names type and version, then the payload |
+/// | `timestamp` | seconds | milliseconds |
+/// | content type and compression | texts that are only passed on | choose how the payload is written |
+#[doc(alias = "Envelope")]
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    Archive,
+    Serialize,
+    Deserialize,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+pub struct ZeroCopyMessage<T> {
+    /// An id that answers can refer to.
+    pub id: String,
+    /// When it was created, in seconds since the Unix epoch.
+    pub timestamp: u64,
+    /// The value.
+    pub payload: T,
+    /// Its metadata.
+    pub metadata: MessageMetadata,
+    /// The version of the value's type.
+    pub version: u32,
+}
+
+/// The metadata of a [`ZeroCopyMessage`].
+#[derive(
+    Debug,
+    Clone,
+    PartialEq,
+    Eq,
+    Archive,
+    Serialize,
+    Deserialize,
+    serde::Serialize,
+    serde::Deserialize,
+)]
+pub struct MessageMetadata {
+    /// The media type; `application/rkyv` by default.
+    pub content_type: String,
+    /// The name of a compression that the sender has applied to the payload.
+    pub compression: Option<String>,
+    /// Urgency: higher goes first.
+    pub priority: u8,
+    /// Lifetime in seconds.
+    pub ttl: Option<u64>,
+    /// The sender.
+    pub source: Option<String>,
+    /// The receiver.
+    pub destination: Option<String>,
+}
+
+impl Default for MessageMetadata {
+    fn default() -> Self {
+        Self {
+            content_type: Encoding::Rkyv.content_type().to_owned(),
+            compression: None,
+            priority: 0,
+            ttl: None,
+            source: None,
+            destination: None,
+        }
+    }
+}
+
+impl<T> ZeroCopyMessage<T> {
+    /// A message of version 1, with the current time and the default metadata.
+    pub fn new(id: String, payload: T) -> Self {
+        let timestamp = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |now| now.as_secs());
+        Self { id, timestamp, payload, metadata: MessageMetadata::default(), version: 1 }
+    }
+
+    /// With other metadata.
+    #[must_use]
+    pub fn with_metadata(self, metadata: MessageMetadata) -> Self {
+        Self { metadata, ..self }
+    }
+
+    /// With a priority.
+    #[must_use]
+    pub fn with_priority(mut self, priority: u8) -> Self {
+        self.metadata.priority = priority;
+        self
+    }
+
+    /// With a lifetime in seconds.
+    #[must_use]
+    pub fn with_ttl(mut self, ttl: u64) -> Self {
+        self.metadata.ttl = Some(ttl);
+        self
+    }
+}

@@ -1,0 +1,122 @@
+//! Statistics by type name, and the strategies that follow from them.
+use std::collections::HashMap;
+use std::mem::discriminant;
+use std::time::Duration;
+
+use crate::optimizer::OptimizationStrategy;
+
+const MAX_TYPES: usize = 1 << 16;
+const PREALLOCATE_BELOW_BYTES: u32 = 1000;
+const POOL_ABOVE_COUNT: u64 = 100;
+const COMPRESS_ABOVE_BYTES: u16 = 1024;
+const CACHE_ABOVE: Duration = Duration::from_millis(1);
+const CACHE_TTL: Duration = Duration::from_mins(1);
+
+/// The optimizer, by the name that it has as a part of a [`ZeroCopySystem`](super::ZeroCopySystem).
+pub type PerformanceOptimizer = SerializationOptimizer;
+
+/// Statistics of a type.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
+pub struct TypeStats {
+    /// Recorded messages.
+    pub serialization_count: u64,
+    /// Time that they took.
+    pub total_serialization_time: Duration,
+    /// Their bytes.
+    pub total_size: u64,
+    /// Mean size in bytes.
+    pub average_size: f64,
+    /// Mean time.
+    pub average_time: Duration,
+}
+
+/// Collects statistics of types, and suggests strategies. It ignores new names once it knows 65,536.
+#[derive(Debug, Clone, Default)]
+pub struct SerializationOptimizer {
+    types: HashMap<String, Record>,
+}
+
+#[derive(Debug, Clone, Default)]
+struct Record {
+    stats: TypeStats,
+    /// At most one of each kind.
+    applied: Vec<OptimizationStrategy>,
+}
+
+impl SerializationOptimizer {
+    /// An optimizer without statistics.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Counts a message of `size` bytes that took `duration` to encode.
+    pub fn record_serialization(&mut self, type_name: &str, size: usize, duration: Duration) {
+        let Some(Record { stats, .. }) = self.record_of(type_name) else { return };
+        stats.serialization_count += 1;
+        stats.total_serialization_time = stats.total_serialization_time.saturating_add(duration);
+        stats.total_size = stats.total_size.saturating_add(size as u64);
+        stats.average_size = stats.total_size as f64 / stats.serialization_count as f64;
+        stats.average_time = Duration::from_nanos_u128(
+            stats.total_serialization_time.as_nanos() / u128::from(stats.serialization_count),
+        );
+    }
+
+    /// The strategies that the statistics of a type suggest, in this order:
+    ///
+    /// | strategy | if |
+    /// |---|---|
+    /// | `PreAllocate` the mean size | the mean size is above 0 and below 1,000 bytes |
+    /// | `UsePool` | there were more than 100 messages |
+    /// | `Compress` from 1,024 bytes on | the mean size is above 1,024 bytes |
+    /// | `Cache` for a minute | the mean time is above 1 ms |
+    pub fn optimize_type(&self, type_name: &str) -> Vec<OptimizationStrategy> {
+        let Some(stats) = self.type_stats(type_name) else { return Vec::new() };
+        let type_name = || type_name.to_owned();
+        let mut strategies = Vec::new();
+        if stats.total_size > 0 && stats.average_size < f64::from(PREALLOCATE_BELOW_BYTES) {
+            let size = usize::try_from(stats.total_size / stats.serialization_count).unwrap_or(0);
+            strategies.push(OptimizationStrategy::PreAllocate { type_name: type_name(), size });
+        }
+        if stats.serialization_count > POOL_ABOVE_COUNT {
+            strategies.push(OptimizationStrategy::UsePool { type_name: type_name() });
+        }
+        if stats.average_size > f64::from(COMPRESS_ABOVE_BYTES) {
+            let threshold = usize::from(COMPRESS_ABOVE_BYTES);
+            strategies.push(OptimizationStrategy::Compress { type_name: type_name(), threshold });
+        }
+        if stats.average_time > CACHE_ABOVE {
+            strategies.push(OptimizationStrategy::Cache { type_name: type_name(), ttl: CACHE_TTL });
+        }
+        strategies
+    }
+
+    /// Puts strategies in force for a type. Each replaces an earlier one of its kind.
+    ///
+    /// A [`ZeroCopySystem`](super::ZeroCopySystem) follows `PreAllocate` and `UsePool`. `Compress` and `Cache` need the
+    /// peer's consent and a key, so they are left to the caller, which finds them in [`Self::optimization_strategies`].
+    pub fn apply_optimizations(&mut self, type_name: &str, strategies: Vec<OptimizationStrategy>) {
+        let Some(Record { applied, .. }) = self.record_of(type_name) else { return };
+        for strategy in strategies {
+            applied.retain(|earlier| discriminant(earlier) != discriminant(&strategy));
+            applied.push(strategy);
+        }
+    }
+
+    /// The statistics of a type, once a message of it was recorded.
+    pub fn type_stats(&self, type_name: &str) -> Option<&TypeStats> {
+        let stats = &self.types.get(type_name)?.stats;
+        (stats.serialization_count > 0).then_some(stats)
+    }
+
+    /// The strategies in force for a type.
+    pub fn optimization_strategies(&self, type_name: &str) -> &[OptimizationStrategy] {
+        self.types.get(type_name).map_or(&[], |record| &record.applied)
+    }
+
+    fn record_of(&mut self, type_name: &str) -> Option<&mut Record> {
+        if self.types.len() < MAX_TYPES && !self.types.contains_key(type_name) {
+            self.types.insert(type_name.to_owned(), Record::default());
+        }
+        self.types.get_mut(type_name)
+    }
+}

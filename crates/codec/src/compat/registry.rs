@@ -1,0 +1,166 @@
+//! Types by name, and the validation of their archives.
+//!
+//! An archive does not say what type it has. So a label may precede it, which rkyv ignores because the root is at the end:
+//!
+//! ```text
+//!  0  "SWtype"   6 zero u16   8 id of name and version u32   12 length of label and archive u32      16 archive
+//! ```
+//! Integers are little-endian. The length tells a label from a labelled message that is a field of a bare archive.
+use std::collections::HashMap;
+use std::fmt;
+
+use super::archive::{self, ALIGNMENT, Archivable};
+use super::error::{RegistryError, ValidationError};
+use crate::name::type_id;
+
+/// Most types of a registry, and most aliases.
+const MAX_NAMES: usize = 1 << 16;
+const LABEL_MAGIC: [u8; 8] = *b"SWtype\0\0";
+
+/// A function that validates bytes. Every closure of this signature that can be cloned is one.
+pub trait ValidationFn: Fn(&[u8]) -> Result<(), ValidationError> + Send + Sync {
+    /// A copy, so that a [`TypeInfo`] can be cloned.
+    fn clone_box(&self) -> Box<dyn ValidationFn>;
+}
+
+impl<F> ValidationFn for F
+where
+    F: Fn(&[u8]) -> Result<(), ValidationError> + Clone + Send + Sync + 'static,
+{
+    fn clone_box(&self) -> Box<dyn ValidationFn> {
+        Box::new(self.clone())
+    }
+}
+
+impl Clone for Box<dyn ValidationFn> {
+    fn clone(&self) -> Self {
+        (**self).clone_box()
+    }
+}
+
+impl fmt::Debug for dyn ValidationFn {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ValidationFn")
+    }
+}
+
+/// A registered type.
+#[derive(Debug, Clone)]
+pub struct TypeInfo {
+    /// Its name.
+    pub name: String,
+    /// Its version.
+    pub version: u32,
+    /// The expected length of an archive. A registry leaves it `None`, because it has no value to measure.
+    pub size_hint: Option<usize>,
+    /// Validates an archive of the type.
+    pub validation_fn: Option<Box<dyn ValidationFn>>,
+}
+
+/// Types by name. It holds at most 65,536 types and as many aliases.
+#[derive(Debug, Clone, Default)]
+pub struct TypeRegistry {
+    types: HashMap<String, TypeInfo>,
+    aliases: HashMap<String, String>,
+}
+
+impl TypeRegistry {
+    /// A registry without types.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Registers a type, in place of an earlier one of this name.
+    ///
+    /// # Errors
+    /// [`RegistryError::Full`].
+    pub fn register_type<T: Archivable + 'static>(
+        &mut self,
+        name: &str,
+        version: u32,
+    ) -> Result<(), RegistryError> {
+        if self.types.len() >= MAX_NAMES && !self.types.contains_key(name) {
+            return Err(RegistryError::Full { limit: MAX_NAMES });
+        }
+        let id = label_id(name, version);
+        let validate = move |data: &[u8]| {
+            let is_valid = may_have_id(data, id) && archive::is_valid::<T>(data);
+            if is_valid { Ok(()) } else { Err(ValidationError::InvalidData) }
+        };
+        let info = TypeInfo {
+            name: name.to_owned(),
+            version,
+            size_hint: None,
+            validation_fn: Some(Box::new(validate)),
+        };
+        self.types.insert(name.to_owned(), info);
+        Ok(())
+    }
+
+    /// Whether the bytes are a valid archive of a type, named by its name or an alias.
+    ///
+    /// A message of [`ZeroCopySystem::encode`](super::ZeroCopySystem::encode) names its type and version, and is refused as
+    /// any other. A bare archive does not say what it is, so it is valid as every type whose layout fits.
+    ///
+    /// # Errors
+    /// [`ValidationError::UnknownType`], [`ValidationError::InvalidData`].
+    pub fn validate_type(&self, type_name: &str, data: &[u8]) -> Result<(), ValidationError> {
+        self.require(type_name)?.validation_fn.as_ref().map_or(Ok(()), |validate| validate(data))
+    }
+
+    /// A type, by its name or an alias.
+    pub fn get_type_info(&self, type_name: &str) -> Option<&TypeInfo> {
+        let names = std::iter::successors(Some(type_name), |name| {
+            self.aliases.get(*name).map(String::as_str)
+        });
+        // Aliases may form a cycle.
+        names.take(self.aliases.len() + 1).find_map(|name| self.types.get(name))
+    }
+
+    /// Adds another name for a type or alias, which may be registered later. A type's own name overrides an alias. A new
+    /// alias is ignored if the registry is full.
+    pub fn add_alias(&mut self, alias: &str, type_name: &str) {
+        if self.aliases.len() < MAX_NAMES || self.aliases.contains_key(alias) {
+            self.aliases.insert(alias.to_owned(), type_name.to_owned());
+        }
+    }
+
+    pub(super) fn require(&self, type_name: &str) -> Result<&TypeInfo, ValidationError> {
+        self.get_type_info(type_name)
+            .ok_or_else(|| ValidationError::UnknownType { type_name: type_name.to_owned() })
+    }
+}
+
+impl TypeInfo {
+    /// Writes the label over the first [`ALIGNMENT`] bytes of a message.
+    pub(super) fn write_label(&self, message: &mut [u8]) {
+        let label = label(label_id(&self.name, self.version), message.len());
+        message[..ALIGNMENT].copy_from_slice(&label);
+    }
+
+    /// Whether a message has the label of this type, or none.
+    pub(super) fn admits(&self, message: &[u8]) -> bool {
+        may_have_id(message, label_id(&self.name, self.version))
+    }
+}
+
+fn label_id(name: &str, version: u32) -> u32 {
+    // The factor is odd, so two versions of a name never have the same id.
+    type_id(name) ^ version.wrapping_mul(0x9e37_79b9)
+}
+
+fn label(id: u32, message_len: usize) -> [u8; ALIGNMENT] {
+    let mut label = [0; ALIGNMENT];
+    label[..8].copy_from_slice(&LABEL_MAGIC);
+    label[8..12].copy_from_slice(&id.to_le_bytes());
+    label[12..].copy_from_slice(&u32::try_from(message_len).unwrap_or(u32::MAX).to_le_bytes());
+    label
+}
+
+/// Whether a message has no label, or one with this id.
+fn may_have_id(message: &[u8], id: u32) -> bool {
+    let Some(found) = message.first_chunk::<ALIGNMENT>() else { return true };
+    let wanted = label(id, message.len());
+    let is_label = found[..8] == wanted[..8] && found[12..] == wanted[12..];
+    !is_label || *found == wanted
+}
