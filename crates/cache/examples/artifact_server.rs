@@ -5,7 +5,8 @@
 //! curl -T app.tar.gz http://127.0.0.1:8099/builds/17/app.tar.gz
 //! curl -O http://127.0.0.1:8099/builds/17/app.tar.gz
 //! ```
-//! Without arguments, it stores and reads one artifact itself, and ends.
+//! Without arguments, it stores and reads one artifact itself, and ends. A copy needs the crates `tempfile` and `tokio` (features
+//! `io-util`, `macros`, `net` and `rt-multi-thread`).
 use std::error::Error;
 use std::time::Duration;
 
