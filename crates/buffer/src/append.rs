@@ -4,7 +4,9 @@ use bytes::Bytes;
 use crate::error::BufferError;
 use crate::pooled::PooledBuffer;
 use crate::raw::block::{AppendBlock, Prefix};
+use crate::raw::buf_mut::{Fill, fixed_buf_mut};
 use crate::store::Store;
+use crate::write::fixed_write;
 
 /// A pooled buffer that only grows at its end, so its filled bytes can be shared at any time. Readers get each piece from a socket at
 /// once, and the full buffer is still one aligned slice for `O_DIRECT`. It returns to its pool when its owner and all readers have
@@ -75,6 +77,26 @@ impl From<PooledBuffer> for AppendBuffer {
         Self { block: block.append_from(start + len), start }
     }
 }
+
+impl Fill for AppendBuffer {
+    #[inline]
+    fn spare_len(&self) -> usize {
+        self.block.unfilled_len()
+    }
+
+    #[inline]
+    fn spare(&mut self) -> &mut [u8] {
+        self.block.unfilled()
+    }
+
+    #[inline]
+    fn mark_filled(&mut self, len: usize) {
+        self.block.advance(len);
+    }
+}
+
+fixed_buf_mut!(AppendBuffer);
+fixed_write!(AppendBuffer);
 
 struct Filled {
     prefix: Prefix<Store>,

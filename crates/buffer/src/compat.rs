@@ -1,12 +1,42 @@
-//! Alternative forms of the API, under names that the design documents use.
+//! The names that the design documents use, in one place.
 //!
-//! Programs written to these names keep working. The rest of the crate does not need them: a buffer returns to its pool when it is
-//! dropped, and [`BufferPool::stats`](crate::BufferPool::stats) counts for all pools.
-use bytes::BytesMut;
+//! Most are the crate's own items. The rest of the crate needs none of the others: a buffer returns to its pool when it is dropped, and
+//! [`BufferPool::stats`](crate::BufferPool::stats) counts for all pools.
+//!
+//! ```
+//! use straightway_buffer::compat::buffer_pool::{get_buffer, return_buffer};
+//! use straightway_buffer::compat::{LargeBufferPool, PoolConfig, PooledBuffer};
+//!
+//! let mut small = get_buffer(300);
+//! small.extend_from_slice(b"straight");
+//! return_buffer(small);
+//!
+//! let pool = LargeBufferPool::new(PoolConfig::default());
+//! let large: PooledBuffer<'_> = pool.acquire(10_000)?;
+//! drop(large);
+//! assert_eq!((pool.stats().misses, pool.stats().returns), (1, 1));
+//! # Ok::<(), straightway_buffer::BufferError>(())
+//! ```
+use std::ops::Deref;
 
 use crate::cursor::ZeroCopyBuffer;
 use crate::exact::MemoryPool;
-use crate::packet::pool::{Local, allocate, give_back, has_room, take, with_local};
+
+pub use crate::config::PoolConfig;
+pub use crate::packet::PacketBuffer;
+pub use crate::shared::SharedPacket;
+pub use crate::stats::PoolStats;
+pub use crate::tiered::{BufferTier, LargeBufferPool};
+
+/// The pool of 256, 512 and 1500 bytes that each thread has.
+pub mod buffer_pool {
+    pub use crate::packet::{get_buffer, return_buffer};
+}
+
+/// [`crate::PooledBuffer`], for code that names the lifetime of its pool. Both are the same type, and any lifetime will do, because a
+/// buffer may outlive its pool.
+// Written as a projection, because a plain alias would leave the lifetime of `struct Held<'a>(PooledBuffer<'a>)` unused, which is an error.
+pub type PooledBuffer<'a> = <&'a crate::pooled::PooledBuffer as Deref>::Target;
 
 /// The state of a [`MemoryPool`], from [`MemoryPool::get_stats`].
 ///
@@ -48,39 +78,4 @@ impl MemoryPool {
         let total_pooled = self.pool.store().blocks().saturating_sub(stats.outstanding);
         MemoryPoolStats { total_allocated, total_freed, pool_count: self.classes, total_pooled }
     }
-}
-
-/// As [`take_buffer`](crate::packet::take_buffer), but returns the [`BytesMut`] itself. It reaches the pool again only through
-/// [`return_buffer`], and moving it costs time.
-///
-/// ```
-/// use straightway_buffer::packet::{get_buffer, return_buffer};
-///
-/// let mut buffer = get_buffer(300);
-/// buffer.extend_from_slice(b"straightway");
-/// return_buffer(buffer);
-/// ```
-///
-/// # Panics
-/// If there is no memory for `size` bytes, as [`BytesMut`] does.
-#[inline]
-pub fn get_buffer(size: usize) -> BytesMut {
-    let Some(mut boxed) = take(size) else { return allocate(size) };
-    let buffer = std::mem::take(&mut *boxed);
-    with_local(|Local { empty, .. }| {
-        if has_room(empty) {
-            empty.push(boxed);
-        }
-    });
-    buffer
-}
-
-/// Returns a buffer to this thread's pool, whether it came from there or not. The pool keeps it in the largest class whose size it
-/// still has, and counts memory that was split off or advanced over if no other handle uses it. It frees buffers that are too small
-/// or too large, and those above [`PER_CLASS`](crate::packet::PER_CLASS).
-#[inline]
-pub fn return_buffer(mut buffer: BytesMut) {
-    let mut boxed = with_local(|local| local.empty.pop()).flatten().unwrap_or_default();
-    std::mem::swap(&mut *boxed, &mut buffer);
-    give_back(boxed);
 }

@@ -15,7 +15,7 @@ pub enum Reason {
     Relocate,
     /// An object into memory that encryption may read.
     Encrypt,
-    /// Into or out of a buffer through a [`ZeroCopyBuffer`](crate::ZeroCopyBuffer).
+    /// Into or out of a buffer through a [`ZeroCopyBuffer`](crate::ZeroCopyBuffer), or into one through `io::Write`.
     Cursor,
     /// Short messages into one buffer, once for all of their readers.
     Gather,

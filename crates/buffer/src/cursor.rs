@@ -6,6 +6,7 @@ use bytes::Bytes;
 use crate::copy::{Reason, copy_counted};
 use crate::error::BufferError;
 use crate::pooled::PooledBuffer;
+use crate::raw::buf_mut::{Fill, fixed_buf_mut};
 use crate::shared::SharedPacket;
 
 /// A buffer of an exact size with one position for writing and one for reading.
@@ -145,3 +146,23 @@ impl io::Read for ZeroCopyBuffer {
         Ok(Self::read(self, into))
     }
 }
+
+impl Fill for ZeroCopyBuffer {
+    #[inline]
+    fn spare_len(&self) -> usize {
+        self.remaining()
+    }
+
+    #[inline]
+    fn spare(&mut self) -> &mut [u8] {
+        let room = self.remaining();
+        &mut self.buffer.spare()[..room]
+    }
+
+    #[inline]
+    fn mark_filled(&mut self, len: usize) {
+        self.buffer.mark_filled(len);
+    }
+}
+
+fixed_buf_mut!(ZeroCopyBuffer);

@@ -30,7 +30,7 @@
 mod append;
 mod arena;
 mod class;
-mod compat;
+pub mod compat;
 mod config;
 mod copy;
 mod cursor;
@@ -57,6 +57,7 @@ mod tiered;
 #[cfg(not(loom))]
 mod waiting;
 mod watch;
+mod write;
 
 pub use append::AppendBuffer;
 pub use arena::{Arena, ArenaBatch};

@@ -5,10 +5,12 @@ use bytes::Bytes;
 
 use crate::copy::{Reason, copy_counted};
 use crate::error::BufferError;
+use crate::raw::buf_mut::{Fill, fixed_buf_mut};
 use crate::store::UniqueBlock;
+use crate::write::fixed_write;
 
 /// A writable buffer with one owner. It returns to its pool when it is dropped, on any thread. Dereferences to the
-/// bytes filled so far.
+/// bytes filled so far. It is a [`BufMut`](bytes::BufMut) and an [`io::Write`](std::io::Write) of a fixed capacity.
 ///
 /// Space can be reserved in front of the bytes, for headers that are known later:
 /// ```
@@ -139,3 +141,24 @@ impl AsRef<[u8]> for PooledBuffer {
         self
     }
 }
+
+impl Fill for PooledBuffer {
+    #[inline]
+    fn spare_len(&self) -> usize {
+        self.remaining()
+    }
+
+    #[inline]
+    fn spare(&mut self) -> &mut [u8] {
+        let filled = self.len;
+        &mut self.as_mut_capacity()[filled..]
+    }
+
+    #[inline]
+    fn mark_filled(&mut self, len: usize) {
+        self.len += len;
+    }
+}
+
+fixed_buf_mut!(PooledBuffer);
+fixed_write!(PooledBuffer);

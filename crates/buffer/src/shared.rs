@@ -1,7 +1,8 @@
 //! A packet with any number of readers.
 use std::ops::{Bound, Deref, RangeBounds};
+use std::sync::Arc;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 use crate::pooled::PooledBuffer;
 use crate::store::{SharedBlock, UniqueBlock};
@@ -27,15 +28,23 @@ use crate::store::{SharedBlock, UniqueBlock};
 /// ```
 #[derive(Clone, Default)]
 pub struct SharedPacket {
-    /// `None`: empty, without memory.
-    block: Option<SharedBlock>,
+    memory: Memory,
     start: usize,
     len: usize,
 }
 
+#[derive(Clone, Default)]
+enum Memory {
+    #[default]
+    None,
+    Block(SharedBlock),
+    /// Never written, and never given to a pool.
+    Arc(Arc<[u8]>),
+}
+
 impl SharedPacket {
     fn new(block: SharedBlock, start: usize, len: usize) -> Self {
-        Self { block: Some(block), start, len }
+        Self { memory: Memory::Block(block), start, len }
     }
 
     /// A part of the packet, which shares its memory.
@@ -64,27 +73,28 @@ impl SharedPacket {
             Bound::Unbounded => self.len,
         };
         let len = end.checked_sub(start).filter(|_| end <= self.len)?;
-        Some(Self { block: self.block.clone(), start: self.start + start, len })
+        Some(Self { memory: self.memory.clone(), start: self.start + start, len })
     }
 
     /// Whether this is the only reader of the memory.
     pub fn is_unique(&self) -> bool {
-        self.block.as_ref().is_none_or(SharedBlock::is_unique)
+        match &self.memory {
+            Memory::None => true,
+            Memory::Block(block) => block.is_unique(),
+            Memory::Arc(bytes) => Arc::strong_count(bytes) == 1 && Arc::weak_count(bytes) == 0,
+        }
     }
 
     /// Makes the buffer writable again if this is its only reader. The bytes before the slice become headroom, those
     /// behind it free space.
     ///
     /// # Errors
-    /// The packet itself if it has other readers or no memory.
-    pub fn try_into_mut(mut self) -> Result<PooledBuffer, Self> {
-        let Some(block) = self.block.take() else { return Err(self) };
+    /// The packet itself if it has other readers or no memory, or was made from an `Arc<[u8]>`.
+    pub fn try_into_mut(self) -> Result<PooledBuffer, Self> {
+        let Memory::Block(block) = self.memory else { return Err(self) };
         match block.try_unique() {
             Ok(block) => Ok(PooledBuffer::from_parts(block, self.start, self.len)),
-            Err(block) => {
-                self.block = Some(block);
-                Err(self)
-            }
+            Err(block) => Err(Self::new(block, self.start, self.len)),
         }
     }
 
@@ -111,6 +121,41 @@ impl From<Vec<u8>> for SharedPacket {
     }
 }
 
+/// Shares the same memory. Nothing is copied or allocated.
+impl From<Arc<[u8]>> for SharedPacket {
+    fn from(bytes: Arc<[u8]>) -> Self {
+        Self { start: 0, len: bytes.len(), memory: Memory::Arc(bytes) }
+    }
+}
+
+/// Reads from the front. Advancing shortens this handle only, and `copy_to_bytes` shares the memory instead of copying it.
+///
+/// `reader`, `take` and `chain` consume the packet, so call them on a clone or on `&packet[..]` to keep it.
+impl Buf for SharedPacket {
+    #[inline]
+    fn remaining(&self) -> usize {
+        self.len
+    }
+
+    #[inline]
+    fn chunk(&self) -> &[u8] {
+        self
+    }
+
+    #[inline]
+    fn advance(&mut self, len: usize) {
+        assert!(len <= self.len, "cannot advance by {len} bytes in a packet of {}", self.len);
+        self.start += len;
+        self.len -= len;
+    }
+
+    fn copy_to_bytes(&mut self, len: usize) -> Bytes {
+        let front = self.slice(..len);
+        self.advance(len);
+        front.into_bytes()
+    }
+}
+
 impl From<SharedPacket> for Bytes {
     fn from(packet: SharedPacket) -> Self {
         packet.into_bytes()
@@ -126,8 +171,13 @@ impl From<PooledBuffer> for SharedPacket {
 impl Deref for SharedPacket {
     type Target = [u8];
 
+    #[inline]
     fn deref(&self) -> &[u8] {
-        let bytes = self.block.as_ref().map(SharedBlock::bytes).unwrap_or_default();
+        let bytes: &[u8] = match &self.memory {
+            Memory::None => &[],
+            Memory::Block(block) => block.bytes(),
+            Memory::Arc(bytes) => bytes,
+        };
         &bytes[self.start..self.start + self.len]
     }
 }

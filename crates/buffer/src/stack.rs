@@ -2,6 +2,8 @@
 use std::ops::{Deref, DerefMut};
 
 use crate::error::BufferError;
+use crate::raw::buf_mut::{Fill, fixed_buf_mut};
+use crate::write::fixed_write;
 
 /// Up to `N` bytes (256 by default) without any allocation.
 ///
@@ -88,3 +90,23 @@ impl<const N: usize> AsRef<[u8]> for StackBuffer<N> {
         self
     }
 }
+
+impl<const N: usize> Fill for StackBuffer<N> {
+    #[inline]
+    fn spare_len(&self) -> usize {
+        N - self.len
+    }
+
+    #[inline]
+    fn spare(&mut self) -> &mut [u8] {
+        &mut self.bytes[self.len..]
+    }
+
+    #[inline]
+    fn mark_filled(&mut self, len: usize) {
+        self.len += len;
+    }
+}
+
+fixed_buf_mut!(StackBuffer<N>, const N);
+fixed_write!(StackBuffer<N>, const N);

@@ -9,7 +9,8 @@
 //! let mut buffer = take_buffer(300);
 //! buffer.extend_from_slice(b"straightway");
 //! ```
-pub(crate) mod pool;
+mod by_value;
+mod pool;
 
-pub use crate::compat::{get_buffer, return_buffer};
+pub use by_value::{get_buffer, return_buffer};
 pub use pool::{PER_CLASS, PacketBuffer, SIZES, stats, take_buffer};

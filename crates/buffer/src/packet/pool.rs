@@ -2,9 +2,12 @@
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::ops::{Deref, DerefMut};
+use std::{fmt, io};
 
 use bytes::BytesMut;
 
+use crate::copy::{Reason, count_copied};
+use crate::raw::buf_mut::forward_buf_mut;
 use crate::stats::PoolStats;
 
 /// The size classes.
@@ -20,10 +23,10 @@ pub(crate) type Stack = Vec<Box<BytesMut>>;
 
 pub(crate) struct Local {
     /// They have no capacity until [`END`] is registered, which frees the buffers.
-    idle: [Stack; 3],
-    /// Boxes whose buffer was returned by value (`compat.rs`).
+    pub(crate) idle: [Stack; 3],
+    /// Boxes whose buffer was returned by value (`by_value.rs`).
     pub(crate) empty: Stack,
-    stats: PoolStats,
+    pub(crate) stats: PoolStats,
 }
 
 impl Local {
@@ -58,17 +61,6 @@ pub(crate) fn with_local<R>(act: impl FnOnce(&mut Local) -> R) -> Option<R> {
     done.ok().flatten()
 }
 
-#[inline]
-pub(crate) fn take(size: usize) -> Option<Box<BytesMut>> {
-    with_local(|local| {
-        let class = SIZES.iter().position(|class| size <= *class)?;
-        let boxed = local.idle[class].pop()?;
-        local.stats.hits += 1;
-        Some(boxed)
-    })
-    .flatten()
-}
-
 #[cold]
 pub(crate) fn allocate(size: usize) -> BytesMut {
     let class = SIZES.into_iter().find(|class| size <= *class);
@@ -78,6 +70,7 @@ pub(crate) fn allocate(size: usize) -> BytesMut {
     BytesMut::with_capacity(class.unwrap_or(size))
 }
 
+#[inline]
 pub(crate) fn give_back(mut boxed: Box<BytesMut>) {
     boxed.clear();
     let class = class_of(&mut boxed);
@@ -117,6 +110,15 @@ pub(crate) fn has_room(stack: &Stack) -> bool {
 }
 
 impl Local {
+    /// An idle buffer of the smallest class that holds `size` bytes.
+    #[inline]
+    pub(crate) fn take(&mut self, size: usize) -> Option<Box<BytesMut>> {
+        let class = SIZES.iter().position(|class| size <= *class)?;
+        let boxed = self.idle[class].pop()?;
+        self.stats.hits += 1;
+        Some(boxed)
+    }
+
     /// Gives the stacks their capacity. `false`: the thread is ending and keeps nothing.
     fn set_up(&mut self) -> bool {
         let lives = END.try_with(|_| ()).is_ok();
@@ -129,7 +131,7 @@ impl Local {
 
 /// The largest class whose size an empty buffer has. `None`: it has too little memory, or too much.
 #[inline]
-fn class_of(buffer: &mut BytesMut) -> Option<usize> {
+pub(crate) fn class_of(buffer: &mut BytesMut) -> Option<usize> {
     // The buffer may have more memory than its capacity shows, if it was split or advanced over.
     if buffer.try_reclaim(LARGEST_KEPT + 1) {
         return None;
@@ -155,7 +157,8 @@ fn class_of_changed(buffer: &mut BytesMut) -> Option<usize> {
 /// If there is no memory for `size` bytes, as [`BytesMut`] does.
 #[inline]
 pub fn take_buffer(size: usize) -> PacketBuffer {
-    PacketBuffer(Some(take(size).unwrap_or_else(|| allocate_boxed(size))))
+    let idle = with_local(|local| local.take(size)).flatten();
+    PacketBuffer(Some(idle.unwrap_or_else(|| allocate_boxed(size))))
 }
 
 #[cold]
@@ -184,6 +187,30 @@ impl PacketBuffer {
     /// Keeps the buffer out of the pool.
     pub fn into_inner(mut self) -> BytesMut {
         self.0.take().map(|boxed| *boxed).unwrap_or_default()
+    }
+
+    /// Appends formatted text for `write!`, as a [`BytesMut`] does. It has the same result whether [`fmt::Write`], [`io::Write`] or
+    /// both are in scope.
+    ///
+    /// # Errors
+    /// Only those of the values that are formatted.
+    pub fn write_fmt(&mut self, text: fmt::Arguments<'_>) -> fmt::Result {
+        fmt::Write::write_fmt(&mut **self, text)
+    }
+}
+
+forward_buf_mut!(PacketBuffer);
+
+/// Appends everything, and counts the copy under [`Reason::Cursor`]. The buffer grows if it has to.
+impl io::Write for PacketBuffer {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.extend_from_slice(bytes);
+        count_copied(bytes.len(), Reason::Cursor);
+        Ok(bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

@@ -276,6 +276,10 @@ impl<H: Home> AppendBlock<H> {
         self.filled
     }
 
+    pub(crate) fn unfilled_len(&self) -> usize {
+        record(&self.block.0).capacity - self.filled
+    }
+
     pub(crate) fn unfilled(&mut self) -> &mut [u8] {
         let record = record(&self.block.0);
         let start = record.memory.as_ptr().wrapping_add(self.filled);

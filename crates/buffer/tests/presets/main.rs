@@ -1,5 +1,8 @@
 //! The guarantees of the pools, the cursor, arenas and stack buffers, and common faults of such pools.
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
+mod compat;
+mod traits;
+
 use std::io::{Read, Write};
 use std::sync::mpsc;
 use std::thread;

@@ -1,0 +1,58 @@
+//! The thread's pool for callers that hold the `BytesMut` itself.
+use bytes::BytesMut;
+
+use super::pool::{Local, allocate, class_of, give_back, has_room, with_local};
+
+/// As [`take_buffer`](crate::packet::take_buffer), but returns the [`BytesMut`] itself. It reaches the pool again only through
+/// [`return_buffer`], and moving it costs time.
+///
+/// ```
+/// use straightway_buffer::packet::{get_buffer, return_buffer};
+///
+/// let mut buffer = get_buffer(300);
+/// buffer.extend_from_slice(b"straightway");
+/// return_buffer(buffer);
+/// ```
+///
+/// # Panics
+/// If there is no memory for `size` bytes, as [`BytesMut`] does.
+#[inline]
+pub fn get_buffer(size: usize) -> BytesMut {
+    let idle = with_local(|local| {
+        let mut boxed = local.take(size)?;
+        let buffer = std::mem::take(&mut *boxed);
+        if has_room(&local.empty) {
+            local.empty.push(boxed);
+        }
+        Some(buffer)
+    });
+    idle.flatten().unwrap_or_else(|| allocate(size))
+}
+
+/// Returns a buffer to this thread's pool, whether it came from there or not. The pool keeps it in the largest class whose size it
+/// still has, and counts memory that was split off or advanced over if no other handle uses it. It frees buffers that are too small
+/// or too large, and those above [`PER_CLASS`](crate::packet::PER_CLASS).
+#[inline]
+pub fn return_buffer(mut buffer: BytesMut) {
+    buffer.clear();
+    let class = class_of(&mut buffer);
+    let kept = with_local(|Local { idle, empty, stats }| {
+        let stack = idle.get_mut(class?).filter(|stack| has_room(stack))?;
+        let mut boxed = empty.pop()?;
+        std::mem::swap(&mut *boxed, &mut buffer);
+        stack.push(boxed);
+        stats.returns += 1;
+        Some(())
+    });
+    if kept.flatten().is_some() {
+        // It is the box's placeholder now, which has no memory. Dropping it would be a call that frees nothing.
+        std::mem::forget(buffer);
+    } else {
+        return_in_new_box(buffer);
+    }
+}
+
+#[cold]
+fn return_in_new_box(buffer: BytesMut) {
+    give_back(Box::new(buffer));
+}

@@ -1,0 +1,47 @@
+//! `io::Write` for the buffers of a fixed capacity.
+use std::io;
+
+use crate::copy::{Reason, copy_counted};
+use crate::error::BufferError;
+use crate::raw::buf_mut::Fill;
+
+/// Appends as much as fits, and returns the number of bytes.
+pub(crate) fn write(buffer: &mut impl Fill, bytes: &[u8]) -> usize {
+    let written = copy_counted(buffer.spare(), bytes, Reason::Cursor);
+    buffer.mark_filled(written);
+    written
+}
+
+/// Appends everything, or nothing.
+pub(crate) fn write_all(buffer: &mut impl Fill, bytes: &[u8]) -> io::Result<()> {
+    let capacity = buffer.spare_len();
+    if bytes.len() > capacity {
+        let beyond = BufferError::BeyondCapacity { len: bytes.len(), capacity };
+        return Err(io::Error::new(io::ErrorKind::WriteZero, beyond));
+    }
+    write(buffer, bytes);
+    Ok(())
+}
+
+/// Implements `io::Write` for a type that is [`Fill`].
+macro_rules! fixed_write {
+    ($buffer:ty $(, const $size:ident)?) => {
+        /// Appends behind the filled bytes, and counts the copy under [`Reason::Cursor`](crate::Reason::Cursor). The buffer never
+        /// grows: `write` takes as much as fits, and `write_all` fails with `WriteZero` and changes nothing unless everything fits.
+        impl$(<const $size: usize>)? std::io::Write for $buffer {
+            fn write(&mut self, bytes: &[u8]) -> std::io::Result<usize> {
+                Ok($crate::write::write(self, bytes))
+            }
+
+            fn write_all(&mut self, bytes: &[u8]) -> std::io::Result<()> {
+                $crate::write::write_all(self, bytes)
+            }
+
+            fn flush(&mut self) -> std::io::Result<()> {
+                Ok(())
+            }
+        }
+    };
+}
+
+pub(crate) use fixed_write;
