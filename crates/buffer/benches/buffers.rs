@@ -8,9 +8,11 @@ fn main() {
     divan::main();
 }
 
-/// Taking a buffer and giving it back.
+/// Taking a buffer and giving it back. Each contestant shows the address of its memory to the optimiser, as in `cargo xtask bench pool`.
+#[divan::bench_group(sample_size = 10_000, min_time = 0.3)]
 mod buffer_pool {
-    use straightway_buffer::packet::take_buffer;
+    use bytes::BytesMut;
+    use straightway_buffer::packet::{get_buffer, return_buffer, take_buffer};
     use straightway_buffer::{BufferPool, PoolConfig};
 
     use super::{Bencher, black_box};
@@ -20,22 +22,46 @@ mod buffer_pool {
     #[divan::bench(args = SIZES)]
     fn pooled(bencher: Bencher<'_, '_>, len: usize) {
         let pool = BufferPool::new(PoolConfig::packets()).expect("a pool");
-        bencher.bench_local(|| drop(black_box(pool.acquire(len).expect("a buffer"))));
+        bencher.bench_local(|| {
+            black_box(pool.acquire(black_box(len)).expect("a buffer").as_mut_ptr());
+        });
     }
 
     /// The pool that each thread has for itself. Buffers above 1500 bytes are not kept.
     #[divan::bench(args = SIZES)]
     fn thread_local(bencher: Bencher<'_, '_>, len: usize) {
-        bencher.bench_local(|| drop(black_box(take_buffer(len))));
+        bencher.bench_local(|| {
+            black_box(take_buffer(black_box(len)).as_mut_ptr());
+        });
+    }
+
+    /// The same pool, with the `BytesMut` handed over by value.
+    #[divan::bench(args = SIZES)]
+    fn get_and_return(bencher: Bencher<'_, '_>, len: usize) {
+        bencher.bench_local(|| {
+            let mut buffer = get_buffer(black_box(len));
+            black_box(buffer.as_mut_ptr());
+            return_buffer(buffer);
+        });
     }
 
     #[divan::bench(args = SIZES)]
     fn allocated(bencher: Bencher<'_, '_>, len: usize) {
-        bencher.bench_local(|| drop(black_box(Vec::<u8>::with_capacity(len))));
+        bencher.bench_local(|| {
+            black_box(Vec::<u8>::with_capacity(black_box(len)).as_mut_ptr());
+        });
+    }
+
+    #[divan::bench(args = SIZES)]
+    fn allocated_bytes_mut(bencher: Bencher<'_, '_>, len: usize) {
+        bencher.bench_local(|| {
+            black_box(BytesMut::with_capacity(black_box(len)).as_mut_ptr());
+        });
     }
 }
 
 /// Making a buffer for a transfer of more than 10 KB, filling it and freeing it.
+#[divan::bench_group(min_time = 0.2)]
 mod mapped_vs_heap {
     use std::ops::DerefMut;
 
