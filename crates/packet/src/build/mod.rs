@@ -3,16 +3,16 @@
 //! One builder can make many packets.
 mod icmp;
 mod ip;
+mod sink;
 mod tcp;
 mod udp;
 
 pub use icmp::{EchoHeader, IcmpPacketBuilder};
+pub use sink::PacketSink;
 pub use tcp::{TcpHeader, TcpPacketBuilder};
 pub use udp::{UdpHeader, UdpPacketBuilder};
 
 use std::net::{IpAddr, SocketAddr};
-
-use bytes::BytesMut;
 
 use crate::addr::MacAddr;
 use crate::error::PacketError;
@@ -158,17 +158,33 @@ impl<T: TransportHeader> PacketBuilder<T> {
         Ok(packet)
     }
 
-    /// Appends the packet to a buffer, and returns its length. Allocates only if the buffer has too little room.
+    /// Appends the packet to a `BytesMut`, a pooled buffer or another [`PacketSink`], and returns its length. Allocates only if a
+    /// buffer that can grow has too little room.
+    ///
+    /// ```
+    /// use straightway_buffer::{BufferPool, PoolConfig};
+    /// use straightway_packet::build::UdpPacketBuilder;
+    ///
+    /// let builder = UdpPacketBuilder::new("10.0.0.1:1000".parse()?, "10.0.0.2:53".parse()?)?;
+    /// let mut buffer = BufferPool::new(PoolConfig::packets())?.acquire(builder.size(8))?;
+    /// builder.build_into(b"straight", &mut buffer)?;
+    /// assert!(builder.build_into(&[0; 1000], &mut buffer).is_err());
+    /// assert_eq!(buffer.len(), 20 + 8 + 8);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
     ///
     /// # Errors
-    /// As [`Self::build`]; the buffer is unchanged then.
+    /// As [`Self::build`], and [`PacketError::Buffer`] if a buffer of a fixed capacity has too little room. The buffer is unchanged
+    /// in both cases.
     #[inline]
-    pub fn build_into(&self, payload: &[u8], out: &mut BytesMut) -> Result<usize, PacketError> {
+    pub fn build_into<Via>(
+        &self,
+        payload: &[u8],
+        out: &mut (impl PacketSink<Via> + ?Sized),
+    ) -> Result<usize, PacketError> {
         let mut headers = [0; MAX_HEADERS];
         let len = self.headers(&mut headers, payload)?;
-        out.reserve(len + payload.len());
-        out.extend_from_slice(&headers[..len]);
-        out.extend_from_slice(payload);
+        out.append_packet(&headers[..len], payload)?;
         Ok(len + payload.len())
     }
 

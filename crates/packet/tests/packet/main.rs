@@ -13,4 +13,5 @@ mod packets;
 mod pcap;
 mod pcapng;
 mod pieces;
+mod sinks;
 mod xdp;
