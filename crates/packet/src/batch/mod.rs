@@ -30,15 +30,5 @@ pub enum Offload {
     Portable,
 }
 
-/// Waits until a socket can be written to (or read from), with a timeout. `None` waits for ever.
-fn wait_for(
-    socket: &std::net::UdpSocket,
-    write: bool,
-    at_most: Option<std::time::Duration>,
-) -> std::io::Result<()> {
-    use std::os::fd::AsFd;
-    crate::sys::sockopt::poll(socket.as_fd(), write, at_most).map(drop)
-}
-
 /// The longest payload of a UDP datagram over IPv4.
 pub const MAX_PAYLOAD: usize = 65_507;

@@ -1,10 +1,11 @@
-//! One call for each datagram, with the standard library only.
+//! One call for each datagram, as on systems without batches.
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
 
 use straightway_buffer::PooledBuffer;
 
 use crate::sys::message::Incoming;
+use crate::sys::udp::receive_from;
 
 /// Sends packets until the socket is full. Returns the number of sent packets and of calls.
 pub(super) fn send<'a, P: AsRef<[u8]> + 'a>(
@@ -29,13 +30,13 @@ pub(super) fn receive(
     into: &mut Vec<Incoming>,
 ) -> io::Result<u64> {
     for (n, buffer) in buffers.iter_mut().enumerate() {
-        match socket.recv_from(buffer.as_mut_capacity()) {
+        match receive_from(socket, buffer.as_mut_capacity()) {
             Ok((len, from)) => {
-                // The standard library does not report truncation. But buffers are longer than the longest expected
+                // Truncation is not reported. But buffers are longer than the longest expected
                 // datagram, so a full one was truncated.
                 let truncated = len == buffer.capacity();
                 into.push(Incoming {
-                    from: Some(from),
+                    from,
                     len,
                     truncated,
                     segment: None,

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use straightway_buffer::{BufferPool, PoolConfig, PooledBuffer, SharedPacket};
 
-use super::{Offload, portable, wait_for};
+use super::{Offload, portable};
 use crate::error::PacketError;
 use crate::sys::message::Incoming;
 use crate::sys::mmsg::ReceiveMany;
-use crate::sys::udp::{HAS_BATCHES, enlarge, join_received};
+use crate::sys::udp::{HAS_BATCHES, enlarge, is_icmp_report, join_received, wait_for};
 
 /// Settings of a [`BatchReceiver`].
 #[derive(Debug, Clone)]
@@ -47,6 +47,8 @@ pub struct BatchReceiver {
     received: Vec<Incoming>,
     /// Whether the kernel may join several datagrams in one message.
     joined: bool,
+    /// Whether sharing the last batch stopped at an exhausted pool.
+    sharing_stopped: bool,
     stats: ReceiveStats,
     /// `None`: one datagram by one call.
     many: Option<ReceiveMany>,
@@ -115,6 +117,7 @@ impl BatchReceiver {
             buffers,
             received: Vec::with_capacity(batch),
             joined,
+            sharing_stopped: false,
             stats: ReceiveStats::default(),
             many: (!portable).then(|| ReceiveMany::new(batch)),
         })
@@ -143,17 +146,14 @@ impl BatchReceiver {
     /// [`PacketError::Io`].
     pub fn try_receive(&mut self) -> Result<usize, PacketError> {
         self.received.clear();
+        self.sharing_stopped = false;
         match self.call() {
             Ok(()) => {}
             Err(error)
                 if matches!(
                     error.kind(),
-                    io::ErrorKind::WouldBlock
-                        | io::ErrorKind::Interrupted
-                        // An ICMP error about a datagram that was sent over this socket earlier.
-                        | io::ErrorKind::ConnectionRefused
-                        | io::ErrorKind::ConnectionReset
-                ) =>
+                    io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted
+                ) || is_icmp_report(&error) =>
             {
                 return Ok(0);
             }
@@ -192,8 +192,8 @@ impl BatchReceiver {
         })
     }
 
-    /// Takes the datagrams of the last call as shared slices of their buffers. The receiver gets new buffers from its pool.
-    /// Nothing is copied, and nothing is allocated once the pool is warm.
+    /// Takes the datagrams of the last call as shared slices of their buffers, in the order of their arrival. The receiver gets new
+    /// buffers from its pool. Nothing is copied, and nothing is allocated once the pool is warm.
     ///
     /// # Errors
     /// [`PacketError::Buffer`] if the pool is exhausted. The remaining datagrams stay available.
@@ -201,24 +201,34 @@ impl BatchReceiver {
         &mut self,
         mut take: impl FnMut(SharedPacket, SocketAddr),
     ) -> Result<(), PacketError> {
-        while let Some(message) = self.received.pop() {
-            let n = self.received.len();
-            let fresh = match self.pool.acquire(self.buffer_len) {
-                Ok(fresh) => fresh,
-                Err(error) => {
-                    self.received.push(message);
-                    return Err(error.into());
-                }
-            };
-            let Some(slot) = self.buffers.get_mut(n) else { continue };
-            let packet = std::mem::replace(slot, fresh).share();
-            for (from, range, _) in pieces(&message) {
+        self.share_marked(|packet, from, _| take(packet, from))
+    }
+
+    /// As [`Self::share`], and also passes whether a datagram is truncated.
+    pub(crate) fn share_marked(
+        &mut self,
+        mut take: impl FnMut(SharedPacket, SocketAddr, bool),
+    ) -> Result<(), PacketError> {
+        let messages = self.buffers.iter_mut().zip(&mut self.received);
+        for (buffer, message) in messages.filter(|(_, message)| message.from.is_some()) {
+            let fresh = self.pool.acquire(self.buffer_len);
+            self.sharing_stopped = fresh.is_err();
+            let packet = std::mem::replace(buffer, fresh?).share();
+            let pieces = pieces(message);
+            // Without a sender, the message counts as empty.
+            message.from = None;
+            for (from, range, truncated) in pieces {
                 if let Some(datagram) = packet.get(range) {
-                    take(datagram, from);
+                    take(datagram, from, truncated);
                 }
             }
         }
         Ok(())
+    }
+
+    /// Number of datagrams that could not be shared because the pool was exhausted.
+    pub(crate) fn held_back(&self) -> usize {
+        if self.sharing_stopped { self.received.iter().map(count).sum() } else { 0 }
     }
 
     /// Its statistics.
@@ -238,8 +248,7 @@ impl BatchReceiver {
 
     fn call(&mut self) -> io::Result<()> {
         if let Some(many) = &mut self.many {
-            use std::os::fd::AsFd;
-            many.receive(self.socket.as_fd(), &mut self.buffers, &mut self.received)?;
+            many.receive(&self.socket, &mut self.buffers, &mut self.received)?;
             self.stats.calls += 1;
             return Ok(());
         }

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::group::{Group, next_group};
-use super::{Offload, portable, wait_for};
+use super::{Offload, portable};
 use crate::error::PacketError;
-use crate::sys::message::Outgoing;
+use crate::sys::message::{Outgoing, Refusal};
 use crate::sys::mmsg::SendMany;
-use crate::sys::udp::HAS_BATCHES;
+use crate::sys::udp::{HAS_BATCHES, refusal, wait_for};
 
 /// Settings of a [`BatchSender`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -218,14 +218,14 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
     fn send_some(&mut self) -> io::Result<()> {
         self.plan();
         let sent = self.call();
-        let (messages, refusal) = match sent {
+        let (messages, error) = match sent {
             Ok(messages) => (messages, None),
             Err(error) => (0, Some(error)),
         };
         let packets = self.groups.iter().take(messages).map(|group| group.packets.len()).sum();
         self.stats.messages += messages as u64;
         self.done(packets);
-        match refusal {
+        match error {
             None => Ok(()),
             Some(error) => self.judge(error),
         }
@@ -256,7 +256,6 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
     /// Returns the number of accepted messages, or the error of the first one.
     fn call(&mut self) -> io::Result<usize> {
         if HAS_BATCHES && self.options.offload != Offload::Portable {
-            use std::os::fd::AsFd;
             self.stats.calls += 1;
             let (to, packets) = (self.to.as_slices().0, self.packets.as_slices().0);
             let messages = self.groups.iter().map(|group| Outgoing {
@@ -264,7 +263,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
                 packets: &packets[group.packets.clone()],
                 segment: group.segment,
             });
-            return self.many.send(self.socket.as_fd(), messages);
+            return self.many.send(&self.socket, messages);
         }
         let (to, packets) = (self.to.as_slices().0, self.packets.as_slices().0);
         let wanted = self.groups.len();
@@ -284,20 +283,14 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
 
     /// The first message was refused.
     fn judge(&mut self, error: io::Error) -> io::Result<()> {
-        const NOT_SUPPORTED: [i32; 2] = [libc::EOPNOTSUPP, libc::ENOPROTOOPT];
         let joined = self.groups.first().is_some_and(|group| group.segment.is_some());
-        let code = error.raw_os_error().unwrap_or(0);
-        match error.kind() {
-            io::ErrorKind::WouldBlock => Err(error),
+        match (error.kind(), refusal(&error, joined)) {
+            (io::ErrorKind::WouldBlock, _) => Err(error),
             // The error is about an earlier packet, and this one was not tried.
-            io::ErrorKind::Interrupted | io::ErrorKind::ConnectionRefused => Ok(()),
-            _ if joined
-                && (matches!(code, libc::EIO | libc::EINVAL | libc::EMSGSIZE)
-                    || NOT_SUPPORTED.contains(&code)) =>
-            {
-                // The route refuses joined packets, so send them one by one, now and later. The cause may be a length above
-                // its MTU, so shorter packets may still be joined.
-                let by_length = matches!(code, libc::EINVAL | libc::EMSGSIZE);
+            (io::ErrorKind::Interrupted | io::ErrorKind::ConnectionRefused, _) => Ok(()),
+            (_, Refusal::Joining { by_length }) => {
+                // Send them one by one, now and later. The cause may be a length above the route's MTU, so shorter packets may
+                // still be joined.
                 self.stats.apart += 1;
                 if let (Some(to), Some(packet)) = (self.to.front(), self.packets.front()) {
                     if self.apart.len() >= MAX_REMEMBERED {
@@ -308,9 +301,8 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
                 }
                 Ok(())
             }
-            _ if matches!(code, libc::EBADF | libc::ENOTSOCK | libc::ENOMEM) => Err(error),
-            _ => {
-                // Only this packet cannot be sent.
+            (_, Refusal::Socket) => Err(error),
+            (_, Refusal::Packet) => {
                 self.stats.refused += 1;
                 if let (Some(to), Some(packet)) = (self.to.pop_front(), self.packets.pop_front()) {
                     if self.refused.len() >= MAX_REMEMBERED {

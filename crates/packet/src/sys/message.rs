@@ -25,3 +25,15 @@ pub(crate) struct Incoming {
     /// Datagrams that the socket has dropped since it was made, if the kernel said so.
     pub(crate) dropped: Option<u32>,
 }
+
+/// Why the system refused to send a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// The route takes its packets only one by one. With `by_length`, it may still take shorter ones joined.
+    #[cfg_attr(windows, expect(dead_code, reason = "no message is joined on Windows"))]
+    Joining { by_length: bool },
+    /// The socket itself has failed.
+    Socket,
+    /// Only this packet cannot be sent.
+    Packet,
+}

@@ -1,6 +1,7 @@
 //! Many datagrams by one call: sendmmsg(2), recvmmsg(2), with segmentation by the kernel (`UDP_SEGMENT`, `UDP_GRO`).
 use std::io;
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::net::UdpSocket;
+use std::os::fd::AsRawFd;
 use std::ptr;
 
 use straightway_buffer::PooledBuffer;
@@ -60,7 +61,7 @@ impl SendMany {
     /// The error of the first message.
     pub(crate) fn send<'a, P: AsRef<[u8]> + 'a>(
         &mut self,
-        fd: BorrowedFd<'_>,
+        socket: &UdpSocket,
         messages: impl Iterator<Item = Outgoing<'a, P>> + Clone,
     ) -> io::Result<usize> {
         self.headers.clear();
@@ -99,7 +100,7 @@ impl SendMany {
         // control message, all in vectors of `self` that are not touched before the call returns; the slices point into
         // packets that `messages` borrows. The kernel reads all of it and writes `msg_len` of the headers.
         let answer =
-            unsafe { libc::sendmmsg(fd.as_raw_fd(), self.headers.as_mut_ptr(), count, flags) };
+            unsafe { libc::sendmmsg(socket.as_raw_fd(), self.headers.as_mut_ptr(), count, flags) };
         check(answer)
     }
 }
@@ -159,7 +160,7 @@ impl ReceiveMany {
     /// The system call's error; `WouldBlock` if no message is pending.
     pub(crate) fn receive(
         &mut self,
-        fd: BorrowedFd<'_>,
+        socket: &UdpSocket,
         buffers: &mut [PooledBuffer],
         into: &mut Vec<Incoming>,
     ) -> io::Result<()> {
@@ -185,7 +186,7 @@ impl ReceiveMany {
         // that is borrowed exclusively, and to room for control messages, with their true lengths. Nothing of it is
         // touched before the call returns. No time-out is passed.
         let answer = unsafe {
-            libc::recvmmsg(fd.as_raw_fd(), headers, wanted, libc::MSG_DONTWAIT, ptr::null_mut())
+            libc::recvmmsg(socket.as_raw_fd(), headers, wanted, libc::MSG_DONTWAIT, ptr::null_mut())
         };
         let received = check(answer)?;
         into.extend((0..received).map(|n| self.incoming(n)));

@@ -1,4 +1,4 @@
-//! System calls: the only place in this crate with unsafe code. Each function is safe to call with any arguments.
+//! System calls and vector instructions: the only place in this crate with unsafe code. Each function is safe to call with any arguments.
 #[cfg(target_os = "linux")]
 pub(crate) mod address;
 #[cfg(all(target_os = "linux", feature = "xdp"))]
@@ -10,19 +10,32 @@ pub(crate) mod mmsg;
 pub(crate) mod no_mmsg;
 #[cfg(target_os = "linux")]
 pub(crate) mod ring;
+#[cfg(unix)]
 pub(crate) mod sockopt;
 #[cfg(target_os = "linux")]
 pub(crate) mod tun;
 pub(crate) mod udp;
+#[cfg(unix)]
+mod unix;
+#[cfg(windows)]
+mod windows;
 #[cfg(all(target_os = "linux", feature = "xdp"))]
 pub(crate) mod xsk;
 
+use std::ffi::c_int;
 use std::io;
+use std::time::Duration;
 
 #[cfg(not(target_os = "linux"))]
 pub(crate) use no_mmsg as mmsg;
 
 /// The answer of a system call as a count, or the error if it is -1.
-fn check(answer: libc::c_int) -> io::Result<usize> {
+fn check(answer: c_int) -> io::Result<usize> {
     usize::try_from(answer).map_err(|_| io::Error::last_os_error())
+}
+
+/// A timeout as `poll` takes it, where -1 waits for ever. Rounded up, so that the last millisecond is not spent in a busy loop.
+fn timeout_ms(at_most: Option<Duration>) -> c_int {
+    at_most
+        .map_or(-1, |left| c_int::try_from(left.as_micros().div_ceil(1000)).unwrap_or(c_int::MAX))
 }

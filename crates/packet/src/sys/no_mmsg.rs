@@ -1,7 +1,7 @@
 //! Replaces `mmsg` on systems without batches, where callers send and receive one datagram at a time.
 #![allow(clippy::unused_self, reason = "the signatures are those of `mmsg`")]
 use std::io;
-use std::os::fd::BorrowedFd;
+use std::net::UdpSocket;
 
 use straightway_buffer::PooledBuffer;
 
@@ -15,7 +15,7 @@ impl SendMany {
         Self
     }
 
-    pub(crate) fn send(&mut self, _: BorrowedFd<'_>, _: impl Iterator) -> io::Result<usize> {
+    pub(crate) fn send(&mut self, _: &UdpSocket, _: impl Iterator) -> io::Result<usize> {
         Err(io::ErrorKind::Unsupported.into())
     }
 }
@@ -30,7 +30,7 @@ impl ReceiveMany {
 
     pub(crate) fn receive(
         &mut self,
-        _: BorrowedFd<'_>,
+        _: &UdpSocket,
         _: &mut [PooledBuffer],
         _: &mut Vec<Incoming>,
     ) -> io::Result<()> {

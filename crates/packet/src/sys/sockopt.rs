@@ -4,7 +4,7 @@ use std::os::fd::{AsRawFd, BorrowedFd};
 use std::ptr;
 use std::time::Duration;
 
-use super::check;
+use super::{check, timeout_ms};
 
 /// `SOL_UDP`, `UDP_SEGMENT` and `UDP_GRO` of `linux/udp.h`.
 #[cfg(target_os = "linux")]
@@ -64,13 +64,10 @@ pub(crate) fn take_error(fd: BorrowedFd<'_>) -> io::Result<()> {
 /// Waits until a descriptor can be read (or written) or has an error, with a timeout. `None` waits for ever. Returns `false`
 /// after the timeout or a signal.
 pub(crate) fn poll(fd: BorrowedFd<'_>, write: bool, at_most: Option<Duration>) -> io::Result<bool> {
-    // Rounded up, so that the last millisecond is not spent in a busy loop.
-    let timeout = at_most.map(|left| left.as_micros().div_ceil(1000));
-    let timeout_ms = timeout.map_or(-1, |ms| i32::try_from(ms).unwrap_or(i32::MAX));
     let events = if write { libc::POLLOUT } else { libc::POLLIN };
     let mut entry = libc::pollfd { fd: fd.as_raw_fd(), events, revents: 0 };
     // SAFETY: poll(2) reads and writes one entry at the pointer.
-    let answer = unsafe { libc::poll(&raw mut entry, 1, timeout_ms) };
+    let answer = unsafe { libc::poll(&raw mut entry, 1, timeout_ms(at_most)) };
     match check(answer) {
         Err(error) if error.kind() == io::ErrorKind::Interrupted => Ok(false),
         answered => answered.map(|ready| ready > 0),

@@ -1,29 +1,23 @@
-//! The options of UDP sockets that differ between systems.
+//! The calls and options of UDP sockets that differ between systems.
 use std::net::UdpSocket;
+#[cfg(target_os = "linux")]
 use std::os::fd::AsFd;
 
-use super::sockopt::set_int;
+#[cfg(target_os = "linux")]
+use super::sockopt::{SOL_UDP, UDP_GRO, set_int};
+#[cfg(unix)]
+pub(crate) use super::unix::{enlarge, is_icmp_report, receive_from, refusal, wait_for};
+#[cfg(windows)]
+pub(crate) use super::windows::{enlarge, is_icmp_report, receive_from, refusal, wait_for};
 use crate::error::PacketError;
 
 /// Whether one call can send or receive many datagrams.
 pub(crate) const HAS_BATCHES: bool = cfg!(target_os = "linux");
 
-/// Enlarges the receive buffer of a socket, as far as the system allows.
-pub(crate) fn enlarge(socket: &UdpSocket, bytes: usize) {
-    let (fd, bytes) = (socket.as_fd(), i32::try_from(bytes).unwrap_or(i32::MAX));
-    // Try to exceed the system's limit, then to reach it. Neither has to succeed.
-    #[cfg(target_os = "linux")]
-    if set_int(fd, libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, bytes).is_ok() {
-        return;
-    }
-    let _limited = set_int(fd, libc::SOL_SOCKET, libc::SO_RCVBUF, bytes);
-}
-
 /// Switches the joining of datagrams on or off, because an earlier receiver of the socket may have set it otherwise, and
 /// asks for the number of dropped datagrams. Returns whether datagrams may be joined.
 #[cfg(target_os = "linux")]
 pub(crate) fn join_received(socket: &UdpSocket, join: bool) -> bool {
-    use super::sockopt::{SOL_UDP, UDP_GRO};
     let fd = socket.as_fd();
     // This is only for statistics. If it fails, the count stays 0.
     let _counted = set_int(fd, libc::SOL_SOCKET, libc::SO_RXQ_OVFL, 1);

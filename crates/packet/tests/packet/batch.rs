@@ -85,6 +85,7 @@ fn few_calls_carry_many_datagrams() {
         assert_eq!((stats.datagrams, stats.bytes, stats.refused), (80, 96_000, 0));
         // 54 of them fill a message, and 64 messages fit one call. All fit into the receive buffer before the test reads.
         let expected = match offload {
+            _ if !cfg!(target_os = "linux") => (80, 80),
             Offload::Auto => (1, 2),
             Offload::NoSegmentation => (2, 80),
             Offload::Portable => (80, 80),
@@ -93,7 +94,7 @@ fn few_calls_carry_many_datagrams() {
         let seen = collect(&mut receiver, 80);
         assert!(seen.iter().zip(0..80u8).all(|((bytes, _), n)| *bytes == vec![n; 1200]));
         assert_eq!(seen.len(), 80);
-        if offload != Offload::Portable {
+        if cfg!(target_os = "linux") && offload != Offload::Portable {
             assert!(receiver.stats().calls <= 8, "{:?}", receiver.stats());
         }
     }
@@ -142,13 +143,15 @@ fn one_packet_that_cannot_go_does_not_hold_up_the_others() {
             (refused.len(), refused[0].to, refused[0].packet.len()),
             (1, to, MAX_PAYLOAD + 1)
         );
-        assert_eq!(refused[0].error.raw_os_error(), Some(90), "EMSGSIZE");
+        let too_long = if cfg!(windows) { 10_040 } else { libc::EMSGSIZE };
+        assert_eq!(refused[0].error.raw_os_error(), Some(too_long), "EMSGSIZE");
         let lens: Vec<_> = collect(&mut receiver, 3).iter().map(|(bytes, _)| bytes.len()).collect();
         assert_eq!(lens, [100, 200, 300]);
     }
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn a_route_that_refuses_joined_packets_gets_them_apart() {
     // Joined segments above the path's MTU are refused (EINVAL or EMSGSIZE), and are then sent one by one, as fragments.
     let (mut sender, _) = sender(Offload::Auto);
@@ -170,6 +173,7 @@ fn a_route_that_refuses_joined_packets_gets_them_apart() {
     assert_eq!(sender.stats().apart, 1);
 }
 
+#[cfg(target_os = "linux")]
 #[expect(unsafe_code, reason = "the standard library has no such option")]
 fn rustix_free_setsockopt(socket: &UdpSocket, option: i32, value: i32) {
     use std::os::fd::AsRawFd;
@@ -224,6 +228,7 @@ fn a_second_receiver_of_a_socket_applies_its_own_offload_setting() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
 fn joined_datagrams_are_split_despite_other_control_messages() {
     let (mut sender, _) = sender(Offload::Auto);
     let (mut receiver, to) = receiver(Offload::Auto, 1500);
@@ -237,6 +242,40 @@ fn joined_datagrams_are_split_despite_other_control_messages() {
     let lens: Vec<_> = collect(&mut receiver, 10).iter().map(|(bytes, _)| bytes.len()).collect();
     assert_eq!(lens, [1000; 10]);
     assert!(receiver.stats().messages < 10, "{:?}: they came joined", receiver.stats());
+}
+
+#[test]
+fn datagrams_are_shared_in_the_order_of_their_arrival() {
+    for offload in ALL {
+        let (mut receiver, to) = receiver(offload, 1500);
+        let (plain, _) = socket();
+        for n in 0..8 {
+            plain.send_to(&[n], to).unwrap();
+        }
+        let mut seen = Vec::new();
+        while seen.len() < 8 {
+            receiver.receive(SOON).unwrap();
+            receiver.share(|packet, _| seen.push(packet[0])).unwrap();
+            assert_eq!(receiver.datagrams().count(), 0);
+        }
+        assert_eq!(seen, [0, 1, 2, 3, 4, 5, 6, 7], "{offload:?}");
+    }
+}
+
+#[test]
+fn a_closed_port_that_the_socket_sent_to_does_not_fail_its_receiver() {
+    for offload in ALL {
+        let (mut receiver, to) = receiver(offload, 1500);
+        let (peer, peer_address) = socket();
+        // A connected socket accepts datagrams only from its peer, so the port counts as closed, and no other program can take it.
+        peer.connect(peer_address).unwrap();
+        receiver.socket().connect(peer_address).unwrap();
+        receiver.socket().send(b"refused").unwrap();
+        assert_eq!(receiver.receive(Duration::from_millis(1)).unwrap(), 0);
+        peer.connect(to).unwrap();
+        peer.send(b"later").unwrap();
+        assert_eq!(collect(&mut receiver, 1), [(b"later".to_vec(), peer_address)]);
+    }
 }
 
 #[test]
@@ -266,7 +305,6 @@ fn datagrams_are_shared_without_a_copy_and_their_buffers_come_back() {
             "the same memory"
         );
     }
-    kept.sort_by_key(|packet| packet[0]);
     assert!(kept.iter().zip(0..).all(|(packet, n)| packet[..] == [n; 1200]));
     let held = receiver.pool().stats().outstanding;
     drop(kept);

@@ -1,0 +1,54 @@
+//! UDP sockets on Unix. `windows.rs` has the same functions.
+use std::io;
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use super::message::Refusal;
+use super::sockopt::{poll, set_int};
+
+/// Waits until a socket can be written to (or read from), with a timeout. `None` waits for ever.
+pub(crate) fn wait_for(
+    socket: &UdpSocket,
+    write: bool,
+    at_most: Option<Duration>,
+) -> io::Result<()> {
+    poll(socket.as_fd(), write, at_most).map(drop)
+}
+
+/// Enlarges the receive buffer of a socket, as far as the system allows.
+pub(crate) fn enlarge(socket: &UdpSocket, bytes: usize) {
+    let fd = socket.as_fd();
+    let bytes = i32::try_from(bytes).unwrap_or(i32::MAX);
+    // Try to exceed the system's limit, then to reach it. Neither has to succeed.
+    #[cfg(target_os = "linux")]
+    if set_int(fd, libc::SOL_SOCKET, libc::SO_RCVBUFFORCE, bytes).is_ok() {
+        return;
+    }
+    let _limited = set_int(fd, libc::SOL_SOCKET, libc::SO_RCVBUF, bytes);
+}
+
+/// Receives one datagram. A longer one than the buffer fills it, and loses its end.
+pub(crate) fn receive_from(
+    socket: &UdpSocket,
+    buffer: &mut [u8],
+) -> io::Result<(usize, Option<SocketAddr>)> {
+    socket.recv_from(buffer).map(|(len, from)| (len, Some(from)))
+}
+
+/// Whether an error of receiving only reports an ICMP message about a datagram that the socket sent earlier.
+pub(crate) fn is_icmp_report(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::ConnectionRefused | io::ErrorKind::ConnectionReset)
+}
+
+/// The meaning of an error of sending a message, which is `joined` if it has several packets.
+pub(crate) fn refusal(error: &io::Error, joined: bool) -> Refusal {
+    match error.raw_os_error() {
+        Some(libc::EINVAL | libc::EMSGSIZE) if joined => Refusal::Joining { by_length: true },
+        Some(libc::EIO | libc::EOPNOTSUPP | libc::ENOPROTOOPT) if joined => {
+            Refusal::Joining { by_length: false }
+        }
+        Some(libc::EBADF | libc::ENOTSOCK | libc::ENOMEM) => Refusal::Socket,
+        _ => Refusal::Packet,
+    }
+}
