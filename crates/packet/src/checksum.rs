@@ -1,10 +1,12 @@
 //! The Internet checksum (RFC 1071), with updates in place (RFC 1624).
 use std::net::{Ipv4Addr, Ipv6Addr};
 
+use crate::sys::simd::sum_blocks;
+
 /// A running checksum over any number of pieces of any length.
 ///
-/// The pieces are added as native-endian 32-bit words into 64 bits, which compilers turn into vector instructions. A one's
-/// complement sum does not depend on the byte order, if all words have the same.
+/// The pieces are added as native-endian 32-bit words into 64 bits, by vector instructions (AVX2 where the processor has it).
+/// A one's complement sum does not depend on the byte order, if all words have the same.
 ///
 /// ```
 /// use straightway_packet::{Checksum, checksum};
@@ -85,9 +87,10 @@ pub fn update(checksum: u16, old: u16, new: u16) -> u16 {
 
 #[inline]
 fn sum(bytes: &[u8]) -> u64 {
-    // Blocks for vector instructions. Setting those up does not pay for a header.
+    // Setting up vectors does not pay for a header, and a call that chooses wider ones pays only from four blocks on.
     let (blocks, rest) = bytes.as_chunks::<64>();
-    let mut sum: u64 = blocks.iter().map(add_words).sum();
+    let mut sum: u64 =
+        if blocks.len() < 4 { blocks.iter().map(add_words).sum() } else { sum_blocks(blocks) };
     let (words, rest) = rest.as_chunks::<4>();
     for word in words {
         sum += u64::from(u32::from_ne_bytes(*word));

@@ -10,6 +10,7 @@ pub(crate) mod mmsg;
 pub(crate) mod no_mmsg;
 #[cfg(target_os = "linux")]
 pub(crate) mod ring;
+pub(crate) mod simd;
 #[cfg(unix)]
 pub(crate) mod sockopt;
 #[cfg(target_os = "linux")]
