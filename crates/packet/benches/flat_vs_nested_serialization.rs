@@ -1,4 +1,4 @@
-//! Overlay messages to bytes and back: `cargo bench -p straightway-packet`.
+//! Overlay messages to bytes and back, and the work on large payloads: `cargo bench -p straightway-packet`.
 //!
 //! For comparisons with other crates, see `cargo xtask bench packet`.
 #![allow(clippy::expect_used, reason = "a benchmark that cannot go on says so")]
@@ -27,22 +27,74 @@ fn frame(payload: &[u8]) -> Message<'_> {
 }
 
 /// A heartbeat in one piece of memory, and with a vector for each field.
+///
+/// Each result is dropped inside the timed loop, as criterion's `iter` does and as a sender would. If divan kept the results of a sample,
+/// it would time a growing heap and leave out every `free`.
+#[divan::bench_group(sample_size = 2000, min_time = 1)]
 mod flat_vs_nested {
-    use super::{black_box, heartbeat};
+    use super::{Bencher, Message, black_box, heartbeat};
 
-    #[divan::bench]
-    fn flat() -> Vec<u8> {
-        Vec::from(black_box(&heartbeat()))
+    fn measure<T>(bencher: Bencher<'_, '_>, serialize: impl Fn(&Message<'_>) -> T) {
+        let message = heartbeat();
+        bencher.bench_local(|| {
+            black_box(&serialize(black_box(&message)));
+        });
     }
 
     #[divan::bench]
-    fn nested() -> Vec<Vec<u8>> {
-        Vec::from(black_box(&heartbeat()))
+    fn flat(bencher: Bencher<'_, '_>) {
+        measure(bencher, |message| Vec::<u8>::from(message));
     }
 
     #[divan::bench]
-    fn nested_then_flattened() -> Vec<u8> {
-        Vec::<Vec<u8>>::from(black_box(&heartbeat())).concat()
+    fn nested(bencher: Bencher<'_, '_>) {
+        measure(bencher, |message| Vec::<Vec<u8>>::from(message));
+    }
+
+    /// Flattened by an iterator, as in the design documents.
+    #[divan::bench]
+    fn nested_then_flattened(bencher: Bencher<'_, '_>) {
+        measure(bencher, |message| {
+            Vec::<Vec<u8>>::from(message).iter().flatten().copied().collect::<Vec<u8>>()
+        });
+    }
+
+    /// Flattened in the fastest way.
+    #[divan::bench]
+    fn nested_then_concat(bencher: Bencher<'_, '_>) {
+        measure(bencher, |message| Vec::<Vec<u8>>::from(message).concat());
+    }
+
+    /// The floor of the flat form: its allocation, with nothing written.
+    #[divan::bench]
+    fn only_the_allocation(bencher: Bencher<'_, '_>) {
+        measure(bencher, |_| Vec::<u8>::with_capacity(46));
+    }
+}
+
+/// The two passes over a payload that a builder makes, both with vector instructions.
+#[divan::bench_group(sample_size = 200, min_time = 0.2)]
+mod large_payload {
+    use divan::counter::BytesCount;
+
+    use super::{Bencher, black_box, frame};
+
+    const SIZES: [usize; 3] = [1472, 9000, 64_000];
+
+    #[divan::bench(args = SIZES)]
+    fn checksum(bencher: Bencher<'_, '_>, len: usize) {
+        let payload = vec![7; len];
+        let bencher = bencher.counter(BytesCount::new(len));
+        bencher.bench_local(|| straightway_packet::checksum(black_box(&payload)));
+    }
+
+    #[divan::bench(args = SIZES)]
+    fn copy(bencher: Bencher<'_, '_>, len: usize) {
+        let payload = vec![7; len];
+        let message = frame(&payload);
+        let mut out = vec![0; message.wire_size()];
+        let bencher = bencher.counter(BytesCount::new(len));
+        bencher.bench_local(|| black_box(&message).write_to(black_box(&mut out)).expect("fits"));
     }
 }
 

@@ -25,12 +25,12 @@ impl MacAddr {
         self.0[0] & 1 == 1
     }
 
-    /// The address as a 48-bit number, with the first byte as the most significant.
+    /// The address as a 48-bit number, with the first byte as the least significant.
     #[inline]
     pub(crate) fn number(self) -> u64 {
         let mut bytes = [0; 8];
-        bytes[2..].copy_from_slice(&self.0);
-        u64::from_be_bytes(bytes)
+        bytes[..6].copy_from_slice(&self.0);
+        u64::from_le_bytes(bytes)
     }
 }
 

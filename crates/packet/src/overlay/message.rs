@@ -104,12 +104,15 @@ impl<'a> Message<'a> {
     pub fn write_to(&self, out: &mut [u8]) -> Result<usize, PacketError> {
         let (len, max) = (self.wire_size(), out.len());
         let payload = self.payload();
-        let written = self.with_head(|head| {
-            let (front, rest) = out.split_at_mut_checked(head.len())?;
-            rest.get_mut(..payload.len())?.copy_from_slice(payload);
-            front.copy_from_slice(head);
-            Some(())
-        });
+        let written = self.with_head(
+            #[inline(always)]
+            |head| {
+                let (front, rest) = out.split_at_mut_checked(head.len())?;
+                rest.get_mut(..payload.len())?.copy_from_slice(payload);
+                front.copy_from_slice(head);
+                Some(())
+            },
+        );
         match written {
             Some(()) => Ok(len),
             None => Err(PacketError::TooLong { layer: LAYER, len, max }),
@@ -120,10 +123,13 @@ impl<'a> Message<'a> {
     #[inline]
     pub fn serialize_into(&self, out: &mut BytesMut) {
         let payload = self.payload();
-        self.with_head(|head| {
-            out.reserve(head.len() + payload.len());
-            out.extend_from_slice(head);
-        });
+        self.with_head(
+            #[inline(always)]
+            |head| {
+                out.reserve(head.len() + payload.len());
+                out.extend_from_slice(head);
+            },
+        );
         out.extend_from_slice(payload);
     }
 
@@ -138,7 +144,7 @@ impl<'a> Message<'a> {
     }
 
     /// Passes on everything before the payload, as an array whose length is known for each kind, so that it is copied
-    /// without a loop or a check.
+    /// without a loop or a check. That needs `put` to be inlined too, or the array goes through the stack and `memcpy`.
     #[inline(always)]
     #[expect(clippy::inline_always, reason = "the lengths are known only where this is inlined")]
     fn with_head<R>(&self, put: impl FnOnce(&[u8]) -> R) -> R {
@@ -168,6 +174,21 @@ impl<'a> Message<'a> {
         }
     }
 
+    /// A vector that holds the header, with room for exactly the body.
+    #[inline(always)]
+    #[expect(
+        clippy::inline_always,
+        reason = "the size and the tags are known only where this is inlined"
+    )]
+    fn begin_flat(&self, body_bytes: usize) -> Vec<u8> {
+        let [kind, subtype] = self.packet.tags();
+        let mut flat = Vec::with_capacity(HEADER_BYTES + body_bytes);
+        flat.extend_from_slice(&self.to.0);
+        flat.extend_from_slice(&self.from.0);
+        flat.extend_from_slice(&[MARKER[0], MARKER[1], kind, subtype]);
+        flat
+    }
+
     /// Builds the header as one number. If the addresses were written separately and then read as words, each read would
     /// wait for the processor's store buffer.
     #[inline]
@@ -175,9 +196,9 @@ impl<'a> Message<'a> {
         let (to, from) = (u128::from(self.to.number()), u128::from(self.from.number()));
         let [kind, subtype] = self.packet.tags();
         let [m0, m1] = MARKER;
-        let rest = u128::from(u32::from_be_bytes([m0, m1, kind, subtype]));
+        let rest = u128::from(u32::from_le_bytes([m0, m1, kind, subtype]));
         let mut head = [0; N];
-        head[..HEADER_BYTES].copy_from_slice(&(to << 80 | from << 32 | rest).to_be_bytes());
+        head[..HEADER_BYTES].copy_from_slice(&(to | from << 48 | rest << 96).to_le_bytes());
         head
     }
 }
@@ -198,15 +219,37 @@ impl PacketType<'_> {
 impl From<&Message<'_>> for Vec<u8> {
     #[inline]
     fn from(message: &Message<'_>) -> Self {
-        let payload = message.payload();
-        message.with_head(|head| {
-            let mut flat = Self::with_capacity(head.len() + payload.len());
-            flat.extend_from_slice(head);
-            // Inside, where each kind has its own code, so that a control message makes no call to copy nothing.
-            flat.extend_from_slice(payload);
-            flat
-        })
+        // Each control message allocates first, with its constant size, and then writes its fields straight from the message. So no
+        // field waits on the stack during the allocation, and the checks of the capacity vanish.
+        match &message.packet {
+            PacketType::Control(Control::Heartbeat(heartbeat)) => {
+                let mut flat = message.begin_flat(Heartbeat::BODY_BYTES);
+                flat.extend_from_slice(&heartbeat.body());
+                flat
+            }
+            PacketType::Control(Control::HeartbeatReply(reply)) => {
+                let mut flat = message.begin_flat(HeartbeatReply::BODY_BYTES);
+                flat.extend_from_slice(&reply.heartbeat.body());
+                flat.extend_from_slice(&reply.sender.0);
+                flat
+            }
+            PacketType::Data(data) => flat_data(message, data),
+        }
     }
+}
+
+/// A function of its own, which keeps the conversion of control messages short enough to be inlined.
+fn flat_data(message: &Message<'_>, data: &Data<'_>) -> Vec<u8> {
+    let mut flat = message.begin_flat(message.wire_size() - HEADER_BYTES);
+    match data {
+        Data::ToUpstream(data) => flat.extend_from_slice(&data.origin.0),
+        Data::ToDownstream(data) => {
+            flat.extend_from_slice(&data.origin.0);
+            flat.extend_from_slice(&data.destination.0);
+        }
+    }
+    flat.extend_from_slice(message.payload());
+    flat
 }
 
 #[cold]
