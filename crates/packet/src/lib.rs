@@ -4,7 +4,8 @@
 //!
 //! This program writes the packets of an interface into a file for Wireshark. It runs as root on Linux.
 //!
-//! ```standalone_crate,no_run
+#![cfg_attr(target_os = "linux", doc = "```standalone_crate,no_run")]
+#![cfg_attr(not(target_os = "linux"), doc = "```ignore")]
 #![doc = include_str!("../examples/capture.rs")]
 //! ```
 //!
@@ -17,6 +18,7 @@
 //! fragment  IPv4 and IPv6 fragments, made and put together again within bounds
 //! batch     many datagrams by one system call (Linux), one by one elsewhere
 //! capture   the kernel's ring of packets, and files of them: pcap, and pcapng to read
+//! compat    the names of the design documents
 //! xdp       frames past the kernel's stack (Linux, feature `xdp`)
 //! ```
 //! *Knows:* packets, and the system calls that move them. *Does not know:* their purpose. `view`, `build`, `overlay` and
@@ -28,7 +30,7 @@ pub mod batch;
 pub mod build;
 pub mod capture;
 pub mod checksum;
-mod compat;
+pub mod compat;
 mod error;
 mod field;
 pub mod fragment;

@@ -1,4 +1,5 @@
 //! Captures packets through a ring that is shared with the kernel. They are read in place, in blocks (Linux).
+use std::collections::VecDeque;
 use std::io::{self, Write};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
@@ -46,6 +47,8 @@ pub struct CaptureRing {
     interface: String,
     next: usize,
     stats: CaptureStats,
+    /// Copies that `receive_packet` has not returned yet, of at most one block.
+    copies: VecDeque<Vec<u8>>,
 }
 
 /// A packet in the ring.
@@ -73,6 +76,14 @@ impl Captured<'_> {
                 file.write_pieces(self.time, &[addresses, &tag.bytes(), rest], len)
             }
             _ => file.write(self.time, self.bytes, self.original_len),
+        }
+    }
+
+    /// Its bytes as they were on the link.
+    fn copy(&self) -> Vec<u8> {
+        match (self.vlan, self.bytes.split_first_chunk::<12>()) {
+            (Some(tag), Some((addresses, rest))) => [&addresses[..], &tag.bytes(), rest].concat(),
+            _ => self.bytes.to_vec(),
         }
     }
 }
@@ -121,7 +132,13 @@ impl CaptureRing {
             PacketError::Io { operation, source }
         })?;
         let interface = interface.to_owned();
-        Ok(Self { ring, interface, next: 0, stats: CaptureStats::default() })
+        Ok(Self {
+            ring,
+            interface,
+            next: 0,
+            stats: CaptureStats::default(),
+            copies: VecDeque::new(),
+        })
     }
 
     /// Waits for the next block of packets, with a timeout. Returns `None` after the timeout. Dropping a block returns it to
@@ -144,6 +161,22 @@ impl CaptureRing {
         let block = self.next;
         self.next = (self.next + 1) % self.ring.blocks();
         Ok(Some(Block { ring: &mut self.ring, block }))
+    }
+
+    /// Waits for the next packet, with a timeout, and returns a copy of it as it was on the link, with its VLAN tag. Returns `None`
+    /// after the timeout. [`Self::next_block`] copies and allocates nothing, but skips the rest of a block that this method has begun.
+    ///
+    /// # Errors
+    /// As [`Self::next_block`].
+    pub fn receive_packet(&mut self, at_most: Duration) -> Result<Option<Vec<u8>>, PacketError> {
+        if self.copies.is_empty() {
+            let block = self.next_block(at_most)?;
+            let copies =
+                block.iter().flat_map(Block::packets).map(|packet| packet.copy()).collect();
+            drop(block);
+            self.copies = copies;
+        }
+        Ok(self.copies.pop_front())
     }
 
     /// The statistics so far.
@@ -311,6 +344,7 @@ mod tests {
         let tag =
             VlanTag { kind: EtherType::PROVIDER_VLAN, priority: 5, drop_eligible: true, id: 100 };
         assert_eq!(packets.iter().map(|p| p.vlan).collect::<Vec<_>>(), [None, Some(tag), None]);
+        assert_eq!(packets[1].copy(), b"a longer sec\x88\xa8\xb0\x64ond one");
         let mut file = Vec::new();
         let mut writer = Writer::new(&mut file, 1).expect("memory");
         for packet in &packets {

@@ -13,12 +13,12 @@
 mod control;
 mod data;
 mod message;
+mod reply;
 
 pub use control::{Control, Heartbeat, HeartbeatReply};
 pub use data::{Data, ToDownstream, ToUpstream};
 pub use message::{MARKER, Message, PacketType};
-
-pub use crate::compat::{Destination, ReplyType};
+pub use reply::{Destination, ReplyType};
 
 use crate::error::PacketError;
 

@@ -237,6 +237,15 @@ fn the_ring_keeps_vlan_tags_and_tells_when_the_interface_goes_down() {
         vlan.flatten()
     };
     assert_eq!(sent.each_ref().map(|frame| next(&mut ring, frame)), [None, Some(tag)]);
+    for frame in &sent {
+        write(&tap, frame);
+    }
+    let mut copies = Vec::new();
+    while copies.len() < 2 && Instant::now() < deadline {
+        let copy = ring.receive_packet(Duration::from_millis(100)).unwrap();
+        copies.extend(copy.filter(|bytes| bytes[6..12] == US.0));
+    }
+    assert_eq!(copies, sent);
 
     run(&format!("ip -n {ns} link set tap8 down"));
     let down = loop {

@@ -1,0 +1,43 @@
+//! Received datagrams as values that the caller keeps.
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use straightway_buffer::SharedPacket;
+
+use crate::batch::BatchReceiver;
+use crate::error::PacketError;
+
+/// A datagram from [`BatchReceiver::recv_batch`]. Clones share its bytes.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ReceivedPacket {
+    /// Its payload, in the buffer that it was received into. The buffer returns to the receiver's pool when its last packet is dropped.
+    pub data: SharedPacket,
+    /// The source.
+    pub from: SocketAddr,
+    /// It was longer than the buffer, so its end is lost.
+    pub truncated: bool,
+}
+
+impl BatchReceiver {
+    /// Waits for datagrams, with a timeout, and returns one batch of them in the order of their arrival. It is empty after the timeout.
+    /// No payload is copied, and with a warm pool only the vector is allocated. [`Self::receive`] and [`Self::share`] need none.
+    ///
+    /// # Errors
+    /// [`PacketError::Io`], and [`PacketError::Buffer`] if the pool is exhausted. Drop some packets then: the next call returns the
+    /// datagrams that were held back.
+    pub fn recv_batch(&mut self, at_most: Duration) -> Result<Vec<ReceivedPacket>, PacketError> {
+        let count = match self.held_back() {
+            0 => self.receive(at_most)?,
+            count => count,
+        };
+        let mut packets = Vec::with_capacity(count);
+        let shared = self.share_marked(|data, from, truncated| {
+            packets.push(ReceivedPacket { data, from, truncated });
+        });
+        match shared {
+            Err(error) if packets.is_empty() => Err(error),
+            _ => Ok(packets),
+        }
+    }
+}
