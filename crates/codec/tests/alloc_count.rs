@@ -1,15 +1,21 @@
 //! Allocations, counted: none to encode into a warm pool, none to look, none to frame and share.
 #![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test that cannot go on says so")]
+#[path = "../benches/payloads/mod.rs"]
+mod payloads;
 mod samples;
 
 use std::sync::Arc;
 
+use straightway_buffer::{BufferPool, PoolConfig};
 use straightway_codec::event::{self, Event};
 use straightway_codec::ws::{FrameReader, Incoming, Limits, Opcode, Role, put_head};
 use straightway_codec::{
-    Codec, Encoder, HEADER_BYTES, Header, OptimizerMode, RkyvCodec, SerializationOptimizer, Stamp,
+    Codec, Encoder, Envelope, HEADER_BYTES, Header, OptimizerMode, RkyvCodec,
+    SerializationOptimizer, Stamp, compat,
 };
-use straightway_testing::{CountingAllocator, allocations};
+use straightway_testing::{CountingAllocator, allocations, allocations_and_bytes};
+
+use self::payloads::{Bytes, Names, Numbers, Payload, SIZES, Text};
 
 #[global_allocator]
 static ALLOCATOR: CountingAllocator = CountingAllocator::new();
@@ -97,4 +103,36 @@ fn a_thousand_messages_in_flight_cost_little_beside_their_bytes() {
     let held = usize::try_from(encoder.pool_stats().high_water_bytes).expect("small");
     let overhead = held - bytes + flying.len() * size_of_val(&flying[0]);
     assert!(overhead < 100_000, "{held} for {bytes}: {:?}", encoder.pool_stats());
+}
+
+fn assert_half_of_json<T: Payload>() {
+    /// The allocated bytes of the second call.
+    fn warm_bytes<R>(encode: impl Fn() -> R) -> u64 {
+        drop(encode());
+        allocations_and_bytes(|| drop(encode())).1
+    }
+
+    let pool = BufferPool::new(PoolConfig::tiered()).expect("a pool");
+    for len in SIZES {
+        let envelope = Envelope::new("1", T::of_len(len));
+        let value = &envelope.payload;
+        let json = warm_bytes(|| serde_json::to_vec(value).expect("encoded"));
+        let pooled = warm_bytes(|| RkyvCodec.encode(value, &pool).expect("encoded"))
+            .max(warm_bytes(|| envelope.encode(&pool).expect("encoded")));
+        let codec = compat::RkyvCodec::new();
+        let vector = warm_bytes(|| compat::Codec::encode(&codec, value).expect("encoded"));
+        // The vector has to hold the message, which may be more than half of a short text's vector.
+        let archive_len = RkyvCodec.encode(value, &pool).expect("encoded").len() as u64;
+        assert!(vector <= archive_len.max(json / 2), "{} of {len}: {vector}, {json}", T::NAME);
+        assert!(pooled <= json / 2, "{} of {len}: {pooled}, {json}", T::NAME);
+        assert!(pooled == 0 || len > 64 << 10, "{} of {len}: {pooled}", T::NAME);
+    }
+}
+
+#[test]
+fn encode_allocates_at_most_half_the_bytes_of_json() {
+    assert_half_of_json::<Numbers>();
+    assert_half_of_json::<Names>();
+    assert_half_of_json::<Text>();
+    assert_half_of_json::<Bytes>();
 }
