@@ -1,19 +1,28 @@
-//! Encodes an event of the feed into a reused buffer, reads three of its fields, and rebuilds it, at three sizes: rkyv (ours),
-//! serde_json, sonic-rs, postcard and prost. Also compares the optimizer's modes: off, observing and on.
+//! Encodes an event of the feed into a reused buffer, reads three of its fields, and rebuilds it, at four sizes: this crate, bare
+//! rkyv, serde_json, sonic-rs, postcard and prost. Also compares `encode` itself, WebSocket frames, and the optimizer's modes.
 //!
 //! Every contestant must return the original event before it is measured. They take turns for 11 rounds; the figures are medians.
+mod encode;
+mod frames;
+#[path = "../../../crates/codec/benches/payloads/mod.rs"]
+mod payloads;
+mod timing;
+
 use std::hint::black_box;
 use std::sync::Arc;
-use std::time::Instant;
 
 use bytes::Buf;
 use prost::Message as _;
+use rkyv::rancor::Failure;
 use serde::{Deserialize, Serialize};
 use straightway_buffer::{BufferPool, PoolConfig};
-use straightway_codec::event::{Event, Kind, Scope};
+use straightway_codec::event::{ArchivedEvent, Event, Kind, Scope};
 use straightway_codec::{Codec, Encoder, OptimizerMode, RkyvCodec, SerializationOptimizer, Stamp};
 
-const ROUNDS: usize = 11;
+use self::timing::{Act, medians};
+
+/// Room for the largest event.
+const BUFFER_BYTES: usize = 2 << 20;
 
 #[derive(Clone, PartialEq, prost::Message)]
 struct ProtoEvent {
@@ -62,34 +71,23 @@ fn event(payload: usize) -> Event {
     }
 }
 
-/// Nanoseconds for one.
-fn time(mut act: impl FnMut()) -> f64 {
-    let mut count = 16_u32;
-    loop {
-        let started = Instant::now();
-        (0..count).for_each(|_| act());
-        let spent = started.elapsed();
-        if spent.as_millis() >= 20 {
-            return spent.as_nanos() as f64 / f64::from(count);
-        }
-        count *= 2;
-    }
-}
-
-type Act<'a> = (&'static str, usize, Box<dyn FnMut() + 'a>, Box<dyn FnMut() + 'a>, Box<dyn FnMut() + 'a>);
+/// A name, the length of its bytes, and how it encodes, reads and rebuilds.
+type Contestant<'a> = (&'static str, usize, Act<'a>, Act<'a>, Act<'a>);
 
 fn main() {
     println!("| payload | codec | bytes | encode ns | read 3 fields ns | rebuild ns | encode, of ours | read, of ours |\n|---|---|---|---|---|---|---|---|");
-    for payload in [200, 2048, 20_480] {
+    for payload in [200, 2048, 20_480, 1 << 20] {
         compare(payload);
     }
+    encode::compare();
+    frames::compare();
     optimizer();
 }
 
 fn compare(payload: usize) {
     let value = event(payload);
     let pool = BufferPool::new(PoolConfig::tiered()).expect("a pool");
-    let mut buffer = pool.acquire(64 * 1024).expect("a buffer");
+    let mut buffer = pool.acquire(BUFFER_BYTES).expect("a buffer");
     let archive = RkyvCodec.encode(&value, &pool).expect("encoded");
     let json = serde_json::to_vec(&value).expect("encoded");
     let plain = PlainEvent {
@@ -119,10 +117,12 @@ fn compare(payload: usize) {
     assert_eq!(sonic_rs::from_slice::<Event>(&json).expect("sound"), value);
     assert_eq!(postcard::from_bytes::<PlainEvent>(&packed).expect("sound"), plain);
     assert_eq!(ProtoEvent::decode(&wire[..]).expect("sound"), proto);
-    let (mut text, mut sonic, mut card, mut prost_out) = (Vec::new(), Vec::new(), vec![0; 64 * 1024], Vec::new());
+    let (mut text, mut sonic, mut card, mut prost_out) = (Vec::new(), Vec::new(), vec![0; BUFFER_BYTES], Vec::new());
     let (value, plain, proto) = (&value, &plain, &proto);
     let (archive, json, packed, wire) = (&archive, &json, &packed, &wire);
-    let mut acts: Vec<Act<'_>> = vec![
+    let mut bare = Vec::new();
+    assert_eq!(&rkyv::from_bytes::<Event, Failure>(archive).expect("sound"), value);
+    let contestants: Vec<Contestant<'_>> = vec![
         (
             "rkyv (straightway)", archive.len(),
             Box::new(|| { buffer.clear(); black_box(RkyvCodec.encode_into(black_box(value), &mut buffer).expect("fits")); }),
@@ -131,6 +131,15 @@ fn compare(payload: usize) {
                 black_box((seen.key.len(), seen.len.to_native(), seen.tags.len()));
             }),
             Box::new(|| { black_box(Codec::<Event>::decode(&RkyvCodec, black_box(archive)).expect("sound")); }),
+        ),
+        (
+            "rkyv (bare)", archive.len(),
+            Box::new(|| { bare.clear(); black_box(rkyv::api::high::to_bytes_in::<_, Failure>(black_box(value), &mut bare).expect("encoded")); }),
+            Box::new(|| {
+                let seen = rkyv::api::low::access::<ArchivedEvent, Failure>(black_box(archive)).expect("sound");
+                black_box((seen.key.len(), seen.len.to_native(), seen.tags.len()));
+            }),
+            Box::new(|| { black_box(rkyv::from_bytes::<Event, Failure>(black_box(archive)).expect("sound")); }),
         ),
         (
             "serde_json", json.len(),
@@ -157,24 +166,11 @@ fn compare(payload: usize) {
             Box::new(|| { black_box(ProtoEvent::decode(black_box(&wire[..])).expect("sound")); }),
         ),
     ];
-    let mut rounds = vec![[const { Vec::new() }; 3]; acts.len()];
-    for round in 0..ROUNDS {
-        for n in 0..acts.len() {
-            let which = (n + round) % acts.len();
-            let (_, _, encode, read, rebuild) = &mut acts[which];
-            rounds[which][0].push(time(encode));
-            rounds[which][1].push(time(read));
-            rounds[which][2].push(time(rebuild));
-        }
-    }
-    let median = |times: &Vec<f64>| {
-        let mut sorted = times.clone();
-        sorted.sort_by(f64::total_cmp);
-        sorted[sorted.len() / 2]
-    };
-    let ours: Vec<f64> = rounds[0].iter().map(median).collect();
-    for ((name, bytes, ..), times) in acts.iter().zip(&rounds) {
-        let [encode, read, rebuild] = [median(&times[0]), median(&times[1]), median(&times[2])];
+    let rows: Vec<_> = contestants.iter().map(|(name, bytes, ..)| (*name, *bytes)).collect();
+    let mut acts: Vec<_> = contestants.into_iter().flat_map(|(_, _, encode, read, rebuild)| [encode, read, rebuild]).collect();
+    let times = medians(&mut acts);
+    let ours = &times[..3];
+    for ((name, bytes), [encode, read, rebuild]) in rows.iter().zip(times.as_chunks().0) {
         println!(
             "| {payload} | {name} | {bytes} | {encode:.0} | {read:.0} | {rebuild:.0} | {:.1} | {:.1} |",
             encode / ours[0], read / ours[1]
@@ -189,21 +185,11 @@ fn optimizer() {
     let encoders = [OptimizerMode::Off, OptimizerMode::Observe, OptimizerMode::On].map(|mode| {
         (mode, Encoder::new(Arc::new(SerializationOptimizer::new(mode)), 1 << 20).expect("an encoder"))
     });
-    let mut times = [const { Vec::new() }; 3];
-    for round in 0..ROUNDS {
-        for n in 0..3 {
-            let which = (n + round) % 3;
-            let encoder = &encoders[which].1;
-            times[which].push(time(|| {
-                black_box(encoder.encode(Stamp::default(), black_box(&value)).expect("encoded").share());
-            }));
-        }
-    }
-    let medians = times.map(|mut times| {
-        times.sort_by(f64::total_cmp);
-        times[times.len() / 2]
-    });
-    for ((mode, _), ns) in encoders.iter().zip(medians) {
+    let value = &value;
+    let medians = medians(&mut encoders.each_ref().map(|(_, encoder)| -> Act<'_> {
+        Box::new(move || drop(black_box(encoder.encode(Stamp::default(), black_box(value)).expect("encoded").share())))
+    }));
+    for ((mode, _), ns) in encoders.iter().zip(&medians) {
         println!("| {mode:?} | {ns:.1} | {:.3} |", ns / medians[0]);
     }
 }
