@@ -1,11 +1,16 @@
 //! Any bytes as a message: they are refused, or valid in every byte that a reader may use.
 #![no_main]
+use std::rc::Rc;
+
 use libfuzzer_sys::fuzz_target;
 use straightway_codec::event::{self, Event, Gap, Hello, Stats, Subscribe, Subscribed};
 use straightway_codec::ws::inflate;
 use straightway_codec::{
-    Codec, Envelope, HEADER_BYTES, Header, JsonCodec, RkyvCodec, TypeRegistry, WireType,
+    Codec, Envelope, HEADER_BYTES, Header, JsonCodec, RkyvCodec, TypeRegistry, WireType, compat,
 };
+
+/// A type with shared pointers, which only `compat` reads.
+type Shared = compat::ZeroCopyMessage<Vec<Rc<Vec<Rc<str>>>>>;
 
 std::thread_local! {
     static REGISTRY: TypeRegistry = event::registry().expect("a registry");
@@ -27,6 +32,7 @@ fuzz_target!(|bytes: &[u8]| {
     traverse::<Hello>(bytes);
     traverse::<Subscribe>(bytes);
     traverse::<Subscribed>(bytes);
+    drop(compat::Codec::decode(&compat::RkyvCodec::<Shared>::new(), bytes));
     REGISTRY.with(|registry| {
         if let Ok((header, payload)) = Header::parse(bytes) {
             drop(registry.check(&header, payload));
