@@ -1,4 +1,4 @@
-//! Serialising, building and parsing packets, and their checksums, beside the nested form, etherparse, smoltcp and pnet.
+//! Building and parsing packets, and their checksums, beside etherparse, smoltcp and pnet.
 //!
 //! Before the measurement, all contestants must produce equal bytes and equal fields. They take turns for 21 rounds; the figures are
 //! medians.
@@ -8,16 +8,13 @@ use std::time::Instant;
 use bytes::BytesMut;
 use etherparse::{PacketBuilder, PacketHeaders, SlicedPacket};
 use pnet_packet::Packet;
-use straightway_buffer::packet::take_buffer;
-use straightway_buffer::{BufferPool, PoolConfig, StackBuffer};
 use straightway_packet::build::UdpPacketBuilder;
-use straightway_packet::overlay::{Control, Heartbeat, Message, PacketType};
 use straightway_packet::view::{Ethernet, Frame, Ipv4, Network, Transport, Udp};
-use straightway_packet::{MacAddr, PacketError, checksum};
+use straightway_packet::{MacAddr, checksum};
 
 const ROUNDS: usize = 21;
 
-/// Frames parsed or messages written in one turn: the size of a batch, and enough to hide the cost of calling the turn.
+/// Frames parsed in one turn: the size of a batch, and enough to hide the cost of calling the turn.
 const BATCH: u32 = 64;
 
 type Arm<'a> = (&'a str, Box<dyn FnMut() + 'a>);
@@ -52,71 +49,6 @@ fn compare_batches(title: &str, batch: u32, mut arms: Vec<Arm<'_>>) {
     for ((name, _), median) in arms.iter().zip(&medians) {
         println!("| {name} | {median:.1} | {:.2} |", median / medians[0]);
     }
-}
-
-/// Runs an operation on each message of a batch.
-macro_rules! each {
-    ($messages:expr, |$message:ident| $act:expr) => {
-        Box::new(|| {
-            for $message in black_box($messages) {
-                $act
-            }
-        })
-    };
-}
-
-fn heartbeat() {
-    let source = MacAddr([4; 6]);
-    let message = |id| {
-        let beat = Heartbeat { duration_ms: 1000, id, hops: 0, source };
-        Message::new(MacAddr([2; 6]), MacAddr([3; 6]), PacketType::Control(Control::Heartbeat(beat)))
-    };
-    let messages: Vec<Message<'_>> = (0..BATCH).map(message).collect();
-    let messages = &messages[..];
-    let written: Vec<Vec<u8>> = messages.iter().map(Vec::from).collect();
-    let nested = |message: &Message<'_>| Vec::<Vec<u8>>::from(message);
-    assert!(messages.iter().zip(&written).all(|(one, bytes)| nested(one).concat() == *bytes), "the same bytes");
-    let pool = BufferPool::new(PoolConfig::packets()).expect("a pool");
-    let mut caller = BytesMut::with_capacity(64);
-    let arms: Vec<Arm<'_>> = vec![
-        ("nested: a vector of vectors", each!(messages, |message| {
-            black_box(&nested(message)[..]);
-        })),
-        ("nested, then flattened", each!(messages, |message| {
-            black_box(&nested(message).concat()[..]);
-        })),
-        ("flat: one Vec", each!(messages, |message| {
-            black_box(&Vec::<u8>::from(message)[..]);
-        })),
-        ("an empty Vec of that capacity", each!(messages, |_message| {
-            black_box(&Vec::<u8>::with_capacity(46)[..]);
-        })),
-        ("into the caller's BytesMut", each!(messages, |message| {
-            caller.clear();
-            message.serialize_into(&mut caller);
-            black_box(&caller[..]);
-        })),
-        ("into a pooled buffer, taken and given back", each!(messages, |message| {
-            let mut buffer = pool.acquire(46).expect("a buffer");
-            let len = message.write_to(buffer.as_mut_capacity()).expect("fits");
-            buffer.set_len(len).expect("fits");
-            black_box(&buffer[..]);
-        })),
-        ("into a thread-local packet buffer, taken and given back", each!(messages, |message| {
-            let mut buffer = take_buffer(46);
-            message.serialize_into(&mut buffer);
-            black_box(&buffer[..]);
-        })),
-        ("on the stack", each!(messages, |message| {
-            let mut stack = StackBuffer::<64>::new();
-            let _ = stack.fill_with::<PacketError>(|room| message.write_to(room));
-            black_box(&stack[..]);
-        })),
-        ("parsed in place", each!(&written, |bytes| {
-            black_box(Message::parse(bytes).expect("reads"));
-        })),
-    ];
-    compare_batches(&format!("a heartbeat of 46 bytes, each of {BATCH} in a batch"), BATCH, arms);
 }
 
 fn frames(payload: usize) {
@@ -316,7 +248,6 @@ fn emit_pnet(out: &mut [u8], payload: &[u8]) {
 }
 
 fn main() {
-    heartbeat();
     frames(22);
     frames(1472);
 }

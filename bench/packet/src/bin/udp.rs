@@ -1,15 +1,18 @@
 //! UDP packets per second of one sending core: a loop of `send`, `sendmmsg`, segmentation by the kernel, and whole frames through AF_XDP
-//! (in copy mode, which is all that a veth supports), beside iperf3 at the same size.
+//! (in copy mode, which is all that a veth supports), beside quinn-udp and iperf3 at the same size.
 //!
 //! As root it sends over a veth cable between two namespaces. The receiving end has no such address and drops everything before it
 //! reaches a socket, so only the sender is measured. Frames are counted at that end. It also sends over loopback, with a receiver.
-use std::net::UdpSocket;
+use std::io::IoSliceMut;
+use std::net::{SocketAddr, UdpSocket};
+use std::os::fd::AsRawFd;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use straightway_packet::batch::{BatchReceiver, BatchSender, Offload, ReceiveOptions, SendOptions};
+use quinn_udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
+use straightway_packet::batch::{BatchReceiver, BatchSender, MAX_PAYLOAD, Offload, ReceiveOptions, SendOptions};
 use straightway_packet::build::UdpPacketBuilder;
 use straightway_packet::xdp::XdpSocket;
 use straightway_packet::{MacAddr, PacketError};
@@ -23,7 +26,6 @@ fn sh(command: &str) -> String {
 }
 
 fn enter(namespace: &str) {
-    use std::os::fd::AsRawFd;
     let file = std::fs::File::open(format!("/var/run/netns/{namespace}")).expect("the namespace");
     // SAFETY: setns(2) takes its arguments by value.
     assert_eq!(unsafe { libc::setns(file.as_raw_fd(), libc::CLONE_NEWNET) }, 0);
@@ -47,16 +49,76 @@ fn cpu() -> f64 {
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
-/// Packets for a CPU second of the sender, as counted by `arrived`.
-fn measure(offload: Offload, bind: &str, to: &str, len: usize, arrived: &dyn Fn() -> u64) -> f64 {
-    let socket = Arc::new(UdpSocket::bind(bind).expect("bound"));
-    let mut sender = BatchSender::<Bytes>::new(socket, SendOptions { offload, ..SendOptions::default() }).expect("a sender");
-    let (to, packet) = (to.parse().expect("an address"), Bytes::from(vec![7; len]));
-    let (before, cpu_before, started) = (arrived(), cpu(), Instant::now());
-    while started.elapsed() < TIME {
-        while sender.push(to, packet.clone()).is_ok() {}
-        sender.flush(TIME).expect("sent");
+#[derive(Clone, Copy)]
+enum Contestant {
+    Ours(Offload),
+    /// At its best: the datagrams lie in one buffer already, as many as the kernel takes in one message.
+    Quinn,
+}
+
+impl Contestant {
+    /// Sends datagrams of `len` bytes for [`TIME`], and returns their number.
+    fn send(self, bind: &str, to: SocketAddr, len: usize) -> u64 {
+        let socket = UdpSocket::bind(bind).expect("bound");
+        let started = Instant::now();
+        if let Self::Ours(offload) = self {
+            let options = SendOptions { offload, ..SendOptions::default() };
+            let mut sender = BatchSender::<Bytes>::new(Arc::new(socket), options).expect("a sender");
+            let packet = Bytes::from(vec![7; len]);
+            while started.elapsed() < TIME {
+                while sender.push(to, packet.clone()).is_ok() {}
+                sender.flush(TIME).expect("sent");
+            }
+            return sender.stats().datagrams;
+        }
+        let state = UdpSocketState::new((&socket).into()).expect("a socket");
+        // It has no way to wait, so the socket blocks instead.
+        socket.set_nonblocking(false).expect("a socket");
+        let segments = state.max_gso_segments().min(MAX_PAYLOAD / len);
+        let contents = vec![7; segments * len];
+        let transmit = Transmit { destination: to, ecn: None, contents: &contents, segment_size: Some(len), src_ip: None };
+        let mut sent = 0;
+        while started.elapsed() < TIME {
+            state.try_send((&socket).into(), &transmit).expect("sent");
+            sent += segments as u64;
+        }
+        sent
     }
+
+    /// A function that waits briefly for a batch, and returns its number of datagrams.
+    fn receiver(self, socket: UdpSocket) -> Box<dyn FnMut() -> usize> {
+        const WAIT: Duration = Duration::from_millis(20);
+        const SOCKET_BUFFER: usize = 8 << 20;
+        let socket = Arc::new(socket);
+        let offload = if let Self::Ours(offload) = self { offload } else { Offload::Auto };
+        let options = ReceiveOptions { offload, socket_buffer: Some(SOCKET_BUFFER), ..ReceiveOptions::default() };
+        // For quinn-udp too, which so gets the same socket buffer beyond the system's limit.
+        let mut receiver = BatchReceiver::new(socket.clone(), options).expect("a receiver");
+        if let Self::Ours(_) = self {
+            return Box::new(move || receiver.receive(WAIT).expect("received"));
+        }
+        let state = UdpSocketState::new((&*socket).into()).expect("a socket");
+        let mut buffers = vec![[0; 64 << 10]; BATCH_SIZE];
+        let mut messages = [RecvMeta::default(); BATCH_SIZE];
+        Box::new(move || {
+            let mut buffers = buffers.iter_mut();
+            let mut slices: [_; BATCH_SIZE] = std::array::from_fn(|_| IoSliceMut::new(buffers.next().expect("one for each")));
+            let Ok(count) = state.recv((&*socket).into(), &mut slices, &mut messages) else {
+                let mut entry = libc::pollfd { fd: socket.as_raw_fd(), events: libc::POLLIN, revents: 0 };
+                // SAFETY: poll(2) reads and writes one entry.
+                unsafe { libc::poll(&raw mut entry, 1, WAIT.as_millis() as i32) };
+                return 0;
+            };
+            messages[..count].iter().map(|message| message.len.div_ceil(message.stride)).sum()
+        })
+    }
+}
+
+/// Packets for a CPU second of the sender, as counted by `arrived`.
+fn measure(contestant: Contestant, bind: &str, to: &str, len: usize, arrived: &dyn Fn() -> u64) -> f64 {
+    let before = arrived();
+    let cpu_before = cpu();
+    contestant.send(bind, to.parse().expect("an address"), len);
     (arrived() - before) as f64 / (cpu() - cpu_before)
 }
 
@@ -84,10 +146,11 @@ fn median(mut figures: Vec<f64>) -> f64 {
     figures[figures.len() / 2]
 }
 
-const ARMS: [(&str, Offload); 3] = [
-    ("send, one by one", Offload::Portable),
-    ("sendmmsg", Offload::NoSegmentation),
-    ("sendmmsg with UDP_SEGMENT", Offload::Auto),
+const ARMS: [(&str, Contestant); 4] = [
+    ("send, one by one", Contestant::Ours(Offload::Portable)),
+    ("sendmmsg", Contestant::Ours(Offload::NoSegmentation)),
+    ("sendmmsg with UDP_SEGMENT", Contestant::Ours(Offload::Auto)),
+    ("quinn-udp with UDP_SEGMENT", Contestant::Quinn),
 ];
 
 fn cable() {
@@ -189,30 +252,22 @@ fn figure_of(text: &str) -> Option<f64> {
 fn loopback() {
     for len in [22, 1472] {
         println!("\n### loopback, {len} bytes of payload, a receiver on the other core: thousand datagrams received a second\n\n| sender | k/s | lost |\n|---|---|---|");
-        for (name, offload) in ARMS {
+        for (name, contestant) in ARMS {
             let mut figures = Vec::new();
             let mut lost = Vec::new();
             for _ in 0..ROUNDS {
-                let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").expect("bound"));
+                let socket = UdpSocket::bind("127.0.0.1:0").expect("bound");
                 let to = socket.local_addr().expect("bound");
-                let options = ReceiveOptions { offload, mtu: 1500, socket_buffer: Some(8 << 20), ..ReceiveOptions::default() };
-                let mut receiver = BatchReceiver::new(socket, options).expect("a receiver");
+                let mut receive = contestant.receiver(socket);
                 let sent = std::thread::spawn(move || {
                     pin(1);
-                    let socket = Arc::new(UdpSocket::bind("127.0.0.1:0").expect("bound"));
-                    let mut sender = BatchSender::<Bytes>::new(socket, SendOptions { offload, ..SendOptions::default() }).expect("a sender");
-                    let (packet, started) = (Bytes::from(vec![7; len]), Instant::now());
-                    while started.elapsed() < TIME {
-                        while sender.push(to, packet.clone()).is_ok() {}
-                        sender.flush(TIME).expect("sent");
-                    }
-                    sender.stats().datagrams
+                    contestant.send("127.0.0.1:0", to, len)
                 });
                 pin(0);
                 let started = Instant::now();
                 let mut received = 0;
                 while !sent.is_finished() {
-                    received += receiver.receive(Duration::from_millis(20)).expect("received") as u64;
+                    received += receive() as u64;
                 }
                 figures.push(received as f64 / started.elapsed().as_secs_f64());
                 let sent = sent.join().expect("sent");
