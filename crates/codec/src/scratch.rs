@@ -15,8 +15,19 @@ const KEPT_ARENA_BYTES: usize = 1 << 20;
 pub(crate) struct Scratch {
     /// For rkyv's own bookkeeping.
     pub(crate) arena: Arena,
-    /// For the bytes that do not fit into the first buffer. A chunk is empty until it is needed.
-    pub(crate) chunks: [Vec<u8>; CHUNKS],
+    /// The first buffer of a message that ends up in a vector.
+    pub(crate) first: [u8; 2048],
+    /// For the bytes that do not fit into the first buffer.
+    pub(crate) chunks: [Chunk; CHUNKS],
+}
+
+/// Memory for a piece of a message.
+#[derive(Default)]
+pub(crate) struct Chunk {
+    /// Empty until the chunk is needed.
+    pub(crate) bytes: Vec<u8>,
+    /// Length of the piece before this one. A writer can set that when it moves on, while it still borrows the earlier chunks.
+    pub(crate) previous_len: usize,
 }
 
 thread_local! {
@@ -50,13 +61,14 @@ fn with_new_scratch<R>(act: impl FnOnce(&mut Scratch) -> R) -> R {
 
 impl Scratch {
     fn new() -> Self {
-        Self { arena: small_arena(), chunks: [const { Vec::new() }; CHUNKS] }
+        let chunks = [const { Chunk { bytes: Vec::new(), previous_len: 0 } }; CHUNKS];
+        Self { arena: small_arena(), first: [0; _], chunks }
     }
 
     #[inline]
     fn trim(&mut self) {
-        if !self.chunks[KEPT_CHUNKS].is_empty() {
-            self.chunks[KEPT_CHUNKS..].fill_with(Vec::new);
+        if !self.chunks[KEPT_CHUNKS].bytes.is_empty() {
+            self.chunks[KEPT_CHUNKS..].fill_with(Chunk::default);
         }
         if self.arena.capacity() > KEPT_ARENA_BYTES {
             self.arena = small_arena();
@@ -86,7 +98,9 @@ mod tests {
         });
         assert!(archive.is_ok_and(|archive| archive.len() > 9_000_000));
         with_scratch(|scratch| {
-            assert!(scratch.chunks.iter().map(Vec::capacity).sum::<usize>() < 2 << 20);
+            assert!(
+                scratch.chunks.iter().map(|chunk| chunk.bytes.capacity()).sum::<usize>() < 2 << 20
+            );
             assert!(scratch.arena.capacity() <= 1 << 20);
         });
     }

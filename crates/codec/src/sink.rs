@@ -1,13 +1,16 @@
 //! The writer that serialisers write to: the free part of a buffer and, if the message may grow, chunks behind it.
 use std::slice::IterMut;
-use std::{fmt, io, mem};
+use std::{fmt, io};
 
-use rkyv::rancor::{Source, fail};
+use rkyv::rancor::Source;
 use rkyv::ser::{Positional, Writer};
 use straightway_buffer::PooledBuffer;
 
 use crate::error::CodecError;
-use crate::scratch::chunk_bytes;
+use crate::scratch::{Chunk, chunk_bytes};
+
+/// Writes up to this length are never split between two chunks.
+const SHORT_WRITE_BYTES: usize = 256;
 
 /// Takes the bytes written so far and a long write behind them. Returns whether it had room.
 pub(crate) type TakeLong<'a> = &'a mut dyn FnMut([&[u8]; 2]) -> bool;
@@ -26,7 +29,7 @@ pub struct Sink<'a> {
     limit: usize,
     full: bool,
     /// The unused chunks, and the size of the used ones.
-    chunks: IterMut<'a, Vec<u8>>,
+    chunks: IterMut<'a, Chunk>,
     used_chunk_bytes: usize,
     /// Present until the first room overflows.
     take_long: Option<TakeLong<'a>>,
@@ -36,6 +39,15 @@ pub struct Sink<'a> {
 #[derive(Debug, thiserror::Error)]
 #[error("the buffer is full")]
 pub(crate) struct Full;
+
+impl Full {
+    /// Not inlined, so that the serialisers stay small enough to be inlined themselves.
+    #[cold]
+    #[inline(never)]
+    fn into_error<E: Source>(self) -> E {
+        E::new(self)
+    }
+}
 
 /// Lets `write` append to a buffer, and returns the number of bytes. The buffer does not change on an error.
 ///
@@ -65,7 +77,7 @@ impl<'a> Sink<'a> {
     #[inline]
     pub(crate) fn new(
         room: &'a mut [u8],
-        chunks: &'a mut [Vec<u8>],
+        chunks: &'a mut [Chunk],
         limit: usize,
         take_long: Option<TakeLong<'a>>,
     ) -> Self {
@@ -90,7 +102,10 @@ impl<'a> Sink<'a> {
 
     /// The number of bytes written, if all of them fitted.
     #[inline]
-    pub(crate) fn finish(&self) -> Result<usize, Full> {
+    pub(crate) fn finish(mut self) -> Result<usize, Full> {
+        if let Some(unused) = self.chunks.next() {
+            unused.previous_len = self.at;
+        }
         if self.full || self.len() > self.limit { Err(Full) } else { Ok(self.len()) }
     }
 
@@ -108,41 +123,60 @@ impl<'a> Sink<'a> {
 
     #[inline]
     fn put(&mut self, bytes: &[u8]) -> Result<(), Full> {
-        let end = self.at + bytes.len();
-        let Some(room) = self.room.get_mut(self.at..end) else { return self.overflow(bytes) };
+        let mut end = self.at + bytes.len();
+        let room = if let Some(room) = self.room.get_mut(self.at..end) {
+            room
+        } else if bytes.len() > SHORT_WRITE_BYTES {
+            return self.put_long(bytes);
+        } else {
+            // No call takes the address of a short write, so the compiler can store a struct straight from registers.
+            self.next_chunk(bytes.len())?;
+            end = bytes.len();
+            self.room.get_mut(..end).ok_or(Full)?
+        };
         room.copy_from_slice(bytes);
         self.at = end;
         Ok(())
     }
 
     #[cold]
-    fn overflow(&mut self, bytes: &[u8]) -> Result<(), Full> {
-        let fits = self.len() + bytes.len() <= self.limit;
-        let outcome = if fits { self.put_beyond_room(bytes) } else { Err(Full) };
-        self.full |= outcome.is_err();
-        outcome
-    }
-
-    fn put_beyond_room(&mut self, mut bytes: &[u8]) -> Result<(), Full> {
-        if let Some(take_long) = self.take_long.take()
+    fn put_long(&mut self, mut bytes: &[u8]) -> Result<(), Full> {
+        if self.len() + bytes.len() <= self.limit
             && bytes.len() > self.at
-            && take_long([&self.room[..self.at], bytes])
+            && self.take_long.take().is_some_and(|take| take([&self.room[..self.at], bytes]))
         {
             self.pass(self.at + bytes.len());
             return Ok(());
         }
-        while let Some((front, back)) = bytes.split_at_checked(self.room.len() - self.at) {
-            let chunk = self.chunks.next().ok_or(Full)?;
-            if chunk.is_empty() {
-                *chunk = vec![0; chunk_bytes(self.used_chunk_bytes)];
+        loop {
+            let (front, back) = bytes.split_at(bytes.len().min(self.room.len() - self.at));
+            self.room[self.at..][..front.len()].copy_from_slice(front);
+            self.at += front.len();
+            if back.is_empty() {
+                return Ok(());
             }
-            self.used_chunk_bytes += chunk.len();
-            let filled = mem::replace(&mut self.room, chunk);
-            filled[self.at..].copy_from_slice(front);
-            self.pass(filled.len());
+            self.next_chunk(back.len())?;
             bytes = back;
         }
-        self.put(bytes)
+    }
+
+    /// Moves on to the next chunk, unless `pending` further bytes exceed the limit.
+    #[cold]
+    fn next_chunk(&mut self, pending: usize) -> Result<(), Full> {
+        let fits = self.len() + pending <= self.limit;
+        let Some(chunk) = self.chunks.next().filter(|_| fits) else {
+            self.full = true;
+            return Err(Full);
+        };
+        if chunk.bytes.is_empty() {
+            chunk.bytes = vec![0; chunk_bytes(self.used_chunk_bytes)];
+        }
+        chunk.previous_len = self.at;
+        self.used_chunk_bytes += chunk.bytes.len();
+        self.room = &mut chunk.bytes;
+        self.take_long = None;
+        self.pass(self.at);
+        Ok(())
     }
 
     /// Continues at the start of `room`, behind `len` further bytes.
@@ -170,10 +204,7 @@ impl<E: Source> Writer<E> for Sink<'_> {
     #[inline]
     fn write(&mut self, bytes: &[u8]) -> Result<(), E> {
         // rkyv writes its padding even where there is none.
-        if !bytes.is_empty() && self.put(bytes).is_err() {
-            fail!(Full);
-        }
-        Ok(())
+        if bytes.is_empty() { Ok(()) } else { self.put(bytes).map_err(Full::into_error) }
     }
 }
 
