@@ -1,245 +1,231 @@
-//! Lookups of 50 objects of 1 MiB and 20 of 2 MiB, regular and zero-copy, beside foyer and cacache in the same run. Each is measured
-//! twice: when only handed out, and when every byte is read into a checksum.
+//! Lookups, transfers to a socket and stores of objects from 4 KiB to 16 MiB, beside foyer, cacache and plain files in the same run.
 //!
-//! The data is incompressible and read in random order. Contestants take turns in changing order, for 30 warm rounds and 5 cold ones
-//! (with the files' pages dropped by `POSIX_FADV_DONTNEED`). A contestant that returns wrong bytes is not measured. The procedure of the
-//! specification has a line of its own: on a fresh cache, all objects once by `lookup`, then all once by `lookup_zero_copy`.
-use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::{Duration, Instant};
+//! The data is incompressible and read in random order. Contestants take turns in changing order, and must return the right bytes before
+//! they are timed. Each figure is the median of its rounds. An argument such as `4096` keeps only the objects of that length.
+mod contestants;
+
+use std::collections::BTreeMap;
+use std::hint::black_box;
+use std::io::Read;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Instant;
 
 use bytes::Bytes;
-use foyer::{BlockEngineConfig, DeviceBuilder, FsDeviceBuilder, HybridCache, HybridCacheBuilder, HybridCachePolicy};
-use straightway_cache::RawDiskCache;
+use contestants::{Cache, Contestant};
+use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 
+const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
-const WARM_ROUNDS: usize = 30;
-const COLD_ROUNDS: usize = 5;
+/// Numbers of objects, with their length.
+const WORKLOADS: [(usize, usize); 5] = [(1000, 4 * KIB), (400, 64 * KIB), (50, MIB), (20, 2 * MIB), (5, 16 * MIB)];
+const WARM_ROUNDS: usize = 7;
+const DISK_ROUNDS: usize = 3;
+/// Tasks in the concurrent cases. The runtime has a thread for each core.
+const TASKS: usize = 16;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Contestant {
-    Regular,
-    ZeroCopy,
-    FoyerDisk,
-    FoyerMemory,
-    Cacache,
+type Objects = Arc<[(String, Bytes)]>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Case {
+    HandedOut,
+    Read,
+    ReadByTasks,
+    Sent,
+    ColdRead,
+    Store,
+    StoreByTasks,
 }
 
-const ALL: [Contestant; 5] =
-    [Contestant::Regular, Contestant::ZeroCopy, Contestant::FoyerDisk, Contestant::FoyerMemory, Contestant::Cacache];
+impl Case {
+    const WARM: [Self; 4] = [Self::HandedOut, Self::Read, Self::ReadByTasks, Self::Sent];
 
-impl Contestant {
     fn name(self) -> &'static str {
         match self {
-            Self::Regular => "straightway lookup (pread)",
-            Self::ZeroCopy => "straightway lookup_zero_copy",
-            Self::FoyerDisk => "foyer 0.22, disk (1 B of memory)",
-            Self::FoyerMemory => "foyer 0.22, all in memory",
-            Self::Cacache => "cacache 13.1 read",
+            Self::HandedOut => "handed out",
+            Self::Read => "every byte read",
+            Self::ReadByTasks => "read, 16 tasks",
+            Self::Sent => "to a socket",
+            Self::ColdRead => "cold, read",
+            Self::Store => "store",
+            Self::StoreByTasks => "store, 16 tasks",
         }
     }
 }
 
-struct Arena {
-    folder: PathBuf,
-    ours: std::cell::RefCell<Option<RawDiskCache>>,
-    foyer_disk: HybridCache<String, Vec<u8>>,
-    foyer_memory: HybridCache<String, Vec<u8>>,
-}
+/// Microseconds for each object in each round, by the contestant's number and the case.
+type Samples = BTreeMap<(usize, Case), Vec<f64>>;
 
-#[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+#[tokio::main]
 async fn main() {
-    let mut csv = String::from("objects,bytes,state,contestant,what,round,microseconds\n");
-    for (objects, len) in [(50, MIB), (20, 2 * MIB), (10, 16 * MIB)] {
-        println!("\n{objects} objects of {} MiB", len / MIB);
-        literal(objects, len).await;
-        let folder = bench_servers::folder(4 << 30);
-        let arena = Arena::fill(folder.path(), objects, len).await;
-        println!("| contestant | handed out, warm: median (range) us | every byte read | handed out, cold | every byte read |");
-        println!("|---|---|---|---|---|");
-        let rows = arena.run(objects, len, &mut csv).await;
-        for (contestant, row) in ALL.iter().zip(rows) {
-            println!("| {} | {} |", contestant.name(), row.join(" | "));
+    let only_len: Option<usize> = std::env::args().nth(1).map(|len| len.parse().expect("a length in bytes"));
+    for (count, len) in WORKLOADS.into_iter().filter(|(_, len)| only_len.is_none_or(|only| only == *len)) {
+        println!("\n{count} objects of {} KiB: microseconds for each, median (range)\n", len / KIB);
+        let objects: Objects = (0..count).map(|number| (format!("key-{number}"), body(number, len))).collect();
+        let mut samples = Samples::new();
+        measure_reads(&objects, &mut samples).await;
+        measure_stores(&objects, &mut samples).await;
+        print_table(&samples);
+        if (MIB..=2 * MIB).contains(&len) {
+            print_first_passes(&objects).await;
         }
     }
-    let record = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("record");
-    fs::create_dir_all(&record).expect("a folder");
-    let day = Command::new("date").arg("+%F").output().map(|o| String::from_utf8_lossy(&o.stdout).trim().to_owned());
-    fs::write(record.join(format!("{}-lookup.csv", day.expect("a date"))), csv).expect("written");
 }
 
-/// The procedure that the published figures come from.
-async fn literal(objects: usize, len: usize) {
-    let folder = bench_servers::folder(4 << 30);
-    let cache = RawDiskCache::new(folder.path().join("c"), 256 << 20, 4096, Duration::ZERO).await.expect("opened");
-    for n in 0..objects {
-        cache.store(&format!("key-{n}"), body(n, len)).await.expect("stored");
+async fn measure_reads(objects: &Objects, samples: &mut Samples) {
+    let scratch = bench_servers::folder(4 << 30);
+    let folder = |number: usize| scratch.path().join(number.to_string());
+    let mut caches = BTreeMap::new();
+    for (number, contestant) in turns(0) {
+        let cache = filled(contestant, &folder(number), objects).await.cooled(&folder(number)).await;
+        for (key, body) in objects.iter() {
+            assert!(cache.look_up(key).await.as_ref() == Some(body), "{}: a miss or wrong bytes", contestant.name());
+        }
+        caches.insert(number, cache);
     }
+    for round in 0..WARM_ROUNDS {
+        for (number, _) in turns(round) {
+            for case in Case::WARM {
+                samples.entry((number, case)).or_default().push(time(case, &caches[&number], objects, round).await);
+            }
+        }
+    }
+    for round in 0..DISK_ROUNDS {
+        for (number, _) in turns(round).filter(|(_, contestant)| *contestant != Contestant::FoyerMemory) {
+            let cache = caches.remove(&number).expect("open").cooled(&folder(number)).await;
+            samples.entry((number, Case::ColdRead)).or_default().push(time(Case::ColdRead, &cache, objects, round).await);
+            caches.insert(number, cache);
+        }
+    }
+}
+
+/// Each round stores into a new cache, because cacache would not keep the same bytes twice.
+async fn measure_stores(objects: &Objects, samples: &mut Samples) {
+    for round in 0..DISK_ROUNDS {
+        for (number, contestant) in turns(round).filter(|(_, contestant)| *contestant != Contestant::Regular) {
+            for case in [Case::Store, Case::StoreByTasks] {
+                let scratch = bench_servers::folder(1 << 30);
+                let cache = contestant.open(scratch.path()).await;
+                samples.entry((number, case)).or_default().push(time(case, &cache, objects, round).await);
+            }
+        }
+    }
+}
+
+/// The procedure of the design documents, as `cargo bench` has it: on a new cache, all objects by `lookup`, then by `lookup_zero_copy`.
+async fn print_first_passes(objects: &Objects) {
+    let mut regular = Vec::new();
+    let mut zero_copy = Vec::new();
+    for round in 0..DISK_ROUNDS {
+        let scratch = bench_servers::folder(1 << 30);
+        let cache = filled(Contestant::Regular, scratch.path(), objects).await;
+        let Cache::Regular(shared) = cache.clone() else { unreachable!("it was opened as such") };
+        regular.push(time(Case::HandedOut, &cache, objects, round).await);
+        zero_copy.push(time(Case::HandedOut, &Cache::ZeroCopy(shared), objects, round).await);
+    }
+    println!("\nfirst passes: lookup {}, which reads the disk, then lookup_zero_copy {}", summary(&regular), summary(&zero_copy));
+}
+
+async fn filled(contestant: Contestant, folder: &Path, objects: &Objects) -> Cache {
+    let cache = contestant.open(folder).await;
+    for (key, body) in objects.iter() {
+        cache.store(key, body.clone()).await;
+    }
+    cache
+}
+
+/// The contestants with their numbers, beginning with another one in each round.
+fn turns(round: usize) -> impl Iterator<Item = (usize, Contestant)> {
+    Contestant::ALL.into_iter().enumerate().cycle().skip(round).take(Contestant::ALL.len())
+}
+
+/// One pass over all objects, in microseconds for each.
+async fn time(case: Case, cache: &Cache, objects: &Objects, round: usize) -> f64 {
+    let order = shuffled(objects.len(), round);
+    let tasks = if matches!(case, Case::ReadByTasks | Case::StoreByTasks) { TASKS } else { 1 };
+    let mut socket = if case == Case::Sent { Some(connect().await) } else { None };
+    let mut running = JoinSet::new();
     let started = Instant::now();
-    for n in 0..objects {
-        cache.lookup(&format!("key-{n}")).await.expect("read").expect("a hit");
+    for task in 0..tasks {
+        let share: Vec<usize> = order.iter().copied().skip(task).step_by(tasks).collect();
+        running.spawn(pass(case, cache.clone(), objects.clone(), share, socket.take()));
     }
-    let regular = started.elapsed();
-    let started = Instant::now();
-    for n in 0..objects {
-        cache.lookup_zero_copy(&format!("key-{n}")).await.expect("read").expect("a hit");
-    }
-    let mapped = started.elapsed();
-    let ratio = regular.as_secs_f64() / mapped.as_secs_f64();
-    println!("literal procedure: lookup {regular:?}, then lookup_zero_copy {mapped:?}: {ratio:.0} x (the first pass reads the disk and verifies)");
+    // The tasks tell when they ended, because waking this thread takes longer than the fastest passes.
+    let spans = running.join_all().await;
+    let first = spans.iter().map(|(begun, _)| *begun).min().unwrap_or(started);
+    let last = spans.iter().map(|(_, ended)| *ended).max().unwrap_or(started);
+    (last - first).as_secs_f64() * 1e6 / objects.len() as f64
 }
 
-impl Arena {
-    async fn fill(folder: &Path, objects: usize, len: usize) -> Self {
-        let ours = RawDiskCache::new(folder.join("ours"), 256 << 20, 4096, Duration::ZERO).await.expect("opened");
-        let foyer = async |name: &str, memory: usize| {
-            let device = FsDeviceBuilder::new(folder.join(name)).with_capacity(256 << 20).build().expect("a device");
-            HybridCacheBuilder::new()
-                .with_policy(HybridCachePolicy::WriteOnInsertion)
-                .memory(memory)
-                .with_weighter(|_: &String, value: &Vec<u8>| value.len())
-                .storage()
-                .with_engine_config(BlockEngineConfig::new(device).with_block_size(16 << 20).with_buffer_pool_size(256 << 20))
-                .build()
-                .await
-                .expect("foyer opens")
-        };
-        let (foyer_disk, foyer_memory) = (foyer("foyer-disk", 1).await, foyer("foyer-memory", 1 << 30).await);
-        for n in 0..objects {
-            let (key, data) = (format!("key-{n}"), body(n, len));
-            ours.store(&key, data.clone()).await.expect("stored");
-            foyer_memory.insert(key.clone(), data.to_vec());
-            foyer_disk.insert(key.clone(), data.to_vec());
-            // Its write queue drops entries when it is full, so wait for each of them.
-            foyer_disk.storage().wait().await;
-            cacache::write(folder.join("cacache"), &key, &data).await.expect("stored");
-        }
-        foyer_memory.storage().wait().await;
-        let ours = std::cell::RefCell::new(Some(ours));
-        Self { folder: folder.to_path_buf(), ours, foyer_disk, foyer_memory }
-    }
-
-    async fn run(&self, objects: usize, len: usize, csv: &mut String) -> Vec<Vec<String>> {
-        let mut fair = Vec::new();
-        for contestant in ALL {
-            let mut right = true;
-            for n in 0..objects {
-                let sum = self.look_up(&self.ours(), contestant, n, true).await;
-                right &= sum == Some(crc(&body(n, len)));
+/// Returns when it began and ended.
+async fn pass(case: Case, cache: Cache, objects: Objects, share: Vec<usize>, mut socket: Option<TcpStream>) -> (Instant, Instant) {
+    let begun = Instant::now();
+    for (key, body) in share.into_iter().map(|number| &objects[number]) {
+        match case {
+            Case::HandedOut => drop(black_box(cache.look_up(key).await.expect("a hit"))),
+            Case::Read | Case::ReadByTasks | Case::ColdRead => {
+                black_box(sum(&cache.look_up(key).await.expect("a hit")));
             }
-            if !right {
-                eprintln!("{}: misses or wrong bytes; not timed", contestant.name());
-            }
-            fair.push(right);
+            Case::Sent => cache.send(key, socket.as_mut().expect("connected")).await,
+            Case::Store | Case::StoreByTasks => cache.store(key, body.clone()).await,
         }
-        let mut samples = vec![vec![Vec::new(); 4]; ALL.len()];
-        for (state, rounds) in [("warm", WARM_ROUNDS), ("cold", COLD_ROUNDS)] {
-            for round in 0..rounds {
-                for step in 0..ALL.len() {
-                    let which = (step + round) % ALL.len();
-                    if !fair[which] {
-                        continue;
-                    }
-                    for read in [false, true] {
-                        if state == "cold" {
-                            self.cool().await;
-                        }
-                        let us = self.pass(ALL[which], objects, round, read).await;
-                        let what = if read { "read" } else { "handed out" };
-                        *csv += &format!("{objects},{len},{state},{},{what},{round},{us:.1}\n", ALL[which].name());
-                        samples[which][usize::from(state == "cold") * 2 + usize::from(read)].push(us);
-                    }
-                }
-            }
-        }
-        samples.into_iter().map(|columns| columns.into_iter().map(summary).collect()).collect()
     }
+    (begun, Instant::now())
+}
 
-    /// Makes the next pass a cold one. Mapped pages cannot be dropped, so our cache is closed and opened again. The next read then
-    /// includes the first check of the checksums.
-    async fn cool(&self) {
-        let ours = self.ours.take();
-        if let Some(ours) = &ours {
-            ours.close().await.expect("closed");
-        }
-        drop(ours);
-        drop_pages(&self.folder);
-        let again = RawDiskCache::new(self.folder.join("ours"), 256 << 20, 4096, Duration::ZERO).await.expect("opened");
-        self.ours.replace(Some(again));
-    }
+/// A connection over loopback to a thread that reads and discards.
+async fn connect() -> TcpStream {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let socket = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
+    let mut peer = listener.accept().expect("accepted").0;
+    std::thread::spawn(move || {
+        let mut buffer = vec![0; 256 * KIB];
+        while peer.read(&mut buffer).is_ok_and(|read| read > 0) {}
+    });
+    socket
+}
 
-    fn ours(&self) -> RawDiskCache {
-        self.ours.borrow().clone().expect("open")
-    }
-
-    /// All objects once, in an order of its own; microseconds.
-    async fn pass(&self, contestant: Contestant, objects: usize, round: usize, read: bool) -> f64 {
-        let mut order: Vec<usize> = (0..objects).collect();
-        let mut state = (round as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        for n in (1..objects).rev() {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            order.swap(n, (state % (n as u64 + 1)) as usize);
-        }
-        let ours = self.ours();
-        let started = Instant::now();
-        for n in order {
-            std::hint::black_box(self.look_up(&ours, contestant, n, read).await);
-        }
-        started.elapsed().as_secs_f64() * 1e6
-    }
-
-    /// One object; the checksum of its bytes if they are to be read, its length otherwise.
-    async fn look_up(&self, ours: &RawDiskCache, contestant: Contestant, n: usize, read: bool) -> Option<u64> {
-        let key = format!("key-{n}");
-        let look = |bytes: &[u8]| if read { crc(bytes) } else { bytes.len() as u64 };
-        match contestant {
-            Contestant::Regular => ours.lookup(&key).await.ok()?.map(|bytes| look(&bytes)),
-            Contestant::ZeroCopy => ours.lookup_zero_copy(&key).await.ok()?.map(|bytes| look(&bytes)),
-            Contestant::FoyerDisk => self.foyer_disk.get(&key).await.ok()?.map(|entry| look(entry.value())),
-            Contestant::FoyerMemory => self.foyer_memory.get(&key).await.ok()?.map(|entry| look(entry.value())),
-            Contestant::Cacache => cacache::read(self.folder.join("cacache"), &key).await.ok().map(|bytes| look(&bytes)),
-        }
+fn print_table(samples: &Samples) {
+    let cases: Vec<Case> = samples.keys().filter(|(number, _)| *number == 0).map(|(_, case)| *case).collect();
+    println!("| contestant | {} |", cases.iter().map(|case| case.name()).collect::<Vec<_>>().join(" | "));
+    println!("|---|{}", "---|".repeat(cases.len()));
+    for (number, contestant) in turns(0) {
+        let cell = |case: &Case| samples.get(&(number, *case)).map_or_else(String::new, |rounds| summary(rounds));
+        println!("| {} | {} |", contestant.name(), cases.iter().map(cell).collect::<Vec<_>>().join(" | "));
     }
 }
 
-fn crc(bytes: &[u8]) -> u64 {
-    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes)
+fn summary(rounds: &[f64]) -> String {
+    let mut sorted = rounds.to_vec();
+    sorted.sort_by(f64::total_cmp);
+    let median = sorted[sorted.len() / 2];
+    let digits = usize::from(median < 10.0);
+    format!("{median:.digits$} ({:.digits$}..{:.digits$})", sorted[0], sorted[sorted.len() - 1])
 }
 
-fn summary(mut us: Vec<f64>) -> String {
-    us.sort_by(f64::total_cmp);
-    match (us.first(), us.get(us.len() / 2), us.last()) {
-        (Some(least), Some(median), Some(most)) => format!("{median:.0} ({least:.0}..{most:.0})"),
-        _ => "-".to_owned(),
-    }
+/// Reads every byte, in the same way as `cargo bench` does.
+fn sum(body: &[u8]) -> u64 {
+    body.chunks_exact(8).map(|word| u64::from_le_bytes(word.try_into().expect("a word"))).fold(0, u64::wrapping_add)
 }
 
-/// Drops every file's pages below a folder from the page cache.
-fn drop_pages(folder: &Path) {
-    let Ok(entries) = fs::read_dir(folder) else { return };
-    for entry in entries.flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            drop_pages(&path);
-        } else if let Ok(file) = fs::File::open(&path) {
-            let _synced = file.sync_all();
-            let _advised = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
-        }
-    }
+fn shuffled(count: usize, seed: usize) -> Vec<usize> {
+    let mut order: Vec<(u64, usize)> = random(seed).zip(0..count).collect();
+    order.sort_unstable();
+    order.into_iter().map(|(_, number)| number).collect()
 }
 
-fn body(n: usize, len: usize) -> Bytes {
-    let mut state = (n as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
-    let mut bytes = Vec::with_capacity(len + 8);
-    while bytes.len() < len {
+fn body(seed: usize, len: usize) -> Bytes {
+    random(seed).flat_map(u64::to_le_bytes).take(len).collect()
+}
+
+/// xorshift64*.
+fn random(seed: usize) -> impl Iterator<Item = u64> {
+    let mut state = (seed as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+    std::iter::repeat_with(move || {
         state ^= state >> 12;
         state ^= state << 25;
         state ^= state >> 27;
-        bytes.extend_from_slice(&state.wrapping_mul(0x2545_f491_4f6c_dd1d).to_le_bytes());
-    }
-    bytes.truncate(len);
-    Bytes::from(bytes)
+        state.wrapping_mul(0x2545_f491_4f6c_dd1d)
+    })
 }
