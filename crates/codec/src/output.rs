@@ -17,8 +17,6 @@ pub(crate) const FIRST_BUFFER_BYTES: usize = 512;
 pub(crate) const MAX_MESSAGE_BYTES: usize = 16 << 20;
 /// Largest message in a vector. rkyv panics if a pointer spans more.
 pub(crate) const MAX_VEC_BYTES: usize = i32::MAX as usize;
-/// glibc copies this much with vector instructions, and more with `rep movsb`, which callgrind counts once for each byte.
-const COPY_STEP_BYTES: usize = 2048;
 
 /// Why a message could not be written to a vector.
 #[derive(Debug, thiserror::Error)]
@@ -156,10 +154,8 @@ fn filled<'a>(
     let mut end = start;
     let room = buffer.as_mut_capacity();
     for piece in pieces {
-        for step in piece.chunks(COPY_STEP_BYTES) {
-            room[end..][..step.len()].copy_from_slice(step);
-            end += step.len();
-        }
+        room[end..][..piece.len()].copy_from_slice(piece);
+        end += piece.len();
     }
     count_copied(end - start, Reason::Gather);
     buffer.set_len(end)?;
@@ -168,7 +164,7 @@ fn filled<'a>(
 
 fn extended<'a>(mut vector: Vec<u8>, pieces: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     for piece in pieces {
-        piece.chunks(COPY_STEP_BYTES).for_each(|step| vector.extend_from_slice(step));
+        vector.extend_from_slice(piece);
     }
     vector
 }
