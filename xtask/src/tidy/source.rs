@@ -92,7 +92,8 @@ fn length(source: &Source) -> Vec<String> {
 // The words are split here and below so that this file does not find itself.
 const UNSAFE_BLOCK: &str = concat!("unsa", "fe {");
 const UNSAFE_IMPL: &str = concat!("unsa", "fe impl");
-const UNSAFE_FN: &str = concat!("unsa", "fe fn");
+/// With the space before a name, because the type of a function pointer runs no code.
+const UNSAFE_FN: &str = concat!("unsa", "fe fn ");
 
 fn is_unsafe(line: &str) -> bool {
     [UNSAFE_BLOCK, UNSAFE_IMPL, UNSAFE_FN].iter().any(|mark| line.contains(mark))
