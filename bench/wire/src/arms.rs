@@ -16,7 +16,7 @@ use tokio_util::codec::{
 use crate::pipe::BATCH_BYTES;
 use crate::rivals::{owned, shared};
 
-const LIMIT: usize = 16 << 20;
+pub const LIMIT: usize = 16 << 20;
 
 pub trait Pipe: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Pipe for T {}
@@ -84,7 +84,7 @@ pub fn decode_shared(frame: BytesMut) -> shared::Message {
 }
 
 /// The usual replacement for a LengthDelimitedCodec that is too slow: prost writes into the buffer, behind a length.
-struct Direct;
+pub struct Direct;
 
 impl Encoder<&shared::Message> for Direct {
     type Error = std::io::Error;

@@ -3,10 +3,12 @@
 //! The first part measures only the codec: nanoseconds of CPU time (contestants take turns for 11 rounds; medians), allocations, and, if
 //! valgrind is installed, instructions. The second part sends the same messages through an in-memory pipe and through a Unix socket
 //! pair. Both ends are on one thread, so wall time and CPU time are nearly equal. Waiting messages are written together, or one by one.
+//! The third part measures how long a heartbeat waits when a large message is under way on the same connection.
 //!
 //! The rows of prost end with prost's own structures. A raft-rs built with prost needs them in this form, ours (built with protobuf) does
 //! not.
 mod arms;
+mod beside;
 mod codec;
 mod count;
 mod pipe;
@@ -53,12 +55,14 @@ fn main() {
             pipe::repeat(number(message), number(arm), number(times));
         }
         ["codec"] => codec::run(),
+        ["beside"] => beside::run(),
         ["pipe"] => pipe::run(""),
         // Only of messages with this in their name.
         ["pipe", which] => pipe::run(which),
         _ => {
             codec::run();
             pipe::run("");
+            beside::run();
         }
     }
 }

@@ -124,7 +124,7 @@ async fn once<P: Pair>(arm: Arm, forms: &Forms, count: u32, one_by_one: bool) ->
 
 async fn channel<M: tonics::Rival, P: Pair>() -> Channel {
     let (client, server) = P::pair();
-    tonics::connect::<M, P>(client, server).await
+    tonics::connect::<M>(client, server, tonics::LARGE_FRAME, |message| drop(std::hint::black_box(message))).await
 }
 
 async fn send<P: Pair>(arm: Arm, forms: &Forms, channel: Option<&Channel>, n: u32, one_by_one: bool) {

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
 
 use futures_util::stream::{self, BoxStream};
-use futures_util::StreamExt;
+use futures_util::{Stream, StreamExt};
 use hyper_util::rt::TokioIo;
 use tonic::body::Body;
 use tonic::client::Grpc;
@@ -22,7 +22,8 @@ use crate::pipe::BATCH_BYTES;
 
 const LIMIT: usize = 16 << 20;
 const WINDOW: u32 = 16 << 20;
-const FRAME: u32 = 1 << 20;
+/// The size of HTTP/2 frames that gives the most throughput.
+pub const LARGE_FRAME: u32 = 1 << 20;
 
 pub trait Rival: prost::Message + Default + Send + Sync + 'static {}
 impl<T: prost::Message + Default + Send + Sync + 'static> Rival for T {}
@@ -68,11 +69,12 @@ impl<M: Rival> Decoder for Prost<M> {
     }
 }
 
-struct Counts<M>(PhantomData<M>);
+/// A service that passes each message to a function.
+struct Counts<M>(fn(M));
 
 impl<M> Clone for Counts<M> {
     fn clone(&self) -> Self {
-        Self(PhantomData)
+        Self(self.0)
     }
 }
 
@@ -87,11 +89,12 @@ impl<M: Rival> StreamingService<M> for Counts<M> {
 
     /// Takes all, then answers once.
     fn call(&mut self, request: Request<Streaming<M>>) -> Self::Future {
+        let received = self.0;
         Box::pin(async move {
             let mut messages = request.into_inner();
             let answer = async move {
                 while let Some(message) = messages.message().await? {
-                    std::hint::black_box(message);
+                    received(message);
                 }
                 Ok(Arc::new(M::default()))
             };
@@ -119,13 +122,13 @@ impl<M: Rival> tower::Service<http::Request<Body>> for Counts<M> {
     }
 }
 
-pub async fn connect<M: Rival, P: Pipe + Connected>(client: P, server: P) -> Channel {
+pub async fn connect<M: Rival>(client: impl Pipe, server: impl Pipe + Connected, frame: u32, received: fn(M)) -> Channel {
     tokio::spawn(
         Server::builder()
             .initial_stream_window_size(WINDOW)
             .initial_connection_window_size(WINDOW)
-            .max_frame_size(FRAME)
-            .add_service(Counts::<M>(PhantomData))
+            .max_frame_size(frame)
+            .add_service(Counts(received))
             .serve_with_incoming(stream::iter([Ok::<_, std::io::Error>(server)]).chain(stream::pending())),
     );
     let client = Mutex::new(Some(client));
@@ -141,10 +144,14 @@ pub async fn connect<M: Rival, P: Pipe + Connected>(client: P, server: P) -> Cha
 }
 
 pub async fn send<M: Rival>(channel: &Channel, message: &Arc<M>, n: u32) {
+    let message = message.clone();
+    send_all(channel, stream::iter(0..n).map(move |_| message.clone())).await;
+}
+
+/// Sends the messages in a call of their own, and waits for its answer.
+pub async fn send_all<M: Rival>(channel: &Channel, messages: impl Stream<Item = Arc<M>> + Send + 'static) {
     let mut grpc = Grpc::new(channel.clone()).max_decoding_message_size(LIMIT).max_encoding_message_size(LIMIT);
     grpc.ready().await.expect("ready");
-    let message = message.clone();
-    let messages = stream::iter(0..n).map(move |_| message.clone());
     let path = http::uri::PathAndQuery::from_static("/raft.Raft/Send");
     let answers = grpc.streaming(Request::new(messages), path, Prost::<M>(PhantomData)).await.expect("called");
     let answer = answers.into_inner().message().await.expect("sound");
