@@ -19,6 +19,8 @@ const CRATES: &[&str] = &[
     "--exclude",
     "models",
     "--exclude",
+    "straightway-cache-bench",
+    "--exclude",
     "straightway-testing",
     "--exclude",
     "xtask",

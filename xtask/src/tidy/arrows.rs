@@ -11,6 +11,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("straightway-arrival", &[]),
     ("straightway-buffer", &[]),
     ("straightway-cache", &["straightway-buffer"]),
+    ("straightway-cache-bench", &["straightway-cache"]),
     ("straightway-caching", &[]),
     ("straightway-codec", &["straightway-buffer"]),
     ("straightway-mirrors", &[]),
