@@ -45,7 +45,9 @@ pub(super) fn portable(tally: &mut Tally) {
         command.env("TARGET_CFLAGS", "-O0");
         succeeds(command.env("CARGO_TARGET_DIR", place.join("cross")))
     };
-    let libraries = ["--package=straightway-buffer", CACHE];
+    let libraries = ["buffer", "cache", "codec", "packet", "wire"]
+        .map(|name| format!("--package=straightway-{name}"));
+    let libraries = libraries.each_ref().map(String::as_str);
     tally.note("Windows", clippy("cargo", WINDOWS, &libraries));
     tally.note(
         "macOS",
