@@ -76,6 +76,7 @@ const STEPS: &[Step] = &[
     step("loom", Some(Level::All), 20, |tally, _| tally.tests("loom", LOOM, LOOM_ENVIRONMENT)),
     step("autobahn", Some(Level::All), 45, |tally, level| autobahn(tally, level == Level::Slow)),
     step("miri", Some(Level::All), 60, |tally, _| miri(tally)),
+    step("asan", Some(Level::All), 20, |tally, _| asan(tally)),
     step("fuzz", Some(Level::All), 30, |tally, _| fuzz(tally, "fuzz/Cargo.toml", FUZZ)),
     step("portable", Some(Level::All), 45, |tally, _| portable::portable(tally)),
     step("deny", Some(Level::All), 10, |tally, _| deny(tally)),
@@ -347,7 +348,7 @@ const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-l
 const FUZZ_ENVIRONMENT: &[(&str, &str)] =
     &[("RUSTFLAGS", COVERAGE), ("CARGO_TARGET_DIR", "target/fuzz")];
 
-/// The target of the fuzzers. With `--target`, their flags do not apply to build scripts.
+/// The target of the fuzzers and the sanitizer. With `--target`, their flags do not apply to build scripts.
 fn host() -> String {
     answers("rustc", "--print host-tuple").unwrap_or_default()
 }
@@ -447,6 +448,21 @@ fn miri(tally: &mut Tally) {
     ];
     let archives = ["--package", "straightway-codec", "--test", "codec", "hostile::ten_thousand"];
     tally.tests("miri", &[&["+nightly", "miri", "test"][..], &archives].concat(), &trees);
+}
+
+/// Runs the tests of the buffers and packets under AddressSanitizer, which also covers the system calls that Miri lacks.
+fn asan(tally: &mut Tally) {
+    let environment = [
+        // Tests ask for more memory than exists, and expect an error.
+        ("ASAN_OPTIONS", "allocator_may_return_null=1"),
+        ("RUSTC_BOOTSTRAP", "1"),
+        ("RUSTFLAGS", "-Zsanitizer=address"),
+        ("CARGO_TARGET_DIR", "target/asan"),
+    ];
+    let packages = ["--package=straightway-buffer", "--package=straightway-packet"];
+    let host = host();
+    let targets = ["--all-features", "--lib", "--tests", "--target", &host];
+    tally.tests("asan", &[&["test"][..], &packages, &targets].concat(), &environment);
 }
 
 fn deny(tally: &mut Tally) {
