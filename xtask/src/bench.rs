@@ -22,7 +22,7 @@ pub(crate) enum Benchmark {
     Pool,
     /// Serialising, building and parsing packets, and their checksums, beside etherparse, smoltcp and pnet
     Packet,
-    /// UDP packets a second, beside iperf3; as root
+    /// UDP packets a second, beside quinn-udp; as root
     Udp,
     /// Encoding and reading events, beside JSON, postcard and prost
     Codec,

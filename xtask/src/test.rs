@@ -2,6 +2,7 @@
 mod autobahn;
 mod chart;
 mod deadline;
+mod libraries;
 mod output;
 mod package;
 mod portable;
@@ -79,6 +80,7 @@ const STEPS: &[Step] = &[
     step("asan", Some(Level::All), 20, |tally, _| asan(tally)),
     step("fuzz", Some(Level::All), 30, |tally, _| fuzz(tally, "fuzz/Cargo.toml", FUZZ)),
     step("portable", Some(Level::All), 45, |tally, _| portable::portable(tally)),
+    step("libraries", Some(Level::All), 20, |tally, _| libraries::libraries(tally)),
     step("deny", Some(Level::All), 10, |tally, _| deny(tally)),
     step("clients", Some(Level::Slow), 90, |tally, _| proxy::clients(tally)),
     step("chart", None, 70, |tally, _| chart::chart(tally)),

@@ -77,7 +77,8 @@ fn all_other_pages() {
 
 #[test]
 fn every_guide_starts_a_node_with_its_settings_file() {
-    let without_node = ["docs/guides/clients.md", "docs/guides/kubernetes.md"];
+    let without_node =
+        ["docs/guides/clients.md", "docs/guides/kubernetes.md", "docs/guides/libraries.md"];
     for path in pages_in("docs/guides").filter(|path| !without_node.contains(&path.as_str())) {
         let steps = page::steps(&fs::read_to_string(top().join(&path)).unwrap());
         let kinds = steps.iter().map(|step| page::kind(&step.script));

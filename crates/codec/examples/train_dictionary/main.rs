@@ -6,7 +6,7 @@ use std::path::Path;
 use straightway_buffer::{BufferPool, PoolConfig};
 use straightway_codec::RkyvCodec;
 
-#[path = "../tests/samples/mod.rs"]
+#[path = "../../tests/samples/mod.rs"]
 mod samples;
 
 const DICTIONARY_BYTES: usize = 16 * 1024;
