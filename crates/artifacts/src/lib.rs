@@ -4,6 +4,8 @@
 #![recursion_limit = "256"]
 
 pub mod bundle;
+pub mod cluster;
+pub mod commands;
 pub mod inventory;
 pub mod keep;
 pub mod lock;
@@ -11,5 +13,5 @@ mod service;
 mod units;
 pub mod warm;
 
-pub use service::Artifacts;
+pub use service::{Artifacts, LocalMember};
 pub use units::human_bytes;

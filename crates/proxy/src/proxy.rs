@@ -12,6 +12,7 @@ use arc_swap::ArcSwap;
 use futures_util::FutureExt as _;
 use http::request::Parts;
 use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Uri};
+use serde_json::{Value, json};
 use straightway_cache::{Object, Purge};
 use straightway_caching::Forward;
 use straightway_mirrors::GitPost;
@@ -32,7 +33,7 @@ use crate::mirror::transfer::{
 };
 use crate::mirror::visit::answer_without_origin;
 use crate::mirror::xet::service::{XetService, xet_request};
-use crate::origin::membership::Membership;
+use crate::origin::membership::{Membership, ProxyCall};
 use crate::origin::peers::{Peers, StripeOffer};
 use crate::origin::service::OriginService;
 use crate::probe::LocalCache;
@@ -255,24 +256,25 @@ impl Proxy {
         self.bodies().origins.members.as_ref().map_or(0, Peers::last_purge)
     }
 
-    /// Carries out what follows another member's [`REVOKE_QUESTION`](crate::REVOKE_QUESTION).
-    pub async fn revoke(self: Arc<Self>, question: Vec<u8>) {
-        if let Ok(keys) = serde_json::from_slice(&question) {
-            self.cache.revoke_here(&keys).await;
+    /// Answers the proxy of another member. `None`: the call cannot be read, or asks for the certificate, which only the program knows.
+    ///
+    /// # Cancel safety
+    /// Only a revocation waits for anything. It is left half done if the future is dropped.
+    pub async fn answer_member(&self, call: ProxyCall) -> Option<Value> {
+        match call {
+            ProxyCall::Stripes => {
+                let store = &self.bodies().store;
+                let room_bytes = store.largest_possible();
+                Some(json!(StripeOffer { slice_len: store.slice_len(), room_bytes }))
+            }
+            ProxyCall::Certificate => None,
+            ProxyCall::Revoke(keys) => {
+                self.cache.revoke_here(&serde_json::from_value(keys).ok()?).await;
+                Some(Value::Null)
+            }
+            ProxyCall::Index(note) => self.mirrors.versions.answer_member(note),
+            ProxyCall::XetLedger(page) => self.xet.answer_member(page),
         }
-    }
-
-    /// Takes note of what another member has handed to a client of a mirror. `None`: the question is of another kind.
-    pub fn answer_for_mirrors(&self, question: &[u8]) -> Option<Vec<u8>> {
-        self.xet.answer_member(question).or_else(|| self.mirrors.versions.answer_member(question))
-    }
-
-    /// The answer to another member's [`STRIPE_QUESTION`](crate::STRIPE_QUESTION).
-    pub fn stripe_offer(&self) -> Vec<u8> {
-        let store = &self.bodies().store;
-        let offer =
-            StripeOffer { slice_len: store.slice_len(), room_bytes: store.largest_possible() };
-        serde_json::to_vec(&offer).unwrap_or_default()
     }
 
     /// Returns once the responses whose bytes have arrived are stored. The caller limits the wait.

@@ -23,7 +23,6 @@ use crate::config::settings::{MoreSettings, NodeSettings, RouteSettings};
 use crate::counters::{HttpStats, ServedStats, Shard};
 use crate::feed::Feed;
 use crate::objects::Objects;
-use crate::objects::cluster::ProxyView;
 use crate::rates::Rates;
 use crate::storage::{Disk, Storage};
 
@@ -152,11 +151,7 @@ impl NodeState {
             let others = (1..self.shards.len()).map(|_| first.another()).collect::<Vec<_>>();
             let clients = std::iter::once(first).chain(others).collect();
             let store = self.storage.responses().clone();
-            let cluster = self
-                .cluster
-                .clone()
-                .map(|cluster| Arc::new(ProxyView { cluster, responses: store.clone() }) as _);
-            Arc::new(Proxy::new(Routes::default(), store, clients, cluster))
+            Arc::new(Proxy::new(Routes::default(), store, clients, self.artifacts.membership()))
         });
         origins.set_routes(routes, tls);
         self.artifacts.use_proxy(origins);

@@ -11,9 +11,9 @@ use straightway_artifacts::keep::KeepStorage;
 use straightway_buffer::PoolStats;
 use straightway_cache::{
     CacheBuilder, CacheError, CacheInfo, CacheStats, DiskPolicy, DiskReport, DiskWalk, DiskWatch,
-    Disks, Expect, Keep, MemoryStats, Object, ObjectMeta, Observer, Presence, Purge, Purged,
-    RawDiskCache, ReadPath, SegmentInfo, Sending, SpareTest, StoreOptions, ZeroCopyConfig,
-    ZeroCopyManager, ZeroCopyStats,
+    Disks, Expect, Keep, MemoryStats, Object, ObjectMeta, Observer, Presence, Purge, RawDiskCache,
+    ReadPath, SegmentInfo, Sending, SpareTest, StoreOptions, ZeroCopyConfig, ZeroCopyManager,
+    ZeroCopyStats,
 };
 use straightway_cluster::node::weighted_rank;
 use straightway_proxy::{MissedPurges, ResponseStore, TimedWriter};
@@ -308,11 +308,6 @@ impl Storage {
     /// Returns once the changes are visible that the disks have accepted so far.
     pub(crate) async fn wait_for_changes(&self) -> Result<(), CacheError> {
         self.watch.limit(STALL_TIMEOUT, || self.disks.wait_for_changes()).await
-    }
-
-    /// Purges objects durably, and counts them.
-    pub(crate) async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
-        self.watch.limit(STALL_TIMEOUT, || self.disks.purge(what)).await
     }
 
     /// Visits the objects below some prefixes with the bytes that they take, as [`RawDiskCache::measure`]. Blocks.

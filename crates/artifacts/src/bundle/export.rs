@@ -25,7 +25,7 @@ pub struct BundleExport {
 
 /// Reads the documents of these artifacts, and hashes the files whose service states no SHA-256. The bundle leaves out the
 /// bytes of the files in `since`.
-pub async fn prepare(
+pub(crate) async fn prepare(
     proxy: &Arc<Proxy>,
     operator: &BundleOperator,
     artifacts: Vec<Artifact>,

@@ -5,6 +5,7 @@ mod import;
 mod reuse;
 
 pub(crate) use describe::ArtifactReader;
-pub use export::{BundleExport, prepare};
+pub use export::BundleExport;
+pub(crate) use export::prepare;
 pub use import::{ImportReport, ImportedArtifact};
 pub(crate) use import::{SitedRecord, import};

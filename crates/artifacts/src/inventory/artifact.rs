@@ -110,6 +110,19 @@ pub enum MissingReason {
     NotChosen,
 }
 
+impl MissingReason {
+    /// Completes "the file is missing, because it".
+    pub fn cause(self) -> &'static str {
+        match self {
+            Self::NeverFetched => "was never fetched",
+            Self::Evicted => "was evicted",
+            Self::NotChosen => "was not chosen",
+            Self::Lost => "is lost",
+            Self::TooLarge => "is too large for the cache",
+        }
+    }
+}
+
 impl ArtifactFile {
     /// Why it keeps its artifact from being complete.
     pub fn fault(&self) -> Option<MissingReason> {

@@ -1,19 +1,23 @@
 //! [`Caches`]: those that the inventory asks.
+use std::cell::RefCell;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
 use serde::{Deserialize, Serialize};
 use straightway_proxy::probe::{CacheAnswer, CacheQuestion, InventoryError, LocalCache};
+use tokio::runtime::Handle;
 
-/// The caches of a node or of its cluster.
-pub trait Caches {
-    /// The answer of each cache that gives one. Blocks.
-    ///
-    /// # Errors
-    /// This node's own cache has given none.
-    fn ask(&self, question: &CacheQuestion) -> Result<Vec<CacheAnswer>, InventoryError>;
+use crate::cluster::{CallError, ClusterLink, MemberAnswer, MemberCall};
 
-    /// The members that have left a question unanswered.
-    fn missing(&self) -> Vec<MissingMember> {
-        Vec::new()
-    }
+/// How long a member may take for each part of its answer.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The caches of a node or of its cluster, for one run of the inventory. A member that has failed is not asked again.
+pub(crate) struct Caches {
+    pub(super) local: LocalCache,
+    cluster: Option<Arc<dyn ClusterLink>>,
+    missing: RefCell<Vec<MissingMember>>,
 }
 
 /// A member of the cluster whose answer is missing, as clients are shown it.
@@ -27,8 +31,55 @@ pub struct MissingMember {
     pub reason: String,
 }
 
-impl Caches for LocalCache {
-    fn ask(&self, question: &CacheQuestion) -> Result<Vec<CacheAnswer>, InventoryError> {
-        self.answer(question).map(|answer| vec![answer])
+impl Caches {
+    pub(crate) fn new(local: LocalCache, cluster: Option<Arc<dyn ClusterLink>>) -> Self {
+        Self { local, cluster, missing: RefCell::default() }
     }
+
+    /// The members that have left a question unanswered.
+    pub(crate) fn missing(&self) -> Vec<MissingMember> {
+        self.missing.borrow().clone()
+    }
+
+    /// The answer of each cache that gives one. Blocks, so it must be called on a blocking thread of the runtime.
+    ///
+    /// # Errors
+    /// No cache has given one.
+    pub(super) fn ask(&self, question: &CacheQuestion) -> Result<Vec<CacheAnswer>, InventoryError> {
+        let Some(cluster) = self.cluster.as_deref() else {
+            return Ok(vec![self.local.answer(question)?]);
+        };
+        let mut missing = self.missing.borrow_mut();
+        let mut members = cluster.members();
+        members.retain(|member| missing.iter().all(|other| other.id != *member));
+        let asked = members.into_iter().map(|member| ask_member(cluster, member, question));
+        let mut answers = Vec::new();
+        for answer in Handle::current().block_on(join_all(asked)) {
+            match answer {
+                Ok(answer) => answers.push(answer),
+                Err(member) => missing.push(member),
+            }
+        }
+        match missing.last().filter(|_| answers.is_empty()) {
+            Some(member) => {
+                Err(InventoryError::Refused(format!("no member answers: {}", member.reason)))
+            }
+            None => Ok(answers),
+        }
+    }
+}
+
+async fn ask_member(
+    cluster: &dyn ClusterLink,
+    id: u64,
+    question: &CacheQuestion,
+) -> Result<CacheAnswer, MissingMember> {
+    let name = cluster.member(id).map(|member| member.name).unwrap_or_default();
+    let reason =
+        match cluster.call(id, MemberCall::Inventory(question.clone()), ANSWER_TIMEOUT).await {
+            Ok(MemberAnswer::Inventory(answer)) => return Ok(answer),
+            Ok(_) => "it has answered another call".to_owned(),
+            Err(CallError(reason)) => reason,
+        };
+    Err(MissingMember { id, name, reason })
 }

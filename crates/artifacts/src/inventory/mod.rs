@@ -25,7 +25,8 @@ mod service;
 mod tags;
 
 pub use artifact::{Artifact, ArtifactDocument, ArtifactFile, Attachment, MissingReason};
-pub use caches::{Caches, MissingMember};
+pub(crate) use caches::Caches;
+pub use caches::MissingMember;
 pub use kept::{Holdings, KeptResponse, KeptVersion};
 pub use removal::{RecordRemoval, RemovalPlan};
 pub use service::{FileState, Inventory};

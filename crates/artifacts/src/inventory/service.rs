@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
 use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::probe::{
-    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, KeyForm, LocalCache, Probe, PullCount,
-    StoredKey, address_of,
+    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, KeyForm, Probe, PullCount, StoredKey,
+    address_of,
 };
 use straightway_proxy::route::Owners;
 
@@ -23,8 +23,7 @@ const TOGETHER: usize = 128;
 /// The artifacts in the caches of a node or a cluster. All its methods block, and count no object as used.
 #[derive(Clone, Copy)]
 pub struct Inventory<'a> {
-    own: &'a LocalCache,
-    pub(super) caches: &'a dyn Caches,
+    pub(super) caches: &'a Caches,
     holdings: &'a dyn Holdings,
     /// How all keys of interest begin, if that is known.
     pub(crate) prefixes: &'a [String],
@@ -42,14 +41,13 @@ pub struct FileState {
 }
 
 impl<'a> Inventory<'a> {
-    /// `caches` includes the `own` one.
-    pub fn new(own: &'a LocalCache, caches: &'a dyn Caches, holdings: &'a dyn Holdings) -> Self {
-        Self { own, caches, holdings, prefixes: &[], is_wanted: &|_| true }
+    pub(crate) fn new(caches: &'a Caches, holdings: &'a dyn Holdings) -> Self {
+        Self { caches, holdings, prefixes: &[], is_wanted: &|_| true }
     }
 
     /// The kinds of the node's mirrors, each once.
     pub fn kinds(&self) -> Vec<&'static dyn Preset> {
-        self.own.routes().kinds()
+        self.caches.local.routes().kinds()
     }
 
     /// Visits the artifacts that a name selects, in the order of their names. The default version of a repository comes last.
@@ -86,7 +84,7 @@ impl<'a> Inventory<'a> {
     /// # Errors
     /// A cache cannot be read.
     pub fn files_behind(&self, keys: &[String]) -> Result<Vec<Option<FileState>>, InventoryError> {
-        let (mut owners, batch) = (Owners::new(self.own.routes()), ProbeBatch::default());
+        let (mut owners, batch) = (Owners::new(self.caches.local.routes()), ProbeBatch::default());
         let names = keys.iter().map(|key| {
             let owner = owners.of(key, key.split('#').next()?)?;
             let name =
@@ -163,12 +161,12 @@ impl<'a> Inventory<'a> {
                 counts.entry(repository).or_default().entry(version).or_default().add(&count);
             }
         }
-        let mut owners = Owners::new(self.own.routes());
+        let mut owners = Owners::new(self.caches.local.routes());
         let keeps = self
             .holdings
             .keeps(name)
             .into_iter()
-            .flat_map(|own| own.split(self.own.routes(), &mut owners));
+            .flat_map(|own| own.split(self.caches.local.routes(), &mut owners));
         for keep in keeps.filter(|own| name.selects(&own.repository)) {
             keys.entry((keep.repository.clone(), address_of(&keep.route)))
                 .or_default()
@@ -177,7 +175,8 @@ impl<'a> Inventory<'a> {
         }
         // Of several mirrors of one origin, the first has the keys.
         let mut roots = HashSet::new();
-        let mirrors = self.own.routes().iter().filter(|own| own.preset() == Some(name.kind));
+        let mirrors =
+            self.caches.local.routes().iter().filter(|own| own.preset() == Some(name.kind));
         let mirrors: Vec<_> = mirrors.filter(|own| roots.insert(own.root())).collect();
         for repository in self.holdings.recorded(name) {
             for route in &mirrors {
@@ -186,14 +185,14 @@ impl<'a> Inventory<'a> {
         }
         keys.retain(|(repository, _), _| (self.is_wanted)(repository));
         let routes: HashMap<_, _> =
-            self.own.routes().iter().map(|route| (address_of(route), route)).collect();
+            self.caches.local.routes().iter().map(|route| (address_of(route), route)).collect();
         let repositories =
             keys.into_iter().filter_map(|((repository, route), (mut keys, keeps))| {
                 let route = (*routes.get(&route)?).clone();
                 keys.sort_unstable();
                 keys.dedup();
                 Some(StoredRepository {
-                    max_len: self.own.max_len(&route),
+                    max_len: self.caches.local.max_len(&route),
                     route,
                     preset: name.kind,
                     pulls: counts.get(&repository).cloned().unwrap_or_default(),
@@ -210,7 +209,7 @@ impl<'a> Inventory<'a> {
 async fn versions(
     repository: &StoredRepository,
     batch: &ProbeBatch,
-    caches: &dyn Caches,
+    caches: &Caches,
 ) -> Vec<Artifact> {
     let (mut versions, targets) = if repository.preset.is_hub() {
         models::versions(repository, batch).await

@@ -1,16 +1,13 @@
 //! What a request for keeps asks of the cache of each member. A node outside a cluster asks itself.
 //!
-//! A member that does not answer is left out: it owns nothing meanwhile, and follows the catalogue when it returns.
+//! A member that does not answer is left out: it owns nothing meanwhile, and follows the log when it returns.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
-use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
 use straightway_cache::{CacheError, Keep, KeepStem};
-use straightway_cluster::Cluster;
 use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::{StemContent, StoredPart};
@@ -19,17 +16,14 @@ use tokio::time::timeout;
 use super::agreed::AgreedKeeps;
 use super::losses::KnownLosses;
 use super::messages::{KeepError, KeepLoss};
+use crate::cluster::{MemberAnswer, MemberCall, ask};
 use crate::units::human_bytes;
 
-/// How a member's question about keeps begins. Earlier versions refuse it, because it is no JSON.
-pub const KEEP_QUESTION: &[u8] = b"keep ";
-/// How long a member may take.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long it waits for a majority, and for responses that are being stored.
+/// How long a member waits for a majority, and for responses that are being stored.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Most bytes of keys in a question or an answer, which has 64 KiB.
+/// Most bytes of keys in a call, which has 64 KiB, and in a page of tagged keys.
 const KEYS_BYTES: usize = 24 << 10;
-/// Most stems in one question.
+/// Most stems in one call.
 const STEMS_AT_ONCE: usize = 100;
 /// The name and the stem of a keep that only finds out whether there is room.
 const PROBE: &str = "\u{1}room";
@@ -43,51 +37,18 @@ pub(super) struct KeepMembers {
     pub(super) losses: KnownLosses,
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum KeepQuestion {
-    /// Whether it can keep this much more. Only members of earlier versions ask that.
-    Room {
-        bytes: u64,
-    },
-    /// Has it follow the catalogue. These keeps must be wholly in force.
-    Follow {
-        names: Vec<String>,
-    },
-    /// Has it wait for the responses that are being stored.
-    Stores,
-    Content {
-        stems: Vec<String>,
-    },
-    /// The kept files that it owns and lacks.
-    Losses,
-    /// Its kept keys that have a tag.
-    Tagged {
-        tag: String,
-        cursor: u64,
-    },
-}
-
-/// Each question uses some of the fields.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default)]
-pub(super) struct KeepAnswer {
-    /// Why it cannot keep that much.
-    refusal: Option<String>,
-    contents: Vec<StemContent>,
-    keys: Vec<String>,
-    losses: Vec<KeepLoss>,
-    /// Where further keys begin.
-    cursor: Option<u64>,
-}
-
 impl KeepMembers {
-    /// Returns once the members follow the catalogue, with the first refusal of one of these keeps.
+    /// Returns once the members follow the log, with the first refusal of one of these keeps.
     pub(super) async fn settle(&self, names: &[String]) -> Option<String> {
         self.agreed.table.cluster.as_ref()?;
         for names in batches(names).into_iter().chain(names.is_empty().then_some(names)) {
-            let answers = self.ask_all(KeepQuestion::Follow { names: names.to_vec() }).await;
-            if let Some(refusal) = answers.into_iter().find_map(|answer| answer.refusal) {
+            let call = || MemberCall::Follow { names: names.to_vec() };
+            let (refusal, answers) = tokio::join!(self.follow(names), self.ask_others(call));
+            let mut refusals = answers.into_iter().filter_map(|answer| match answer {
+                MemberAnswer::Follow { refusal } => refusal,
+                _ => None,
+            });
+            if let Some(refusal) = refusal.or_else(|| refusals.next()) {
                 return Some(refusal);
             }
         }
@@ -97,10 +58,16 @@ impl KeepMembers {
     /// Returns once the responses that clients have received are stored. One slow download makes this take [`SETTLE_TIMEOUT`], so a
     /// request does it only once.
     pub(super) async fn wait_for_stores(&self) {
-        self.ask_all(KeepQuestion::Stores).await;
+        tokio::join!(self.wait_for_local_stores(), self.ask_others(|| MemberCall::Stores));
     }
 
-    /// Returns once this member follows the catalogue. It waits for no other member, unless it lacks a record.
+    pub(super) async fn wait_for_local_stores(&self) {
+        if let Some(proxy) = self.proxy.get() {
+            drop(timeout(SETTLE_TIMEOUT, proxy.stores_finished()).await);
+        }
+    }
+
+    /// Returns once this member follows the log. It waits for no other member, unless it lacks a record.
     pub(super) async fn catch_up(&self) {
         self.follow(&[]).await;
     }
@@ -109,13 +76,16 @@ impl KeepMembers {
     pub(super) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
         let mut all = Vec::new();
         for stems in batches(stems) {
-            let mut merged = vec![StemContent::default(); stems.len()];
-            for answer in self.ask_all(KeepQuestion::Content { stems: stems.to_vec() }).await {
-                for (known, own) in merged.iter_mut().zip(answer.contents) {
-                    *known = std::mem::take(known).merged(own);
+            let call = || MemberCall::Content { stems: stems.to_vec() };
+            let (mut merged, answers) =
+                tokio::join!(self.local_contents(stems), self.ask_others(call));
+            for answer in answers {
+                let MemberAnswer::Content(contents) = answer else { continue };
+                for (known, content) in merged.iter_mut().zip(contents) {
+                    *known = std::mem::take(known).merged(content);
                 }
             }
-            // Which slices each member has would not fit into an answer. The search for losses asks for that.
+            // The answers do not say which slices each member has. The search for losses asks for that.
             for content in merged.iter_mut().filter(|content| content.is_striped) {
                 content.part = StoredPart::Body;
             }
@@ -124,80 +94,82 @@ impl KeepMembers {
         all
     }
 
+    pub(super) async fn local_contents(&self, stems: &[String]) -> Vec<StemContent> {
+        let mut contents = Vec::new();
+        for stem in stems {
+            let content = self.agreed.table.storage.responses.content_of(stem).await;
+            contents.push(
+                content.unwrap_or(StemContent { is_unknown: true, ..StemContent::default() }),
+            );
+        }
+        contents
+    }
+
     /// The losses of the other members.
     pub(super) async fn losses_of_others(&self) -> Vec<KeepLoss> {
-        let others = self.everyone().into_iter().flatten();
-        let asked: Vec<_> =
-            others.map(|member| self.ask(Some(member), KeepQuestion::Losses)).collect();
-        join_all(asked).await.into_iter().flatten().flat_map(|answer| answer.losses).collect()
+        let answers = self.ask_others(|| MemberCall::Losses).await.into_iter();
+        let losses = answers.filter_map(|answer| match answer {
+            MemberAnswer::Losses(losses) => Some(losses),
+            _ => None,
+        });
+        losses.flatten().collect()
     }
 
     /// The kept keys with a tag.
     pub(super) async fn tagged(&self, tag: &str) -> Vec<String> {
         let of_member = |member| async move {
-            let (mut keys, mut next) = (Vec::new(), Some(0));
+            let mut all = Vec::new();
+            let mut next = Some(0);
             while let Some(cursor) = next
-                && let Some(answer) =
-                    self.ask(member, KeepQuestion::Tagged { tag: tag.to_owned(), cursor }).await
+                && let Some(MemberAnswer::Tagged { keys, cursor }) =
+                    self.tagged_at(member, tag, cursor).await
             {
-                keys.extend(answer.keys);
-                next = answer.cursor;
+                all.extend(keys);
+                next = cursor;
             }
-            keys
+            all
         };
-        join_all(self.everyone().into_iter().map(of_member)).await.concat()
+        let members = self.others().into_iter().map(Some).chain([None]);
+        join_all(members.map(of_member)).await.concat()
     }
 
-    /// Answers for this node.
-    pub(super) async fn answer(&self, question: KeepQuestion) -> Result<KeepAnswer, KeepError> {
-        let (table, mut answer) = (&self.agreed.table, KeepAnswer::default());
-        match question {
-            KeepQuestion::Room { bytes } => answer.refusal = self.lack_of_room(bytes).await,
-            KeepQuestion::Follow { names } => answer.refusal = self.follow(&names).await,
-            KeepQuestion::Losses => {
-                let (own, mut bytes) = (self.losses.own.borrow(), 0);
-                let fitting = own.iter().flatten().take_while(|loss| {
-                    bytes += loss.name.len() + size_of::<KeepLoss>();
-                    bytes <= KEYS_BYTES
-                });
-                answer.losses = fitting.cloned().collect();
+    /// `None` stands for this node.
+    async fn tagged_at(&self, member: Option<u64>, tag: &str, cursor: u64) -> Option<MemberAnswer> {
+        match self.agreed.table.cluster.as_deref().zip(member) {
+            Some((cluster, member)) => {
+                ask(cluster, member, MemberCall::Tagged { tag: tag.to_owned(), cursor }).await
             }
-            KeepQuestion::Stores => {
-                if let Some(proxy) = self.proxy.get() {
-                    drop(timeout(SETTLE_TIMEOUT, proxy.stores_finished()).await);
-                }
-            }
-            KeepQuestion::Content { stems } => {
-                for stem in stems {
-                    let content = table.storage.responses.content_of(&stem).await;
-                    answer.contents.push(
-                        content
-                            .unwrap_or(StemContent { is_unknown: true, ..StemContent::default() }),
-                    );
-                }
-            }
-            KeepQuestion::Tagged { tag, cursor } => {
-                let (mut walk, mut bytes) = (table.storage.disks.walk_tag(&tag, cursor).await, 0);
-                while let Some(meta) = walk.next().await.transpose()? {
-                    if meta.tags.contains(&tag) && table.storage.responses.is_kept(&meta.key) {
-                        bytes += meta.key.len();
-                        answer.keys.push(meta.key);
-                    }
-                    if bytes > KEYS_BYTES {
-                        answer.cursor = Some(walk.cursor());
-                        break;
-                    }
-                    tokio::task::consume_budget().await;
-                }
-            }
+            None => self.local_tagged(tag, cursor).await.ok(),
         }
-        Ok(answer)
+    }
+
+    /// The answer of this node to [`MemberCall::Tagged`].
+    pub(super) async fn local_tagged(
+        &self,
+        tag: &str,
+        cursor: u64,
+    ) -> Result<MemberAnswer, KeepError> {
+        let storage = &self.agreed.table.storage;
+        let mut walk = storage.disks.walk_tag(tag, cursor).await;
+        let mut keys = Vec::new();
+        let mut key_bytes = 0;
+        while let Some(meta) = walk.next().await.transpose()? {
+            if meta.tags.iter().any(|other| other == tag) && storage.responses.is_kept(&meta.key) {
+                key_bytes += meta.key.len();
+                keys.push(meta.key);
+            }
+            if key_bytes > KEYS_BYTES {
+                return Ok(MemberAnswer::Tagged { keys, cursor: Some(walk.cursor()) });
+            }
+            tokio::task::consume_budget().await;
+        }
+        Ok(MemberAnswer::Tagged { keys, cursor: None })
     }
 
     /// The message for the operator, if the cache has refused a keep for its size.
     pub(super) fn refusal(&self, error: &CacheError) -> Option<String> {
         let member =
-            self.agreed.table.cluster.as_ref().and_then(|own| own.catalogue().member(own.id()));
+            self.agreed.table.cluster.as_ref().and_then(|cluster| cluster.member(cluster.id()));
         let cache =
             member.map_or("the cache".to_owned(), |own| format!("the cache of {}", own.name));
         match error {
@@ -238,12 +210,13 @@ impl KeepMembers {
         self.refusal(&storage.keep(probe).await.err()?)
     }
 
-    async fn follow(&self, names: &[String]) -> Option<String> {
+    /// Has this member follow the log. Returns why its cache cannot keep one of these keeps.
+    pub(super) async fn follow(&self, names: &[String]) -> Option<String> {
         let table = &self.agreed.table;
         if table.cluster.as_ref()?.ready(SETTLE_TIMEOUT).await
             && let Err(error) = self.agreed.follow().await
         {
-            tracing::debug!(%error, "the keeps do not follow the catalogue yet");
+            tracing::debug!(%error, "the keeps do not follow the log yet");
         }
         names.iter().find(|name| table.get(name).is_some_and(|held| held.is_refused()))?;
         let refusals = self.agreed.place().await;
@@ -253,40 +226,21 @@ impl KeepMembers {
             .find_map(|(_, error)| self.refusal(error))
     }
 
-    /// `None` stands for this node.
-    fn everyone(&self) -> Vec<Option<u64>> {
-        let Some(cluster) = &self.agreed.table.cluster else { return vec![None] };
-        let members = cluster.catalogue().members().into_iter();
-        members.map(|member| Some(member.id).filter(|id| *id != cluster.id())).collect()
+    fn others(&self) -> Vec<u64> {
+        let Some(cluster) = &self.agreed.table.cluster else { return Vec::new() };
+        cluster.members().into_iter().filter(|member| *member != cluster.id()).collect()
     }
 
-    async fn ask_all(&self, question: KeepQuestion) -> Vec<KeepAnswer> {
-        let asked = self.everyone().into_iter().map(|member| self.ask(member, question.clone()));
+    /// The answers of the other members that give one.
+    async fn ask_others(&self, call: impl Fn() -> MemberCall) -> Vec<MemberAnswer> {
+        let Some(cluster) = self.agreed.table.cluster.as_deref() else { return Vec::new() };
+        let asked: Vec<_> =
+            self.others().into_iter().map(|member| ask(cluster, member, call())).collect();
         join_all(asked).await.into_iter().flatten().collect()
     }
-
-    async fn ask(&self, member: Option<u64>, question: KeepQuestion) -> Option<KeepAnswer> {
-        let Some((cluster, member)) = self.agreed.table.cluster.as_ref().zip(member) else {
-            return self.answer(question).await.ok();
-        };
-        call(cluster, member, &question).await
-    }
 }
 
-/// Asks another member.
-pub(super) async fn call<A: DeserializeOwned>(
-    cluster: &Cluster,
-    member: u64,
-    question: &(impl Serialize + Sync),
-) -> Option<A> {
-    let question = [KEEP_QUESTION, &serde_json::to_vec(question).ok()?].concat();
-    let answer = cluster.ask(member, question.into(), ANSWER_TIMEOUT).await;
-    let silent =
-        |error: &_| tracing::debug!(member, %error, "a member does not answer about keeps");
-    serde_json::from_slice(&answer.inspect_err(silent).ok()?).ok()
-}
-
-/// Runs of keys that fit into a question.
+/// Runs of keys that fit into a call.
 pub(super) fn batches(keys: &[String]) -> Vec<&[String]> {
     let longest = keys.iter().map(String::len).max().unwrap_or_default();
     keys.chunks((KEYS_BYTES / longest.max(1)).clamp(1, STEMS_AT_ONCE)).collect()

@@ -3,7 +3,11 @@ use serde::{Deserialize, Serialize};
 use straightway_cache::CacheError;
 use straightway_cluster::ClusterError;
 use straightway_proxy::probe::InventoryError;
+use straightway_proxy::transfer::TransferError;
 use thiserror::Error;
+
+use crate::cluster::LogError;
+pub use crate::cluster::{KeepLoss, ReplicaShortage};
 
 /// The body of `POST /api/keeps`. Its keeps are all made or all refused. The answer is a [`KeepList`] of them.
 ///
@@ -93,37 +97,6 @@ pub struct KeepSummary {
     pub shortage: Option<ReplicaShortage>,
 }
 
-/// The replicas of the worst-off file of a keep. The worst shortage is the least.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct ReplicaShortage {
-    /// Those on voters that answer.
-    pub replicas: usize,
-    /// `--copies`, or the number of voters if that is less.
-    pub wanted: usize,
-    /// Whether the voters are too full for that many.
-    pub lacks_room: bool,
-    /// Whether less than a majority is there, although voters that answer have room for more.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) lacks_majority: bool,
-}
-
-impl std::fmt::Display for ReplicaShortage {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} of {} replicas", self.replicas, self.wanted)
-    }
-}
-
-impl ReplicaShortage {
-    /// Why there are no more, and what to do.
-    pub fn advice(&self) -> &'static str {
-        if self.lacks_room {
-            "the voters have no room for more; raise --size, add voters, or release keeps"
-        } else {
-            "a voter is away or is still copying; see straightway cluster status"
-        }
-    }
-}
-
 impl KeepSummary {
     /// The warning for the operator who has just made it.
     pub fn warning(&self) -> Option<String> {
@@ -131,25 +104,18 @@ impl KeepSummary {
     }
 }
 
-/// What a keep lacks.
-#[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub struct KeepLoss {
-    /// That of the keep.
-    pub name: String,
-    /// The number of missing files.
-    pub files: u64,
-    /// Those of the missing files.
-    pub bytes: u64,
-    /// Whether no route leads to some of its files. They count in `files`, although they may be stored.
-    pub is_unrouted: bool,
-}
-
-/// Why nothing was kept or released.
+/// Why a command has failed.
 #[derive(Debug, Error)]
 pub enum KeepError {
     /// Status 400.
     #[error("{0}")]
     Invalid(String),
+    /// Status 404.
+    #[error("{0}")]
+    NotFound(String),
+    /// Status 409.
+    #[error("{0}")]
+    Conflict(String),
     /// Status 507. The message names the `--size` that would do.
     #[error("{0}")]
     NoRoom(String),
@@ -162,9 +128,28 @@ pub enum KeepError {
     /// Status 503.
     #[error("{0}")]
     Busy(&'static str),
+    /// A member that the command needs does not answer. Status 503.
+    #[error("{0}")]
+    MemberAway(String),
     /// Status 503.
     #[error(transparent)]
     Inventory(#[from] InventoryError),
+    /// The files of a bundle cannot be read. The error has its status.
+    #[error(transparent)]
+    Transfer(#[from] TransferError),
+    /// A soft purge is in force, but could not be written to its file.
+    #[error("a restart would undo the soft purge, because it cannot be recorded")]
+    Unrecorded(#[source] std::io::Error),
+}
+
+impl From<LogError> for KeepError {
+    fn from(error: LogError) -> Self {
+        match error {
+            LogError::Cache(error) => Self::Cache(error),
+            LogError::Cluster(error) => Self::Cluster(error),
+            LogError::NoCopy => Self::Busy("no member has sent the record of a keep; try again"),
+        }
+    }
 }
 
 impl KeepError {

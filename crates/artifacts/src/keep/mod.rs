@@ -7,9 +7,10 @@
 //! | `record.rs` | what one keep is, without I/O |
 //! | `names.rs` | which keeps a name or an artifact stands for |
 //! | `table.rs` | the records of this node, and their stems in its cache |
-//! | `agreed.rs` | in a cluster, each record is an object of the catalogue, and each member's table follows that |
+//! | `agreed.rs` | in a cluster, each record is in the log, and each member's table follows that |
 //! | `shelves.rs` | the records of artifacts, which are stored and agreed on as keeps are |
 //! | `members.rs` | what a request asks of each member's cache |
+//! | `answers.rs` | answers the calls of other members |
 //! | `placement.rs`, `claims.rs` | which voters hold a file, and what this member therefore protects |
 //! | `replicas/` | moves the files there |
 //! | `spared.rs` | which responses stay on a disk or member that has missed purges |
@@ -19,6 +20,7 @@
 //!
 //! The cluster's log orders all changes of keeps, so a member that returns cannot undo one.
 mod agreed;
+mod answers;
 mod claims;
 mod losses;
 mod members;
@@ -36,14 +38,12 @@ mod storage;
 mod survey;
 mod table;
 
-pub use agreed::KEEP_PREFIX;
-pub use members::KEEP_QUESTION;
 pub use names::KeptVersions;
 pub(crate) use record::{LEASE_MS, RENEWAL_INTERVAL, lease_name};
 pub use service::Keeps;
 pub(crate) use shelves::NewRecord;
 pub use spared::on_disk as spared_on_disk;
-pub use storage::{KeepStorage, MemberAccess};
+pub use storage::KeepStorage;
 
 /// Follows the cluster, and reports and repairs losses, until it is dropped.
 pub(crate) async fn maintain(keeps: std::sync::Arc<Keeps>) {

@@ -6,11 +6,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
 use straightway_cache::Disks;
 use straightway_cluster::node::weighted_rank;
 
 use super::record::KeepRecord;
+use crate::cluster::KeepCapacity;
 
 /// The unit in which long files are placed, which is the usual length of a slice.
 const EXTENT_BYTES: u64 = 8 << 20;
@@ -23,13 +23,6 @@ const KEEP_BYTES: u64 = 10 << 10;
 const STEM_BYTES: u64 = 1536;
 /// Further replicas leave this part of a member's limit free, for files that are moving.
 const RESERVE_PART: u64 = 16;
-
-/// How much a member may keep.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeepCapacity {
-    pub(super) bytes: u64,
-    pub(super) region_size: u64,
-}
 
 /// A member that may hold replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

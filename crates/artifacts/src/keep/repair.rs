@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use straightway_cluster::Cluster;
 use straightway_proxy::keep::{KeepablePath, RefetchError, StoredPart};
 use straightway_proxy::{Proxy, redacted};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -14,8 +13,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::losses::{LostPath, search};
 use super::record::KeepRecord;
 use super::service::Keeps;
+use crate::cluster::ClusterLink;
 
-/// How often a member looks at the catalogue and at the other members.
+/// How often a member looks at the log and at the other members.
 const TICK: Duration = Duration::from_millis(500);
 /// How long the members that answer must stay the same before the files of the others are fetched. A restart takes less.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -55,7 +55,7 @@ enum RepairOutcome {
 pub(super) async fn run(keeps: Arc<Keeps>) {
     let mut repairer =
         Repairer { keeps: keeps.clone(), troubled: HashMap::new(), has_warned_of_room: false };
-    let Some(cluster) = &keeps.table().cluster else { return repairer.watch().await };
+    let Some(cluster) = keeps.table().cluster.as_deref() else { return repairer.watch().await };
     let repairing = async {
         loop {
             let before = answering(cluster);
@@ -79,13 +79,13 @@ pub(super) async fn run(keeps: Arc<Keeps>) {
 }
 
 /// Follows the changes that no member has told this one of.
-async fn follow(keeps: &Keeps, cluster: &Cluster) {
+async fn follow(keeps: &Keeps, cluster: &dyn ClusterLink) {
     loop {
         let (agreed, began) = (&keeps.members.agreed, Instant::now());
         if cluster.may_serve()
             && let Err(error) = agreed.share_own().await.and(agreed.follow().await)
         {
-            tracing::debug!(%error, "the keeps do not follow the catalogue yet");
+            tracing::debug!(%error, "the keeps do not follow the log yet");
         }
         // With very many keeps, a look at all of them takes long.
         sleep((began.elapsed() * 10).clamp(TICK, SEARCH_INTERVAL)).await;
@@ -93,9 +93,10 @@ async fn follow(keeps: &Keeps, cluster: &Cluster) {
 }
 
 /// The members among which the files are spread. `None`: this member may be the one that is cut off.
-pub(super) fn answering(cluster: &Cluster) -> Option<Vec<u64>> {
-    let members = cluster.may_serve().then(|| cluster.status().members)?;
-    Some(members.iter().filter(|member| member.healthy).map(|member| member.id).collect())
+pub(super) fn answering(cluster: &dyn ClusterLink) -> Option<Vec<u64>> {
+    let mut members = cluster.may_serve().then(|| cluster.members())?;
+    members.retain(|member| cluster.answers(*member));
+    Some(members)
 }
 
 impl Repairer {

@@ -4,11 +4,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use straightway_cache::{CacheError, Purge};
-use straightway_cluster::transfer::ChunkSource;
-use straightway_cluster::{Cluster, ClusterError};
+use straightway_cluster::ClusterError;
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::keep::StemContent;
 use straightway_proxy::{Proxy, redacted};
@@ -24,9 +22,10 @@ use super::record::{KeepRecord, PurgedStems};
 use super::replicas::Replicator;
 use super::resolve;
 use super::shelves::Shelves;
-use super::storage::{KeepStorage, MemberAccess};
+use super::storage::KeepStorage;
 use super::table::KeepTable;
-use crate::inventory::{Artifact, Caches};
+use crate::cluster::ClusterLink;
+use crate::inventory::Artifact;
 
 /// Most paths of all keeps. Each takes about half a KiB of memory on every member.
 const MAX_PATHS: usize = 500_000;
@@ -55,11 +54,9 @@ impl Keeps {
     /// The keeps in the cache. Outside a cluster, they decide at once which responses outlast missed purges.
     pub(crate) async fn open(
         storage: &KeepStorage,
-        access: Arc<dyn MemberAccess>,
-        cluster: Option<&Cluster>,
+        cluster: Option<&Arc<dyn ClusterLink>>,
     ) -> Result<Arc<Self>, CacheError> {
-        let agreed =
-            AgreedKeeps::new(KeepTable::load(storage.clone(), access, cluster.cloned()).await);
+        let agreed = AgreedKeeps::new(KeepTable::load(storage.clone(), cluster.cloned()).await);
         if let Some(seen) = storage.responses.doubt().filter(|_| cluster.is_none()) {
             agreed.sort_out(&[]).await?;
             // A member that runs without its cluster has yet to learn what that has purged.
@@ -112,11 +109,6 @@ impl Keeps {
         }
     }
 
-    /// Answers [`Cluster::pull_unlogged`].
-    pub async fn open_bulk(self: Arc<Self>, question: Vec<u8>) -> Option<Box<dyn ChunkSource>> {
-        self.replicas.as_ref()?.open_bulk(&question).await
-    }
-
     /// Waits a moment for the first search for lost files, so that a node does not begin with the wrong health.
     pub async fn first_survey(&self) {
         if self.records().next().is_some() {
@@ -146,7 +138,7 @@ impl Keeps {
     }
 
     /// Ends the keeps that the removal of a name ends, and returns them. `going` are the artifacts that it selects.
-    pub async fn release_removed(
+    pub(crate) async fn release_removed(
         self: &Arc<Self>,
         name: ArtifactName,
         going: Vec<Artifact>,
@@ -173,8 +165,8 @@ impl Keeps {
     }
 
     /// Drops the paths that these purges cover from their keeps, so that their space counts no more and the node does not fetch them again.
-    pub async fn drop_purged(self: &Arc<Self>, purges: &[Purge]) -> Result<(), KeepError> {
-        if self.table().cluster.as_ref().is_some_and(Cluster::may_serve) {
+    pub(crate) async fn drop_purged(self: &Arc<Self>, purges: &[Purge]) -> Result<(), KeepError> {
+        if self.table().cluster.as_ref().is_some_and(|cluster| cluster.may_serve()) {
             let keeps = self.clone();
             // A record that cannot be read now must not keep a purge from removing responses.
             let following = detached(async move { keeps.members.agreed.follow().await });
@@ -204,32 +196,18 @@ impl Keeps {
             .await
     }
 
-    /// Answers another member. `question` is what follows [`KEEP_QUESTION`](super::KEEP_QUESTION).
-    pub async fn answer(self: Arc<Self>, question: Vec<u8>) -> Result<Bytes, String> {
-        if let Some(replicas) = &self.replicas
-            && let Ok(question) = serde_json::from_slice(&question)
-        {
-            return replicas
-                .answer(question)
-                .await
-                .map(|own| own.to_string().into())
-                .map_err(|error| error.to_string());
-        }
-        let question = serde_json::from_slice(&question)
-            .map_err(|_| "it does not know the question; upgrade it")?;
-        let answer = detached(async move { self.members.answer(question).await }).await;
-        let answer = serde_json::to_vec(&answer.map_err(|error| error.to_string())?);
-        answer.map(Bytes::from).map_err(|error| error.to_string())
-    }
-
     /// `None`: the node has no routes.
     pub(crate) fn proxy(&self) -> Option<&Arc<Proxy>> {
         self.members.proxy.get()
     }
 
-    /// As [`MemberAccess::caches`].
-    pub(crate) fn member_caches(&self) -> Option<Box<dyn Caches + Send>> {
-        self.table().access.caches()
+    /// `None`: the node is in no cluster.
+    pub(crate) fn cluster(&self) -> Option<&Arc<dyn ClusterLink>> {
+        self.table().cluster.as_ref()
+    }
+
+    pub(crate) fn storage(&self) -> &KeepStorage {
+        &self.table().storage
     }
 
     /// What any member has under each stem.
@@ -241,7 +219,7 @@ impl Keeps {
     pub(crate) fn has_chore(&self, chore: &str) -> bool {
         let table = self.table();
         table.owner(chore).is_none()
-            && table.cluster.as_ref().is_none_or(Cluster::may_serve)
+            && table.cluster.as_ref().is_none_or(|cluster| cluster.may_serve())
             && table.storage.responses.doubt().is_none()
     }
 

@@ -14,7 +14,7 @@ use straightway_mirrors::record::StoredRecord;
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::{RepositoryRecords, Route};
 
-use super::agreed::{KEEP_PREFIX, detached};
+use super::agreed::detached;
 use super::members::KeepMembers;
 use super::messages::KeepError;
 use super::record::{KeepRecord, SHELF_PREFIX, ShelfPointer};
@@ -81,8 +81,8 @@ impl Shelves {
     /// Whether a repository is an own model of the mirror with this root. Reads its shelf only if the table is behind the cluster.
     pub(crate) async fn is_own_model(&self, name: &ArtifactName, root: &str) -> bool {
         let (table, shelf) = (&self.members.agreed.table, shelf_of(name));
-        let (held, cluster) = (table.get(&shelf), table.cluster.as_ref());
-        let entry = cluster.and_then(|own| own.catalogue().get(&format!("{KEEP_PREFIX}{shelf}")));
+        let (held, cluster) = (table.get(&shelf), table.cluster.as_deref());
+        let entry = cluster.and_then(|cluster| cluster.record(&shelf));
         let followed = held.as_ref().and_then(|held| Some(held.source.as_ref()?.digest));
         if entry.is_some_and(|entry| Some(entry.digest) != followed)
             && let Some(records) = Box::pin(self.get(name)).await
@@ -103,11 +103,11 @@ impl Shelves {
         all
     }
 
-    /// The records of a repository. A member reads them as its catalogue has them, even before its table has followed.
+    /// The records of a repository. A member reads them as its log has them, even before its table has followed.
     pub(crate) async fn get(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
         let (agreed, name) = (&self.members.agreed, shelf_of(name));
-        let cluster = agreed.table.cluster.as_ref();
-        let entry = cluster.and_then(|own| own.catalogue().get(&format!("{KEEP_PREFIX}{name}")));
+        let cluster = agreed.table.cluster.as_deref();
+        let entry = cluster.and_then(|cluster| cluster.record(&name));
         let held =
             agreed.table.get(&name).filter(|held| cluster.is_none() || held.source.is_none());
         let generation =

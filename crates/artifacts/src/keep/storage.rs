@@ -1,14 +1,8 @@
-//! What the keeps need of their node: its disks, and its copies of the cluster's objects.
-use std::fmt::Debug;
+//! [`KeepStorage`]: the disks of a node, with a limit on each wait for them.
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use straightway_cache::{CacheError, DiskWatch, Disks, Keep, Object};
-use straightway_cluster::ObjectId;
-use straightway_cluster::catalogue::Entry;
-use straightway_proxy::{ResponseStore, TimedWriter};
-
-use crate::inventory::Caches;
+use straightway_cache::{CacheError, DiskWatch, Disks, Keep, Purge, Purged};
+use straightway_proxy::ResponseStore;
 
 /// The cache of a node.
 #[derive(Debug, Clone)]
@@ -23,31 +17,11 @@ pub struct KeepStorage {
     pub responses: ResponseStore,
 }
 
-/// The program's side of a member of a cluster.
-pub trait MemberAccess: Debug + Send + Sync {
-    /// `--copies` and `--repair-after`.
-    fn replication(&self) -> (usize, Duration);
-    /// The key of this member's copy of an object.
-    fn key_of(&self, object: ObjectId) -> String;
-
-    /// Opens that copy.
-    fn open_copy<'a>(
-        &'a self,
-        entry: &'a Entry,
-    ) -> BoxFuture<'a, Result<Option<Object>, CacheError>>;
-
-    /// Begins to store a copy.
-    fn writer<'a>(
-        &'a self,
-        key: &'a str,
-        len: u64,
-    ) -> BoxFuture<'a, Result<TimedWriter, CacheError>>;
-
-    /// The caches of all members, for one run of the inventory. `None`: the node is in no cluster.
-    fn caches(&self) -> Option<Box<dyn Caches + Send>>;
-}
-
 impl KeepStorage {
+    pub(crate) async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
+        self.watch.limit(self.timeout, || self.disks.purge(what)).await
+    }
+
     pub(super) async fn keep(&self, keep: Keep) -> Result<(), CacheError> {
         self.watch.limit(self.timeout, || self.disks.keep(keep)).await
     }

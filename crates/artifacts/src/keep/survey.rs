@@ -85,7 +85,7 @@ impl Circumstances {
             stores: losses.own.borrow().iter().flatten().next().map(|_| stats.stores),
             unfetched: losses.unfetched.lock().len(),
             routes: keeps.members.proxy.get().map(|it| Arc::as_ptr(&it.routes.load()).addr()),
-            members: table.cluster.as_ref().and_then(answering),
+            members: table.cluster.as_deref().and_then(answering),
             short_keeps: keeps.replicas.as_ref().map_or(0, |own| own.shortages().len()),
         }
     }

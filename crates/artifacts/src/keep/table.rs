@@ -8,7 +8,6 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use straightway_cache::{CacheError, Keep, KeepStem};
-use straightway_cluster::Cluster;
 use straightway_proxy::ResponseStore;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::KeySecret;
@@ -18,7 +17,8 @@ use super::claims::MemberClaims;
 use super::messages::KeepError;
 use super::placement::SMALL_BYTES;
 use super::record::KeepRecord;
-use super::storage::{KeepStorage, MemberAccess};
+use super::storage::KeepStorage;
+use crate::cluster::{ClusterLink, KeeperChoice};
 
 /// The arrangement of a single disk. With any other one, a start charges each disk anew.
 const ONE_DISK: u64 = 1;
@@ -27,8 +27,7 @@ const ONE_DISK: u64 = 1;
 #[derive(Debug)]
 pub(super) struct KeepTable {
     pub(super) storage: KeepStorage,
-    pub(super) access: Arc<dyn MemberAccess>,
-    pub(super) cluster: Option<Cluster>,
+    pub(super) cluster: Option<Arc<dyn ClusterLink>>,
     held: RwLock<BTreeMap<String, HeldKeep>>,
     /// Only in a cluster.
     pub(super) claims: RwLock<MemberClaims>,
@@ -81,11 +80,7 @@ pub(super) struct RecordCopy {
 
 impl KeepTable {
     /// Reads the records in the cache.
-    pub(super) async fn load(
-        storage: KeepStorage,
-        access: Arc<dyn MemberAccess>,
-        cluster: Option<Cluster>,
-    ) -> Self {
+    pub(super) async fn load(storage: KeepStorage, cluster: Option<Arc<dyn ClusterLink>>) -> Self {
         let (mut held, mut claims) = (BTreeMap::new(), MemberClaims::default());
         for name in storage.disks.keep_names() {
             let Ok(Some(keep)) = storage.disks.read_keep(&name).await else { continue };
@@ -96,7 +91,7 @@ impl KeepTable {
                     drop(storage.release(&name).await);
                     continue;
                 }
-                let own = id_of(cluster.as_ref());
+                let own = id_of(cluster.as_deref());
                 let is_foreign = own.is_some() && note.cluster.is_some() && note.cluster != own;
                 // No hash fits a note that lacks its cluster, so it is written again.
                 let disks = if own.is_some() && note.cluster != own { 0 } else { ONE_DISK };
@@ -114,7 +109,7 @@ impl KeepTable {
         }
         let (claims, changed) = (RwLock::new(claims), watch::Sender::default());
         let has_own_models = AtomicBool::new(held.values().any(|it| !it.own_roots.is_empty()));
-        Self { storage, access, cluster, held: RwLock::new(held), claims, changed, has_own_models }
+        Self { storage, cluster, held: RwLock::new(held), claims, changed, has_own_models }
     }
 
     /// The keeps that have not ended, by name.
@@ -164,7 +159,7 @@ impl KeepTable {
 
     /// The member that reports the loss of the responses under a stem, and fetches them again. `None`: this node.
     pub(super) fn owner(&self, stem: &str) -> Option<u64> {
-        Some(self.cluster.as_ref()?.lasting_keeper(stem)?.id)
+        Some(self.cluster.as_ref()?.keeper(stem, KeeperChoice::LastingFirst)?.id)
     }
 
     /// Puts a record in force, in place of the one of its name. A member holds it even if its cache refuses, and then protects the
@@ -178,7 +173,7 @@ impl KeepTable {
         self.has_own_models.fetch_or(!own_roots.is_empty(), Ordering::Release);
         let mut held = HeldKeep { record, source, stems: None, serial: next_serial(), own_roots };
         let (name, until_ms) = (held.record.name.clone(), held.record.until_ms);
-        let cluster = id_of(self.cluster.as_ref());
+        let cluster = id_of(self.cluster.as_deref());
         let (disks, secrets) = (self.surroundings(), self.storage.responses.shared_secrets());
         let note =
             KeepNote { record: &*held.record, source: held.source.clone(), cluster, secrets };
@@ -266,8 +261,8 @@ fn next_serial() -> u64 {
     NEXT.fetch_add(1, Ordering::Relaxed)
 }
 
-fn id_of(cluster: Option<&Cluster>) -> Option<String> {
-    cluster?.catalogue().cluster().map(|id| id.to_string())
+fn id_of(cluster: Option<&dyn ClusterLink>) -> Option<String> {
+    cluster?.cluster_id()
 }
 
 fn hash(stems: &[KeepStem], disks: (u64, usize)) -> u64 {

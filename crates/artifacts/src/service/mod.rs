@@ -1,5 +1,6 @@
 //! [`Artifacts`]: the top of the crate, which joins the keeps, the records and the inventory, and answers the proxy.
 mod chores;
+mod member;
 mod recording;
 
 use std::collections::BTreeMap;
@@ -8,17 +9,19 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use straightway_cache::CacheError;
-use straightway_cluster::Cluster;
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::keep::StoredPart;
 use straightway_proxy::probe::InventoryError;
-use straightway_proxy::{Proxy, RecordSource, RepositoryRecords};
+use straightway_proxy::{Membership, Proxy, RecordSource, RepositoryRecords};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
+use crate::cluster::{ClusterLink, ProxyView};
 use crate::inventory::{Caches, Holdings, Inventory, KeptVersion, MissingMember};
-use crate::keep::{KeepStorage, Keeps, KeptVersions, MemberAccess};
+use crate::keep::{KeepStorage, Keeps, KeptVersions};
+
+pub use member::LocalMember;
 
 /// Runs of the inventory at a time, for operators and likewise for clients. Each takes a core, and memory for the keys that it selects.
 const RUNS_AT_ONCE: usize = 2;
@@ -49,13 +52,18 @@ impl Artifacts {
     /// Reads the keeps in the cache. Outside a cluster, they decide at once which responses outlast missed purges.
     pub async fn open(
         storage: &KeepStorage,
-        access: Arc<dyn MemberAccess>,
-        cluster: Option<&Cluster>,
+        cluster: Option<&Arc<dyn ClusterLink>>,
     ) -> Result<Arc<Self>, CacheError> {
-        let keeps = Keeps::open(storage, access, cluster).await?;
+        let keeps = Keeps::open(storage, cluster).await?;
         let [operator_runs, client_runs] =
             [RUNS_AT_ONCE; 2].map(|runs| Arc::new(Semaphore::new(runs)));
         Ok(Arc::new(Self { keeps, runtime: Handle::current(), operator_runs, client_runs }))
+    }
+
+    /// The cluster, for the node's proxy. `None`: the node is in none.
+    pub fn membership(&self) -> Option<Arc<dyn Membership>> {
+        let responses = self.keeps.storage().responses.clone();
+        Some(Arc::new(ProxyView { cluster: self.keeps.cluster()?.clone(), responses }))
     }
 
     /// Called once the node has routes.
@@ -91,16 +99,14 @@ impl Artifacts {
             .keeps
             .proxy()
             .ok_or_else(|| InventoryError::Refused("the node has no mirror".into()))?;
-        let (own, keeps, turn) =
-            (proxy.local_cache(), self.keeps.clone(), turns.clone().acquire_owned().await);
+        let local_cache = proxy.local_cache();
+        let keeps = self.keeps.clone();
+        let turn = turns.clone().acquire_owned().await;
         let done = self.runtime.spawn_blocking(move || {
-            let (_turn, members) = (turn, keeps.member_caches());
-            let caches: &dyn Caches = match &members {
-                Some(members) => &**members,
-                None => &own,
-            };
+            let _turn = turn;
+            let caches = Caches::new(local_cache, keeps.cluster().cloned());
             let holdings = NodeHoldings { kept: finds_losses.then(|| keeps.versions()), keeps };
-            Ok((work(Inventory::new(&own, caches, &holdings))?, caches.missing()))
+            Ok((work(Inventory::new(&caches, &holdings))?, caches.missing()))
         });
         done.await.unwrap_or(Err(InventoryError::Unreadable))
     }

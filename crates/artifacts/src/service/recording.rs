@@ -193,7 +193,7 @@ impl Artifacts {
     }
 
     /// Completes a removal.
-    pub async fn forget(&self, removals: Vec<RecordRemoval>) -> Result<(), KeepError> {
+    pub(crate) async fn forget(&self, removals: Vec<RecordRemoval>) -> Result<(), KeepError> {
         let edits = removals.into_iter().map(|RecordRemoval { name, root, versions, tags }| {
             (name, move |own: &mut StoredRecord| {
                 own.tags.retain(|tag, _| own.root != root || !tags.contains(tag));

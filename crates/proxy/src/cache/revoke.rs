@@ -3,10 +3,8 @@ use futures_util::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 
 use super::service::HttpCache;
-use crate::origin::membership::PurgeScope;
+use crate::origin::membership::{ProxyCall, PurgeScope};
 
-/// How a member's call with a revocation begins. Earlier versions refuse it, because it is no JSON.
-pub const REVOKE_QUESTION: &[u8] = b"revoke ";
 /// Most keys that are looked at below one prefix.
 const MAX_KEYS: usize = 16 * 1024;
 /// Keys that are purged at a time.
@@ -40,13 +38,7 @@ impl HttpCache {
         if let Some(members) =
             self.bodies.origins.members.as_ref().filter(|_| self.bodies.store.has_keeps())
         {
-            members
-                .tell_holders(
-                    [REVOKE_QUESTION, &serde_json::to_vec(&keys).unwrap_or_default()]
-                        .concat()
-                        .into(),
-                )
-                .await;
+            members.tell_holders(ProxyCall::Revoke(serde_json::json!(keys))).await;
         }
     }
 

@@ -5,18 +5,19 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use http::header::{AGE, AUTHORIZATION, DATE, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, HeaderValue};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 use straightway_mirrors::IndexMember;
 use tokio::time::{Instant, timeout};
 
 use crate::bounded_table::BoundedTable;
 use crate::cache::response::ProxyResponse;
 use crate::clock::now_ms;
+use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
@@ -31,8 +32,6 @@ const MAX_VERSIONS: usize = 32 * 1024;
 const MAX_TARGET_BYTES: usize = 256;
 /// How long a client may take from an index to the files that change with it.
 const BINDING: Duration = Duration::from_mins(1);
-/// Begins a question to a member, which is followed by the JSON of an [`IndexNote`].
-const INDEX_QUESTION: &[u8] = b"index ";
 /// The least time between two notes to the members about an unchanged index.
 const NOTE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long a client waits until the members have a note.
@@ -144,9 +143,8 @@ impl VersionTables {
         let Some(members) = members else { return is_new };
         let told = self.told.get((id, note.is_stale));
         if told.is_none_or(|((), age)| age >= NOTE_INTERVAL) {
-            let text = serde_json::to_vec(&note).unwrap_or_default();
-            let question = Bytes::from([INDEX_QUESTION, &text].concat());
-            let all = members.other_ids().into_iter().map(|id| members.ask(id, question.clone()));
+            let call = ProxyCall::Index(json!(note));
+            let all = members.other_ids().into_iter().map(|id| members.ask(id, call.clone()));
             drop(timeout(NOTE_TIMEOUT, join_all(all)).await);
             // Only now, so that no other client gets the index before the members know of it.
             let is_first = self.told.get((id, note.is_stale)).is_none();
@@ -156,10 +154,10 @@ impl VersionTables {
         false
     }
 
-    /// `None`: the question of another member is not about an index.
-    pub(crate) fn answer_member(&self, question: &[u8]) -> Option<Vec<u8>> {
-        self.apply(&serde_json::from_slice(question.strip_prefix(INDEX_QUESTION)?).ok()?);
-        Some(Vec::new())
+    /// Answers [`ProxyCall::Index`]. `None`: its argument is no [`IndexNote`].
+    pub(crate) fn answer_member(&self, note: Value) -> Option<Value> {
+        self.apply(&serde_json::from_value(note).ok()?);
+        Some(Value::Null)
     }
 
     /// Returns [`ServedIndex::id`], and whether the version is new.

@@ -2,8 +2,9 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
 
 /// Another member of the cluster.
 #[derive(Debug, Clone)]
@@ -27,6 +28,22 @@ pub enum PurgeScope {
     Key,
     /// All keys that begin with it.
     Prefix,
+}
+
+/// A call from the proxy of one member to that of another. Arguments and answers are the JSON of the layer that makes the call.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ProxyCall {
+    /// Asks whether the member takes slices of striped bodies, and how many.
+    Stripes,
+    /// Asks for the certificate of its data listener, which the program knows. The answer is a list of the bytes of its DER.
+    Certificate,
+    /// Has it drop the kept responses of a login that has lost its access.
+    Revoke(Value),
+    /// Tells it of an index that a client has got.
+    Index(Value),
+    /// Exchanges what both know of the terms of a Xet file.
+    XetLedger(Value),
 }
 
 /// One member's view of its cluster.
@@ -55,13 +72,13 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn ranking(&self, _key: &str) -> Vec<PeerMember> {
         Vec::new()
     }
-    /// Sends a question to a member. `None`: the member does not answer, or does not know the question.
+    /// Calls a member. `None`: the member does not answer, or does not know the call.
     fn ask(
         &self,
         _member: u64,
-        _question: Bytes,
+        _call: ProxyCall,
         _timeout: Duration,
-    ) -> BoxFuture<'_, Option<Bytes>> {
+    ) -> BoxFuture<'_, Option<Value>> {
         Box::pin(std::future::ready(None))
     }
     /// The text by which another member recognises this one. `None`: they are not connected.

@@ -12,10 +12,11 @@ use futures_util::future::{BoxFuture, join_all};
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri};
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use tokio::sync::Semaphore;
 use tokio::time::{sleep, timeout};
 
-use super::membership::{Membership, PeerMember, PurgeScope};
+use super::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 use crate::bounded_table::BoundedTable;
 use crate::redact::redacted;
 use crate::request::stripe::OPTIONAL;
@@ -45,14 +46,10 @@ const MAX_REMOVALS: usize = 16 * 1024;
 /// Pause between two attempts to remove a response.
 const REMOVAL_PAUSE: Duration = Duration::from_secs(5);
 
-/// The question whether a member takes slices of striped bodies. Earlier versions refuse it, because it is no JSON.
-pub const STRIPE_QUESTION: &[u8] = b"stripes";
-/// How long a member may take to answer it. The origin's response is left unread meanwhile.
+/// How long a member may take to answer [`ProxyCall::Stripes`]. The origin's response is left unread meanwhile.
 const OFFER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The question for the certificate of a member's data listener. The answer is DER. Earlier versions refuse it.
-pub const CERTIFICATE_QUESTION: &[u8] = b"certificate";
-/// How long a member may take to answer it. Two questions fit into the time limit of one connection.
+/// How long a member may take to answer [`ProxyCall::Certificate`]. Two calls fit into the time limit of one connection.
 const CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How long a client waits while a member answers a question from its memory.
@@ -65,7 +62,7 @@ const MAX_ASKED_IN_VAIN: u64 = 256;
 /// One of this many misses is still asked for then, because the others stand in for a member that is cut off without its knowledge.
 const ASKED_ONE_IN: u64 = 64;
 
-/// The answer to [`STRIPE_QUESTION`], in JSON.
+/// The answer to [`ProxyCall::Stripes`].
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct StripeOffer {
     /// The length of the member's slices.
@@ -125,10 +122,10 @@ impl Peers {
         self.cluster.others().iter().map(|member| member.id).collect()
     }
 
-    /// `None`: the member does not answer in time, or does not know the question.
-    pub(crate) async fn ask(&self, member: u64, question: Bytes) -> Option<Bytes> {
+    /// `None`: the member does not answer in time, or does not know the call.
+    pub(crate) async fn ask(&self, member: u64, call: ProxyCall) -> Option<Value> {
         self.meet(member).await;
-        self.cluster.ask(member, question, QUESTION_TIMEOUT).await
+        self.cluster.ask(member, call, QUESTION_TIMEOUT).await
     }
 
     /// The members that may have owned a key before this one, the latest first. Empty if it is not worth asking them.
@@ -156,13 +153,11 @@ impl Peers {
     }
 
     /// Makes a call of the other members that may hold replicas, and waits a moment for them.
-    pub(crate) async fn tell_holders(&self, question: Bytes) {
+    pub(crate) async fn tell_holders(&self, call: ProxyCall) {
         let mut others = self.cluster.others();
         others.retain(|own| self.cluster.is_lasting(own.id));
-        join_all(
-            others.iter().map(|own| self.cluster.ask(own.id, question.clone(), REMOVAL_TIMEOUT)),
-        )
-        .await;
+        join_all(others.iter().map(|own| self.cluster.ask(own.id, call.clone(), REMOVAL_TIMEOUT)))
+            .await;
     }
 
     /// Notes that a former owner has had a response, so that it is asked for further ones.
@@ -173,11 +168,11 @@ impl Peers {
     /// The number of members that answer, and the least room that another one has for its share of a body. `None`: this member is
     /// alone, or one of them does not take slices of this length.
     pub(crate) async fn room(&self, slice_len: u64) -> Option<(u64, u64)> {
-        let (others, question) = (self.cluster.others(), Bytes::from_static(STRIPE_QUESTION));
+        let others = self.cluster.others();
         let asked =
-            others.iter().map(|own| self.cluster.ask(own.id, question.clone(), OFFER_TIMEOUT));
-        let room = |answer: Option<Bytes>| {
-            let offer: StripeOffer = serde_json::from_slice(&answer?).ok()?;
+            others.iter().map(|own| self.cluster.ask(own.id, ProxyCall::Stripes, OFFER_TIMEOUT));
+        let room = |answer: Option<Value>| {
+            let offer: StripeOffer = serde_json::from_value(answer?).ok()?;
             (offer.slice_len == slice_len).then_some(offer.room_bytes)
         };
         // `None` is the least.
@@ -303,7 +298,10 @@ impl MemberIdentity for PeerIdentity {
     }
 
     fn certificate(&self) -> BoxFuture<'_, Option<Bytes>> {
-        self.cluster.ask(self.id, Bytes::from_static(CERTIFICATE_QUESTION), CERTIFICATE_TIMEOUT)
+        Box::pin(async {
+            let answer = self.cluster.ask(self.id, ProxyCall::Certificate, CERTIFICATE_TIMEOUT);
+            serde_json::from_value::<Vec<u8>>(answer.await?).ok().map(Bytes::from)
+        })
     }
 }
 

@@ -14,8 +14,7 @@ use straightway_proxy::usage::{
 
 use super::messages::{Answer, json};
 use super::query::{bad, number, parameters, unknown};
-use crate::artifacts::lookup::{required_name, with_inventory};
-use crate::artifacts::remove::remove;
+use crate::artifacts::lookup::with_inventory;
 use crate::artifacts::row::{ArtifactList, ArtifactRow};
 use crate::auth::Act;
 use crate::http::authorize::authorize;
@@ -60,7 +59,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
         }
     }
     let name = (has_files || !typed.is_empty())
-        .then(|| required_name(node, &typed, !has_files))
+        .then(|| node.artifacts.required_name(&typed, !has_files))
         .transpose()?;
     if node.proxied().is_none() {
         return Ok(ArtifactList::default());
@@ -108,9 +107,9 @@ async fn delete(
             (name, _) => return Err(unknown(name, "name, beginning and soft")),
         }
     }
-    let name = required_name(node, &typed, is_beginning)?;
+    let name = node.artifacts.required_name(&typed, is_beginning)?;
     tracing::info!(%name, is_beginning, soft, "purge");
-    json(&remove(node, &name, soft).await?)
+    json(&node.artifacts.remove(&name, soft).await?)
 }
 
 fn switch(name: &str, value: &str) -> Result<bool, Problem> {

@@ -11,7 +11,8 @@ use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use serde::Serialize;
-use straightway_artifacts::bundle::{self, ImportReport};
+use straightway_artifacts::bundle::ImportReport;
+use straightway_artifacts::commands::{ExportRequest, PreparedExport};
 use straightway_artifacts::keep::messages::KeepSummary;
 use straightway_artifacts::warm::KeepTime;
 use straightway_mirrors::bundle::{BundleError, ImportMode};
@@ -25,10 +26,7 @@ use super::keeps::member_token;
 use super::messages::{Answer, json, read_json_up_to, text};
 use super::pulse::{Pulse, with_pulse};
 use super::query::{bad, parameters, unknown};
-use crate::artifacts::export::{
-    EXPORTED, ExportChoice, ExportRequest, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS, choose,
-};
-use crate::artifacts::locked;
+use crate::artifacts::export_fields::{EXPORTED, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS};
 use crate::artifacts::stock::OfflineStock;
 use crate::auth::Act;
 use crate::http::authorize::authorize;
@@ -67,20 +65,12 @@ pub(super) async fn export(
 ) -> Result<Response<Answer>, Problem> {
     let (head, body) = request.into_parts();
     let (proxy, mut operator, permit) = admit(node, &head)?;
-    let mut wanted: ExportRequest = read_json_up_to(Request::new(body), MAX_REQUEST_BYTES).await?;
-    let since = std::mem::take(&mut wanted.since);
+    let wanted: ExportRequest = read_json_up_to(Request::new(body), MAX_REQUEST_BYTES).await?;
     if let Some(host) = &wanted.host {
         operator.host.clone_from(host);
     }
-    let preparing = async {
-        let ExportChoice { sources, left_out, missing_members } = choose(node, &wanted).await?;
-        let bundle = bundle::prepare(proxy, &operator, sources, since)
-            .await
-            .map_err(|error| problem(&error))?;
-        locked::verify(&wanted.locked, &left_out, bundle.records())?;
-        Ok::<_, Problem>((bundle, left_out, missing_members))
-    };
-    let (bundle, left_out, missing_members) =
+    let preparing = node.artifacts.export(proxy, &operator, wanted);
+    let PreparedExport { bundle, left_out, missing_members } =
         Box::pin(with_pulse(&head.extensions, preparing)).await?;
     let (artifacts, bytes) = (bundle.artifacts(), bundle.archive_len());
     let (sender, mut receiver) = mpsc::channel(4);

@@ -2,9 +2,9 @@
 use std::sync::Arc;
 
 use http::header::AUTHORIZATION;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use hyper::body::Incoming;
-use straightway_artifacts::keep::messages::{ChoiceRequest, KeepError, KeepRequest};
+use straightway_artifacts::keep::messages::{ChoiceRequest, KeepRequest};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::RecordReason;
 use straightway_proxy::transfer::BundleOperator;
@@ -16,7 +16,6 @@ use super::query::{bad, parameters, unknown};
 use crate::auth::Act;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
-use crate::objects::ObjectError;
 use crate::state::NodeState;
 
 /// Largest body in bytes, which is enough for about 150,000 paths.
@@ -91,16 +90,4 @@ pub(super) async fn choose(
 /// The operator's token, if other members want one for private paths.
 pub(super) fn member_token(node: &NodeState, headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned()
-}
-
-impl From<KeepError> for Problem {
-    fn from(error: KeepError) -> Self {
-        match error {
-            KeepError::Invalid(why) => bad(why),
-            KeepError::NoRoom(why) => Self::new(StatusCode::INSUFFICIENT_STORAGE, why),
-            KeepError::Cache(error) => ObjectError::from(error).into(),
-            KeepError::Cluster(error) => ObjectError::from(error).into(),
-            KeepError::Busy(_) | KeepError::Inventory(_) => Self::busy(error.to_string()),
-        }
-    }
 }

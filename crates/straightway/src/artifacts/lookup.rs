@@ -1,42 +1,22 @@
 //! Runs the [`Inventory`] over this node's cache, or over those of all members.
 
 use http::StatusCode;
-use straightway_artifacts::inventory::{Artifact, Inventory};
-use straightway_mirrors::{ArtifactName, NameError};
+use straightway_artifacts::commands::no_match_text;
+use straightway_artifacts::inventory::Inventory;
+use straightway_mirrors::ArtifactName;
 use straightway_proxy::probe::InventoryError;
 
-use super::row::no_match_text;
 use crate::http::problem::Problem;
 use crate::objects::MissingMember;
 use crate::state::NodeState;
 
-/// The name that a text is, if the node has a mirror of its kind. Otherwise it is the key of one of the node's own objects.
-///
-/// # Errors
-/// 400 if the name is malformed.
-fn name_in(
-    node: &NodeState,
-    typed: &str,
-    is_beginning: bool,
-) -> Result<Option<ArtifactName>, Problem> {
-    let kind = typed
-        .split_once(':')
-        .and_then(|(kind, _)| ArtifactName::beginning(&format!("{kind}:")).ok());
-    let kinds = node.proxied().map(|proxy| proxy.routes.load().kinds()).unwrap_or_default();
-    if !kind.is_some_and(|name| kinds.contains(&name.kind)) {
-        return Ok(None);
-    }
-    let name = if is_beginning { ArtifactName::beginning(typed) } else { typed.parse() };
-    name.map(Some).map_err(|error| Problem::new(StatusCode::BAD_REQUEST, error.to_string()))
-}
-
-/// As [`name_in`], where a key will do too. An object with this key or prefix goes first.
+/// The name that a text is, unless it is the key of an object or the prefix of one.
 pub(crate) async fn name_unless_key(
     node: &NodeState,
     typed: &str,
     is_beginning: bool,
 ) -> Result<Option<ArtifactName>, Problem> {
-    let name = name_in(node, typed, is_beginning);
+    let name = node.artifacts.name_in(typed, is_beginning).map_err(Problem::from);
     if matches!(name, Ok(None)) {
         return name;
     }
@@ -47,43 +27,9 @@ pub(crate) async fn name_unless_key(
     if is_own { Ok(None) } else { name }
 }
 
-/// As [`name_in`], where only a name will do.
-pub(crate) fn required_name(
-    node: &NodeState,
-    typed: &str,
-    is_beginning: bool,
-) -> Result<ArtifactName, Problem> {
-    name_in(node, typed, is_beginning)?.ok_or_else(|| {
-        let detail = match ArtifactName::beginning(typed) {
-            Ok(name) => format!(
-                "the node has no {0} mirror; start it with --mirror {0}",
-                name.kind.about().name
-            ),
-            Err(_) => NameError::NoKind.to_string(),
-        };
-        Problem::new(StatusCode::BAD_REQUEST, detail)
-    })
-}
-
 /// The answer for a name that selects nothing.
 pub(crate) fn nothing_matches(name: &ArtifactName) -> Problem {
     Problem::new(StatusCode::NOT_FOUND, no_match_text(name))
-}
-
-/// The artifacts that a name selects, with all their files, and the members that have not answered.
-///
-/// # Errors
-/// As for [`with_inventory`].
-pub(crate) async fn find(
-    node: &NodeState,
-    name: &ArtifactName,
-) -> Result<(Vec<Artifact>, Vec<MissingMember>), Problem> {
-    let name = name.clone();
-    with_inventory(node, move |inventory| {
-        let mut found = Vec::new();
-        inventory.each(&name, |artifact| found.push(artifact)).map(|()| found)
-    })
-    .await
 }
 
 /// Runs `work` on a thread that may block. Also returns the members that have not answered. The work goes on if the future is dropped.

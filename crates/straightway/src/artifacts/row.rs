@@ -147,22 +147,3 @@ impl ArtifactRow {
         }
     }
 }
-
-/// Completes "the file is missing, because it".
-pub(crate) fn cause_of(missing: MissingReason) -> &'static str {
-    match missing {
-        MissingReason::NeverFetched => "was never fetched",
-        MissingReason::Evicted => "was evicted",
-        MissingReason::NotChosen => "was not chosen",
-        MissingReason::Lost => "is lost",
-        MissingReason::TooLarge => "is too large for the cache",
-    }
-}
-
-/// The message for a name that selects nothing.
-pub(crate) fn no_match_text(name: &ArtifactName) -> String {
-    format!(
-        "nothing that is stored matches {name}; ls {}: shows what is there",
-        name.kind.about().name
-    )
-}

@@ -6,6 +6,7 @@ use std::time::Duration;
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
+use straightway_artifacts::commands::{ArtifactRemoval, no_match_text};
 use straightway_artifacts::inventory::MissingReason;
 use straightway_mirrors::{ArtifactName, NameError};
 
@@ -16,10 +17,7 @@ use super::names::fetch_json;
 use super::output::{harmless, print_error, print_json, print_line, print_table};
 use crate::admin::artifacts::MAX_LIMIT;
 use crate::artifacts::filter::{MirrorPlaces, NameFilter};
-use crate::artifacts::remove::ArtifactRemoval;
-use crate::artifacts::row::{
-    ArtifactList, ArtifactRow, FileRow, KeptState, cause_of, no_match_text,
-};
+use crate::artifacts::row::{ArtifactList, ArtifactRow, FileRow, KeptState};
 use crate::client::{Client, ClientError};
 use crate::clock::now_ms;
 use crate::config::options::ConfigError;
@@ -273,9 +271,9 @@ fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
             None if file.kept && is_partly_kept(row) => Cow::Borrowed("stored, kept"),
             None => Cow::Borrowed("stored"),
             Some(MissingReason::NotChosen) => Cow::Borrowed("not chosen"),
-            Some(why) if file.stored_bytes == 0 => format!("missing: it {}", cause_of(why)).into(),
+            Some(why) if file.stored_bytes == 0 => format!("missing: it {}", why.cause()).into(),
             Some(why) => {
-                format!("{} stored; the rest {}", human_bytes(file.stored_bytes), cause_of(why))
+                format!("{} stored; the rest {}", human_bytes(file.stored_bytes), why.cause())
                     .into()
             }
         };

@@ -6,6 +6,7 @@ use http::header::{
 };
 use http::{HeaderValue, Response, StatusCode};
 use serde::Serialize;
+use straightway_artifacts::keep::messages::KeepError;
 use straightway_cache::CacheError;
 use straightway_proxy::ranges::unsatisfied_range;
 
@@ -205,6 +206,24 @@ impl From<ObjectError> for Problem {
 impl From<KeyError> for Problem {
     fn from(error: KeyError) -> Self {
         Self::new(StatusCode::BAD_REQUEST, error.to_string())
+    }
+}
+
+impl From<KeepError> for Problem {
+    fn from(error: KeepError) -> Self {
+        match error {
+            KeepError::Invalid(why) => Self::new(StatusCode::BAD_REQUEST, why),
+            KeepError::NotFound(why) => Self::new(StatusCode::NOT_FOUND, why),
+            KeepError::Conflict(why) => Self::new(StatusCode::CONFLICT, why),
+            KeepError::NoRoom(why) => Self::new(StatusCode::INSUFFICIENT_STORAGE, why),
+            KeepError::Cache(error) => ObjectError::from(error).into(),
+            KeepError::Cluster(error) => ObjectError::from(error).into(),
+            KeepError::Transfer(error) => Self::new(error.status(), error.to_string()),
+            KeepError::Unrecorded(error) => ObjectError::Unrecorded(error).into(),
+            KeepError::Busy(_) | KeepError::MemberAway(_) | KeepError::Inventory(_) => {
+                Self::busy(error.to_string())
+            }
+        }
     }
 }
 

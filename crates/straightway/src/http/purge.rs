@@ -7,8 +7,7 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde_json::json;
-use straightway_cache::{MAX_KEY_BYTES, Purge, Purged};
-use straightway_proxy::may_cover_responses;
+use straightway_cache::{MAX_KEY_BYTES, Purge};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -61,7 +60,7 @@ pub(crate) async fn purge(
     what: Purge,
 ) -> Result<serde_json::Value, Problem> {
     if node.cluster().is_none() || node.proxied().is_none() {
-        return Ok(document(&purge_with_forms(node, what).await?));
+        return Ok(document(&purge_as_meant(node, what).await?));
     }
     // The members do not count the responses that they remove, and could not tell copies apart. So the count comes first, and the purge
     // is a task, which neither a long count nor a client that leaves can hold back.
@@ -69,7 +68,7 @@ pub(crate) async fn purge(
     let (for_task, covered) = (node.clone(), what.clone());
     let purging = tokio::spawn(async move {
         let cuts_count = timeout(MAX_DELAY, counted).await.is_err();
-        let count = purge_with_forms(&for_task, what).await?;
+        let count = purge_as_meant(&for_task, what).await?;
         Ok::<_, Problem>(Count { is_partial: count.is_partial || cuts_count, ..count })
     });
     let mut count = node.objects.count_responses(&covered).await;
@@ -80,23 +79,17 @@ pub(crate) async fn purge(
     Ok(document(&count))
 }
 
-async fn purge_with_forms(node: &NodeState, what: Purge) -> Result<Count, Problem> {
-    let (mut count, purges) = (Count::default(), with_forms(node, what));
-    let may_be_kept = purges.iter().any(may_cover_responses);
-    // First, because after a crash in between the node would fetch the purged files again. An error does not keep them from being hidden.
-    let mut dropped =
-        if may_be_kept { node.artifacts.keeps.drop_purged(&purges).await } else { Ok(()) };
-    for what in &purges {
-        let purged = purge_exactly(node, what.clone()).await?;
-        count.found += purged.objects;
-        count.is_partial |= !purged.complete;
+async fn purge_as_meant(node: &NodeState, what: Purge) -> Result<Count, Problem> {
+    let meant = match &what {
+        Purge::Key(key) => key::resolved(key).map(Purge::Key),
+        Purge::Prefix(prefix) => key::resolved_prefix(prefix).map(Purge::Prefix),
+        _ => None,
+    };
+    let mut purged = node.artifacts.purge(what).await?;
+    if let Some(meant) = meant.filter(|_| purged.objects == 0 && purged.complete) {
+        purged = node.artifacts.purge_exactly(&meant).await?;
     }
-    // Only now has a member applied every keep that was made before the purge.
-    if may_be_kept && node.cluster().is_some() {
-        dropped = node.artifacts.keeps.drop_purged(&purges).await;
-    }
-    dropped?;
-    Ok(count)
+    Ok(Count { found: purged.objects, is_partial: !purged.complete, ..Count::default() })
 }
 
 /// As [`purge`], but only makes responses of origins stale.
@@ -110,9 +103,7 @@ pub(crate) async fn purge_softly(
         let detail = format!("give a key, prefix or tag of 1 to {MAX_KEY_BYTES} bytes");
         return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
     }
-    for what in with_forms(node, what.clone()) {
-        mark_stale(node, &what).await?;
-    }
+    node.artifacts.purge_softly(what.clone()).await?;
     let count = match node.proxied() {
         Some(_) => node.objects.count_responses(&what).await,
         None => Count::default(),
@@ -124,15 +115,6 @@ pub(crate) async fn purge_softly(
     Ok(document)
 }
 
-/// One soft purge, without the other forms of a key.
-pub(crate) async fn mark_stale(node: &NodeState, what: &Purge) -> Result<(), Problem> {
-    let purged = node.objects.purge_softly(what).await;
-    if let Some(origins) = node.proxied() {
-        origins.after_soft_purge(what);
-    }
-    Ok(purged?)
-}
-
 /// Whether a request asks for a soft purge. An unknown value is refused, so that a typing error removes nothing.
 fn is_soft(headers: &HeaderMap) -> Result<bool, Problem> {
     let mut values = SOFT.into_iter().flat_map(|name| headers.get_all(name));
@@ -141,55 +123,6 @@ fn is_soft(headers: &HeaderMap) -> Result<bool, Problem> {
         b"0" | b"false" => Ok(is_soft),
         _ => Err(Problem::new(StatusCode::BAD_REQUEST, "send Soft-Purge: 1, or leave it out")),
     })
-}
-
-/// A purge, and those of the other spellings and forms which a mirror keeps of it.
-fn with_forms(node: &NodeState, what: Purge) -> Vec<Purge> {
-    let Some(routes) = node.proxied().map(|origins| origins.routes.load()) else {
-        return vec![what];
-    };
-    let spellings = |typed: String| routes.identities(&typed).into_iter().chain([typed]);
-    let forms = |key: String| {
-        // A file whose links are signed is stored without the signature.
-        let linked = key.split_once('?').map(|(url, _)| format!("{url}#link-"));
-        let others = routes.may_have_forms(&key).then(|| [Some(format!("{key}#")), linked]);
-        let others = others.into_iter().flatten().flatten().map(Purge::Prefix);
-        std::iter::once(Purge::Key(key)).chain(others)
-    };
-    match what {
-        Purge::Key(key) => spellings(key).flat_map(forms).collect(),
-        Purge::Prefix(prefix) => spellings(prefix).map(Purge::Prefix).collect(),
-        _ => vec![what],
-    }
-}
-
-/// One purge, without the other forms of a key.
-pub(crate) async fn purge_exactly(node: &NodeState, what: Purge) -> Result<Purged, Problem> {
-    let varied = match node.proxied() {
-        Some(origins) => origins.before_purge(&what).await,
-        None => false,
-    };
-    let meant = match &what {
-        Purge::Key(key) => key::resolved(key).map(Purge::Key),
-        Purge::Prefix(prefix) => key::resolved_prefix(prefix).map(Purge::Prefix),
-        _ => None,
-    };
-    let mut purged = node.objects.purge(what.clone()).await;
-    let found_nothing = matches!(purged, Ok(Purged { objects: 0, complete: true }));
-    if let Some(meant) = meant.filter(|_| found_nothing) {
-        purged = node.objects.purge(meant).await;
-    }
-    // Also after an error, because the cache hides the objects then.
-    let variants = match node.proxied() {
-        Some(origins) => origins.after_purge(&what, varied && purged.is_ok()).await,
-        None => 0,
-    };
-    let mut purged = purged?;
-    // A key leads either to one response or to variants. Those of a cluster are counted already.
-    if node.cluster().is_none() {
-        purged.objects = purged.objects.max(variants);
-    }
-    Ok(purged)
 }
 
 fn document(count: &Count) -> serde_json::Value {

@@ -109,7 +109,7 @@ async fn follow_purges(
     if !has_routes && last.is_none() && storage.keep_names().is_empty() {
         return Ok(());
     }
-    observer.keeps_responses(storage);
+    observer.member.use_responses(storage.responses());
     let last = last.unwrap_or_default();
     if last == own {
         return Ok(());

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::thread::available_parallelism;
 
 use futures_util::future::{self, FutureExt as _, OptionFuture};
+use straightway_artifacts::cluster::{ClusterLink, ReplicationSettings};
 use straightway_artifacts::{Artifacts, keep};
 use straightway_cache::{CacheInfo, MemoryStats, Observer};
 use straightway_cluster::Cluster;
@@ -25,7 +26,7 @@ use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::Sources;
 use crate::feed::{Feed, FeedError};
 use crate::objects::CacheEvents;
-use crate::objects::cluster::{ArtifactsView, ClusterObserver, check_keeps, warn_of_member};
+use crate::objects::cluster::{ClusterObserver, RaftLink, check_keeps, warn_of_member};
 use crate::server::DataServer;
 use crate::server::inherited::Inherited;
 use crate::server::listen::Listener;
@@ -157,7 +158,7 @@ impl Node {
         let url = url(&data_addresses, is_encrypted);
         let share = FirstShare::due(&settings, &storage);
         let artifacts = open_artifacts(&settings, &storage, cluster.as_ref()).await?;
-        observer.answers_keeps(Arc::downgrade(&artifacts.keeps));
+        observer.member.use_artifacts(&artifacts);
         let parts =
             Parts { storage, url, certificate, cluster, feed, access, tls, reloads, artifacts };
         let (admin_listener, monitor) = early.end().await?;
@@ -165,7 +166,6 @@ impl Node {
         let state = Arc::new(NodeState::new(parts, settings, workers));
         let mut pulls = None;
         if let Some(origins) = state.proxied() {
-            observer.asks_origins(origins);
             pulls = Some(PullFile::open(origins.clone(), &data_dir).await);
         }
         let ready = Ready {
@@ -240,17 +240,18 @@ async fn open_artifacts(
     storage: &Storage,
     cluster: Option<&Cluster>,
 ) -> Result<Arc<Artifacts>, NodeError> {
-    if let Some(cluster) = cluster {
+    let mut link: Option<Arc<dyn ClusterLink>> = None;
+    if let Some((cluster, member)) = cluster.zip(settings.cluster.as_ref()) {
         check_keeps(cluster, storage, &settings.storage).await.map_err(NodeError::Cluster)?;
+        let replication =
+            ReplicationSettings { copies: member.copies, repair_after: member.repair_after };
+        link = Some(Arc::new(RaftLink {
+            cluster: cluster.clone(),
+            storage: storage.clone(),
+            replication,
+        }));
     }
-    let replication =
-        settings.cluster.as_ref().map(|own| (own.copies, own.repair_after)).unwrap_or_default();
-    let access = Arc::new(ArtifactsView {
-        storage: storage.clone(),
-        cluster: cluster.cloned(),
-        replication,
-    });
-    Box::pin(Artifacts::open(&storage.for_keeps(), access, cluster))
+    Box::pin(Artifacts::open(&storage.for_keeps(), link.as_ref()))
         .await
         .map_err(|source| NodeError::Cache { act: "purged", source })
 }

@@ -2,7 +2,7 @@
 use std::time::Duration;
 
 use http::HeaderMap;
-use straightway_cache::{CacheError, ObjectMeta, Purge, Purged};
+use straightway_cache::{CacheError, ObjectMeta, Purge};
 use straightway_cluster::Cluster;
 use straightway_proxy::may_cover_responses;
 
@@ -113,23 +113,6 @@ impl Objects {
         match self {
             Self::Local(local) => local.remove(key, condition).await,
             Self::Cluster(member) => member.remove(key, condition).await,
-        }
-    }
-
-    /// Purges objects. When this returns, no reader can find them any longer, even after a crash.
-    pub(crate) async fn purge(&self, what: Purge) -> Result<Purged, ObjectError> {
-        match self {
-            Self::Local(local) => local.purge(what).await,
-            Self::Cluster(member) => member.purge(&what).await,
-        }
-    }
-
-    /// Makes the covered responses of origins stale, even after a crash. The node's own objects stay as they are.
-    pub(crate) async fn purge_softly(&self, what: &Purge) -> Result<(), ObjectError> {
-        match self {
-            _ if !may_cover_responses(what) => Ok(()),
-            Self::Local(local) => local.purge_softly(what).await,
-            Self::Cluster(member) => member.purge_softly(what).await,
         }
     }
 

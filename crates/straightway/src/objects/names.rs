@@ -2,11 +2,13 @@
 //!
 //! They begin with a character that no client's key begins with. The cache of a node outside a cluster may hold some too, if the
 //! node was a member before.
-pub(crate) use straightway_artifacts::keep::KEEP_PREFIX;
 use straightway_cluster::ObjectId;
 
 /// The name prefix of the cluster's objects in the cache. No client's key starts with it.
 pub(crate) const MARK: &str = "\u{1}";
+
+/// How the keys of the cluster's objects begin that are the records of keeps.
+pub(crate) const KEEP_PREFIX: &str = "\u{1}keep:";
 
 /// Comes after the names of all objects of the cluster, and before the keys of clients.
 pub(crate) const AFTER_OBJECTS: &str = "\u{1}\u{10ffff}";

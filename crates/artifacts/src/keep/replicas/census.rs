@@ -2,20 +2,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
 use straightway_proxy::keep::Replica;
 
+use crate::cluster::StemHolding;
 use crate::keep::placement::at_offset;
-
-/// One member's answer.
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct StemHolding {
-    /// For each extent, whether the member's own placement gives it that one. Read before `replicas`.
-    pub(super) duties: Vec<bool>,
-    /// Whether its cache protects them.
-    pub(super) is_kept: bool,
-    pub(super) replicas: Vec<Replica>,
-}
 
 /// By member.
 #[derive(Debug, Default)]

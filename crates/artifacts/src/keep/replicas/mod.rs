@@ -7,7 +7,7 @@
 //! |---|---|
 //! | `replicator.rs` | learns the voters, and computes the placement |
 //! | `census.rs` | what the members hold under one stem, and what follows from that, without I/O |
-//! | `exchange.rs` | their lists and bytes on the cluster's bulk lane |
+//! | `exchange.rs` | their lists and bytes on the way between members |
 //! | `pass.rs` | one pass, and the task that repeats it |
 //! | `rounds.rs` | has all members make passes while an operator waits |
 mod census;

@@ -11,9 +11,10 @@ use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
 use super::census::{Sources, StemCensus, is_whole};
-use super::replicator::{POLL, PassReport, ReplicaQuestion, Replicator, STEM_LOCKS};
+use super::replicator::{POLL, Replicator, STEM_LOCKS};
+use crate::cluster::{MemberAnswer, MemberCall, PassReport, ask};
 use crate::keep::agreed::detached;
-use crate::keep::members::{batches, call};
+use crate::keep::members::batches;
 use crate::keep::messages::ReplicaShortage;
 use crate::keep::placement::{Placement, at_offset};
 
@@ -157,9 +158,10 @@ impl Replicator {
             }
         } else if let Some(voter) =
             self.others().into_iter().find(|id| !all.is_empty() && self.cluster.is_lasting(*id))
+            && let Some(MemberAnswer::Shortages(at_voter)) =
+                ask(&*self.cluster, voter, MemberCall::Shortages).await
         {
-            short =
-                call(&self.cluster, voter, &ReplicaQuestion::Shortages).await.unwrap_or_default();
+            short = at_voter;
         }
         self.state.lock().short_keeps = Arc::new(short);
     }
@@ -320,7 +322,8 @@ impl PassBatch<'_> {
 
     async fn flushed(&self) -> &[u64] {
         let flush = |id| async move {
-            call::<bool>(&self.own.cluster, id, &ReplicaQuestion::Flush).await?.then_some(id)
+            let answer = ask(&*self.own.cluster, id, MemberCall::Flush).await;
+            matches!(answer, Some(MemberAnswer::Flush(true))).then_some(id)
         };
         let flushing = || async {
             join_all(self.others.iter().copied().map(flush).collect::<Vec<_>>())

@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
-use straightway_cluster::Cluster;
-use straightway_proxy::keep::KeySecret;
 use straightway_proxy::{ResponseStore, size_to_hold};
 use tokio::sync::{RwLock, Semaphore, watch};
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::keep::members::{KeepMembers, call};
+use crate::cluster::{
+    ClusterLink, KeepCapacity, MemberAnswer, MemberCall, MemberOffer, PassReport,
+};
+use crate::keep::members::KeepMembers;
 use crate::keep::messages::{KeepError, ReplicaShortage};
-use crate::keep::placement::{KeepCapacity, Placement, Presence, Voter};
+use crate::keep::placement::{Placement, Presence, Voter};
 use crate::keep::record::KeepRecord;
 use crate::keep::table::KeepTable;
 use crate::units::human_bytes;
@@ -27,61 +27,17 @@ const OFFER_PAUSE: Duration = Duration::from_millis(50);
 const SECRETS_TIMEOUT: Duration = Duration::from_secs(5);
 /// A member that was to be removed gets its places back after this time, unless the operator still waits.
 const LEAVING_TIME: Duration = Duration::from_secs(45);
-/// How long one question waits for the end of a pass.
+/// How long one call waits for the end of a pass.
 pub(super) const POLL: Duration = Duration::from_secs(5);
 /// Objects that are fetched at a time. Two members have four transfers, of which one stays free for lists and for the copies of a `PUT`.
 const PULLS_AT_ONCE: usize = 3;
 /// Stems that can be worked on at a time.
 pub(super) const STEM_LOCKS: usize = 256;
 
-/// Members of earlier versions refuse all of them.
-#[derive(Debug, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(in crate::keep) enum ReplicaQuestion {
-    /// Answered with a [`MemberOffer`].
-    Offer(Vec<KeySecret>),
-    /// Answered with a [`PassReport`], or with `null` while the pass goes on.
-    Pass { number: u64, names: Option<Vec<String>>, leaving: Option<u64> },
-    /// Answered with whether all that the member holds is on the medium.
-    Flush,
-    /// Answered with the first keeps that lack replicas.
-    Shortages,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub(super) struct MemberOffer {
-    /// `None`: it has no routes yet.
-    capacity: Option<KeepCapacity>,
-    copies: usize,
-    secrets: Vec<KeySecret>,
-}
-
-/// What a pass has found.
-#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
-pub(super) struct PassReport {
-    /// Whether it has fetched or given up anything.
-    pub(super) has_changed: bool,
-    /// Whether a later one may achieve more.
-    pub(super) is_unsettled: bool,
-    /// Whether it has left stems uncounted, or could not make its replicas durable.
-    pub(super) has_failed: bool,
-    /// The stems that would lose a part with the member that is leaving.
-    pub(super) at_stake: u64,
-}
-
-impl PassReport {
-    pub(super) fn add(&mut self, other: Self) {
-        self.has_changed |= other.has_changed;
-        self.is_unsettled |= other.is_unsettled;
-        self.has_failed |= other.has_failed;
-        self.at_stake += other.at_stake;
-    }
-}
-
 #[derive(Debug)]
 pub(in crate::keep) struct Replicator {
     pub(super) members: Arc<KeepMembers>,
-    pub(super) cluster: Cluster,
+    pub(super) cluster: Arc<dyn ClusterLink>,
     pub(super) state: Mutex<ReplicatorState>,
     /// Written while the placement changes, and read while the member gives something up by it.
     pub(super) placing: RwLock<()>,
@@ -124,8 +80,9 @@ impl Replicator {
             while knows_none() {
                 own.exchange_offers().await;
                 // A member that is starting makes no offer, so those that start together must not all wait.
-                let earliest =
-                    own.cluster.catalogue().members().into_iter().min_by_key(|it| it.joined);
+                let members = own.cluster.members().into_iter();
+                let members = members.filter_map(|member| own.cluster.member(member));
+                let earliest = members.min_by_key(|member| member.joined);
                 if earliest.is_some_and(|it| it.id == own.cluster.id()) {
                     break;
                 }
@@ -189,16 +146,14 @@ impl Replicator {
     }
 
     pub(super) async fn exchange_offers(&self) {
-        let question = &ReplicaQuestion::Offer(self.store().shared_secrets());
         let mut voters = self.others();
         voters.retain(|id| self.cluster.is_lasting(*id));
         let asked = voters.into_iter().map(|id| async move {
-            Some((
-                id,
-                timeout(OFFER_TIMEOUT, call::<MemberOffer>(&self.cluster, id, question))
-                    .await
-                    .ok()??,
-            ))
+            let call = MemberCall::Offer(self.store().shared_secrets());
+            match self.cluster.call(id, call, OFFER_TIMEOUT).await {
+                Ok(MemberAnswer::Offer(offer)) => Some((id, offer)),
+                _ => None,
+            }
         });
         for (id, mut offer) in join_all(asked).await.into_iter().flatten() {
             self.store().add_secrets(std::mem::take(&mut offer.secrets)).await;
@@ -208,18 +163,19 @@ impl Replicator {
         }
     }
 
-    pub(super) fn offer(&self) -> MemberOffer {
+    pub(in crate::keep) fn offer(&self) -> MemberOffer {
         MemberOffer {
             capacity: self.members.proxy.get().map(|_| self.capacity()),
-            copies: self.table().access.replication().0,
+            copies: self.cluster.replication().copies,
             secrets: self.store().shared_secrets(),
         }
     }
 
     /// One that has never made an offer counts as large as this member.
     pub(super) fn voters(&self) -> Vec<Voter> {
-        let (leaving, patience) = (self.leaving(), self.table().access.replication().1);
-        let mut ids: Vec<_> = self.cluster.catalogue().members().iter().map(|own| own.id).collect();
+        let leaving = self.leaving();
+        let patience = self.cluster.replication().repair_after;
+        let mut ids = self.cluster.members();
         ids.retain(|id| self.cluster.is_lasting(*id) && Some(*id) != leaving);
         ids.sort_unstable();
         let mut state = self.state.lock();
@@ -257,7 +213,7 @@ impl Replicator {
 
     /// The other members that answer.
     pub(super) fn others(&self) -> Vec<u64> {
-        let all = self.cluster.catalogue().members().into_iter().map(|own| own.id);
+        let all = self.cluster.members().into_iter();
         all.filter(|id| *id != self.cluster.id() && self.cluster.answers(*id)).collect()
     }
 
@@ -278,7 +234,7 @@ impl Replicator {
     async fn place(&self, mut records: Vec<Arc<KeepRecord>>) -> Result<Placement, KeepError> {
         let voters = self.voters();
         let own =
-            self.cluster.is_lasting(self.cluster.id()).then(|| self.table().access.replication().0);
+            self.cluster.is_lasting(self.cluster.id()).then(|| self.cluster.replication().copies);
         let copies =
             self.state.lock().offers.values().map(|own| own.copies).chain(own).max().unwrap_or(1);
         let placing = spawn_blocking(move || {

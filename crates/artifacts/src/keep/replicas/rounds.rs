@@ -6,12 +6,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::replicator::{POLL, PassReport, ReplicaQuestion, Replicator};
-use crate::keep::members::{batches, call};
+use super::replicator::{POLL, Replicator};
+use crate::cluster::{MemberAnswer, MemberCall, PassReport, ask};
+use crate::keep::members::batches;
 use crate::keep::messages::{KeepError, ReplicaShortage};
 
 /// Most rounds. One makes room, one copies, one gives up, and one finds that all is done.
@@ -72,8 +72,7 @@ impl Replicator {
         let mut progress = Instant::now();
         while progress.elapsed() < SHARE_TIMEOUT {
             // A pass finds nothing missing if it knows no keeps or hears no holders.
-            let hears_others =
-                !self.others().is_empty() || self.cluster.catalogue().members().len() == 1;
+            let hears_others = !self.others().is_empty() || self.cluster.members().len() == 1;
             let is_current = hears_others && self.cluster.ready(POLL).await;
             self.members.catch_up().await;
             let (is_behind, mut listing) =
@@ -96,7 +95,7 @@ impl Replicator {
     pub(in crate::keep) async fn drain(self: &Arc<Self>, member: u64) -> Result<(), KeepError> {
         let has_files = self.table().all().iter().any(|held| !held.record.paths.is_empty());
         if !has_files
-            || self.cluster.catalogue().member(member).is_none()
+            || self.cluster.member(member).is_none()
             || !self.cluster.answers(member)
             || self.voters().iter().all(|own| own.id == member)
         {
@@ -119,36 +118,10 @@ impl Replicator {
         )))
     }
 
-    /// Answers a member, which may be this one.
-    pub(in crate::keep) async fn answer(
-        self: &Arc<Self>,
-        question: ReplicaQuestion,
-    ) -> Result<Value, KeepError> {
-        Ok(match question {
-            ReplicaQuestion::Offer(secrets) => {
-                self.store().add_secrets(secrets).await;
-                json!(self.offer())
-            }
-            ReplicaQuestion::Flush => json!(self.store().flush().await),
-            ReplicaQuestion::Shortages => {
-                let all = self.shortages();
-                let fitting = batches(&all.keys().cloned().collect::<Vec<_>>())
-                    .first()
-                    .map_or(0, |own| own.len());
-                json!(all.iter().take(fitting).collect::<BTreeMap<_, _>>())
-            }
-            ReplicaQuestion::Pass { number, names, leaving } => {
-                json!(self.poll(number, names, leaving).await?)
-            }
-        })
-    }
-
     /// Two members that leave at once could rely on each other.
     fn require_turn(&self, leaving: Option<u64>) -> Result<(), KeepError> {
         let both = leaving.filter(|id| *id != NO_MEMBER).zip(self.leaving());
-        if both.is_some_and(|(id, other)| {
-            id != other && self.cluster.catalogue().member(other).is_some()
-        }) {
+        if both.is_some_and(|(id, other)| id != other && self.cluster.member(other).is_some()) {
             return Err(KeepError::Busy(
                 "another member is being removed; try again when that has ended",
             ));
@@ -175,8 +148,12 @@ impl Replicator {
                     let report = if id == self.cluster.id() {
                         self.poll(number, names, leaving).await.ok()?
                     } else {
-                        call(&self.cluster, id, &ReplicaQuestion::Pass { number, names, leaving })
-                            .await?
+                        let call = MemberCall::Pass { number, names, leaving };
+                        let MemberAnswer::Pass(report) = ask(&*self.cluster, id, call).await?
+                        else {
+                            return None;
+                        };
+                        report
                     };
                     Some((id, report))
                 });
@@ -197,7 +174,7 @@ impl Replicator {
     }
 
     /// Begins the pass with this number unless that has happened, and waits a while for its report.
-    async fn poll(
+    pub(in crate::keep) async fn poll(
         self: &Arc<Self>,
         number: u64,
         names: Option<Vec<String>>,

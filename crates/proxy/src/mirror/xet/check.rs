@@ -21,11 +21,9 @@ use crate::body::delivery::stream::Delivery;
 use crate::body::progress::new_checksum;
 use crate::body::service::BodyService;
 use crate::error::ProxyError;
+use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
 use crate::upstream::OriginError;
-
-/// Begins a question to a member. The JSON of a file's name, its length and a [`LedgerPage`] follows, and the answer is a page.
-pub(super) const LEDGER_QUESTION: &[u8] = b"xet ";
 
 /// Terms that are read before a client asks for them. More would leave the page cache before that client reads them.
 const TERMS_AHEAD: u64 = 2;
@@ -156,9 +154,9 @@ impl FileCheck {
         let mut last = None;
         for _ in 0..MAX_CALLS {
             let sent = self.state.borrow().ledger.page(last.as_ref());
-            let text = serde_json::to_vec(&(&self.name, self.layout.file_bytes(), &sent)).ok()?;
-            let answer = members.ask(member, [LEDGER_QUESTION, &text].concat().into()).await?;
-            let answer: LedgerPage = serde_json::from_slice(&answer).ok()?;
+            let page = serde_json::to_value((&self.name, self.layout.file_bytes(), &sent)).ok()?;
+            let answer = members.ask(member, ProxyCall::XetLedger(page)).await?;
+            let answer: LedgerPage = serde_json::from_value(answer).ok()?;
             self.state.send_modify(|state| state.ledger.merge(&answer));
             if self.state.borrow().ledger.is_settled(&sent, &answer) {
                 return Some(());

@@ -12,7 +12,7 @@ use straightway_caching::Forward;
 use straightway_caching::range::{Decision, decide};
 use straightway_mirrors::{TermLayout, XET_FOLDER, XetRequest, XetRevision};
 
-use super::check::{FileCheck, LEDGER_QUESTION};
+use super::check::FileCheck;
 use super::holder::{TicketHolder, XetRefusal};
 use super::term::framed;
 use super::ticket::{TicketKey, TicketLogin, TicketScope, XetTicket};
@@ -91,11 +91,10 @@ impl XetService {
         ))
     }
 
-    /// `None`: the question of another member is not about Xet.
-    pub(crate) fn answer_member(&self, question: &[u8]) -> Option<Vec<u8>> {
-        let (name, len, page) =
-            serde_json::from_slice(question.strip_prefix(LEDGER_QUESTION)?).ok()?;
-        serde_json::to_vec(&self.check(name, TermLayout::of(len)?).answer(&page)).ok()
+    /// Answers [`ProxyCall::XetLedger`](crate::ProxyCall::XetLedger). `None`: its argument cannot be read.
+    pub(crate) fn answer_member(&self, sent: serde_json::Value) -> Option<serde_json::Value> {
+        let (name, len, page) = serde_json::from_value(sent).ok()?;
+        serde_json::to_value(self.check(name, TermLayout::of(len)?).answer(&page)).ok()
     }
 
     pub(crate) async fn answer(

@@ -2,8 +2,8 @@
 use straightway_artifacts::inventory::{Artifact, MissingReason};
 use straightway_mirrors::ArtifactName;
 
-use crate::artifacts::lookup::{find, nothing_matches};
-use crate::artifacts::row::{KeptState, cause_of};
+use crate::artifacts::lookup::nothing_matches;
+use crate::artifacts::row::KeptState;
 use crate::http::problem::Problem;
 use crate::shown::counted;
 use crate::state::NodeState;
@@ -17,7 +17,7 @@ pub(super) struct NameFinding {
 }
 
 pub(super) async fn examine(node: &NodeState, name: &ArtifactName) -> Result<NameFinding, Problem> {
-    let (mut found, _) = find(node, name).await?;
+    let (mut found, _) = node.artifacts.find(name).await?;
     let artifact = found.pop().ok_or_else(|| nothing_matches(name))?;
     let file = artifact.files.iter().max_by_key(|file| {
         (
@@ -59,9 +59,9 @@ fn state_of(artifact: &Artifact) -> String {
     let causes = reasons.into_iter().filter_map(|reason| {
         let count = artifact.files.iter().filter(|file| file.missing == Some(reason)).count();
         let cause = if count == 1 {
-            cause_of(reason).to_owned()
+            reason.cause().to_owned()
         } else {
-            cause_of(reason).replace("was", "were").replace("is ", "are ")
+            reason.cause().replace("was", "were").replace("is ", "are ")
         };
         (count > 0).then(|| format!("{} {cause}", counted(count, "file")))
     });

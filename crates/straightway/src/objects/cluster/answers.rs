@@ -9,7 +9,6 @@ use straightway_proxy::Proxy;
 use straightway_proxy::usage::{MAX_ROWS, UsageSurvey};
 
 use super::held;
-use super::long_answers::{first_part, later_part};
 use super::questions::Question;
 use crate::objects::ObjectError;
 use crate::objects::usage::{Counted, survey};
@@ -30,15 +29,6 @@ pub(super) async fn answer(
         Question::Count { covered, cursor } => {
             encode(&covered.next(&storage, cursor).await.map_err(failed)?)
         }
-        Question::Inventory(question) => {
-            let cache = origins.ok_or("it has no mirrors")?.local_cache();
-            let answer =
-                move || encode(&cache.answer(&question).map_err(|error| error.to_string())?);
-            first_part(
-                tokio::task::spawn_blocking(answer).await.map_err(|error| error.to_string())??,
-            )
-        }
-        Question::Part { number, offset } => later_part(number, offset),
         Question::Usage { prefix, host } => {
             let routes = origins.map(|proxy| proxy.routes.load_full()).unwrap_or_default();
             fitted(survey(storage, routes, (prefix, host), Counted::Responses).await?)

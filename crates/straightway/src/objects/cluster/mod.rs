@@ -6,21 +6,18 @@
 //! `sweep.rs` deletes bytes that no key refers to, once the member that began their `PUT` confirms that it gave up. Responses of
 //! origins are not in the catalogue, so lists and counts ask each member for them (`questions.rs`).
 mod answers;
-mod artifacts_view;
 mod attributes;
 mod count;
 mod description;
 mod former;
 mod held;
 mod import;
-pub(crate) mod inventory;
+mod link;
 mod list;
 mod local_copy;
-mod long_answers;
 mod lost_disks;
 mod member;
 mod observe;
-mod proxy_view;
 pub(crate) mod questions;
 mod read;
 mod remote;
@@ -29,14 +26,13 @@ mod sweep;
 pub(crate) mod usage;
 mod write;
 
-pub(crate) use artifacts_view::ArtifactsView;
 pub(crate) use description::Description;
 pub(crate) use former::{check_keeps, check_new, warn_of_member};
 pub(crate) use import::{founder_priority, is_due as is_import_due, run as import};
+pub(crate) use link::RaftLink;
 pub(crate) use lost_disks::run as report_lost_disks;
 pub(crate) use member::Member;
 pub(crate) use observe::ClusterObserver;
-pub(crate) use proxy_view::ProxyView;
 pub(crate) use remote::Remote;
 pub(crate) use store::CacheStore;
 pub(crate) use sweep::run as sweep;

@@ -1,23 +1,22 @@
 //! Publishes committed changes of the cluster in this node's feed, in commit order. Reports objects that left this node's cache
 //! to the cluster.
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use straightway_artifacts::keep::{KEEP_QUESTION, Keeps};
+use straightway_artifacts::LocalMember;
 use straightway_cache::{ObjectMeta, Observer as CacheObserver, Purge, Removal};
 use straightway_cluster::catalogue::{Entry, Event, Scope as Purged};
 use straightway_cluster::transfer::ChunkSource;
 use straightway_cluster::{BoxFuture, Cluster, ObjectId, ObjectStore, Observer, RaftId};
 use straightway_codec::event::{EventRef, Kind, Scope};
-use straightway_proxy::{
-    CERTIFICATE_QUESTION, MissedPurges, Proxy, REVOKE_QUESTION, ResponseStore, STRIPE_QUESTION,
-};
+use straightway_proxy::MissedPurges;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
 use super::answers::answer;
+use super::link::CallServer;
 use super::store::{CacheStore, meta_of};
 use crate::certificate::ServedCertificate;
 use crate::feed::FeedObserver;
@@ -34,15 +33,13 @@ const FORGET_QUEUE: usize = 1024;
 pub(crate) struct ClusterObserver {
     feed: Arc<FeedObserver>,
     cache_events: CacheEvents,
-    certificate: Option<ServedCertificate>,
+    /// Applies purges to the responses of origins, of which the catalogue does not know.
+    pub(crate) member: Arc<LocalMember>,
+    calls: CallServer,
     cluster: OnceLock<Cluster>,
     forget: OnceLock<mpsc::Sender<Vec<ObjectId>>>,
-    /// The responses of origins, of which the catalogue does not know, and the runtime that purges them.
-    responses: OnceLock<(ResponseStore, Handle)>,
-    origins: OnceLock<Arc<Proxy>>,
-    /// The cache, and the runtime that answers questions about it. That of the cluster must stay free for its connections.
+    /// The cache, and the runtime that purges it and answers questions about it. That of the cluster must stay free for its connections.
     answering: OnceLock<(Storage, Handle)>,
-    keeps: OnceLock<Weak<Keeps>>,
     emptied: Notify,
     /// Set during the first start of a member, whose first snapshot hides nothing that was meant for its cache.
     pub(crate) is_new: AtomicBool,
@@ -53,16 +50,15 @@ impl ClusterObserver {
         feed: Arc<FeedObserver>,
         certificate: Option<ServedCertificate>,
     ) -> Arc<Self> {
+        let member = Arc::new(LocalMember::default());
         Arc::new(Self {
             cache_events: CacheEvents::new(feed.clone()),
             feed,
-            certificate,
+            calls: CallServer::new(member.clone(), certificate),
+            member,
             cluster: OnceLock::new(),
             forget: OnceLock::new(),
-            responses: OnceLock::new(),
-            origins: OnceLock::new(),
             answering: OnceLock::new(),
-            keeps: OnceLock::new(),
             emptied: Notify::new(),
             is_new: false.into(),
         })
@@ -84,35 +80,11 @@ impl ClusterObserver {
         }
     }
 
-    /// The cache holds responses of origins: purges of the cluster hold for them too.
-    pub(crate) fn keeps_responses(&self, storage: &Storage) {
-        // Set once, at the start; so is the next.
-        let _ = self.responses.set((storage.responses().clone(), Handle::current()));
-    }
-
-    /// Called if the node has origins.
-    pub(crate) fn asks_origins(&self, origins: &Arc<Proxy>) {
-        let _ = self.origins.set(origins.clone());
-    }
-
-    /// Called once the keeps are read.
-    pub(crate) fn answers_keeps(&self, keeps: Weak<Keeps>) {
-        let _ = self.keeps.set(keeps);
-    }
-
-    /// Applies a purge to the stored responses with `change`, and to those in flight.
-    fn change_responses(&self, index: u64, what: &Purge, change: impl AsyncFnOnce(&ResponseStore)) {
-        // Also called after the purge, because a request to the origin may have started from a response that was found in between.
-        let outdate = || {
-            if let Some(origins) = self.origins.get() {
-                origins.note_purge(index, what);
-            }
-        };
-        outdate();
-        if let Some((responses, runtime)) = self.responses.get() {
-            runtime.block_on(change(responses));
+    /// Waits for a change of the responses, on the cluster's thread that applies the log.
+    fn apply(&self, change: impl Future<Output = ()>) {
+        if let Some((_, runtime)) = self.answering.get() {
+            runtime.block_on(change);
         }
-        outdate();
     }
 
     /// Returns once everything has been purged, or a snapshot may have hidden such a purge, since the last call.
@@ -179,86 +151,43 @@ impl Observer for ClusterObserver {
 
     fn purging(&self, index: u64, scope: Purged, value: &str) {
         let what = purge_of(scope, value);
-        self.change_responses(index, &what, async |responses| responses.purge(&what).await);
+        self.apply(self.member.purge(index, &what));
         if what == Purge::All {
             self.emptied.notify_one();
         }
     }
 
     fn purging_softly(&self, index: u64, scope: Purged, value: &str) {
-        let what = purge_of(scope, value);
-        self.change_responses(index, &what, async |responses| {
-            if let Err(error) = responses.purge_softly(&what).await {
-                tracing::warn!(%error, "a soft purge cannot be recorded in the data folder, so its responses are removed");
-                responses.purge(&what).await;
-            }
-        });
+        self.apply(self.member.purge_softly(index, &purge_of(scope, value)));
     }
 
     fn keeps<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
-        Box::pin(async move {
-            // A member asks because the key is outdated. A relayed request is in flight only once its response is here, which must not be stored.
-            if let Some(origins) = self.origins.get() {
-                origins.note_purge(0, &Purge::Key(key.to_owned()));
-            }
-            // In this order: a response is stored before the question for it ends.
-            if self.origins.get().is_some_and(|origins| origins.is_asking_for(key)) {
-                return true;
-            }
-            self.responses.get().is_some_and(|(responses, _)| responses.may_hold(key))
-        })
+        Box::pin(async move { self.member.may_keep(key) })
     }
 
     fn answer<'a>(&'a self, question: &'a [u8]) -> BoxFuture<'a, Result<Bytes, String>> {
         Box::pin(async move {
-            if let Some(question) = question.strip_prefix(KEEP_QUESTION) {
-                let keeps = self.keeps.get().and_then(Weak::upgrade);
-                let (keeps, (_, runtime)) =
-                    keeps.zip(self.answering.get()).ok_or("it is starting")?;
-                let answer = runtime.spawn(keeps.answer(question.to_vec())).await;
-                return answer.map_err(|_| "it is being stopped")?;
-            }
-            if let Some(keys) = question.strip_prefix(REVOKE_QUESTION) {
-                let (proxy, (_, runtime)) =
-                    self.origins.get().zip(self.answering.get()).ok_or("it has no routes")?;
-                drop(runtime.spawn(proxy.clone().revoke(keys.to_vec())).await);
-                return Ok(Bytes::new());
-            }
-            if question == CERTIFICATE_QUESTION {
-                let leaf = self.certificate.as_ref().and_then(ServedCertificate::leaf);
-                return leaf.ok_or_else(|| "it has no TLS".to_owned());
-            }
-            if let Some(answer) =
-                self.origins.get().and_then(|own| own.answer_for_mirrors(question))
-            {
-                return Ok(answer.into());
-            }
-            if question == STRIPE_QUESTION {
-                return Ok(self.origins.get().ok_or("it has no routes")?.stripe_offer().into());
+            if let Some(reply) = self.calls.reply(question).await {
+                return reply.map_err(|error| error.0);
             }
             let question = serde_json::from_slice(question)
                 .map_err(|_| "it does not know the question; upgrade it")?;
             let (storage, runtime) = self.answering.get().ok_or("it is starting")?;
             // Dropping the set ends the work.
             let mut task = JoinSet::new();
-            task.spawn_on(answer(question, storage.clone(), self.origins.get().cloned()), runtime);
+            task.spawn_on(answer(question, storage.clone(), self.member.proxy()), runtime);
             task.join_next().await.and_then(Result::ok).ok_or("it is being stopped")?
         })
     }
 
     fn open_unlogged(&self, question: Vec<u8>) -> BoxFuture<'_, Option<Box<dyn ChunkSource>>> {
-        Box::pin(async move {
-            let opening = self.keeps.get()?.upgrade()?.open_bulk(question);
-            self.answering.get()?.1.spawn(opening).await.ok()?
-        })
+        Box::pin(async move { self.calls.open_pull(&question).await })
     }
 
     fn skipping(&self, index: u64) {
         let is_new = self.is_new.load(Ordering::Acquire);
         let why = if is_new { MissedPurges::OtherCache } else { MissedPurges::Snapshot };
-        self.change_responses(index, &Purge::All, async |responses| {
-            responses.skip_purges(why).await;
-        });
+        self.apply(self.member.skip_purges(index, why));
         self.emptied.notify_one();
     }
 

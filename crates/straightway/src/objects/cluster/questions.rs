@@ -3,14 +3,13 @@
 //! Questions and answers are JSON, so that members of different versions ignore new fields and refuse new questions.
 use std::time::Duration;
 
-use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use straightway_cluster::Cluster;
 use straightway_cluster::catalogue::Member;
-use straightway_cluster::{Cluster, ClusterError};
-use straightway_proxy::probe::CacheQuestion;
 
+use super::link::reason;
 use crate::objects::count::Covered;
 
 pub(crate) use crate::objects::page::MissingMember;
@@ -25,10 +24,6 @@ pub(crate) enum Question {
     List { prefix: String, after: Option<String>, until: Option<String>, limit: usize },
     /// The next of its responses that a purge covers.
     Count { covered: Covered, cursor: u64 },
-    /// What it has of models, images and packages. The answer comes in parts (`long_answers.rs`).
-    Inventory(CacheQuestion),
-    /// A further part of an answer.
-    Part { number: u64, offset: usize },
 }
 
 /// Asks all members at the same time, this one included. Returns within `patience`.
@@ -57,25 +52,9 @@ pub(crate) async fn ask<A: DeserializeOwned>(
     patience: Duration,
 ) -> Result<A, MissingMember> {
     let missing = |reason| MissingMember { id: member.id, name: member.name.clone(), reason };
-    let answer = call(cluster, member, question, patience).await?;
+    let question = serde_json::to_vec(question).map_err(|error| missing(error.to_string()))?;
+    let answer = cluster.ask(member.id, question.into(), patience).await;
+    let answer = answer.map_err(|error| missing(reason(error).0))?;
     serde_json::from_slice(&answer)
         .map_err(|error| missing(format!("its answer cannot be read: {error}")))
-}
-
-/// As [`ask`], for the bytes of the answer.
-pub(super) async fn call(
-    cluster: &Cluster,
-    member: &Member,
-    question: &Question,
-    patience: Duration,
-) -> Result<Bytes, MissingMember> {
-    let missing = |reason| MissingMember { id: member.id, name: member.name.clone(), reason };
-    let question = serde_json::to_vec(question).map_err(|error| missing(error.to_string()))?;
-    match cluster.ask(member.id, question.into(), patience).await {
-        Ok(answer) => Ok(answer),
-        Err(ClusterError::Refused { reason }) => Err(missing(reason)),
-        Err(ClusterError::Unreachable { .. }) => Err(missing("it cannot be reached".to_owned())),
-        Err(ClusterError::Timeout { .. }) => Err(missing("it did not answer in time".to_owned())),
-        Err(error) => Err(missing(error.to_string())),
-    }
 }

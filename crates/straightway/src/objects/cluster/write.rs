@@ -1,8 +1,7 @@
 //! Changes in a cluster. A majority of members commits them before they are answered.
 use std::sync::Arc;
 
-use straightway_cache::{Purge, Purged};
-use straightway_cluster::catalogue::{Condition as Agreed, Entry, Scope};
+use straightway_cluster::catalogue::{Condition as Agreed, Entry};
 use straightway_cluster::{
     ClusterError, Consistency, NewObject, ObjectInfo, PutOutcome, StoreError,
 };
@@ -84,19 +83,6 @@ impl Member {
         }
     }
 
-    /// Purges objects on all members.
-    pub(in crate::objects) async fn purge(&self, what: &Purge) -> Result<Purged, ObjectError> {
-        let (scope, value) = scope_of(what);
-        let objects = self.cluster.purge(scope, value).await.map_err(refused)?;
-        Ok(Purged { objects, complete: true })
-    }
-
-    /// Makes responses of origins stale on all members.
-    pub(in crate::objects) async fn purge_softly(&self, what: &Purge) -> Result<(), ObjectError> {
-        let (scope, value) = scope_of(what);
-        self.cluster.purge_softly(scope, value).await.map_err(refused)
-    }
-
     /// A condition, as the cluster checks it when the change takes effect. It is judged here by what the members agree on now.
     async fn agreed(&self, key: &str, condition: Condition<'_>) -> Result<Agreed, ObjectError> {
         if condition.is_any() {
@@ -150,15 +136,6 @@ const MOST_AHEAD_MS: u64 = 10_000;
 fn changed_ms(now_ms: u64, earlier_ms: Option<u64>) -> u64 {
     let next_ms = earlier_ms.map_or(0, |earlier| earlier.saturating_add(1000));
     next_ms.clamp(now_ms, now_ms.saturating_add(MOST_AHEAD_MS))
-}
-
-fn scope_of(what: &Purge) -> (Scope, &str) {
-    match what {
-        Purge::Key(key) => (Scope::Key, key),
-        Purge::Prefix(prefix) => (Scope::Prefix, prefix),
-        Purge::Tag(tag) => (Scope::Tag, tag),
-        _ => (Scope::All, ""),
-    }
 }
 
 fn refused(error: ClusterError) -> ObjectError {

@@ -1,5 +1,5 @@
 //! Storing, removing and purging in this node's cache.
-use straightway_cache::{CacheError, Expect, Object, Purge, Purged, StoreOptions};
+use straightway_cache::{CacheError, Expect, Object, StoreOptions};
 use straightway_proxy::TimedWriter;
 
 use super::read::Local;
@@ -55,16 +55,6 @@ impl Local {
             expect = Expect::Version(object.version());
         }
         if self.storage.remove_if(key, expect).await? { Ok(()) } else { Err(ObjectError::NotFound) }
-    }
-
-    /// Purges objects.
-    pub(in crate::objects) async fn purge(&self, what: Purge) -> Result<Purged, ObjectError> {
-        Ok(self.storage.purge(what).await?)
-    }
-
-    /// Makes responses of origins stale.
-    pub(in crate::objects) async fn purge_softly(&self, what: &Purge) -> Result<(), ObjectError> {
-        self.storage.responses().purge_softly(what).await.map_err(ObjectError::Unrecorded)
     }
 
     async fn judge(&self, key: &str, condition: Condition<'_>) -> Result<Judged, ObjectError> {

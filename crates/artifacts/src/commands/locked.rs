@@ -1,12 +1,11 @@
 //! Finds the stored files of the packages of a lock file, for an export.
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use http::StatusCode;
-use straightway_artifacts::inventory::Artifact;
-use straightway_artifacts::lock::{LockedPackage, OfferedFile};
 use straightway_mirrors::record::ArtifactRecord;
 
-use crate::http::problem::Problem;
+use crate::inventory::Artifact;
+use crate::keep::messages::KeepError;
+use crate::lock::{LockedPackage, OfferedFile};
 
 /// Most packages that a message names.
 const MAX_NAMED: usize = 10;
@@ -54,22 +53,22 @@ pub(super) fn select<'a>(
     (narrowed.collect(), lacking)
 }
 
-pub(super) fn refusal(lacking: &[(&LockedPackage, String)]) -> Problem {
+pub(super) fn refusal(lacking: &[(&LockedPackage, String)]) -> KeepError {
     let named = lacking.iter().take(MAX_NAMED).map(|(own, why)| format!("{} {why}", own.name));
     let detail = format!(
         "the node lacks {} of the lock's packages: {}. Run warm with the same --file, --platform and --python, or export the others with --partial",
         lacking.len(),
         named.collect::<Vec<_>>().join(", "),
     );
-    Problem::new(StatusCode::CONFLICT, detail)
+    KeepError::Conflict(detail)
 }
 
 /// Compares the hashes again, because the files for which a service states no such digest are only hashed for their records.
-pub(crate) fn verify(
+pub(super) fn verify(
     packages: &[LockedPackage],
     left_out: &[String],
     records: &[ArtifactRecord],
-) -> Result<(), Problem> {
+) -> Result<(), KeepError> {
     let mut by_name = HashMap::<_, Vec<_>>::new();
     for record in records {
         by_name.entry((record.kind.rules().name(), &record.repository)).or_default().push(record);
@@ -85,7 +84,7 @@ pub(crate) fn verify(
             files.map(|own| (&*own.name, Some(&own.digest))).collect();
         package
             .choose(&files)
-            .map_err(|why| Problem::new(StatusCode::CONFLICT, format!("{} {why}", package.name)))?;
+            .map_err(|why| KeepError::Conflict(format!("{} {why}", package.name)))?;
     }
     Ok(())
 }

@@ -1,85 +1,102 @@
 //! Chooses the stored artifacts that an export takes.
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
-use http::StatusCode;
 use serde::{Deserialize, Serialize};
-use straightway_artifacts::inventory::Artifact;
-use straightway_artifacts::lock::LockedPackage;
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::bundle::EarlierFile;
 use straightway_mirrors::record::RecordKind;
+use straightway_proxy::Proxy;
+use straightway_proxy::transfer::BundleOperator;
 
 use super::locked;
-use super::lookup::{find, nothing_matches, required_name};
-use super::row::cause_of;
-use crate::http::problem::Problem;
-use crate::objects::MissingMember;
-use crate::state::NodeState;
+use super::names::no_match_text;
+use crate::bundle::{self, BundleExport};
+use crate::inventory::{Artifact, MissingMember};
+use crate::keep::messages::KeepError;
+use crate::lock::LockedPackage;
+use crate::service::Artifacts;
 
-/// In the answer of `/api/export`: the number of artifacts in the bundle.
-pub(crate) const EXPORTED: &str = "straightway-artifacts";
-/// Likewise, the number of those that a partial export has left out.
-pub(crate) const LEFT_OUT: &str = "straightway-left-out";
-/// One line for each of the first of them, with its percent-encoded name.
-pub(crate) const LEFT_OUT_NAME: &str = "straightway-left-out-name";
-/// Likewise, the number of members without whose answers a partial export was made.
-pub(crate) const MISSING_MEMBERS: &str = "straightway-missing-members";
 /// Most files of an export, as in a bundle.
 const MAX_FILES: usize = 200_000;
 
 /// The body of `POST /api/export`.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct ExportRequest {
+pub struct ExportRequest {
     /// Whole names, or their beginnings.
-    pub(crate) names: Vec<String>,
+    pub names: Vec<String>,
     /// The packages of lock files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) locked: Vec<LockedPackage>,
+    pub locked: Vec<LockedPackage>,
     /// Whether incomplete artifacts are exported as far as they are stored, and whether members may be missing.
     #[serde(default)]
-    pub(crate) partial: bool,
+    pub partial: bool,
     /// The host by which clients reach the node, for routes that have one.
     #[serde(default)]
-    pub(crate) host: Option<String>,
+    pub host: Option<String>,
     /// The files that the other site has already. It is not sent if empty, because earlier nodes refuse the field.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(crate) since: BTreeSet<EarlierFile>,
+    pub since: BTreeSet<EarlierFile>,
+}
+
+/// An export whose bundle is yet to be written.
+#[derive(Debug)]
+pub struct PreparedExport {
+    /// The bundle.
+    pub bundle: BundleExport,
+    /// The names of the artifacts and signatures of which too little is stored.
+    pub left_out: Vec<String>,
+    /// The ids of the members that have not answered.
+    pub missing_members: BTreeSet<u64>,
 }
 
 /// What an export takes, and what it goes without.
 #[derive(Default)]
-pub(crate) struct ExportChoice {
-    pub(crate) sources: Vec<Artifact>,
-    /// The names of the artifacts and signatures of which too little is stored.
-    pub(crate) left_out: Vec<String>,
-    /// The ids of the members that have not answered.
-    pub(crate) missing_members: BTreeSet<u64>,
+struct ExportChoice {
+    sources: Vec<Artifact>,
+    left_out: Vec<String>,
+    missing_members: BTreeSet<u64>,
+}
+
+impl Artifacts {
+    /// Chooses the artifacts of a request, and describes their files. It changes nothing, and asks no origin.
+    ///
+    /// # Errors
+    /// A name matches nothing, or the export would be incomplete without being `partial`.
+    pub async fn export(
+        &self,
+        proxy: &Arc<Proxy>,
+        operator: &BundleOperator,
+        request: ExportRequest,
+    ) -> Result<PreparedExport, KeepError> {
+        let ExportChoice { sources, left_out, missing_members } = choose(self, &request).await?;
+        let bundle = bundle::prepare(proxy, operator, sources, request.since).await?;
+        locked::verify(&request.locked, &left_out, bundle.records())?;
+        Ok(PreparedExport { bundle, left_out, missing_members })
+    }
 }
 
 /// The artifacts of a request.
-pub(crate) async fn choose(
-    node: &NodeState,
-    request: &ExportRequest,
-) -> Result<ExportChoice, Problem> {
+async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<ExportChoice, KeepError> {
     if request.names.is_empty() && request.locked.is_empty() {
-        return Err(Problem::new(StatusCode::BAD_REQUEST, "names is empty; give at least one"));
+        return Err(KeepError::Invalid("names is empty; give at least one".to_owned()));
     }
     let (mut choice, mut files, mut first_refusal) = (ExportChoice::default(), 0, None);
     for typed in &request.names {
-        let name = required_name(node, typed, true)?;
+        let name = artifacts.required_name(typed, true)?;
         let kind = RecordKind::of(name.kind.about().name).ok_or_else(|| {
             let detail = "only huggingface:, docker:, ollama:, pypi: and npm: can be exported";
-            Problem::new(StatusCode::BAD_REQUEST, detail)
+            KeepError::Invalid(detail.to_owned())
         })?;
-        let (found, missing) = selected(node, typed, &name).await?;
+        let (found, missing) = selected(artifacts, typed, &name).await?;
         let has_nothing = !found.iter().any(can_travel);
         // Whole versions may lie on such a member, so what is found can look complete.
         if let Some(member) = missing.first().filter(|_| has_nothing || !request.partial) {
             return Err(unanswered(member, has_nothing));
         }
         if found.is_empty() {
-            return Err(nothing_matches(&name));
+            return Err(KeepError::NotFound(no_match_text(&name)));
         }
         choice.missing_members.extend(missing.iter().map(|member| member.id));
         let incomplete = found.iter().find(|artifact| !artifact.is_complete());
@@ -103,24 +120,24 @@ pub(crate) async fn choose(
         }
         if files > MAX_FILES {
             let detail = "a bundle has at most 200,000 files; export fewer artifacts at a time";
-            return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
+            return Err(KeepError::Invalid(detail.to_owned()));
         }
     }
-    choose_locked(node, request, &mut choice).await?;
+    choose_locked(artifacts, request, &mut choice).await?;
     first_refusal.filter(|_| choice.sources.is_empty()).map_or(Ok(choice), Err)
 }
 
 /// Looks at the keys once for each kind, because a lock may have thousands of packages.
 async fn choose_locked(
-    node: &NodeState,
+    artifacts: &Artifacts,
     request: &ExportRequest,
     choice: &mut ExportChoice,
-) -> Result<(), Problem> {
+) -> Result<(), KeepError> {
     let mut stored = Vec::new();
     for kind in ["pypi", "npm"] {
         if request.locked.iter().any(|own| own.name.kind.about().name == kind) {
             let (found, missing) =
-                find(node, &required_name(node, &format!("{kind}:"), true)?).await?;
+                artifacts.find(&artifacts.required_name(&format!("{kind}:"), true)?).await?;
             if let Some(member) = missing.first().filter(|_| !request.partial) {
                 return Err(unanswered(member, false));
             }
@@ -143,29 +160,29 @@ async fn choose_locked(
 
 /// A text is only read as a beginning if no repository has that name, so `org/model` does not bring `org/model-large` along.
 async fn selected(
-    node: &NodeState,
+    artifacts: &Artifacts,
     typed: &str,
     beginning: &ArtifactName,
-) -> Result<(Vec<Artifact>, Vec<MissingMember>), Problem> {
+) -> Result<(Vec<Artifact>, Vec<MissingMember>), KeepError> {
     let whole = typed.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
     let (mut found, mut missing) = match &whole {
-        Some(name) => find(node, name).await?,
+        Some(name) => artifacts.find(name).await?,
         None => Default::default(),
     };
     if beginning.version.is_none() && found.iter().any(Artifact::is_default) {
         found.retain(Artifact::is_default);
     }
     if found.is_empty() && beginning.is_beginning {
-        let (others, also_missing) = find(node, beginning).await?;
+        let (others, also_missing) = artifacts.find(beginning).await?;
         found = others;
         missing.extend(also_missing);
     }
     Ok((found, missing))
 }
 
-fn unanswered(MissingMember { id, name, reason }: &MissingMember, has_nothing: bool) -> Problem {
+fn unanswered(MissingMember { id, name, reason }: &MissingMember, has_nothing: bool) -> KeepError {
     let or = if has_nothing { "" } else { ", or export what the others have with --partial" };
-    Problem::busy(format!(
+    KeepError::MemberAway(format!(
         "member {id} ({name}) does not answer, and may have a part of the export: {reason}; try again when it is back{or}"
     ))
 }
@@ -177,10 +194,10 @@ fn can_travel(artifact: &Artifact) -> bool {
     artifact.is_complete() || has_file && (artifact.is_listed || is_package)
 }
 
-fn refusal(artifact: &Artifact, kind: RecordKind) -> Problem {
+fn refusal(artifact: &Artifact, kind: RecordKind) -> KeepError {
     let missing = artifact.files.iter().find_map(|file| Some((&file.name, file.fault()?)));
     let lacks = match (missing.filter(|_| artifact.is_listed), kind) {
-        (Some((name, why)), _) => format!("{name}, which {}", cause_of(why)),
+        (Some((name, why)), _) => format!("{name}, which {}", why.cause()),
         (None, RecordKind::HuggingFace) => "the list of its files".to_owned(),
         (None, RecordKind::Docker) => "a manifest".to_owned(),
         (None, _) => "its index page".to_owned(),
@@ -189,5 +206,5 @@ fn refusal(artifact: &Artifact, kind: RecordKind) -> Problem {
     let name = artifact.versioned_name();
     let fetch =
         if artifact.route.settings.offline || artifact.is_own_model() { "import" } else { "warm" };
-    Problem::new(StatusCode::CONFLICT, format!("{name} lacks {lacks}; {fetch} it{or}"))
+    KeepError::Conflict(format!("{name} lacks {lacks}; {fetch} it{or}"))
 }

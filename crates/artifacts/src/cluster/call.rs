@@ -1,0 +1,204 @@
+//! [`MemberCall`] and [`MemberAnswer`]: all that one member asks of another about artifacts and responses.
+//!
+//! Both travel as JSON, so a member ignores fields that it does not know, and refuses such calls. Members of the previous release must
+//! understand every call that the cluster needs during an upgrade, so names and fields do not change.
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use straightway_proxy::ProxyCall;
+use straightway_proxy::keep::{KeySecret, Replica, ReplicaObject, ReplicaStream, StemContent};
+use straightway_proxy::probe::{CacheAnswer, CacheQuestion};
+
+/// A call of another member. Each is answered by the [`MemberAnswer`] of the same name.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MemberCall {
+    /// Has the member bring its keeps up to date with the log.
+    Follow {
+        /// The keeps that must be wholly in force afterwards.
+        names: Vec<String>,
+    },
+    /// Has it wait for the responses that are being stored.
+    Stores,
+    /// Asks what it has under some stems.
+    Content {
+        /// The stems, in the order of the answer.
+        stems: Vec<String>,
+    },
+    /// Asks for the kept files that it owns and lacks.
+    Losses,
+    /// Asks for the next of its kept keys that have a tag.
+    Tagged {
+        /// The tag.
+        tag: String,
+        /// 0, or the cursor of the last answer.
+        cursor: u64,
+    },
+    /// Gives it the caller's secrets of keys, and asks how much it may keep.
+    Offer(Vec<KeySecret>),
+    /// Has it make a pass over its replicas, and waits a while for the report.
+    Pass {
+        /// Identifies the pass, so that a repeated call begins no other one.
+        number: u64,
+        /// The keeps to cover. `None`: all.
+        names: Option<Vec<String>>,
+        /// A member that is to get no replicas, because it is being removed.
+        leaving: Option<u64>,
+    },
+    /// Has it write all that it holds to the medium.
+    Flush,
+    /// Asks for the keeps that lack replicas.
+    Shortages,
+    /// Asks for its replicas under some stems.
+    Holdings(Vec<String>),
+    /// Asks for the bytes of one object of a replica.
+    Object(ReplicaObject),
+    /// Asks what it has of models, images and packages.
+    Inventory(CacheQuestion),
+    /// A call from one proxy to the other.
+    Proxy(ProxyCall),
+}
+
+/// The answer to the [`MemberCall`] of the same name.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MemberAnswer {
+    /// The member has followed the log as far as it could.
+    Follow {
+        /// Why its cache cannot keep one of the named keeps.
+        refusal: Option<String>,
+    },
+    /// The responses are stored, or the member has waited long enough.
+    Stores,
+    /// What it has under each stem.
+    Content(Vec<StemContent>),
+    /// What its keeps lack.
+    Losses(Vec<KeepLoss>),
+    /// Some of its kept keys with the tag.
+    Tagged {
+        /// The keys.
+        keys: Vec<String>,
+        /// Where further keys begin. `None`: there are no more.
+        cursor: Option<u64>,
+    },
+    /// Its room and its secrets.
+    Offer(MemberOffer),
+    /// The report of the pass. `None`: the pass goes on.
+    Pass(Option<PassReport>),
+    /// Whether all that it holds is on the medium.
+    Flush(bool),
+    /// The shortages by the names of their keeps.
+    Shortages(BTreeMap<String, ReplicaShortage>),
+    /// What it holds under each stem.
+    Holdings(Vec<StemHolding>),
+    /// The object, whose bytes are not JSON.
+    #[serde(skip)]
+    Object(ReplicaObjectStream),
+    /// Its part of the inventory.
+    Inventory(CacheAnswer),
+    /// The answer of its proxy.
+    Proxy(Value),
+}
+
+/// The header of an object of a replica, and its bytes while they arrive.
+pub struct ReplicaObjectStream(pub ReplicaStream);
+
+impl fmt::Debug for ReplicaObjectStream {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.0.fmt(f)
+    }
+}
+
+/// What a voter offers for the replicas of kept files.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct MemberOffer {
+    /// `None`: it has no routes yet.
+    pub(crate) capacity: Option<KeepCapacity>,
+    pub(crate) copies: usize,
+    pub(crate) secrets: Vec<KeySecret>,
+}
+
+/// How much a member may keep.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeepCapacity {
+    pub(crate) bytes: u64,
+    pub(crate) region_size: u64,
+}
+
+/// What one member holds under one stem.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct StemHolding {
+    /// For each extent, whether the member's own placement gives it that one. Read before `replicas`.
+    pub(crate) duties: Vec<bool>,
+    /// Whether its cache protects them.
+    pub(crate) is_kept: bool,
+    pub(crate) replicas: Vec<Replica>,
+}
+
+/// What a pass has found.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+pub struct PassReport {
+    /// Whether it has fetched or given up anything.
+    pub(crate) has_changed: bool,
+    /// Whether a later one may achieve more.
+    pub(crate) is_unsettled: bool,
+    /// Whether it has left stems uncounted, or could not make its replicas durable.
+    pub(crate) has_failed: bool,
+    /// The stems that would lose a part with the member that is leaving.
+    pub(crate) at_stake: u64,
+}
+
+impl PassReport {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.has_changed |= other.has_changed;
+        self.is_unsettled |= other.is_unsettled;
+        self.has_failed |= other.has_failed;
+        self.at_stake += other.at_stake;
+    }
+}
+
+/// The replicas of the worst-off file of a keep. The worst shortage is the least.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ReplicaShortage {
+    /// Those on voters that answer.
+    pub replicas: usize,
+    /// `--copies`, or the number of voters if that is less.
+    pub wanted: usize,
+    /// Whether the voters are too full for that many.
+    pub lacks_room: bool,
+    /// Whether less than a majority is there, although voters that answer have room for more.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_majority: bool,
+}
+
+impl fmt::Display for ReplicaShortage {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} of {} replicas", self.replicas, self.wanted)
+    }
+}
+
+impl ReplicaShortage {
+    /// Why there are no more, and what to do.
+    pub fn advice(&self) -> &'static str {
+        if self.lacks_room {
+            "the voters have no room for more; raise --size, add voters, or release keeps"
+        } else {
+            "a voter is away or is still copying; see straightway cluster status"
+        }
+    }
+}
+
+/// What a keep lacks.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct KeepLoss {
+    /// That of the keep.
+    pub name: String,
+    /// The number of missing files.
+    pub files: u64,
+    /// Those of the missing files.
+    pub bytes: u64,
+    /// Whether no route leads to some of its files. They count in `files`, although they may be stored.
+    pub is_unrouted: bool,
+}

@@ -1,0 +1,108 @@
+//! [`ProxyView`]: the cluster as the proxy sees it.
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use serde_json::Value;
+use straightway_cache::Purge;
+use straightway_cluster::ClusterError;
+use straightway_proxy::{Membership, PeerMember, ProxyCall, PurgeScope, ResponseStore, redacted};
+
+use super::call::{MemberAnswer, MemberCall};
+use super::link::{ClusterLink, KeeperChoice};
+
+/// How often a request looks whether the responses are still in doubt.
+const DOUBT_CHECK: Duration = Duration::from_millis(20);
+
+/// The link of a member, for its proxy. While its responses are in doubt, the member counts as one that may have missed a purge.
+#[derive(Debug)]
+pub(crate) struct ProxyView {
+    pub(crate) cluster: Arc<dyn ClusterLink>,
+    pub(crate) responses: ResponseStore,
+}
+
+impl Membership for ProxyView {
+    fn applied(&self) -> u64 {
+        self.cluster.applied()
+    }
+
+    fn may_serve(&self) -> bool {
+        self.cluster.may_serve() && self.responses.doubt().is_none()
+    }
+
+    fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool> {
+        let sorted_out = async {
+            while self.responses.doubt().is_some() {
+                tokio::time::sleep(DOUBT_CHECK).await;
+            }
+        };
+        let sorted_out = tokio::time::timeout(timeout, sorted_out);
+        Box::pin(async move { self.cluster.ready(timeout).await && sorted_out.await.is_ok() })
+    }
+
+    fn keeper(&self, key: &str) -> Option<PeerMember> {
+        let keeper = self.cluster.keeper(key, KeeperChoice::AnyMember);
+        let keeper_id = keeper.as_ref().map_or(self.cluster.id(), |member| member.id);
+        if !self.is_lasting(keeper_id) && self.responses.is_kept_anywhere(key) {
+            return self.cluster.keeper(key, KeeperChoice::LastingFirst);
+        }
+        keeper
+    }
+
+    fn is_lasting(&self, member: u64) -> bool {
+        self.cluster.is_lasting(member)
+    }
+
+    fn lacks_member(&self) -> bool {
+        self.cluster.members().into_iter().any(|member| !self.cluster.answers(member))
+    }
+
+    fn others(&self) -> Vec<PeerMember> {
+        let mut others = self.cluster.members();
+        others.retain(|member| *member != self.cluster.id() && self.cluster.answers(*member));
+        others.into_iter().filter_map(|member| self.cluster.member(member)).collect()
+    }
+
+    fn ranking(&self, key: &str) -> Vec<PeerMember> {
+        self.cluster.ranking(key)
+    }
+
+    fn ask(&self, member: u64, call: ProxyCall, timeout: Duration) -> BoxFuture<'_, Option<Value>> {
+        Box::pin(async move {
+            match self.cluster.call(member, MemberCall::Proxy(call), timeout).await {
+                Ok(MemberAnswer::Proxy(answer)) => Some(answer),
+                _ => None,
+            }
+        })
+    }
+
+    fn proof_for(&self, member: u64) -> Option<String> {
+        self.cluster.proof_for(member)
+    }
+
+    fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
+        self.cluster.others_may_keep(key)
+    }
+
+    fn purge<'a>(&'a self, scope: PurgeScope, key: &'a str) -> BoxFuture<'a, bool> {
+        let what = match scope {
+            PurgeScope::Key => Purge::Key(key.to_owned()),
+            PurgeScope::Prefix => Purge::Prefix(key.to_owned()),
+        };
+        Box::pin(async move {
+            match self.cluster.purge(&what).await {
+                Ok(_) | Err(ClusterError::Stopped { .. }) => true,
+                Err(error) => {
+                    let key = &*redacted(key);
+                    tracing::debug!(key, %error, "an outdated response was not removed");
+                    false
+                }
+            }
+        })
+    }
+
+    fn purge_softly<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, bool> {
+        let what = Purge::Prefix(prefix.to_owned());
+        Box::pin(async move { self.cluster.purge_softly(&what).await.is_ok() })
+    }
+}

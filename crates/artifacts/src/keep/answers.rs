@@ -1,0 +1,70 @@
+//! Answers the calls of other members.
+use std::sync::Arc;
+
+use straightway_proxy::Proxy;
+
+use super::messages::KeepError;
+use super::replicas::Replicator;
+use super::service::Keeps;
+use crate::cluster::{CallError, MemberAnswer, MemberCall, ReplicaObjectStream};
+
+impl Keeps {
+    /// Carries out a call. The future must not be dropped, because a change of the table has to go on with that of the cache.
+    pub(crate) async fn answer(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
+        let members = &self.members;
+        let failed = |error: KeepError| CallError(error.to_string());
+        Ok(match call {
+            MemberCall::Follow { names } => {
+                MemberAnswer::Follow { refusal: members.follow(&names).await }
+            }
+            MemberCall::Stores => {
+                members.wait_for_local_stores().await;
+                MemberAnswer::Stores
+            }
+            MemberCall::Content { stems } => {
+                MemberAnswer::Content(members.local_contents(&stems).await)
+            }
+            MemberCall::Losses => {
+                MemberAnswer::Losses(members.losses.own.borrow().clone().unwrap_or_default())
+            }
+            MemberCall::Tagged { tag, cursor } => {
+                members.local_tagged(&tag, cursor).await.map_err(failed)?
+            }
+            MemberCall::Offer(secrets) => {
+                self.storage().responses.add_secrets(secrets).await;
+                MemberAnswer::Offer(self.replicator()?.offer())
+            }
+            MemberCall::Pass { number, names, leaving } => {
+                let report = self.replicator()?.poll(number, names, leaving).await;
+                MemberAnswer::Pass(report.map_err(failed)?)
+            }
+            MemberCall::Flush => MemberAnswer::Flush(self.storage().responses.flush().await),
+            MemberCall::Shortages => {
+                MemberAnswer::Shortages(Arc::unwrap_or_clone(self.replicator()?.shortages()))
+            }
+            MemberCall::Holdings(stems) => {
+                let holdings = self.replicator()?.holdings_for_member(&stems).await;
+                MemberAnswer::Holdings(holdings.ok_or("it cannot tell what it holds now")?)
+            }
+            MemberCall::Object(wanted) => {
+                let object = self.replicator()?.object_for_member(&wanted).await;
+                MemberAnswer::Object(ReplicaObjectStream(object.ok_or("it lacks the object")?))
+            }
+            MemberCall::Inventory(question) => {
+                let cache = self.proxy().ok_or("it has no mirrors")?.local_cache();
+                let answer = tokio::task::spawn_blocking(move || cache.answer(&question)).await;
+                let answer = answer.map_err(|_| "it is being stopped")?;
+                MemberAnswer::Inventory(answer.map_err(|error| CallError(error.to_string()))?)
+            }
+            MemberCall::Proxy(call) => {
+                let proxy: &Proxy = self.proxy().ok_or("it has no routes")?;
+                let answer = proxy.answer_member(call).await;
+                MemberAnswer::Proxy(answer.ok_or("it cannot read the call; upgrade it")?)
+            }
+        })
+    }
+
+    fn replicator(&self) -> Result<&Arc<Replicator>, CallError> {
+        self.replicas.as_ref().ok_or_else(|| "it is in no cluster".into())
+    }
+}

@@ -1,0 +1,108 @@
+//! [`LocalMember`]: the end of a [`ClusterLink`](crate::cluster::ClusterLink) at which the cluster reaches this node.
+use std::sync::{Arc, OnceLock, Weak};
+
+use straightway_cache::Purge;
+use straightway_proxy::{MissedPurges, Proxy, ProxyCall, ResponseStore};
+
+use super::Artifacts;
+use crate::cluster::{CallError, MemberAnswer, MemberCall};
+
+/// Applies the purges of the log to this member's responses, and answers the calls of the others.
+///
+/// A member follows the log before its artifacts are open, because they need the log to open. So its parts are set one by one, each once.
+#[derive(Debug, Default)]
+pub struct LocalMember {
+    responses: OnceLock<ResponseStore>,
+    artifacts: OnceLock<Weak<Artifacts>>,
+}
+
+impl LocalMember {
+    /// Has the purges of the log reach these responses from now on.
+    pub fn use_responses(&self, responses: &ResponseStore) {
+        self.responses.get_or_init(|| responses.clone());
+    }
+
+    /// Answers calls from now on.
+    pub fn use_artifacts(&self, artifacts: &Arc<Artifacts>) {
+        self.artifacts.get_or_init(|| Arc::downgrade(artifacts));
+    }
+
+    /// `None`: the node is starting, or has no routes.
+    pub fn proxy(&self) -> Option<Arc<Proxy>> {
+        self.artifacts()?.keeps.proxy().cloned()
+    }
+
+    /// Applies the purge at an index of the log. The member may report that index as applied afterwards.
+    pub async fn purge(&self, index: u64, what: &Purge) {
+        self.change_responses(index, what, async |responses| responses.purge(what).await).await;
+    }
+
+    /// As [`Self::purge`], for a soft one.
+    pub async fn purge_softly(&self, index: u64, what: &Purge) {
+        let change = async |responses: &ResponseStore| {
+            if let Err(error) = responses.purge_softly(what).await {
+                tracing::warn!(%error, "a soft purge cannot be recorded in the data folder, so its responses are removed");
+                responses.purge(what).await;
+            }
+        };
+        self.change_responses(index, what, change).await;
+    }
+
+    /// Makes up for the purges up to an index, before the member installs a snapshot in their place.
+    pub async fn skip_purges(&self, index: u64, why: MissedPurges) {
+        let change = async |responses: &ResponseStore| responses.skip_purges(why).await;
+        self.change_responses(index, &Purge::All, change).await;
+    }
+
+    /// Whether this member may have a response with a key that another one has found outdated.
+    pub fn may_keep(&self, key: &str) -> bool {
+        if let Some(proxy) = self.proxy() {
+            // A relayed request is in flight only once its response is here, which must not be stored.
+            proxy.note_purge(0, &Purge::Key(key.to_owned()));
+            // Before the store is asked, because a response is stored before the request for it ends.
+            if proxy.is_asking_for(key) {
+                return true;
+            }
+        }
+        self.responses.get().is_some_and(|responses| responses.may_hold(key))
+    }
+
+    /// Answers a member, which may be this one. It may be called on any runtime, and the work goes on if the future is dropped.
+    ///
+    /// # Errors
+    /// The reason for the caller, such as that this node is starting.
+    pub async fn answer(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
+        let artifacts = self.artifacts().ok_or("it is starting")?;
+        let keeps = artifacts.keeps.clone();
+        // Clients wait for these, and they only read memory. So they do not queue behind the work on keeps.
+        let is_instant = matches!(
+            call,
+            MemberCall::Proxy(ProxyCall::Stripes | ProxyCall::Index(_) | ProxyCall::XetLedger(_))
+        );
+        let answering = async move { keeps.answer(call).await };
+        if is_instant {
+            return answering.await;
+        }
+        artifacts.runtime.spawn(answering).await.map_err(|_| "it is being stopped")?
+    }
+
+    fn artifacts(&self) -> Option<Arc<Artifacts>> {
+        self.artifacts.get()?.upgrade()
+    }
+
+    /// Applies a purge to the stored responses with `change`, and to those in flight.
+    async fn change_responses(
+        &self,
+        index: u64,
+        what: &Purge,
+        change: impl AsyncFnOnce(&ResponseStore),
+    ) {
+        let outdate = || self.proxy().inspect(|proxy| proxy.note_purge(index, what));
+        outdate();
+        if let Some(responses) = self.responses.get() {
+            change(responses).await;
+        }
+        // A request to the origin may have started from a response that was found in between.
+        outdate();
+    }
+}

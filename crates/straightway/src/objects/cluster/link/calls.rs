@@ -1,0 +1,335 @@
+//! The encoding of [`MemberCall`] and [`MemberAnswer`].
+//!
+//! A call is [`CALL_PREFIX`] and its JSON, and the answer is JSON in [parts](super::parts). The lists and bytes of replicas take the lane
+//! for the copies of objects instead, so that they delay no other call. There, a call is its JSON alone. The answer is a line of JSON,
+//! which the bytes of an object may follow.
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, stream};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use straightway_artifacts::LocalMember;
+use straightway_artifacts::cluster::{CallError, MemberAnswer, MemberCall, ReplicaObjectStream};
+use straightway_cluster::transfer::ChunkSource;
+use straightway_cluster::{Cluster, ClusterError, StoreError};
+use straightway_proxy::ProxyCall;
+
+use super::parts::{self, HeldAnswers};
+use super::previous;
+use crate::certificate::ServedCertificate;
+
+/// How a call begins. The previous release refuses it with [`previous::UNKNOWN_QUESTION`].
+const CALL_PREFIX: &[u8] = b"call ";
+/// Longest line on the lane for copies.
+const MAX_LINE_BYTES: usize = 256 << 20;
+
+/// Calls a member of this release or of the previous one.
+pub(super) async fn call(
+    cluster: &Cluster,
+    member: u64,
+    call: MemberCall,
+    timeout: Duration,
+) -> Result<MemberAnswer, CallError> {
+    if matches!(call, MemberCall::Holdings(_) | MemberCall::Object(_)) {
+        return pull(cluster, member, &call).await;
+    }
+    let send = |message| async move { cluster.ask(member, message, timeout).await.map_err(reason) };
+    exchange(&call, send).await
+}
+
+/// `send` gives one message to the member, and returns its reply.
+async fn exchange<F>(
+    call: &MemberCall,
+    send: impl Fn(Bytes) -> F,
+) -> Result<MemberAnswer, CallError>
+where
+    F: Future<Output = Result<Bytes, CallError>>,
+{
+    match send([CALL_PREFIX, &encode(call)?].concat().into()).await {
+        Ok(first) => decode(&parts::collect(first, send).await?),
+        Err(CallError(reason)) if reason.contains(previous::UNKNOWN_QUESTION) => {
+            previous::exchange(call, send).await
+        }
+        Err(error) => Err(error),
+    }
+}
+
+async fn pull(
+    cluster: &Cluster,
+    member: u64,
+    call: &MemberCall,
+) -> Result<MemberAnswer, CallError> {
+    if !cluster.answers(member) {
+        return Err("it cannot be reached".into());
+    }
+    let mut pull = cluster.pull_unlogged(member, encode(call)?).await.map_err(reason)?;
+    // The line ends with a chunk.
+    let mut line = Vec::new();
+    while !line.ends_with(b"\n") && line.len() < MAX_LINE_BYTES {
+        let chunk = pull.next_chunk().await.map_err(reason)?;
+        line.extend_from_slice(&chunk.ok_or("its answer is cut off")?);
+    }
+    let rest =
+        stream::unfold(pull, |mut pull| async { Some((pull.next_chunk().await.ok()??, pull)) });
+    if matches!(call, MemberCall::Object(_)) {
+        return Ok(MemberAnswer::Object(ReplicaObjectStream((decode(&line)?, rest.boxed()))));
+    }
+    // A transfer that is dropped before its end counts as failed.
+    rest.count().await;
+    decode(&line).map(MemberAnswer::Holdings)
+}
+
+/// Decodes the calls of other members, and encodes the answers of this one.
+#[derive(Debug)]
+pub(in crate::objects::cluster) struct CallServer {
+    member: Arc<LocalMember>,
+    certificate: Option<ServedCertificate>,
+    long_answers: HeldAnswers,
+}
+
+impl CallServer {
+    pub(in crate::objects::cluster) fn new(
+        member: Arc<LocalMember>,
+        certificate: Option<ServedCertificate>,
+    ) -> Self {
+        Self { member, certificate, long_answers: HeldAnswers::default() }
+    }
+
+    /// The reply to a message of [`Cluster::ask`]. `None`: the message is no call.
+    pub(in crate::objects::cluster) async fn reply(
+        &self,
+        message: &[u8],
+    ) -> Option<Result<Bytes, CallError>> {
+        reply(message, &self.long_answers, |call| self.answer(call)).await
+    }
+
+    /// The reply to a message of [`Cluster::pull_unlogged`].
+    pub(in crate::objects::cluster) async fn open_pull(
+        &self,
+        message: &[u8],
+    ) -> Option<Box<dyn ChunkSource>> {
+        let (line, bytes) = match self.member.answer(decode(message).ok()?).await.ok()? {
+            MemberAnswer::Holdings(holdings) => (encode(&holdings), stream::empty().boxed()),
+            MemberAnswer::Object(ReplicaObjectStream((header, bytes))) => (encode(&header), bytes),
+            _ => return None,
+        };
+        let line = Bytes::from([line.ok()?, b"\n".to_vec()].concat());
+        Some(Box::new(UnhashedChunks(stream::iter([line]).chain(bytes).boxed())))
+    }
+
+    async fn answer(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
+        if matches!(call, MemberCall::Proxy(ProxyCall::Certificate)) {
+            let leaf = self.certificate.as_ref().and_then(ServedCertificate::leaf);
+            return Ok(MemberAnswer::Proxy(leaf.ok_or("it has no TLS")?.to_vec().into()));
+        }
+        self.member.answer(call).await
+    }
+}
+
+async fn reply<F>(
+    message: &[u8],
+    long_answers: &HeldAnswers,
+    answer: impl FnOnce(MemberCall) -> F,
+) -> Option<Result<Bytes, CallError>>
+where
+    F: Future<Output = Result<MemberAnswer, CallError>>,
+{
+    if let Some(call) = message.strip_prefix(CALL_PREFIX) {
+        let Ok(call) = serde_json::from_slice(call) else {
+            return Some(Err("it does not know the call; upgrade it".into()));
+        };
+        let answer = answer(call).await.and_then(|answer| encode(&answer));
+        return Some(answer.and_then(|answer| long_answers.first_part(answer.into())));
+    }
+    if let Ok(request) = serde_json::from_slice(message) {
+        return Some(long_answers.later_part(&request));
+    }
+    let call = match previous::decode_call(message)? {
+        Ok(call) => call,
+        Err(error) => return Some(Err(error)),
+    };
+    let is_certificate = matches!(call, MemberCall::Proxy(ProxyCall::Certificate));
+    let answer = answer(call).await;
+    Some(answer.and_then(|answer| previous::encode_answer(answer, is_certificate, long_answers)))
+}
+
+/// Each chunk has a checksum on the wire, as it has on the disks.
+struct UnhashedChunks(BoxStream<'static, Bytes>);
+
+impl ChunkSource for UnhashedChunks {
+    fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, StoreError>> {
+        Box::pin(async { Ok(self.0.next().await) })
+    }
+
+    fn knows_digest(&self) -> bool {
+        true
+    }
+}
+
+fn encode(value: &impl Serialize) -> Result<Vec<u8>, CallError> {
+    serde_json::to_vec(value).map_err(|error| CallError(error.to_string()))
+}
+
+fn decode<T: DeserializeOwned>(json: &[u8]) -> Result<T, CallError> {
+    serde_json::from_slice(json)
+        .map_err(|error| CallError(format!("its answer cannot be read: {error}")))
+}
+
+/// Why a member has not answered, as a clause about it.
+pub(in crate::objects::cluster) fn reason(error: ClusterError) -> CallError {
+    match error {
+        ClusterError::Refused { reason } => CallError(reason),
+        ClusterError::Unreachable { .. } => "it cannot be reached".into(),
+        ClusterError::Timeout { .. } => "it did not answer in time".into(),
+        error => CallError(error.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use serde_json::{Value, json};
+    use straightway_cluster::net::MAX_CALL_BYTES;
+
+    use super::*;
+
+    /// Calls and answers in today's JSON, and as the bytes that the previous release sends and expects.
+    const EXCHANGES: [(&str, &str, &str, &str); 13] = [
+        (
+            r#"{"follow":{"names":["a"]}}"#,
+            r#"{"follow":{"refusal":"full"}}"#,
+            r#"keep {"follow":{"names":["a"]}}"#,
+            r#"{"refusal":"full","contents":[],"keys":[],"losses":[],"cursor":null}"#,
+        ),
+        (
+            r#""stores""#,
+            r#""stores""#,
+            r#"keep "stores""#,
+            r#"{"refusal":null,"contents":[],"keys":[],"losses":[],"cursor":null}"#,
+        ),
+        (
+            r#"{"content":{"stems":[]}}"#,
+            r#"{"content":[]}"#,
+            r#"keep {"content":{"stems":[]}}"#,
+            r#"{"refusal":null,"contents":[],"keys":[],"losses":[],"cursor":null}"#,
+        ),
+        (
+            r#""losses""#,
+            r#"{"losses":[{"name":"a","files":1,"bytes":2,"is_unrouted":false}]}"#,
+            r#"keep "losses""#,
+            r#"{"refusal":null,"contents":[],"keys":[],"losses":[{"name":"a","files":1,"bytes":2,"is_unrouted":false}],"cursor":null}"#,
+        ),
+        (
+            r#"{"tagged":{"tag":"t","cursor":3}}"#,
+            r#"{"tagged":{"keys":["k"],"cursor":9}}"#,
+            r#"keep {"tagged":{"tag":"t","cursor":3}}"#,
+            r#"{"refusal":null,"contents":[],"keys":["k"],"losses":[],"cursor":9}"#,
+        ),
+        (
+            r#"{"offer":[]}"#,
+            r#"{"offer":{"capacity":{"bytes":5,"region_size":1},"copies":3,"secrets":[]}}"#,
+            r#"keep {"offer":[]}"#,
+            r#"{"capacity":{"bytes":5,"region_size":1},"copies":3,"secrets":[]}"#,
+        ),
+        (
+            r#"{"pass":{"number":1,"names":null,"leaving":2}}"#,
+            r#"{"pass":null}"#,
+            r#"keep {"pass":{"number":1,"names":null,"leaving":2}}"#,
+            "null",
+        ),
+        (r#""flush""#, r#"{"flush":true}"#, r#"keep "flush""#, "true"),
+        (
+            r#""shortages""#,
+            r#"{"shortages":{"a":{"replicas":1,"wanted":3,"lacks_room":true}}}"#,
+            r#"keep "shortages""#,
+            r#"{"a":{"replicas":1,"wanted":3,"lacks_room":true}}"#,
+        ),
+        (
+            r#"{"inventory":{"probes":[]}}"#,
+            r#"{"inventory":{"probes":[]}}"#,
+            r#"{"inventory":{"probes":[]}}"#,
+            "\0\0\0\0\0\0\0\0\x0d\0\0\0\0\0\0\0{\"probes\":[]}",
+        ),
+        (r#"{"proxy":"stripes"}"#, r#"{"proxy":{"slice_len":1}}"#, "stripes", r#"{"slice_len":1}"#),
+        (r#"{"proxy":"certificate"}"#, r#"{"proxy":[68,69,82]}"#, "certificate", "DER"),
+        (r#"{"proxy":{"revoke":{"ends":[]}}}"#, r#"{"proxy":null}"#, r#"revoke {"ends":[]}"#, ""),
+    ];
+
+    fn parse<T: DeserializeOwned>(json: &str) -> T {
+        serde_json::from_str(json).expect(json)
+    }
+
+    /// The reply of a member of this release that expects `call` and gives `answer`.
+    async fn today(
+        message: Bytes,
+        held: &HeldAnswers,
+        call: &str,
+        answer: &str,
+    ) -> Result<Bytes, CallError> {
+        let answer = |received: MemberCall| {
+            assert_eq!(json!(received), parse::<Value>(call));
+            ready(Ok(parse(answer)))
+        };
+        let reply = reply(&message, held, answer).await.expect("a call");
+        reply.inspect(|reply| assert!(reply.len() <= MAX_CALL_BYTES))
+    }
+
+    #[tokio::test]
+    async fn members_of_both_releases_understand_each_other() {
+        let held = HeldAnswers::default();
+        for (call, answer, previous_call, previous_answer) in EXCHANGES {
+            let received =
+                exchange(&parse(call), |message| today(message, &held, call, answer)).await;
+            assert_eq!(json!(received.expect(call)), parse::<Value>(answer));
+
+            let previous_member = |message: Bytes| {
+                let is_known = message == previous_call;
+                ready(
+                    is_known
+                        .then(|| previous_answer.into())
+                        .ok_or(previous::UNKNOWN_QUESTION.into()),
+                )
+            };
+            let received = exchange(&parse(call), previous_member).await;
+            assert_eq!(json!(received.expect(call)), parse::<Value>(answer));
+
+            let reply = today(previous_call.into(), &held, call, answer).await;
+            assert_eq!(reply.expect(call), previous_answer);
+        }
+    }
+
+    #[tokio::test]
+    async fn only_the_previous_release_gets_a_long_list_cut_off() {
+        let held = HeldAnswers::default();
+        let names = (0..5000).map(|number| format!("huggingface:org/model-{number:060}"));
+        let loss = |name| json!({ "name": name, "files": 1, "bytes": 1, "is_unrouted": false });
+        let losses = json!({ "losses": names.clone().map(loss).collect::<Value>() });
+        let shortage = |name| (name, json!({ "replicas": 1, "wanted": 3, "lacks_room": false }));
+        let shortages = json!({ "shortages": names.map(shortage).collect::<Value>() });
+        for (call, answer) in [(r#""losses""#, losses), (r#""shortages""#, shortages)] {
+            let text = answer.to_string();
+            let received =
+                exchange(&parse(call), |message| today(message, &held, call, &text)).await;
+            assert!(json!(received.expect(call)) == answer);
+            let reply = today(format!("keep {call}").into(), &held, call, &text).await.expect(call);
+            assert!(reply.len() > 1000 && serde_json::from_slice::<Value>(&reply).is_ok());
+        }
+    }
+
+    #[tokio::test]
+    async fn other_messages_are_refused_or_left_to_the_program() {
+        let reply = async |message: &str| {
+            let never = |_| ready(Err("it was asked".into()));
+            reply(message.as_bytes(), &HeldAnswers::default(), never).await
+        };
+        assert_eq!(reply(r#"{"usage":{"prefix":"","host":""}}"#).await, None);
+        let refusal = async |message| reply(message).await.expect("a call").expect_err("refused").0;
+        assert!(refusal(r#"call "later""#).await.contains("upgrade it"));
+        assert!(refusal(r#"keep {"room":{"bytes":1}}"#).await.contains("stop the whole cluster"));
+    }
+}

@@ -1,0 +1,164 @@
+//! [`RaftLink`]: a running member, as the artifacts and the proxy see it.
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use straightway_artifacts::cluster::{
+    CallError, ClusterLink, KeeperChoice, LogError, MemberAnswer, MemberCall, NewLogRecord,
+    RecordEntry, ReplicationSettings,
+};
+use straightway_cache::Purge;
+use straightway_cluster::catalogue::{Member, Scope};
+use straightway_cluster::{Cluster, ClusterError};
+use straightway_proxy::PeerMember;
+
+use super::{calls, records};
+use crate::storage::Storage;
+
+/// The link of a member whose copies of records lie in `storage`.
+#[derive(Debug)]
+pub(crate) struct RaftLink {
+    pub(crate) cluster: Cluster,
+    pub(crate) storage: Storage,
+    pub(crate) replication: ReplicationSettings,
+}
+
+impl ClusterLink for RaftLink {
+    fn id(&self) -> u64 {
+        self.cluster.id()
+    }
+
+    fn cluster_id(&self) -> Option<String> {
+        self.cluster.catalogue().cluster().map(|id| id.to_string())
+    }
+
+    fn replication(&self) -> ReplicationSettings {
+        self.replication
+    }
+
+    fn members(&self) -> Vec<u64> {
+        self.cluster.catalogue().members().iter().map(|member| member.id).collect()
+    }
+
+    fn member(&self, member: u64) -> Option<PeerMember> {
+        self.cluster.catalogue().member(member).as_deref().map(peer)
+    }
+
+    fn answers(&self, member: u64) -> bool {
+        self.cluster.answers(member)
+    }
+
+    fn is_lasting(&self, member: u64) -> bool {
+        self.cluster.is_lasting(member)
+    }
+
+    fn keeper(&self, key: &str, choice: KeeperChoice) -> Option<PeerMember> {
+        let keeper = match choice {
+            KeeperChoice::AnyMember => self.cluster.keeper(key),
+            KeeperChoice::LastingFirst => self.cluster.lasting_keeper(key),
+        };
+        keeper.as_deref().map(peer)
+    }
+
+    fn ranking(&self, key: &str) -> Vec<PeerMember> {
+        self.cluster.ranking(key).iter().map(|member| peer(member)).collect()
+    }
+
+    fn proof_for(&self, member: u64) -> Option<String> {
+        self.cluster.proof_for(member)
+    }
+
+    fn applied(&self) -> u64 {
+        self.cluster.catalogue().applied().index
+    }
+
+    fn may_serve(&self) -> bool {
+        self.cluster.may_serve()
+    }
+
+    fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(self.cluster.ready(timeout))
+    }
+
+    fn record(&self, name: &str) -> Option<RecordEntry> {
+        records::applied(&self.cluster, name)
+    }
+
+    fn records(&self) -> Vec<RecordEntry> {
+        records::all(&self.cluster)
+    }
+
+    fn current_record<'a>(
+        &'a self,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<Option<RecordEntry>, LogError>> {
+        Box::pin(records::current(&self.cluster, name))
+    }
+
+    fn read_record<'a>(
+        &'a self,
+        entry: &'a RecordEntry,
+    ) -> BoxFuture<'a, Result<Vec<u8>, LogError>> {
+        Box::pin(records::read(&self.cluster, &self.storage, entry))
+    }
+
+    fn restore_record<'a>(
+        &'a self,
+        entry: &'a RecordEntry,
+        body: &'a [u8],
+    ) -> BoxFuture<'a, Result<(), LogError>> {
+        Box::pin(records::store_copy(&self.storage, &entry.copy_key, body, entry.digest))
+    }
+
+    fn write_record<'a>(
+        &'a self,
+        name: &'a str,
+        expected: Option<u64>,
+        new: Option<NewLogRecord>,
+    ) -> BoxFuture<'a, Result<bool, LogError>> {
+        Box::pin(records::write(&self.cluster, &self.storage, name, expected, new))
+    }
+
+    fn purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, Result<u64, ClusterError>> {
+        let (scope, value) = scope_of(what);
+        Box::pin(self.cluster.purge(scope, value))
+    }
+
+    fn purge_softly<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, Result<(), ClusterError>> {
+        let (scope, value) = scope_of(what);
+        Box::pin(self.cluster.purge_softly(scope, value))
+    }
+
+    fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(self.cluster.others_may_keep(key))
+    }
+
+    fn call(
+        &self,
+        member: u64,
+        call: MemberCall,
+        timeout: Duration,
+    ) -> BoxFuture<'_, Result<MemberAnswer, CallError>> {
+        Box::pin(calls::call(&self.cluster, member, call, timeout))
+    }
+}
+
+fn peer(member: &Member) -> PeerMember {
+    let listener = member.addresses.iter().find_map(|text| text.parse::<SocketAddr>().ok());
+    PeerMember {
+        id: member.id,
+        name: member.name.clone(),
+        http: member.http.clone(),
+        cluster_ip: listener.map(|address| address.ip()),
+        joined: member.joined,
+    }
+}
+
+fn scope_of(what: &Purge) -> (Scope, &str) {
+    match what {
+        Purge::Key(key) => (Scope::Key, key),
+        Purge::Prefix(prefix) => (Scope::Prefix, prefix),
+        Purge::Tag(tag) => (Scope::Tag, tag),
+        _ => (Scope::All, ""),
+    }
+}

@@ -1,0 +1,136 @@
+//! Answers that do not fit into one message. The member that has made one holds it until the caller has fetched all its parts.
+//!
+//! Each part begins with the number of the answer and with its whole length, both as eight bytes.
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf as _, Bytes};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use straightway_artifacts::cluster::CallError;
+use straightway_cluster::net::MAX_CALL_BYTES;
+
+const PART_BYTES: usize = MAX_CALL_BYTES - 16;
+/// Longest answer.
+const MAX_ANSWER_BYTES: u64 = 1 << 30;
+/// Answers that are held at a time. A further one takes the place of the oldest.
+const MAX_HELD: usize = 64;
+/// Most bytes of the held answers. Older ones make room for the newest.
+const MAX_HELD_BYTES: usize = 2 << 30;
+/// An answer is dropped after this time, because its caller may have left.
+const LIFETIME: Duration = Duration::from_mins(1);
+
+/// Asks for a later part of an answer.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum PartRequest {
+    Part { number: u64, offset: usize },
+}
+
+/// The long answers of this member by their numbers, the oldest first.
+#[derive(Debug, Default)]
+pub(super) struct HeldAnswers(Arc<Mutex<VecDeque<(u64, Bytes)>>>);
+
+impl HeldAnswers {
+    /// The first part of an answer. Holds the answer if it has more.
+    pub(super) fn first_part(&self, answer: Bytes) -> Result<Bytes, CallError> {
+        if answer.len() <= PART_BYTES {
+            return Ok(part(0, &answer, 0));
+        }
+        let number = getrandom::u64().map_err(|error| CallError(error.to_string()))?;
+        let first = part(number, &answer, 0);
+        let mut held = self.0.lock();
+        held.push_back((number, answer));
+        while held.len() > MAX_HELD
+            || held.iter().map(|(_, answer)| answer.len()).sum::<usize>() > MAX_HELD_BYTES
+        {
+            held.pop_front();
+        }
+        let answers = self.0.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(LIFETIME).await;
+            answers.lock().retain(|(other, _)| *other != number);
+        });
+        Ok(first)
+    }
+
+    pub(super) fn later_part(&self, request: &PartRequest) -> Result<Bytes, CallError> {
+        let PartRequest::Part { number, offset } = *request;
+        let mut held = self.0.lock();
+        let found = held.iter().find(|(other, _)| *other == number);
+        let (_, answer) =
+            found.cloned().ok_or("it has dropped its answer, because too many were asked for")?;
+        if answer.len().saturating_sub(offset) <= PART_BYTES {
+            held.retain(|(other, _)| *other != number);
+        }
+        Ok(part(number, &answer, offset))
+    }
+}
+
+fn part(number: u64, answer: &[u8], offset: usize) -> Bytes {
+    let rest = answer.get(offset..).unwrap_or_default();
+    let len = answer.len() as u64;
+    [&number.to_le_bytes(), &len.to_le_bytes(), &rest[..rest.len().min(PART_BYTES)]].concat().into()
+}
+
+/// The whole answer that begins with `first`. `send` gives a message to the member that holds it, and returns the reply.
+pub(super) async fn collect<F>(
+    first: Bytes,
+    send: impl Fn(Bytes) -> F,
+) -> Result<Vec<u8>, CallError>
+where
+    F: Future<Output = Result<Bytes, CallError>>,
+{
+    let mut whole = Vec::new();
+    let mut part = first;
+    loop {
+        let head = part.try_get_u64_le().ok().zip(part.try_get_u64_le().ok());
+        let head = head.filter(|(_, len)| *len <= MAX_ANSWER_BYTES && !part.is_empty());
+        let (number, len) = head.ok_or("its answer is too long, or cut off")?;
+        whole.extend_from_slice(&part);
+        if whole.len() as u64 >= len {
+            return Ok(whole);
+        }
+        let request = PartRequest::Part { number, offset: whole.len() };
+        part = send(serde_json::to_vec(&request).unwrap_or_default().into()).await?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use straightway_testing::random_bytes;
+
+    use super::*;
+
+    async fn fetch(answers: &HeldAnswers, first: Bytes) -> Result<Vec<u8>, CallError> {
+        let send = |request: Bytes| {
+            ready(answers.later_part(&serde_json::from_slice(&request).expect("a request")))
+        };
+        collect(first, send).await
+    }
+
+    #[tokio::test]
+    async fn an_answer_of_any_length_arrives_and_is_then_released() {
+        let answers = HeldAnswers::default();
+        for len in [1, PART_BYTES, PART_BYTES + 1, 2 * PART_BYTES, 5 * PART_BYTES + 7] {
+            let answer = random_bytes(1, len);
+            let first = answers.first_part(answer.clone().into()).expect("a part");
+            assert!(first.len() <= MAX_CALL_BYTES);
+            assert!(fetch(&answers, first).await.expect("whole") == answer, "{len}");
+            assert!(answers.0.lock().is_empty(), "{len}");
+        }
+    }
+
+    #[tokio::test]
+    async fn answers_that_are_not_fetched_make_room_for_newer_ones() {
+        let answers = HeldAnswers::default();
+        let long = Bytes::from(vec![7; PART_BYTES + 1]);
+        let mut firsts: Vec<_> =
+            (0..=MAX_HELD).map(|_| answers.first_part(long.clone()).expect("a part")).collect();
+        assert!(fetch(&answers, firsts.remove(0)).await.is_err());
+        assert!(fetch(&answers, firsts.remove(0)).await.is_ok());
+    }
+}

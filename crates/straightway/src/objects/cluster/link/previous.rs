@@ -1,0 +1,162 @@
+//! The encodings of calls in the previous release, `54d15f4a`, which its members send and expect during a rolling upgrade.
+//!
+//! | call | message | reply |
+//! |---|---|---|
+//! | about keeps | `keep ` and its JSON | a [`KeepReply`] |
+//! | about replicas | the same | the content of the answer, in JSON |
+//! | the inventory | its JSON | the content of the answer, in [parts](super::parts) |
+//! | of the proxy | a word, and the JSON of its argument | JSON, DER for the certificate, or nothing |
+//!
+//! Only the inventory has more than one part, so long lists are cut off. The lane for copies has not changed.
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use straightway_artifacts::cluster::{CallError, KeepLoss, MemberAnswer, MemberCall};
+use straightway_proxy::ProxyCall;
+use straightway_proxy::keep::StemContent;
+
+use super::parts::{self, HeldAnswers};
+
+/// What a member of that release replies to a message that it cannot read.
+pub(super) const UNKNOWN_QUESTION: &str = "it does not know the question; upgrade it";
+/// Only earlier releases send other questions about keeps.
+const TOO_OLD: &str = "it cannot work with a member that is older than its previous release; stop the whole cluster, and upgrade all members";
+
+const KEEP: &[u8] = b"keep ";
+const STRIPES: &[u8] = b"stripes";
+const CERTIFICATE: &[u8] = b"certificate";
+const REVOKE: &[u8] = b"revoke ";
+const INDEX: &[u8] = b"index ";
+const XET: &[u8] = b"xet ";
+
+/// Most bytes of a list in a reply, which has 64 KiB.
+const LIST_BYTES: usize = 48 << 10;
+
+/// Each call about keeps uses some of the fields.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+struct KeepReply {
+    refusal: Option<String>,
+    contents: Vec<StemContent>,
+    keys: Vec<String>,
+    losses: Vec<KeepLoss>,
+    cursor: Option<u64>,
+}
+
+/// Calls a member of that release. `send` gives one message to it, and returns its reply.
+pub(super) async fn exchange<F>(
+    call: &MemberCall,
+    send: impl Fn(Bytes) -> F,
+) -> Result<MemberAnswer, CallError>
+where
+    F: Future<Output = Result<Bytes, CallError>>,
+{
+    let reply = send(encode_call(call).into()).await?;
+    let keep_reply = || decode::<KeepReply>(&reply);
+    Ok(match call {
+        MemberCall::Follow { .. } => MemberAnswer::Follow { refusal: keep_reply()?.refusal },
+        MemberCall::Stores => MemberAnswer::Stores,
+        MemberCall::Content { .. } => MemberAnswer::Content(keep_reply()?.contents),
+        MemberCall::Losses => MemberAnswer::Losses(keep_reply()?.losses),
+        MemberCall::Tagged { .. } => {
+            let KeepReply { keys, cursor, .. } = keep_reply()?;
+            MemberAnswer::Tagged { keys, cursor }
+        }
+        MemberCall::Offer(_) => MemberAnswer::Offer(decode(&reply)?),
+        MemberCall::Pass { .. } => MemberAnswer::Pass(decode(&reply)?),
+        MemberCall::Flush => MemberAnswer::Flush(decode(&reply)?),
+        MemberCall::Shortages => MemberAnswer::Shortages(decode(&reply)?),
+        MemberCall::Inventory(_) => {
+            MemberAnswer::Inventory(decode(&parts::collect(reply, send).await?)?)
+        }
+        MemberCall::Proxy(ProxyCall::Certificate) => MemberAnswer::Proxy(reply.to_vec().into()),
+        MemberCall::Proxy(_) if reply.is_empty() => MemberAnswer::Proxy(Value::Null),
+        MemberCall::Proxy(_) => MemberAnswer::Proxy(decode(&reply)?),
+        MemberCall::Holdings(_) | MemberCall::Object(_) => return Err(UNKNOWN_QUESTION.into()),
+    })
+}
+
+fn encode_call(call: &MemberCall) -> Vec<u8> {
+    match call {
+        MemberCall::Inventory(_) => encode(call),
+        MemberCall::Proxy(ProxyCall::Stripes) => STRIPES.to_vec(),
+        MemberCall::Proxy(ProxyCall::Certificate) => CERTIFICATE.to_vec(),
+        MemberCall::Proxy(ProxyCall::Revoke(keys)) => [REVOKE, &encode(keys)].concat(),
+        MemberCall::Proxy(ProxyCall::Index(note)) => [INDEX, &encode(note)].concat(),
+        MemberCall::Proxy(ProxyCall::XetLedger(page)) => [XET, &encode(page)].concat(),
+        _ => [KEEP, &encode(call)].concat(),
+    }
+}
+
+/// Reads a message of a member of that release. `None`: it is no call.
+pub(super) fn decode_call(message: &[u8]) -> Option<Result<MemberCall, CallError>> {
+    if let Some(call) = message.strip_prefix(KEEP) {
+        return Some(serde_json::from_slice(call).map_err(|_| TOO_OLD.into()));
+    }
+    if let Ok(call @ MemberCall::Inventory(_)) = serde_json::from_slice(message) {
+        return Some(Ok(call));
+    }
+    let argument = |word| serde_json::from_slice(message.strip_prefix(word)?).ok();
+    let call = match message {
+        STRIPES => ProxyCall::Stripes,
+        CERTIFICATE => ProxyCall::Certificate,
+        _ => (argument(REVOKE).map(ProxyCall::Revoke))
+            .or_else(|| argument(INDEX).map(ProxyCall::Index))
+            .or_else(|| argument(XET).map(ProxyCall::XetLedger))?,
+    };
+    Some(Ok(MemberCall::Proxy(call)))
+}
+
+/// The reply to a member of that release.
+pub(super) fn encode_answer(
+    answer: MemberAnswer,
+    is_certificate: bool,
+    long_answers: &HeldAnswers,
+) -> Result<Bytes, CallError> {
+    let reply = match answer {
+        MemberAnswer::Follow { refusal } => encode(&KeepReply { refusal, ..KeepReply::default() }),
+        MemberAnswer::Stores => encode(&KeepReply::default()),
+        MemberAnswer::Content(contents) => encode(&KeepReply { contents, ..KeepReply::default() }),
+        MemberAnswer::Losses(losses) => {
+            encode(&KeepReply { losses: fitting(losses).collect(), ..KeepReply::default() })
+        }
+        MemberAnswer::Tagged { keys, cursor } => {
+            encode(&KeepReply { keys, cursor, ..KeepReply::default() })
+        }
+        MemberAnswer::Offer(offer) => encode(&offer),
+        MemberAnswer::Pass(report) => encode(&report),
+        MemberAnswer::Flush(is_flushed) => encode(&is_flushed),
+        MemberAnswer::Shortages(shortages) => {
+            encode(&fitting(shortages).collect::<BTreeMap<_, _>>())
+        }
+        MemberAnswer::Inventory(answer) => return long_answers.first_part(encode(&answer).into()),
+        MemberAnswer::Proxy(der) if is_certificate => {
+            serde_json::from_value(der).unwrap_or_default()
+        }
+        MemberAnswer::Proxy(Value::Null) => Vec::new(),
+        MemberAnswer::Proxy(answer) => encode(&answer),
+        MemberAnswer::Holdings(_) | MemberAnswer::Object(_) => return Err(UNKNOWN_QUESTION.into()),
+    };
+    Ok(reply.into())
+}
+
+/// The first items, as far as they fit into a reply.
+fn fitting<T: Serialize>(items: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    let mut bytes = 0;
+    items.into_iter().take_while(move |item| {
+        bytes += encode(item).len() + 1;
+        bytes <= LIST_BYTES
+    })
+}
+
+fn encode(value: &impl Serialize) -> Vec<u8> {
+    serde_json::to_vec(value).unwrap_or_default()
+}
+
+fn decode<T: DeserializeOwned>(reply: &[u8]) -> Result<T, CallError> {
+    serde_json::from_slice(reply)
+        .map_err(|error| CallError(format!("its answer cannot be read: {error}")))
+}

@@ -1,0 +1,111 @@
+//! The records of keeps as objects of the cluster. The catalogue has their entries, and the caches of the members their bodies.
+use sha2::{Digest as _, Sha256};
+use straightway_artifacts::cluster::{LogError, NewLogRecord, RecordEntry};
+use straightway_buffer::Reason;
+use straightway_cache::StoreOptions;
+use straightway_cluster::catalogue::{Condition, Entry};
+use straightway_cluster::{Cluster, Consistency, ObjectInfo, PutOutcome};
+
+use crate::clock::now_ms;
+use crate::objects::cluster::local_copy;
+use crate::objects::names::{KEEP_PREFIX, object_key, object_of_key};
+use crate::storage::Storage;
+
+/// Bytes that are read from a copy at a time.
+const READ_BYTES: u64 = 1 << 20;
+
+pub(super) fn applied(cluster: &Cluster, name: &str) -> Option<RecordEntry> {
+    cluster.catalogue().get(&key_of(name)).as_deref().map(record_entry)
+}
+
+pub(super) fn all(cluster: &Cluster) -> Vec<RecordEntry> {
+    let entries = cluster.catalogue().list(KEEP_PREFIX, None, usize::MAX);
+    entries.iter().map(|entry| record_entry(entry)).collect()
+}
+
+pub(super) async fn current(
+    cluster: &Cluster,
+    name: &str,
+) -> Result<Option<RecordEntry>, LogError> {
+    let entry = cluster.read(&key_of(name), Consistency::Linearizable).await?;
+    Ok(entry.as_deref().map(record_entry))
+}
+
+/// Reads this member's copy, which it first fetches if it has none.
+pub(super) async fn read(
+    cluster: &Cluster,
+    storage: &Storage,
+    record: &RecordEntry,
+) -> Result<Vec<u8>, LogError> {
+    let entry = object_of_key(&record.copy_key).and_then(|id| cluster.catalogue().by_object(id));
+    let entry = entry.ok_or(LogError::NoCopy)?;
+    let mut copy = local_copy::open(storage, &entry).await?;
+    if copy.is_none() {
+        if entry.holders.contains(&cluster.id()) {
+            cluster.lost(entry.object);
+        }
+        cluster.bring(&entry).await?;
+        copy = local_copy::open(storage, &entry).await?;
+    }
+    let copy = copy.ok_or(LogError::NoCopy)?;
+    let mut body = Vec::new();
+    while (body.len() as u64) < copy.len() {
+        let from = body.len() as u64;
+        body.extend(copy.read(from..copy.len().min(from + READ_BYTES), Reason::SmallRead).await?);
+    }
+    Ok(body)
+}
+
+/// `false`: the record does not have the `expected` entry.
+pub(super) async fn write(
+    cluster: &Cluster,
+    storage: &Storage,
+    name: &str,
+    expected: Option<u64>,
+    new: Option<NewLogRecord>,
+) -> Result<bool, LogError> {
+    let key = key_of(name);
+    let condition = expected.map_or(Condition::Absent, Condition::Version);
+    let Some(NewLogRecord { body, expires_ms }) = new else {
+        return Ok(cluster.remove(&key, condition).await?.is_some());
+    };
+    let object = cluster.new_object();
+    let digest = Sha256::digest(&body).into();
+    store_copy(storage, &object_key(object.id()), &body, digest).await?;
+    let info = ObjectInfo {
+        key,
+        len: Some(body.len() as u64),
+        digest: Some(digest),
+        expires_ms: expires_ms.unwrap_or(0),
+        last_modified_ms: now_ms(),
+        ..ObjectInfo::default()
+    };
+    Ok(!matches!(cluster.put(object.id(), info, condition).await?, PutOutcome::Failed))
+}
+
+pub(super) async fn store_copy(
+    storage: &Storage,
+    key: &str,
+    body: &[u8],
+    digest: [u8; 32],
+) -> Result<(), LogError> {
+    let mut writer = storage.writer(key, Some(body.len() as u64), StoreOptions::default()).await?;
+    writer.write(body).await?;
+    writer.finish(Some(digest)).await?;
+    Ok(())
+}
+
+fn key_of(name: &str) -> String {
+    format!("{KEEP_PREFIX}{name}")
+}
+
+fn record_entry(entry: &Entry) -> RecordEntry {
+    RecordEntry {
+        name: entry.key.strip_prefix(KEEP_PREFIX).unwrap_or_default().to_owned(),
+        index: entry.index,
+        copy_key: object_key(entry.object),
+        len: entry.len,
+        digest: entry.digest,
+        expires_ms: Some(entry.expires_ms).filter(|expires_ms| *expires_ms != 0),
+    }
+}
