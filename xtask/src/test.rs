@@ -9,6 +9,7 @@ mod portable;
 mod proxy;
 mod quick;
 mod tally;
+mod upgrade;
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
@@ -83,6 +84,8 @@ const STEPS: &[Step] = &[
     step("libraries", Some(Level::All), 20, |tally, _| libraries::libraries(tally)),
     step("deny", Some(Level::All), 10, |tally, _| deny(tally)),
     step("clients", Some(Level::Slow), 90, |tally, _| proxy::clients(tally)),
+    // The step `tests` has these from the level `All` on.
+    step("upgrade", None, 60, |tally, _| upgrade::upgrade(tally)),
     step("chart", None, 70, |tally, _| chart::chart(tally)),
     // Each of these builds the node a second time.
     step("package", None, 90, |tally, _| package::package(tally)),
@@ -232,12 +235,11 @@ fn tests(tally: &mut Tally, level: Level) {
     if !build_tests() {
         return tally.note("tests", false);
     }
+    let previous = (level >= Level::All).then(|| upgrade::previous_release(tally)).flatten();
     flush_programs();
-    let environment: &[(&str, &str)] = match level {
-        Level::Tests | Level::Ci => &[],
-        Level::All => &[("STRAIGHTWAY_ALL", "1")],
-        Level::Slow => &[("STRAIGHTWAY_ALL", "1"), ("STRAIGHTWAY_SLOW", "1")],
-    };
+    let mut environment = Vec::from_iter(previous.as_deref().map(|path| (upgrade::VARIABLE, path)));
+    environment.extend((level >= Level::All).then_some(("STRAIGHTWAY_ALL", "1")));
+    environment.extend((level == Level::Slow).then_some(("STRAIGHTWAY_SLOW", "1")));
     let which = [WHICH, &["--no-fail-fast"]].concat();
     // Both runners are asked to show what passing tests print: the SKIP lines are among it.
     if answers("cargo-nextest", "--version").is_some() {
@@ -245,14 +247,23 @@ fn tests(tally: &mut Tally, level: Level) {
         let threads = (std::thread::available_parallelism().map_or(1, usize::from) + 1).to_string();
         let options = ["--success-output", "final", "--test-threads", &threads];
         let args = [&["nextest", "run"][..], &which, &options].concat();
-        tally.tests("tests", &args, environment);
+        tally.tests("tests", &args, &environment);
     } else {
         // Some tests start examples. This runner does not build them, unlike the other one.
         tally.cargo("examples", &[&["build", "--examples"][..], WHICH].concat(), &[]);
         let targets = ["--lib", "--bins", "--tests", "--", "--show-output"];
         let args = [&["test"][..], &which, &targets].concat();
-        tally.tests("tests", &args, environment);
+        tally.tests("tests", &args, &environment);
     }
+}
+
+/// Ten minutes of the simulated site, with seeds that no earlier run has tried unless `SITE_SEED` names the first.
+fn site(tally: &mut Tally) {
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let seed = std::env::var("SITE_SEED").unwrap_or_else(|_| since_epoch.as_millis().to_string());
+    let environment = [("SITE_SEED", &*seed), ("SITE_MINUTES", "10")];
+    let args = [&["nextest", "run"][..], WHICH, &["--profile=search", "--test=site"]].concat();
+    tally.tests("site", &args, &environment);
 }
 
 /// Builds the node and the examples as the step `tests` does, so that nothing is built twice.

@@ -1,4 +1,5 @@
 //! Output of test runners: passed on as it arrives, and searched for totals, skipped tests and the reasons of failures.
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 
 /// How much of a panic is repeated at the end of the run: lines for each test, and characters for each line.
@@ -8,11 +9,13 @@ const MAX_LINE_CHARS: usize = 400;
 /// The results in the output of one command.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
+    /// As the runner counts them, so with those in `skipped`.
     pub(super) passed: u64,
     pub(super) failed: u64,
-    /// Tests that the runner left out. Tests that skipped themselves are in `skips`.
+    /// Tests that the runner left out. Tests that skipped themselves are in `skipped`.
     pub(super) ignored: u64,
-    pub(super) skips: Vec<String>,
+    /// The `SKIP` lines of each test that has returned without a failure, by its name.
+    pub(super) skipped: BTreeMap<String, BTreeSet<String>>,
     /// The failed tests, each with the beginning of its panic.
     pub(super) failures: Vec<String>,
 }
@@ -28,15 +31,26 @@ struct Place {
     is_hidden: bool,
 }
 
+/// Follows whose output a runner is printing.
+#[derive(Default)]
+struct CurrentTest {
+    /// Its name, unless it has failed.
+    passed_test: Option<String>,
+    /// Behind the heading under which cargo's own runner prints the output of the tests that have passed.
+    is_among_successes: bool,
+}
+
 /// Copies a pipe line by line until it ends. What passing tests have printed is only searched.
 pub(super) fn follow(pipe: impl Read, mut onto: impl Write) -> Seen {
     let (mut seen, mut place) = (Seen::default(), Place::default());
+    let mut current = CurrentTest::default();
     let mut pipe = BufReader::new(pipe);
     let mut line = Vec::new();
     // Lines need not be UTF-8: a reader that stopped at a stray byte would stall the command behind a full pipe.
     while pipe.read_until(b'\n', &mut line).is_ok_and(|read| read > 0) {
         let text = String::from_utf8_lossy(&line);
-        seen.line(&text);
+        current.note(&text);
+        seen.line(&text, current.passed_test.as_deref());
         if place.keeps(&text) {
             seen.failures.push(text.trim_end().chars().take(MAX_LINE_CHARS).collect());
         }
@@ -47,6 +61,28 @@ pub(super) fn follow(pipe: impl Read, mut onto: impl Write) -> Seen {
         line.clear();
     }
     seen
+}
+
+impl CurrentTest {
+    /// Notes the test whose output begins with this line, if any does.
+    fn note(&mut self, line: &str) {
+        let text = line.trim();
+        if let Some(status) = nextest_status(text) {
+            // The name follows the time, and the count of finished tests if there is one.
+            let name = text
+                .split_once("s] ")
+                .map(|(_, rest)| rest.split_once(") ").map_or(rest, |(_, name)| name));
+            self.passed_test =
+                name.filter(|_| matches!(status, "PASS" | "LEAK")).map(str::to_owned);
+        } else if matches!(line.trim_end(), "successes:" | "failures:") {
+            self.is_among_successes = text == "successes:";
+            self.passed_test = None;
+        } else if let Some(name) =
+            line.strip_prefix("---- ").and_then(|rest| rest.split(' ').next())
+        {
+            self.passed_test = self.is_among_successes.then(|| name.to_owned());
+        }
+    }
 }
 
 impl Place {
@@ -87,15 +123,14 @@ impl Seen {
         self.passed += other.passed;
         self.failed += other.failed;
         self.ignored += other.ignored;
-        self.skips.extend(other.skips);
+        self.skipped.extend(other.skipped);
         self.failures.extend(other.failures);
     }
 
-    fn line(&mut self, line: &str) {
+    fn line(&mut self, line: &str, passed_test: Option<&str>) {
         let text = line.trim();
-        // nextest indents what tests print; `SKIP [` is its own line about a test that was filtered out.
-        if text.starts_with("SKIP ") && !text.starts_with("SKIP [") {
-            self.skips.push(text.to_owned());
+        if let Some(test) = passed_test.filter(|_| text.starts_with("SKIP ")) {
+            self.skipped.entry(test.to_owned()).or_default().insert(text.to_owned());
         }
         // An indented result line is a test's own output, repeated by nextest; its summary counts it.
         let of_cargo = line.starts_with("test result:");
@@ -126,6 +161,13 @@ mod tests {
         follow(text.as_bytes(), std::io::sink())
     }
 
+    fn skipped(seen: &Seen) -> Vec<String> {
+        let line = |(test, lines): (&String, &BTreeSet<String>)| {
+            format!("{test}: {}", Vec::from_iter(lines.clone()).join(", "))
+        };
+        seen.skipped.iter().map(line).collect()
+    }
+
     fn counts(text: &str) -> (u64, u64, u64) {
         let seen = read(text);
         (seen.passed, seen.failed, seen.ignored)
@@ -148,10 +190,14 @@ mod tests {
     }
 
     #[test]
-    fn skips_are_kept_and_the_runners_own_are_not() {
-        let seen =
-            read("  SKIP no loop device\n  SKIP [   0.1s] (1/2) cache places\nnot a SKIP here\n");
-        assert_eq!(seen.skips, ["SKIP no loop device"]);
+    fn a_skip_belongs_to_the_passed_test_that_has_printed_it() {
+        let nextest = "  PASS [ 0.1s] (1/4) cache a\n    SKIP no root\n    SKIP no loop\n  \
+            SKIP [ 0.1s] (2/4) cache b\n  FAIL [ 0.1s] (3/4) cache c\n    SKIP no root\n  \
+            PASS [ 0.1s] (4/4) cache d\n    not a SKIP here\n";
+        assert_eq!(skipped(&read(nextest)), ["cache a: SKIP no loop, SKIP no root"]);
+        let cargo = "successes:\n\n---- a stdout ----\nSKIP no root\n\n---- b stdout ----\nfine\n\n\
+            failures:\n\n---- c stdout ----\nSKIP no root\n";
+        assert_eq!(skipped(&read(cargo)), ["a: SKIP no root"]);
     }
 
     #[test]
@@ -169,7 +215,7 @@ mod tests {
         let mut shown = Vec::new();
         let seen = follow(format!("{before}{hidden}{}\n", failed[0]).as_bytes(), &mut shown);
         assert_eq!(seen.failures, [&failed[..], &[late]].concat());
-        assert_eq!(seen.skips, ["SKIP this"]);
+        assert_eq!(skipped(&seen), ["c: SKIP this"]);
         assert_eq!(String::from_utf8_lossy(&shown), format!("{before}{}\n", failed[0]));
 
         let cargo = "failures:\n\n---- a stdout ----\nthread 'a' panicked at a.rs:1:\nwhy\nnote: run with\n";
@@ -179,9 +225,9 @@ mod tests {
     #[test]
     fn output_is_passed_on_whole_whatever_its_bytes() {
         let mut shown = Vec::new();
-        let printed = b"a\n\xff\xfe\nSKIP last line has no end";
+        let printed = b"PASS [ 0.1s] a\n\xff\xfe\nSKIP last line has no end";
         let seen = follow(&printed[..], &mut shown);
         assert_eq!(shown, printed);
-        assert_eq!(seen.skips.len(), 1);
+        assert_eq!(seen.skipped.len(), 1);
     }
 }

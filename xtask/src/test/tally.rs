@@ -1,5 +1,5 @@
 //! [`Tally`]: runs commands, and counts what has passed, failed and been skipped.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 
 use super::output::{self, Seen};
@@ -19,7 +19,7 @@ const MAY_SKIP: &[(&str, &str)] = &[
     ),
     ("SKIP long test: ", "`cargo xtask test --all` runs it"),
     ("SKIP cluster clocks: ", "time namespaces need root and a kernel that has them"),
-    ("SKIP cluster upgrade: ", "needs the program of an earlier version (CONTRIBUTING.md)"),
+    ("SKIP cluster upgrade: ", "`cargo xtask test --all` builds the previous release for it"),
     (
         "SKIP ratchet baseline: ",
         "each compiler has its own; `cargo xtask ratchet --accept` writes it",
@@ -34,6 +34,11 @@ const MAY_SKIP: &[(&str, &str)] = &[
     ("SKIP this system does not send by vmsplice", "some sandboxes forbid the call"),
     ("SKIP the system counts no reads", "some systems do not tell what a thread read"),
     ("SKIP this processor has no VPCLMULQDQ", "the library computes all checksums there"),
+    (
+        "SKIP a hundredth of the free space is ",
+        "it is too little for a cache, or too much for a test",
+    ),
+    ("SKIP this system does not show its page tables", "some sandboxes hide them"),
     ("SKIP this system does not say which pages", "some systems do not tell it"),
 ];
 
@@ -41,7 +46,11 @@ const MAY_SKIP: &[(&str, &str)] = &[
 pub(super) struct Tally {
     pub(super) passed: u64,
     pub(super) failed: u64,
-    ignored: u64,
+    /// Tests that were left out or have skipped themselves.
+    skipped: u64,
+    /// The names of the tests that have printed each `SKIP` line.
+    skipping_tests: BTreeMap<String, BTreeSet<String>>,
+    /// The `SKIP` lines of steps, each of which counts as one test.
     pub(super) skips: BTreeSet<String>,
     /// The steps that failed, by name.
     pub(super) broken: BTreeSet<&'static str>,
@@ -94,10 +103,15 @@ impl Tally {
 
     /// Counts the results of a command. `bare`: the command may succeed without a test.
     fn take(&mut self, name: &'static str, seen: Seen, good: bool, bare: bool) {
-        self.passed += seen.passed;
+        // A runner takes a test that returns early for one that has passed.
+        self.passed += seen.passed.saturating_sub(seen.skipped.len() as u64);
         self.failed += seen.failed;
-        self.ignored += seen.ignored;
-        self.skips.extend(seen.skips);
+        self.skipped += seen.ignored + seen.skipped.len() as u64;
+        for (test, lines) in seen.skipped {
+            for line in lines {
+                self.skipping_tests.entry(line).or_default().insert(test.clone());
+            }
+        }
         if !good {
             self.details.extend(seen.failures);
         }
@@ -124,7 +138,10 @@ impl Tally {
     pub(super) fn add(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
-        self.ignored += other.ignored;
+        self.skipped += other.skipped;
+        for (line, tests) in other.skipping_tests {
+            self.skipping_tests.entry(line).or_default().extend(tests);
+        }
         self.skips.extend(other.skips);
         self.broken.extend(other.broken);
         self.details.extend(other.details);
@@ -133,10 +150,12 @@ impl Tally {
     /// The closing lines, and whether everything passed.
     pub(super) fn close(mut self, ci: bool) -> (Vec<String>, bool) {
         let mut lines = Vec::new();
-        for skip in &self.skips {
+        for skip in self.skips.iter().chain(self.skipping_tests.keys()) {
             let reason = MAY_SKIP.iter().find(|(start, _)| skip.starts_with(start));
             let why = reason.map_or("must not be skipped where CI runs", |(_, why)| why);
             lines.push(format!("{skip} ({why})"));
+            let tests = self.skipping_tests.get(skip).into_iter().flatten();
+            lines.extend(tests.map(|test| format!("    {test}")));
             self.failed += u64::from(ci && reason.is_none());
         }
         lines.append(&mut self.details);
@@ -145,7 +164,7 @@ impl Tally {
                 .iter()
                 .map(|name| format!("FAILED {name}; again with: cargo xtask test --only {name}")),
         );
-        let skipped = self.ignored + self.skips.len() as u64;
+        let skipped = self.skipped + self.skips.len() as u64;
         lines.push(format!("{} passed, {} failed, {skipped} skipped", self.passed, self.failed));
         (lines, self.failed == 0)
     }
@@ -167,6 +186,19 @@ mod tests {
         let seen = Seen { passed: 7, failed: 2, ignored: 1, ..Seen::default() };
         tally.take("tests", seen, false, false);
         assert_eq!(closing(tally, true), ("8 passed, 2 failed, 1 skipped".to_owned(), false));
+    }
+
+    #[test]
+    fn a_test_that_skips_itself_is_named_and_does_not_count_as_passed() {
+        let reason = || BTreeSet::from(["SKIP long test: it takes an hour".to_owned()]);
+        let skipped = [("a".to_owned(), reason()), ("b".to_owned(), reason())].into();
+        let mut step = Tally::default();
+        step.take("tests", Seen { passed: 7, skipped, ..Seen::default() }, true, false);
+        let mut tally = Tally::default();
+        tally.add(step);
+        let (lines, good) = tally.close(true);
+        assert!(good && lines[0].starts_with("SKIP long test: "));
+        assert_eq!(lines[1..], ["    a", "    b", "5 passed, 0 failed, 2 skipped"]);
     }
 
     #[test]

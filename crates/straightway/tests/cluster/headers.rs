@@ -1,6 +1,6 @@
 //! Headers of a PUT to one member of a cluster: all members return them.
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
-use crate::nodes::{Nodes, Setup};
+use crate::nodes::Nodes;
 use crate::process::{Answer, body_of};
 
 const SENT: [(&str, &str); 8] = [
@@ -89,45 +89,5 @@ fn headers_are_returned_by_all_members_also_after_restarts() {
         for at in 0..3 {
             read(&nodes, at, path, len);
         }
-    }
-}
-
-/// Starts the program of an earlier version in place of the one that the tests are built with.
-fn old_version(program: &str) -> Setup {
-    let start = "shift; exec \"$OLD_BINARY\" \"$@\"";
-    Setup {
-        wrapper: ["sh", "-c", start, "sh"].map(str::to_owned).to_vec(),
-        env: vec![("OLD_BINARY".to_owned(), program.to_owned())],
-        ..Setup::default()
-    }
-}
-
-#[test]
-fn copies_that_an_earlier_version_stored_are_completed_after_its_upgrade() {
-    let Ok(program) = std::env::var("STRAIGHTWAY_OLD_BINARY") else {
-        println!("SKIP cluster upgrade: STRAIGHTWAY_OLD_BINARY names no earlier version");
-        return;
-    };
-    let old = old_version(&program);
-    let mut nodes = Nodes::start_as(3, &[], vec![Setup::default(), old.clone(), old]);
-    put(&nodes, 0, "/mixed", 100_000);
-    for at in [1, 2] {
-        nodes.wait_for("it has a copy", |nodes| nodes.holds(at, "/mixed"));
-        let answer = nodes.get(at, "/mixed", &[]);
-        assert_eq!((answer.status, answer.header("x-amz-meta-owner")), (200, None));
-    }
-    for at in [1, 2] {
-        nodes.signal(at, "TERM");
-        let mut node = nodes.nodes[at].take().expect("it runs");
-        assert!(node.child.wait().expect("it ends").success(), "node {at} stops cleanly");
-        nodes.setups[at] = Setup::default();
-        nodes.restart(at);
-        assert!(nodes.holds(at, "/mixed"), "the copy is the old one");
-        read(&nodes, at, "/mixed", 100_000);
-    }
-    // The member that had the headers is not needed any longer.
-    nodes.kill(0);
-    for at in [1, 2] {
-        read(&nodes, at, "/mixed", 100_000);
     }
 }

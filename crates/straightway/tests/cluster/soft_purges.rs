@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use crate::nodes::{Nodes, Setup, insist};
 use crate::scripted::{Origin, Reply};
-use crate::upgrade::old_version;
 
 /// Three members with a route `/r/`, and an own object with the same tag as the responses.
 struct Scene {
@@ -96,21 +95,4 @@ fn each_member_revalidates_its_copy() {
     scene.nodes.restart(down);
     scene.nodes.wait_for("it is ready", |nodes| nodes.ready(down) == Some(200));
     scene.check(&[down, 0, 1, 2], "4");
-}
-
-#[test]
-fn an_older_member_removes_its_copy() {
-    let Ok(program) = std::env::var("STRAIGHTWAY_OLD_BINARY") else {
-        println!("SKIP cluster upgrade: STRAIGHTWAY_OLD_BINARY names no earlier version");
-        return;
-    };
-    // The first member leads.
-    let scene = Scene::start(vec![old_version(&program), old_version(&program), Setup::default()]);
-    for (version, what) in [(2, r#""tag": "t""#), (3, r#""all": true"#)] {
-        scene.purge(2, version, what);
-        scene.check(&[0, 1, 2], &version.to_string());
-        scene.wait_for_copies();
-    }
-    let (_, answer) = scene.nodes.purge(2, r#"{"tag": "other"}"#).unwrap();
-    assert_eq!(answer["missing_members"].as_array().map(Vec::len), Some(2), "{answer}");
 }

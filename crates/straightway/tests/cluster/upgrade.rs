@@ -1,20 +1,35 @@
-//! A running cluster of an earlier version is upgraded member by member, and serves, stores and purges at each step.
+//! A running cluster of the previous release is upgraded member by member, and serves, stores and purges at each step.
 //!
-//! `STRAIGHTWAY_OLD_BINARY` names the program of the earlier version.
+//! `STRAIGHTWAY_OLD_BINARY` names the program of that release. `cargo xtask test --only upgrade` builds it, and runs these tests.
 #![cfg(target_os = "linux")]
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use crate::nodes::{Nodes, Setup, insist};
 use crate::process::body_of;
+use crate::replicas::site::{ClusterSite, Shipment};
+use crate::scripted::releases::Services;
 use crate::stripes::{Files, LEN, stored_bytes};
 
-/// Starts the old program in place of the one that the tests are built with.
-pub(crate) fn old_version(program: &str) -> Setup {
+/// Starts the program of the previous release in place of the one that the tests are built with. `None`: the test is skipped.
+fn previous_release() -> Option<Setup> {
+    let Ok(program) = std::env::var("STRAIGHTWAY_OLD_BINARY") else {
+        println!("SKIP cluster upgrade: STRAIGHTWAY_OLD_BINARY does not name the previous release");
+        return None;
+    };
     let start = "shift; exec \"$OLD_BINARY\" \"$@\"";
-    Setup {
+    Some(Setup {
         wrapper: ["sh", "-c", start, "sh"].map(str::to_owned).to_vec(),
-        env: vec![("OLD_BINARY".to_owned(), program.to_owned())],
+        env: vec![("OLD_BINARY".to_owned(), program)],
         ..Setup::default()
-    }
+    })
+}
+
+/// Stops a member, and starts it with today's program.
+fn upgrade(nodes: &mut Nodes, at: usize) {
+    nodes.signal(at, "TERM");
+    let mut node = nodes.nodes[at].take().expect("it runs");
+    assert!(node.child.wait().expect("it ends").success(), "node {at} stops cleanly");
+    nodes.setups[at].wrapper.clear();
+    nodes.restart(at);
 }
 
 /// Stores an object by way of each member, and reads all of them from each.
@@ -37,20 +52,13 @@ fn store_and_read(nodes: &Nodes, step: usize) {
 
 #[test]
 fn members_are_upgraded_one_by_one() {
-    let Ok(program) = std::env::var("STRAIGHTWAY_OLD_BINARY") else {
-        println!("SKIP cluster upgrade: STRAIGHTWAY_OLD_BINARY names no earlier version");
-        return;
-    };
-    let mut nodes = Nodes::start_as(3, &[], vec![old_version(&program); 3]);
+    let Some(previous) = previous_release() else { return };
+    let mut nodes = Nodes::start_as(3, &[], vec![previous; 3]);
     store_and_read(&nodes, 0);
     let leader = nodes.wait_for_leader();
     let followers = (0..3).filter(|at| *at != leader);
     for (step, at) in (1..).zip(followers.chain([leader])) {
-        nodes.signal(at, "TERM");
-        let mut node = nodes.nodes[at].take().expect("it runs");
-        assert!(node.child.wait().expect("it ends").success(), "node {at} stops cleanly");
-        nodes.setups[at] = Setup::default();
-        nodes.restart(at);
+        upgrade(&mut nodes, at);
         nodes.wait_for("the upgraded member is ready", |nodes| nodes.ready(at) == Some(200));
         store_and_read(&nodes, step);
         // One member's version purges what members of both versions stored and hold.
@@ -65,26 +73,48 @@ fn members_are_upgraded_one_by_one() {
 }
 
 #[test]
-fn large_bodies_are_striped_once_the_last_member_is_upgraded() {
-    let Ok(program) = std::env::var("STRAIGHTWAY_OLD_BINARY") else {
-        println!("SKIP cluster upgrade: STRAIGHTWAY_OLD_BINARY names no earlier version");
-        return;
-    };
+fn large_bodies_are_striped_over_members_of_both_releases() {
+    let Some(previous) = previous_release() else { return };
     let files = Files::start();
-    let mut nodes = files.nodes(vec![old_version(&program); 3]);
+    let mut nodes = files.nodes(vec![previous; 3]);
     for at in 0..3 {
-        nodes.signal(at, "TERM");
-        nodes.nodes[at].take().expect("it runs").child.wait().expect("it ends");
-        nodes.setups[at] = Setup::default();
-        nodes.restart(at);
+        upgrade(&mut nodes, at);
         nodes.wait_until_all_hear_each_other();
         nodes.wait_for("all are ready", |nodes| (0..3).all(|at| nodes.ready(at) == Some(200)));
         let (path, before) = (format!("/step{at}"), stored_bytes(&nodes));
         (0..3).for_each(|member| files.assert_served(&nodes, member, &path));
         nodes.wait_for("it is stored where it belongs", |nodes| {
             let grown = stored_bytes(nodes).into_iter().zip(&before);
-            grown.filter(|(now, before)| *now > *before + LEN / 16).count() == [1, 1, 3][at]
+            grown.filter(|(now, before)| *now > *before + LEN / 16).count() == 3
         });
         (0..at).for_each(|step| files.assert_served(&nodes, at, &format!("/step{step}")));
+    }
+}
+
+#[test]
+fn members_of_both_releases_keep_list_and_remove_for_each_other() {
+    let Some(previous) = previous_release() else { return };
+    let services = Services::start();
+    let setup = Setup { size: "64MiB", ..previous };
+    let mut site = ClusterSite::start_as(&services.routes(), &setup, &["--offline"]);
+    let first = Shipment::publish(&services, "first");
+    site.import(0, &first);
+    for upgraded in 0..3 {
+        upgrade(&mut site.nodes, upgraded);
+        site.settle();
+        // Until the last step, the next member runs the previous release.
+        let next = (upgraded + 1) % 3;
+        for (importer, remover) in [(upgraded, next), (next, upgraded)] {
+            let shipment = Shipment::publish(&services, &format!("step{upgraded}by{importer}"));
+            let said = site.import(importer, &shipment);
+            assert!(!said.contains("replicas"), "{said}");
+            site.assert_served(None, &shipment.releases);
+            let listed = site.run(remover, &["ls", "huggingface:"]);
+            assert!(listed.contains(&shipment.releases[0].artifact()), "{listed}");
+            site.discard(remover, &["rm"], &shipment.releases);
+            site.assert_not_served(None, &shipment.releases);
+        }
+        site.wait_for_all_replicas();
+        site.assert_served(None, &first.releases);
     }
 }

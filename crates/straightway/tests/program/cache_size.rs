@@ -36,7 +36,7 @@ fn a_share_of_the_free_space_grows_a_cache_and_never_erases_it() {
     let system = rustix::fs::statvfs(dir.path()).expect("the file system");
     let hundredth = system.f_bavail * system.f_frsize / 100;
     if !(16 << 20..4 << 30).contains(&hundredth) {
-        return eprintln!("SKIP: a hundredth of the free space is {hundredth} bytes");
+        return eprintln!("SKIP a hundredth of the free space is {hundredth} bytes");
     }
     let cache = dir.path().join("cache");
     let len = || std::fs::metadata(&cache).expect("the file").len();

@@ -119,7 +119,7 @@ mod tests {
     #[test]
     fn pages_are_mapped_without_the_call_of_newer_systems_too() {
         let Ok(page_map) = crate::sys::page_map::PageMap::open() else {
-            return println!("SKIP: this system does not show its page tables");
+            return println!("SKIP this system does not show its page tables");
         };
         let (file, len) = (tempfile::tempfile().expect("a file"), 3 << 20);
         file.set_len(len as u64).expect("a length");
@@ -145,7 +145,7 @@ mod tests {
         mapping.populate(0, len);
         if used_kib(&mapping) != Some(64) {
             println!(
-                "SKIP: this system does not say which pages were used, or cannot map them ahead"
+                "SKIP this system does not say which pages were used, or cannot map them ahead"
             );
             return;
         }

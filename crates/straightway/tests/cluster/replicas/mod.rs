@@ -4,7 +4,7 @@
 mod access;
 mod operator_life;
 mod room;
-mod site;
+pub(crate) mod site;
 
 use self::site::{ClusterSite, WARM};
 use crate::scripted::releases::{Release, Services, Source};

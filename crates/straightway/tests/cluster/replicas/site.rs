@@ -12,21 +12,21 @@ use crate::scripted::releases::{Release, Services, Source};
 use crate::scripted::site::Site;
 use crate::stripes::config;
 
-pub(super) const WARM: [&str; 5] = ["warm", "--keep", "forever", "--platform", "linux/amd64"];
+pub(crate) const WARM: [&str; 5] = ["warm", "--keep", "forever", "--platform", "linux/amd64"];
 
-pub(super) struct ClusterSite {
-    pub(super) nodes: Nodes,
-    pub(super) settings: NamedTempFile,
+pub(crate) struct ClusterSite {
+    pub(crate) nodes: Nodes,
+    pub(crate) settings: NamedTempFile,
 }
 
 /// A release of each kind, and the file that carries them.
-pub(super) struct Shipment {
-    pub(super) releases: [Release; 4],
+pub(crate) struct Shipment {
+    pub(crate) releases: [Release; 4],
     bundle: NamedTempFile,
 }
 
 impl Shipment {
-    pub(super) fn publish(services: &Services, name: &str) -> Self {
+    pub(crate) fn publish(services: &Services, name: &str) -> Self {
         let (source, bundle) = (Site::connected(&services.routes()), config(""));
         let releases = Source::KINDS.map(|own| services.publish(own, name));
         for release in &releases {
@@ -37,13 +37,13 @@ impl Shipment {
     }
 }
 
-pub(super) fn printed(output: &Output) -> String {
+pub(crate) fn printed(output: &Output) -> String {
     String::from_utf8_lossy(&[&output.stdout[..], &output.stderr].concat()).into_owned()
 }
 
 /// Repeats an attempt, because a busy machine may cause an election at any time.
 #[track_caller]
-pub(super) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
+pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, String>) -> T {
     let mut last = Err(String::new());
     holds_within(PATIENCE, || {
         let next = attempt();
@@ -57,17 +57,21 @@ pub(super) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, S
 }
 
 impl ClusterSite {
-    pub(super) fn start(routes: &str, size: &'static str, flags: &[&str]) -> Self {
+    pub(crate) fn start(routes: &str, size: &'static str, flags: &[&str]) -> Self {
+        Self::start_as(routes, &Setup { size, ..Setup::default() }, flags)
+    }
+
+    pub(crate) fn start_as(routes: &str, setup: &Setup, flags: &[&str]) -> Self {
         let settings = config(routes);
         let flags = [&["--config", settings.path().to_str().unwrap()], flags].concat();
-        let nodes = Nodes::start_as(3, &flags, vec![Setup { size, ..Setup::default() }; 3]);
+        let nodes = Nodes::start_as(3, &flags, vec![setup.clone(); 3]);
         let site = Self { nodes, settings };
         site.settle();
         site
     }
 
     /// Waits until each running member is ready, and hears just the running ones.
-    pub(super) fn settle(&self) {
+    pub(crate) fn settle(&self) {
         let running = self.nodes.running();
         self.nodes.wait_for("all know who is there", |nodes| {
             running.iter().all(|at| {
@@ -81,24 +85,24 @@ impl ClusterSite {
 
     /// Returns all that the command has printed.
     #[track_caller]
-    pub(super) fn run(&self, at: usize, words: &[&str]) -> String {
+    pub(crate) fn run(&self, at: usize, words: &[&str]) -> String {
         self.run_with(at, words, &[])
     }
 
     #[track_caller]
-    pub(super) fn run_with(&self, at: usize, words: &[&str], env: &[(&str, &str)]) -> String {
+    pub(crate) fn run_with(&self, at: usize, words: &[&str], env: &[(&str, &str)]) -> String {
         eventually(&format!("{words:?} at {at}"), || {
             let output = self.nodes.cli_command(at, words).envs(env.to_vec()).output().unwrap();
             if output.status.success() { Ok(printed(&output)) } else { Err(printed(&output)) }
         })
     }
 
-    pub(super) fn import(&self, at: usize, shipment: &Shipment) {
-        self.run(at, &["import", shipment.bundle.path().to_str().unwrap(), "--keep", "forever"]);
+    pub(crate) fn import(&self, at: usize, shipment: &Shipment) -> String {
+        self.run(at, &["import", shipment.bundle.path().to_str().unwrap(), "--keep", "forever"])
     }
 
     /// Runs `rm` or `purge`. While a member is away, they take effect and still fail, so the list of keeps decides.
-    pub(super) fn discard(&self, at: usize, command: &[&str], releases: &[Release]) {
+    pub(crate) fn discard(&self, at: usize, command: &[&str], releases: &[Release]) {
         for name in releases.iter().map(Release::artifact) {
             eventually(&format!("{command:?} {name}"), || {
                 let output = self.nodes.cli(at, &[command, &[&name]].concat());
@@ -107,7 +111,7 @@ impl ClusterSite {
         }
     }
 
-    pub(super) fn join(&mut self, ticket_flags: &[&str]) -> usize {
+    pub(crate) fn join(&mut self, ticket_flags: &[&str]) -> usize {
         let words = [&["cluster", "ticket"], ticket_flags].concat();
         let output = self.run(self.nodes.running()[0], &words);
         let new = self.nodes.push(&["--join", output.lines().next().unwrap()]);
@@ -116,21 +120,21 @@ impl ClusterSite {
     }
 
     /// Removes a running member, and switches it off as soon as the command returns.
-    pub(super) fn retire(&mut self, member: usize) {
+    pub(crate) fn retire(&mut self, member: usize) {
         let other = self.nodes.running().into_iter().find(|at| *at != member).unwrap();
         self.run(other, &["cluster", "remove", &self.nodes.id(member).to_string()]);
         self.nodes.nodes[member] = None;
     }
 
     /// The rows of the keeps whose names begin like this.
-    pub(super) fn keeps(&self, at: usize, name: &str) -> Vec<Value> {
+    pub(crate) fn keeps(&self, at: usize, name: &str) -> Vec<Value> {
         let list = Client::connect(self.nodes.node(at).admin).unwrap().get("/api/keeps").unwrap();
         let mut rows = list.json()["keeps"].as_array().unwrap().clone();
         rows.retain(|row| row["name"].as_str().unwrap().starts_with(name));
         rows
     }
 
-    pub(super) fn wait_for_all_replicas(&self) {
+    pub(crate) fn wait_for_all_replicas(&self) {
         for at in self.nodes.running() {
             eventually(&format!("member {at} sees no shortage"), || {
                 let short = self.keeps(at, "").into_iter().find(|row| !row["shortage"].is_null());
@@ -140,13 +144,13 @@ impl ClusterSite {
     }
 
     /// One for each running member.
-    pub(super) fn clients(&self, login: Option<&'static str>) -> Vec<Puller> {
+    pub(crate) fn clients(&self, login: Option<&'static str>) -> Vec<Puller> {
         let running = self.nodes.nodes.iter().flatten();
         running.map(|node| Puller { login, ..Puller::new(node.data) }).collect()
     }
 
     #[track_caller]
-    pub(super) fn assert_served(&self, login: Option<&'static str>, releases: &[Release]) {
+    pub(crate) fn assert_served(&self, login: Option<&'static str>, releases: &[Release]) {
         for (client, at) in self.clients(login).into_iter().zip(self.nodes.running()) {
             for release in releases {
                 eventually(&format!("member {at} serves {}", release.versioned()), || {
@@ -158,7 +162,7 @@ impl ClusterSite {
     }
 
     #[track_caller]
-    pub(super) fn assert_not_served(&self, login: Option<&'static str>, releases: &[Release]) {
+    pub(crate) fn assert_not_served(&self, login: Option<&'static str>, releases: &[Release]) {
         for (client, at) in self.clients(login).into_iter().zip(self.nodes.running()) {
             for release in releases {
                 let status = client.get(&release.path).unwrap().status;
