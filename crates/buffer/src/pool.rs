@@ -82,10 +82,26 @@ impl BufferPool {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn acquire(&self, len: usize) -> Result<PooledBuffer, BufferError> {
+        self.lend(len, true)
+    }
+
+    /// As [`Self::acquire`], but fails where that would wait. It is for a caller that holds a buffer of this pool, and might wait for itself.
+    ///
+    /// # Errors
+    /// As [`Self::acquire`].
+    #[cfg_attr(debug_assertions, track_caller)]
+    #[inline]
+    pub fn try_acquire(&self, len: usize) -> Result<PooledBuffer, BufferError> {
+        self.lend(len, false)
+    }
+
+    #[cfg_attr(debug_assertions, track_caller)]
+    #[inline]
+    fn lend(&self, len: usize, may_wait: bool) -> Result<PooledBuffer, BufferError> {
         let store = &self.0.0;
         let block = match local::take(store, len) {
             Some(block) => block,
-            None => find(store, len)?,
+            None => find(store, len, may_wait)?,
         };
         store.watch.lent(&block);
         Ok(PooledBuffer::new(block.lend()))
@@ -137,15 +153,15 @@ impl Drop for Handle {
 
 /// An idle block from the shared store, or a new one.
 #[cold]
-fn find(store: &Arc<Store>, len: usize) -> Result<IdleBlock, BufferError> {
+fn find(store: &Arc<Store>, len: usize, may_wait: bool) -> Result<IdleBlock, BufferError> {
     let Some(class) = store.classes.for_len(len) else {
-        return Store::create(store, len, NO_CLASS);
+        return Store::create(store, len, NO_CLASS, may_wait);
     };
     let idle =
         if let Ok(block) = local::refill(store, class) { block } else { store.take_shared(class) };
     match idle {
         Some(block) => Ok(block),
-        None => Store::create(store, store.classes.size(class), class),
+        None => Store::create(store, store.classes.size(class), class, may_wait),
     }
 }
 

@@ -155,6 +155,7 @@ impl Store {
         this: &Arc<Self>,
         capacity: usize,
         class: usize,
+        may_wait: bool,
     ) -> Result<IdleBlock, BufferError> {
         let no_memory = BufferError::OutOfMemory { len: capacity };
         let bytes = this.classes.bytes_for(capacity).ok_or(no_memory)?;
@@ -170,8 +171,8 @@ impl Store {
             match this.config.exhaustion {
                 Exhaustion::Allocate => this.exist(bytes as u64),
                 Exhaustion::Fail => return Err(this.exhausted()),
-                // The limit can never admit this many bytes, so waiting is pointless.
-                Exhaustion::Wait(_) if bytes > this.config.max_bytes => {
+                // Waiting is pointless if the limit can never admit this many bytes.
+                Exhaustion::Wait(_) if !may_wait || bytes > this.config.max_bytes => {
                     return Err(this.exhausted());
                 }
                 Exhaustion::Wait(at_most) => {

@@ -5,7 +5,7 @@
 use std::iter;
 
 use rkyv::ser::allocator::Arena;
-use straightway_buffer::{BufferPool, PooledBuffer, Reason, count_copied};
+use straightway_buffer::{BufferError, BufferPool, PooledBuffer, Reason, count_copied};
 
 use crate::error::CodecError;
 use crate::scratch::{Chunk, with_scratch};
@@ -38,11 +38,12 @@ pub(crate) fn to_buffer(
     headroom: usize,
     write: impl FnOnce(&mut Sink<'_>, &mut Arena) -> Result<(), CodecError>,
 ) -> Result<PooledBuffer, CodecError> {
-    let mut first = acquire(pool, headroom, hint.clamp(64, MAX_MESSAGE_BYTES))?;
+    let first_len = hint.clamp(64, MAX_MESSAGE_BYTES);
+    let mut first = with_headroom(pool.acquire(headroom + first_len), headroom)?;
     with_scratch(|scratch| {
         let mut long = None;
         let mut take_long = |pieces: [&[u8]; 2]| {
-            let buffer = acquire(pool, headroom, with_slack(pieces));
+            let buffer = with_headroom(pool.try_acquire(headroom + with_slack(pieces)), headroom);
             long = buffer.and_then(|buffer| filled(buffer, pieces)).ok();
             long.is_some()
         };
@@ -109,18 +110,21 @@ fn gather(
         return filled(long, rest);
     }
     let all = long.as_deref().into_iter().chain(rest);
-    if let Ok(buffer) = acquire(pool, headroom, len) {
+    if let Ok(buffer) = with_headroom(pool.try_acquire(headroom + len), headroom) {
         return filled(buffer, all);
     }
     // A pool at its limit may have room once it has the smaller buffers back.
     let message = extended(Vec::with_capacity(len), all);
     drop((long, first));
-    filled(acquire(pool, headroom, len)?, [&message[..]])
+    filled(with_headroom(pool.acquire(headroom + len), headroom)?, [&message[..]])
 }
 
 #[inline]
-fn acquire(pool: &BufferPool, headroom: usize, len: usize) -> Result<PooledBuffer, CodecError> {
-    let mut buffer = pool.acquire(headroom + len)?;
+fn with_headroom(
+    acquired: Result<PooledBuffer, BufferError>,
+    headroom: usize,
+) -> Result<PooledBuffer, CodecError> {
+    let mut buffer = acquired?;
     buffer.set_headroom(headroom)?;
     Ok(buffer)
 }

@@ -120,13 +120,15 @@ fn a_message_has_at_most_16_mebibytes() {
 
 #[test]
 fn a_pool_with_room_for_one_buffer_is_enough() {
-    let config =
-        PoolConfig { max_bytes: 64 << 10, exhaustion: Exhaustion::Fail, ..PoolConfig::tiered() };
-    let pool = BufferPool::new(config).expect("a pool");
-    for value in [texts(&[30_000]), texts(&[30; 1000])] {
-        let archive = RkyvCodec.encode(&value, &pool).expect("encoded");
-        assert!(Codec::<Texts>::decode(&RkyvCodec, &archive).expect("valid") == value);
+    // A call that waits for its own buffer would hang.
+    for exhaustion in [Exhaustion::Fail, Exhaustion::Wait(std::time::Duration::from_hours(1))] {
+        let config = PoolConfig { max_bytes: 64 << 10, exhaustion, ..PoolConfig::tiered() };
+        let pool = BufferPool::new(config).expect("a pool");
+        for value in [texts(&[30_000]), texts(&[30; 1000])] {
+            let archive = RkyvCodec.encode(&value, &pool).expect("encoded");
+            assert!(Codec::<Texts>::decode(&RkyvCodec, &archive).expect("valid") == value);
+        }
+        let refused = RkyvCodec.encode(&texts(&[70_000]), &pool).map(drop);
+        assert!(matches!(refused, Err(CodecError::Buffer(_))), "{refused:?}");
     }
-    let refused = RkyvCodec.encode(&texts(&[70_000]), &pool).map(drop);
-    assert!(matches!(refused, Err(CodecError::Buffer(_))), "{refused:?}");
 }
