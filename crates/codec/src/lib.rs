@@ -61,7 +61,7 @@
 //! archive. It also has what a relay needs (priority, lifetime, offset), so dispatch, expiry and filtering never touch the
 //! archive. Validation cannot tell types with the same layout apart, so the type is in the header.
 //!
-//! Validation refuses archives that nest deeper than [`MAX_DEPTH`], so that a peer cannot overflow the stack.
+//! Validation refuses archives that nest deeper than [`MAX_DEPTH`], whose documentation says for which types that protects the stack.
 //!
 //! *Knows:* bytes, types, buffers from the pool. *Does not know:* sockets, HTTP. *Is not* a schema registry: golden bytes
 //! freeze each version, and a changed type gets a new version with a conversion.
