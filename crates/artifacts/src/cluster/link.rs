@@ -102,6 +102,8 @@ pub trait ClusterLink: Debug + Send + Sync {
 
     /// Calls a member, which may be this one. The call has at most 64 KiB, and the answer any length. The timeout holds for each 64 KiB
     /// of it. The member may carry out a call that fails.
+    ///
+    /// [`MemberCall::Holdings`] and [`MemberCall::Object`] go only to other members, and have the time limits of a transfer instead.
     fn call(
         &self,
         member: u64,

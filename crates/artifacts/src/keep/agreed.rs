@@ -85,7 +85,7 @@ impl AgreedKeeps {
         let mut entries = records_in(cluster);
         // Asked after the list is made, because the table must not pass a snapshot before the responses are judged by it.
         while let Some(seen) = self.table.storage.responses.doubt() {
-            // The doubt begins before the snapshot is installed.
+            // The doubt begins before the snapshot is installed. Reading any name waits until this member has applied the log.
             cluster.current_record("").await?;
             entries = records_in(cluster);
             let mut present = Vec::new();

@@ -4,12 +4,13 @@
 //! for the copies of objects instead, so that they delay no other call. There, a call is its JSON alone. The answer is a line of JSON,
 //! which the bytes of an object may follow.
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 use futures_util::{StreamExt as _, stream};
+use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use straightway_artifacts::LocalMember;
@@ -37,7 +38,14 @@ pub(super) async fn call(
     if matches!(call, MemberCall::Holdings(_) | MemberCall::Object(_)) {
         return pull(cluster, member, &call).await;
     }
-    let send = |message| async move { cluster.ask(member, message, timeout).await.map_err(reason) };
+    // A refusal of the encoding counts towards the time for the first part.
+    let deadline = &Mutex::new(Instant::now() + timeout);
+    let send = |message| async move {
+        let left = deadline.lock().saturating_duration_since(Instant::now());
+        let part = cluster.ask(member, message, left).await.map_err(reason)?;
+        *deadline.lock() = Instant::now() + timeout;
+        Ok(part)
+    };
     exchange(&call, send).await
 }
 
@@ -113,7 +121,9 @@ impl CallServer {
         message: &[u8],
     ) -> Option<Box<dyn ChunkSource>> {
         let (line, bytes) = match self.member.answer(decode(message).ok()?).await.ok()? {
-            MemberAnswer::Holdings(holdings) => (encode(&holdings), stream::empty().boxed()),
+            MemberAnswer::Holdings(holdings) => {
+                (parts::encode_long(holdings).await, stream::empty().boxed())
+            }
             MemberAnswer::Object(ReplicaObjectStream((header, bytes))) => (encode(&header), bytes),
             _ => return None,
         };
@@ -142,8 +152,15 @@ where
         let Ok(call) = serde_json::from_slice(call) else {
             return Some(Err("it does not know the call; upgrade it".into()));
         };
-        let answer = answer(call).await.and_then(|answer| encode(&answer));
-        return Some(answer.and_then(|answer| long_answers.first_part(answer.into())));
+        let json = match answer(call).await {
+            Ok(
+                long @ (MemberAnswer::Inventory(_)
+                | MemberAnswer::Losses(_)
+                | MemberAnswer::Shortages(_)),
+            ) => parts::encode_long(long).await,
+            short => short.and_then(|answer| encode(&answer)),
+        };
+        return Some(json.and_then(|json| long_answers.first_part(json.into())));
     }
     if let Ok(request) = serde_json::from_slice(message) {
         return Some(long_answers.later_part(&request));
@@ -153,8 +170,10 @@ where
         Err(error) => return Some(Err(error)),
     };
     let is_certificate = matches!(call, MemberCall::Proxy(ProxyCall::Certificate));
-    let answer = answer(call).await;
-    Some(answer.and_then(|answer| previous::encode_answer(answer, is_certificate, long_answers)))
+    Some(match answer(call).await {
+        Ok(answer) => previous::encode_answer(answer, is_certificate, long_answers).await,
+        Err(error) => Err(error),
+    })
 }
 
 /// Each chunk has a checksum on the wire, as it has on the disks.

@@ -97,6 +97,15 @@ where
     }
 }
 
+/// The JSON of an answer that may be long. Another thread makes it, because the cluster's own must be free for heartbeats.
+pub(super) async fn encode_long(
+    answer: impl Serialize + Send + 'static,
+) -> Result<Vec<u8>, CallError> {
+    let encoding = tokio::task::spawn_blocking(move || serde_json::to_vec(&answer));
+    let json = encoding.await.map_err(|error| CallError(error.to_string()))?;
+    json.map_err(|error| CallError(error.to_string()))
+}
+
 #[cfg(test)]
 mod tests {
     use std::future::ready;

@@ -111,7 +111,7 @@ pub(super) fn decode_call(message: &[u8]) -> Option<Result<MemberCall, CallError
 }
 
 /// The reply to a member of that release.
-pub(super) fn encode_answer(
+pub(super) async fn encode_answer(
     answer: MemberAnswer,
     is_certificate: bool,
     long_answers: &HeldAnswers,
@@ -132,7 +132,9 @@ pub(super) fn encode_answer(
         MemberAnswer::Shortages(shortages) => {
             encode(&fitting(shortages).collect::<BTreeMap<_, _>>())
         }
-        MemberAnswer::Inventory(answer) => return long_answers.first_part(encode(&answer).into()),
+        MemberAnswer::Inventory(answer) => {
+            return long_answers.first_part(parts::encode_long(answer).await?.into());
+        }
         MemberAnswer::Proxy(der) if is_certificate => {
             serde_json::from_value(der).unwrap_or_default()
         }
