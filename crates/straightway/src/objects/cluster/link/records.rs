@@ -2,7 +2,7 @@
 use sha2::{Digest as _, Sha256};
 use straightway_artifacts::cluster::{LogError, NewLogRecord, RecordEntry};
 use straightway_buffer::Reason;
-use straightway_cache::StoreOptions;
+use straightway_cache::{Object, StoreOptions};
 use straightway_cluster::catalogue::{Condition, Entry};
 use straightway_cluster::{Cluster, Consistency, ObjectInfo, PutOutcome};
 
@@ -37,15 +37,22 @@ pub(super) async fn read(
     storage: &Storage,
     record: &RecordEntry,
 ) -> Result<Vec<u8>, LogError> {
-    let entry = object_of_key(&record.copy_key).and_then(|id| cluster.catalogue().by_object(id));
-    let entry = entry.ok_or(LogError::NoCopy)?;
-    let mut copy = local_copy::open(storage, &entry).await?;
+    // Without the catalogue, in which a later record may have replaced this one.
+    let is_this = |copy: &Object| copy.meta().digest == Some(record.digest);
+    let mut copy = storage.open(&record.copy_key).await?.filter(is_this);
     if copy.is_none() {
-        if entry.holders.contains(&cluster.id()) {
-            cluster.lost(entry.object);
-        }
-        cluster.bring(&entry).await?;
+        let entry =
+            object_of_key(&record.copy_key).and_then(|id| cluster.catalogue().by_object(id));
+        let entry = entry.ok_or(LogError::NoCopy)?;
+        // It also removes a copy that is left from an earlier cluster.
         copy = local_copy::open(storage, &entry).await?;
+        if copy.is_none() {
+            if entry.holders.contains(&cluster.id()) {
+                cluster.lost(entry.object);
+            }
+            cluster.bring(&entry).await?;
+            copy = local_copy::open(storage, &entry).await?;
+        }
     }
     let copy = copy.ok_or(LogError::NoCopy)?;
     let mut body = Vec::new();
