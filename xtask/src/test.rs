@@ -13,7 +13,7 @@ mod upgrade;
 
 use std::collections::BTreeSet;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use tally::Tally;
 
@@ -67,6 +67,7 @@ const STEPS: &[Step] = &[
         tally.cargo("doctests", &[&["test", "--doc"][..], WHICH].concat(), &[]);
     }),
     step("cases", Some(Level::Ci), 30, |tally, _| proxy::cases(tally)),
+    step("site", Some(Level::All), 30, |tally, _| site(tally)),
     step("ratchet", Some(Level::All), 30, |tally, _| ratchet(tally)),
     step("soak", Some(Level::All), 30, |tally, _| soak(tally)),
     step("count", Some(Level::All), 10, |tally, _| count(tally)),

@@ -1,0 +1,86 @@
+//! The bundles that sites import. They are made once: by a node that mirrors the service, and for the own model as `import --as` does.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use straightway_mirrors::bundle::{END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
+use straightway_mirrors::{Algorithm, Digest};
+
+use crate::node::commands::Bundle;
+use crate::scenario::{Command, Setup, Target, Variety};
+use crate::site::Site;
+use crate::world::catalog::{Repository, Version};
+
+/// By version, and by whether it is an update of the version before. Each names the default tag.
+static BUNDLES: LazyLock<BTreeMap<(Version, bool), Bytes>> = LazyLock::new(make_all);
+
+/// Must be called before a site starts, because this starts one.
+pub(crate) fn prepare() {
+    LazyLock::force(&BUNDLES);
+}
+
+/// `None`: the command is no import.
+pub(crate) fn for_command(command: Command) -> Option<Bytes> {
+    match command {
+        Command::Import(version, _) => Some(BUNDLES[&(version, false)].clone()),
+        Command::Update(version, _) => Some(BUNDLES[&(version, true)].clone()),
+        _ => None,
+    }
+}
+
+fn make_all() -> BTreeMap<(Version, bool), Bytes> {
+    let setup = Setup { members: 1, is_offline: false, network: None, variety: Variety::Uniform };
+    let mut bundles = BTreeMap::new();
+    for repository in Repository::ALL.into_iter().filter(|other| *other != Repository::Gated) {
+        let mut earlier_files = BTreeSet::new();
+        for version in repository.versions() {
+            let source = Site::start(setup).expect("a node");
+            source.service.state().tags.insert(repository, version.number);
+            let make = |since| match repository {
+                Repository::Own => own_model(version, since),
+                _ => exported(&source, repository, since),
+            };
+            bundles.insert((version, true), make(earlier_files).bytes);
+            let whole = make(BTreeSet::new());
+            bundles.insert((version, false), whole.bytes);
+            earlier_files = whole.files;
+        }
+    }
+    bundles
+}
+
+fn exported(source: &Site, repository: Repository, since: BTreeSet<EarlierFile>) -> Bundle {
+    let exporting = source.machines[0].spawn(|node| async move {
+        node.warm(Target::Tag(repository), None).await?;
+        node.export(repository.name(), since).await
+    });
+    source.finish(exporting).expect("an end").expect("an export")
+}
+
+fn own_model(version: Version, since: BTreeSet<EarlierFile>) -> Bundle {
+    let files = version.files().iter().map(|file| {
+        let digest = Digest::from_hex(Algorithm::Sha256, &file.digest).expect("a digest");
+        let recorded = RecordedFile::new(file.name.to_owned(), file.bytes.len() as u64, digest);
+        RecordedFile { blob: Some(file.digest.clone()), ..recorded }
+    });
+    let name = version.repository.path().to_owned();
+    let record = ArtifactRecord {
+        tags: ["main".to_owned()].into(),
+        files: files.collect(),
+        is_own: true,
+        ..ArtifactRecord::new(RecordKind::HuggingFace, name, version.revision().to_owned())
+    };
+    let files = EarlierFile::all_of(&record).collect();
+    let mut layout = LayoutWriter::default();
+    layout.add_artifact(record).expect("a model");
+    let contents = layout.finish_since(since).expect("a bundle");
+    let mut bytes = contents.head();
+    for blob in &contents.blobs {
+        let file = version.files().iter().find(|file| file.digest == blob.hex).expect("a file");
+        bytes.extend(EntryName::Blob(blob.hex.clone()).header(blob.len));
+        bytes.extend([&file.bytes, padding(blob.len)].concat());
+    }
+    bytes.extend(END_OF_ARCHIVE);
+    Bundle { bytes: bytes.into(), files }
+}

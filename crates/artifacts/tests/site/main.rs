@@ -1,0 +1,122 @@
+//! A simulated site: one to five members with real caches, proxies and artifacts, in front of a scripted service. A seed chooses the
+//! commands and the faults, and an oracle checks the invariants of kept content after each step.
+//!
+//! | variable | default | meaning |
+//! |---|---|---|
+//! | `SITE_SEED` | 0 | the first seed; each further scenario has the next |
+//! | `SITE_SEEDS` | 200 | the number of seeds |
+//! | `SITE_MINUTES` | | runs seeds for this time instead |
+//! | `SITE_FAULTS` | none | the [known faults](scenario::known_faults) to search for: their names with commas between, or `all`. Only the seeds with their steps run |
+//! | `SITE_FAILURES` | 1 | the number of failures after which a test stops |
+//! | `SITE_SHRINK` | 60 | the seconds after which a failing scenario is not reduced any further |
+//!
+//! Without any of these variables, a seed counts as failed only if it fails again.
+#![cfg(target_os = "linux")]
+#![expect(clippy::expect_used, reason = "a test fails by a panic")]
+#![recursion_limit = "256"]
+
+mod bundles;
+mod cluster;
+mod node;
+mod oracle;
+mod run;
+mod scenario;
+mod site;
+mod world;
+
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use run::{Failure, run};
+use scenario::Scenario;
+use scenario::generate::generate;
+use scenario::known_faults::{KNOWN_FAULTS, KnownFault};
+use scenario::shrink::shrink;
+
+/// The seeds are dealt to this many tests, so that they use more than one core.
+const SHARDS: u64 = 2;
+/// Runs of a scenario before it counts as passing, because a seed does not fix the order of threads.
+const TRIES: usize = 2;
+
+/// Held by the test that runs, because time stands still while any thread of the process has work.
+static ONE_TEST: Mutex<()> = Mutex::new(());
+
+#[test]
+fn kept_content_outlasts_the_scenarios_of_even_seeds() {
+    search(0);
+}
+
+#[test]
+fn kept_content_outlasts_the_scenarios_of_odd_seeds() {
+    search(1);
+}
+
+fn search(shard: u64) {
+    let _alone = ONE_TEST.lock();
+    let first = variable("SITE_SEED").unwrap_or(0);
+    let time = variable("SITE_MINUTES").map(Duration::from_mins);
+    let count = variable("SITE_SEEDS").unwrap_or(if time.is_some() { 1 << 32 } else { 200 });
+    let (wanted, avoided) = wanted_and_avoided_faults();
+    let is_search =
+        std::env::vars_os().any(|(name, _)| name.as_encoded_bytes().starts_with(b"SITE_"));
+    let began = Instant::now();
+    let mut failed = Vec::new();
+    let mut seeds_run = 0;
+    for seed in (first..first + count).filter(|seed| seed % SHARDS == shard) {
+        let scenario = generate(seed, &avoided);
+        if !wanted.is_empty() && !wanted.iter().any(|fault| (fault.is_in)(&scenario)) {
+            continue;
+        }
+        seeds_run += 1;
+        if let Err(failure) = run(&scenario) {
+            println!("seed {seed} fails after {:.0?}", began.elapsed());
+            // With the usual seeds, a red run must come from a change and not from the order of threads.
+            if is_search || (0..TRIES).any(|_| run(&scenario).is_err()) {
+                failed.push(seed);
+            }
+            report(scenario, failure);
+        }
+        if failed.len() as u64 >= variable("SITE_FAILURES").unwrap_or(1)
+            || time.is_some_and(|time| began.elapsed() >= time)
+        {
+            break;
+        }
+    }
+    println!("{seeds_run} seeds from {first} on took {:.0?}", began.elapsed());
+    assert!(
+        failed.is_empty(),
+        "seeds {failed:?} failed; repeat one with SITE_SEED and SITE_SEEDS=1"
+    );
+}
+
+fn wanted_and_avoided_faults() -> (Vec<&'static KnownFault>, Vec<&'static KnownFault>) {
+    let names = std::env::var("SITE_FAULTS").unwrap_or_default();
+    let taken: Vec<_> = names.split(',').filter(|name| !name.is_empty()).collect();
+    for name in taken.iter().filter(|name| **name != "all") {
+        assert!(KNOWN_FAULTS.iter().any(|fault| fault.name == *name), "no fault is called {name}");
+    }
+    let is_taken = |fault: &KnownFault| taken.contains(&"all") || taken.contains(&fault.name);
+    KNOWN_FAULTS.iter().partition(|fault| is_taken(fault))
+}
+
+/// Reduces a failing scenario, and prints its last failing run.
+fn report(scenario: Scenario, mut failure: Failure) {
+    let invariant = failure.violation.invariant;
+    let limit = Duration::from_secs(variable("SITE_SHRINK").unwrap_or(60));
+    let shrunk = shrink(scenario, limit, |candidate| {
+        let mut failures = (0..TRIES).filter_map(|_| run(candidate).err());
+        let same = failures.find(|other| other.violation.invariant == invariant);
+        same.map(|same| failure = same).is_some()
+    });
+    println!("  {}\n  {:?}", failure.violation, shrunk.setup);
+    for line in failure.history {
+        println!("    {line}");
+    }
+    for fault in KNOWN_FAULTS.iter().filter(|fault| (fault.is_in)(&shrunk)) {
+        println!("  it has a step of the known fault {}, against {:?}", fault.name, fault.rule);
+    }
+}
+
+fn variable(name: &str) -> Option<u64> {
+    std::env::var(name).ok().map(|value| value.parse().expect("a number"))
+}

@@ -1,0 +1,292 @@
+//! The operator's commands, as the admin listener runs them.
+use std::collections::{BTreeMap, BTreeSet};
+use std::error::Error;
+use std::path::Path;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use serde_json::{Value, json};
+use straightway_artifacts::commands::ExportRequest;
+use straightway_artifacts::keep::messages::{KeepError, KeepRequest, KeepSummary};
+use straightway_artifacts::lock::LockFormat;
+use straightway_artifacts::warm::{
+    KeepAnswer, KeepTime, Keeper, MIRROR_PATH, NodeReply, Platform, Transport, WHERE_IS, WarmError,
+    WarmObserver, WarmOptions, WarmTarget, Warming,
+};
+use straightway_cache::Purge;
+use straightway_mirrors::bundle::{EarlierFile, ImportMode};
+use straightway_proxy::explain::QUESTION;
+use straightway_proxy::transfer::BundleOperator;
+use tokio::sync::mpsc;
+
+use super::http::{NODE_HOST, status};
+use super::start::Node;
+use crate::cluster::link::COPIES;
+use crate::scenario::{Command, HoldTime, Target};
+use crate::world::catalog::{Repository, Version};
+use crate::world::service::OPERATOR_LOGIN;
+
+/// A bundle arrives in pieces of this length.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// What a command has told its operator.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum Outcome {
+    /// With the versions that it has kept, and the replicas that it has reported for each.
+    Done(BTreeMap<Version, usize>),
+    /// The keeps did not fit, and the rest was done.
+    NoRoom,
+    /// It has failed, or its end is unknown.
+    Failed(String),
+}
+
+/// A bundle, and the files that a site has after its import.
+#[derive(Debug, Clone)]
+pub(crate) struct Bundle {
+    pub(crate) bytes: Bytes,
+    pub(crate) files: BTreeSet<EarlierFile>,
+}
+
+type CommandResult<T> = Result<T, Box<dyn Error + Send + Sync>>;
+
+impl Node {
+    /// `bundle` is that of an import.
+    pub(crate) async fn run(self: Arc<Self>, command: Command, bundle: Option<Bytes>) -> Outcome {
+        let nothing_kept = |()| Vec::new();
+        let result = match command {
+            Command::Import(_, time) | Command::Update(_, time) => {
+                self.import(bundle.expect("a bundle"), time).await
+            }
+            Command::Warm(target, time) => self.warm(target, Some(keep_time(time))).await,
+            Command::Release(target) => self.warm(target, Some(KeepTime::Release)).await,
+            Command::Remove(version) => self.remove(&version.name()).await.map(nothing_kept),
+            Command::RemoveAll(repository) => {
+                self.remove(&repository.name()).await.map(nothing_kept)
+            }
+            Command::Purge(version) => self.purge(self.prefix_of(version)).await.map(nothing_kept),
+            Command::PurgeAll => self.purge(Purge::All).await.map(nothing_kept),
+            Command::Export(version) => {
+                self.export(version.name(), BTreeSet::new()).await.map(|_| Vec::new())
+            }
+        };
+        let wanted = self.link.as_ref().map_or(1, |link| link.members().len().min(COPIES));
+        let replicas = |keep: &KeepSummary| {
+            let reported = keep.shortage.map_or(wanted, |shortage| shortage.replicas);
+            Some((Version::named(&keep.name)?, reported))
+        };
+        match result {
+            Ok(kept) => Outcome::Done(kept.iter().filter_map(replicas).collect()),
+            Err(error) if matches!(error.downcast_ref(), Some(KeepError::NoRoom(_))) => {
+                Outcome::NoRoom
+            }
+            Err(error) => Outcome::Failed(error.to_string()),
+        }
+    }
+
+    /// The first half of `cluster remove`.
+    pub(crate) async fn drain(&self, member: u64) -> CommandResult<()> {
+        Ok(self.artifacts.keeps.drain(member).await?)
+    }
+
+    async fn import(
+        &self,
+        bundle: Bytes,
+        time: Option<HoldTime>,
+    ) -> CommandResult<Vec<KeepSummary>> {
+        let chunks: Vec<_> =
+            bundle.chunks(CHUNK_BYTES).map(|chunk| bundle.slice_ref(chunk)).collect();
+        let arriving = stream::iter(chunks).then(|chunk| async {
+            tokio::task::yield_now().await;
+            Ok(chunk)
+        });
+        let mode = (ImportMode::Artifacts, time.is_some());
+        let mut report =
+            self.artifacts.import(&self.proxy, &operator(), mode, arriving.boxed()).await?;
+        Ok(self.artifacts.adopt(&mut report, time.map(keep_time)).await?.keeps)
+    }
+
+    pub(crate) async fn warm(
+        &self,
+        target: Target,
+        time: Option<KeepTime>,
+    ) -> CommandResult<Vec<KeepSummary>> {
+        let is_gated = target.versions()[0].repository == Repository::Gated;
+        let hub_login = is_gated.then_some(HeaderValue::from_static(OPERATOR_LOGIN));
+        let options = WarmOptions { hub_login, jobs: 4, ..WarmOptions::default() };
+        let failures = Failures::default();
+        let mut warming = Warming::new(self, self.targets(target)?, &options, &failures);
+        match time {
+            Some(time) => warming.run_keeping(self, time, std::future::pending()).await?,
+            None => warming.run().await?,
+        }
+        let summary = warming.summary();
+        if !summary.is_success() {
+            return Err(failures.0.lock().join("; ").into());
+        }
+        Ok(serde_json::from_value(json!(summary)["kept"].take()).unwrap_or_default())
+    }
+
+    fn targets(&self, target: Target) -> CommandResult<Vec<WarmTarget>> {
+        let name = match target {
+            Target::Tag(repository) => repository.name(),
+            Target::Exact(version) => version.name(),
+            Target::Lock(_) => {
+                let entry = |version: Version| {
+                    let folder = format!(
+                        "node_modules/{version:?}/node_modules/{}",
+                        version.repository.path()
+                    );
+                    (folder, json!({ "version": version.revision() }))
+                };
+                let packages: Value = target.versions().into_iter().map(entry).collect();
+                let text = json!({ "lockfileVersion": 3, "packages": packages }).to_string();
+                let machines = Platform::machines(&[], &[])?;
+                let no_includes = |_: &Path| Err(String::new());
+                let lock = LockFormat::Npm.read(
+                    Path::new("package-lock.json"),
+                    &text,
+                    &machines,
+                    &no_includes,
+                )?;
+                return Ok(lock
+                    .packages
+                    .into_iter()
+                    .map(Box::new)
+                    .map(WarmTarget::Locked)
+                    .collect());
+            }
+        };
+        Ok(vec![WarmTarget::read(&name, self)?])
+    }
+
+    async fn remove(&self, name: &str) -> CommandResult<()> {
+        let removal =
+            self.artifacts.remove(&self.artifacts.required_name(name, false)?, false).await?;
+        match removal.missing_members.first() {
+            Some(member) => Err(format!("member {} does not answer", member.id).into()),
+            None => Ok(()),
+        }
+    }
+
+    async fn purge(&self, what: Purge) -> CommandResult<()> {
+        self.artifacts.purge(what).await?;
+        Ok(())
+    }
+
+    fn prefix_of(&self, version: Version) -> Purge {
+        let path = version.repository.at_node(&version.files()[0].path);
+        let (parts, ()) = Request::get(path).body(()).expect("a request").into_parts();
+        let uri = parts.uri.clone();
+        let request = self.proxy_request(parts).expect("a route");
+        Purge::Prefix(request.route().spelled_key(NODE_HOST, &uri))
+    }
+
+    pub(crate) async fn export(
+        &self,
+        name: String,
+        since: BTreeSet<EarlierFile>,
+    ) -> CommandResult<Bundle> {
+        let request = ExportRequest { names: vec![name], since, ..ExportRequest::default() };
+        let bundle = self.artifacts.export(&self.proxy, &operator(), request).await?.bundle;
+        let files = bundle.records().iter().flat_map(EarlierFile::all_of).collect();
+        let (sender, mut receiver) = mpsc::channel(4);
+        let pieces = stream::poll_fn(|context| receiver.poll_recv(context)).collect::<Vec<_>>();
+        let (written, pieces) = tokio::join!(bundle.write(sender), pieces);
+        written?;
+        Ok(Bundle { bytes: pieces.concat().into(), files })
+    }
+}
+
+fn operator() -> BundleOperator {
+    BundleOperator { host: NODE_HOST.to_owned(), ..BundleOperator::default() }
+}
+
+fn keep_time(time: HoldTime) -> KeepTime {
+    time.millis().map_or(KeepTime::Forever, KeepTime::Millis)
+}
+
+#[derive(Default)]
+struct Failures(parking_lot::Mutex<Vec<String>>);
+
+impl WarmObserver for Failures {
+    fn begin(&self, _files: usize, _bytes: Option<u64>) {}
+
+    fn advance(&self, _bytes: u64) {}
+
+    fn fail(&self, error: &WarmError) {
+        self.0.lock().push(error.to_string());
+    }
+
+    fn warn(&self, _text: &str) {}
+}
+
+impl Transport for Node {
+    fn send<'a>(
+        &'a self,
+        method: Method,
+        path: &'a str,
+        headers: HeaderMap,
+    ) -> BoxFuture<'a, Result<NodeReply, WarmError>> {
+        let (mut parts, ()) = Request::get(path).body(()).expect("a request").into_parts();
+        parts.headers = headers;
+        let question = parts.headers.remove(QUESTION.0);
+        if question.is_none() {
+            parts.method = method;
+        }
+        Box::pin(async move {
+            let kind =
+                question.as_ref().and_then(|text| text.to_str().ok()?.strip_prefix(WHERE_IS));
+            let response =
+                match (kind.and_then(straightway_mirrors::named), self.proxy_request(parts)) {
+                    (Some(kind), _) => {
+                        let mut response = status(StatusCode::NO_CONTENT);
+                        response
+                            .headers_mut()
+                            .insert(MIRROR_PATH, HeaderValue::from_static(kind.about().path));
+                        response
+                    }
+                    (None, Some(request)) if question.is_some() => {
+                        let mut report = Box::pin(self.proxy.check(&request)).await;
+                        report.members =
+                            self.link.as_ref().map_or(0, |link| link.members().len() as u64);
+                        Response::new(stream::iter([Ok(json!(report).to_string().into())]).boxed())
+                    }
+                    (None, Some(request)) => self.get(&request).await,
+                    (None, None) => status(StatusCode::NOT_FOUND),
+                };
+            let path = path.to_owned();
+            let broken =
+                move |error| WarmError::Broken { path: path.clone(), source: Box::new(error) };
+            Ok(response.map(|body| body.map_err(broken).boxed()))
+        })
+    }
+
+    fn detail_of(&self, _status: StatusCode, body: &str) -> String {
+        body.to_owned()
+    }
+
+    fn url_of(&self, path: &str) -> Option<Uri> {
+        format!("http://{NODE_HOST}{path}").parse().ok()
+    }
+
+    fn path_of(&self, url: &Uri) -> Option<String> {
+        url.path_and_query().filter(|_| url.host() == Some(NODE_HOST)).map(ToString::to_string)
+    }
+}
+
+impl Keeper for Node {
+    fn make(&self, request: KeepRequest) -> KeepAnswer<'_> {
+        Box::pin(async move { Ok(self.artifacts.keep(request, None).await?) })
+    }
+
+    fn end<'a>(&'a self, name: &'a str) -> KeepAnswer<'a> {
+        Box::pin(async move { Ok(self.artifacts.release(name).await?) })
+    }
+
+    fn all(&self) -> KeepAnswer<'_> {
+        Box::pin(async move { Ok(self.artifacts.keeps.list()) })
+    }
+}

@@ -1,0 +1,113 @@
+//! The data listener: requests of clients, of `warm` and of other members.
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use http::header::{CONTENT_LENGTH, HOST};
+use http::request::Parts;
+use http::{Extensions, HeaderValue, Method, Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Frame, Incoming};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use straightway_proxy::{
+    ClientInfo, FROM_MEMBER, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
+};
+use tokio::net::TcpListener;
+
+use super::start::{MemberSettings, Node};
+
+/// The host by which clients know every member.
+pub(super) const NODE_HOST: &str = "node.test";
+
+pub(super) type Body = BoxStream<'static, Result<Bytes, ProxyError>>;
+
+impl Node {
+    /// `None`: no route takes the request.
+    pub(super) fn proxy_request(&self, mut parts: Parts) -> Option<Arc<ProxyRequest>> {
+        let is_member = parts.headers.remove(FROM_MEMBER).is_some();
+        let host = parts.headers.entry(HOST).or_insert(HeaderValue::from_static(NODE_HOST));
+        let host = host.to_str().ok()?.to_owned();
+        let route = self.proxy.routes.load().choose(&host, parts.uri.path()).ok()??.clone();
+        let client = ClientInfo { is_member, ..ClientInfo::default() };
+        Some(Arc::new(ProxyRequest::new(
+            route,
+            &host,
+            parts.method,
+            parts.uri,
+            parts.headers,
+            client,
+        )))
+    }
+
+    pub(super) async fn get(&self, request: &Arc<ProxyRequest>) -> Response<Body> {
+        respond(self.proxy.get(request, Extensions::new).await)
+    }
+
+    /// Answers the other members until the process ends.
+    pub(super) async fn serve(self: Arc<Self>, listener: TcpListener, cluster: MemberSettings) {
+        while let Ok((stream, _)) = listener.accept().await {
+            // Without the second setting, a long run fills the table of ports with closed connections.
+            drop(stream.set_nodelay(true).and(stream.set_zero_linger()));
+            let node = self.clone();
+            let cluster = cluster.clone();
+            tokio::spawn(async move {
+                let service = service_fn(|request| async {
+                    let response = node.answer_member(request, &cluster).await?;
+                    io::Result::Ok(response.map(|body| StreamBody::new(body.map_ok(Frame::data))))
+                });
+                drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).await);
+            });
+        }
+    }
+
+    /// An error closes the connection.
+    async fn answer_member(
+        &self,
+        request: Request<Incoming>,
+        cluster: &MemberSettings,
+    ) -> io::Result<Response<Body>> {
+        let (parts, body) = request.into_parts();
+        let sender =
+            parts.headers.get(FROM_MEMBER).and_then(|proof| proof.to_str().ok()?.parse().ok());
+        if !sender.is_some_and(|sender| cluster.log.connects(sender, cluster.id)) {
+            return Err(io::ErrorKind::HostUnreachable.into());
+        }
+        let is_read = matches!(parts.method, Method::GET | Method::HEAD);
+        let Some(request) = self.proxy_request(parts) else {
+            return Ok(status(StatusCode::NOT_FOUND));
+        };
+        let applied = self.proxy.applied();
+        let mut response = if is_read {
+            self.get(&request).await
+        } else {
+            let body = body.map_err(Into::into).boxed_unsync();
+            respond(self.proxy.forward(&request, body, Extensions::new()).await)
+        };
+        response.headers_mut().extend(applied);
+        Ok(response)
+    }
+}
+
+pub(super) fn status(status: StatusCode) -> Response<Body> {
+    let mut response = Response::new(stream::empty().boxed());
+    *response.status_mut() = status;
+    response
+}
+
+fn respond(answer: Result<ProxyResponse, ProxyError>) -> Response<Body> {
+    let Ok(ProxyResponse { mut head, body, .. }) = answer else {
+        return status(StatusCode::GATEWAY_TIMEOUT);
+    };
+    if matches!(body, ProxyBody::Unsatisfiable(_)) {
+        return status(StatusCode::RANGE_NOT_SATISFIABLE);
+    }
+    let delivery = body.into_delivery();
+    if let Some(len) = delivery.as_ref().and_then(straightway_proxy::Delivery::content_length) {
+        head.headers_mut().insert(CONTENT_LENGTH, len.into());
+    }
+    head.map(|()| stream::iter(delivery).flatten().boxed())
+}

@@ -1,0 +1,139 @@
+//! Starts a node, in the order of the program.
+use std::error::Error;
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use straightway_artifacts::cluster::ClusterLink;
+use straightway_artifacts::keep::{KeepStorage, spared_on_disk};
+use straightway_artifacts::{Artifacts, LocalMember};
+use straightway_cache::{DiskPolicy, Disks, IoMode, RawDiskCache};
+use straightway_cluster::node::weighted_rank;
+use straightway_proxy::route::RouteSettings;
+use straightway_proxy::{MissedPurges, OriginClient, Proxy, ResponseStore, Routes, tls_config};
+
+use crate::cluster::link::{Network, SimulatedLink};
+use crate::cluster::log::Log;
+use crate::world::service::NPM_PATH;
+use crate::world::wall_clock::WallClock;
+
+/// How long a mirror uses a name without asking the service.
+pub(crate) const NAME_LIFETIME: Duration = Duration::from_secs(4);
+/// The length of slices. With the usual 8 MiB, a striped file would take a hundred times as long to test.
+const SLICE_BYTES: u64 = 256 << 10;
+/// As in the program.
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+static TLS: LazyLock<Arc<rustls::ClientConfig>> =
+    LazyLock::new(|| tls_config(&[], false).expect("TLS settings"));
+
+pub(crate) type StartError = Box<dyn Error + Send + Sync>;
+
+pub(super) struct NodeSettings {
+    pub(super) cache: PathBuf,
+    pub(super) data_dir: PathBuf,
+    pub(super) size: u64,
+    pub(super) clock: WallClock,
+    pub(super) mirrors: MirrorSettings,
+    pub(super) cluster: Option<MemberSettings>,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct MirrorSettings {
+    pub(crate) service_url: String,
+    pub(crate) is_offline: bool,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct MemberSettings {
+    pub(crate) id: u64,
+    pub(crate) log: Arc<Log>,
+    pub(crate) network: Arc<Network>,
+}
+
+/// A running node.
+pub(crate) struct Node {
+    pub(super) artifacts: Arc<Artifacts>,
+    pub(super) proxy: Arc<Proxy>,
+    pub(super) disks: Disks,
+    pub(super) link: Option<Arc<dyn ClusterLink>>,
+}
+
+impl Node {
+    pub(super) async fn start(settings: NodeSettings) -> Result<Arc<Self>, StartError> {
+        let storage = open_storage(&settings).await?;
+        let member = Arc::new(LocalMember::default());
+        let link = match &settings.cluster {
+            Some(cluster) => Some(join(&settings, cluster.clone(), &storage, &member).await?),
+            None => None,
+        };
+        let artifacts = Artifacts::open(&storage, link.as_ref()).await?;
+        member.use_artifacts(&artifacts);
+        let clients = vec![OriginClient::new(TLS.clone())];
+        let proxy =
+            Proxy::new(Routes::default(), storage.responses, clients, artifacts.membership());
+        let node = Self { artifacts, proxy: Arc::new(proxy), disks: storage.disks, link };
+        node.set_mirrors(&settings.mirrors);
+        node.artifacts.use_proxy(&node.proxy);
+        tokio::spawn(node.artifacts.clone().maintain());
+        Ok(Arc::new(node))
+    }
+
+    /// As `straightway reload`.
+    pub(crate) fn set_mirrors(&self, mirrors: &MirrorSettings) {
+        let routes = ["huggingface", "docker", "npm"].map(|kind| {
+            let preset = straightway_mirrors::named(kind).expect("a preset");
+            let path = if kind == "npm" { NPM_PATH } else { "" };
+            let origin = format!("{}{path}", mirrors.service_url);
+            let origins = vec![origin.parse().expect("an origin")];
+            let mut route = RouteSettings::for_mirror(preset, origins).expect("a mirror");
+            route.offline = mirrors.is_offline;
+            route.policy.default_lifetime = Some(NAME_LIFETIME);
+            route.policy.not_found_lifetime = None;
+            route
+        });
+        self.proxy.set_routes(routes.into(), &TLS);
+    }
+}
+
+async fn open_storage(settings: &NodeSettings) -> Result<KeepStorage, StartError> {
+    let builder = RawDiskCache::builder(&settings.cache)
+        .size(settings.size)
+        .max_object(SLICE_BYTES)
+        .average_object(16 << 10)
+        .ttl(Duration::ZERO)
+        .io(IoMode::Standard)
+        .clock(Arc::new(settings.clock));
+    let mut policy = DiskPolicy::default();
+    policy.is_stopgap = ResponseStore::is_withdrawal;
+    policy.spared = spared_on_disk;
+    policy.has_other_record = settings.cluster.is_some();
+    let file = |name| settings.data_dir.join(name);
+    let (disks, _) = Disks::open_with(vec![builder], file("disks"), weighted_rank, policy).await?;
+    disks.set_memory(Some(0));
+    let responses = ResponseStore::new(disks.clone()).with_limit(None);
+    let responses = responses.with_soft_purges(file("soft-purges")).await;
+    let responses = responses.with_secrets(file("key-secrets")).await;
+    let responses = responses.with_marker(file("overdue-purges")).await;
+    Ok(KeepStorage { watch: disks.watch().clone(), disks, timeout: TIMEOUT, responses })
+}
+
+/// Follows the log. As in the program, a cache that the cluster has run without may have missed purges.
+async fn join(
+    settings: &NodeSettings,
+    cluster: MemberSettings,
+    storage: &KeepStorage,
+    member: &Arc<LocalMember>,
+) -> Result<Arc<dyn ClusterLink>, StartError> {
+    let KeepStorage { disks, responses, .. } = storage;
+    member.use_responses(responses);
+    let marker = settings.data_dir.join("routes");
+    if std::fs::read(&marker).is_ok_and(|last_cache| last_cache != disks.secret()) {
+        responses.missed_purges(MissedPurges::OtherCache).await?;
+    }
+    std::fs::write(marker, disks.secret())?;
+    let MemberSettings { id, log, network } = cluster;
+    let link = SimulatedLink::connect(id, log, network, disks.clone(), member.clone());
+    link.ready(TIMEOUT).await;
+    Ok(link)
+}

@@ -1,0 +1,90 @@
+//! What clients and operators can see of a node.
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use http::Request;
+use http::header::AUTHORIZATION;
+
+use super::start::Node;
+use crate::world::catalog::{Repository, Version};
+
+/// A row of `ls`, which `stat` shows too.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct ListedVersion {
+    pub(crate) is_kept: bool,
+    pub(crate) is_complete: bool,
+}
+
+/// The reasons of a node's health that are about keeps.
+#[derive(Debug, Default)]
+pub(crate) struct KeepHealth {
+    /// The versions that have lost files.
+    pub(crate) losses: BTreeSet<Version>,
+    /// The versions that lack replicas, with whether that is for lack of room.
+    pub(crate) shortages: BTreeMap<Version, bool>,
+}
+
+impl Node {
+    /// The body of a file at a path of the service. The error is the status, or 0 if the body is cut off.
+    pub(crate) async fn download(
+        &self,
+        repository: Repository,
+        path: &str,
+        login: Option<&str>,
+    ) -> Result<Vec<u8>, u16> {
+        let mut request = Request::get(repository.at_node(path));
+        if let Some(login) = login {
+            request = request.header(AUTHORIZATION, login);
+        }
+        let (parts, ()) = request.body(()).expect("a request").into_parts();
+        let response = self.get(&self.proxy_request(parts).expect("a route")).await;
+        if response.status() != 200 {
+            return Err(response.status().as_u16());
+        }
+        let pieces: Vec<Bytes> = response.into_body().try_collect().await.map_err(|_| 0_u16)?;
+        Ok(pieces.concat())
+    }
+
+    /// The answer of `ls` for a repository.
+    pub(crate) async fn list(
+        &self,
+        repository: Repository,
+    ) -> Result<BTreeMap<Version, ListedVersion>, String> {
+        let name = repository.name().parse().expect("a name");
+        let kept = self.artifacts.keeps.versions();
+        let (found, _) = self.artifacts.find(&name).await.map_err(|error| error.to_string())?;
+        let rows = found.iter().filter_map(|artifact| {
+            let is_this =
+                |version: &Version| artifact.revision.as_deref() == Some(version.revision());
+            let is_kept = kept.until_ms(artifact).is_some();
+            let row = ListedVersion { is_kept, is_complete: artifact.is_complete() };
+            Some((repository.versions().find(is_this)?, row))
+        });
+        Ok(rows.collect())
+    }
+
+    pub(crate) fn health(&self) -> KeepHealth {
+        let keeps = &self.artifacts.keeps;
+        let shortages = keeps.shortages().into_iter();
+        KeepHealth {
+            losses: keeps.losses().iter().filter_map(|loss| Version::named(&loss.name)).collect(),
+            shortages: shortages
+                .filter_map(|(name, shortage)| Some((Version::named(&name)?, shortage.lacks_room)))
+                .collect(),
+        }
+    }
+
+    /// The bytes that are safe from eviction, as `stat` shows them.
+    pub(crate) fn kept_bytes(&self) -> u64 {
+        self.disks.kept_bytes()
+    }
+
+    /// Has clients store other objects, until twice the cache's size has passed through.
+    pub(crate) async fn flood(&self) {
+        let body = Bytes::from(vec![0; 200_000]);
+        for number in 0..2 * self.disks.info().capacity / body.len() as u64 {
+            drop(self.disks.first().store(&format!("other-{number}"), body.clone()).await);
+        }
+    }
+}

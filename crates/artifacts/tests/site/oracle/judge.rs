@@ -1,0 +1,176 @@
+//! Compares an [`Observation`] with a [`Model`], without I/O.
+use std::fmt;
+
+use super::model::{Held, Model};
+use super::observe::{Download, Observation};
+use crate::world::catalog::{Repository, Version};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Invariant {
+    /// Each node starts, each command and request ends, and no client gets wrong bytes.
+    Sound,
+    /// What a command has kept is served while fewer than half of its reported replicas are lost. Otherwise health names it.
+    KeptIsServed,
+    /// A command that has failed, or whose end is unknown, has had all of its effect or none.
+    AllOrNothing,
+    /// Offline, a tag leads to the version of the last command that named it. Those of npm only rise.
+    TagsFollowCommands,
+    /// Nothing that was removed or purged is served, and a revoked login reads nothing.
+    RemovedStaysGone,
+    /// The service is never asked for an own name, and its files never appear under one.
+    OwnNamesStayOwn,
+    /// `ls`, `stat`, health and `export` agree with a `GET`.
+    ViewsAgree,
+    /// Once the faults end, each kept file has all replicas for which there is room, and no other bytes are protected.
+    ReplicasConverge,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct Violation {
+    pub(crate) invariant: Invariant,
+    pub(crate) detail: String,
+}
+
+impl Invariant {
+    /// Whether a site may break it for a moment, while its members notice a change.
+    pub(crate) fn may_lag(self) -> bool {
+        !matches!(self, Self::Sound | Self::RemovedStaysGone | Self::OwnNamesStayOwn)
+    }
+
+    pub(crate) fn broken(self, detail: impl fmt::Display) -> Violation {
+        Violation { invariant: self, detail: detail.to_string() }
+    }
+
+    fn demand(self, holds: bool, detail: fmt::Arguments<'_>) -> Result<(), Violation> {
+        if holds { Ok(()) } else { Err(self.broken(detail)) }
+    }
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "invariant {} ({:?}): {}", self.invariant as u8, self.invariant, self.detail)
+    }
+}
+
+/// `has_healed`: all faults have ended, so no replica may be missing.
+pub(crate) fn judge(model: &Model, seen: &Observation, has_healed: bool) -> Result<(), Violation> {
+    safety(model, seen)?;
+    let versions = seen.clients.values().next().into_iter().flat_map(|view| view.downloads.keys());
+    for version in versions.copied() {
+        let row =
+            seen.operator.rows.as_ref().map(|rows| rows.get(&version).copied().unwrap_or_default());
+        match model.held(version, seen.began_ms, seen.ended_ms) {
+            Held::Yes => {
+                kept_is_served(model, seen, version)?;
+                views_agree(seen, version)?;
+                let lacks_replicas = seen.operator.health.shortages.get(&version) == Some(&false);
+                Invariant::ReplicasConverge.demand(
+                    !(has_healed && lacks_replicas && seen.serves(version)),
+                    format_args!("{version:?} lacks replicas for which there is room"),
+                )?;
+            }
+            Held::Perhaps => {}
+            Held::No => Invariant::ReplicasConverge.demand(
+                !row.is_some_and(|row| row.is_kept),
+                format_args!("{version:?} is kept, although it has no hold"),
+            )?,
+        }
+    }
+    tags(model, seen)
+}
+
+/// What holds at every moment, also at members that are cut off.
+fn safety(model: &Model, seen: &Observation) -> Result<(), Violation> {
+    let is_own = !model.own_versions.is_empty();
+    for (machine, view) in &seen.clients {
+        for (version, downloads) in &view.downloads {
+            // The hub's namesake answers for any commit.
+            let may_be_namesake = version.repository == Repository::Own;
+            let invariant =
+                if may_be_namesake { Invariant::OwnNamesStayOwn } else { Invariant::Sound };
+            invariant.demand(
+                !downloads.contains(&Download::WrongBytes) || may_be_namesake && !is_own,
+                format_args!("machine {machine} sends wrong bytes for {version:?}"),
+            )?;
+            Invariant::RemovedStaysGone.demand(
+                !(model.removed.contains(version) && downloads[0] == Download::Whole),
+                format_args!("machine {machine} serves {version:?}"),
+            )?;
+        }
+        Invariant::RemovedStaysGone.demand(
+            !model.is_guest_revoked || view.guest_reads.is_empty(),
+            format_args!("the revoked guest reads {:?} at machine {machine}", view.guest_reads),
+        )?;
+    }
+    let serves_namesake = seen.present().any(|(_, view)| view.serves_namesake);
+    Invariant::OwnNamesStayOwn
+        .demand(!(is_own && serves_namesake), format_args!("clients get the hub's namesake"))?;
+    // A member that is cut off cannot know of a new name.
+    let has_cut_off = seen.present().count() < seen.clients.len();
+    Invariant::OwnNamesStayOwn.demand(
+        !is_own || has_cut_off || seen.own_name_requests == 0,
+        format_args!("the hub is asked for the own name"),
+    )
+}
+
+fn kept_is_served(model: &Model, seen: &Observation, version: Version) -> Result<(), Violation> {
+    let is_named = seen.operator.health.losses.contains(&version);
+    if let Some((machine, view)) = seen.present().find(|(_, view)| !view.serves(version)) {
+        let downloads = &view.downloads[&version];
+        let health = if is_named { "names it" } else { "does not name it" };
+        return Invariant::KeptIsServed.demand(
+            is_named && !model.has_enough_replicas(version, &seen.absent),
+            format_args!(
+                "machine {machine} answers {downloads:?} for {version:?}, and health {health}"
+            ),
+        );
+    }
+    let row = seen.operator.rows.as_ref().map(|rows| rows.get(&version));
+    Invariant::KeptIsServed.demand(
+        is_named || row.is_none_or(|row| row.is_some_and(|row| row.is_kept)),
+        format_args!("{version:?} is not kept any more"),
+    )
+}
+
+fn views_agree(seen: &Observation, version: Version) -> Result<(), Violation> {
+    let is_served = seen.serves(version);
+    let served = if is_served { "is served" } else { "is not served" };
+    let rows =
+        seen.operator.rows.as_ref().ok_or_else(|| Invariant::ViewsAgree.broken("ls fails"))?;
+    Invariant::ViewsAgree.demand(
+        rows.get(&version).is_some_and(|row| row.is_complete) == is_served,
+        format_args!("{version:?} {served}, but ls shows {:?}", rows.get(&version)),
+    )?;
+    Invariant::ViewsAgree.demand(
+        !(is_served && seen.operator.health.losses.contains(&version)),
+        format_args!("{version:?} is served, but health names it as lost"),
+    )?;
+    // An export needs all members.
+    match &seen.operator.export {
+        Some((exported, outcome)) if *exported == version && seen.absent.is_empty() => {
+            Invariant::ViewsAgree.demand(
+                outcome.is_ok() == is_served,
+                format_args!("{version:?} {served}, but export gives {outcome:?}"),
+            )
+        }
+        _ => Ok(()),
+    }
+}
+
+fn tags(model: &Model, seen: &Observation) -> Result<(), Violation> {
+    for (repository, tagged) in model.tags.iter().filter(|(_, tagged)| seen.serves(**tagged)) {
+        for (machine, view) in
+            seen.present().filter(|_| seen.is_offline || *repository == Repository::Own)
+        {
+            let found = view.tags.get(repository);
+            let has_risen = *repository == Repository::Package && found > Some(tagged);
+            Invariant::TagsFollowCommands.demand(
+                found == Some(tagged) || has_risen,
+                format_args!(
+                    "at machine {machine}, the tag leads to {found:?} instead of {tagged:?}"
+                ),
+            )?;
+        }
+    }
+    Ok(())
+}

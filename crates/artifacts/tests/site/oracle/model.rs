@@ -1,0 +1,235 @@
+//! [`Model`]: what a site holds according to its commands.
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::node::commands::Outcome;
+use crate::scenario::{Command, HoldTime, Target};
+use crate::world::catalog::{Repository, Version};
+
+/// How long after its end a hold may still count. A hundredth of its length is allowed, and the node has to notice it.
+const GRACE_MS: u64 = 15_000;
+
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Model {
+    holds: BTreeMap<(Version, Owner), HoldEnd>,
+    replicas: BTreeMap<Version, Replicas>,
+    /// The version that the last import has given the default tag of each repository.
+    pub(super) tags: BTreeMap<Repository, Version>,
+    /// The versions that were removed or purged, and not stored since.
+    pub(super) removed: BTreeSet<Version>,
+    /// The imported versions of the own model. Its name is an own one while there are any.
+    pub(super) own_versions: BTreeSet<Version>,
+    pub(crate) is_guest_revoked: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Owner {
+    Typed(Target),
+    /// The bundle of the version, with whether it is an update.
+    Bundle(bool),
+}
+
+/// In milliseconds since the Unix epoch. The node turns a duration into an end at some moment during the command.
+#[derive(Debug, Clone, Copy, PartialEq)]
+struct HoldEnd {
+    earliest_ms: u64,
+    latest_ms: u64,
+}
+
+/// Machines are named by their numbers.
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Replicas {
+    reported: usize,
+    /// The machines that were absent at the report and have not returned, so it has not counted them.
+    uncounted: BTreeSet<usize>,
+    /// The machines whose disks were lost or damaged since.
+    damaged: BTreeSet<usize>,
+}
+
+/// A command that has ended.
+#[derive(Debug, Clone)]
+pub(crate) struct EndedCommand {
+    pub(crate) command: Command,
+    pub(crate) outcome: Outcome,
+    pub(crate) began_ms: u64,
+    pub(crate) ended_ms: u64,
+    /// The numbers of the machines that were absent at its end.
+    pub(crate) absent: Vec<usize>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Held {
+    Yes,
+    /// Its end is near, or a purge has taken a part of it.
+    Perhaps,
+    No,
+}
+
+impl Model {
+    /// The models that may follow this one. The first has the least effect.
+    pub(crate) fn after(&self, ended: &EndedCommand) -> Vec<Self> {
+        let mut unchanged = self.clone();
+        let stored = ended.command.stores();
+        if let Outcome::Done(kept) = &ended.outcome {
+            return vec![self.with_effect(ended, kept)];
+        }
+        // Files that were stored on the way are cached as any others.
+        unchanged.removed.retain(|version| !stored.contains(version));
+        let effects: Vec<BTreeMap<Version, usize>> = match ended.command {
+            Command::Import(..) | Command::Update(..) if ended.outcome == Outcome::NoRoom => {
+                vec![BTreeMap::new()]
+            }
+            Command::Import(_, None) | Command::Update(_, None) => vec![BTreeMap::new()],
+            Command::Warm(Target::Tag(_), _) => {
+                stored.iter().map(|version| [(*version, 1)].into()).collect()
+            }
+            _ => vec![stored.iter().map(|version| (*version, 1)).collect()],
+        };
+        let changed: Vec<_> =
+            effects.iter().map(|kept| unchanged.with_effect(ended, kept)).collect();
+        [vec![unchanged], changed].concat()
+    }
+
+    /// `kept` has the reported replicas of the versions that the command has kept.
+    fn with_effect(&self, ended: &EndedCommand, kept: &BTreeMap<Version, usize>) -> Self {
+        let mut model = self.clone();
+        match ended.command {
+            Command::Import(version, time) | Command::Update(version, time) => {
+                model.import(version);
+                let owner = Owner::Bundle(matches!(ended.command, Command::Update(..)));
+                model.hold(owner, time.unwrap_or(HoldTime::Forever), ended, kept);
+            }
+            Command::Warm(target, time) => {
+                if let Target::Exact(version) = target {
+                    model.release(version);
+                }
+                model.hold(Owner::Typed(target), time, ended, kept);
+            }
+            Command::Release(Target::Exact(version)) => model.release(version),
+            Command::Release(target) => {
+                model.holds.retain(|(_, owner), _| *owner != Owner::Typed(target));
+            }
+            Command::Remove(version) => model.remove(version),
+            Command::RemoveAll(repository) => {
+                repository.versions().for_each(|version| model.remove(version));
+            }
+            Command::Purge(version) => model.purge(version),
+            Command::PurgeAll => {
+                let versions = Repository::ALL.into_iter().flat_map(Repository::versions);
+                versions.for_each(|version| model.purge(version));
+            }
+            Command::Export(_) => {}
+        }
+        model
+    }
+
+    /// A node has joined with a version that it keeps for ever. The tags of the cluster win.
+    pub(crate) fn merge(&mut self, version: Version) {
+        let tags = self.tags.clone();
+        self.import(version);
+        self.tags = tags;
+        let forever = HoldEnd { earliest_ms: u64::MAX, latest_ms: u64::MAX };
+        self.holds.insert((version, Owner::Bundle(false)), forever);
+        self.replicas.insert(version, Replicas { reported: 1, ..Replicas::default() });
+    }
+
+    /// A client has fetched a version from the service.
+    pub(crate) fn note_pull(&mut self, version: Version) {
+        self.removed.remove(&version);
+    }
+
+    pub(crate) fn note_damage(&mut self, machine: usize) {
+        for replicas in self.replicas.values_mut() {
+            replicas.damaged.insert(machine);
+        }
+    }
+
+    /// The members have changed, so a file may have no more than `most` replicas, and on any of them.
+    pub(crate) fn note_members(&mut self, most: usize) {
+        for replicas in self.replicas.values_mut() {
+            replicas.reported = replicas.reported.min(most);
+            replicas.uncounted.clear();
+        }
+    }
+
+    /// The site has reported all replicas of a version.
+    pub(crate) fn note_mended(&mut self, version: Version, reported: usize) {
+        self.replicas.insert(version, Replicas { reported, ..Replicas::default() });
+    }
+
+    /// A wrong clock may end the holds whose hundredth is shorter than the time for which it is wrong.
+    pub(crate) fn note_wrong_clock(&mut self, now_ms: u64) {
+        let short_ms = now_ms + HoldTime::Minute.millis().unwrap_or_default();
+        for end in self.holds.values_mut().filter(|end| end.earliest_ms <= short_ms) {
+            *end = HoldEnd::UNKNOWN;
+        }
+    }
+
+    pub(super) fn held(&self, version: Version, from_ms: u64, until_ms: u64) -> Held {
+        let ends =
+            || self.holds.iter().filter(|((held, _), _)| *held == version).map(|(_, end)| end);
+        if ends().any(|end| until_ms < end.earliest_ms) {
+            Held::Yes
+        } else if ends().any(|end| from_ms < end.latest_ms.saturating_add(GRACE_MS)) {
+            Held::Perhaps
+        } else {
+            Held::No
+        }
+    }
+
+    /// Whether fewer than half of the reported replicas of a version can be on damaged or absent machines.
+    pub(super) fn has_enough_replicas(&self, version: Version, absent: &[usize]) -> bool {
+        self.replicas.get(&version).is_some_and(|replicas| {
+            let lost: BTreeSet<_> = replicas.damaged.iter().chain(absent).copied().collect();
+            2 * lost.difference(&replicas.uncounted).count() < replicas.reported
+        })
+    }
+
+    fn import(&mut self, version: Version) {
+        self.removed.remove(&version);
+        let tag = self.tags.entry(version.repository).or_insert(version);
+        if version.repository != Repository::Package || *tag < version {
+            *tag = version;
+        }
+        self.own_versions.extend((version.repository == Repository::Own).then_some(version));
+    }
+
+    fn hold(
+        &mut self,
+        owner: Owner,
+        time: HoldTime,
+        ended: &EndedCommand,
+        kept: &BTreeMap<Version, usize>,
+    ) {
+        let end = |from_ms: u64| time.millis().map_or(u64::MAX, |millis| from_ms + millis);
+        for (version, reported) in kept {
+            let end = HoldEnd { earliest_ms: end(ended.began_ms), latest_ms: end(ended.ended_ms) };
+            self.holds.insert((*version, owner), end);
+            self.removed.remove(version);
+            let uncounted = ended.absent.iter().copied().collect();
+            let replicas = Replicas { reported: *reported, uncounted, damaged: BTreeSet::new() };
+            self.replicas.insert(*version, replicas);
+        }
+    }
+
+    fn release(&mut self, version: Version) {
+        self.holds.retain(|(held, _), _| *held != version);
+    }
+
+    fn remove(&mut self, version: Version) {
+        self.release(version);
+        self.purge(version);
+        self.own_versions.remove(&version);
+    }
+
+    fn purge(&mut self, version: Version) {
+        for (_, end) in self.holds.iter_mut().filter(|((held, _), _)| *held == version) {
+            *end = HoldEnd::UNKNOWN;
+        }
+        self.tags.retain(|_, tagged| *tagged != version);
+        self.removed.insert(version);
+    }
+}
+
+impl HoldEnd {
+    const UNKNOWN: Self = Self { earliest_ms: 0, latest_ms: u64::MAX };
+}

@@ -1,0 +1,172 @@
+//! [`Observation`]: what clients and an operator see of a site while its service is down.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+
+use crate::node::start::Node;
+use crate::node::views::{KeepHealth, ListedVersion};
+use crate::site::{Site, TASK_LIMIT};
+use crate::world::catalog::{Repository, Version};
+use crate::world::service::{GUEST_LOGIN, NAMESAKE_BYTES, OPERATOR_LOGIN};
+use crate::world::wall_clock::now_ms;
+
+#[derive(Debug)]
+pub(crate) struct Observation {
+    pub(super) began_ms: u64,
+    pub(super) ended_ms: u64,
+    pub(super) is_offline: bool,
+    /// The numbers of the machines that are down or cut off.
+    pub(super) absent: Vec<usize>,
+    /// By the number of each running machine.
+    pub(super) clients: BTreeMap<usize, ClientView>,
+    pub(super) operator: OperatorView,
+    pub(super) own_name_requests: usize,
+}
+
+/// What the clients of one member get.
+#[derive(Debug, Default)]
+pub(super) struct ClientView {
+    /// The answer for each file of each version.
+    pub(super) downloads: BTreeMap<Version, Vec<Download>>,
+    /// The version to which the default tag of each repository leads.
+    pub(super) tags: BTreeMap<Repository, Version>,
+    /// Whether the own name leads to the hub's files.
+    pub(super) serves_namesake: bool,
+    /// The versions of the gated model that the guest can read.
+    pub(super) guest_reads: Vec<Version>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Download {
+    Whole,
+    /// With the status, or 0 for a body that is cut off.
+    Failed(u16),
+    WrongBytes,
+}
+
+/// What the commands show at one member.
+#[derive(Debug, Default)]
+pub(super) struct OperatorView {
+    /// `None`: `ls` has failed.
+    pub(super) rows: Option<BTreeMap<Version, ListedVersion>>,
+    /// The outcome of the export of one version that `ls` shows as kept.
+    pub(super) export: Option<(Version, Result<(), String>)>,
+    pub(super) health: KeepHealth,
+}
+
+impl Observation {
+    /// Looks at these versions. `turn` chooses the member that the operator asks. `None`: a request does not end.
+    pub(crate) fn of(site: &Site, versions: &BTreeSet<Version>, turn: usize) -> Option<Self> {
+        let was_down = std::mem::replace(&mut site.service.state().is_down, true);
+        let began_ms = now_ms();
+        let running = site.machines.iter().filter(|machine| machine.node().is_some());
+        let mut clients: Vec<_> = running
+            .map(|machine| {
+                (machine.number, machine.spawn(|node| client_view(node, versions.clone())))
+            })
+            .collect();
+        site.timeline
+            .run_until(TASK_LIMIT, || clients.iter_mut().all(|(_, task)| task.has_ended()));
+        let clients = clients.into_iter().map(|(number, task)| Some((number, task.output()?)));
+        let clients = clients.collect::<Option<_>>()?;
+        // After the downloads, because damage counts once it has been read.
+        let machine = &site.machines[site.pick_present(turn)];
+        let operator =
+            site.finish(machine.spawn(|node| operator_view(node, versions.clone(), turn)))?;
+        let mut service = site.service.state();
+        service.is_down = was_down;
+        Some(Self {
+            began_ms,
+            ended_ms: now_ms(),
+            is_offline: site.setup.is_offline,
+            absent: site.absent(),
+            clients,
+            operator,
+            own_name_requests: std::mem::take(&mut service.own_name_requests),
+        })
+    }
+
+    /// The views of the members of the majority.
+    pub(super) fn present(&self) -> impl Iterator<Item = (usize, &ClientView)> {
+        let views = self.clients.iter().map(|(number, view)| (*number, view));
+        views.filter(|(number, _)| !self.absent.contains(number))
+    }
+
+    /// Whether every member of the majority serves all files of a version.
+    pub(crate) fn serves(&self, version: Version) -> bool {
+        self.present().all(|(_, view)| view.serves(version))
+    }
+
+    /// Whether `ls` shows a version as kept, and health finds no replica of it missing.
+    pub(crate) fn has_all_replicas(&self, version: Version) -> bool {
+        let row = self.operator.rows.as_ref().and_then(|rows| rows.get(&version));
+        row.is_some_and(|row| row.is_kept) && !self.operator.health.shortages.contains_key(&version)
+    }
+}
+
+impl ClientView {
+    pub(super) fn serves(&self, version: Version) -> bool {
+        let downloads = self.downloads.get(&version);
+        downloads.is_some_and(|files| files.iter().all(|download| *download == Download::Whole))
+    }
+}
+
+fn repositories(versions: &BTreeSet<Version>) -> BTreeSet<Repository> {
+    versions.iter().map(|version| version.repository).collect()
+}
+
+async fn client_view(node: Arc<Node>, versions: BTreeSet<Version>) -> ClientView {
+    let node = &node;
+    let login = |repository| (repository == Repository::Gated).then_some(OPERATOR_LOGIN);
+    let downloads = versions.iter().map(|version| async move {
+        (*version, download(node, *version, login(version.repository)).await)
+    });
+    let tags = repositories(&versions).into_iter().map(|repository| async move {
+        (repository, node.download(repository, &repository.tag_path(), login(repository)).await)
+    });
+    let gated = versions.iter().filter(|version| version.repository == Repository::Gated);
+    let guest_reads = gated.map(|version| async move {
+        download(node, *version, Some(GUEST_LOGIN))
+            .await
+            .contains(&Download::Whole)
+            .then_some(*version)
+    });
+    let (downloads, tags, guest_reads) =
+        tokio::join!(join_all(downloads), join_all(tags), join_all(guest_reads));
+    let tagged = |(repository, body): &(Repository, Result<Vec<u8>, u16>)| {
+        Some((*repository, repository.tagged_by(body.as_ref().ok()?)?))
+    };
+    ClientView {
+        downloads: downloads.into_iter().collect(),
+        tags: tags.iter().filter_map(tagged).collect(),
+        serves_namesake: tags.iter().any(|(_, body)| body.as_deref() == Ok(NAMESAKE_BYTES)),
+        guest_reads: guest_reads.into_iter().flatten().collect(),
+    }
+}
+
+async fn download(node: &Node, version: Version, login: Option<&str>) -> Vec<Download> {
+    let files = version.files().iter().map(|file| async {
+        match node.download(version.repository, &file.path, login).await {
+            Ok(body) if body == file.bytes => Download::Whole,
+            Ok(_) => Download::WrongBytes,
+            Err(status) => Download::Failed(status),
+        }
+    });
+    join_all(files).await
+}
+
+async fn operator_view(node: Arc<Node>, versions: BTreeSet<Version>, turn: usize) -> OperatorView {
+    let lists =
+        join_all(repositories(&versions).into_iter().map(|repository| node.list(repository)));
+    let lists: Result<Vec<_>, _> = lists.await.into_iter().collect();
+    let rows: Option<BTreeMap<_, _>> =
+        lists.ok().map(|lists| lists.into_iter().flatten().collect());
+    let kept: Vec<_> = rows.iter().flatten().filter(|(_, row)| row.is_kept).collect();
+    let mut export = None;
+    if let Some((version, _)) = kept.get(turn % kept.len().max(1)) {
+        let bundle = node.export(version.name(), BTreeSet::new()).await;
+        export = Some((**version, bundle.map(drop).map_err(|error| error.to_string())));
+    }
+    OperatorView { rows, export, health: node.health() }
+}

@@ -1,0 +1,533 @@
+//! [`Run`]: takes the steps of a scenario at a site, and checks the invariants after each one.
+use std::collections::BTreeSet;
+use std::fs;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use crate::bundles;
+use crate::cluster::link::{COPIES, Fate};
+use crate::node::commands::Outcome;
+use crate::node::machine::replace_file;
+use crate::node::start::{NAME_LIFETIME, StartError};
+use crate::oracle::judge::{Invariant, Violation, judge};
+use crate::oracle::model::{EndedCommand, Model};
+use crate::oracle::observe::Observation;
+use crate::scenario::{
+    CatchUp, Command, HoldTime, Interruption, MAX_MEMBERS, Pick, Scenario, Step,
+};
+use crate::site::{Site, TASK_LIMIT};
+use crate::world::catalog::{Repository, Version};
+use crate::world::service::GUEST_LOGIN;
+use crate::world::time::Task;
+use crate::world::wall_clock::now_ms;
+
+/// The seconds that pass between the looks at a site that breaks an invariant which may lag.
+const LAG_SECONDS: [u64; 6] = [1, 2, 4, 8, 16, 32];
+/// How long a command may run while an earlier one stands still, because it may wait for that one.
+const OVERTAKING_LIMIT: Duration = Duration::from_millis(200);
+/// The time after which the work has ended that a command has left to tasks.
+const AFTERMATH: Duration = Duration::from_secs(20);
+const WRONG_CLOCK_TIME: Duration = Duration::from_mins(2);
+/// Longer than the lease of a command that was cut off.
+const LEASE_LIMIT: Duration = Duration::from_mins(7);
+
+pub(crate) struct Run {
+    site: Site,
+    /// Each state that the steps and the observations so far allow.
+    models: Vec<Model>,
+    /// The versions that a step may have stored.
+    versions: BTreeSet<Version>,
+    backup: Option<Backup>,
+    /// Counts the observations.
+    turn: usize,
+    /// A line for each step and each command that has ended.
+    history: Vec<String>,
+}
+
+struct Backup {
+    machine: usize,
+    cache_file: Vec<u8>,
+    /// Those of that moment, to which a single node goes back.
+    models: Vec<Model>,
+    is_of_member: bool,
+}
+
+/// A command that is under way.
+struct Running {
+    command: Command,
+    began_ms: u64,
+    task: Task<Outcome>,
+}
+
+/// A broken invariant, with what has led to it.
+#[derive(Debug)]
+pub(crate) struct Failure {
+    pub(crate) violation: Violation,
+    pub(crate) history: Vec<String>,
+}
+
+impl From<StartError> for Violation {
+    fn from(error: StartError) -> Self {
+        Invariant::Sound.broken(format_args!("a node does not start: {error}"))
+    }
+}
+
+pub(crate) fn run(scenario: &Scenario) -> Result<(), Failure> {
+    bundles::prepare();
+    let site = Site::start(scenario.setup)
+        .map_err(|error| Failure { violation: error.into(), history: Vec::new() })?;
+    let mut run = Run {
+        site,
+        models: vec![Model::default()],
+        versions: BTreeSet::new(),
+        backup: None,
+        turn: 0,
+        history: Vec::new(),
+    };
+    let verdict = scenario.steps.iter().try_for_each(|step| run.take(*step));
+    let verdict = verdict.and_then(|()| run.clean_up());
+    verdict.map_err(|violation| Failure { violation, history: run.history })
+}
+
+impl Run {
+    fn take(&mut self, step: Step) -> Result<(), Violation> {
+        self.history.push(format!("{step:?}"));
+        let network = self.site.network.clone();
+        network.is_slow.store(self.site.setup.network.is_some(), Ordering::Relaxed);
+        self.act(step)?;
+        network.is_slow.store(false, Ordering::Relaxed);
+        *network.next_fate.lock() = Fate::Delivered;
+        if !step.commands().is_empty() || matches!(step, Step::Join(_) | Step::Restore) {
+            // These requests may have been sent before the name became an own one.
+            self.site.timeline.rest();
+            self.site.service.state().own_name_requests = 0;
+        }
+        self.check(matches!(step, Step::Return(_)))
+    }
+
+    fn act(&mut self, step: Step) -> Result<(), Violation> {
+        let site = &mut self.site;
+        match step {
+            Step::Run(pick, command) => self.run_command(pick, command)?,
+            Step::Interrupt(pick, command, events, how) => {
+                self.interrupt(pick, command, events, how)?;
+            }
+            Step::Pull(pick, version) => self.pull(pick, version),
+            Step::Wait(time) => site.timeline.pass(time),
+            Step::Kill(pick) => self.kill(pick)?,
+            Step::CutOff(pick) => self.cut_off(pick),
+            Step::Return(catch_up) => self.return_all(catch_up)?,
+            Step::Join(content) => self.join(content)?,
+            Step::Remove(pick) => self.remove_member(pick),
+            Step::Rescue(founder, first) => self.rescue(founder, first)?,
+            Step::LoseDisk(_) if site.machines.len() == 1 => {}
+            Step::LoseDisk(pick) => self.damage(self.site.pick_present(pick), |_| None)?,
+            Step::BackUp(pick) => self.back_up(pick),
+            Step::Restore => self.restore()?,
+            Step::FlipBody(pick, version) => {
+                self.damage(self.site.pick_present(pick), |file| Some(flip_body(file, version)))?;
+            }
+            Step::FlipMetadata(pick, version, place) => {
+                let flip = |file| Some(flip_metadata(file, version, place));
+                self.damage(self.site.pick_present(pick), flip)?;
+            }
+            Step::Flood => {
+                let present = site.machines.iter().filter(|machine| machine.is_present());
+                let floods: Vec<_> = present
+                    .map(|machine| machine.spawn(|node| async move { node.flood().await }))
+                    .collect();
+                for flood in floods {
+                    site.finish(flood);
+                }
+            }
+            Step::Outage(is_down) => site.service.state().is_down = is_down,
+            Step::MoveTag(version) => {
+                site.service.state().tags.insert(version.repository, version.number);
+                site.timeline.pass(2 * NAME_LIFETIME);
+            }
+            Step::Withdraw(version) => {
+                site.service.state().withdrawn.insert(version);
+                site.timeline.pass(2 * NAME_LIFETIME);
+            }
+            Step::Revoke(pick) => self.revoke(pick),
+            Step::NewUrl => {
+                site.service.state().has_moved ^= true;
+                for machine in site.machines.iter().filter(|machine| machine.node().is_some()) {
+                    let mirrors = site.mirrors();
+                    site.finish(machine.spawn(|node| async move { node.set_mirrors(&mirrors) }));
+                }
+            }
+            Step::WrongClock(pick, error_seconds, command) => {
+                let clock = site.machines[site.pick_present(pick)].clock;
+                clock.set_error(error_seconds * 1000);
+                self.change_models(|model| model.note_wrong_clock(now_ms()));
+                command.map_or(Ok(()), |command| self.run_command(pick, command))?;
+                self.site.timeline.pass(WRONG_CLOCK_TIME);
+                clock.set_error(0);
+            }
+        }
+        Ok(())
+    }
+
+    /// Drops the models that contradict the site. Fails if none is left, also after the members had time to notice what has happened.
+    fn check(&mut self, has_healed: bool) -> Result<(), Violation> {
+        let mut waits = LAG_SECONDS.into_iter().map(Duration::from_secs);
+        loop {
+            self.turn += 1;
+            let seen = Observation::of(&self.site, &self.versions, self.turn)
+                .ok_or_else(|| Invariant::Sound.broken("a request does not end"))?;
+            let verdicts = self.models.iter().map(|model| judge(model, &seen, has_healed));
+            let verdicts: Vec<_> = verdicts.collect();
+            if verdicts.iter().any(Result::is_ok) {
+                let mut verdicts = verdicts.iter();
+                self.models.retain(|_| verdicts.next().is_some_and(Result::is_ok));
+                if has_healed {
+                    self.note_mended(&seen);
+                }
+                return Ok(());
+            }
+            let violations: Vec<_> = verdicts.into_iter().filter_map(Result::err).collect();
+            match waits.next().filter(|_| violations.iter().any(|one| one.invariant.may_lag())) {
+                Some(wait) => self.site.timeline.pass(wait),
+                None => return Err(combined(violations)),
+            }
+        }
+    }
+
+    fn note_mended(&mut self, seen: &Observation) {
+        let replicas = self.site.machines.len().min(COPIES);
+        for version in self.versions.clone() {
+            if seen.serves(version) && seen.has_all_replicas(version) {
+                self.change_models(|model| model.note_mended(version, replicas));
+            }
+        }
+    }
+
+    /// Ends all faults, waits for all replicas, and removes everything. Then no byte may stay protected.
+    fn clean_up(&mut self) -> Result<(), Violation> {
+        self.site.service.state().is_down = false;
+        if !self.site.absent().is_empty() {
+            self.take(Step::Return(CatchUp::ByLog))?;
+        }
+        self.site.setup.network = None;
+        self.check(true)?;
+        let repositories: BTreeSet<_> =
+            self.versions.iter().map(|version| version.repository).collect();
+        for repository in repositories {
+            self.take(Step::Run(0, Command::RemoveAll(repository)))?;
+        }
+        let nodes = || self.site.machines.iter().filter_map(|machine| machine.node());
+        let kept_bytes = || nodes().map(|node| node.kept_bytes()).collect::<Vec<_>>();
+        if self
+            .site
+            .timeline
+            .run_until(LEASE_LIMIT, || kept_bytes().iter().all(|bytes| *bytes == 0))
+        {
+            return Ok(());
+        }
+        let detail = format!("all is removed, but the members protect {:?} bytes", kept_bytes());
+        Err(Invariant::ReplicasConverge.broken(detail))
+    }
+
+    fn change_models(&mut self, change: impl Fn(&mut Model)) {
+        self.models.iter_mut().for_each(change);
+    }
+}
+
+/// Commands and clients.
+impl Run {
+    fn run_command(&mut self, pick: Pick, command: Command) -> Result<(), Violation> {
+        let running = self.begin(pick, command, false);
+        self.end(vec![running])
+    }
+
+    fn interrupt(
+        &mut self,
+        pick: Pick,
+        command: Command,
+        events: u32,
+        how: Interruption,
+    ) -> Result<(), Violation> {
+        let network = self.site.network.clone();
+        network.breakpoint.arm(events);
+        let mut first = self.begin(pick, command, true);
+        self.site
+            .timeline
+            .run_until(TASK_LIMIT, || network.breakpoint.is_hit() || first.task.has_ended());
+        network.breakpoint.arm(0);
+        let mut second = None;
+        match how {
+            Interruption::Leave => first.task.abort(),
+            Interruption::Kill(pick) => self.kill(pick)?,
+            Interruption::CutOff(pick) => self.cut_off(pick),
+            Interruption::Lose(fate) => *network.next_fate.lock() = fate,
+            Interruption::Run(pick, command) => {
+                let running = self.begin(pick, command, false);
+                let running = second.insert(running);
+                self.site.timeline.run_until(OVERTAKING_LIMIT, || running.task.has_ended());
+            }
+        }
+        network.breakpoint.release();
+        self.end([first].into_iter().chain(second).collect())
+    }
+
+    fn begin(&mut self, pick: Pick, command: Command, is_watched: bool) -> Running {
+        self.versions.extend(command.stores());
+        let began_ms = now_ms();
+        let network = self.site.network.clone();
+        let task = self.site.machines[self.site.pick_present(pick)].spawn(|node| async move {
+            let running = Box::pin(node.run(command, bundles::for_command(command)));
+            if is_watched { network.breakpoint.watch(running).await } else { running.await }
+        });
+        Running { command, began_ms, task }
+    }
+
+    /// Waits for commands that overlap, and lets them take effect in each order.
+    fn end(&mut self, mut commands: Vec<Running>) -> Result<(), Violation> {
+        let timeline = &self.site.timeline;
+        if !timeline.run_until(TASK_LIMIT, || commands.iter_mut().all(|one| one.task.has_ended())) {
+            return Err(Invariant::Sound.broken("a command does not end"));
+        }
+        let outputs: Vec<_> = commands
+            .into_iter()
+            .map(|one| (one.command, one.began_ms, one.task.output()))
+            .collect();
+        if outputs.iter().any(|(.., outcome)| outcome.is_none()) {
+            timeline.pass(AFTERMATH);
+        }
+        let mut ended = Vec::new();
+        for (command, began_ms, outcome) in outputs {
+            let outcome = outcome.unwrap_or_else(|| Outcome::Failed("it was cut off".to_owned()));
+            self.history.push(format!("  {command:?}: {outcome:?}"));
+            let absent = self.site.absent();
+            ended.push(EndedCommand { command, outcome, began_ms, ended_ms: now_ms(), absent });
+        }
+        let earlier = std::mem::take(&mut self.models);
+        for _ in 0..ended.len() {
+            let follow = |models: Vec<Model>, ended| {
+                models.iter().flat_map(|model| model.after(ended)).collect()
+            };
+            for model in ended.iter().fold(earlier.clone(), follow) {
+                if !self.models.contains(&model) {
+                    self.models.push(model);
+                }
+            }
+            ended.reverse();
+        }
+        Ok(())
+    }
+
+    /// The gated model is pulled by the guest.
+    fn pull(&mut self, pick: Pick, version: Version) {
+        let login = (version.repository == Repository::Gated).then_some(GUEST_LOGIN);
+        let pulling = self.site.machines[self.site.pick_present(pick)].spawn(|node| async move {
+            for file in version.files() {
+                drop(node.download(version.repository, &file.path, login).await);
+            }
+        });
+        self.site.finish(pulling);
+        self.versions.insert(version);
+        if !self.site.setup.is_offline {
+            self.change_models(|model| model.note_pull(version));
+        }
+    }
+
+    fn revoke(&mut self, pick: Pick) {
+        self.site.service.state().is_guest_revoked = true;
+        self.site.timeline.pass(2 * NAME_LIFETIME);
+        let gated = self.versions.iter().filter(|version| version.repository == Repository::Gated);
+        let mut is_refused = true;
+        for version in gated.copied().collect::<Vec<_>>() {
+            self.site.service.state().guest_refusals = 0;
+            self.pull(pick, version);
+            is_refused &= self.site.service.state().guest_refusals > 0;
+        }
+        self.site.timeline.pass(NAME_LIFETIME);
+        self.change_models(|model| model.is_guest_revoked |= is_refused);
+    }
+}
+
+/// Members and disks.
+impl Run {
+    fn kill(&mut self, pick: Pick) -> Result<(), Violation> {
+        let index = self.site.pick_present(pick);
+        let stays_down = self.site.can_spare_member();
+        self.site.kill(index);
+        if !stays_down {
+            self.site.start_machine(index)?;
+        }
+        Ok(())
+    }
+
+    fn cut_off(&mut self, pick: Pick) {
+        if self.site.can_spare_member() {
+            self.site.set_cut_off(self.site.pick_present(pick), true);
+        }
+    }
+
+    fn return_all(&mut self, catch_up: CatchUp) -> Result<(), Violation> {
+        if let Some(log) = self.site.log.as_ref().filter(|_| catch_up == CatchUp::BySnapshot) {
+            log.compact();
+        }
+        let has_absent = !self.site.absent().is_empty();
+        for index in 0..self.site.machines.len() {
+            self.site.set_cut_off(index, false);
+            if self.site.machines[index].node().is_none() {
+                self.site.start_machine(index)?;
+            }
+        }
+        if has_absent {
+            self.note_members();
+        }
+        Ok(())
+    }
+
+    fn join(&mut self, content: Option<Version>) -> Result<(), Violation> {
+        if self.site.machines.len() == MAX_MEMBERS {
+            return Ok(());
+        }
+        if self.site.log.is_none() {
+            self.site.kill(0);
+            self.site.found_cluster();
+            let founder = self.site.machines.remove(0);
+            self.site.add(founder)?;
+            self.note_members();
+        }
+        let mut machine = self.site.new_machine();
+        if let Some(version) = content {
+            machine.start(&self.site.timeline, self.site.mirrors())?;
+            let command = Command::Import(version, Some(HoldTime::Forever));
+            let importing = machine.spawn(|node| node.run(command, bundles::for_command(command)));
+            assert!(matches!(self.site.finish(importing), Some(Outcome::Done(_))), "{command:?}");
+            machine.kill(&self.site.timeline);
+            self.versions.insert(version);
+            self.change_models(|model| model.merge(version));
+        }
+        self.site.add(machine)?;
+        self.note_members();
+        Ok(())
+    }
+
+    fn remove_member(&mut self, pick: Pick) {
+        let index = pick % self.site.machines.len();
+        let machine = &self.site.machines[index];
+        let other = self.site.present().into_iter().find(|other| *other != index);
+        let Some((other, member)) = other.zip(machine.cluster.clone()) else { return };
+        let number = machine.number;
+        let is_present = machine.is_present();
+        let remaining = self.site.present().len() - usize::from(is_present);
+        if 2 * remaining < self.site.machines.len() {
+            return;
+        }
+        let draining =
+            self.site.machines[other].spawn(|node| async move { node.drain(member.id).await });
+        if let Some(Ok(())) = self.site.finish(draining) {
+            member.log.remove(member.id);
+            self.site.machines.remove(index);
+            if !is_present {
+                self.change_models(|model| model.note_damage(number));
+            }
+            self.note_members();
+        }
+    }
+
+    fn rescue(&mut self, founder: Pick, first_joiner: Pick) -> Result<(), Violation> {
+        if self.site.machines.len() == 1 {
+            return Ok(());
+        }
+        let founder = self.site.pick_present(founder);
+        (0..self.site.machines.len()).for_each(|index| self.site.kill(index));
+        let mut machines = std::mem::take(&mut self.site.machines);
+        let founder = machines.remove(founder);
+        fs::remove_file(founder.cache_file()).expect("a cache file");
+        self.change_models(|model| model.note_damage(founder.number));
+        let first_joiner = first_joiner % machines.len();
+        machines.rotate_left(first_joiner);
+        self.site.found_cluster();
+        for machine in [founder].into_iter().chain(machines) {
+            machine.empty_data_dir();
+            self.site.add(machine)?;
+        }
+        self.note_members();
+        Ok(())
+    }
+
+    /// Gives the members a moment to notice each other, as an operator would who waits for readiness.
+    fn note_members(&mut self) {
+        let most = self.site.machines.len();
+        self.change_models(|model| model.note_members(most));
+        self.site.timeline.pass(Duration::from_secs(2));
+    }
+
+    /// Kills a node, and starts it with a changed cache file, or with none.
+    fn damage(
+        &mut self,
+        index: usize,
+        change: impl FnOnce(Vec<u8>) -> Option<Vec<u8>>,
+    ) -> Result<(), Violation> {
+        self.site.kill(index);
+        let path = self.site.machines[index].cache_file();
+        match change(fs::read(&path).expect("a cache file")) {
+            Some(bytes) => replace_file(&path, &bytes),
+            None => fs::remove_file(path).expect("a cache file"),
+        }
+        let number = self.site.machines[index].number;
+        self.change_models(|model| model.note_damage(number));
+        Ok(self.site.start_machine(index)?)
+    }
+
+    fn back_up(&mut self, pick: Pick) {
+        self.site.timeline.rest();
+        let machine = &self.site.machines[self.site.pick_present(pick)];
+        self.backup = Some(Backup {
+            machine: machine.number,
+            cache_file: fs::read(machine.cache_file()).expect("a cache file"),
+            models: self.models.clone(),
+            is_of_member: machine.cluster.is_some(),
+        });
+    }
+
+    /// A member gets what it has missed from the others, so one that is alone is left as it is.
+    fn restore(&mut self) -> Result<(), Violation> {
+        let Some(backup) = self.backup.take() else { return Ok(()) };
+        let is_this = |index: &usize| self.site.machines[*index].number == backup.machine;
+        let Some(index) = self.site.present().into_iter().find(is_this) else { return Ok(()) };
+        if self.site.log.is_none() {
+            self.damage(index, |_| Some(backup.cache_file))?;
+            self.models = backup.models;
+        } else if backup.is_of_member && self.site.machines.len() > 1 {
+            self.damage(index, |_| Some(backup.cache_file))?;
+        }
+        Ok(())
+    }
+}
+
+/// The violation of the only model, or else that of all or nothing.
+fn combined(mut violations: Vec<Violation>) -> Violation {
+    violations.dedup_by(|one, other| one.detail == other.detail);
+    if violations.len() == 1 {
+        return violations.remove(0);
+    }
+    let details: Vec<_> = violations.iter().map(|violation| &*violation.detail).collect();
+    Invariant::AllOrNothing.broken(format_args!("no outcome fits: {}", details.join("; or ")))
+}
+
+/// Flips a bit in each copy of the last file of a version.
+fn flip_body(mut cache_file: Vec<u8>, version: Version) -> Vec<u8> {
+    let body = &version.files().last().expect("a file").bytes;
+    let places: Vec<_> = memchr::memmem::find_iter(&cache_file, &body[1000..1032]).collect();
+    for place in places {
+        cache_file[place] ^= 1;
+    }
+    cache_file
+}
+
+fn flip_metadata(mut cache_file: Vec<u8>, version: Version, choice: usize) -> Vec<u8> {
+    let text =
+        if choice.is_multiple_of(2) { version.name() } else { version.revision().to_owned() };
+    let places: Vec<_> = memchr::memmem::find_iter(&cache_file, &text).collect();
+    if let Some(place) = places.get(choice / 2 % places.len().max(1)) {
+        cache_file[*place] ^= 1;
+    }
+    cache_file
+}

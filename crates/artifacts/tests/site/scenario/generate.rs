@@ -1,0 +1,244 @@
+//! Makes a scenario from a seed. It has few repositories, so that its steps meet.
+use std::time::Duration;
+
+use straightway_testing::Random;
+
+use super::known_faults::KnownFault;
+use super::{
+    CatchUp, Command, HoldTime, Interruption, MAX_MEMBERS, Pick, Scenario, Setup, Step, Target,
+    Variety,
+};
+use crate::cluster::link::Fate;
+use crate::world::catalog::{Repository, VERSIONS, Version};
+
+const YEAR_SECONDS: i64 = 365 * 24 * 3600;
+/// Few are large, because a step takes about the square of the size.
+const CLUSTER_SIZES: [usize; 12] = [2, 2, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5];
+
+struct Generator {
+    random: Random,
+    setup: Setup,
+    repositories: Vec<Repository>,
+    /// The versions that earlier steps may have stored.
+    stored: Vec<Version>,
+}
+
+/// The scenario of a seed, without the steps that have one of these faults.
+pub(crate) fn generate(seed: u64, avoided: &[&KnownFault]) -> Scenario {
+    let mut generator = Generator::new(seed);
+    let mut scenario = Scenario { setup: generator.setup, steps: Vec::new() };
+    let count = 3 + generator.below(4);
+    while scenario.steps.len() < count {
+        let steps = generator.steps(scenario.steps.is_empty());
+        let mut longer = scenario.clone();
+        longer.steps.extend(&steps);
+        if !avoided.iter().any(|fault| (fault.is_in)(&longer)) {
+            let commands = steps.into_iter().flat_map(Step::commands);
+            generator.stored.extend(commands.flat_map(Command::stores));
+            scenario = longer;
+        }
+    }
+    scenario
+}
+
+impl Generator {
+    fn new(seed: u64) -> Self {
+        use Repository::{Gated, Image, Large, Model, Own, Package, Sibling};
+        use Variety::{EqualNames, UnequalSizes, Uniform};
+        let mut random = Random::new(seed);
+        let setup = Setup {
+            members: if random.one_in(2) { 1 } else { random.one_of(&CLUSTER_SIZES) },
+            is_offline: random.one_in(2),
+            network: random.one_in(4).then_some(seed),
+            variety: random.one_of(&[Uniform, Uniform, Uniform, UnequalSizes, EqualNames]),
+        };
+        // A bundle opens its files to all clients.
+        let private = if setup.is_offline { Model } else { Gated };
+        let choices: [&[Repository]; 10] = [
+            &[Model],
+            &[Model],
+            &[Model, Sibling],
+            &[private],
+            &[Own],
+            &[Own, Model],
+            &[Image],
+            &[Package],
+            &[Package],
+            &[Large],
+        ];
+        let repositories = random.one_of(&choices).to_vec();
+        Self { random, setup, repositories, stored: Vec::new() }
+    }
+
+    /// One step, or a few that belong together.
+    fn steps(&mut self, is_first: bool) -> Vec<Step> {
+        let pick = self.pick();
+        if is_first && !self.random.one_in(4) {
+            return vec![Step::Run(pick, self.keeping())];
+        }
+        match self.random.below(if is_first { 55 } else { 100 }) {
+            0..30 => vec![Step::Run(pick, self.command())],
+            30..38 if !self.stored.is_empty() => self.race(pick),
+            30..55 => {
+                // Most commands take tens of events, and some take hundreds.
+                let most = self.random.one_of(&[10, 30, 60, 120, 300]);
+                let events = self.events(most);
+                vec![Step::Interrupt(pick, self.command(), events, self.interruption())]
+            }
+            55..73 => self.trouble_of_members(pick),
+            73..86 => self.trouble_of_disks(pick),
+            _ => self.trouble_outside(pick),
+        }
+    }
+
+    /// A removal and a command that keeps something, one in the middle of the other.
+    fn race(&mut self, pick: Pick) -> Vec<Step> {
+        let removal = Command::Remove(self.stored_version());
+        let keeping = self.keeping();
+        let [first, second] = self.random.one_of(&[[removal, keeping], [keeping, removal]]);
+        let events = self.events(if first == removal { 10 } else { 30 });
+        vec![Step::Interrupt(pick, first, events, Interruption::Run(self.pick(), second))]
+    }
+
+    fn trouble_of_members(&mut self, pick: Pick) -> Vec<Step> {
+        let absence = self.random.one_of(&[Step::Kill(pick), Step::CutOff(pick)]);
+        let catch_up = Step::Return(self.random.one_of(&[CatchUp::ByLog, CatchUp::BySnapshot]));
+        match self.random.below(10) {
+            0..2 => vec![absence],
+            2..5 => vec![absence, Step::Run(self.pick(), self.command()), catch_up],
+            5 => vec![Step::Join(None)],
+            6 => vec![Step::Join(Some(self.version()).filter(|version| is_public(*version)))],
+            7 => vec![Step::Remove(pick)],
+            8 => vec![Step::Rescue(pick, self.pick())],
+            _ => {
+                let rescue = Step::Rescue(self.pick(), self.pick());
+                vec![Step::Kill(pick), Step::Run(self.pick(), self.command()), rescue]
+            }
+        }
+    }
+
+    fn trouble_of_disks(&mut self, pick: Pick) -> Vec<Step> {
+        match self.random.below(7) {
+            0..2 => vec![Step::LoseDisk(pick)],
+            2 => vec![Step::BackUp(pick), self.change(), Step::Restore],
+            3 => vec![Step::FlipBody(pick, self.stored_version())],
+            4 => vec![Step::FlipMetadata(pick, self.stored_version(), self.below(100))],
+            _ => vec![Step::Flood],
+        }
+    }
+
+    fn trouble_outside(&mut self, pick: Pick) -> Vec<Step> {
+        let version = self.stored_version();
+        if self.repositories.contains(&Repository::Gated) && self.random.one_in(2) {
+            let revoke = Step::Revoke(self.pick());
+            let around = [
+                [Step::Wait(Duration::from_secs(1)), Step::Kill(pick)],
+                [Step::Kill(pick), Step::Return(CatchUp::ByLog)],
+                [Step::Kill(pick), Step::Return(CatchUp::BySnapshot)],
+                [Step::BackUp(pick), Step::Restore],
+            ];
+            let [before, after] = self.random.one_of(&around);
+            return vec![Step::Pull(self.pick(), version), before, revoke, after];
+        }
+        match self.random.below(if self.setup.is_offline { 5 } else { 10 }) {
+            0 => vec![Step::Wait(Duration::from_secs(self.random.one_of(&[5, 100])))],
+            1 => vec![Step::NewUrl],
+            2..5 => {
+                let error = self.random.one_of(&[YEAR_SECONDS, YEAR_SECONDS, 600, -600]);
+                let import = Command::Import(self.version(), Some(HoldTime::Forever));
+                let command =
+                    self.random.one_in(2).then_some(import).filter(|_| is_public(version));
+                vec![Step::WrongClock(pick, error, command)]
+            }
+            5 => vec![Step::Outage(true), Step::Run(pick, self.command()), Step::Outage(false)],
+            6..8 => vec![Step::MoveTag(self.version())],
+            8 => vec![Step::Withdraw(version)],
+            _ => vec![Step::Pull(pick, self.version())],
+        }
+    }
+
+    /// A step that changes what the site holds.
+    fn change(&mut self) -> Step {
+        let changes = [Command::Remove(self.stored_version()), self.command()];
+        Step::Run(self.pick(), self.random.one_of(&changes))
+    }
+
+    fn interruption(&mut self) -> Interruption {
+        match self.random.below(9) {
+            0..2 => Interruption::Leave,
+            2..4 => Interruption::Kill(self.pick()),
+            4 => Interruption::CutOff(self.pick()),
+            5..7 => Interruption::Lose(self.random.one_of(&[Fate::Lost, Fate::AnswerLost])),
+            _ => Interruption::Run(self.pick(), self.command()),
+        }
+    }
+
+    fn command(&mut self) -> Command {
+        let version = self.stored_version();
+        match self.random.below(20) {
+            0..11 => self.keeping(),
+            11 if is_public(version) => Command::Import(self.version(), None),
+            11..14 => match self.target(version) {
+                Target::Tag(_) => Command::Release(Target::Exact(version)),
+                target => Command::Release(target),
+            },
+            14..16 => Command::Remove(version),
+            16 => Command::RemoveAll(version.repository),
+            17 => Command::Purge(version),
+            18 => self.random.one_of(&[Command::PurgeAll, Command::Remove(version)]),
+            _ => Command::Export(version),
+        }
+    }
+
+    /// A command that keeps something.
+    fn keeping(&mut self) -> Command {
+        use HoldTime::{Forever, Minute, Quarter};
+        let version = self.version();
+        let time = self.random.one_of(&[Forever, Forever, Forever, Quarter, Minute]);
+        let has_service = !self.setup.is_offline && version.repository != Repository::Own;
+        if !is_public(version) || has_service && self.random.one_in(2) {
+            return Command::Warm(self.target(version), time);
+        }
+        match self.random.below(6) {
+            0 if version.number > 0 => Command::Update(version, Some(time)),
+            1 if !self.stored.is_empty() && version.repository != Repository::Own => {
+                let stored = self.stored_version();
+                Command::Warm(self.target(stored), time)
+            }
+            _ => Command::Import(version, Some(time)),
+        }
+    }
+
+    fn target(&mut self, version: Version) -> Target {
+        let other = match version.repository {
+            Repository::Package => Target::Lock(version.number),
+            repository => Target::Tag(repository),
+        };
+        self.random.one_of(&[Target::Exact(version), other, other])
+    }
+
+    fn version(&mut self) -> Version {
+        let number = self.random.below(VERSIONS.into()).try_into().expect("a small number");
+        self.random.one_of(&self.repositories).version(number)
+    }
+
+    fn stored_version(&mut self) -> Version {
+        if self.stored.is_empty() { self.version() } else { self.random.one_of(&self.stored) }
+    }
+
+    fn events(&mut self, most: u64) -> u32 {
+        1 + u32::try_from(self.random.below(most)).expect("a small number")
+    }
+
+    fn pick(&mut self) -> Pick {
+        self.below(MAX_MEMBERS)
+    }
+
+    fn below(&mut self, bound: usize) -> usize {
+        self.random.below(bound as u64).try_into().expect("a small number")
+    }
+}
+
+fn is_public(version: Version) -> bool {
+    version.repository != Repository::Gated
+}

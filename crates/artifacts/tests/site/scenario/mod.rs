@@ -1,0 +1,181 @@
+//! What happens to a site, as a list of steps. Any part of such a list can run too, because a step that does not apply is left out.
+pub(crate) mod generate;
+pub(crate) mod known_faults;
+pub(crate) mod shrink;
+
+use std::time::Duration;
+
+use crate::cluster::link::Fate;
+use crate::world::catalog::{Repository, Version};
+
+/// The most members of a site.
+pub(crate) const MAX_MEMBERS: usize = 5;
+
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct Scenario {
+    pub(crate) setup: Setup,
+    pub(crate) steps: Vec<Step>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct Setup {
+    /// 1: a single node, which founds a cluster when another one joins.
+    pub(crate) members: usize,
+    pub(crate) is_offline: bool,
+    /// The seed that delays messages. `None`: all arrive at once.
+    pub(crate) network: Option<u64>,
+    pub(crate) variety: Variety,
+}
+
+/// How the members differ.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Variety {
+    Uniform,
+    UnequalSizes,
+    EqualNames,
+}
+
+/// A member by its place among those that a step can apply to, counted round and round.
+pub(crate) type Pick = usize;
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Step {
+    Run(Pick, Command),
+    /// Something happens to a command after a number of [events](crate::cluster::breakpoint), or after its end.
+    Interrupt(Pick, Command, u32, Interruption),
+    /// A client downloads a version.
+    Pull(Pick, Version),
+    Wait(Duration),
+
+    /// The member stays down if the others are a majority, and otherwise starts again at once.
+    Kill(Pick),
+    CutOff(Pick),
+    /// All absent members return, and get the time to mend their replicas.
+    Return(CatchUp),
+    /// A node joins, which may have imported and kept a version on its own.
+    Join(Option<Version>),
+    /// `cluster remove`, of a member that may be absent.
+    Remove(Pick),
+    /// The manual's rescue after the loss of a majority: the member with this pick founds a new cluster with an empty cache, and the
+    /// others join it with theirs, beginning with the second pick.
+    Rescue(Pick, Pick),
+
+    LoseDisk(Pick),
+    /// Copies the cache file of a member.
+    BackUp(Pick),
+    /// Puts the last such copy back.
+    Restore,
+    FlipBody(Pick, Version),
+    /// Flips a bit at one of the places where the cache file names a version. The number chooses it.
+    FlipMetadata(Pick, Version, usize),
+    /// Stores other objects until each cache has turned over.
+    Flood,
+
+    /// Whether the service is down from now on.
+    Outage(bool),
+    MoveTag(Version),
+    Withdraw(Version),
+    /// The hub revokes the guest's login, and the guest asks this member for the gated model.
+    Revoke(Pick),
+    /// The mirrors get another URL of the same service.
+    NewUrl,
+    /// A member's clock is wrong by some seconds for two minutes, during which it may run a command.
+    WrongClock(Pick, i64, Option<Command>),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CatchUp {
+    ByLog,
+    BySnapshot,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Interruption {
+    /// Its client leaves.
+    Leave,
+    Kill(Pick),
+    CutOff(Pick),
+    /// The next message between members is lost, or its answer.
+    Lose(Fate),
+    Run(Pick, Command),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Command {
+    /// For the own model, it is `import --as`.
+    Import(Version, Option<HoldTime>),
+    /// The import of an export `--since` the version before.
+    Update(Version, Option<HoldTime>),
+    Warm(Target, HoldTime),
+    /// `warm --keep 0`.
+    Release(Target),
+    Remove(Version),
+    RemoveAll(Repository),
+    /// Purges the prefix of a version's first file.
+    Purge(Version),
+    PurgeAll,
+    Export(Version),
+}
+
+/// What `warm` is given.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Target {
+    Tag(Repository),
+    Exact(Version),
+    /// A lock file with the versions of the package up to this number.
+    Lock(u8),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum HoldTime {
+    Minute,
+    Quarter,
+    Forever,
+}
+
+impl HoldTime {
+    /// `None`: it has no end.
+    pub(crate) fn millis(self) -> Option<u64> {
+        match self {
+            Self::Minute => Some(60_000),
+            Self::Quarter => Some(90 * 24 * 3_600_000),
+            Self::Forever => None,
+        }
+    }
+}
+
+impl Target {
+    /// The versions that it may stand for.
+    pub(crate) fn versions(self) -> Vec<Version> {
+        match self {
+            Self::Tag(repository) => repository.versions().collect(),
+            Self::Exact(version) => vec![version],
+            Self::Lock(last) => {
+                Repository::Package.versions().take(usize::from(last) + 1).collect()
+            }
+        }
+    }
+}
+
+impl Command {
+    /// The versions that it may store.
+    pub(crate) fn stores(self) -> Vec<Version> {
+        match self {
+            Self::Import(version, _) | Self::Update(version, _) => vec![version],
+            Self::Warm(target, _) => target.versions(),
+            _ => Vec::new(),
+        }
+    }
+}
+
+impl Step {
+    pub(crate) fn commands(self) -> Vec<Command> {
+        match self {
+            Self::Interrupt(_, first, _, Interruption::Run(_, second)) => vec![first, second],
+            Self::Run(_, command)
+            | Self::Interrupt(_, command, ..)
+            | Self::WrongClock(_, _, Some(command)) => vec![command],
+            _ => Vec::new(),
+        }
+    }
+}

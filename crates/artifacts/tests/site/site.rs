@@ -1,0 +1,125 @@
+//! [`Site`]: the machines of a node or a cluster, with their service and their time.
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::cluster::link::Network;
+use crate::cluster::log::Log;
+use crate::node::machine::Machine;
+use crate::node::start::{MemberSettings, MirrorSettings, StartError};
+use crate::scenario::{Pick, Setup, Variety};
+use crate::world::service::Service;
+use crate::world::time::{Task, Timeline};
+
+const CACHE_BYTES: u64 = 8 << 20;
+/// The simulated time within which a command or a request ends.
+pub(crate) const TASK_LIMIT: Duration = Duration::from_mins(10);
+
+pub(crate) struct Site {
+    pub(crate) setup: Setup,
+    pub(crate) machines: Vec<Machine>,
+    /// `None`: the site is a single node.
+    pub(crate) log: Option<Arc<Log>>,
+    pub(crate) network: Arc<Network>,
+    pub(crate) service: Service,
+    pub(crate) timeline: Timeline,
+    machines_made: usize,
+    clusters_founded: usize,
+}
+
+impl Site {
+    pub(crate) fn start(setup: Setup) -> Result<Self, StartError> {
+        let mut site = Self {
+            setup,
+            machines: Vec::new(),
+            log: None,
+            network: Arc::new(Network::new(setup.network.unwrap_or_default())),
+            service: Service::start(),
+            timeline: Timeline::default(),
+            machines_made: 0,
+            clusters_founded: 0,
+        };
+        if setup.members > 1 {
+            site.found_cluster();
+        }
+        for _ in 0..setup.members {
+            let machine = site.new_machine();
+            site.add(machine)?;
+        }
+        Ok(site)
+    }
+
+    /// A machine with an empty disk, which is not a part of the site yet.
+    pub(crate) fn new_machine(&mut self) -> Machine {
+        let is_large = self.setup.variety == Variety::UnequalSizes && self.machines_made % 2 == 1;
+        self.machines_made += 1;
+        Machine::new(self.machines_made, if is_large { 2 * CACHE_BYTES } else { CACHE_BYTES })
+    }
+
+    /// Begins a new log, which has no members yet.
+    pub(crate) fn found_cluster(&mut self) {
+        self.clusters_founded += 1;
+        self.log = Some(Log::new(format!("cluster-{}", self.clusters_founded)));
+    }
+
+    /// Starts a machine that is down, as a new member if there is a cluster.
+    pub(crate) fn add(&mut self, mut machine: Machine) -> Result<(), StartError> {
+        let number = if self.setup.variety == Variety::EqualNames { 0 } else { machine.number };
+        machine.is_cut_off = false;
+        machine.cluster = self.log.clone().map(|log| {
+            let id = log.join(&format!("node{number}"), machine.address().port());
+            MemberSettings { id, log, network: self.network.clone() }
+        });
+        self.machines.push(machine);
+        self.start_machine(self.machines.len() - 1)
+    }
+
+    pub(crate) fn start_machine(&mut self, index: usize) -> Result<(), StartError> {
+        let mirrors = self.mirrors();
+        self.machines[index].start(&self.timeline, mirrors)
+    }
+
+    pub(crate) fn kill(&mut self, index: usize) {
+        self.machines[index].kill(&self.timeline);
+    }
+
+    pub(crate) fn set_cut_off(&mut self, index: usize, is_cut_off: bool) {
+        let machine = &mut self.machines[index];
+        machine.is_cut_off = is_cut_off;
+        match &machine.cluster {
+            Some(cluster) if is_cut_off => cluster.log.cut_off(cluster.id),
+            Some(cluster) => cluster.log.reconnect(cluster.id),
+            None => {}
+        }
+    }
+
+    pub(crate) fn mirrors(&self) -> MirrorSettings {
+        MirrorSettings { service_url: self.service.url(), is_offline: self.setup.is_offline }
+    }
+
+    /// The indices of the machines that run and reach each other. They are a majority between two steps.
+    pub(crate) fn present(&self) -> Vec<usize> {
+        (0..self.machines.len()).filter(|index| self.machines[*index].is_present()).collect()
+    }
+
+    /// The numbers of the other machines.
+    pub(crate) fn absent(&self) -> Vec<usize> {
+        let absent = self.machines.iter().filter(|machine| !machine.is_present());
+        absent.map(|machine| machine.number).collect()
+    }
+
+    pub(crate) fn pick_present(&self, pick: Pick) -> usize {
+        let present = self.present();
+        present[pick % present.len()]
+    }
+
+    /// Whether a majority is left if one more member is absent.
+    pub(crate) fn can_spare_member(&self) -> bool {
+        2 * (self.present().len() - 1) > self.machines.len()
+    }
+
+    /// Lets time pass until a task has ended. `None`: it has not, or has no output.
+    pub(crate) fn finish<T>(&self, mut task: Task<T>) -> Option<T> {
+        self.timeline.run_until(TASK_LIMIT, || task.has_ended());
+        task.output()
+    }
+}

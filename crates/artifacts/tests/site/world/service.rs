@@ -1,0 +1,183 @@
+//! A hub, an image registry and an npm registry in one server, at two addresses.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use data_encoding::BASE64;
+use parking_lot::{Mutex, MutexGuard};
+use serde_json::{Value, json};
+use sha2::{Digest as _, Sha512};
+use straightway_testing::origin::{Asked, Origin, Reply};
+
+use super::catalog::{File, MANIFEST_TYPE, Repository, Version};
+
+/// The login with which the operator warms the gated model.
+pub(crate) const OPERATOR_LOGIN: &str = "Bearer operator";
+/// Another login with access to it, which may be revoked.
+pub(crate) const GUEST_LOGIN: &str = "Bearer guest";
+/// The files of the hub's model that has the name of the own one.
+pub(crate) const NAMESAKE_BYTES: &[u8] = b"a file of the hub's namesake";
+/// The path of the npm registry. It has its own, because a node tells its mirrors' keys apart by their URLs.
+pub(crate) const NPM_PATH: &str = "/registry";
+const NAMESAKE_COMMIT: &str = "ffffffffffffffffffffffffffffffffffffffff";
+
+pub(crate) struct Service {
+    servers: [Origin; 2],
+    state: Arc<Mutex<ServiceState>>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct ServiceState {
+    /// Whether it answers with 503, except for the versions that it has withdrawn.
+    pub(crate) is_down: bool,
+    /// Whether the nodes know it by its second address.
+    pub(crate) has_moved: bool,
+    /// The number of the version that each default tag names, unless that is 0.
+    pub(crate) tags: BTreeMap<Repository, u8>,
+    pub(crate) withdrawn: BTreeSet<Version>,
+    pub(crate) is_guest_revoked: bool,
+    /// How often it has refused the guest.
+    pub(crate) guest_refusals: usize,
+    /// How often it was asked for the name of the own model.
+    pub(crate) own_name_requests: usize,
+}
+
+impl Service {
+    pub(crate) fn start() -> Self {
+        let state = Arc::<Mutex<ServiceState>>::default();
+        let servers = [state.clone(), state.clone()]
+            .map(|state| Origin::unrecorded(move |asked| state.lock().answer(asked)));
+        Self { servers, state }
+    }
+
+    pub(crate) fn url(&self) -> String {
+        self.servers[usize::from(self.state().has_moved)].url()
+    }
+
+    pub(crate) fn state(&self) -> MutexGuard<'_, ServiceState> {
+        self.state.lock()
+    }
+}
+
+impl ServiceState {
+    pub(crate) fn tagged(&self, repository: Repository) -> Version {
+        repository.version(self.tags.get(&repository).copied().unwrap_or_default())
+    }
+
+    fn answer(&mut self, asked: &Asked) -> Reply {
+        let path = asked.target.split('?').next().unwrap_or_default();
+        let found = Repository::ALL.into_iter().find_map(|repository| {
+            Some((repository, path.split_once(&format!("/{}", repository.path()))?.1))
+        });
+        self.own_name_requests += usize::from(matches!(found, Some((Repository::Own, _))));
+        let is_withdrawn = self.withdrawn.iter().any(|version| path.contains(version.revision()));
+        let reply = match found {
+            _ if self.is_down && !is_withdrawn => Some(Reply::status(503)),
+            None => None,
+            Some((Repository::Own, rest)) => Some(namesake(rest)),
+            Some((Repository::Image, rest)) => self.registry(asked, rest),
+            Some((Repository::Package, rest)) => self.npm(asked, rest),
+            Some((model, rest)) => self.hub(asked, model, rest),
+        };
+        reply.unwrap_or_else(|| Reply::status(404))
+    }
+
+    fn published(&self, repository: Repository) -> impl Iterator<Item = Version> {
+        repository.versions().filter(|version| !self.withdrawn.contains(version))
+    }
+
+    /// The version that a tag, a commit or a digest names.
+    fn resolve(&self, repository: Repository, reference: &str) -> Option<Version> {
+        let is_tag = matches!(reference, "main" | "latest");
+        self.published(repository).find(|version| {
+            version.revision() == reference || is_tag && *version == self.tagged(repository)
+        })
+    }
+
+    fn hub(&mut self, asked: &Asked, model: Repository, rest: &str) -> Option<Reply> {
+        let mut segments = rest.split('/').skip(1);
+        let action = segments.next().unwrap_or("revision");
+        let Some(version) = self.resolve(model, segments.next().unwrap_or("main")) else {
+            return Some(Reply::status(404).with("x-error-code: RevisionNotFound"));
+        };
+        if model == Repository::Gated && action == "resolve" {
+            let refusal = |status| Some(Reply::status(status).with("x-error-code: GatedRepo"));
+            match asked.field("authorization") {
+                None => return refusal(401),
+                Some(GUEST_LOGIN) if self.is_guest_revoked => {
+                    self.guest_refusals += 1;
+                    return refusal(403);
+                }
+                Some(_) => {}
+            }
+        }
+        let commit = version.revision();
+        match action {
+            "revision" => Some(document(&json!({ "id": model.path(), "sha": commit }))),
+            "tree" => Some(document(&version.files().iter().map(tree_entry).collect())),
+            "resolve" => {
+                let name = segments.next()?;
+                let file = version.files().iter().find(|file| file.name == name)?;
+                Some(download(asked, file).with(format!("x-repo-commit: {commit}")))
+            }
+            _ => None,
+        }
+    }
+
+    fn registry(&self, asked: &Asked, rest: &str) -> Option<Reply> {
+        if let Some(reference) = rest.strip_prefix("/manifests/") {
+            let version = self.resolve(Repository::Image, reference)?;
+            let reply = Reply::ok(version.files()[0].bytes.clone())
+                .with(format!("content-type: {MANIFEST_TYPE}"))
+                .with(format!("docker-content-digest: {}", version.revision()));
+            return Some(reply);
+        }
+        self.file(Repository::Image, rest).map(|file| download(asked, file))
+    }
+
+    fn npm(&self, asked: &Asked, rest: &str) -> Option<Reply> {
+        let package = Repository::Package;
+        if !rest.is_empty() {
+            return self.file(package, rest).map(|file| download(asked, file));
+        }
+        let versions = self.published(package).map(|version| {
+            let tarball = &version.files()[0];
+            let dist = json!({
+                "tarball": format!("http://{}{NPM_PATH}{}", asked.field("host").unwrap_or_default(), tarball.path),
+                "integrity": format!("sha512-{}", BASE64.encode(&Sha512::digest(&tarball.bytes))),
+            });
+            let number = version.revision();
+            (number, json!({ "name": package.path(), "version": number, "dist": dist }))
+        });
+        Some(document(&json!({
+            "name": package.path(),
+            "dist-tags": { "latest": self.tagged(package).revision() },
+            "versions": versions.collect::<Value>(),
+        })))
+    }
+
+    fn file(&self, repository: Repository, rest: &str) -> Option<&'static File> {
+        self.published(repository).flat_map(Version::files).find(|file| file.path.ends_with(rest))
+    }
+}
+
+fn namesake(rest: &str) -> Reply {
+    if rest.starts_with("/resolve/") {
+        return Reply::ok(NAMESAKE_BYTES).with(format!("x-repo-commit: {NAMESAKE_COMMIT}"));
+    }
+    document(&json!({ "sha": NAMESAKE_COMMIT }))
+}
+
+fn tree_entry(file: &File) -> Value {
+    let size = file.bytes.len();
+    let lfs = json!({ "oid": file.digest, "size": size });
+    json!({ "type": "file", "oid": file.digest[..40], "size": size, "path": file.name, "lfs": lfs })
+}
+
+fn document(value: &Value) -> Reply {
+    Reply::ok(value.to_string()).with("content-type: application/json")
+}
+
+fn download(asked: &Asked, file: &File) -> Reply {
+    Reply::ranged(asked.field("range"), file.bytes.len(), |part| file.bytes.slice(part))
+        .with(format!("etag: \"{}\"", file.digest))
+}
