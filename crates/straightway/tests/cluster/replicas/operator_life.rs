@@ -1,7 +1,6 @@
-//! The operator of an offline cluster takes random steps.
+//! The operator of an offline cluster takes each kind of step once, with real processes. The simulated site tries their combinations.
 //!
-//! After each step, and while a member is away, all members serve each kept artifact and none that was removed. `LIFE_SEED` and `LIFE_RUNS`
-//! choose other lives.
+//! After each step, and while a member is away, all members serve each kept artifact and none that was removed.
 use straightway_testing::{Random, rounds};
 
 use super::site::{ClusterSite, Shipment, eventually};
@@ -31,21 +30,6 @@ enum Step {
 
 use Step::{Import, Kill, Learner, LoseDisk, LoseMachine, Remove, Replace, Stop};
 
-const STEPS: &[Step] = &[
-    Import,
-    Import,
-    Import,
-    Remove,
-    Remove,
-    Kill,
-    Kill,
-    Stop,
-    LoseDisk,
-    LoseMachine,
-    Replace,
-    Learner,
-];
-
 struct ClusterLife {
     site: ClusterSite,
     services: Services,
@@ -56,29 +40,14 @@ struct ClusterLife {
     removed: Vec<Release>,
 }
 
-/// Runs only with the full rounds, or with one of the variables.
-#[test]
-fn kept_artifacts_outlast_random_steps() {
-    let setting = |name, usual| std::env::var(name).map_or(usual, |text| text.parse().unwrap());
-    let first = setting("LIFE_SEED", 1);
-    let runs = setting("LIFE_RUNS", rounds(std::env::var_os("LIFE_SEED").is_some().into(), 1));
-    if runs == 0 {
-        println!("SKIP long test: the random life of a cluster needs --all or LIFE_SEED");
-    }
-    for seed in first..first + runs {
-        let mut random = Random::new(!seed);
-        live(seed, &[(); 12].map(|()| random.one_of(STEPS)));
-    }
-}
-
 #[test]
 fn kept_artifacts_outlast_members_that_come_and_go() {
     let steps = [Kill, Remove, Import, LoseDisk, Learner, Replace, LoseMachine, Stop];
-    live(0, &steps[..rounds(4, steps.len())]);
+    live(&steps[..rounds(4, steps.len())]);
 }
 
-fn live(seed: u64, steps: &[Step]) {
-    let (services, random) = (Services::start(), Random::new(seed));
+fn live(steps: &[Step]) {
+    let (services, random) = (Services::start(), Random::new(0));
     let site = ClusterSite::start(&services.routes(), "64MiB", &["--offline"]);
     let kept = NAMES.map(|_| Vec::new());
     let mut life = ClusterLife { site, services, random, away: None, kept, removed: Vec::new() };
@@ -88,7 +57,7 @@ fn live(seed: u64, steps: &[Step]) {
             life.recover();
         }
         let at = life.random.one_of(&life.site.nodes.running());
-        println!("LIFE_SEED={seed}: {step:?} at member {at}");
+        println!("{step:?} at member {at}");
         life.take(*step, at);
         life.check();
     }
