@@ -14,6 +14,8 @@ const RUST: &str = "1.96";
 
 /// Skips the C code of mimalloc, which needs headers that only Apple's SDK has.
 const WITHOUT_MIMALLOC: &str = "--config=target.aarch64-apple-darwin.mimalloc.rustc-link-lib=[]";
+/// Skips the C code of zstd, which needs Microsoft's compiler.
+const WITHOUT_ZSTD: &str = "--config=target.x86_64-pc-windows-msvc.zstd.rustc-link-lib=[]";
 
 const CACHE: &str = "--package=straightway-cache";
 const NO_WARNINGS: [&str; 3] = ["--", "-D", "warnings"];
@@ -48,7 +50,7 @@ pub(super) fn portable(tally: &mut Tally) {
     let libraries = ["buffer", "cache", "codec", "packet", "wire"]
         .map(|name| format!("--package=straightway-{name}"));
     let libraries = libraries.each_ref().map(String::as_str);
-    tally.note("Windows", clippy("cargo", WINDOWS, &libraries));
+    tally.note("Windows", clippy("cargo", WINDOWS, &[&libraries[..], &[WITHOUT_ZSTD]].concat()));
     tally.note(
         "macOS",
         clippy("cargo-zigbuild", MACOS, &["--package=straightway", WITHOUT_MIMALLOC]),
