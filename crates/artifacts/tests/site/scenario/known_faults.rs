@@ -51,6 +51,11 @@ pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[
         is_in: |scenario| has(scenario, |step| matches!(step, Step::Join(Some(_)))),
     },
     KnownFault {
+        name: "rescue",
+        rule: Rule::OrderComesFromTheLog,
+        is_in: rescues_after_missed_purge,
+    },
+    KnownFault {
         name: "shared-hold",
         rule: Rule::CommandShortensOnlyItsOwnHold,
         is_in: shortens_other_hold,
@@ -107,9 +112,14 @@ fn has_overlapping_changes(scenario: &Scenario) -> bool {
     has(scenario, |step| step.commands().into_iter().filter(|one| is_change(*one)).count() == 2)
 }
 
-fn removes_without_member(scenario: &Scenario) -> bool {
+fn is_purge(command: Command) -> bool {
+    matches!(command, Command::Purge(_) | Command::PurgeAll)
+}
+
+/// The index of the first step that has such a command while a member may be absent.
+fn first_without_member(scenario: &Scenario, is_such: fn(Command) -> bool) -> Option<usize> {
     let mut lacks_member = false;
-    scenario.steps.iter().any(|step| {
+    scenario.steps.iter().position(|step| {
         match step {
             Step::Kill(_)
             | Step::CutOff(_)
@@ -119,8 +129,17 @@ fn removes_without_member(scenario: &Scenario) -> bool {
             Step::Return(_) => lacks_member = false,
             _ => {}
         }
-        lacks_member && step.commands().into_iter().any(is_removal)
+        lacks_member && step.commands().into_iter().any(is_such)
     })
+}
+
+fn removes_without_member(scenario: &Scenario) -> bool {
+    first_without_member(scenario, is_removal).is_some()
+}
+
+fn rescues_after_missed_purge(scenario: &Scenario) -> bool {
+    first_without_member(scenario, is_purge)
+        .is_some_and(|at| scenario.steps[at..].iter().any(|step| matches!(step, Step::Rescue(..))))
 }
 
 /// The hold that a command sets or ends.
