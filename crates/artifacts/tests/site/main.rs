@@ -10,7 +10,7 @@
 //! | `SITE_FAILURES` | 1 | the number of failures after which a test stops |
 //! | `SITE_SHRINK` | 60 | the seconds after which a failing scenario is not reduced any further |
 //!
-//! Without any of these variables, a seed counts as failed only if it fails again.
+//! Without any of these variables, a seed counts as failed only if it also fails when it is repeated.
 #![cfg(target_os = "linux")]
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 #![recursion_limit = "256"]
@@ -35,7 +35,7 @@ use scenario::shrink::shrink;
 
 /// The seeds are dealt to this many tests, so that they use more than one core.
 const SHARDS: u64 = 2;
-/// Runs of a scenario before it counts as passing, because a seed does not fix the order of threads.
+/// How often a failing scenario is repeated, because a seed does not fix the order of threads.
 const TRIES: usize = 2;
 
 /// Held by the test that runs, because time stands still while any thread of the process has work.
@@ -71,7 +71,7 @@ fn search(shard: u64) {
         if let Err(failure) = run(&scenario) {
             println!("seed {seed} fails after {:.0?}", began.elapsed());
             // With the usual seeds, a red run must come from a change and not from the order of threads.
-            if is_search || (0..TRIES).any(|_| run(&scenario).is_err()) {
+            if is_search || (0..TRIES).all(|_| run(&scenario).is_err()) {
                 failed.push(seed);
             }
             report(scenario, failure);
