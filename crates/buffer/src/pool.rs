@@ -11,7 +11,7 @@ use crate::pooled::PooledBuffer;
 use crate::raw::block::{Home, NO_CLASS};
 use crate::raw::slab::Slab;
 use crate::stats::PoolStats;
-use crate::store::{IdleBlock, Store};
+use crate::store::{IdleBlock, Request, Store};
 use crate::sync::Arc;
 use crate::watch::LeakReport;
 
@@ -82,7 +82,7 @@ impl BufferPool {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn acquire(&self, len: usize) -> Result<PooledBuffer, BufferError> {
-        self.lend(len, true)
+        self.lend(len, Request::Acquire)
     }
 
     /// As [`Self::acquire`], but fails where that would wait. It is for a caller that holds a buffer of this pool, and might wait for itself.
@@ -92,16 +92,24 @@ impl BufferPool {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn try_acquire(&self, len: usize) -> Result<PooledBuffer, BufferError> {
-        self.lend(len, false)
+        self.lend(len, Request::TryAcquire)
+    }
+
+    /// As [`Self::try_acquire`], for a buffer that is filled by [`PooledBuffer::append_reserved`]. Above the largest class,
+    /// its memory is not zeroed, and so its capacity is only what was appended.
+    #[doc(hidden)]
+    #[cfg_attr(debug_assertions, track_caller)]
+    pub fn try_reserve(&self, len: usize) -> Result<PooledBuffer, BufferError> {
+        self.lend(len, Request::TryReserve)
     }
 
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
-    fn lend(&self, len: usize, may_wait: bool) -> Result<PooledBuffer, BufferError> {
+    fn lend(&self, len: usize, request: Request) -> Result<PooledBuffer, BufferError> {
         let store = &self.0.0;
         let block = match local::take(store, len) {
             Some(block) => block,
-            None => find(store, len, may_wait)?,
+            None => find(store, len, request)?,
         };
         store.watch.lent(&block);
         Ok(PooledBuffer::new(block.lend()))
@@ -153,15 +161,15 @@ impl Drop for Handle {
 
 /// An idle block from the shared store, or a new one.
 #[cold]
-fn find(store: &Arc<Store>, len: usize, may_wait: bool) -> Result<IdleBlock, BufferError> {
+fn find(store: &Arc<Store>, len: usize, request: Request) -> Result<IdleBlock, BufferError> {
     let Some(class) = store.classes.for_len(len) else {
-        return Store::create(store, len, NO_CLASS, may_wait);
+        return Store::create(store, len, NO_CLASS, request);
     };
     let idle =
         if let Ok(block) = local::refill(store, class) { block } else { store.take_shared(class) };
     match idle {
         Some(block) => Ok(block),
-        None => Store::create(store, store.classes.size(class), class, may_wait),
+        None => Store::create(store, store.classes.size(class), class, request),
     }
 }
 
@@ -214,4 +222,40 @@ mod local {
     }
 
     pub(super) fn flush(_: &Arc<Store>) {}
+}
+
+#[cfg(all(test, not(loom)))]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::config::Exhaustion;
+
+    #[test]
+    fn reserved_memory_becomes_capacity_as_it_is_written() {
+        let config =
+            PoolConfig { classes: vec![100], align: 64, wipe: true, ..PoolConfig::tiered() };
+        let pool = BufferPool::new(config).expect("a pool");
+        let mut buffer = pool.try_reserve(200).expect("a buffer");
+        assert_eq!(buffer.capacity(), 0);
+        assert!(buffer.append_reserved(&[1; 150]));
+        buffer.set_len(100).expect("within the capacity");
+        assert!(!buffer.append_reserved(&[2; 157]));
+        assert!(buffer.append_reserved(&[3; 140]));
+        assert_eq!(buffer.as_mut_capacity(), [[1; 100].as_slice(), &[3; 140]].concat());
+
+        let mut of_class = pool.try_reserve(10).expect("a buffer");
+        assert!(of_class.append_reserved(&[1; 100]));
+        assert!(!of_class.append_reserved(&[1]), "the capacity of a class is fixed");
+    }
+
+    #[test]
+    fn only_acquire_waits() {
+        let exhaustion = Exhaustion::Wait(Duration::from_hours(1));
+        let config = PoolConfig { max_bytes: 4096, exhaustion, ..PoolConfig::tiered() };
+        let pool = BufferPool::new(config).expect("a pool");
+        let _in_use = pool.acquire(1).expect("a buffer");
+        assert!(matches!(pool.try_acquire(1), Err(BufferError::Exhausted { .. })));
+        assert!(matches!(pool.try_reserve(1), Err(BufferError::Exhausted { .. })));
+    }
 }

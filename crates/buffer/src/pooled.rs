@@ -101,6 +101,7 @@ impl PooledBuffer {
     }
 
     /// All memory behind the headroom, filled or not.
+    #[inline]
     pub fn as_mut_capacity(&mut self) -> &mut [u8] {
         let start = self.start;
         &mut self.block.bytes_mut()[start..]
@@ -112,6 +113,19 @@ impl PooledBuffer {
         let taken = copy_counted(&mut self.as_mut_capacity()[start..], src, reason);
         self.len += taken;
         taken
+    }
+
+    /// Appends all of `src` or nothing, and returns which. It also uses the memory of
+    /// [`BufferPool::try_reserve`](crate::BufferPool::try_reserve). The caller counts the copy.
+    #[doc(hidden)]
+    pub fn append_reserved(&mut self, src: &[u8]) -> bool {
+        let (within, beyond) = src.split_at(src.len().min(self.remaining()));
+        if !beyond.is_empty() && !self.block.grow(beyond) {
+            return false;
+        }
+        self.spare()[..within.len()].copy_from_slice(within);
+        self.len += src.len();
+        true
     }
 
     /// Shares the filled bytes as [`Bytes`] without copying them, at the cost of one small allocation for the owner

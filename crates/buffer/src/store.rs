@@ -23,6 +23,16 @@ pub(crate) type SharedBlock = block::SharedBlock<Store>;
 /// Bytes of one class that a thread may keep.
 const CACHED_CLASS_BYTES: usize = 256 << 10;
 
+/// The call that asks for a block.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Request {
+    /// It may wait for one.
+    Acquire,
+    TryAcquire,
+    /// A block without a class starts with no capacity, so that its memory needs no zeros.
+    TryReserve,
+}
+
 /// Idle blocks by class, limits and counts. The pool, its buffers and the threads' caches share it.
 #[derive(Debug)]
 pub(crate) struct Store {
@@ -155,7 +165,7 @@ impl Store {
         this: &Arc<Self>,
         capacity: usize,
         class: usize,
-        may_wait: bool,
+        request: Request,
     ) -> Result<IdleBlock, BufferError> {
         let no_memory = BufferError::OutOfMemory { len: capacity };
         let bytes = this.classes.bytes_for(capacity).ok_or(no_memory)?;
@@ -172,7 +182,9 @@ impl Store {
                 Exhaustion::Allocate => this.exist(bytes as u64),
                 Exhaustion::Fail => return Err(this.exhausted()),
                 // Waiting is pointless if the limit can never admit this many bytes.
-                Exhaustion::Wait(_) if !may_wait || bytes > this.config.max_bytes => {
+                Exhaustion::Wait(_)
+                    if request != Request::Acquire || bytes > this.config.max_bytes =>
+                {
                     return Err(this.exhausted());
                 }
                 Exhaustion::Wait(at_most) => {
@@ -183,8 +195,12 @@ impl Store {
             }
         }
         let align = this.classes.align();
-        // A buffer without a class may use the rounded-up size.
-        let usable = if class == NO_CLASS { bytes } else { capacity };
+        let usable = match (class, request) {
+            (NO_CLASS, Request::TryReserve) => 0,
+            // A buffer without a class may use the rounded-up size.
+            (NO_CLASS, _) => bytes,
+            _ => capacity,
+        };
         let slab = this.slab.as_ref().filter(|_| class != NO_CLASS);
         let block = slab
             .and_then(|slab| IdleBlock::cut(slab, bytes, align, usable, class, this.clone()))
@@ -196,8 +212,7 @@ impl Store {
         };
         this.blocks.fetch_add(1, Ordering::Relaxed);
         this.high_water.fetch_max(this.existing.load(Ordering::SeqCst), Ordering::Relaxed);
-        let own = class == NO_CLASS;
-        add(if own { &this.common.oversize } else { &this.common.misses }, 1);
+        add(if class == NO_CLASS { &this.common.oversize } else { &this.common.misses }, 1);
         add(&this.allocated, bytes as u64);
         Ok(block)
     }

@@ -13,7 +13,7 @@
 //! Each of the three is one pointer, so a change of state costs nothing, and the type says which operations are
 //! allowed. A `UniqueBlock` can also become an `AppendBlock`, whose one owner writes behind the bytes that any number
 //! of `Prefix` handles read.
-use std::alloc::{Layout, alloc_zeroed, dealloc};
+use std::alloc::{Layout, alloc, alloc_zeroed, dealloc};
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
 use std::slice;
@@ -29,8 +29,8 @@ pub(crate) trait Home: Send + Sync + Sized {
 
 /// The record behind the three handles.
 ///
-/// Invariants: `memory` points to `layout.size()` initialised bytes that were allocated with `layout` or cut from `slab`,
-/// and no other record points there; `refs` is the number of handles to this record.
+/// Invariants: `memory` points to `layout.size()` bytes that were allocated with `layout` or cut from `slab`, and no other
+/// record points there; the first `capacity` of them are initialised; `refs` is the number of handles to this record.
 #[derive(Debug)]
 #[repr(align(64))]
 struct Record<H> {
@@ -90,13 +90,13 @@ unsafe impl<H: Home> Send for SharedBlock<H> {}
 unsafe impl<H: Home> Sync for SharedBlock<H> {}
 
 fn record<H>(pointer: &NonNull<Record<H>>) -> &Record<H> {
-    // SAFETY: a handle keeps its record alive, and records are only ever borrowed shared, except to be freed by the
-    // last handle. The lifetime is that of the borrowed handle.
+    // SAFETY: a handle keeps its record alive, and only a sole handle that is borrowed exclusively changes or frees it.
+    // The lifetime is that of the borrowed handle.
     unsafe { pointer.as_ref() }
 }
 
 impl<H: Home> IdleBlock<H> {
-    /// Allocates `bytes` zeros, of which a buffer may use `capacity`. `None`: the system has no memory.
+    /// Allocates `bytes`, of which a buffer may use `capacity`, all zeros. `None`: the system has no memory.
     pub(crate) fn allocate(
         bytes: usize,
         align: usize,
@@ -105,8 +105,9 @@ impl<H: Home> IdleBlock<H> {
         pool: Arc<H>,
     ) -> Option<Self> {
         let layout = Layout::from_size_align(bytes.max(1), align).ok()?;
+        let allocate = if capacity == 0 { alloc } else { alloc_zeroed };
         // SAFETY: the size is at least one byte.
-        let memory = NonNull::new(unsafe { alloc_zeroed(layout) })?;
+        let memory = NonNull::new(unsafe { allocate(layout) })?;
         Some(Self::of(memory, layout, capacity, class, Some(pool), None))
     }
 
@@ -169,8 +170,7 @@ impl<H: Home> IdleBlock<H> {
         let record = record(&self.0);
         record.witness.write();
         // SAFETY: the record's invariant gives that many initialised bytes; an idle block has no other user.
-        let bytes =
-            unsafe { slice::from_raw_parts_mut(record.memory.as_ptr(), record.layout.size()) };
+        let bytes = unsafe { slice::from_raw_parts_mut(record.memory.as_ptr(), record.capacity) };
         zeroize::Zeroize::zeroize(bytes);
     }
 }
@@ -192,7 +192,7 @@ impl<H: Home> UniqueBlock<H> {
     pub(crate) fn from_vec(vec: Vec<u8>) -> Option<Self> {
         let layout = Layout::array::<u8>(vec.capacity()).ok().filter(|layout| layout.size() > 0)?;
         let mut vec = ManuallyDrop::new(vec);
-        // The record's bytes are all initialised, a vector's are only up to its length.
+        // A vector's bytes are only initialised up to its length.
         let len = vec.len();
         let memory = NonNull::new(vec.as_mut_ptr())?;
         Some(IdleBlock::of(memory, layout, len, NO_CLASS, None, None).lend())
@@ -212,6 +212,22 @@ impl<H: Home> UniqueBlock<H> {
         // SAFETY: the record's invariant gives that many initialised bytes; there is one handle, which is borrowed
         // exclusively.
         unsafe { slice::from_raw_parts_mut(record.memory.as_ptr(), record.capacity) }
+    }
+
+    /// Writes `bytes` behind the capacity and adds them to it. `false`: the memory is too small, or the block has a class,
+    /// whose capacity is fixed.
+    pub(crate) fn grow(&mut self, bytes: &[u8]) -> bool {
+        // SAFETY: there is one handle, which is borrowed exclusively, so nothing else refers to the record.
+        let record = unsafe { self.0.as_mut() };
+        if record.class != NO_CLASS || bytes.len() > record.layout.size() - record.capacity {
+            return false;
+        }
+        record.witness.write();
+        let end = record.memory.as_ptr().wrapping_add(record.capacity);
+        // SAFETY: the range lies within the memory, and `bytes` cannot refer to it while the handle is borrowed exclusively.
+        unsafe { end.copy_from_nonoverlapping(bytes.as_ptr(), bytes.len()) };
+        record.capacity += bytes.len();
+        true
     }
 
     pub(crate) fn share(self) -> SharedBlock<H> {
