@@ -32,7 +32,7 @@ pub trait Codec<T> {
     /// Encodes into a buffer from the pool.
     ///
     /// The codecs of this crate serialise the value once. Bytes that outgrow the first buffer pass through memory of the
-    /// thread, which keeps less than 4 MiB and is never wiped. For secrets, use [`Self::encode_into`].
+    /// thread, which keeps about 4 MiB at most and is never wiped. For secrets, use [`Self::encode_into`].
     ///
     /// The provided method can only call [`Self::encode_into`], and so repeats it with a buffer of four times the size.
     ///

@@ -97,6 +97,7 @@ mod json;
 mod name;
 pub mod optimizer;
 mod output;
+mod overflow;
 #[cfg(feature = "unaligned")]
 mod packing;
 #[cfg(feature = "unaligned")]

@@ -3,40 +3,25 @@ use std::cell::RefCell;
 
 use rkyv::ser::allocator::Arena;
 
-/// Enough chunks for the largest archive, because each one adds a quarter.
-const CHUNKS: usize = 64;
-/// Chunks that are kept between messages. Together they have 1.7 MiB.
-const KEPT_CHUNKS: usize = 25;
-const MIN_CHUNK_BYTES: usize = 4096;
+use crate::overflow::Backlog;
+use crate::sink::BUFFER_BYTES;
+
+/// Largest backlog that is kept between messages.
+const KEPT_BACKLOG_BYTES: usize = 2 << 20;
 /// Largest block of an arena that is kept. Its smaller blocks take less than that together.
 const KEPT_ARENA_BYTES: usize = 1 << 20;
 
-/// The working memory of one call. Less than 4 MiB of it stay with the thread.
+/// The working memory of one call. About 4 MiB of it at most stay with the thread.
 pub(crate) struct Scratch {
     /// For rkyv's own bookkeeping.
     pub(crate) arena: Arena,
-    /// The first buffer of a message that ends up in a vector.
-    pub(crate) first: [u8; 2048],
-    /// For the bytes that do not fit into the first buffer.
-    pub(crate) chunks: [Chunk; CHUNKS],
-}
-
-/// Memory for a piece of a message.
-#[derive(Default)]
-pub(crate) struct Chunk {
-    /// Empty until the chunk is needed.
-    pub(crate) bytes: Vec<u8>,
-    /// Length of the piece before this one. A writer can set that when it moves on, while it still borrows the earlier chunks.
-    pub(crate) previous_len: usize,
+    /// What serialisers write to, unless they have a pooled buffer with room.
+    pub(crate) buffer: [u8; BUFFER_BYTES],
+    pub(crate) backlog: Backlog,
 }
 
 thread_local! {
     static SCRATCH: RefCell<Scratch> = RefCell::new(Scratch::new());
-}
-
-/// The size of the chunk that follows chunks of `earlier_bytes` in total.
-pub(crate) fn chunk_bytes(earlier_bytes: usize) -> usize {
-    (earlier_bytes / 4).max(MIN_CHUNK_BYTES)
 }
 
 /// Lends the thread's scratch memory.
@@ -61,14 +46,13 @@ fn with_new_scratch<R>(act: impl FnOnce(&mut Scratch) -> R) -> R {
 
 impl Scratch {
     fn new() -> Self {
-        let chunks = [const { Chunk { bytes: Vec::new(), previous_len: 0 } }; CHUNKS];
-        Self { arena: small_arena(), first: [0; _], chunks }
+        Self { arena: small_arena(), buffer: [0; _], backlog: Backlog::default() }
     }
 
     #[inline]
     fn trim(&mut self) {
-        if !self.chunks[KEPT_CHUNKS].bytes.is_empty() {
-            self.chunks[KEPT_CHUNKS..].fill_with(Chunk::default);
+        if self.backlog.bytes.capacity() > KEPT_BACKLOG_BYTES {
+            self.backlog.bytes = Vec::new();
         }
         if self.arena.capacity() > KEPT_ARENA_BYTES {
             self.arena = small_arena();
@@ -98,9 +82,7 @@ mod tests {
         });
         assert!(archive.is_ok_and(|archive| archive.len() > 9_000_000));
         with_scratch(|scratch| {
-            assert!(
-                scratch.chunks.iter().map(|chunk| chunk.bytes.capacity()).sum::<usize>() < 2 << 20
-            );
+            assert!(scratch.backlog.bytes.capacity() <= 2 << 20);
             assert!(scratch.arena.capacity() <= 1 << 20);
         });
     }

@@ -1,53 +1,56 @@
-//! The writer that serialisers write to: the free part of a buffer and, if the message may grow, chunks behind it.
-use std::slice::IterMut;
+//! The writer that serialisers write to: the free part of a buffer and, if the message may grow, an outlet that empties it.
 use std::{fmt, io};
 
-use rkyv::rancor::Source;
 use rkyv::ser::{Positional, Writer};
 use straightway_buffer::PooledBuffer;
 
 use crate::error::CodecError;
-use crate::scratch::{Chunk, chunk_bytes};
 
-/// Writes up to this length are never split between two chunks.
+/// Size of the buffer of a long message. It suits the processor's first cache, and emptying it costs little.
+pub(crate) const BUFFER_BYTES: usize = 4096;
+/// Longer writes that do not fit go straight to the outlet.
 const SHORT_WRITE_BYTES: usize = 256;
-
-/// Takes the bytes written so far and a long write behind them. Returns whether it had room.
-pub(crate) type TakeLong<'a> = &'a mut dyn FnMut([&[u8]; 2]) -> bool;
 
 /// Appends to a buffer. Positions count from the end of the earlier contents.
 ///
 /// The bytes are produced here, not copied from another buffer, so they are not counted as copied.
 pub struct Sink<'a> {
-    /// The memory that is being filled, and the number of bytes in it.
-    room: &'a mut [u8],
-    at: usize,
-    /// The position of the first byte of `room`. It wraps below zero if the archive begins inside `room`.
-    room_position: usize,
-    /// Bytes written before `room`.
-    passed: usize,
+    buffer: &'a mut [u8],
+    /// In 32 bits, so that adding the length of a write needs no check for overflow.
+    filled: u32,
+    /// The position of the first byte of `buffer`. It wraps below zero if the archive begins inside `buffer`.
+    buffer_position: usize,
+    /// Bytes that went to the outlet.
+    flushed: usize,
     limit: usize,
-    full: bool,
-    /// The unused chunks, and the size of the used ones.
-    chunks: IterMut<'a, Chunk>,
-    used_chunk_bytes: usize,
-    /// Present until the first room overflows.
-    take_long: Option<TakeLong<'a>>,
+    stage: Stage,
+    outlet: Option<Outlet<'a>>,
 }
 
-/// A sink has no room for a write.
-#[derive(Debug, thiserror::Error)]
-#[error("the buffer is full")]
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    InFirstBuffer,
+    Flushing,
+    /// A write did not fit, and all further ones are dropped.
+    Full,
+}
+
+/// Takes the bytes for which a sink has no room.
+pub(crate) struct Outlet<'a> {
+    /// Gets the contents of the buffer, and a write that follows them.
+    pub(crate) push: &'a mut dyn FnMut(&[u8], &[u8]),
+    /// Replaces the first buffer once that is full, because it may be tiny.
+    pub(crate) next_buffer: Option<&'a mut [u8; BUFFER_BYTES]>,
+}
+
+/// Where the bytes of a sink are.
+pub(crate) enum Written {
+    InFirstBuffer(usize),
+    ToOutlet,
+}
+
+/// A sink had no room for a write.
 pub(crate) struct Full;
-
-impl Full {
-    /// Not inlined, so that the serialisers stay small enough to be inlined themselves.
-    #[cold]
-    #[inline(never)]
-    fn into_error<E: Source>(self) -> E {
-        E::new(self)
-    }
-}
 
 /// Lets `write` append to a buffer, and returns the number of bytes. The buffer does not change on an error.
 ///
@@ -59,9 +62,9 @@ pub(crate) fn append(
     write: impl FnOnce(&mut Sink<'_>) -> Result<(), CodecError>,
 ) -> Result<usize, CodecError> {
     let start = into.len();
-    let mut sink = Sink::new(&mut into.as_mut_capacity()[start..], &mut [], usize::MAX, None);
+    let mut sink = Sink::new(&mut into.as_mut_capacity()[start..], usize::MAX, None);
     let outcome = write(&mut sink);
-    let Ok(len) = sink.finish() else {
+    let Ok(Written::InFirstBuffer(len)) = sink.finish() else {
         return Err(CodecError::Full { capacity: into.capacity() });
     };
     outcome?;
@@ -69,121 +72,94 @@ pub(crate) fn append(
     Ok(len)
 }
 
+#[expect(clippy::cast_possible_truncation, reason = "an offset in the buffer has 32 bits")]
 impl<'a> Sink<'a> {
-    /// A sink for at most `limit` bytes, which fills `room` and then one chunk after the other.
-    ///
-    /// If the write that overflows `room` is longer than all before it, `take_long` gets all bytes so far, and `room` is
-    /// filled again from its start. This spares a long text or byte vector the way through the chunks.
+    /// A sink for at most `limit` bytes. Without an outlet, they must fit into `buffer`, and into 4 GiB.
     #[inline]
-    pub(crate) fn new(
-        room: &'a mut [u8],
-        chunks: &'a mut [Chunk],
-        limit: usize,
-        take_long: Option<TakeLong<'a>>,
-    ) -> Self {
-        Self {
-            room,
-            at: 0,
-            room_position: 0,
-            passed: 0,
-            limit,
-            full: false,
-            chunks: chunks.iter_mut(),
-            used_chunk_bytes: 0,
-            take_long,
-        }
+    pub(crate) fn new(buffer: &'a mut [u8], limit: usize, outlet: Option<Outlet<'a>>) -> Self {
+        let usable_len = buffer.len().min(u32::MAX as usize);
+        let buffer = &mut buffer[..usable_len];
+        let stage = Stage::InFirstBuffer;
+        Self { buffer, filled: 0, buffer_position: 0, flushed: 0, limit, stage, outlet }
     }
 
     /// Number of bytes written.
     #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.passed + self.at
+        self.flushed + self.filled()
     }
 
-    /// The number of bytes written, if all of them fitted.
     #[inline]
-    pub(crate) fn finish(mut self) -> Result<usize, Full> {
-        if let Some(unused) = self.chunks.next() {
-            unused.previous_len = self.at;
+    fn filled(&self) -> usize {
+        self.filled as usize
+    }
+
+    /// Ends the message. If the outlet has a part of it, it gets the rest.
+    #[inline]
+    pub(crate) fn finish(&mut self) -> Result<Written, Full> {
+        if self.stage == Stage::InFirstBuffer && self.filled() <= self.limit {
+            return Ok(Written::InFirstBuffer(self.filled()));
         }
-        if self.full || self.len() > self.limit { Err(Full) } else { Ok(self.len()) }
+        self.flush(&[]);
+        if self.stage == Stage::Full { Err(Full) } else { Ok(Written::ToOutlet) }
     }
 
     /// Makes the next byte position 0, because rkyv aligns by the position in the archive.
     #[inline]
     pub(crate) fn begin_archive(&mut self) {
-        self.room_position = self.at.wrapping_neg();
+        self.buffer_position = self.filled().wrapping_neg();
     }
 
     /// Appends bytes. If they do not fit, [`Self::finish`] reports it.
+    ///
+    /// With an error to pass on, rkyv's functions become too large to be inlined, and take half as long again.
     #[inline]
     pub(crate) fn append(&mut self, bytes: &[u8]) {
-        self.full |= self.put(bytes).is_err();
-    }
-
-    #[inline]
-    fn put(&mut self, bytes: &[u8]) -> Result<(), Full> {
-        let mut end = self.at + bytes.len();
-        let room = if let Some(room) = self.room.get_mut(self.at..end) {
+        let start = self.filled();
+        let end = start + bytes.len();
+        let room = if let Some(room) = self.buffer.get_mut(start..end) {
+            self.filled = end as u32;
             room
         } else if bytes.len() > SHORT_WRITE_BYTES {
-            return self.put_long(bytes);
-        } else {
+            return self.flush(bytes);
+        } else if let Some(room) = self.room_after_flush(bytes.len()) {
             // No call takes the address of a short write, so the compiler can store a struct straight from registers.
-            self.next_chunk(bytes.len())?;
-            end = bytes.len();
-            self.room.get_mut(..end).ok_or(Full)?
+            &mut room[..bytes.len()]
+        } else {
+            return;
         };
         room.copy_from_slice(bytes);
-        self.at = end;
-        Ok(())
     }
 
+    /// Empties the buffer and counts its first `len` bytes as filled. `None`: the sink is full.
     #[cold]
-    fn put_long(&mut self, mut bytes: &[u8]) -> Result<(), Full> {
-        if self.len() + bytes.len() <= self.limit
-            && bytes.len() > self.at
-            && self.take_long.take().is_some_and(|take| take([&self.room[..self.at], bytes]))
-        {
-            self.pass(self.at + bytes.len());
-            return Ok(());
-        }
-        loop {
-            let (front, back) = bytes.split_at(bytes.len().min(self.room.len() - self.at));
-            self.room[self.at..][..front.len()].copy_from_slice(front);
-            self.at += front.len();
-            if back.is_empty() {
-                return Ok(());
+    fn room_after_flush(&mut self, len: usize) -> Option<&mut [u8; SHORT_WRITE_BYTES]> {
+        self.flush(&[]);
+        let room = self.buffer.first_chunk_mut()?;
+        self.filled = len as u32;
+        Some(room)
+    }
+
+    /// Gives the buffer's bytes and `pending` to the outlet, unless they exceed the limit.
+    #[cold]
+    fn flush(&mut self, pending: &[u8]) {
+        let len = self.filled() + pending.len();
+        let fits = self.stage != Stage::Full && self.flushed + len <= self.limit;
+        if let Some(outlet) = self.outlet.as_mut().filter(|_| fits) {
+            (outlet.push)(&self.buffer[..self.filled as usize], pending);
+            if let Some(next_buffer) = outlet.next_buffer.take() {
+                self.buffer = next_buffer;
             }
-            self.next_chunk(back.len())?;
-            bytes = back;
+            self.buffer_position = self.buffer_position.wrapping_add(len);
+            self.stage = Stage::Flushing;
+        } else {
+            // The serialiser goes on. It needs a position that suits every alignment, and that its pointers can span.
+            self.buffer_position = self.pos().next_multiple_of(BUFFER_BYTES);
+            self.buffer = &mut [];
+            self.stage = Stage::Full;
         }
-    }
-
-    /// Moves on to the next chunk, unless `pending` further bytes exceed the limit.
-    #[cold]
-    fn next_chunk(&mut self, pending: usize) -> Result<(), Full> {
-        let fits = self.len() + pending <= self.limit;
-        let Some(chunk) = self.chunks.next().filter(|_| fits) else {
-            self.full = true;
-            return Err(Full);
-        };
-        if chunk.bytes.is_empty() {
-            chunk.bytes = vec![0; chunk_bytes(self.used_chunk_bytes)];
-        }
-        chunk.previous_len = self.at;
-        self.used_chunk_bytes += chunk.bytes.len();
-        self.room = &mut chunk.bytes;
-        self.take_long = None;
-        self.pass(self.at);
-        Ok(())
-    }
-
-    /// Continues at the start of `room`, behind `len` further bytes.
-    fn pass(&mut self, len: usize) {
-        self.passed += len;
-        self.room_position = self.room_position.wrapping_add(len);
-        self.at = 0;
+        self.flushed += len;
+        self.filled = 0;
     }
 }
 
@@ -196,15 +172,18 @@ impl fmt::Debug for Sink<'_> {
 impl Positional for Sink<'_> {
     #[inline]
     fn pos(&self) -> usize {
-        self.room_position.wrapping_add(self.at)
+        self.buffer_position.wrapping_add(self.filled())
     }
 }
 
-impl<E: Source> Writer<E> for Sink<'_> {
+impl<E> Writer<E> for Sink<'_> {
     #[inline]
     fn write(&mut self, bytes: &[u8]) -> Result<(), E> {
         // rkyv writes its padding even where there is none.
-        if bytes.is_empty() { Ok(()) } else { self.put(bytes).map_err(Full::into_error) }
+        if !bytes.is_empty() {
+            self.append(bytes);
+        }
+        Ok(())
     }
 }
 
@@ -216,7 +195,8 @@ impl io::Write for Sink<'_> {
 
     #[inline]
     fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.put(bytes).map_err(|Full| io::ErrorKind::WriteZero.into())
+        self.append(bytes);
+        if self.stage == Stage::Full { Err(io::ErrorKind::WriteZero.into()) } else { Ok(()) }
     }
 
     fn flush(&mut self) -> io::Result<()> {

@@ -1,12 +1,13 @@
 //! Writes and validates archives of any type, including those with shared pointers.
 use std::any::TypeId;
 use std::collections::HashMap;
+use std::{error, fmt};
 
 use rkyv::api::access_with_context;
 use rkyv::api::high::{HighDeserializer, HighSerializer, to_bytes_in_with_alloc};
 use rkyv::bytecheck::CheckBytes;
 use rkyv::erased::{ErasedPtr, Metadata};
-use rkyv::rancor::{BoxedError, Source, Strategy};
+use rkyv::rancor::{BoxedError, Source, Strategy, Trace};
 use rkyv::ser::allocator::ArenaHandle;
 use rkyv::util::AlignedVec;
 use rkyv::validation::archive::ArchiveValidator;
@@ -28,7 +29,7 @@ pub trait Archivable:
         Archived: for<'a> CheckBytes<
             Strategy<Validator<ArchiveValidator<'a>, Chains<'a>>, BoxedError>,
         > + Deserialize<Self, HighDeserializer<BoxedError>>,
-    > + for<'a, 'b> Serialize<HighSerializer<&'a mut Sink<'b>, ArenaHandle<'a>, BoxedError>>
+    > + for<'a, 'b> Serialize<HighSerializer<&'a mut Sink<'b>, ArenaHandle<'a>, WriteError>>
     + Sized
 {
 }
@@ -38,8 +39,28 @@ impl<T> Archivable for T where
             Archived: for<'a> CheckBytes<
                 Strategy<Validator<ArchiveValidator<'a>, Chains<'a>>, BoxedError>,
             > + Deserialize<T, HighDeserializer<BoxedError>>,
-        > + for<'a, 'b> Serialize<HighSerializer<&'a mut Sink<'b>, ArenaHandle<'a>, BoxedError>>
+        > + for<'a, 'b> Serialize<HighSerializer<&'a mut Sink<'b>, ArenaHandle<'a>, WriteError>>
 {
+}
+
+/// Why a value has no archive. It is built out of line, so that rkyv's functions stay small enough to be inlined.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct WriteError(BoxedError);
+
+impl Trace for WriteError {
+    #[cold]
+    fn trace<R: fmt::Debug + fmt::Display + Send + Sync + 'static>(self, trace: R) -> Self {
+        Self(self.0.trace(trace))
+    }
+}
+
+impl Source for WriteError {
+    #[cold]
+    #[inline(never)]
+    fn new<T: error::Error + Send + Sync + 'static>(source: T) -> Self {
+        Self(BoxedError::new(source))
+    }
 }
 
 /// The alignment that rkyv gives its own buffers.
@@ -54,7 +75,7 @@ pub(super) fn encode<T: Archivable>(
 ) -> Result<Vec<u8>, CodecError> {
     let archive = to_vec(allocate, |sink, arena| {
         sink.append(prefix);
-        to_bytes_in_with_alloc::<_, _, BoxedError>(value, sink, arena.acquire()).map(drop)
+        to_bytes_in_with_alloc::<_, _, WriteError>(value, sink, arena.acquire()).map(drop)
     });
     archive.map_err(CodecError::serialization)
 }

@@ -2,12 +2,13 @@
 use std::cell::Cell;
 use std::sync::Arc;
 
+use proptest::prelude::*;
 use rkyv::rancor::{Failure, Fallible};
 use rkyv::with::{ArchiveWith, DeserializeWith, SerializeWith};
 use straightway_buffer::{BufferPool, Exhaustion, PoolConfig};
 use straightway_codec::{
     Codec, CodecError, Compression, Encoder, Envelope, HEADER_BYTES, HEADROOM, JsonCodec,
-    OptimizerMode, RkyvCodec, SerializationOptimizer, Stamp,
+    OptimizerMode, RkyvCodec, SerializationOptimizer, Stamp, compat,
 };
 
 use crate::kit::{pool, registry_of, wire_type};
@@ -104,6 +105,59 @@ fn a_value_of_any_size_is_serialised_once() {
             assert!(opened.id == envelope.id && opened.payload == value);
         }
     }
+}
+
+/// Lengths of texts, of which the last is repeated.
+fn shape() -> impl Strategy<Value = Vec<usize>> {
+    let len = prop_oneof![0..12_usize, 50..300_usize, 4000..4200_usize, 0..80_000_usize];
+    let repeats = prop_oneof![Just(0), 0..400_usize, 2000..2200_usize];
+    (prop::collection::vec(len, 0..4), repeats)
+        .prop_map(|(lengths, repeats)| [lengths, vec![30; repeats]].concat())
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn earlier_messages_do_not_change_the_bytes(runs in prop::collection::vec((shape(), 1..4), 1..5)) {
+        let tiny_first_buffers = BufferPool::new(PoolConfig::packets()).expect("a pool");
+        let encoder = encoder();
+        for (lengths, repeats) in runs {
+            let value = texts(&lengths);
+            let archive = rkyv::to_bytes::<Failure>(&value).expect("encoded");
+            for _ in 0..repeats {
+                let pooled = RkyvCodec.encode(&value, &tiny_first_buffers).expect("encoded");
+                prop_assert!(pooled[..] == archive[..]);
+                let vector = compat::Codec::encode(&compat::RkyvCodec::new(), &value);
+                prop_assert!(vector.expect("encoded") == archive[..]);
+                let framed = encoder.encode_as::<Texts, _>(Stamp::default(), 1, &value);
+                let mut framed = framed.expect("encoded");
+                prop_assert!(framed[HEADER_BYTES..] == archive[..]);
+                framed.prepend(HEADROOM).expect("headroom");
+            }
+        }
+    }
+}
+
+#[test]
+fn messages_of_a_steady_length_go_straight_to_their_buffer() {
+    let pool = pool();
+    let buffer_of = |texts_count| {
+        let value = texts(&vec![30; texts_count]);
+        let before = pool.stats().allocations;
+        let mut message = RkyvCodec.encode(&value, &pool).expect("encoded");
+        let allocations = pool.stats().allocations - before;
+        (allocations, message.as_mut_capacity().len() - message.len())
+    };
+    buffer_of(5000);
+    buffer_of(5100);
+    // One buffer, of which only the message is initialised.
+    assert_eq!(buffer_of(5200), (1, 0));
+    // A wrong forecast costs a second buffer, and none is made for the message after it.
+    assert_eq!(buffer_of(2000), (2, 0));
+    assert_eq!(buffer_of(9000), (1, 0));
+    assert_eq!(buffer_of(9000), (1, 0));
+    assert_eq!(buffer_of(20_000), (2, 0));
 }
 
 #[test]
