@@ -4,6 +4,7 @@
 //! Every contestant must return the original event before it is measured. They take turns for 11 rounds; the figures are medians.
 mod encode;
 mod frames;
+mod instructions;
 #[path = "../../../crates/codec/benches/payloads/mod.rs"]
 mod payloads;
 mod timing;
@@ -75,6 +76,9 @@ fn event(payload: usize) -> Event {
 type Contestant<'a> = (&'static str, usize, Act<'a>, Act<'a>, Act<'a>);
 
 fn main() {
+    if std::env::args().any(|argument| argument == encode::COUNTED) {
+        return encode::counted();
+    }
     println!("| payload | codec | bytes | encode ns | read 3 fields ns | rebuild ns | encode, of ours | read, of ours |\n|---|---|---|---|---|---|---|---|");
     for payload in [200, 2048, 20_480, 1 << 20] {
         compare(payload);
