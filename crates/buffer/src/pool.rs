@@ -96,11 +96,12 @@ impl BufferPool {
     }
 
     /// As [`Self::try_acquire`], for a buffer that is filled by [`PooledBuffer::append_reserved`]. Above the largest class,
-    /// its memory is not zeroed, and so its capacity is only what was appended.
+    /// it has memory for `slack` further bytes. That memory is not zeroed, and so its capacity is only what was appended.
     #[doc(hidden)]
     #[cfg_attr(debug_assertions, track_caller)]
-    pub fn try_reserve(&self, len: usize) -> Result<PooledBuffer, BufferError> {
-        self.lend(len, Request::TryReserve)
+    pub fn try_reserve(&self, len: usize, slack: usize) -> Result<PooledBuffer, BufferError> {
+        let has_class = self.store().classes.for_len(len).is_some();
+        self.lend(if has_class { len } else { len.saturating_add(slack) }, Request::TryReserve)
     }
 
     #[cfg_attr(debug_assertions, track_caller)]
@@ -236,7 +237,7 @@ mod tests {
         let config =
             PoolConfig { classes: vec![100], align: 64, wipe: true, ..PoolConfig::tiered() };
         let pool = BufferPool::new(config).expect("a pool");
-        let mut buffer = pool.try_reserve(200).expect("a buffer");
+        let mut buffer = pool.try_reserve(150, 50).expect("a buffer");
         assert_eq!(buffer.capacity(), 0);
         assert!(buffer.append_reserved(&[1; 150]));
         buffer.set_len(100).expect("within the capacity");
@@ -244,7 +245,7 @@ mod tests {
         assert!(buffer.append_reserved(&[3; 140]));
         assert_eq!(buffer.as_mut_capacity(), [[1; 100].as_slice(), &[3; 140]].concat());
 
-        let mut of_class = pool.try_reserve(10).expect("a buffer");
+        let mut of_class = pool.try_reserve(100, 50).expect("a buffer");
         assert!(of_class.append_reserved(&[1; 100]));
         assert!(!of_class.append_reserved(&[1]), "the capacity of a class is fixed");
     }
@@ -256,6 +257,6 @@ mod tests {
         let pool = BufferPool::new(config).expect("a pool");
         let _in_use = pool.acquire(1).expect("a buffer");
         assert!(matches!(pool.try_acquire(1), Err(BufferError::Exhausted { .. })));
-        assert!(matches!(pool.try_reserve(1), Err(BufferError::Exhausted { .. })));
+        assert!(matches!(pool.try_reserve(1, 0), Err(BufferError::Exhausted { .. })));
     }
 }

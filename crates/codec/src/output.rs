@@ -11,7 +11,7 @@ use crate::sink::{BUFFER_BYTES, Full, Outlet, Sink, Written};
 pub(crate) const FIRST_BUFFER_BYTES: usize = 512;
 /// Largest message in a pooled buffer.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 16 << 20;
-/// Largest message in a vector. rkyv panics if a pointer spans 2 GiB, and a sink checks its limit only when it flushes.
+/// Largest message in a vector. rkyv panics if a pointer spans 2 GiB, and a sink checks its limit only when its buffer is full.
 pub(crate) const MAX_VEC_BYTES: usize = (2 << 30) - 4 * BUFFER_BYTES;
 
 /// Why a message could not be written to a vector.
@@ -36,7 +36,8 @@ pub(crate) fn to_buffer(
 ) -> Result<PooledBuffer, CodecError> {
     let mut first = acquire(pool, headroom, hint.clamp(64, MAX_MESSAGE_BYTES))?;
     with_scratch(|scratch| {
-        let mut overflow = Overflow::new(|len| reserve(pool, headroom, len), &mut scratch.backlog);
+        let mut overflow =
+            Overflow::new(|len, slack| reserve(pool, headroom, len, slack), &mut scratch.backlog);
         let outlet = Outlet {
             push: &mut |buffered, pending| overflow.push(buffered, pending),
             next_buffer: Some(&mut scratch.buffer),
@@ -66,7 +67,8 @@ pub(crate) fn to_vec<E>(
     write: impl FnOnce(&mut Sink<'_>, &mut Arena) -> Result<(), E>,
 ) -> Result<Vec<u8>, VecError<E>> {
     with_scratch(|scratch| {
-        let mut overflow = Overflow::new(|len| Some(allocate(len)), &mut scratch.backlog);
+        let mut overflow =
+            Overflow::new(|len, slack| Some(allocate(len + slack)), &mut scratch.backlog);
         let outlet = Outlet {
             push: &mut |buffered, pending| overflow.push(buffered, pending),
             next_buffer: None,
@@ -96,8 +98,8 @@ fn acquire(pool: &BufferPool, headroom: usize, len: usize) -> Result<PooledBuffe
 }
 
 /// As [`acquire`], but it neither waits nor fills new memory with zeros.
-fn reserve(pool: &BufferPool, headroom: usize, len: usize) -> Option<PooledBuffer> {
-    let mut buffer = pool.try_reserve(headroom + len).ok()?;
+fn reserve(pool: &BufferPool, headroom: usize, len: usize, slack: usize) -> Option<PooledBuffer> {
+    let mut buffer = pool.try_reserve(headroom + len, slack).ok()?;
     for _ in 0..headroom {
         buffer.append_reserved(&[0]);
     }
@@ -110,7 +112,7 @@ fn copy_to_buffer(
     headroom: usize,
     message: &[u8],
 ) -> Result<PooledBuffer, CodecError> {
-    if let Some(mut buffer) = reserve(pool, headroom, message.len())
+    if let Some(mut buffer) = reserve(pool, headroom, message.len(), 0)
         && buffer.try_append(message)
     {
         return Ok(buffer);

@@ -42,14 +42,15 @@ pub(crate) struct Forecast {
 }
 
 impl Forecast {
-    /// The capacity for a message that begins with `buffered` bytes and one write of `pending` bytes.
-    fn capacity(&self, buffered: usize, pending: usize) -> Option<usize> {
-        let known = buffered + pending;
+    /// The length of a message that begins with `earlier` bytes and one write of `pending` bytes.
+    fn len(&self, earlier: usize, pending: usize) -> Option<usize> {
+        let known = earlier + pending;
         if self.is_steady && known <= with_slack(self.last_len) {
-            return Some(with_slack(self.last_len));
+            // So a message of another kind reserves a bounded multiple of its length.
+            return (known >= self.last_len / 16).then_some(self.last_len.max(known));
         }
         // A long text or byte vector is usually followed by only a few fields.
-        (pending > buffered).then(|| with_slack(known))
+        (pending > earlier).then_some(known)
     }
 
     fn record(&mut self, len: usize) {
@@ -58,8 +59,13 @@ impl Forecast {
     }
 }
 
+/// The bytes by which a message may exceed its forecast.
+fn slack(len: usize) -> usize {
+    (len / 16).max(256)
+}
+
 fn with_slack(len: usize) -> usize {
-    len + (len / 16).max(256)
+    len + slack(len)
 }
 
 /// What a thread keeps for long messages.
@@ -72,15 +78,20 @@ pub(crate) struct Backlog {
 
 /// The bytes of a message so far.
 pub(crate) struct Overflow<'a, B, R> {
-    /// Returns an empty buffer for at least this many bytes, if there is one without waiting.
+    /// Returns an empty buffer for a length and perhaps a slack, if there is one without waiting.
     reserve: R,
     state: State<B>,
     backlog: &'a mut Backlog,
 }
 
 enum State<B> {
-    Empty,
-    Foreseen { buffer: B, capacity: usize },
+    /// The bytes are in the backlog until there is a forecast.
+    Undecided,
+    Foreseen {
+        buffer: B,
+        len: usize,
+    },
+    /// The forecast was too short, or no buffer was free for it.
     InBacklog,
 }
 
@@ -90,45 +101,50 @@ pub(crate) enum Message<'a, B> {
     InBacklog(&'a [u8]),
 }
 
-impl<'a, B: Reserved, R: FnMut(usize) -> Option<B>> Overflow<'a, B, R> {
+impl<'a, B: Reserved, R: FnMut(usize, usize) -> Option<B>> Overflow<'a, B, R> {
     #[inline]
     pub(crate) fn new(reserve: R, backlog: &'a mut Backlog) -> Self {
-        Self { reserve, state: State::Empty, backlog }
+        backlog.bytes.clear();
+        Self { reserve, state: State::Undecided, backlog }
     }
 
     /// Appends the contents of a full buffer, and the write that did not fit into it.
     pub(crate) fn push(&mut self, buffered: &[u8], pending: &[u8]) {
-        if matches!(self.state, State::Empty) {
-            self.backlog.bytes.clear();
-            let capacity = self.backlog.forecast.capacity(buffered.len(), pending.len());
-            let foreseen = capacity.and_then(|capacity| {
-                Some(State::Foreseen { buffer: (self.reserve)(capacity)?, capacity })
-            });
-            self.state = foreseen.unwrap_or(State::InBacklog);
+        let Backlog { bytes: backlog, forecast } = &mut *self.backlog;
+        if matches!(self.state, State::Undecided)
+            && let Some(len) = forecast.len(backlog.len() + buffered.len(), pending.len())
+        {
+            self.state = State::InBacklog;
+            if let Some(mut buffer) = (self.reserve)(len, slack(len))
+                && buffer.try_append(backlog)
+            {
+                backlog.clear();
+                self.state = State::Foreseen { buffer, len };
+            }
         }
         for bytes in [buffered, pending].into_iter().filter(|bytes| !bytes.is_empty()) {
             if let State::Foreseen { buffer, .. } = &mut self.state {
                 if buffer.try_append(bytes) {
                     continue;
                 }
-                self.backlog.bytes.extend_from_slice(buffer);
+                backlog.extend_from_slice(buffer);
                 self.state = State::InBacklog;
             }
-            self.backlog.bytes.extend_from_slice(bytes);
+            backlog.extend_from_slice(bytes);
         }
     }
 
-    /// The message. It stays in its buffer only if it fills at least half of that.
+    /// The message. It stays in its buffer only if it has at least half of the foreseen length.
     pub(crate) fn finish(self) -> Message<'a, B> {
-        let Backlog { bytes, forecast } = self.backlog;
-        if let State::Foreseen { buffer, capacity } = self.state {
-            if buffer.len() >= capacity / 2 {
+        let Backlog { bytes: backlog, forecast } = self.backlog;
+        if let State::Foreseen { buffer, len } = self.state {
+            if buffer.len() >= len / 2 {
                 forecast.record(buffer.len());
                 return Message::InBuffer(buffer);
             }
-            bytes.extend_from_slice(&buffer);
+            backlog.extend_from_slice(&buffer);
         }
-        forecast.record(bytes.len());
-        Message::InBacklog(bytes)
+        forecast.record(backlog.len());
+        Message::InBacklog(backlog)
     }
 }

@@ -21,7 +21,7 @@ pub struct Sink<'a> {
     /// The position of the first byte of `buffer`. It wraps below zero if the archive begins inside `buffer`.
     buffer_position: usize,
     /// Bytes that went to the outlet.
-    flushed: usize,
+    spilled: usize,
     limit: usize,
     stage: Stage,
     outlet: Option<Outlet<'a>>,
@@ -30,7 +30,7 @@ pub struct Sink<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Stage {
     InFirstBuffer,
-    Flushing,
+    Spilling,
     /// A write did not fit, and all further ones are dropped.
     Full,
 }
@@ -80,13 +80,13 @@ impl<'a> Sink<'a> {
         let usable_len = buffer.len().min(u32::MAX as usize);
         let buffer = &mut buffer[..usable_len];
         let stage = Stage::InFirstBuffer;
-        Self { buffer, filled: 0, buffer_position: 0, flushed: 0, limit, stage, outlet }
+        Self { buffer, filled: 0, buffer_position: 0, spilled: 0, limit, stage, outlet }
     }
 
     /// Number of bytes written.
     #[inline]
     pub(crate) fn len(&self) -> usize {
-        self.flushed + self.filled()
+        self.spilled + self.filled()
     }
 
     #[inline]
@@ -100,7 +100,7 @@ impl<'a> Sink<'a> {
         if self.stage == Stage::InFirstBuffer && self.filled() <= self.limit {
             return Ok(Written::InFirstBuffer(self.filled()));
         }
-        self.flush(&[]);
+        self.spill(&[]);
         if self.stage == Stage::Full { Err(Full) } else { Ok(Written::ToOutlet) }
     }
 
@@ -121,8 +121,8 @@ impl<'a> Sink<'a> {
             self.filled = end as u32;
             room
         } else if bytes.len() > SHORT_WRITE_BYTES {
-            return self.flush(bytes);
-        } else if let Some(room) = self.room_after_flush(bytes.len()) {
+            return self.spill(bytes);
+        } else if let Some(room) = self.room_after_spill(bytes.len()) {
             // No call takes the address of a short write, so the compiler can store a struct straight from registers.
             &mut room[..bytes.len()]
         } else {
@@ -133,8 +133,8 @@ impl<'a> Sink<'a> {
 
     /// Empties the buffer and counts its first `len` bytes as filled. `None`: the sink is full.
     #[cold]
-    fn room_after_flush(&mut self, len: usize) -> Option<&mut [u8; SHORT_WRITE_BYTES]> {
-        self.flush(&[]);
+    fn room_after_spill(&mut self, len: usize) -> Option<&mut [u8; SHORT_WRITE_BYTES]> {
+        self.spill(&[]);
         let room = self.buffer.first_chunk_mut()?;
         self.filled = len as u32;
         Some(room)
@@ -142,23 +142,23 @@ impl<'a> Sink<'a> {
 
     /// Gives the buffer's bytes and `pending` to the outlet, unless they exceed the limit.
     #[cold]
-    fn flush(&mut self, pending: &[u8]) {
+    fn spill(&mut self, pending: &[u8]) {
         let len = self.filled() + pending.len();
-        let fits = self.stage != Stage::Full && self.flushed + len <= self.limit;
+        let fits = self.stage != Stage::Full && self.spilled + len <= self.limit;
         if let Some(outlet) = self.outlet.as_mut().filter(|_| fits) {
             (outlet.push)(&self.buffer[..self.filled as usize], pending);
             if let Some(next_buffer) = outlet.next_buffer.take() {
                 self.buffer = next_buffer;
             }
             self.buffer_position = self.buffer_position.wrapping_add(len);
-            self.stage = Stage::Flushing;
+            self.stage = Stage::Spilling;
         } else {
             // The serialiser goes on. It needs a position that suits every alignment, and that its pointers can span.
             self.buffer_position = self.pos().next_multiple_of(BUFFER_BYTES);
             self.buffer = &mut [];
             self.stage = Stage::Full;
         }
-        self.flushed += len;
+        self.spilled += len;
         self.filled = 0;
     }
 }

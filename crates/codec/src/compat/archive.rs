@@ -20,7 +20,8 @@ use crate::depth::{max_depth, validator};
 use crate::output::to_vec;
 use crate::sink::Sink;
 
-/// Every type that derives rkyv's `Archive`, `Serialize` and `Deserialize`. It is the bound for generic code.
+/// Every type that derives rkyv's `Archive`, `Serialize` and `Deserialize`. It is the bound for generic code. A `Serialize` that is
+/// written by hand must take any error type, as with `S::Error: Source`.
 ///
 /// Validation refuses archives that nest deeper than [`MAX_DEPTH`](crate::MAX_DEPTH) allows. An `Rc` or `Arc` that repeats an
 /// earlier one continues that one's nesting. So if N repeats lead to each other, the limit is divided by N + 1.

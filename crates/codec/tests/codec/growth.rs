@@ -158,6 +158,22 @@ fn messages_of_a_steady_length_go_straight_to_their_buffer() {
     assert_eq!(buffer_of(9000), (1, 0));
     assert_eq!(buffer_of(9000), (1, 0));
     assert_eq!(buffer_of(20_000), (2, 0));
+    // A much shorter message takes no buffer of the steady length.
+    buffer_of(20_000);
+    let oversize = pool.stats().oversize;
+    buffer_of(200);
+    assert_eq!(pool.stats().oversize, oversize);
+}
+
+#[test]
+fn a_message_that_just_fits_a_class_gets_that_class() {
+    let pool = pool();
+    for (texts_count, class) in [(430, 16 << 10), (1720, 64 << 10)] {
+        for _ in 0..4 {
+            let message = RkyvCodec.encode(&texts(&vec![30; texts_count]), &pool).expect("encoded");
+            assert_eq!(message.capacity(), class, "for {} bytes", message.len());
+        }
+    }
 }
 
 #[test]
