@@ -111,8 +111,11 @@ impl<T> Sender<T> {
 
     /// Ends the current or the next wait in [`Receiver::gather`].
     pub(crate) fn hurry(&self) {
-        self.0.state.lock().urgent = true;
-        self.0.filled.notify_one();
+        let mut state = self.0.state.lock();
+        state.urgent = true;
+        if state.gathering {
+            self.0.filled.notify_one();
+        }
     }
 
     /// Takes no more items. Those in the queue are still received.
