@@ -1,6 +1,6 @@
 //! [`MemberCall`] and [`MemberAnswer`]: all that one member asks of another about artifacts and responses.
 //!
-//! Both travel as JSON, so a member ignores fields that it does not know, and refuses such calls. Members of the previous release must
+//! Both travel as JSON, so a member ignores unknown fields and refuses unknown calls. Members of the previous release must
 //! understand every call that the cluster needs during an upgrade, so names and fields do not change.
 use std::collections::BTreeMap;
 use std::fmt;
@@ -193,11 +193,11 @@ impl ReplicaShortage {
 /// What a keep lacks.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct KeepLoss {
-    /// That of the keep.
+    /// The name of the keep.
     pub name: String,
     /// The number of missing files.
     pub files: u64,
-    /// Those of the missing files.
+    /// The size of the missing files.
     pub bytes: u64,
     /// Whether no route leads to some of its files. They count in `files`, although they may be stored.
     pub is_unrouted: bool,

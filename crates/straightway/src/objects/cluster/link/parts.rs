@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use straightway_artifacts::cluster::CallError;
 use straightway_cluster::net::MAX_CALL_BYTES;
+use tokio::time::Instant;
 
 const PART_BYTES: usize = MAX_CALL_BYTES - 16;
 /// Longest answer.
@@ -18,7 +19,7 @@ const MAX_ANSWER_BYTES: u64 = 1 << 30;
 const MAX_HELD: usize = 64;
 /// Most bytes of the held answers. Older ones make room for the newest.
 const MAX_HELD_BYTES: usize = 2 << 30;
-/// An answer is dropped after this time, because its caller may have left.
+/// An answer is dropped once no part was fetched for this time, because its caller may have left.
 const LIFETIME: Duration = Duration::from_mins(1);
 
 /// Asks for a later part of an answer.
@@ -28,9 +29,16 @@ pub(super) enum PartRequest {
     Part { number: u64, offset: usize },
 }
 
-/// The long answers of this member by their numbers, the oldest first.
+/// The long answers of this member, the oldest first.
 #[derive(Debug, Default)]
-pub(super) struct HeldAnswers(Arc<Mutex<VecDeque<(u64, Bytes)>>>);
+pub(super) struct HeldAnswers(Arc<Mutex<VecDeque<HeldAnswer>>>);
+
+#[derive(Debug)]
+struct HeldAnswer {
+    number: u64,
+    bytes: Bytes,
+    expires: Instant,
+}
 
 impl HeldAnswers {
     /// The first part of an answer. Holds the answer if it has more.
@@ -41,16 +49,20 @@ impl HeldAnswers {
         let number = getrandom::u64().map_err(|error| CallError(error.to_string()))?;
         let first = part(number, &answer, 0);
         let mut held = self.0.lock();
-        held.push_back((number, answer));
+        held.push_back(HeldAnswer { number, bytes: answer, expires: Instant::now() + LIFETIME });
         while held.len() > MAX_HELD
-            || held.iter().map(|(_, answer)| answer.len()).sum::<usize>() > MAX_HELD_BYTES
+            || held.iter().map(|answer| answer.bytes.len()).sum::<usize>() > MAX_HELD_BYTES
         {
             held.pop_front();
         }
         let answers = self.0.clone();
         tokio::spawn(async move {
-            tokio::time::sleep(LIFETIME).await;
-            answers.lock().retain(|(other, _)| *other != number);
+            let expiry =
+                || Some(answers.lock().iter().find(|answer| answer.number == number)?.expires);
+            while let Some(expires) = expiry() {
+                tokio::time::sleep_until(expires).await;
+                answers.lock().retain(|answer| answer.expires > Instant::now());
+            }
         });
         Ok(first)
     }
@@ -58,13 +70,15 @@ impl HeldAnswers {
     pub(super) fn later_part(&self, request: &PartRequest) -> Result<Bytes, CallError> {
         let PartRequest::Part { number, offset } = *request;
         let mut held = self.0.lock();
-        let found = held.iter().find(|(other, _)| *other == number);
-        let (_, answer) =
-            found.cloned().ok_or("it has dropped its answer, because too many were asked for")?;
-        if answer.len().saturating_sub(offset) <= PART_BYTES {
-            held.retain(|(other, _)| *other != number);
+        let found = held.iter_mut().find(|answer| answer.number == number);
+        let answer =
+            found.ok_or("it has dropped its answer, because it is busy or has waited too long")?;
+        answer.expires = Instant::now() + LIFETIME;
+        let bytes = answer.bytes.clone();
+        if bytes.len().saturating_sub(offset) <= PART_BYTES {
+            held.retain(|answer| answer.number != number);
         }
-        Ok(part(number, &answer, offset))
+        Ok(part(number, &bytes, offset))
     }
 }
 
@@ -131,6 +145,20 @@ mod tests {
             assert!(fetch(&answers, first).await.expect("whole") == answer, "{len}");
             assert!(answers.0.lock().is_empty(), "{len}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_answer_is_held_for_as_long_as_its_parts_are_fetched() {
+        let answers = HeldAnswers::default();
+        let long = Bytes::from(vec![7; 4 * PART_BYTES]);
+        let fetched = answers.first_part(long.clone()).expect("a part");
+        answers.first_part(long).expect("a part");
+        let send_slowly = async |request: Bytes| {
+            tokio::time::sleep(LIFETIME / 2).await;
+            answers.later_part(&serde_json::from_slice(&request).expect("a request"))
+        };
+        assert!(collect(fetched, send_slowly).await.is_ok());
+        assert!(answers.0.lock().is_empty(), "the other answer has expired");
     }
 
     #[tokio::test]
