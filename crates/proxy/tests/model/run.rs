@@ -268,17 +268,20 @@ fn listen(origin: &Arc<Origin>, listeners: &[std::net::TcpListener]) {
 /// Fills a cache with objects that cannot be evicted while the result is held.
 async fn pin_all(cache: &RawDiskCache) -> Vec<Object> {
     let mut pins = Vec::new();
-    for len in [1 << 20, 64 << 10] {
+    // Stores do not wait for the reclaimer, so one may succeed after another has failed.
+    for len in [1 << 20, 64 << 10, 200_000] {
         let bytes = Bytes::from(vec![0; len]);
-        for _ in 0..CACHE_BYTES / len as u64 {
+        let mut is_full = false;
+        for _ in 0..2 * CACHE_BYTES / len as u64 {
             let key = format!("pinned-{}", pins.len());
-            if cache.store(&key, bytes.clone()).await.is_err() {
+            is_full = cache.store(&key, bytes.clone()).await.is_err();
+            if is_full {
                 break;
             }
             pins.extend(cache.open(&key).await.expect("a lookup"));
         }
+        assert!(is_full, "the cache has space for more objects of {len} bytes");
     }
-    assert!(cache.store("more", vec![0; 200_000].into()).await.is_err(), "the cache has space");
     pins
 }
 
