@@ -9,8 +9,6 @@
 //! | `SITE_FAULTS` | none | the [known faults](scenario::known_faults) to search for: their names with commas between, or `all`. Only the seeds with their steps run |
 //! | `SITE_FAILURES` | 1 | the number of failures after which a test stops |
 //! | `SITE_SHRINK` | 60 | the seconds after which a failing scenario is not reduced any further |
-//!
-//! Without any of these variables, a seed counts as failed only if it also fails when it is repeated.
 #![cfg(target_os = "linux")]
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 #![recursion_limit = "256"]
@@ -35,7 +33,7 @@ use scenario::shrink::shrink;
 
 /// The seeds are dealt to this many tests, so that they use more than one core.
 const SHARDS: u64 = 2;
-/// How often a failing scenario is repeated, because a seed does not fix the order of threads.
+/// How often a reduced scenario is tried, because a seed does not fix the order of threads.
 const TRIES: usize = 2;
 
 /// Held by the test that runs, because time stands still while any thread of the process has work.
@@ -57,8 +55,6 @@ fn search(shard: u64) {
     let time = variable("SITE_MINUTES").map(Duration::from_mins);
     let count = variable("SITE_SEEDS").unwrap_or(if time.is_some() { 1 << 32 } else { 200 });
     let (wanted, avoided) = wanted_and_avoided_faults();
-    let is_search =
-        std::env::vars_os().any(|(name, _)| name.as_encoded_bytes().starts_with(b"SITE_"));
     let began = Instant::now();
     let mut failed = Vec::new();
     let mut seeds_run = 0;
@@ -70,10 +66,7 @@ fn search(shard: u64) {
         seeds_run += 1;
         if let Err(failure) = run(&scenario) {
             println!("seed {seed} fails after {:.0?}", began.elapsed());
-            // With the usual seeds, a red run must come from a change and not from the order of threads.
-            if is_search || (0..TRIES).all(|_| run(&scenario).is_err()) {
-                failed.push(seed);
-            }
+            failed.push(seed);
             report(scenario, failure);
         }
         if failed.len() as u64 >= variable("SITE_FAILURES").unwrap_or(1)

@@ -94,15 +94,21 @@ impl Run {
         self.history.push(format!("{step:?}"));
         let network = self.site.network.clone();
         network.is_slow.store(self.site.setup.network.is_some(), Ordering::Relaxed);
+        let had_own_name = self.has_own_name();
         self.act(step)?;
         network.is_slow.store(false, Ordering::Relaxed);
         *network.next_fate.lock() = Fate::Delivered;
-        if !step.commands().is_empty() || matches!(step, Step::Join(_) | Step::Restore) {
-            // These requests may have been sent before the name became an own one.
+        let may_free_name = step.commands().len() > 1 || matches!(step, Step::Join(_));
+        if !had_own_name || may_free_name || !self.has_own_name() {
+            // These requests may have been sent while the name was no own one.
             self.site.timeline.rest();
             self.site.service.state().own_name_requests = 0;
         }
-        self.check(matches!(step, Step::Return(_)))
+        self.check(matches!(step, Step::Return(_)), matches!(step, Step::Run(..)))
+    }
+
+    fn has_own_name(&self) -> bool {
+        self.models.iter().all(Model::has_own_name)
     }
 
     fn act(&mut self, step: Step) -> Result<(), Violation> {
@@ -118,7 +124,7 @@ impl Run {
             Step::CutOff(pick) => self.cut_off(pick),
             Step::Return(catch_up) => self.return_all(catch_up)?,
             Step::Join(content) => self.join(content)?,
-            Step::Remove(pick) => self.remove_member(pick),
+            Step::RemoveMember(pick) => self.remove_member(pick),
             Step::Rescue(founder, first) => self.rescue(founder, first)?,
             Step::LoseDisk(_) if site.machines.len() == 1 => {}
             Step::LoseDisk(pick) => self.damage(self.site.pick_present(pick), |_| None)?,
@@ -170,7 +176,9 @@ impl Run {
     }
 
     /// Drops the models that contradict the site. Fails if none is left, also after the members had time to notice what has happened.
-    fn check(&mut self, has_healed: bool) -> Result<(), Violation> {
+    fn check(&mut self, has_healed: bool, follows_command: bool) -> Result<(), Violation> {
+        // Otherwise the service would make up for a loss.
+        let was_down = std::mem::replace(&mut self.site.service.state().is_down, true);
         let mut waits = LAG_SECONDS.into_iter().map(Duration::from_secs);
         loop {
             self.turn += 1;
@@ -184,10 +192,12 @@ impl Run {
                 if has_healed {
                     self.note_mended(&seen);
                 }
+                self.site.service.state().is_down = was_down;
                 return Ok(());
             }
             let violations: Vec<_> = verdicts.into_iter().filter_map(Result::err).collect();
-            match waits.next().filter(|_| violations.iter().any(|one| one.invariant.may_lag())) {
+            let may_lag = violations.iter().any(|one| one.invariant.may_lag(follows_command));
+            match waits.next().filter(|_| may_lag) {
                 Some(wait) => self.site.timeline.pass(wait),
                 None => return Err(combined(violations)),
             }
@@ -206,11 +216,10 @@ impl Run {
     /// Ends all faults, waits for all replicas, and removes everything. Then no byte may stay protected.
     fn clean_up(&mut self) -> Result<(), Violation> {
         self.site.service.state().is_down = false;
-        if !self.site.absent().is_empty() {
+        if self.site.log.is_some() {
             self.take(Step::Return(CatchUp::ByLog))?;
         }
         self.site.setup.network = None;
-        self.check(true)?;
         let repositories: BTreeSet<_> =
             self.versions.iter().map(|version| version.repository).collect();
         for repository in repositories {
@@ -238,7 +247,36 @@ impl Run {
 impl Run {
     fn run_command(&mut self, pick: Pick, command: Command) -> Result<(), Violation> {
         let running = self.begin(pick, command, false);
-        self.end(vec![running])
+        let ended = self.end(vec![running])?.remove(0);
+        let has_succeeded = match &ended.outcome {
+            Outcome::Done(kept) => !(command.keeps() && kept.is_empty()),
+            Outcome::NoRoom => {
+                command.stores().iter().any(|version| version.repository == Repository::Large)
+            }
+            Outcome::Failed(_) => self.may_fail(command),
+        };
+        if has_succeeded {
+            return Ok(());
+        }
+        Err(Invariant::Sound.broken("a command has no effect, although nothing hinders it"))
+    }
+
+    /// Whether a command may lack a member, the service, or content that it builds on.
+    fn may_fail(&self, command: Command) -> bool {
+        let service = self.site.service.state();
+        let is_offered = |version: &Version| {
+            version.repository != Repository::Own && !service.withdrawn.contains(version)
+        };
+        let has_all = match command {
+            Command::Import(..) | Command::PurgeAll | Command::Purge(_) => true,
+            Command::Warm(target, _) => {
+                !self.site.setup.is_offline
+                    && !service.is_down
+                    && target.versions().iter().all(is_offered)
+            }
+            _ => false,
+        };
+        !has_all || !self.site.absent().is_empty()
     }
 
     fn interrupt(
@@ -268,7 +306,7 @@ impl Run {
             }
         }
         network.breakpoint.release();
-        self.end([first].into_iter().chain(second).collect())
+        self.end([first].into_iter().chain(second).collect()).map(drop)
     }
 
     fn begin(&mut self, pick: Pick, command: Command, is_watched: bool) -> Running {
@@ -283,7 +321,7 @@ impl Run {
     }
 
     /// Waits for commands that overlap, and lets them take effect in each order.
-    fn end(&mut self, mut commands: Vec<Running>) -> Result<(), Violation> {
+    fn end(&mut self, mut commands: Vec<Running>) -> Result<Vec<EndedCommand>, Violation> {
         let timeline = &self.site.timeline;
         if !timeline.run_until(TASK_LIMIT, || commands.iter_mut().all(|one| one.task.has_ended())) {
             return Err(Invariant::Sound.broken("a command does not end"));
@@ -314,7 +352,7 @@ impl Run {
             }
             ended.reverse();
         }
-        Ok(())
+        Ok(ended)
     }
 
     /// The gated model is pulled by the guest.

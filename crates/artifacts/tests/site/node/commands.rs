@@ -126,7 +126,8 @@ impl Node {
         if !summary.is_success() {
             return Err(failures.0.lock().join("; ").into());
         }
-        Ok(serde_json::from_value(json!(summary)["kept"].take()).unwrap_or_default())
+        let kept: Option<_> = serde_json::from_value(json!(summary)["kept"].take()).expect("keeps");
+        Ok(kept.unwrap_or_default())
     }
 
     fn targets(&self, target: Target) -> CommandResult<Vec<WarmTarget>> {

@@ -104,6 +104,7 @@ impl Machine {
         });
         timeline.run_until(START_LIMIT, || starting.has_ended());
         let node = starting.output().ok_or("the start does not end")??;
+        process.wait_for(node.disks.first());
         self.running = Some((process, node));
         Ok(())
     }

@@ -102,7 +102,8 @@ async fn open_storage(settings: &NodeSettings) -> Result<KeepStorage, StartError
         .max_object(SLICE_BYTES)
         .average_object(16 << 10)
         .ttl(Duration::ZERO)
-        .io(IoMode::Standard)
+        // Without the mapping, whose page tables are slow to read in shared memory.
+        .io(IoMode::Portable)
         .clock(Arc::new(settings.clock));
     let mut policy = DiskPolicy::default();
     policy.is_stopgap = ResponseStore::is_withdrawal;

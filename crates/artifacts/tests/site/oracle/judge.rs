@@ -1,13 +1,13 @@
 //! Compares an [`Observation`] with a [`Model`], without I/O.
 use std::fmt;
 
-use super::model::{Held, Model};
+use super::model::{Held, Model, Removed};
 use super::observe::{Download, Observation};
 use crate::world::catalog::{Repository, Version};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Invariant {
-    /// Each node starts, each command and request ends, and no client gets wrong bytes.
+    /// Each node starts, each command and request ends, a command that nothing hinders succeeds, and no client gets wrong bytes.
     Sound,
     /// What a command has kept is served while fewer than half of its reported replicas are lost. Otherwise health names it.
     KeptIsServed,
@@ -32,9 +32,13 @@ pub(crate) struct Violation {
 }
 
 impl Invariant {
-    /// Whether a site may break it for a moment, while its members notice a change.
-    pub(crate) fn may_lag(self) -> bool {
-        !matches!(self, Self::Sound | Self::RemovedStaysGone | Self::OwnNamesStayOwn)
+    /// Whether a site may break it for a moment, while its members notice a change. A command that has ended leaves them no time.
+    pub(crate) fn may_lag(self, follows_command: bool) -> bool {
+        match self {
+            Self::Sound | Self::RemovedStaysGone | Self::OwnNamesStayOwn => false,
+            Self::KeptIsServed | Self::TagsFollowCommands => !follows_command,
+            Self::AllOrNothing | Self::ViewsAgree | Self::ReplicasConverge => true,
+        }
     }
 
     pub(crate) fn broken(self, detail: impl fmt::Display) -> Violation {
@@ -69,7 +73,11 @@ pub(crate) fn judge(model: &Model, seen: &Observation, has_healed: bool) -> Resu
                     format_args!("{version:?} lacks replicas for which there is room"),
                 )?;
             }
-            Held::Perhaps => {}
+            Held::Perhaps => Invariant::ViewsAgree.demand(
+                !(row.is_some_and(|row| row.is_complete) && seen.absent.is_empty())
+                    || seen.serves(version),
+                format_args!("{version:?} is not served, but ls shows {row:?}"),
+            )?,
             Held::No => Invariant::ReplicasConverge.demand(
                 !row.is_some_and(|row| row.is_kept),
                 format_args!("{version:?} is kept, although it has no hold"),
@@ -81,7 +89,7 @@ pub(crate) fn judge(model: &Model, seen: &Observation, has_healed: bool) -> Resu
 
 /// What holds at every moment, also at members that are cut off.
 fn safety(model: &Model, seen: &Observation) -> Result<(), Violation> {
-    let is_own = !model.own_versions.is_empty();
+    let is_own = model.has_own_name();
     for (machine, view) in &seen.clients {
         for (version, downloads) in &view.downloads {
             // The hub's namesake answers for any commit.
@@ -92,10 +100,17 @@ fn safety(model: &Model, seen: &Observation) -> Result<(), Violation> {
                 !downloads.contains(&Download::WrongBytes) || may_be_namesake && !is_own,
                 format_args!("machine {machine} sends wrong bytes for {version:?}"),
             )?;
-            Invariant::RemovedStaysGone.demand(
-                !(model.removed.contains(version) && downloads[0] == Download::Whole),
-                format_args!("machine {machine} serves {version:?}"),
-            )?;
+            let removed_files = match model.removed.get(version) {
+                Some(Removed::AllFiles) => version.files().len(),
+                Some(Removed::FirstFile) => 1,
+                None => 0,
+            };
+            for (file, download) in version.files().iter().zip(downloads).take(removed_files) {
+                Invariant::RemovedStaysGone.demand(
+                    *download != Download::Whole || version.shares_path(file),
+                    format_args!("machine {machine} serves the {} of {version:?}", file.name),
+                )?;
+            }
         }
         Invariant::RemovedStaysGone.demand(
             !model.is_guest_revoked || view.guest_reads.is_empty(),

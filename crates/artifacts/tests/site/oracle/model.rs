@@ -15,17 +15,25 @@ pub(crate) struct Model {
     /// The version that the last import has given the default tag of each repository.
     pub(super) tags: BTreeMap<Repository, Version>,
     /// The versions that were removed or purged, and not stored since.
-    pub(super) removed: BTreeSet<Version>,
+    pub(super) removed: BTreeMap<Version, Removed>,
     /// The imported versions of the own model. Its name is an own one while there are any.
-    pub(super) own_versions: BTreeSet<Version>,
+    own_versions: BTreeSet<Version>,
     pub(crate) is_guest_revoked: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Removed {
+    FirstFile,
+    AllFiles,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     Typed(Target),
-    /// The bundle of the version, with whether it is an update.
-    Bundle(bool),
+    /// A bundle of the version.
+    Bundle {
+        is_update: bool,
+    },
 }
 
 /// In milliseconds since the Unix epoch. The node turns a duration into an end at some moment during the command.
@@ -73,7 +81,7 @@ impl Model {
             return vec![self.with_effect(ended, kept)];
         }
         // Files that were stored on the way are cached as any others.
-        unchanged.removed.retain(|version| !stored.contains(version));
+        unchanged.removed.retain(|version, _| !stored.contains(version));
         let effects: Vec<BTreeMap<Version, usize>> = match ended.command {
             Command::Import(..) | Command::Update(..) if ended.outcome == Outcome::NoRoom => {
                 vec![BTreeMap::new()]
@@ -95,7 +103,8 @@ impl Model {
         match ended.command {
             Command::Import(version, time) | Command::Update(version, time) => {
                 model.import(version);
-                let owner = Owner::Bundle(matches!(ended.command, Command::Update(..)));
+                let owner =
+                    Owner::Bundle { is_update: matches!(ended.command, Command::Update(..)) };
                 model.hold(owner, time.unwrap_or(HoldTime::Forever), ended, kept);
             }
             Command::Warm(target, time) => {
@@ -112,10 +121,10 @@ impl Model {
             Command::RemoveAll(repository) => {
                 repository.versions().for_each(|version| model.remove(version));
             }
-            Command::Purge(version) => model.purge(version),
+            Command::Purge(version) => model.purge(version, Removed::FirstFile),
             Command::PurgeAll => {
                 let versions = Repository::ALL.into_iter().flat_map(Repository::versions);
-                versions.for_each(|version| model.purge(version));
+                versions.for_each(|version| model.purge(version, Removed::AllFiles));
             }
             Command::Export(_) => {}
         }
@@ -128,7 +137,7 @@ impl Model {
         self.import(version);
         self.tags = tags;
         let forever = HoldEnd { earliest_ms: u64::MAX, latest_ms: u64::MAX };
-        self.holds.insert((version, Owner::Bundle(false)), forever);
+        self.holds.insert((version, Owner::Bundle { is_update: false }), forever);
         self.replicas.insert(version, Replicas { reported: 1, ..Replicas::default() });
     }
 
@@ -162,6 +171,10 @@ impl Model {
         for end in self.holds.values_mut().filter(|end| end.earliest_ms <= short_ms) {
             *end = HoldEnd::UNKNOWN;
         }
+    }
+
+    pub(crate) fn has_own_name(&self) -> bool {
+        !self.own_versions.is_empty()
     }
 
     pub(super) fn held(&self, version: Version, from_ms: u64, until_ms: u64) -> Held {
@@ -217,16 +230,17 @@ impl Model {
 
     fn remove(&mut self, version: Version) {
         self.release(version);
-        self.purge(version);
+        self.purge(version, Removed::AllFiles);
         self.own_versions.remove(&version);
     }
 
-    fn purge(&mut self, version: Version) {
+    fn purge(&mut self, version: Version, files: Removed) {
         for (_, end) in self.holds.iter_mut().filter(|((held, _), _)| *held == version) {
             *end = HoldEnd::UNKNOWN;
         }
         self.tags.retain(|_, tagged| *tagged != version);
-        self.removed.insert(version);
+        let removed = self.removed.entry(version).or_insert(files);
+        *removed = files.max(*removed);
     }
 }
 

@@ -1,4 +1,4 @@
-//! [`Observation`]: what clients and an operator see of a site while its service is down.
+//! [`Observation`]: what clients and an operator see of a site.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -58,7 +58,6 @@ pub(super) struct OperatorView {
 impl Observation {
     /// Looks at these versions. `turn` chooses the member that the operator asks. `None`: a request does not end.
     pub(crate) fn of(site: &Site, versions: &BTreeSet<Version>, turn: usize) -> Option<Self> {
-        let was_down = std::mem::replace(&mut site.service.state().is_down, true);
         let began_ms = now_ms();
         let running = site.machines.iter().filter(|machine| machine.node().is_some());
         let mut clients: Vec<_> = running
@@ -74,8 +73,6 @@ impl Observation {
         let machine = &site.machines[site.pick_present(turn)];
         let operator =
             site.finish(machine.spawn(|node| operator_view(node, versions.clone(), turn)))?;
-        let mut service = site.service.state();
-        service.is_down = was_down;
         Some(Self {
             began_ms,
             ended_ms: now_ms(),
@@ -83,7 +80,7 @@ impl Observation {
             absent: site.absent(),
             clients,
             operator,
-            own_name_requests: std::mem::take(&mut service.own_name_requests),
+            own_name_requests: std::mem::take(&mut site.service.state().own_name_requests),
         })
     }
 

@@ -108,7 +108,7 @@ impl Generator {
             2..5 => vec![absence, Step::Run(self.pick(), self.command()), catch_up],
             5 => vec![Step::Join(None)],
             6 => vec![Step::Join(Some(self.version()).filter(|version| is_public(*version)))],
-            7 => vec![Step::Remove(pick)],
+            7 => vec![Step::RemoveMember(pick)],
             8 => vec![Step::Rescue(pick, self.pick())],
             _ => {
                 let rescue = Step::Rescue(self.pick(), self.pick());
@@ -192,9 +192,9 @@ impl Generator {
 
     /// A command that keeps something.
     fn keeping(&mut self) -> Command {
-        use HoldTime::{Forever, Minute, Quarter};
+        use HoldTime::{Forever, Minute, NinetyDays};
         let version = self.version();
-        let time = self.random.one_of(&[Forever, Forever, Forever, Quarter, Minute]);
+        let time = self.random.one_of(&[Forever, Forever, Forever, NinetyDays, Minute]);
         let has_service = !self.setup.is_offline && version.repository != Repository::Own;
         if !is_public(version) || has_service && self.random.one_in(2) {
             return Command::Warm(self.target(version), time);

@@ -170,11 +170,11 @@ fn shortens_other_hold(scenario: &Scenario) -> bool {
 }
 
 fn has_clock_beyond_hold(scenario: &Scenario) -> bool {
-    let holds_for_quarter =
-        |command| hold_of(command).is_some_and(|(_, time)| time == Some(HoldTime::Quarter));
-    let quarter_seconds = HoldTime::Quarter.millis().unwrap_or_default().cast_signed() / 1000;
+    let holds_for_months =
+        |command| hold_of(command).is_some_and(|(_, time)| time == Some(HoldTime::NinetyDays));
+    let hold_seconds = HoldTime::NinetyDays.millis().unwrap_or_default().cast_signed() / 1000;
     has_pair(scenario, |earlier, later| {
-        earlier.commands().into_iter().any(holds_for_quarter)
-            && matches!(later, Step::WrongClock(_, error, _) if error > quarter_seconds)
+        earlier.commands().into_iter().any(holds_for_months)
+            && matches!(later, Step::WrongClock(_, error, _) if error > hold_seconds)
     })
 }

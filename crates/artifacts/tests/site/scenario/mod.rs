@@ -55,7 +55,7 @@ pub(crate) enum Step {
     /// A node joins, which may have imported and kept a version on its own.
     Join(Option<Version>),
     /// `cluster remove`, of a member that may be absent.
-    Remove(Pick),
+    RemoveMember(Pick),
     /// The manual's rescue after the loss of a majority: the member with this pick founds a new cluster with an empty cache, and the
     /// others join it with theirs, beginning with the second pick.
     Rescue(Pick, Pick),
@@ -129,7 +129,7 @@ pub(crate) enum Target {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum HoldTime {
     Minute,
-    Quarter,
+    NinetyDays,
     Forever,
 }
 
@@ -138,7 +138,7 @@ impl HoldTime {
     pub(crate) fn millis(self) -> Option<u64> {
         match self {
             Self::Minute => Some(60_000),
-            Self::Quarter => Some(90 * 24 * 3_600_000),
+            Self::NinetyDays => Some(90 * 24 * 3_600_000),
             Self::Forever => None,
         }
     }
@@ -158,6 +158,11 @@ impl Target {
 }
 
 impl Command {
+    /// Whether it asks for a hold.
+    pub(crate) fn keeps(self) -> bool {
+        matches!(self, Self::Import(_, Some(_)) | Self::Update(_, Some(_)) | Self::Warm(..))
+    }
+
     /// The versions that it may store.
     pub(crate) fn stores(self) -> Vec<Version> {
         match self {

@@ -152,6 +152,12 @@ impl Version {
     pub(crate) fn files(self) -> &'static [File] {
         &CONTENTS[&self].files
     }
+
+    /// Whether another version has a file of this one at the same path, as images do with layers.
+    pub(crate) fn shares_path(self, file: &File) -> bool {
+        let others = self.repository.versions().filter(|other| *other != self);
+        others.flat_map(Self::files).any(|other| other.path == file.path)
+    }
 }
 
 impl fmt::Debug for Version {

@@ -4,12 +4,13 @@ use std::cell::Cell;
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak, mpsc};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock, Weak, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use straightway_cache::RawDiskCache;
 use straightway_testing::PATIENCE;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
@@ -31,20 +32,20 @@ thread_local! {
 /// Moves the timers of all processes of a site.
 #[derive(Default)]
 pub(crate) struct Timeline {
-    runtimes: Mutex<Vec<Weak<Handle>>>,
-    activity: Arc<Activity>,
+    runtimes: Mutex<Vec<Weak<Runtime>>>,
+    /// The runtimes that are not parked.
+    running: Arc<AtomicUsize>,
 }
 
-#[derive(Default)]
-struct Activity {
-    /// The runtimes that are not parked.
-    running: AtomicUsize,
-    wakeups: AtomicU64,
+struct Runtime {
+    handle: Handle,
+    /// Its writer waits in real time for further small objects, which would pass for rest.
+    cache: OnceLock<RawDiskCache>,
 }
 
 /// The tasks of one member. Dropping it ends them all at their next `await`, as a signal would.
 pub(crate) struct Process {
-    runtime: Arc<Handle>,
+    runtime: Arc<Runtime>,
     /// Dropping the sender ends the thread.
     thread: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
 }
@@ -60,24 +61,21 @@ pub(crate) struct Task<T> {
 impl Timeline {
     /// Starts a process that reads the time of day from `clock`.
     pub(crate) fn start_process(&self, clock: WallClock) -> Process {
-        let parked = self.activity.clone();
-        let unparked = self.activity.clone();
+        let parked = self.running.clone();
+        let unparked = self.running.clone();
         let runtime = Builder::new_current_thread()
             .enable_all()
             .start_paused(true)
             .on_thread_start(move || clock.use_on_this_thread())
-            .on_thread_park(move || _ = parked.running.fetch_sub(1, Ordering::SeqCst))
-            .on_thread_unpark(move || {
-                unparked.running.fetch_add(1, Ordering::SeqCst);
-                unparked.wakeups.fetch_add(1, Ordering::SeqCst);
-            })
+            .on_thread_park(move || _ = parked.fetch_sub(1, Ordering::SeqCst))
+            .on_thread_unpark(move || _ = unparked.fetch_add(1, Ordering::SeqCst))
             .build()
             .expect("a runtime");
-        let handle = Arc::new(runtime.handle().clone());
-        self.runtimes.lock().push(Arc::downgrade(&handle));
+        let shared = Arc::new(Runtime { handle: runtime.handle().clone(), cache: OnceLock::new() });
+        self.runtimes.lock().push(Arc::downgrade(&shared));
         let (stop, stopped) = oneshot::channel();
-        let activity = self.activity.clone();
-        activity.running.fetch_add(1, Ordering::SeqCst);
+        let running = self.running.clone();
+        running.fetch_add(1, Ordering::SeqCst);
         let thread = thread::spawn(move || {
             clock.use_on_this_thread();
             HAS_SIMULATED_TIMERS.set(true);
@@ -86,9 +84,9 @@ impl Timeline {
             runtime.spawn_blocking(move || unblocked.recv());
             drop(runtime.block_on(stopped));
             runtime.shutdown_background();
-            activity.running.fetch_sub(1, Ordering::SeqCst);
+            running.fetch_sub(1, Ordering::SeqCst);
         });
-        Process { runtime: handle, thread: Some((stop, thread)) }
+        Process { runtime: shared, thread: Some((stop, thread)) }
     }
 
     /// Lets time pass until `is_done` holds. `false`: the limit has passed first.
@@ -138,24 +136,35 @@ impl Timeline {
 
     /// The threads of the caches and of the service do not say when they are idle, so the kernel is asked.
     fn is_at_rest(&self) -> bool {
-        let Activity { running, wakeups } = &*self.activity;
-        let wakeups_before = wakeups.load(Ordering::SeqCst);
-        let has_woken = || wakeups.load(Ordering::SeqCst) != wakeups_before;
-        running.load(Ordering::SeqCst) == 0
-            && !other_threads().any(|thread| has_woken() || is_busy(&thread))
-            && !has_woken()
+        if self.running.load(Ordering::SeqCst) > 0 {
+            return false;
+        }
+        // A thread may wake one that was already seen asleep, and fall asleep before it is seen itself.
+        let sleeps_before = sleeps();
+        for runtime in self.runtimes.lock().iter().filter_map(Weak::upgrade) {
+            runtime.cache.get().inspect(|cache| cache.hurry());
+        }
+        !other_threads().any(|thread| is_busy(&thread)) && sleeps() == sleeps_before
     }
 
     fn advance(&self, by: Duration) {
         wall_clock::advance(by);
         self.runtimes.lock().retain(|runtime| {
-            runtime.upgrade().map(|runtime| runtime.spawn(tokio::time::advance(by))).is_some()
+            runtime
+                .upgrade()
+                .map(|runtime| runtime.handle.spawn(tokio::time::advance(by)))
+                .is_some()
         });
         thread::park_timeout(FIRST_LOOK);
     }
 }
 
 impl Process {
+    /// Lets no time pass while this cache has objects to write.
+    pub(crate) fn wait_for(&self, cache: &RawDiskCache) {
+        self.runtime.cache.get_or_init(|| cache.clone());
+    }
+
     /// Starts a task, whose end wakes the calling thread.
     pub(crate) fn spawn<T: Send + 'static>(
         &self,
@@ -163,7 +172,7 @@ impl Process {
     ) -> Task<T> {
         let (sender, result) = mpsc::channel();
         let waiting = thread::current();
-        let task = self.runtime.spawn(async move {
+        let task = self.runtime.handle.spawn(async move {
             drop(sender.send(work.await));
             waiting.unpark();
         });
@@ -211,6 +220,15 @@ fn other_threads() -> impl Iterator<Item = PathBuf> {
     let others =
         threads.filter(move |thread| Some(&*thread.file_name()) != this_thread.file_name());
     others.map(|thread| thread.path())
+}
+
+/// How often the threads of this process have fallen asleep.
+fn sleeps() -> libc::c_long {
+    // SAFETY: all fields are numbers.
+    let mut usage: libc::rusage = unsafe { std::mem::zeroed() };
+    // SAFETY: the pointer is valid for one write.
+    unsafe { libc::getrusage(libc::RUSAGE_SELF, &raw mut usage) };
+    usage.ru_nvcsw
 }
 
 /// Whether a thread runs, or waits for a processor or a disk.
