@@ -103,7 +103,7 @@ fn safety(model: &Model, seen: &Observation) -> Result<(), Violation> {
             let removed_files = match model.removed.get(version) {
                 Some(Removed::AllFiles) => version.files().len(),
                 Some(Removed::FirstFile) => 1,
-                None => 0,
+                Some(Removed::Nothing) | None => 0,
             };
             for (file, download) in version.files().iter().zip(downloads).take(removed_files) {
                 Invariant::RemovedStaysGone.demand(

@@ -16,6 +16,8 @@ pub(crate) struct Model {
     pub(super) tags: BTreeMap<Repository, Version>,
     /// The versions that were removed or purged, and not stored since.
     pub(super) removed: BTreeMap<Version, Removed>,
+    /// The repositories whose files may also be stored under the URLs of a tag, which a purge of a version's own URL leaves.
+    fetched_by_tag: BTreeSet<Repository>,
     /// The imported versions of the own model. Its name is an own one while there are any.
     own_versions: BTreeSet<Version>,
     pub(crate) is_guest_revoked: bool,
@@ -23,6 +25,7 @@ pub(crate) struct Model {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Removed {
+    Nothing,
     FirstFile,
     AllFiles,
 }
@@ -76,9 +79,12 @@ impl Model {
     /// The models that may follow this one. The first has the least effect.
     pub(crate) fn after(&self, ended: &EndedCommand) -> Vec<Self> {
         let mut unchanged = self.clone();
+        if let Command::Warm(Target::Tag(repository), _) = ended.command {
+            unchanged.fetched_by_tag.insert(repository);
+        }
         let stored = ended.command.stores();
         if let Outcome::Done(kept) = &ended.outcome {
-            return vec![self.with_effect(ended, kept)];
+            return vec![unchanged.with_effect(ended, kept)];
         }
         // Files that were stored on the way are cached as any others.
         unchanged.removed.retain(|version, _| !stored.contains(version));
@@ -120,6 +126,9 @@ impl Model {
             Command::Remove(version) => model.remove(version),
             Command::RemoveAll(repository) => {
                 repository.versions().for_each(|version| model.remove(version));
+            }
+            Command::Purge(version) if self.fetched_by_tag.contains(&version.repository) => {
+                model.purge(version, Removed::Nothing);
             }
             Command::Purge(version) => model.purge(version, Removed::FirstFile),
             Command::PurgeAll => {

@@ -1,6 +1,6 @@
 //! The steps that today's keeps do not survive. A run leaves them out, unless `SITE_FAULTS` names them.
-use super::{Command, HoldTime, Interruption, Scenario, Step, Target};
-use crate::world::catalog::Version;
+use super::{Command, HoldTime, Interruption, Scenario, Step, Target, Variety};
+use crate::world::catalog::{Repository, Version};
 
 pub(crate) struct KnownFault {
     /// Its name in `SITE_FAULTS`.
@@ -21,7 +21,9 @@ pub(crate) enum Rule {
     WrongClockEndsNothing,
     EveryCopyKnowsItsAge,
     KeepsAreStoredTwice,
+    OneFunctionSaysWhatIsWhole,
     ContentBelongsToMirrorNotUrl,
+    ImportsFollowThePlacement,
 }
 
 pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[
@@ -53,7 +55,7 @@ pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[
     KnownFault {
         name: "rescue",
         rule: Rule::OrderComesFromTheLog,
-        is_in: rescues_after_missed_purge,
+        is_in: rescues_after_missed_change,
     },
     KnownFault {
         name: "shared-hold",
@@ -64,6 +66,11 @@ pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[
         name: "clock-ahead",
         rule: Rule::WrongClockEndsNothing,
         is_in: has_clock_beyond_hold,
+    },
+    KnownFault {
+        name: "clocks-disagree",
+        rule: Rule::WrongClockEndsNothing,
+        is_in: has_command_while_clocks_disagree,
     },
     KnownFault {
         name: "restore",
@@ -79,6 +86,16 @@ pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[
         name: "flipped-metadata",
         rule: Rule::KeepsAreStoredTwice,
         is_in: |scenario| has(scenario, |step| matches!(step, Step::FlipMetadata(..))),
+    },
+    KnownFault {
+        name: "unheld-replica",
+        rule: Rule::OneFunctionSaysWhatIsWhole,
+        is_in: moves_files_without_hold,
+    },
+    KnownFault {
+        name: "equal-names",
+        rule: Rule::ImportsFollowThePlacement,
+        is_in: imports_stripes_among_namesakes,
     },
 ];
 
@@ -137,8 +154,8 @@ fn removes_without_member(scenario: &Scenario) -> bool {
     first_without_member(scenario, is_removal).is_some()
 }
 
-fn rescues_after_missed_purge(scenario: &Scenario) -> bool {
-    first_without_member(scenario, is_purge)
+fn rescues_after_missed_change(scenario: &Scenario) -> bool {
+    first_without_member(scenario, is_change)
         .is_some_and(|at| scenario.steps[at..].iter().any(|step| matches!(step, Step::Rescue(..))))
 }
 
@@ -177,4 +194,50 @@ fn has_clock_beyond_hold(scenario: &Scenario) -> bool {
         earlier.commands().into_iter().any(holds_for_months)
             && matches!(later, Step::WrongClock(_, error, _) if error > hold_seconds)
     })
+}
+
+fn holds_for_minute(step: Step) -> bool {
+    step.commands().into_iter().filter_map(hold_of).any(|(_, time)| time == Some(HoldTime::Minute))
+}
+
+fn has_cluster(scenario: &Scenario) -> bool {
+    scenario.setup.members > 1 || has(scenario, |step| matches!(step, Step::Join(_)))
+}
+
+/// A member cannot change a keep that has ended by only one of its clock and the leader's.
+fn has_command_while_clocks_disagree(scenario: &Scenario) -> bool {
+    has_cluster(scenario)
+        && has_pair(scenario, |earlier, later| {
+            holds_for_minute(earlier) && matches!(later, Step::WrongClock(_, _, Some(_)))
+        })
+}
+
+/// `ls` counts a file on any member, but a `GET` of one that is not kept asks only the member that ranks highest.
+fn moves_files_without_hold(scenario: &Scenario) -> bool {
+    let has_purge = has(scenario, |step| step.commands().into_iter().any(is_purge));
+    let may_lack_hold = |step: Step| {
+        let only_stores = matches!(step, Step::Pull(..) | Step::Run(_, Command::Import(_, None)));
+        holds_for_minute(step) || has_purge && only_stores
+    };
+    let moves_files = |step| {
+        matches!(
+            step,
+            Step::Kill(_)
+                | Step::CutOff(_)
+                | Step::Join(_)
+                | Step::RemoveMember(_)
+                | Step::Rescue(..)
+                | Step::LoseDisk(_)
+                | Step::FlipBody(..)
+                | Step::Flood
+        )
+    };
+    has_cluster(scenario) && has(scenario, may_lack_hold) && has(scenario, moves_files)
+}
+
+fn imports_stripes_among_namesakes(scenario: &Scenario) -> bool {
+    let is_striped_import = |command| matches!(command, Command::Import(version, _) | Command::Update(version, _) if version.repository == Repository::Large);
+    scenario.setup.variety == Variety::EqualNames
+        && has_cluster(scenario)
+        && has(scenario, |step| step.commands().into_iter().any(is_striped_import))
 }
