@@ -18,8 +18,13 @@ use modules::Modules;
 
 const LISTS: &str = "xtask/api";
 /// Only the items that another crate re-exports from these are promised.
-const INTERNAL: &[&str] =
-    &["straightway_artifacts", "straightway_mirrors", "straightway_proxy", "straightway_testing"];
+const INTERNAL: &[&str] = &[
+    "straightway_artifacts",
+    "straightway_ledger",
+    "straightway_mirrors",
+    "straightway_proxy",
+    "straightway_testing",
+];
 const ACCEPT: &str = "cargo xtask tidy --accept-api";
 
 /// Compares the API of `shipped` (paths and code) with the lists. With `accept`, a list without a break is written anew.

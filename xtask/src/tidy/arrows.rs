@@ -14,6 +14,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("straightway-cache-bench", &["straightway-cache"]),
     ("straightway-caching", &[]),
     ("straightway-codec", &["straightway-buffer"]),
+    ("straightway-ledger", &["straightway-mirrors"]),
     ("straightway-mirrors", &[]),
     ("straightway-packet", &["straightway-buffer"]),
     ("straightway-wire", &["straightway-buffer"]),

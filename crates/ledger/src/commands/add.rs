@@ -1,0 +1,89 @@
+//! Adds files, records, tags and holds.
+use std::collections::BTreeMap;
+
+use super::readers::admit;
+use crate::catalog::{Catalog, Scope};
+use crate::change::{Addition, NewHold, NewTag};
+use crate::error::LedgerError;
+use crate::names::{ItemId, TagId};
+use crate::state::{ChangeId, File, Hold, HoldEnd, Lease, Position, TagEntry};
+
+pub(super) fn check(
+    catalog: &Catalog,
+    additions: &[Addition],
+    lease: Option<&Lease>,
+) -> Result<(), LedgerError> {
+    if let Some(empty) = additions.iter().find(|addition| addition.files.is_empty()) {
+        return Err(LedgerError::NoFiles(empty.item.clone()));
+    }
+    let files = || additions.iter().flat_map(|addition| &addition.files);
+    if let Some(lease) = lease {
+        files().try_for_each(|file| lease.check(file))?;
+    }
+    let leased_keys = lease.map_or(0, |lease| lease.keys.len());
+    catalog.check_room(files().flat_map(File::keys).count().saturating_sub(leased_keys))
+}
+
+pub(super) fn add(
+    catalog: &mut Catalog,
+    additions: Vec<Addition>,
+    as_of: &Position,
+    change: ChangeId,
+    time_ms: u64,
+) {
+    let mut by_item = BTreeMap::<ItemId, Vec<Addition>>::new();
+    let mut by_tag = BTreeMap::<TagId, Vec<TagEntry>>::new();
+    for mut addition in additions {
+        if let ItemId::Version(repository, version) = &addition.item {
+            for NewTag { name, signature, keys } in addition.tags.drain(..) {
+                let entry = TagEntry { version: version.clone(), signature, keys, time_ms };
+                by_tag.entry((repository.clone(), name)).or_default().push(entry);
+            }
+        }
+        by_item.entry(addition.item.clone()).or_default().push(addition);
+    }
+    for (id, additions) in by_item {
+        add_to_item(catalog, &id, additions, as_of, change, time_ms);
+    }
+    for (id, mut entries) in by_tag {
+        entries.retain(|entry| catalog.item(&id.0.version(entry.version.clone())).is_some());
+        catalog.edit_tag(&id, |history| history.extend(entries, change));
+    }
+}
+
+fn add_to_item(
+    catalog: &mut Catalog,
+    id: &ItemId,
+    additions: Vec<Addition>,
+    as_of: &Position,
+    change: ChangeId,
+    time_ms: u64,
+) {
+    let mut files = Vec::new();
+    let mut records = Vec::new();
+    let mut holds = Vec::new();
+    let mut readers = Vec::new();
+    for addition in additions {
+        files.extend(addition.files);
+        records.extend(addition.records);
+        holds.extend(addition.hold.map(|hold| beginning_at(hold, time_ms)));
+        readers.extend(addition.reader);
+    }
+    catalog.edit_item(id, Scope::All, |item| {
+        item.add_files(files, change);
+        for record in records {
+            item.add_record(record, as_of, change);
+        }
+        if !holds.is_empty() {
+            item.set_holds(holds, change);
+        }
+    });
+    for login in readers {
+        admit(catalog, id, login, as_of, change);
+    }
+}
+
+fn beginning_at(NewHold { owner, length_ms }: NewHold, time_ms: u64) -> Hold {
+    let end = |length_ms| HoldEnd::At { time_ms: time_ms.saturating_add(length_ms), length_ms };
+    Hold { owner, end: length_ms.map_or(HoldEnd::Never, end) }
+}

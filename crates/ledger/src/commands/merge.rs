@@ -1,0 +1,105 @@
+//! Merges the ledger of a joining node.
+//!
+//! One rule covers a later copy of the same ledger, an earlier one, an unrelated ledger, and two copies that have gone separate ways: see
+//! [`Facts`](crate::state::Facts).
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::readers::remove_revoked_readers;
+use crate::catalog::{Catalog, Scope};
+use crate::error::LedgerError;
+use crate::names::{MirrorId, RepositoryId};
+use crate::state::{Content, Facts, Item, Position, Sides, TagHistory};
+
+/// Far beyond any real number of changes, and far from an overflow.
+const MAX_NUMBER: u64 = 1 << 62;
+
+pub(super) fn check(catalog: &Catalog, theirs: &Content) -> Result<(), LedgerError> {
+    if theirs.position.highest_number() > MAX_NUMBER {
+        return Err(LedgerError::DamagedCopy);
+    }
+    let ours = &catalog.state.content;
+    match own_name_conflict(ours, theirs).or_else(|| own_name_conflict(theirs, ours)) {
+        Some(repository) => Err(LedgerError::OwnNameConflict(repository.clone())),
+        None => Ok(()),
+    }
+}
+
+pub(super) fn merge(catalog: &mut Catalog, theirs: &Content) {
+    let our_position = catalog.state.content.position.clone();
+    let sides = Sides { ours: &our_position, theirs: &theirs.position };
+    let mut earlier_keys = BTreeSet::new();
+    let no_item = Item::default();
+    for id in all_keys(&catalog.state.content.items, &theirs.items) {
+        let their_item = theirs.items.get(&id).unwrap_or(&no_item);
+        catalog.reduce_item(&id, Scope::All, |item| {
+            earlier_keys.extend(item.keys().chain(their_item.keys()).cloned());
+            item.merge(their_item, sides);
+        });
+    }
+    // One side may have removed or purged the keys that have no user now, while the caches of the other side still have them.
+    catalog.effects.freed.extend(earlier_keys);
+    let no_tag = TagHistory::default();
+    for id in all_keys(&catalog.state.content.tags, &theirs.tags) {
+        catalog
+            .edit_tag(&id, |history| history.merge(theirs.tags.get(&id).unwrap_or(&no_tag), sides));
+        catalog.prune_tag(&id);
+    }
+    let content = &mut catalog.state.content;
+    merge_facts(&mut content.mirrors, &theirs.mirrors, sides);
+    merge_facts(&mut content.revocations, &theirs.revocations, sides);
+    for change in theirs.position.last_changes() {
+        content.position.advance(change);
+    }
+    remove_revoked_readers(catalog);
+}
+
+fn merge_facts<K: Ord + Clone, T: Ord + Clone>(
+    ours: &mut BTreeMap<K, Facts<T>>,
+    theirs: &BTreeMap<K, Facts<T>>,
+    sides: Sides<'_>,
+) {
+    let no_facts = Facts::default();
+    for key in all_keys(ours, theirs) {
+        let their_facts = theirs.get(&key).unwrap_or(&no_facts);
+        ours.entry(key).or_default().merge(their_facts, sides);
+    }
+    ours.retain(|_, facts| !facts.is_empty());
+}
+
+fn all_keys<K: Ord + Clone, V>(ours: &BTreeMap<K, V>, theirs: &BTreeMap<K, V>) -> BTreeSet<K> {
+    ours.keys().chain(theirs.keys()).cloned().collect()
+}
+
+/// A name that `owning` has made an own one, while `keeping` has kept a version of the service, and neither knew of the other. A merge would
+/// hide that version, although no command has named it.
+fn own_name_conflict<'a>(owning: &'a Content, keeping: &Content) -> Option<&'a RepositoryId> {
+    let new_own_names = repositories_where(owning, &keeping.position, Item::is_own_unknown_to);
+    let is_kept_of_service =
+        |item: &Item, copy: &Position| !item.is_own() && item.is_held_unknown_to(copy);
+    let newly_kept = repositories_where(keeping, &owning.position, is_kept_of_service);
+    let kept_mirrors: BTreeSet<_> =
+        newly_kept.iter().map(|repository| &repository.mirror).collect();
+    let share_route = |one: &MirrorId, other: &MirrorId| {
+        let has_overlap = owning
+            .addresses(one)
+            .any(|address| keeping.addresses(other).any(|other| address.overlaps(other)));
+        one == other || one.kind == other.kind && has_overlap
+    };
+    new_own_names.into_iter().find(|own_name| {
+        kept_mirrors.iter().filter(|mirror| share_route(&own_name.mirror, mirror)).any(|mirror| {
+            let namesake = RepositoryId { mirror: (*mirror).clone(), name: own_name.name.clone() };
+            // If the name is an own one on that side too, the version is hidden already.
+            newly_kept.contains(&namesake)
+                && !keeping.versions(&namesake).any(|(_, item)| item.is_own())
+        })
+    })
+}
+
+fn repositories_where<'a>(
+    content: &'a Content,
+    other_copy: &Position,
+    is_wanted: fn(&Item, &Position) -> bool,
+) -> BTreeSet<&'a RepositoryId> {
+    let items = content.items.iter().filter(|(_, item)| is_wanted(item, other_copy));
+    items.filter_map(|(id, _)| id.repository()).collect()
+}

@@ -1,0 +1,48 @@
+//! What each command does. A command can be refused only before it changes anything, so [`check`] and [`run`] are separate.
+mod add;
+mod merge;
+mod purge;
+mod readers;
+mod remove;
+
+use crate::catalog::Catalog;
+use crate::change::Command;
+use crate::error::LedgerError;
+use crate::names::LeaseId;
+use crate::state::ChangeId;
+
+pub(crate) fn check(
+    catalog: &Catalog,
+    command: &Command,
+    lease: Option<LeaseId>,
+) -> Result<(), LedgerError> {
+    let lease = lease.map(|id| catalog.lease(id)).transpose()?;
+    match command {
+        Command::Add { additions, .. } => add::check(catalog, additions, lease),
+        Command::Merge(theirs) => merge::check(catalog, theirs),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) fn run(catalog: &mut Catalog, command: Command, change: ChangeId, time_ms: u64) {
+    match command {
+        Command::Add { additions, as_of } => add::add(catalog, additions, &as_of, change, time_ms),
+        Command::Release(holds) => remove::release(catalog, &holds),
+        Command::Remove(removal) => remove::remove(catalog, removal),
+        Command::Purge(purges) => purge::purge(catalog, &purges),
+        Command::Expire(expiries) => remove::expire(catalog, expiries),
+        Command::Forget { items, as_of } => remove::forget(catalog, &items, &as_of),
+        Command::Revoke { repository, login } => {
+            readers::revoke(catalog, repository, login, change);
+        }
+        Command::Admit { item, login, as_of } => {
+            readers::admit(catalog, &item, login, &as_of, change);
+        }
+        Command::SetAddresses(mirror, addresses) => {
+            let known = catalog.state.content.mirrors.entry(mirror).or_default();
+            known.remove(|_| true);
+            known.add(addresses, change);
+        }
+        Command::Merge(theirs) => merge::merge(catalog, &theirs),
+    }
+}

@@ -1,0 +1,91 @@
+//! Ends holds, leases and items.
+use std::collections::{BTreeMap, BTreeSet};
+
+use straightway_mirrors::record::RecordKind;
+
+use crate::catalog::{Catalog, Scope};
+use crate::change::{Expiry, HoldSelector, Removal};
+use crate::names::ItemId;
+use crate::state::{Item, Position};
+
+pub(super) fn release(catalog: &mut Catalog, selectors: &[HoldSelector]) {
+    for selector in selectors {
+        let (items, owner) = match selector {
+            HoldSelector::Item(id) => (vec![id.clone()], None),
+            HoldSelector::One(id, owner) => (vec![id.clone()], Some(owner)),
+            HoldSelector::Owner(owner) => {
+                (catalog.indexes().items_by_owner.get(owner).cloned().collect(), Some(owner))
+            }
+        };
+        for id in items {
+            catalog.reduce_item(&id, Scope::Access, |item| {
+                item.end_holds(|hold| owner.is_none_or(|owner| hold.owner == *owner));
+            });
+        }
+    }
+}
+
+pub(super) fn expire(catalog: &mut Catalog, expiries: Vec<Expiry>) {
+    let mut holds = BTreeMap::<_, BTreeSet<_>>::new();
+    for expiry in expiries {
+        match expiry {
+            Expiry::Hold(id, hold) => drop(holds.entry(id).or_default().insert(hold)),
+            Expiry::Lease(id, renewal) => {
+                if catalog.lease(id).is_ok_and(|lease| lease.renewal == renewal) {
+                    catalog.end_lease(id);
+                }
+            }
+        }
+    }
+    for (id, expired) in holds {
+        catalog
+            .reduce_item(&id, Scope::Access, |item| item.end_holds(|hold| expired.contains(hold)));
+    }
+}
+
+pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
+    let mut items = BTreeSet::from_iter(removal.items);
+    for repository in &removal.repositories {
+        items.extend(catalog.state.content.versions(repository).map(|(id, _)| id.clone()));
+    }
+    let mut tags = BTreeSet::from_iter(removal.tags);
+    let tagged = items.iter().filter(|id| takes_its_tags_along(catalog, id));
+    tags.extend(tagged.flat_map(|id| catalog.tags_at(id)).cloned());
+    let mut keys = removal.unrecorded_keys;
+    for tag in &tags {
+        catalog.edit_tag(tag, |history| {
+            keys.extend(history.newest_first().flat_map(|entry| entry.keys.iter().cloned()));
+            history.remove(|_| true);
+        });
+    }
+    for id in &items {
+        catalog
+            .reduce_item(id, Scope::All, |item| keys.extend(std::mem::take(item).keys().cloned()));
+    }
+    release(catalog, &removal.holds);
+    catalog.effects.freed.extend(keys.difference(&removal.spared_keys).cloned());
+}
+
+/// The tags of a package lead to its highest version, and a sample has never taken a tag from a whole version.
+fn takes_its_tags_along(catalog: &Catalog, id: &ItemId) -> bool {
+    let kind = id.repository().map(|repository| repository.mirror.kind);
+    matches!(kind, Some(RecordKind::HuggingFace | RecordKind::Docker))
+        && !catalog.item(id).is_some_and(Item::is_sample)
+}
+
+pub(super) fn forget(catalog: &mut Catalog, items: &[ItemId], as_of: &Position) {
+    for id in items {
+        let is_unused = |item: &Item| !item.is_held() && !item.has_file_unknown_to(as_of);
+        if catalog.item(id).is_some_and(is_unused) && !carries_own_name(catalog, id) {
+            catalog.edit_item(id, Scope::All, |item| *item = Item::default());
+        }
+    }
+}
+
+/// Whether the end of a version would give an own name back to the service, or move one of its tags back.
+fn carries_own_name(catalog: &Catalog, id: &ItemId) -> bool {
+    let Some(repository) = id.repository() else { return false };
+    let is_only_one = catalog.indexes().own_versions.get(repository).all(|other| other == id);
+    catalog.item(id).is_some_and(Item::is_own)
+        && (is_only_one || catalog.tags_at(id).next().is_some())
+}

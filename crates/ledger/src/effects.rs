@@ -1,0 +1,22 @@
+//! [`Effects`]: what a change means for the caches.
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::names::{ItemId, Text};
+
+/// What the caches must do for a change, before they follow the next one. Otherwise a later lease could lose a file to an earlier removal.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Effects {
+    /// The number of the change. It is also the ID of a lease that the change has begun.
+    pub number: u64,
+    /// The keys that are newly safe from eviction, or that claim another number of bytes.
+    pub protected: BTreeMap<Text, u64>,
+    /// The keys that may be evicted again.
+    pub unprotected: BTreeSet<Text>,
+    /// The keys whose responses must go, because they were removed and nothing else uses them.
+    pub freed: BTreeSet<Text>,
+    /// The items that have lost a hold, apart from those whose hold was replaced.
+    pub released: BTreeSet<ItemId>,
+    /// The items that the ledger no longer has.
+    pub ended: BTreeSet<ItemId>,
+}

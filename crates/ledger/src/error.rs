@@ -1,0 +1,46 @@
+//! [`LedgerError`]: why a change is refused.
+use thiserror::Error;
+
+use crate::names::{ItemId, RepositoryId, Text};
+
+/// Why a change is refused. The ledger is then as it was.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[non_exhaustive]
+pub enum LedgerError {
+    /// The lease has expired, or was committed or ended before.
+    #[error("the command has lost its lease, so its files may be gone; repeat it")]
+    LeaseEnded,
+    /// With the key of the file.
+    #[error("{0} was purged while the command ran; repeat it if the file is still wanted")]
+    Purged(Text),
+    /// With the key of the file.
+    #[error("the command has not leased {0}; please report this as a bug")]
+    NotLeased(Text),
+    /// An addition has no files.
+    #[error("{0} has no files; name at least one")]
+    NoFiles(ItemId),
+    /// A part of a staged command is missing, or the parts are no command.
+    #[error("the parts of a long command do not fit together; repeat it")]
+    BadParts,
+    /// A copy cannot be merged.
+    #[error(
+        "{0} is an own model on one side, and has kept versions of its service on the other; remove it on one side, and join again"
+    )]
+    OwnNameConflict(RepositoryId),
+    /// A copy has a number of changes that no ledger can reach.
+    #[error("the ledger of the joining node is damaged; run `straightway fsck` on its cache")]
+    DamagedCopy,
+    /// A branch needs an ID that the ledger has never met.
+    #[error("the ledger has had this ID before; draw another one")]
+    KnownId,
+    /// The ledger is at one of its limits.
+    #[error("the ledger may have {limit} {what}; {advice}")]
+    Limit {
+        /// What is counted.
+        what: &'static str,
+        /// The most of it.
+        limit: usize,
+        /// What the operator can do.
+        advice: &'static str,
+    },
+}

@@ -1,0 +1,48 @@
+//! [`ExpiryWatch`]: decides when holds and leases end, so that a briefly wrong clock ends nothing.
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::change::Expiry;
+use crate::ledger::Ledger;
+use crate::state::{Hold, HoldEnd};
+
+/// A lease ends after this time without a renewal.
+pub const LEASE_TIME: Duration = Duration::from_mins(5);
+/// A hold ends once its end has been past for this share of its length, but at most for [`MAX_GRACE`].
+const GRACE_SHARE: u64 = 100;
+const MAX_GRACE: Duration = Duration::from_hours(24);
+
+/// Measures in running time how long each hold has been overdue, and each lease silent. It belongs to the leader, and begins anew with each
+/// leader and each start.
+#[derive(Debug, Default)]
+pub struct ExpiryWatch {
+    /// The running time at which each was first seen.
+    first_seen: BTreeMap<Expiry, Duration>,
+}
+
+impl ExpiryWatch {
+    /// What is due for [`Command::Expire`](crate::Command::Expire). `time_ms` is the time of day since the Unix epoch, and `running_time`
+    /// comes from a monotonic clock.
+    pub fn due(&mut self, ledger: &Ledger, time_ms: u64, running_time: Duration) -> Vec<Expiry> {
+        let mut earlier = std::mem::take(&mut self.first_seen);
+        let mut due = Vec::new();
+        for expiry in ledger.may_expire(time_ms) {
+            let first_seen = earlier.remove(&expiry).unwrap_or(running_time);
+            if running_time.saturating_sub(first_seen) >= grace(&expiry) {
+                due.push(expiry.clone());
+            }
+            self.first_seen.insert(expiry, first_seen);
+        }
+        due
+    }
+}
+
+fn grace(expiry: &Expiry) -> Duration {
+    match expiry {
+        Expiry::Hold(_, Hold { end: HoldEnd::At { length_ms, .. }, .. }) => {
+            Duration::from_millis(length_ms / GRACE_SHARE).min(MAX_GRACE)
+        }
+        Expiry::Hold(_, Hold { end: HoldEnd::Never, .. }) => Duration::MAX,
+        Expiry::Lease(..) => LEASE_TIME,
+    }
+}

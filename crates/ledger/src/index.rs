@@ -1,0 +1,116 @@
+//! [`Index`] and [`KeyUses`]: from a value to the things that have it.
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::names::{ItemId, LeaseId, Text};
+
+/// Pairs that are found by their first half. `None` is never stored, and marks where a search begins.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Index<K, V>(BTreeSet<(K, Option<V>)>);
+
+impl<K, V> Default for Index<K, V> {
+    fn default() -> Self {
+        Self(BTreeSet::new())
+    }
+}
+
+impl<K: Ord + Clone, V: Ord> Index<K, V> {
+    pub(crate) fn set(&mut self, key: K, value: V, is_present: bool) {
+        let pair = (key, Some(value));
+        if is_present {
+            self.0.insert(pair);
+        } else {
+            self.0.remove(&pair);
+        }
+    }
+
+    pub(crate) fn get<'a>(&'a self, key: &K) -> impl Iterator<Item = &'a V> + use<'a, K, V> {
+        let wanted = key.clone();
+        self.from(key).map_while(move |(other, value)| (*other == wanted).then_some(value))
+    }
+
+    /// The pairs from a key on, in order.
+    pub(crate) fn from<'a>(
+        &'a self,
+        key: &K,
+    ) -> impl Iterator<Item = (&'a K, &'a V)> + use<'a, K, V> {
+        self.0.range((key.clone(), None)..).filter_map(|(key, value)| Some((key, value.as_ref()?)))
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.0.len()
+    }
+}
+
+impl<V: Ord> Index<Text, V> {
+    pub(crate) fn with_prefix<'a>(
+        &'a self,
+        prefix: &'a Text,
+    ) -> impl Iterator<Item = (&'a Text, &'a V)> {
+        self.from(prefix).take_while(|(key, _)| key.starts_with(&**prefix))
+    }
+}
+
+/// Something that needs a key.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum User {
+    Item(ItemId),
+    Lease(LeaseId),
+}
+
+impl User {
+    pub(crate) fn lease(&self) -> Option<LeaseId> {
+        match self {
+            Self::Item(_) => None,
+            Self::Lease(id) => Some(*id),
+        }
+    }
+}
+
+/// The largest claim on a key sorts first, so that finding it does not depend on the number of users.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct KeyUse {
+    /// The bytes to protect. `None`: the user is not held.
+    claim: Reverse<Option<u64>>,
+    pub(crate) user: User,
+}
+
+/// The users of each key in the caches.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct KeyUses {
+    pub(crate) index: Index<Text, KeyUse>,
+    /// The claims that the caches know, for the keys that the present change has touched.
+    earlier_claims: BTreeMap<Text, Option<u64>>,
+}
+
+impl KeyUses {
+    pub(crate) fn set(&mut self, key: &Text, claim: Option<u64>, user: User, is_present: bool) {
+        if !self.earlier_claims.contains_key(key) {
+            self.earlier_claims.insert(key.clone(), self.claim(key));
+        }
+        self.index.set(key.clone(), KeyUse { claim: Reverse(claim), user }, is_present);
+    }
+
+    /// `None`: the key may be evicted.
+    pub(crate) fn claim(&self, key: &Text) -> Option<u64> {
+        self.index.get(key).next()?.claim.0
+    }
+
+    /// Each protected key with its bytes.
+    pub(crate) fn claims(&self) -> impl Iterator<Item = (&Text, u64)> {
+        let mut previous_key = None;
+        let uses = self.index.from(&Text::default());
+        let first_uses = uses.filter(move |(key, _)| previous_key.replace(*key) != Some(*key));
+        first_uses.filter_map(|(key, first)| Some((key, first.claim.0?)))
+    }
+
+    /// The claims that differ from those at the last call.
+    pub(crate) fn take_changed_claims(&mut self) -> Vec<(Text, Option<u64>)> {
+        let touched = std::mem::take(&mut self.earlier_claims).into_iter();
+        let changed = touched.filter_map(|(key, earlier)| {
+            let claim = self.claim(&key);
+            (claim != earlier).then_some((key, claim))
+        });
+        changed.collect()
+    }
+}

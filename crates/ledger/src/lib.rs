@@ -1,0 +1,39 @@
+//! The ledger of a site: which versions it holds, where their tags lead, and who keeps them for how long.
+//!
+//! It is a state machine without I/O or a clock, so a single node and the members of a cluster run the same one. A [`Change`] has all of
+//! its effect or none, and returns the [`Effects`] that the caches must follow. The ledger does not know which bytes are present.
+//!
+//! ```text
+//!   BeginLease --> the command stores its files, and checks their replicas --> Commit --> Effects --> the caches
+//! ```
+//!
+//! | file | job |
+//! |---|---|
+//! | `ledger.rs` | [`Ledger`]: applies changes and answers questions. Begin here |
+//! | `change.rs`, `error.rs`, `effects.rs` | its input and its output |
+//! | `commands/` | what each command does |
+//! | `state/` | what is stored: items, tags, mirrors and leases |
+//! | `catalog.rs`, `index.rs` | the indexes, by which a command reads only its own items |
+//! | `expiry.rs` | [`ExpiryWatch`]: when the leader ends holds and leases |
+mod catalog;
+mod change;
+mod commands;
+mod effects;
+mod error;
+mod expiry;
+mod index;
+mod ledger;
+mod names;
+mod state;
+
+pub use change::{
+    Action, Addition, Change, Command, Expiry, HoldSelector, NewHold, NewTag, Purge, Removal, Stamp,
+};
+pub use effects::Effects;
+pub use error::LedgerError;
+pub use expiry::{ExpiryWatch, LEASE_TIME};
+pub use ledger::Ledger;
+pub use names::{ItemId, LeaseId, LedgerId, MirrorId, Owner, RepositoryId, Text};
+pub use state::{
+    Address, Content, File, FileRole, Hold, HoldEnd, Item, Position, Record, Snapshot, TagEntry,
+};

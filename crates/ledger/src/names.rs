@@ -1,0 +1,145 @@
+//! The names of the things in a ledger.
+use std::borrow::Borrow;
+use std::fmt;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize, Serializer};
+use straightway_mirrors::record::RecordKind;
+
+/// A text whose clones share their bytes, because each index repeats keys and names.
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
+#[serde(from = "String")]
+pub struct Text(Arc<str>);
+
+/// Names one sequence of changes. Its creator draws it at random.
+///
+/// Of two copies with one ID, one has all changes of the other. So a copy [branches](crate::Action::Branch) before it takes changes that
+/// another copy may lack.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LedgerId(pub u64);
+
+/// The number of the change that began a lease.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct LeaseId(pub u64);
+
+/// A mirror. It stays the same when the path or the origin of its route changes.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct MirrorId {
+    /// The kind of its service.
+    pub kind: RecordKind,
+    /// The beginning of the keys of its files.
+    pub root: Text,
+}
+
+/// A model, an image or a package at one mirror.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RepositoryId {
+    /// The mirror that serves it.
+    pub mirror: MirrorId,
+    /// Its whole name, in lower case if the service ignores case.
+    pub name: Text,
+}
+
+/// Something that can be held.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ItemId {
+    /// A commit, digest or version of a repository.
+    Version(RepositoryId, Text),
+    /// Paths that belong to no version, by the name of their keep.
+    Paths(Text),
+}
+
+/// On whose behalf an item is held. A command shortens only the holds of its owner.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Owner {
+    /// The operator has named exactly this item. Such a hold replaces all others.
+    Exact,
+    /// A name as it was typed, such as that of a tag.
+    Name(Text),
+    /// The digest of a lock file.
+    Lock(Text),
+    /// The digest of a bundle.
+    Bundle(Text),
+}
+
+/// A branch or tag of a repository.
+pub(crate) type TagId = (RepositoryId, Text);
+
+impl RepositoryId {
+    /// One of its versions.
+    pub fn version(&self, version: impl Into<Text>) -> ItemId {
+        ItemId::Version(self.clone(), version.into())
+    }
+}
+
+impl ItemId {
+    /// `None`: it is no version.
+    pub fn repository(&self) -> Option<&RepositoryId> {
+        match self {
+            Self::Version(repository, _) => Some(repository),
+            Self::Paths(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for RepositoryId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.mirror.kind.name(), self.name)
+    }
+}
+
+impl fmt::Display for ItemId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Version(repository, version) => write!(f, "{repository}@{version}"),
+            Self::Paths(name) => name.fmt(f),
+        }
+    }
+}
+
+impl Deref for Text {
+    type Target = str;
+
+    fn deref(&self) -> &str {
+        &self.0
+    }
+}
+
+impl Borrow<str> for Text {
+    fn borrow(&self) -> &str {
+        &self.0
+    }
+}
+
+impl From<&str> for Text {
+    fn from(text: &str) -> Self {
+        Self(text.into())
+    }
+}
+
+impl From<String> for Text {
+    fn from(text: String) -> Self {
+        Self(text.into())
+    }
+}
+
+impl fmt::Display for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl fmt::Debug for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.0, f)
+    }
+}
+
+impl Serialize for Text {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self)
+    }
+}

@@ -1,0 +1,80 @@
+//! [`Content`] and [`Snapshot`]: a ledger as it is stored and sent.
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::facts::Facts;
+use super::item::Item;
+use super::lease::Lease;
+use super::mirror::Address;
+use super::position::Position;
+use super::tag::TagHistory;
+use crate::names::{ItemId, LeaseId, LedgerId, MirrorId, RepositoryId, TagId, Text};
+
+/// All of a ledger that a joining node [brings along](crate::Command::Merge).
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Content {
+    pub(crate) position: Position,
+    #[serde(with = "as_pairs")]
+    pub(crate) mirrors: BTreeMap<MirrorId, Facts<Address>>,
+    #[serde(with = "as_pairs")]
+    pub(crate) items: BTreeMap<ItemId, Item>,
+    #[serde(with = "as_pairs")]
+    pub(crate) tags: BTreeMap<TagId, TagHistory>,
+    /// The logins that the service has refused.
+    #[serde(with = "as_pairs")]
+    pub(crate) revocations: BTreeMap<RepositoryId, Facts<Text>>,
+}
+
+/// All that a [`Ledger`](crate::Ledger) is restored from.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Snapshot {
+    pub(crate) id: LedgerId,
+    pub(crate) content: Content,
+    pub(crate) leases: BTreeMap<LeaseId, Lease>,
+}
+
+impl Content {
+    pub(crate) fn versions<'a>(
+        &'a self,
+        repository: &'a RepositoryId,
+    ) -> impl Iterator<Item = (&'a ItemId, &'a Item)> {
+        let from_first = self.items.range(repository.version("")..);
+        from_first.take_while(move |(id, _)| id.repository() == Some(repository))
+    }
+
+    pub(crate) fn tag_names<'a>(
+        &'a self,
+        repository: &'a RepositoryId,
+    ) -> impl Iterator<Item = &'a Text> {
+        let from_first = self.tags.range((repository.clone(), Text::default())..);
+        from_first.map_while(move |((other, name), _)| (other == repository).then_some(name))
+    }
+
+    pub(crate) fn addresses(&self, mirror: &MirrorId) -> impl Iterator<Item = &Address> {
+        self.mirrors.get(mirror).into_iter().flat_map(Facts::values)
+    }
+}
+
+/// JSON has only texts as the keys of a map.
+mod as_pairs {
+    use std::collections::BTreeMap;
+
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub(super) fn serialize<S: Serializer>(
+        map: &BTreeMap<impl Serialize, impl Serialize>,
+        serializer: S,
+    ) -> Result<S::Ok, S::Error> {
+        serializer.collect_seq(map)
+    }
+
+    pub(super) fn deserialize<'de, D, K, V>(deserializer: D) -> Result<BTreeMap<K, V>, D::Error>
+    where
+        D: Deserializer<'de>,
+        K: Deserialize<'de> + Ord,
+        V: Deserialize<'de>,
+    {
+        Ok(Vec::deserialize(deserializer)?.into_iter().collect())
+    }
+}

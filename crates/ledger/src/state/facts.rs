@@ -1,0 +1,97 @@
+//! [`Facts`]: values that know which change has made them, so that two copies merge without records of removals.
+//!
+//! If only one copy has a fact, the other one either lacks its change or has removed it since. Its [`Position`] tells which. This is an
+//! observed-remove set.
+use serde::{Deserialize, Serialize};
+
+use super::position::{ChangeId, Position};
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Fact<T> {
+    pub(crate) value: T,
+    pub(crate) made_by: ChangeId,
+}
+
+/// The positions of a ledger and of the copy that is merged into it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Sides<'a> {
+    pub(crate) ours: &'a Position,
+    pub(crate) theirs: &'a Position,
+}
+
+/// Sorted by value. After a merge, it may have the values of two copies that have each replaced the same one.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Facts<T>(Vec<Fact<T>>);
+
+impl<T> Default for Facts<T> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+impl<T> Facts<T> {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn facts(&self) -> &[Fact<T>] {
+        &self.0
+    }
+
+    pub(crate) fn values(&self) -> impl DoubleEndedIterator<Item = &T> {
+        self.0.iter().map(|fact| &fact.value)
+    }
+
+    /// The values that a copy has never had.
+    pub(crate) fn unknown_to(&self, copy: &Position) -> impl Iterator<Item = &T> {
+        self.0.iter().filter(|fact| !copy.has(fact.made_by)).map(|fact| &fact.value)
+    }
+
+    pub(crate) fn remove(&mut self, mut is_removed: impl FnMut(&T) -> bool) {
+        self.0.retain(|fact| !is_removed(&fact.value));
+    }
+
+    /// As [`Self::remove`], among the values that a copy has had.
+    pub(crate) fn remove_known_to(
+        &mut self,
+        copy: &Position,
+        mut is_removed: impl FnMut(&T) -> bool,
+    ) {
+        self.0.retain(|fact| !(copy.has(fact.made_by) && is_removed(&fact.value)));
+    }
+
+    pub(crate) fn keep_newest(&mut self, most: usize) {
+        let mut changes: Vec<_> = self.0.iter().map(|fact| fact.made_by).collect();
+        changes.sort_unstable();
+        if let Some(newest_dropped) = changes.iter().rev().nth(most) {
+            self.0.retain(|fact| fact.made_by > *newest_dropped);
+        }
+    }
+}
+
+impl<T: Ord + Clone> Facts<T> {
+    pub(crate) fn add(&mut self, values: impl IntoIterator<Item = T>, made_by: ChangeId) {
+        self.extend(values.into_iter().map(|value| Fact { value, made_by }));
+    }
+
+    /// Lets all values count as made by this change, so that no removal undoes them which did not know of it.
+    pub(crate) fn confirm(&mut self, change: ChangeId) {
+        for fact in &mut self.0 {
+            fact.made_by = change;
+        }
+        self.0.dedup();
+    }
+
+    pub(crate) fn merge(&mut self, theirs: &Self, sides: Sides<'_>) {
+        self.0
+            .retain(|fact| !sides.theirs.has(fact.made_by) || theirs.0.binary_search(fact).is_ok());
+        self.extend(theirs.0.iter().filter(|fact| !sides.ours.has(fact.made_by)).cloned());
+    }
+
+    fn extend(&mut self, facts: impl Iterator<Item = Fact<T>>) {
+        self.0.extend(facts);
+        self.0.sort();
+        self.0.dedup();
+        self.0.shrink_to_fit();
+    }
+}

@@ -1,0 +1,286 @@
+//! [`Item`]: the files, records, holds and readers of one version, or of some held paths.
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use straightway_mirrors::record::{ArtifactRecord, RecordReason};
+
+use super::facts::{Facts, Sides};
+use super::position::{ChangeId, Position};
+use crate::names::{Owner, Text};
+
+/// Most logins that a version remembers. An earlier one has to be admitted again.
+const MAX_READERS: usize = 1024;
+
+/// A version, or some held paths.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Item {
+    files: Facts<File>,
+    #[serde(skip_serializing_if = "Facts::is_empty")]
+    records: Facts<Record>,
+    #[serde(skip_serializing_if = "Facts::is_empty")]
+    holds: Facts<Hold>,
+    /// The logins that its service has admitted.
+    #[serde(skip_serializing_if = "Facts::is_empty")]
+    readers: Facts<Text>,
+}
+
+/// A path that the clients of an item need.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct File {
+    /// The stem of the keys of its responses. It identifies the file within its item.
+    pub key: Text,
+    /// The key of its body, if that is stored under its digest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub blob: Option<Text>,
+    /// The length of its body. 0: it is not known.
+    pub bytes: u64,
+    /// Its host and path at the node, by which it is fetched again.
+    pub url: Text,
+    /// What it means to its item.
+    pub role: FileRole,
+    /// The tags by which its responses can be purged.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub purge_tags: BTreeSet<Text>,
+}
+
+/// What a file means to its item. The holds end when a purge takes the last file of the highest role.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FileRole {
+    /// A list, a description or an index page.
+    Document,
+    /// Other versions may have it at the same path, as with the layers of images.
+    Shared,
+    /// Its path names the item.
+    Distinct,
+}
+
+/// An [`ArtifactRecord`] as JSON, which takes a tenth of the memory of its values.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Record {
+    /// A version has a record for each index that lists it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    index: Option<Text>,
+    /// The number of the change that has added it, by which those of one index are sorted.
+    number: u64,
+    reason: RecordReason,
+    is_own: bool,
+    json: Text,
+}
+
+/// Protects the files of an item from eviction.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Hold {
+    /// On whose behalf it was set.
+    pub owner: Owner,
+    /// When it may end.
+    pub end: HoldEnd,
+}
+
+/// The end of a hold. A later one is greater.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum HoldEnd {
+    /// The hold lasts until a [change](crate::Expiry) ends it, which is no earlier than this.
+    At {
+        /// In milliseconds since the Unix epoch.
+        time_ms: u64,
+        /// For how long the hold was set.
+        length_ms: u64,
+    },
+    /// It lasts until a command ends it.
+    Never,
+}
+
+impl Item {
+    /// Its files, by key.
+    pub fn files(&self) -> impl Iterator<Item = &File> {
+        let by_key = self.files.facts().chunk_by(|one, next| one.value.key == next.value.key);
+        by_key.filter_map(|same| Some(&same.iter().max_by_key(|fact| fact.made_by)?.value))
+    }
+
+    /// Its holds. After a merge, an owner may have several.
+    pub fn holds(&self) -> impl Iterator<Item = &Hold> {
+        self.holds.values()
+    }
+
+    /// The end of its longest hold. `None`: it is not held.
+    pub fn held_until(&self) -> Option<HoldEnd> {
+        self.holds().map(|hold| hold.end).max()
+    }
+
+    /// Its record for each index that lists it. Parses their JSON.
+    pub fn records(&self) -> impl Iterator<Item = ArtifactRecord> {
+        let by_index =
+            self.records.facts().chunk_by(|one, next| one.value.index == next.value.index);
+        by_index.filter_map(|same| {
+            let newest_first = same.iter().rev().map(|fact| &fact.value.json);
+            let artifacts =
+                newest_first.filter_map(|json| serde_json::from_str::<ArtifactRecord>(json).ok());
+            artifacts.reduce(|mut newest, earlier| {
+                newest.extend(&earlier);
+                newest
+            })
+        })
+    }
+
+    /// Why the site has it. A later command can only strengthen the reason.
+    pub fn reason(&self) -> RecordReason {
+        self.records.values().map(|record| record.reason).max().unwrap_or(RecordReason::Kept)
+    }
+
+    /// Whether it was made from a folder, so that the service has no say about its name.
+    pub fn is_own(&self) -> bool {
+        self.records.values().any(|record| record.is_own)
+    }
+
+    /// Whether the ledger has a reason to remember it. An own model outlasts its files, because its name must stay closed.
+    pub(crate) fn lasts(&self) -> bool {
+        let is_wanted = self.is_held() || self.reason() != RecordReason::Kept;
+        self.is_own() || is_wanted && !self.files.is_empty()
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        !self.holds.is_empty()
+    }
+
+    /// Whether `warm` has fetched only some of its files, and nothing holds them.
+    pub(crate) fn is_sample(&self) -> bool {
+        !self.is_held() && self.reason() == RecordReason::Chosen
+    }
+
+    pub(crate) fn has_file_unknown_to(&self, copy: &Position) -> bool {
+        self.files.unknown_to(copy).next().is_some()
+    }
+
+    /// As [`Self::files`], but with all forms of a file that merged copies have given it.
+    pub(crate) fn all_files(&self) -> impl Iterator<Item = &File> {
+        self.files.values()
+    }
+
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Text> {
+        self.all_files().flat_map(File::keys).map(|(key, _)| key)
+    }
+
+    pub(crate) fn has_reader(&self, login: &str) -> bool {
+        self.readers().any(|reader| **reader == *login)
+    }
+
+    pub(crate) fn readers(&self) -> impl Iterator<Item = &Text> {
+        self.readers.values()
+    }
+
+    pub(crate) fn is_own_unknown_to(&self, copy: &Position) -> bool {
+        self.records.unknown_to(copy).any(|record| record.is_own)
+    }
+
+    pub(crate) fn is_held_unknown_to(&self, copy: &Position) -> bool {
+        self.holds.unknown_to(copy).next().is_some()
+    }
+
+    /// Adds files, in place of those with the same keys.
+    pub(crate) fn add_files(&mut self, files: Vec<File>, change: ChangeId) {
+        let mut added = BTreeMap::new();
+        for mut file in files {
+            if let Some(earlier) = added.remove(&file.key) {
+                file.complete_from(&earlier);
+            }
+            added.insert(file.key.clone(), file);
+        }
+        self.files.remove(|earlier| {
+            added.get_mut(&earlier.key).map(|file| file.complete_from(earlier)).is_some()
+        });
+        self.files.add(added.into_values(), change);
+    }
+
+    /// Adds a record, in place of those of its index that its command has read. They are not parsed here, because releases that know other
+    /// fields would write other JSON.
+    pub(crate) fn add_record(&mut self, mut record: Record, as_of: &Position, change: ChangeId) {
+        record.number = change.number;
+        self.records.remove_known_to(as_of, |earlier| {
+            let is_replaced = earlier.index == record.index;
+            if is_replaced {
+                record.reason = record.reason.max(earlier.reason);
+                record.is_own |= earlier.is_own;
+            }
+            is_replaced
+        });
+        self.records.add([record], change);
+    }
+
+    /// The holds of one command do not replace each other. They hold all that the item has, also if another copy has ended it meanwhile.
+    pub(crate) fn set_holds(&mut self, holds: Vec<Hold>, change: ChangeId) {
+        let owners: BTreeSet<_> = holds.iter().map(|hold| &hold.owner).collect();
+        self.holds
+            .remove(|earlier| owners.contains(&Owner::Exact) || owners.contains(&earlier.owner));
+        self.holds.add(holds, change);
+        self.files.confirm(change);
+        self.records.confirm(change);
+    }
+
+    pub(crate) fn end_holds(&mut self, is_ended: impl FnMut(&Hold) -> bool) {
+        self.holds.remove(is_ended);
+    }
+
+    pub(crate) fn add_reader(&mut self, login: Text, change: ChangeId) {
+        self.remove_reader(&login);
+        self.readers.add([login], change);
+        self.readers.keep_newest(MAX_READERS);
+    }
+
+    pub(crate) fn remove_reader(&mut self, login: &Text) {
+        self.readers.remove(|reader| reader == login);
+    }
+
+    /// Takes out purged files, so that they are neither protected nor fetched again.
+    pub(crate) fn drop_files(&mut self, is_purged: impl FnMut(&File) -> bool) {
+        let highest_role = |files: &Facts<File>| files.values().map(|file| file.role).max();
+        let earlier_role = highest_role(&self.files);
+        self.files.remove(is_purged);
+        if highest_role(&self.files) != earlier_role {
+            self.end_holds(|_| true);
+        }
+    }
+
+    pub(crate) fn merge(&mut self, theirs: &Self, sides: Sides<'_>) {
+        self.files.merge(&theirs.files, sides);
+        self.records.merge(&theirs.records, sides);
+        self.holds.merge(&theirs.holds, sides);
+        self.readers.merge(&theirs.readers, sides);
+    }
+}
+
+impl File {
+    /// Its keys, each with the bytes that are stored under it.
+    pub fn keys(&self) -> impl Iterator<Item = (&Text, u64)> {
+        let body_key = self.blob.as_ref().unwrap_or(&self.key);
+        let name_key = self.blob.as_ref().map(|_| (&self.key, 0));
+        name_key.into_iter().chain([(body_key, self.bytes)])
+    }
+
+    /// Takes over what was known about the same body, because a request may leave it out.
+    fn complete_from(&mut self, earlier: &Self) {
+        self.purge_tags.extend(earlier.purge_tags.iter().cloned());
+        if self.blob.is_none() || self.blob == earlier.blob {
+            self.blob.clone_from(&earlier.blob);
+            if self.bytes == 0 {
+                self.bytes = earlier.bytes;
+            }
+        }
+    }
+}
+
+impl Record {
+    /// The ledger takes the tags of an artifact from [`Addition::tags`](crate::Addition::tags), and not from its record.
+    pub fn new(artifact: &ArtifactRecord, reason: RecordReason) -> Self {
+        Self {
+            index: artifact.index.as_deref().map(Text::from),
+            number: 0,
+            reason,
+            is_own: artifact.is_own,
+            // All maps of a record have texts as keys, so this cannot fail.
+            json: serde_json::to_string(artifact).unwrap_or_default().into(),
+        }
+    }
+}

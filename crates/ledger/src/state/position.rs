@@ -1,0 +1,46 @@
+//! [`Position`]: the changes that a copy of a ledger has.
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::names::LedgerId;
+
+/// One change among those of all ledgers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct ChangeId {
+    /// Higher than the number of each change that its ledger had before.
+    pub(crate) number: u64,
+    pub(crate) ledger: LedgerId,
+}
+
+/// A version vector: the last change that a copy has of its own ledger, and of each one that it has branched from or merged.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Position(BTreeMap<LedgerId, u64>);
+
+impl Position {
+    /// Whether this copy has all changes of another one.
+    pub fn covers(&self, other: &Self) -> bool {
+        other.last_changes().all(|change| self.has(change))
+    }
+
+    pub(crate) fn has(&self, change: ChangeId) -> bool {
+        self.0.get(&change.ledger).is_some_and(|last| change.number <= *last)
+    }
+
+    pub(crate) fn knows(&self, ledger: LedgerId) -> bool {
+        self.0.contains_key(&ledger)
+    }
+
+    pub(crate) fn advance(&mut self, change: ChangeId) {
+        let last = self.0.entry(change.ledger).or_default();
+        *last = change.number.max(*last);
+    }
+
+    pub(crate) fn last_changes(&self) -> impl Iterator<Item = ChangeId> {
+        self.0.iter().map(|(ledger, number)| ChangeId { number: *number, ledger: *ledger })
+    }
+
+    pub(crate) fn highest_number(&self) -> u64 {
+        self.0.values().copied().max().unwrap_or_default()
+    }
+}

@@ -1,0 +1,76 @@
+//! [`TagHistory`]: the versions that a branch or tag has named, in the ledger's order.
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::facts::{Fact, Sides};
+use super::position::ChangeId;
+use crate::names::Text;
+
+/// Where a branch or tag has pointed.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct TagEntry {
+    /// The version that has brought the tag.
+    pub version: Text,
+    /// The digest that it names, if that is a signature of the version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signature: Option<Text>,
+    /// The stems at which clients ask for the tag. A purge of one ends the tag.
+    pub keys: BTreeSet<Text>,
+    /// The time of the change, for comparison with the service's last answer. It does not order the entries.
+    pub time_ms: u64,
+}
+
+/// The oldest entry comes first.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TagHistory(Vec<Fact<TagEntry>>);
+
+impl TagHistory {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn newest_first(&self) -> impl Iterator<Item = &TagEntry> {
+        self.0.iter().rev().map(|fact| &fact.value)
+    }
+
+    /// Appends entries. A version keeps only its newest one.
+    pub(crate) fn extend(&mut self, entries: Vec<TagEntry>, change: ChangeId) {
+        self.0.extend(entries.into_iter().map(|value| Fact { value, made_by: change }));
+        let mut versions = BTreeSet::new();
+        self.0.reverse();
+        self.0.retain(|fact| versions.insert(fact.value.version.clone()));
+        self.0.reverse();
+    }
+
+    pub(crate) fn remove(&mut self, mut is_removed: impl FnMut(&TagEntry) -> bool) {
+        self.0.retain(|fact| !is_removed(&fact.value));
+    }
+
+    /// Both sides keep their order. A new entry of theirs follows only those of ours that they had, so our other entries win over it.
+    pub(crate) fn merge(&mut self, theirs: &Self, sides: Sides<'_>) {
+        let ours = std::mem::take(&mut self.0);
+        let our_places: BTreeMap<_, _> = ours.iter().zip(0..).collect();
+        let last_known_before =
+            |end: usize| ours[..end].iter().rposition(|fact| sides.theirs.has(fact.made_by));
+        // An entry sorts by the one of ours that it follows, and then by its place among theirs.
+        let mut merged = Vec::new();
+        let mut is_shared = vec![false; ours.len()];
+        let mut follows = last_known_before(ours.len());
+        for (their_place, fact) in theirs.0.iter().enumerate().rev() {
+            if let Some(&our_place) = our_places.get(fact) {
+                is_shared[our_place] = true;
+                follows = follows.min(last_known_before(our_place));
+            } else if !sides.ours.has(fact.made_by) {
+                merged.push(((follows, Some(their_place)), fact));
+            }
+        }
+        for (our_place, fact) in ours.iter().enumerate() {
+            if is_shared[our_place] || !sides.theirs.has(fact.made_by) {
+                merged.push(((Some(our_place), None), fact));
+            }
+        }
+        merged.sort_by_key(|(place, _)| *place);
+        self.0 = merged.into_iter().map(|(_, fact)| fact.clone()).collect();
+    }
+}

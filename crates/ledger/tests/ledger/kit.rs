@@ -1,0 +1,229 @@
+//! Short ways to write changes, and a ledger that checks itself after each one.
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
+use straightway_ledger::{
+    Action, Addition, Change, Command, Effects, File, FileRole, HoldEnd, ItemId, LeaseId, Ledger,
+    LedgerError, LedgerId, MirrorId, NewHold, NewTag, Owner, Position, Record, Removal,
+    RepositoryId, Stamp, Text,
+};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason};
+
+pub(crate) const DAY_MS: u64 = 24 * 3_600_000;
+
+/// A ledger, and what its caches know from its effects.
+#[derive(Debug, Clone)]
+pub(crate) struct Site {
+    ledger: Ledger,
+    protected: BTreeMap<Text, u64>,
+    pub(crate) time_ms: u64,
+}
+
+impl Site {
+    pub(crate) fn new(id: u64) -> Self {
+        Self { ledger: Ledger::new(LedgerId(id)), protected: BTreeMap::new(), time_ms: 0 }
+    }
+
+    pub(crate) fn with(id: u64, additions: impl IntoIterator<Item = Addition>) -> Self {
+        let mut site = Self::new(id);
+        for addition in additions {
+            site.add(addition);
+        }
+        site
+    }
+
+    /// A copy that goes its own way.
+    pub(crate) fn branch(&self, id: u64) -> Self {
+        let mut copy = self.clone();
+        copy.act(Action::Branch(LedgerId(id))).expect("a new ID");
+        copy
+    }
+
+    /// Applies a change as it would come out of a log, and checks what holds for every change.
+    pub(crate) fn act(&mut self, action: Action) -> Result<Effects, LedgerError> {
+        let change = Change { stamp: Stamp { time_ms: self.time_ms, ..Stamp::default() }, action };
+        let before = self.ledger.clone();
+        let outcome = self.ledger.apply(through_json(&change));
+        match &outcome {
+            Ok(effects) => {
+                assert!(effects.number > before.number());
+                self.protected.retain(|key, _| !effects.unprotected.contains(key));
+                self.protected.extend(effects.protected.clone());
+                assert!(
+                    effects.freed.iter().all(|key| !self.protected.contains_key(key)),
+                    "{effects:?}"
+                );
+            }
+            Err(error) => {
+                assert!(self.ledger == before, "a refused change has had an effect: {error}");
+            }
+        }
+        let restored = Ledger::restore(through_json(self.ledger.snapshot()));
+        assert!(restored == self.ledger, "the snapshot or the indexes differ after {change:?}");
+        assert!(
+            self.ledger
+                .protected_keys()
+                .eq(self.protected.iter().map(|(key, bytes)| (key, *bytes)))
+        );
+        outcome
+    }
+
+    pub(crate) fn run(&mut self, command: Command) -> Effects {
+        self.act(Action::Commit(None, command)).expect("a change")
+    }
+
+    pub(crate) fn add(&mut self, addition: Addition) -> Effects {
+        self.run(Command::Add { additions: vec![addition], as_of: self.position().clone() })
+    }
+
+    pub(crate) fn remove(&mut self, name: &str) -> Effects {
+        self.run(Command::Remove(Removal { items: vec![id(name)], ..Removal::default() }))
+    }
+
+    pub(crate) fn lease(&mut self, addition: &Addition) -> LeaseId {
+        LeaseId(self.act(Action::BeginLease(keys_of(addition))).expect("a lease").number)
+    }
+
+    pub(crate) fn commit(
+        &mut self,
+        lease: LeaseId,
+        addition: Addition,
+    ) -> Result<Effects, LedgerError> {
+        self.act(Action::Commit(Some(lease), adding([addition])))
+    }
+
+    pub(crate) fn merge(&mut self, joiner: &Self) -> Result<Effects, LedgerError> {
+        self.act(Action::Commit(None, Command::Merge(Box::new(joiner.content().clone()))))
+    }
+
+    pub(crate) fn has(&self, name: &str) -> bool {
+        self.item(&id(name)).is_some()
+    }
+
+    /// The day on which the longest hold ends. `Some(u64::MAX)`: never.
+    pub(crate) fn held_until_day(&self, name: &str) -> Option<u64> {
+        Some(match self.item(&id(name))?.held_until()? {
+            HoldEnd::At { time_ms, .. } => time_ms / DAY_MS,
+            HoldEnd::Never => u64::MAX,
+        })
+    }
+
+    /// The versions that `main` of a model has named, the newest first.
+    pub(crate) fn main_of(&self, model: &str) -> Vec<&str> {
+        self.tag(&repository(model), "main").map(|entry| &*entry.version).collect()
+    }
+
+    pub(crate) fn protected(&self) -> Vec<&str> {
+        texts(self.protected.keys())
+    }
+}
+
+impl Deref for Site {
+    type Target = Ledger;
+
+    fn deref(&self) -> &Ledger {
+        &self.ledger
+    }
+}
+
+/// A command that has read nothing of the ledger.
+pub(crate) fn adding(additions: impl IntoIterator<Item = Addition>) -> Command {
+    Command::Add { additions: additions.into_iter().collect(), as_of: Position::default() }
+}
+
+pub(crate) fn mirror(root: &str) -> MirrorId {
+    MirrorId { kind: RecordKind::HuggingFace, root: root.into() }
+}
+
+pub(crate) fn repository(name: &str) -> RepositoryId {
+    RepositoryId { mirror: mirror("hub/"), name: name.into() }
+}
+
+/// `MODEL@VERSION`, or the name of held paths.
+pub(crate) fn id(name: &str) -> ItemId {
+    match name.split_once('@') {
+        Some((model, version)) => repository(model).version(version),
+        None => ItemId::Paths(name.into()),
+    }
+}
+
+/// An item with one file of ten bytes for each blob. Their keys are `NAME/BLOB` and `#BLOB`.
+pub(crate) fn item(name: &str, blobs: &[&str]) -> Addition {
+    let file = |blob: &&str| File {
+        key: format!("{name}/{blob}").into(),
+        blob: Some(format!("#{blob}").into()),
+        bytes: 10,
+        url: format!("/{name}/{blob}").into(),
+        role: FileRole::Distinct,
+        purge_tags: [Text::from(format!("tag-{blob}"))].into(),
+    };
+    let files = blobs.iter().map(file).collect();
+    Addition {
+        item: id(name),
+        files,
+        records: Vec::new(),
+        tags: Vec::new(),
+        hold: None,
+        reader: None,
+    }
+}
+
+pub(crate) fn keys_of(addition: &Addition) -> BTreeMap<Text, u64> {
+    addition.files.iter().flat_map(File::keys).map(|(key, bytes)| (key.clone(), bytes)).collect()
+}
+
+pub(crate) fn lock(name: &str) -> Owner {
+    Owner::Lock(name.into())
+}
+
+pub(crate) fn texts<'a>(texts: impl IntoIterator<Item = &'a Text>) -> Vec<&'a str> {
+    texts.into_iter().map(|text| &**text).collect()
+}
+
+/// The options of the command that makes an addition.
+pub(crate) trait Options: Sized {
+    fn held(self, owner: Owner, days: Option<u64>) -> Self;
+    fn recorded(self, reason: RecordReason, is_own: bool) -> Self;
+    fn on_main(self) -> Self;
+    fn fetched_by(self, login: &str) -> Self;
+
+    fn kept(self) -> Self {
+        self.held(Owner::Bundle("bundle".into()), None)
+    }
+
+    fn imported(self) -> Self {
+        self.recorded(RecordReason::Imported, false)
+    }
+
+    fn own(self) -> Self {
+        self.recorded(RecordReason::Imported, true)
+    }
+}
+
+impl Options for Addition {
+    fn held(self, owner: Owner, days: Option<u64>) -> Self {
+        Self { hold: Some(NewHold { owner, length_ms: days.map(|days| days * DAY_MS) }), ..self }
+    }
+
+    fn recorded(self, reason: RecordReason, is_own: bool) -> Self {
+        let artifact = ArtifactRecord {
+            is_own,
+            ..ArtifactRecord::new(RecordKind::HuggingFace, String::new(), String::new())
+        };
+        Self { records: vec![Record::new(&artifact, reason)], ..self }
+    }
+
+    fn on_main(self) -> Self {
+        let model = &self.item.repository().expect("a version").name;
+        let keys = [Text::from(format!("{model}/main"))].into();
+        Self { tags: vec![NewTag { name: "main".into(), signature: None, keys }], ..self }
+    }
+
+    fn fetched_by(self, login: &str) -> Self {
+        Self { reader: Some(login.into()), ..self }
+    }
+}
+
+fn through_json<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
+    serde_json::from_slice(&serde_json::to_vec(value).expect("JSON")).expect("the same value")
+}

@@ -1,0 +1,12 @@
+//! The rules of the ledger, as tables and as properties of random changes.
+#![expect(clippy::expect_used, reason = "a test fails by a panic")]
+
+mod commits;
+mod holds;
+mod kit;
+mod merging;
+mod mirrors;
+mod purges;
+mod random;
+mod readers;
+mod removals;
