@@ -133,6 +133,15 @@ impl Object {
         self.fill_from_disk(buffer, range)
     }
 
+    /// As [`Self::fill_inline_blocking`], for a few bytes that no further read follows. Verifies only their chunks, and not their window.
+    pub(crate) fn fill_sparsely_blocking(
+        &self,
+        buffer: &mut [u8],
+        range: &Range<u64>,
+    ) -> Result<(), CacheError> {
+        self.0.copy(buffer, range, Wait::ForDisk).map(drop)
+    }
+
     /// Reads whole windows, because the next read is likely to follow this one.
     fn fill_from_disk(&self, buffer: &mut [u8], range: &Range<u64>) -> Result<(), CacheError> {
         // Without the page map no window ever counts as warm, and the copy is compared with the checksums anyway.

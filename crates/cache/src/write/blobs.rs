@@ -79,7 +79,7 @@ impl WriteSide {
         if range.end > blob.len() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        blob.fill_blocking(buffer, &range).map_err(io::Error::other)
+        blob.fill_sparsely_blocking(buffer, &range).map_err(io::Error::other)
     }
 
     /// Removes a blob; `false`: there was none. A crash may bring it back. Blocks.
@@ -141,6 +141,30 @@ mod tests {
         assert_eq!(tokio::task::block_in_place(|| (remove(), remove())), (true, false));
         assert_eq!(read(ONE, 0, 1).expect_err("gone").kind(), io::ErrorKind::NotFound);
     }
+
+    /// Each search for a prefix reads two blocks of each run, so its cost must not depend on the size of their blobs.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_read_of_a_blob_verifies_its_chunks_and_no_others() {
+        use std::io::{Seek as _, Write as _};
+
+        let dir = tempfile::tempdir().expect("a folder");
+        let path = dir.path().join("c");
+        let cache = RawDiskCache::new(&path, 16 << 20, 4096, Duration::ZERO).await.expect("opens");
+        let engine = cache.engine();
+        tokio::task::block_in_place(|| {
+            engine.writes.write_blob(ONE, &vec![1; 4 * CHUNK_BYTES]).expect("written");
+            let location =
+                engine.catalog.index.find(engine.catalog.hash(&key(ONE))).expect("written");
+            let in_last_chunk = location.unit() * UNIT_BYTES + (BLOCK + 4 * CHUNK_BYTES - 1) as u64;
+            let mut file = std::fs::File::options().write(true).open(&path).expect("a file");
+            file.seek(io::SeekFrom::Start(in_last_chunk)).expect("a place");
+            file.write_all(&[2]).and_then(|()| file.sync_data()).expect("damaged");
+            let read = |offset| engine.writes.read_blob(ONE, offset, &mut [0; BLOCK]);
+            read(0).expect("a sound chunk");
+            read(3 * CHUNK_BYTES).expect_err("a damaged chunk");
+        });
+    }
+
     /// The segment that the index names is gone.
     #[tokio::test(flavor = "multi_thread")]
     async fn a_blob_without_its_segment_is_not_found() {
