@@ -181,7 +181,7 @@ impl Life {
                     );
                 } else if served.contains(&false) {
                     assert!(!is_all_back, "{name} is lost: {served:?}");
-                    wait_until(&format!("health names {name}"), || {
+                    wait_until(&format!("health names {name}, which has {served:?}"), || {
                         site.named_by_health().contains(&name)
                     });
                 }
