@@ -47,7 +47,8 @@ fn kept_artifacts_outlast_members_that_come_and_go() {
 }
 
 fn live(steps: &[Step]) {
-    let (services, random) = (Services::start(), Random::new(0));
+    let services = Services::start();
+    let random = Random::new(0);
     let site = ClusterSite::start(&services.routes(), "64MiB", &["--offline"]);
     let kept = NAMES.map(|_| Vec::new());
     let mut life = ClusterLife { site, services, random, away: None, kept, removed: Vec::new() };
