@@ -6,12 +6,19 @@
 pub mod bundle;
 pub mod cluster;
 pub mod commands;
+mod error;
 pub mod inventory;
 pub mod keep;
+mod ledger;
 pub mod lock;
+mod placement;
 mod service;
+mod storage;
 mod units;
 pub mod warm;
 
+pub use error::KeepError;
+pub use ledger::{DAMAGED_LEDGER, MemberFolder, Requester, SiteLedger, spared_on_disk};
 pub use service::{Artifacts, LocalMember};
+pub use storage::KeepStorage;
 pub use units::human_bytes;

@@ -1,11 +1,13 @@
 //! [`Catalog`]: the state of a ledger with its indexes. Items, tags and leases change only through its methods, which keep both in step.
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use crate::effects::Effects;
 use crate::error::LedgerError;
 use crate::index::{Index, KeyUses, User};
-use crate::names::{ItemId, LeaseId, Owner, RepositoryId, TagId, Text};
-use crate::state::{HoldEnd, Item, Lease, Snapshot, TagEntry, TagHistory};
+use crate::names::{ItemId, LeaseId, RepositoryId, TagId, Text};
+use crate::state::{
+    ChangeId, Discard, File, HoldEnd, Item, Lease, LeasePhase, Snapshot, TagEntry, TagHistory,
+};
 
 /// Most pairs of a key and an item or lease that uses it.
 const MAX_KEY_USES: usize = 4_000_000;
@@ -22,9 +24,7 @@ pub(crate) struct Catalog {
 pub(crate) struct Indexes {
     pub(crate) keys: KeyUses,
     pub(crate) items_by_purge_tag: Index<Text, ItemId>,
-    pub(crate) items_by_owner: Index<Owner, ItemId>,
     pub(crate) items_by_hold_end: Index<u64, ItemId>,
-    pub(crate) items_by_reader: Index<(RepositoryId, Text), ItemId>,
     pub(crate) own_versions: Index<RepositoryId, ItemId>,
     pub(crate) tags_by_key: Index<Text, TagId>,
     pub(crate) tags_by_version: Index<ItemId, TagId>,
@@ -34,26 +34,13 @@ pub(crate) struct Indexes {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     All,
-    /// Only its holds and readers, so that the number of its files costs nothing while it stays held.
-    Access,
+    /// Only its holds, so that the number of its files costs nothing while it stays held.
+    Holds,
 }
 
 impl Catalog {
     pub(crate) fn new(state: Snapshot) -> Self {
-        let mut indexes = Indexes::default();
-        for (id, item) in &state.content.items {
-            indexes.set_files(id, item, item.is_held(), true);
-            indexes.set_access(id, item, true);
-        }
-        for (id, history) in &state.content.tags {
-            indexes.set_tag(id, history, true);
-        }
-        for (id, lease) in &state.leases {
-            for (key, bytes) in &lease.keys {
-                indexes.keys.set(key, Some(*bytes), User::Lease(*id), true);
-            }
-        }
-        indexes.keys.take_changed_claims();
+        let indexes = Indexes::of(&state);
         Self { state, indexes, effects: Effects::default() }
     }
 
@@ -116,18 +103,18 @@ impl Catalog {
         if scope == Scope::All {
             self.indexes.set_files(id, &item, was_held, false);
         }
-        self.indexes.set_access(id, &item, false);
+        self.indexes.set_holds(id, &item, false);
         edit(&mut item);
         let lasts = item.lasts();
         let has_new_claims = item.is_held() != was_held || !lasts;
-        if scope == Scope::Access && has_new_claims {
+        if scope == Scope::Holds && has_new_claims {
             self.indexes.set_files(id, &item, was_held, false);
         }
         if lasts {
             if scope == Scope::All || has_new_claims {
                 self.indexes.set_files(id, &item, item.is_held(), true);
             }
-            self.indexes.set_access(id, &item, true);
+            self.indexes.set_holds(id, &item, true);
             self.state.content.items.insert(id.clone(), item);
         } else if !is_new {
             self.effects.ended.insert(id.clone());
@@ -167,51 +154,100 @@ impl Catalog {
         }
     }
 
+    /// Gives a file the generation that its key has, or else a new one.
+    pub(crate) fn set_generation(&self, file: &mut File, change: ChangeId) {
+        file.generation = self
+            .indexes
+            .keys
+            .generation(&file.key)
+            .or(file.generation)
+            .or(Some(change.generation()));
+    }
+
     /// Begins or renews a lease.
     pub(crate) fn extend_lease(
         &mut self,
         id: LeaseId,
-        keys: BTreeMap<Text, u64>,
-        renewal: u64,
-    ) -> &mut Lease {
-        let lease = self.state.leases.entry(id).or_default();
-        lease.renewal = renewal;
-        for (key, bytes) in keys {
-            if let Some(earlier_bytes) = lease.keys.insert(key.clone(), bytes) {
-                self.indexes.keys.set(&key, Some(earlier_bytes), User::Lease(id), false);
+        phase: LeasePhase,
+        files: Vec<File>,
+        change: ChangeId,
+        member: Option<u64>,
+    ) {
+        let mut lease = self.state.leases.remove(&id).unwrap_or_default();
+        let user = User::Lease(id);
+        let was_protected = is_protected(&lease);
+        lease.renewal = change.number;
+        lease.phase = phase;
+        lease.member = member;
+        if is_protected(&lease) != was_protected {
+            for file in lease.files() {
+                self.indexes.keys.set(file, &user, was_protected, false);
+                self.indexes.keys.set(file, &user, !was_protected, true);
             }
-            self.indexes.keys.set(&key, Some(bytes), User::Lease(id), true);
         }
-        lease
+        let mut replaced = Vec::new();
+        for mut file in files {
+            self.set_generation(&mut file, change);
+            if let Some(earlier) = lease.files.remove(&file.key) {
+                file.complete_from(&earlier);
+                self.indexes.keys.set(&earlier, &user, is_protected(&lease), false);
+                replaced.extend(earlier.blob);
+            }
+            self.indexes.keys.set(&file, &user, is_protected(&lease), true);
+            lease.files.insert(file.key.clone(), file);
+        }
+        self.restore_shared_blobs(id, &lease, &replaced.into_iter().collect());
+        self.state.leases.insert(id, lease);
+    }
+
+    /// Takes files out of a lease, which then refuses them.
+    pub(crate) fn purge_lease(&mut self, id: LeaseId, is_purged: impl Fn(&File) -> bool) {
+        let Some(mut lease) = self.state.leases.remove(&id) else { return };
+        let purged: Vec<_> = lease.files.extract_if(.., |_, file| is_purged(file)).collect();
+        let mut blobs = BTreeSet::new();
+        for (key, file) in purged {
+            self.indexes.keys.set(&file, &User::Lease(id), is_protected(&lease), false);
+            lease.purged_keys.insert(key);
+            blobs.extend(file.blob);
+        }
+        self.restore_shared_blobs(id, &lease, &blobs);
+        self.state.leases.insert(id, lease);
+    }
+
+    /// Files with one blob have one entry in the index, which goes with the first of them.
+    fn restore_shared_blobs(&mut self, id: LeaseId, lease: &Lease, blobs: &BTreeSet<Text>) {
+        if blobs.is_empty() {
+            return;
+        }
+        for file in
+            lease.files().filter(|file| file.blob.as_ref().is_some_and(|blob| blobs.contains(blob)))
+        {
+            self.indexes.keys.set(file, &User::Lease(id), is_protected(lease), true);
+        }
     }
 
     pub(crate) fn end_lease(&mut self, id: LeaseId) {
         let Some(lease) = self.state.leases.remove(&id) else { return };
-        for (key, bytes) in lease.keys {
-            self.indexes.keys.set(&key, Some(bytes), User::Lease(id), false);
+        for file in lease.files() {
+            self.indexes.keys.set(file, &User::Lease(id), is_protected(&lease), false);
         }
-        self.effects.freed.extend(lease.removed_keys);
+        self.effects.discards.extend(lease.withheld);
     }
 
-    /// Whether a removed key may go now. If only leases use it, it goes when the last one ends.
-    fn may_free(&mut self, key: &Text) -> bool {
-        let leases: Option<Vec<_>> =
-            self.indexes.keys.index.get(key).map(|key_use| key_use.user.lease()).collect();
+    /// Whether responses may go now. If only leases use them, they go when the last one ends.
+    fn may_discard(&mut self, discard: &Discard) -> bool {
+        let (Discard::Key(key) | Discard::Stem(key)) = discard else { return true };
+        let leases: Option<Vec<_>> = self.indexes.keys.users(key).map(User::lease).collect();
         let Some(leases) = leases else { return false };
         for id in &leases {
             if let Some(lease) = self.state.leases.get_mut(id) {
-                lease.removed_keys.insert(key.clone());
+                lease.withheld.insert(discard.clone());
             }
         }
         leases.is_empty()
     }
 
-    /// Whether a repository has a version, or a running command may give it one.
-    pub(crate) fn may_have_versions(&self, repository: &RepositoryId) -> bool {
-        !self.state.leases.is_empty() || self.state.content.versions(repository).next().is_some()
-    }
-
-    /// Ends a change. Of the keys that it has offered as freed, only those stay that have no user now.
+    /// Ends a change. It withholds the discards whose responses are in use now.
     pub(crate) fn finish_change(&mut self, number: u64) -> Effects {
         let mut effects = std::mem::take(&mut self.effects);
         effects.number = number;
@@ -220,12 +256,7 @@ impl Catalog {
         for tag in tags.cloned().collect::<BTreeSet<_>>() {
             self.prune_tag(&tag);
         }
-        for repository in effects.ended.iter().filter_map(ItemId::repository) {
-            if !self.may_have_versions(repository) {
-                self.state.content.revocations.remove(repository);
-            }
-        }
-        effects.freed.retain(|key| self.may_free(key));
+        effects.discards.retain(|discard| self.may_discard(discard));
         for (key, claim) in self.indexes.keys.take_changed_claims() {
             if let Some(bytes) = claim {
                 effects.protected.insert(key, bytes);
@@ -238,29 +269,51 @@ impl Catalog {
 }
 
 impl Indexes {
+    fn of(state: &Snapshot) -> Self {
+        let mut indexes = Self::default();
+        let mut key_uses = Vec::new();
+        for (id, item) in &state.content.items {
+            let user = User::Item(id.clone());
+            for file in item.all_files() {
+                key_uses.extend(KeyUses::of_file(file, &user, item.is_held()));
+                indexes.set_purge_tags(id, file, true);
+            }
+            indexes.set_holds(id, item, true);
+        }
+        for (id, lease) in &state.leases {
+            let user = User::Lease(*id);
+            for file in lease.files() {
+                key_uses.extend(KeyUses::of_file(file, &user, is_protected(lease)));
+            }
+        }
+        indexes.keys.index = key_uses.into_iter().collect();
+        for (id, history) in &state.content.tags {
+            indexes.set_tag(id, history, true);
+        }
+        indexes
+    }
+
     fn set_files(&mut self, id: &ItemId, item: &Item, is_held: bool, is_present: bool) {
+        let user = User::Item(id.clone());
         for file in item.all_files() {
-            for (key, bytes) in file.keys() {
-                self.keys.set(key, is_held.then_some(bytes), User::Item(id.clone()), is_present);
-            }
-            for tag in &file.purge_tags {
-                self.items_by_purge_tag.set(tag.clone(), id.clone(), is_present);
-            }
+            self.keys.set(file, &user, is_held, is_present);
+            self.set_purge_tags(id, file, is_present);
         }
     }
 
-    fn set_access(&mut self, id: &ItemId, item: &Item, is_present: bool) {
+    fn set_purge_tags(&mut self, id: &ItemId, file: &File, is_present: bool) {
+        for tag in &file.purge_tags {
+            self.items_by_purge_tag.set(tag.clone(), id.clone(), is_present);
+        }
+    }
+
+    fn set_holds(&mut self, id: &ItemId, item: &Item, is_present: bool) {
         for hold in item.holds() {
-            self.items_by_owner.set(hold.owner.clone(), id.clone(), is_present);
             if let HoldEnd::At { time_ms, .. } = hold.end {
                 self.items_by_hold_end.set(time_ms, id.clone(), is_present);
             }
         }
-        let Some(repository) = id.repository() else { return };
-        for reader in item.readers() {
-            self.items_by_reader.set((repository.clone(), reader.clone()), id.clone(), is_present);
-        }
-        if item.is_own() {
+        if let Some(repository) = id.repository().filter(|_| item.is_own()) {
             self.own_versions.set(repository.clone(), id.clone(), is_present);
         }
     }
@@ -273,4 +326,8 @@ impl Indexes {
             }
         }
     }
+}
+
+fn is_protected(lease: &Lease) -> bool {
+    lease.phase != LeasePhase::Unprotected
 }

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use crate::names::{ItemId, LeaseId, LedgerId, MirrorId, Owner, RepositoryId, Text};
-use crate::state::{Address, Content, File, Hold, Position, Record};
+use crate::state::{
+    Address, Content, Discard, File, Hold, LeasePhase, Position, Purge, Record, Revocation,
+};
 
 /// One change of a ledger.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -19,38 +21,31 @@ pub struct Change {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Stamp {
-    /// The leader's time, in milliseconds since the Unix epoch. New holds count from it.
+    /// The site's time, in milliseconds since the Unix epoch. New holds count from it.
     pub time_ms: u64,
     /// The name of the operator's token.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<Text>,
     /// The address of the operator's client. `None`: the node acts by itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub client: Option<Text>,
+    /// The member of a cluster that has proposed it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub member: Option<u64>,
 }
 
 /// What a change does.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Action {
-    /// Protects keys for a running command, each with its bytes. The number of the change is the ID of the lease.
-    BeginLease(BTreeMap<Text, u64>),
-    /// Renews a lease, and adds keys to it or corrects their bytes.
-    RenewLease(LeaseId, BTreeMap<Text, u64>),
-    /// Gives up a lease, and what was staged under it.
+    /// Leases files for a running command. The number of the change is the ID of the lease.
+    BeginLease(LeasePhase, Vec<File>),
+    /// Renews a lease, and adds files to it or corrects them.
+    RenewLease(LeaseId, LeasePhase, Vec<File>),
+    /// Gives up a lease.
     EndLease(LeaseId),
     /// Carries out a command, and ends its lease. With a lease, each file that it adds must have been leased and not purged since.
-    /// Without one, it may add files that are not stored yet.
     Commit(Option<LeaseId>, Command),
-    /// Renews a lease, and stores a part of a command's JSON under it. Repeating a part does no harm.
-    Stage {
-        /// The lease of the command.
-        lease: LeaseId,
-        /// The bytes before this part.
-        offset: usize,
-        /// The part.
-        json: String,
-    },
-    /// As [`Self::Commit`], for the command that is staged under a lease.
-    CommitStaged(LeaseId),
     /// Continues under a new ID. A copy does this before its first change of its own: a single node after each start, because its file may
     /// be a copy or a backup, and the founder of a cluster.
     Branch(LedgerId),
@@ -64,15 +59,27 @@ pub enum Command {
     Add {
         /// What it adds to each item.
         additions: Vec<Addition>,
-        /// The position of the ledger before the command asked the service, or read a record.
+        /// The position of the ledger before the command read a record.
         as_of: Position,
+        /// Where the routes of their mirrors are.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        addresses: Vec<(MirrorId, Address)>,
     },
     /// `--keep 0`. The files stay until they are evicted.
     Release(Vec<HoldSelector>),
     /// `rm`.
     Remove(Removal),
     /// Takes files out of all items and leases. The caches purge what it names, even if it is held.
-    Purge(Vec<Purge>),
+    Purge {
+        /// What it names.
+        purges: Vec<Purge>,
+        /// The keys that have one of its tags, because the ledger may not know that yet.
+        tagged_keys: Vec<Text>,
+    },
+    /// Notes the tags by which the responses under some keys can be purged now.
+    Retag(BTreeMap<Text, BTreeSet<Text>>),
+    /// Ends the access of a login.
+    Revoke(Vec<Revocation>),
     /// Ends what an [`ExpiryWatch`](crate::ExpiryWatch) has found, unless it was renewed since.
     Expire(Vec<Expiry>),
     /// Drops versions whose files were evicted. It spares those that are held or were added again, and those that an own name needs.
@@ -80,22 +87,6 @@ pub enum Command {
         /// The versions.
         items: Vec<ItemId>,
         /// The position of the ledger before the caches were searched.
-        as_of: Position,
-    },
-    /// The service has refused a login, which may then read no version of the repository.
-    Revoke {
-        /// The repository.
-        repository: RepositoryId,
-        /// The login, as the keys of its responses name it.
-        login: Text,
-    },
-    /// The service has admitted a login to a version. That has no effect if the login was revoked meanwhile.
-    Admit {
-        /// The version.
-        item: ItemId,
-        /// The login, as in [`Self::Revoke`].
-        login: Text,
-        /// The position of the ledger before the service was asked.
         as_of: Position,
     },
     /// Records where the routes of a mirror are now.
@@ -109,7 +100,7 @@ pub enum Command {
 pub struct Addition {
     /// The item, which may be new.
     pub item: ItemId,
-    /// At least one file.
+    /// Without any, the addition counts only if the item exists or takes over another one.
     pub files: Vec<File>,
     /// The records of a version. Each replaces the one that its index had at `as_of`, so it must [include](straightway_mirrors::record::ArtifactRecord::extend) that.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -120,9 +111,9 @@ pub struct Addition {
     /// It replaces the hold of the same owner. `None`: the holds stay as they are.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<NewHold>,
-    /// The login that has fetched a version. It counts as [admitted](Command::Admit) at `as_of`.
+    /// An item that hands its files and holds over, and ends. It was made before the mirror of its version was known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reader: Option<Text>,
+    pub takes_over: Option<ItemId>,
 }
 
 /// A hold that begins with its change.
@@ -130,6 +121,11 @@ pub struct Addition {
 pub struct NewHold {
     /// On whose behalf it is set.
     pub owner: Owner,
+    /// As in [`Hold`].
+    pub name: Text,
+    /// As in [`Hold`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub typed_names: BTreeSet<Text>,
     /// `None`: it has no end.
     pub length_ms: Option<u64>,
 }
@@ -152,8 +148,6 @@ pub struct NewTag {
 pub enum HoldSelector {
     /// All holds of an item.
     Item(ItemId),
-    /// The holds of an owner, on any item.
-    Owner(Owner),
     /// The hold of an owner on one item.
     One(ItemId, Owner),
 }
@@ -167,26 +161,16 @@ pub struct Removal {
     /// Items that go with their holds. So do the tags that lead to a model or an image, which would otherwise go back to an earlier
     /// version, unless that is only a sample of a version.
     pub items: Vec<ItemId>,
-    /// Tags that go although their version stays.
+    /// Tags that go although their version stays, unless a command has moved them since `as_of`.
     pub tags: Vec<(RepositoryId, Text)>,
+    /// The position of the ledger before the command looked where the tags lead.
+    pub as_of: Position,
     /// Holds that end although their item stays.
     pub holds: Vec<HoldSelector>,
-    /// Keys that go besides, such as those of stored artifacts without a record.
-    pub unrecorded_keys: BTreeSet<Text>,
-    /// The keys that other stored artifacts without a record use.
-    pub spared_keys: BTreeSet<Text>,
-}
-
-/// The files that a purge covers.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Purge {
-    /// Those with this stem or blob.
-    Key(Text),
-    /// Those whose stem or blob begins with it. An empty one covers all.
-    Prefix(Text),
-    /// Those with this among their [`File::purge_tags`].
-    Tag(Text),
+    /// Responses that go besides, such as those of stored artifacts without a record.
+    pub discards: Vec<Discard>,
+    /// The stems that other stored artifacts use, of which the ledger may not know.
+    pub spared_stems: BTreeSet<Text>,
 }
 
 /// Something whose time is over.
@@ -199,24 +183,29 @@ pub enum Expiry {
     Lease(LeaseId, u64),
 }
 
-impl Command {
-    /// The actions that commit it under a lease, in their order. None has more than `part_bytes` of its JSON, or one character.
-    pub fn into_actions(self, lease: LeaseId, part_bytes: usize) -> Vec<Action> {
-        // All maps of a command have texts or numbers as keys, so this cannot fail.
-        let json = serde_json::to_string(&self).unwrap_or_default();
-        if json.len() <= part_bytes {
-            return vec![Action::Commit(Some(lease), self)];
+impl Action {
+    /// Whether it removes responses that a client could get before, so that a cache which misses it must not serve them.
+    pub fn removes_responses(&self) -> bool {
+        matches!(
+            self,
+            Self::Commit(
+                _,
+                Command::Remove(_) | Command::Purge { .. } | Command::Revoke(_) | Command::Merge(_)
+            )
+        )
+    }
+}
+
+impl Addition {
+    /// One that adds nothing yet.
+    pub fn to(item: ItemId) -> Self {
+        Self {
+            item,
+            files: Vec::new(),
+            records: Vec::new(),
+            tags: Vec::new(),
+            hold: None,
+            takes_over: None,
         }
-        let mut actions = Vec::new();
-        let mut offset = 0;
-        while offset < json.len() {
-            let end = json
-                .floor_char_boundary(offset + part_bytes)
-                .max(json.ceil_char_boundary(offset + 1));
-            actions.push(Action::Stage { lease, offset, json: json[offset..end].to_owned() });
-            offset = end;
-        }
-        actions.push(Action::CommitStaged(lease));
-        actions
     }
 }

@@ -2,6 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::names::{ItemId, Text};
+use crate::state::Discard;
 
 /// What the caches must do for a change, before they follow the next one. Otherwise a later lease could lose a file to an earlier removal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -13,8 +14,8 @@ pub struct Effects {
     pub protected: BTreeMap<Text, u64>,
     /// The keys that may be evicted again.
     pub unprotected: BTreeSet<Text>,
-    /// The keys whose responses must go, because they were removed and nothing else uses them.
-    pub freed: BTreeSet<Text>,
+    /// The responses that must go.
+    pub discards: BTreeSet<Discard>,
     /// The items that have lost a hold, apart from those whose hold was replaced.
     pub released: BTreeSet<ItemId>,
     /// The items that the ledger no longer has.

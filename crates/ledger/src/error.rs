@@ -1,7 +1,7 @@
 //! [`LedgerError`]: why a change is refused.
 use thiserror::Error;
 
-use crate::names::{ItemId, RepositoryId, Text};
+use crate::names::{RepositoryId, Text};
 
 /// Why a change is refused. The ledger is then as it was.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -10,18 +10,12 @@ pub enum LedgerError {
     /// The lease has expired, or was committed or ended before.
     #[error("the command has lost its lease, so its files may be gone; repeat it")]
     LeaseEnded,
-    /// With the key of the file.
+    /// With the path of the file.
     #[error("{0} was purged while the command ran; repeat it if the file is still wanted")]
     Purged(Text),
-    /// With the key of the file.
+    /// With the path of the file.
     #[error("the command has not leased {0}; please report this as a bug")]
     NotLeased(Text),
-    /// An addition has no files.
-    #[error("{0} has no files; name at least one")]
-    NoFiles(ItemId),
-    /// A part of a staged command is missing, or the parts are no command.
-    #[error("the parts of a long command do not fit together; repeat it")]
-    BadParts,
     /// A copy cannot be merged.
     #[error(
         "{0} is an own model on one side, and has kept versions of its service on the other; remove it on one side, and join again"

@@ -12,8 +12,8 @@ pub const LEASE_TIME: Duration = Duration::from_mins(5);
 const GRACE_SHARE: u64 = 100;
 const MAX_GRACE: Duration = Duration::from_hours(24);
 
-/// Measures in running time how long each hold has been overdue, and each lease silent. It belongs to the leader, and begins anew with each
-/// leader and each start.
+/// Measures in running time how long each hold has been overdue, and each lease silent. It belongs to the one member that ends
+/// them, and begins anew with each start.
 #[derive(Debug, Default)]
 pub struct ExpiryWatch {
     /// The running time at which each was first seen.

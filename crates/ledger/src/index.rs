@@ -3,6 +3,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::names::{ItemId, LeaseId, Text};
+use crate::state::{File, Purge, stems_of};
 
 /// Pairs that are found by their first half. `None` is never stored, and marks where a search begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -11,6 +12,13 @@ pub(crate) struct Index<K, V>(BTreeSet<(K, Option<V>)>);
 impl<K, V> Default for Index<K, V> {
     fn default() -> Self {
         Self(BTreeSet::new())
+    }
+}
+
+/// Sorts once, which is several times as fast as inserting each pair.
+impl<K: Ord, V: Ord> FromIterator<(K, V)> for Index<K, V> {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
+        Self(pairs.into_iter().map(|(key, value)| (key, Some(value))).collect())
     }
 }
 
@@ -49,6 +57,20 @@ impl<V: Ord> Index<Text, V> {
     ) -> impl Iterator<Item = (&'a Text, &'a V)> {
         self.from(prefix).take_while(|(key, _)| key.starts_with(&**prefix))
     }
+
+    /// The values whose keys are stems that a purge of keys may cover.
+    pub(crate) fn near<'a>(&'a self, purge: &'a Purge) -> impl Iterator<Item = &'a V> {
+        let (key, prefix) = match purge {
+            Purge::Key(key) => (Some(key), None),
+            Purge::Prefix(prefix) => (Some(prefix), Some(prefix)),
+            Purge::Tag(_) => (None, None),
+        };
+        let above =
+            key.into_iter().flat_map(|key| stems_of(key)).flat_map(|stem| self.get(&stem.into()));
+        above.chain(
+            prefix.into_iter().flat_map(|prefix| self.with_prefix(prefix)).map(|(_, value)| value),
+        )
+    }
 }
 
 /// Something that needs a key.
@@ -73,6 +95,8 @@ pub(crate) struct KeyUse {
     /// The bytes to protect. `None`: the user is not held.
     claim: Reverse<Option<u64>>,
     pub(crate) user: User,
+    /// As in [`File`]. A blob has none, because its key names its bytes.
+    generation: Option<u32>,
 }
 
 /// The users of each key in the caches.
@@ -84,11 +108,35 @@ pub(crate) struct KeyUses {
 }
 
 impl KeyUses {
-    pub(crate) fn set(&mut self, key: &Text, claim: Option<u64>, user: User, is_present: bool) {
-        if !self.earlier_claims.contains_key(key) {
-            self.earlier_claims.insert(key.clone(), self.claim(key));
+    /// Each use of a key that a file stands for.
+    pub(crate) fn of_file<'a>(
+        file: &'a File,
+        user: &'a User,
+        is_protected: bool,
+    ) -> impl Iterator<Item = (Text, KeyUse)> + 'a {
+        file.keys().map(move |(key, bytes)| {
+            let claim = Reverse(is_protected.then_some(bytes));
+            let generation = file.generation.filter(|_| *key == file.key);
+            (key.clone(), KeyUse { claim, user: user.clone(), generation })
+        })
+    }
+
+    pub(crate) fn set(&mut self, file: &File, user: &User, is_protected: bool, is_present: bool) {
+        for (key, key_use) in Self::of_file(file, user, is_protected) {
+            if !self.earlier_claims.contains_key(&key) {
+                self.earlier_claims.insert(key.clone(), self.claim(&key));
+            }
+            self.index.set(key, key_use, is_present);
         }
-        self.index.set(key.clone(), KeyUse { claim: Reverse(claim), user }, is_present);
+    }
+
+    pub(crate) fn generation(&self, key: &Text) -> Option<u32> {
+        self.index.get(key).find_map(|key_use| key_use.generation)
+    }
+
+    /// The users of all stems that cover the key of a response.
+    pub(crate) fn users<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a User> {
+        stems_of(key).flat_map(|stem| self.index.get(&stem.into())).map(|key_use| &key_use.user)
     }
 
     /// `None`: the key may be evicted.

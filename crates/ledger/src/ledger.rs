@@ -1,7 +1,6 @@
 //! [`Ledger`]: applies changes, and answers questions.
 use std::collections::BTreeMap;
-
-use straightway_mirrors::record::RecordKind;
+use std::ops::Bound;
 
 use crate::catalog::Catalog;
 use crate::change::{Action, Change, Command, Expiry};
@@ -9,13 +8,13 @@ use crate::commands;
 use crate::effects::Effects;
 use crate::error::LedgerError;
 use crate::names::{ItemId, LeaseId, LedgerId, MirrorId, RepositoryId, Text};
-use crate::state::{Address, ChangeId, Content, HoldEnd, Item, Position, Snapshot, TagEntry};
+use crate::state::{
+    Address, ChangeId, Content, File, HoldEnd, Item, Lease, Position, Purge, Revocation, RouteEnds,
+    RouteKeys, Snapshot, TagEntry, route_keys,
+};
 
 /// Most commands that run at a time.
 const MAX_LEASES: usize = 1024;
-/// Most bytes of all staged commands.
-const MAX_STAGED_BYTES: usize = 1 << 30;
-
 /// What a site holds. Copies that apply the same changes in the same order are equal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ledger {
@@ -36,31 +35,59 @@ impl Ledger {
         Self { catalog: Catalog::new(snapshot), number }
     }
 
+    /// Whether [`Self::apply`] would take an action now.
+    ///
+    /// # Errors
+    /// The refusal.
+    pub fn check(&self, action: &Action) -> Result<(), LedgerError> {
+        let key_count = |files: &[File]| files.iter().flat_map(File::keys).count();
+        match action {
+            Action::BeginLease(..) if self.catalog.state.leases.len() >= MAX_LEASES => {
+                let advice = "wait until other commands have ended";
+                Err(LedgerError::Limit { what: "leases", limit: MAX_LEASES, advice })
+            }
+            Action::BeginLease(_, files) => self.catalog.check_room(key_count(files)),
+            Action::RenewLease(lease, _, files) => {
+                self.catalog.lease(*lease)?;
+                self.catalog.check_room(key_count(files))
+            }
+            Action::Commit(lease, command) => commands::check(&self.catalog, command, *lease),
+            Action::Branch(id) if *id == self.id() || self.position().knows(*id) => {
+                Err(LedgerError::KnownId)
+            }
+            Action::Branch(_) | Action::EndLease(_) => Ok(()),
+        }
+    }
+
     /// Applies the next change. It takes time for the items that the change names, and not for the others, unless it is a merge.
     ///
     /// # Errors
     /// The change is refused, and has no effect and no number.
     pub fn apply(&mut self, Change { stamp, action }: Change) -> Result<Effects, LedgerError> {
+        self.check(&action)?;
         let mut change = ChangeId { number: self.number + 1, ledger: self.id() };
         match action {
-            Action::BeginLease(keys) => self.begin_lease(keys, change.number)?,
-            Action::RenewLease(lease, keys) => self.renew_lease(lease, keys, change.number)?,
+            Action::BeginLease(phase, files) => self.catalog.extend_lease(
+                LeaseId(change.number),
+                phase,
+                files,
+                change,
+                stamp.member,
+            ),
+            Action::RenewLease(lease, phase, files) => {
+                self.catalog.extend_lease(lease, phase, files, change, stamp.member)
+            }
             Action::EndLease(lease) => self.catalog.end_lease(lease),
-            Action::Stage { lease, offset, json } => {
-                self.stage(lease, offset, &json, change.number)?;
-            }
             Action::Commit(lease, command) => {
-                self.commit(command, lease, &mut change, stamp.time_ms)?;
-            }
-            Action::CommitStaged(lease) => {
-                let command = serde_json::from_str(&self.catalog.lease(lease)?.staged);
-                let command = command.map_err(|_| LedgerError::BadParts)?;
-                self.commit(command, Some(lease), &mut change, stamp.time_ms)?;
+                if let Command::Merge(theirs) = &command {
+                    change.number = change.number.max(theirs.position.highest_number() + 1);
+                }
+                commands::run(&mut self.catalog, command, change, stamp.time_ms);
+                if let Some(lease) = lease {
+                    self.catalog.end_lease(lease);
+                }
             }
             Action::Branch(id) => {
-                if id == self.id() || self.content().position.knows(id) {
-                    return Err(LedgerError::KnownId);
-                }
                 self.branch(id);
                 change.ledger = id;
             }
@@ -68,75 +95,6 @@ impl Ledger {
         self.number = change.number;
         self.catalog.state.content.position.advance(change);
         Ok(self.catalog.finish_change(change.number))
-    }
-
-    fn begin_lease(&mut self, keys: BTreeMap<Text, u64>, number: u64) -> Result<(), LedgerError> {
-        if self.catalog.state.leases.len() >= MAX_LEASES {
-            let advice = "wait until other commands have ended";
-            return Err(LedgerError::Limit { what: "leases", limit: MAX_LEASES, advice });
-        }
-        self.catalog.check_room(keys.len())?;
-        self.catalog.extend_lease(LeaseId(number), keys, number);
-        Ok(())
-    }
-
-    fn renew_lease(
-        &mut self,
-        id: LeaseId,
-        keys: BTreeMap<Text, u64>,
-        number: u64,
-    ) -> Result<(), LedgerError> {
-        let lease = self.catalog.lease(id)?;
-        self.catalog
-            .check_room(keys.keys().filter(|key| !lease.keys.contains_key(*key)).count())?;
-        self.catalog.extend_lease(id, keys, number);
-        Ok(())
-    }
-
-    fn stage(
-        &mut self,
-        id: LeaseId,
-        offset: usize,
-        json: &str,
-        number: u64,
-    ) -> Result<(), LedgerError> {
-        let staged = &self.catalog.lease(id)?.staged;
-        let is_repeated = staged.get(offset..).is_some_and(|rest| rest.starts_with(json));
-        if !is_repeated && offset != staged.len() {
-            return Err(LedgerError::BadParts);
-        }
-        let new_part = if is_repeated { "" } else { json };
-        let all_staged: usize =
-            self.catalog.state.leases.values().map(|lease| lease.staged.len()).sum();
-        if all_staged + new_part.len() > MAX_STAGED_BYTES {
-            let advice = "name fewer artifacts at a time";
-            return Err(LedgerError::Limit {
-                what: "bytes of unfinished commands",
-                limit: MAX_STAGED_BYTES,
-                advice,
-            });
-        }
-        self.catalog.extend_lease(id, BTreeMap::new(), number).staged.push_str(new_part);
-        Ok(())
-    }
-
-    /// A merge raises the number of its change above those that it brings.
-    fn commit(
-        &mut self,
-        command: Command,
-        lease: Option<LeaseId>,
-        change: &mut ChangeId,
-        time_ms: u64,
-    ) -> Result<(), LedgerError> {
-        commands::check(&self.catalog, &command, lease)?;
-        if let Command::Merge(theirs) = &command {
-            change.number = change.number.max(theirs.position.highest_number() + 1);
-        }
-        commands::run(&mut self.catalog, command, *change, time_ms);
-        if let Some(lease) = lease {
-            self.catalog.end_lease(lease);
-        }
-        Ok(())
     }
 
     /// The commands of the earlier ID run elsewhere or have ended, so their leases go.
@@ -185,6 +143,55 @@ impl Ledger {
         self.content().items.iter()
     }
 
+    /// The items after one, or all of them, in order. A long walk can release the ledger in between.
+    pub fn items_after(
+        &self,
+        after: Option<&ItemId>,
+    ) -> impl Iterator<Item = (&ItemId, &Item)> + use<'_> {
+        self.content()
+            .items
+            .range((after.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded))
+    }
+
+    /// The items that are no versions, in order.
+    pub fn paths(&self) -> impl Iterator<Item = (&ItemId, &Item)> {
+        self.content().items.range(ItemId::Paths(Text::default())..)
+    }
+
+    /// The mirrors that have versions, in order.
+    pub fn mirrors(&self) -> impl Iterator<Item = &MirrorId> {
+        let first_from = |start: Bound<ItemId>| {
+            let (id, _) = self.content().items.range((start, Bound::Unbounded)).next()?;
+            Some(&id.repository()?.mirror)
+        };
+        std::iter::successors(first_from(Bound::Unbounded), move |mirror| {
+            let next =
+                MirrorId { kind: mirror.kind.clone(), root: format!("{}\0", mirror.root).into() };
+            first_from(Bound::Included(
+                RepositoryId { mirror: next, name: Text::default() }.version(""),
+            ))
+        })
+    }
+
+    /// The versions of the repositories at a mirror whose names begin as that of `first` does, in order.
+    pub fn versions_from(&self, first: RepositoryId) -> impl Iterator<Item = (&ItemId, &Item)> {
+        self.content().items.range(first.version("")..).take_while(move |(id, _)| {
+            id.repository().is_some_and(|repository| {
+                repository.mirror == first.mirror && repository.name.starts_with(&*first.name)
+            })
+        })
+    }
+
+    /// The leases, by their IDs.
+    pub fn leases(&self) -> &BTreeMap<LeaseId, Lease> {
+        &self.catalog.state.leases
+    }
+
+    /// The number of its items, and of the pairs of a key and its user. Its stored size grows with that.
+    pub fn size(&self) -> usize {
+        self.content().items.len() + self.catalog.indexes().keys.index.len()
+    }
+
     /// The versions of a repository. Those of the service are among them, even if an own name hides them.
     pub fn versions<'a>(
         &'a self,
@@ -214,9 +221,29 @@ impl Ledger {
         self.catalog.is_own_name(repository)
     }
 
-    /// Whether the service has admitted a login to a version, and has not refused it since.
-    pub fn may_read(&self, version: &ItemId, login: &str) -> bool {
-        self.item(version).is_some_and(|item| item.has_reader(login))
+    /// Whether any name is an own one.
+    pub fn has_own_names(&self) -> bool {
+        self.catalog.indexes().own_versions.len() > 0
+    }
+
+    /// Whether an item or a lease has a file that covers the key of a response.
+    pub fn uses(&self, key: &str) -> bool {
+        self.catalog.indexes().keys.users(key).next().is_some()
+    }
+
+    /// Whether a purge may change it.
+    pub fn is_touched_by(&self, purge: &Purge) -> bool {
+        commands::is_touched(&self.catalog, purge)
+    }
+
+    /// The revocations that another copy has missed.
+    pub fn revocations_unknown_to(&self, copy: &Position) -> impl Iterator<Item = &Revocation> {
+        self.content().revocations.unknown_to(copy)
+    }
+
+    /// The bytes that holds and leases protect under a key. `None`: it may be evicted.
+    pub fn claim(&self, key: &Text) -> Option<u64> {
+        self.catalog.indexes().keys.claim(key)
     }
 
     /// Each key that a hold or a lease protects from eviction, with its bytes.
@@ -224,18 +251,33 @@ impl Ledger {
         self.catalog.indexes().keys.claims()
     }
 
-    /// The mirrors that a route stands for. `routes` are all routes of its kind. There are several mirrors if merged ledgers had other
-    /// keys for one route, and a name is an own one if it is so at any of them.
-    pub fn mirrors_at<'a>(
-        &'a self,
-        kind: RecordKind,
-        route: &'a Address,
-        routes: &'a [Address],
-    ) -> impl Iterator<Item = &'a MirrorId> {
-        self.content().mirrors.keys().filter(move |mirror| {
-            let addresses: Vec<_> = self.content().addresses(mirror).collect();
-            mirror.kind == kind && route.is_route_of(&addresses, routes)
-        })
+    /// Whether it has a version of a mirror, or a file whose key begins as those of the mirror do.
+    pub fn has_content_at(&self, mirror: &MirrorId) -> bool {
+        let first = RepositoryId { mirror: mirror.clone(), name: Text::default() };
+        self.versions_from(first).next().is_some()
+            || self.is_touched_by(&Purge::Prefix(mirror.root.clone()))
+    }
+
+    /// Where the routes of a mirror were last, in order.
+    pub fn addresses(&self, mirror: &MirrorId) -> impl Iterator<Item = &Address> {
+        self.content().addresses(mirror)
+    }
+
+    /// For each route of one kind, how its keys are made, so that it finds what it has stored under another path or origin.
+    pub fn route_keys(&self, kind: &str, routes: &[RouteEnds]) -> Vec<RouteKeys> {
+        let mirrors = self
+            .content()
+            .mirrors
+            .keys()
+            .filter(|mirror| *mirror.kind == *kind && self.has_content_at(mirror));
+        let mirrors: Vec<_> =
+            mirrors.map(|mirror| (&mirror.root, self.addresses(mirror).collect())).collect();
+        route_keys(&mirrors, routes)
+    }
+
+    /// Whether it has a lease, or a hold with an end.
+    pub fn has_deadlines(&self) -> bool {
+        !self.leases().is_empty() || self.catalog.indexes().items_by_hold_end.len() > 0
     }
 
     /// All leases, and the holds whose end is before a time.

@@ -14,7 +14,7 @@
 //! | `commands/` | what each command does |
 //! | `state/` | what is stored: items, tags, mirrors and leases |
 //! | `catalog.rs`, `index.rs` | the indexes, by which a command reads only its own items |
-//! | `expiry.rs` | [`ExpiryWatch`]: when the leader ends holds and leases |
+//! | `expiry.rs` | [`ExpiryWatch`]: when holds and leases end |
 mod catalog;
 mod change;
 mod commands;
@@ -27,7 +27,7 @@ mod names;
 mod state;
 
 pub use change::{
-    Action, Addition, Change, Command, Expiry, HoldSelector, NewHold, NewTag, Purge, Removal, Stamp,
+    Action, Addition, Change, Command, Expiry, HoldSelector, NewHold, NewTag, Removal, Stamp,
 };
 pub use effects::Effects;
 pub use error::LedgerError;
@@ -35,5 +35,6 @@ pub use expiry::{ExpiryWatch, LEASE_TIME};
 pub use ledger::Ledger;
 pub use names::{ItemId, LeaseId, LedgerId, MirrorId, Owner, RepositoryId, Text};
 pub use state::{
-    Address, Content, File, FileRole, Hold, HoldEnd, Item, Position, Record, Snapshot, TagEntry,
+    Address, Content, Discard, File, FileParts, FileRole, Hold, HoldEnd, Item, Lease, LeasePhase,
+    Position, Purge, Record, Revocation, RouteEnds, RouteKeys, Snapshot, TagEntry,
 };

@@ -4,12 +4,12 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize, Serializer};
-use straightway_mirrors::record::RecordKind;
+use serde::de::Visitor;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use straightway_mirrors::Preset;
 
 /// A text whose clones share their bytes, because each index repeats keys and names.
-#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Deserialize)]
-#[serde(from = "String")]
+#[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Text(Arc<str>);
 
 /// Names one sequence of changes. Its creator draws it at random.
@@ -26,8 +26,8 @@ pub struct LeaseId(pub u64);
 /// A mirror. It stays the same when the path or the origin of its route changes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct MirrorId {
-    /// The kind of its service.
-    pub kind: RecordKind,
+    /// The name of its preset.
+    pub kind: Text,
     /// The beginning of the keys of its files.
     pub root: Text,
 }
@@ -63,12 +63,35 @@ pub enum Owner {
     Lock(Text),
     /// The digest of a bundle.
     Bundle(Text),
+    /// An earlier release has set the hold, and has not noted for whom.
+    Unknown,
 }
 
 /// A branch or tag of a repository.
 pub(crate) type TagId = (RepositoryId, Text);
 
+impl MirrorId {
+    /// The mirror of a kind whose keys begin with `root`.
+    pub fn new(kind: &str, root: &str) -> Self {
+        Self { kind: kind.into(), root: root.into() }
+    }
+
+    /// `None`: a later release has added its kind.
+    pub fn preset(&self) -> Option<&'static dyn Preset> {
+        straightway_mirrors::named(&self.kind)
+    }
+}
+
 impl RepositoryId {
+    /// The ID for a name in any spelling that its service takes.
+    pub fn new(mirror: MirrorId, name: &str) -> Self {
+        let ignores_case = mirror.preset().is_some_and(Preset::ignores_case);
+        Self {
+            mirror,
+            name: if ignores_case { name.to_ascii_lowercase().into() } else { name.into() },
+        }
+    }
+
     /// One of its versions.
     pub fn version(&self, version: impl Into<Text>) -> ItemId {
         ItemId::Version(self.clone(), version.into())
@@ -87,7 +110,7 @@ impl ItemId {
 
 impl fmt::Display for RepositoryId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}", self.mirror.kind.name(), self.name)
+        write!(f, "{}:{}", self.mirror.kind, self.name)
     }
 }
 
@@ -141,5 +164,26 @@ impl fmt::Debug for Text {
 impl Serialize for Text {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.serialize_str(self)
+    }
+}
+
+/// Without a `String` in between, because a start reads millions of texts.
+impl<'de> Deserialize<'de> for Text {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_str(TextVisitor)
+    }
+}
+
+struct TextVisitor;
+
+impl Visitor<'_> for TextVisitor {
+    type Value = Text;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a text")
+    }
+
+    fn visit_str<E>(self, text: &str) -> Result<Text, E> {
+        Ok(text.into())
     }
 }

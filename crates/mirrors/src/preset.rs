@@ -184,6 +184,11 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
+    /// The repository of which this is the [short name](Self::short_name), if there is only one such.
+    fn long_name(&self, _short_name: &str) -> Option<String> {
+        None
+    }
+
     /// Whether a name may have this version.
     fn is_version(&self, typed: &str) -> bool {
         !typed.contains('=') && typed.split('/').all(|word| !matches!(word, "" | "." | ".."))

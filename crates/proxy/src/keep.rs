@@ -61,6 +61,11 @@ impl KeepablePath {
         Some(Self { route: route.clone(), host: String::new(), uri, located: Some(located) })
     }
 
+    /// The route that serves it.
+    pub fn route(&self) -> &Arc<Route> {
+        &self.route
+    }
+
     /// The model, image or package that it belongs to, as its mirror names that.
     pub fn repository(&self) -> Option<String> {
         Some(self.route.preset()?.subject(&self.located.as_ref()?.place)?.repository)

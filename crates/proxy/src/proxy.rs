@@ -40,7 +40,7 @@ use crate::probe::LocalCache;
 use crate::records::RecordSource;
 use crate::request::ProxyRequest;
 use crate::request::stripe::OPTIONAL;
-use crate::route::{Route, RouteSettings, Routes};
+use crate::route::{MirrorKeys, Route, RouteSettings, Routes};
 use crate::store::responses::ResponseStore;
 use crate::upstream::counters::OriginStats;
 use crate::upstream::{BucketPage, OriginClient, OriginError, RequestBody};
@@ -50,6 +50,8 @@ use crate::upstream::{BucketPage, OriginClient, OriginError, RequestBody};
 pub struct Proxy {
     /// The routes that new requests take.
     pub routes: ArcSwap<Routes>,
+    /// Held while they are replaced.
+    routing: parking_lot::Mutex<()>,
     xet: XetService,
     mirrors: Arc<MirrorService>,
     cache: Arc<HttpCache>,
@@ -68,15 +70,39 @@ impl Proxy {
         let cache = Arc::new(HttpCache::new(bodies));
         let mirrors = Arc::new(MirrorService::new(cache.clone()));
         let xet = XetService::new(mirrors.clone());
-        Self { routes: ArcSwap::from_pointee(routes), xet, mirrors, cache }
+        Self {
+            routes: ArcSwap::from_pointee(routes),
+            routing: parking_lot::Mutex::default(),
+            xet,
+            mirrors,
+            cache,
+        }
     }
 
     /// Replaces the routes. Current requests keep using the old ones.
     pub fn set_routes(&self, routes: Vec<RouteSettings>, tls: &Arc<rustls::ClientConfig>) {
         self.bodies().origins.prepare(&routes, tls);
-        let routes = self.routes.load().followed_by(routes);
+        let _routing = self.routing.lock();
+        let routes: Vec<_> = routes.into_iter().map(Route::new).collect();
+        let keys = self.mirror_keys(&routes.iter().collect::<Vec<_>>());
+        let routes = self.routes.load().followed_by(routes, keys);
         warn_of_limits(&routes, &self.bodies().store);
         self.routes.store(Arc::new(routes));
+    }
+
+    /// Has the mirrors make the keys that [`RecordSource::mirror_keys`] gives them now.
+    pub fn renew_mirror_keys(&self) {
+        let _routing = self.routing.lock();
+        let present = self.routes.load_full();
+        let keys = self.mirror_keys(&present.iter().map(Arc::as_ref).collect::<Vec<_>>());
+        if !present.have_keys(&keys) {
+            let routes = present.iter().map(|route| Route::new(route.settings.clone())).collect();
+            self.routes.store(Arc::new(present.followed_by(routes, keys)));
+        }
+    }
+
+    fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>> {
+        self.mirrors.record_source().map(|source| source.mirror_keys(routes)).unwrap_or_default()
     }
 
     /// Answers a `GET` or `HEAD` without a body, if this thread remembers a fresh response to it. `None`: the request needs

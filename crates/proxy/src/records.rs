@@ -6,15 +6,20 @@ use futures_util::future::BoxFuture;
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::StoredRecord;
 
+use crate::route::{MirrorKeys, Route};
+
 /// The artifacts of a node or its cluster, for all logins together. The proxy decides what a client may see of them.
 pub trait RecordSource: std::fmt::Debug + Send + Sync {
+    /// For each of all routes that is a mirror, how it has to make its keys.
+    fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>>;
+
     /// Whether any repository may have records. Does not wait.
     fn has_records(&self) -> bool;
 
     /// Whether any repository may be an own model. Takes no lock, because each request to a hub asks.
     fn may_have_own_models(&self) -> bool;
 
-    /// Whether a repository is an own model of the mirror whose URLs begin with `root`.
+    /// Whether a repository is an own model of the mirror whose keys begin with `root`.
     fn is_own_model<'a>(&'a self, name: &'a ArtifactName, root: &'a str) -> BoxFuture<'a, bool>;
 
     /// The records of a repository at all mirrors of its kind.
@@ -41,14 +46,13 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
 pub struct RepositoryRecords {
     /// Differs after each change.
     pub generation: u64,
-    /// Some may have ended.
+    /// At all mirrors.
     pub versions: Vec<StoredRecord>,
 }
 
 impl RepositoryRecords {
-    /// Those of the mirror whose URLs begin with `root`.
+    /// Those of the mirror whose keys begin with `root`.
     pub fn at<'a>(&'a self, root: &'a str) -> impl Iterator<Item = &'a StoredRecord> {
-        let now_ms = crate::clock::now_ms();
-        self.versions.iter().filter(move |own| own.root == root && own.until_ms() > now_ms)
+        self.versions.iter().filter(move |record| record.root == root)
     }
 }

@@ -153,8 +153,9 @@ impl NodeState {
             let store = self.storage.responses().clone();
             Arc::new(Proxy::new(Routes::default(), store, clients, self.artifacts.membership()))
         });
-        origins.set_routes(routes, tls);
+        // First, because the ledger gives the mirrors their keys.
         self.artifacts.use_proxy(origins);
+        origins.set_routes(routes, tls);
     }
 
     /// Answers requests for the node's own objects as these settings say.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use sha2::{Digest as _, Sha256};
-use straightway_artifacts::keep::KeepStorage;
+use straightway_artifacts::KeepStorage;
 use straightway_buffer::PoolStats;
 use straightway_cache::{
     CacheBuilder, CacheError, CacheInfo, CacheStats, DiskPolicy, DiskReport, DiskWalk, DiskWatch,
@@ -359,7 +359,7 @@ impl Storage {
     }
 
     pub(crate) fn keep_room(&self) -> KeepRoom {
-        KeepRoom { bytes: self.disks.kept_bytes(), limit: self.disks.keep_limit() }
+        KeepRoom { bytes: self.disks.protected_bytes(), limit: self.disks.keep_limit() }
     }
 }
 

@@ -1,13 +1,16 @@
-//! Stores the artifacts of a bundle: all bodies first, and then the names that open them. Their records follow.
+//! Stores the artifacts of a bundle: all bodies first, and then the names that open them.
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use data_encoding::HEXLOWER;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, StatusCode};
+use parking_lot::Mutex;
 use serde::Serialize;
+use sha2::{Digest as _, Sha256};
 use straightway_mirrors::bundle::{
     BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, ImportMode, ReusedBlob,
 };
@@ -18,7 +21,7 @@ use straightway_proxy::transfer::{
     BodyHasher, BundleOperator, FileShare, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
     TransferError, TransferStream, WantedFile, file_fields,
 };
-use straightway_proxy::{Proxy, ProxyRequest, Route};
+use straightway_proxy::{Proxy, ProxyRequest};
 use tokio::task::spawn_blocking;
 
 use super::reuse::{ReuseSource, find_sources, lack_of, site_for};
@@ -43,15 +46,6 @@ pub struct ImportReport {
     pub reused_files: usize,
     /// Their bytes.
     pub reused_bytes: u64,
-    /// The host at which the paths of its artifacts lead to their mirrors.
-    #[serde(skip)]
-    pub(crate) host: String,
-    /// The name of the keep that has made room for it.
-    #[serde(skip)]
-    pub(crate) lease: Option<String>,
-    /// They are yet to be stored.
-    #[serde(skip)]
-    pub(crate) records: Vec<(Arc<Route>, ArtifactRecord)>,
 }
 
 /// One artifact of an [`ImportReport`].
@@ -99,76 +93,118 @@ struct Import {
     bodies: BTreeMap<String, Vec<Placement>>,
 }
 
+/// A bundle whose artifacts are known, and whose files are yet to be stored.
+pub(crate) struct OpenBundle<'a> {
+    pub(crate) artifacts: Vec<SitedRecord>,
+    import: Import,
+    mode: ImportMode,
+    input: BundleInput<'a>,
+    /// With its next step.
+    reader: Option<(BundleReader, BundleStep)>,
+    documents: Vec<(String, Vec<u8>)>,
+    /// The files that an update has left out, each with a place that has it.
+    reused: Vec<(ReusedBlob, ReuseSource)>,
+}
+
+/// The key of the body that is being stored.
+type Unfinished = Mutex<Option<String>>;
+
 /// The stream of a bundle.
 struct BundleInput<'a> {
     stream: TransferStream<'a>,
     held: Bytes,
 }
 
-/// Imports a bundle. Returns once its files are stored and would survive a crash of the process.
-/// `reserve` is called with the artifacts before their room is checked.
-pub(crate) async fn import<F: Future>(
-    proxy: &Proxy,
-    operator: &BundleOperator,
-    mode: ImportMode,
-    stream: TransferStream<'_>,
-    reserve: impl FnOnce(&[SitedRecord]) -> F,
-) -> Result<ImportReport, TransferError> {
-    let mut input = BundleInput { stream, held: Bytes::new() };
-    let (mut reader, mut step) = input.advance(BundleReader::new(mode)).await?;
-    let BundleContents { artifacts, documents, reused, .. } =
-        reader.take_contents().ok_or(BundleError::Cut)?;
-    let mut import = Import {
-        holders: proxy.holders(),
-        // Bodies without names open nothing.
-        is_for_one_route: operator.route.is_some() && mode == ImportMode::Artifacts,
-        bodies: BTreeMap::new(),
-    };
-    let artifacts = with_sites(proxy, operator, artifacts)?;
-    let sources =
-        Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused)).await?;
-    reserve(&artifacts).await;
-    let bytes = import.plan(&artifacts, mode).await?;
-    // Before the new files, which could evict the sources.
-    for (blob, source) in reused.iter().zip(&sources) {
-        Box::pin(import.reuse(blob, source)).await?;
+impl<'a> OpenBundle<'a> {
+    /// Reads a bundle up to its first file.
+    pub(crate) async fn read(
+        proxy: &Proxy,
+        operator: &BundleOperator,
+        mode: ImportMode,
+        stream: TransferStream<'a>,
+    ) -> Result<Self, TransferError> {
+        let mut input = BundleInput { stream, held: Bytes::new() };
+        let (mut reader, step) = input.advance(BundleReader::new(mode)).await?;
+        let BundleContents { artifacts, documents, reused, .. } =
+            reader.take_contents().ok_or(BundleError::Cut)?;
+        let import = Import {
+            holders: proxy.holders(),
+            // Bodies without names open nothing.
+            is_for_one_route: operator.route.is_some() && mode == ImportMode::Artifacts,
+            bodies: BTreeMap::new(),
+        };
+        let artifacts = with_sites(proxy, operator, artifacts)?;
+        let sources =
+            Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused)).await?;
+        let reused = reused.into_iter().zip(sources).collect();
+        Ok(Self {
+            artifacts,
+            import,
+            mode,
+            input,
+            reader: Some((reader, step)),
+            documents: documents.into_iter().collect(),
+            reused,
+        })
     }
-    for (hex, document) in documents {
-        let blob = BundleBlob { hex, len: document.len() as u64 };
-        import.store_blob(&blob, in_memory(document.into()).1).await?;
+
+    /// The same for each export of the same versions with the same files.
+    pub(crate) fn digest(&self) -> String {
+        let names = self.artifacts.iter().map(|(_, record)| record.name());
+        let texts: BTreeSet<_> =
+            names.chain(self.reused.iter().map(|(reused, _)| reused.blob.hex.clone())).collect();
+        HEXLOWER.encode(
+            &texts
+                .iter()
+                .fold(Sha256::new(), |hasher, text| hasher.chain_update(text).chain_update([0]))
+                .finalize()[..16],
+        )
     }
-    while let BundleStep::Blob(blob) = step {
-        import.store_blob(&blob, input.next_bytes(blob.len)).await?;
-        (reader, step) = input.advance(reader).await?;
-    }
-    let mut placements: Vec<_> = import.bodies.values().flatten().cloned().collect();
-    let host = artifacts.first().map_or(&*operator.host, |(site, _)| site.host()).to_owned();
-    let mut report = ImportReport {
-        artifacts: Vec::new(),
-        files: import.bodies.len(),
-        bytes,
-        reused_files: reused.len(),
-        reused_bytes: reused.iter().map(|own| own.blob.len).sum(),
-        host,
-        records: Vec::new(),
-        lease: None,
-    };
-    import.confirm(&placements).await?;
-    if mode == ImportMode::Artifacts {
-        placements.extend(import.name(&artifacts).await?);
-        import.confirm(&placements).await?;
-        for (site, mut record) in artifacts {
-            report.artifacts.push(ImportedArtifact::of(&record));
-            // Other tools name the registry too, or leave out `library/`.
-            let first = record.files.first().filter(|_| record.kind == RecordKind::Docker);
-            let known = first.and_then(|file| {
-                KeepablePath::below(site.route(), &record.path_of(file))?.repository()
-            });
-            record.repository = known.unwrap_or(record.repository);
-            report.records.push((site.route().clone(), record));
+
+    /// Returns once the files are stored and would survive a crash of the process.
+    pub(crate) async fn store(
+        &mut self,
+        unfinished: &Unfinished,
+    ) -> Result<ImportReport, TransferError> {
+        let Self { artifacts, import, mode, input, reused, .. } = self;
+        let bytes = import.plan(artifacts, *mode).await?;
+        // Before the new files, which could evict the sources.
+        for (blob, source) in &*reused {
+            Box::pin(import.reuse(blob, source, unfinished)).await?;
         }
+        for (hex, document) in self.documents.drain(..) {
+            let blob = BundleBlob { hex, len: document.len() as u64 };
+            import.store_blob(&blob, in_memory(document.into()).1, unfinished).await?;
+        }
+        while let Some((reader, BundleStep::Blob(blob))) = self.reader.take() {
+            import.store_blob(&blob, input.next_bytes(blob.len), unfinished).await?;
+            self.reader = Some(input.advance(reader).await?);
+        }
+        let mut placements: Vec<_> = import.bodies.values().flatten().cloned().collect();
+        let mut report = ImportReport {
+            artifacts: Vec::new(),
+            files: import.bodies.len(),
+            bytes,
+            reused_files: reused.len(),
+            reused_bytes: reused.iter().map(|(reused, _)| reused.blob.len).sum(),
+        };
+        import.confirm(&placements).await?;
+        if *mode == ImportMode::Artifacts {
+            placements.extend(import.name(artifacts).await?);
+            import.confirm(&placements).await?;
+            for (site, record) in artifacts {
+                report.artifacts.push(ImportedArtifact::of(record));
+                // Other tools name the registry too, or leave out `library/`.
+                let first = record.files.first().filter(|_| record.kind == RecordKind::Docker);
+                if let Some(known) = first.and_then(|file| {
+                    KeepablePath::below(site.route(), &record.path_of(file))?.repository()
+                }) {
+                    record.repository = known;
+                }
+            }
+        }
+        Ok(report)
     }
-    Ok(report)
 }
 
 /// Finds the mirror of each artifact.
@@ -235,6 +271,7 @@ impl Import {
         &self,
         ReusedBlob { blob, files }: &ReusedBlob,
         source: &ReuseSource,
+        unfinished: &Unfinished,
     ) -> Result<(), TransferError> {
         for placement in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
             if self.holds(placement, true).await? {
@@ -242,7 +279,7 @@ impl Import {
             }
             let bytes = source.open(&self.holders).await?.ok_or_else(|| lack_of(files))?;
             // Wrong or too few bytes mean that the stored file is damaged, not the bundle.
-            return self.store_blob(blob, bytes).await.map_err(|error| {
+            return self.store_blob(blob, bytes, unfinished).await.map_err(|error| {
                 if error.status() == StatusCode::BAD_REQUEST { lack_of(files) } else { error }
             });
         }
@@ -254,6 +291,7 @@ impl Import {
         &self,
         blob: &BundleBlob,
         bytes: TransferStream<'_>,
+        unfinished: &Unfinished,
     ) -> Result<(), TransferError> {
         let sha256 = Digest::from_hex(Algorithm::Sha256, &blob.hex).ok_or(BundleError::Cut)?;
         let (mut unread, mut first) = (Some(bytes), None);
@@ -279,7 +317,9 @@ impl Import {
             if !request.is_for_shared_body() {
                 fields.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
             }
+            *unfinished.lock() = Some(request.key().to_owned());
             self.holders.store(&request, (&fields, &digests), (blob.len, bytes)).await?;
+            *unfinished.lock() = None;
             first.get_or_insert(request);
         }
         // A damaged bundle is refused, whatever the node has.

@@ -7,5 +7,5 @@ mod reuse;
 pub(crate) use describe::ArtifactReader;
 pub use export::BundleExport;
 pub(crate) use export::prepare;
+pub(crate) use import::OpenBundle;
 pub use import::{ImportReport, ImportedArtifact};
-pub(crate) use import::{SitedRecord, import};

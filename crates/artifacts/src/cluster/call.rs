@@ -7,6 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use straightway_ledger::Snapshot;
 use straightway_proxy::ProxyCall;
 use straightway_proxy::keep::{KeySecret, Replica, ReplicaObject, ReplicaStream, StemContent};
 use straightway_proxy::probe::{CacheAnswer, CacheQuestion};
@@ -15,7 +16,7 @@ use straightway_proxy::probe::{CacheAnswer, CacheQuestion};
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberCall {
-    /// Has the member bring its keeps up to date with the log.
+    /// Has the member read the keeps in the log. Only a member of an earlier release sends it.
     Follow {
         /// The keeps that must be wholly in force afterwards.
         names: Vec<String>,
@@ -42,7 +43,7 @@ pub enum MemberCall {
     Pass {
         /// Identifies the pass, so that a repeated call begins no other one.
         number: u64,
-        /// The keeps to cover. `None`: all.
+        /// The keeps or leases to cover. `None`: all.
         names: Option<Vec<String>>,
         /// A member that is to get no replicas, because it is being removed.
         leaving: Option<u64>,
@@ -57,6 +58,10 @@ pub enum MemberCall {
     Object(ReplicaObject),
     /// Asks what it has of models, images and packages.
     Inventory(CacheQuestion),
+    /// Asks how far its copy of the ledger has come.
+    LedgerStatus,
+    /// Asks for that copy, if it is current.
+    LedgerCopy,
     /// A call from one proxy to the other.
     Proxy(ProxyCall),
 }
@@ -98,8 +103,46 @@ pub enum MemberAnswer {
     Object(ReplicaObjectStream),
     /// Its part of the inventory.
     Inventory(CacheAnswer),
+    /// How far its copy has come.
+    LedgerStatus(LedgerStatus),
+    /// Its copy.
+    LedgerCopy(Box<LedgerTransfer>),
     /// The answer of its proxy.
     Proxy(Value),
+}
+
+/// How a member's copy of the ledger stands to its cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Standing {
+    /// The cluster has no ledger yet. The copy is made from the keeps that the members of an earlier release have agreed on.
+    Unswitched,
+    /// Another member's copy has become the cluster's ledger, which has had no change since.
+    Switching,
+    /// It has missed changes.
+    Behind,
+    /// It follows the log.
+    Current,
+}
+
+/// What a member says about its copy of the ledger.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct LedgerStatus {
+    pub(crate) standing: Standing,
+    /// If no member is current, the copy with the highest one becomes the cluster's ledger. 0: this one must not.
+    pub(crate) rank: u64,
+    /// Whether the cache has the copy.
+    pub(crate) is_stored: bool,
+    /// The member's time of day, in milliseconds since the Unix epoch.
+    pub(crate) time_ms: u64,
+}
+
+/// The ledger of a current member.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct LedgerTransfer {
+    /// It has the changes of the log up to this entry.
+    pub(crate) index: u64,
+    pub(crate) snapshot: Snapshot,
 }
 
 /// The header of an object of a replica, and its bytes while they arrive.
@@ -168,9 +211,6 @@ pub struct ReplicaShortage {
     pub wanted: usize,
     /// Whether the voters are too full for that many.
     pub lacks_room: bool,
-    /// Whether less than a majority is there, although voters that answer have room for more.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) lacks_majority: bool,
 }
 
 impl fmt::Display for ReplicaShortage {
@@ -180,6 +220,14 @@ impl fmt::Display for ReplicaShortage {
 }
 
 impl ReplicaShortage {
+    /// That of several files together.
+    pub(crate) fn worst(each: impl Iterator<Item = Self>) -> Option<Self> {
+        each.reduce(|one, other| Self {
+            lacks_room: one.lacks_room || other.lacks_room,
+            ..one.min(other)
+        })
+    }
+
     /// Why there are no more, and what to do.
     pub fn advice(&self) -> &'static str {
         if self.lacks_room {

@@ -56,37 +56,29 @@ pub trait ClusterLink: Debug + Send + Sync {
     /// Waits until this member has applied all that was committed before the call. `false`: the timeout has passed.
     fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool>;
 
-    /// The record with a name, as far as this member has applied the log. It may have expired.
-    fn record(&self, name: &str) -> Option<RecordEntry>;
+    /// Puts an entry for the ledger into the log, and perhaps a purge with it. Each member gives the entry to
+    /// [`LocalMember::apply_entry`](crate::LocalMember::apply_entry) once, in place of the purge. Returns as [`Self::purge`] does.
+    fn append<'a>(
+        &'a self,
+        entry: &'a [u8],
+        purge: Option<&'a Purge>,
+    ) -> BoxFuture<'a, Result<u64, ClusterError>>;
 
-    /// All records by name, as far as this member has applied the log. Some may have expired.
+    /// The records in which the releases before the ledger have agreed on keeps, as far as this member has applied the log. Some may have expired.
     fn records(&self) -> Vec<RecordEntry>;
 
-    /// As [`Self::record`], once this member has applied all that was committed before the call.
-    fn current_record<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<Option<RecordEntry>, LogError>>;
-
-    /// The body of a record. This member keeps a copy of it, so the record lasts as long as any cache does.
+    /// The body of a record.
     fn read_record<'a>(
         &'a self,
         entry: &'a RecordEntry,
     ) -> BoxFuture<'a, Result<Vec<u8>, LogError>>;
 
-    /// Stores this member's copy of a record again, after a disk has lost it.
-    fn restore_record<'a>(
-        &'a self,
-        entry: &'a RecordEntry,
-        body: &'a [u8],
-    ) -> BoxFuture<'a, Result<(), LogError>>;
-
-    /// Replaces a record, or removes it if `new` is `None`. `expected` is the index of its present entry, if it has one. `false`: the
+    /// Replaces a record, or removes it if `new` is `None`. `expected` is the index of its present entry. `false`: the
     /// record has changed meanwhile, and stays as it is.
     fn write_record<'a>(
         &'a self,
         name: &'a str,
-        expected: Option<u64>,
+        expected: u64,
         new: Option<NewLogRecord>,
     ) -> BoxFuture<'a, Result<bool, LogError>>;
 
@@ -180,6 +172,15 @@ pub enum LogError {
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 #[error("{0}")]
 pub struct CallError(pub String);
+
+impl CallError {
+    /// How the reason ends if the member's release does not know the call.
+    pub const UPGRADE: &str = "; upgrade it";
+
+    pub(crate) fn is_unknown_call(&self) -> bool {
+        self.0.ends_with(Self::UPGRADE)
+    }
+}
 
 impl From<&str> for CallError {
     fn from(reason: &str) -> Self {

@@ -4,20 +4,17 @@
 //! |---|---|
 //! | `link.rs` | [`ClusterLink`]: who the members are, the log that they agree on, and the way to call one |
 //! | `call.rs` | [`MemberCall`] and [`MemberAnswer`]: all that one member asks of another |
-//! | `proxy_view.rs` | the same link, as the proxy needs it |
 //!
 //! The program implements the link with Raft and QUIC, and the simulator in `tests/site` with a list and a seed. In the other direction,
-//! both deliver the log's purges and the members' calls to a [`LocalMember`](crate::LocalMember).
+//! both deliver the log's entries and the members' calls to a [`LocalMember`](crate::LocalMember).
 mod call;
 mod link;
-mod proxy_view;
 
 pub use call::{
-    KeepCapacity, KeepLoss, MemberAnswer, MemberCall, MemberOffer, PassReport, ReplicaObjectStream,
-    ReplicaShortage, StemHolding,
+    KeepCapacity, KeepLoss, LedgerStatus, LedgerTransfer, MemberAnswer, MemberCall, MemberOffer,
+    PassReport, ReplicaObjectStream, ReplicaShortage, Standing, StemHolding,
 };
 pub(crate) use link::ask;
 pub use link::{
     CallError, ClusterLink, KeeperChoice, LogError, NewLogRecord, RecordEntry, ReplicationSettings,
 };
-pub(crate) use proxy_view::ProxyView;

@@ -12,8 +12,8 @@ use straightway_proxy::transfer::BundleOperator;
 use super::locked;
 use super::names::no_match_text;
 use crate::bundle::{self, BundleExport};
+use crate::error::KeepError;
 use crate::inventory::{Artifact, MissingMember};
-use crate::keep::messages::KeepError;
 use crate::lock::LockedPackage;
 use crate::service::Artifacts;
 

@@ -3,8 +3,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use straightway_mirrors::record::ArtifactRecord;
 
+use crate::error::KeepError;
 use crate::inventory::Artifact;
-use crate::keep::messages::KeepError;
 use crate::lock::{LockedPackage, OfferedFile};
 
 /// Most packages that a message names.

@@ -1,17 +1,27 @@
-//! The operator's commands that take several steps, on a node or in its cluster. The program only reads their arguments and checks rights.
+//! The operator's commands that take several steps, on a node or in its cluster. Each makes one change of the ledger at most, beside
+//! those of its lease. The program only reads their arguments and checks rights.
 //!
 //! | file | command |
 //! |---|---|
-//! | `purge.rs` | purges, which also take their paths out of keeps |
+//! | `import.rs` | `import` |
+//! | `keep.rs` | `POST /api/keeps`, and the commit of each command that adds files |
+//! | `records.rs` | the records of stored versions, and `POST /api/choices` |
+//! | `chores.rs` | the changes that a node makes by itself |
+//! | `purge.rs` | purges |
 //! | `remove.rs` | `rm` |
 //! | `export.rs`, `locked.rs` | `export`, by names and by lock files |
 //! | `names.rs` | the names that commands take |
+mod chores;
 mod export;
+mod import;
+mod keep;
 mod locked;
 mod names;
 mod purge;
+mod records;
 mod remove;
 
 pub use export::{ExportRequest, PreparedExport};
+pub use import::ImportRequest;
 pub use names::no_match_text;
 pub use remove::ArtifactRemoval;

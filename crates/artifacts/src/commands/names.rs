@@ -1,8 +1,8 @@
 //! Reads the names that commands take, and finds their artifacts.
 use straightway_mirrors::{ArtifactName, NameError};
 
+use crate::error::KeepError;
 use crate::inventory::{Artifact, MissingMember};
-use crate::keep::messages::KeepError;
 use crate::service::Artifacts;
 
 impl Artifacts {

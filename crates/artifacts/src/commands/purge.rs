@@ -1,32 +1,136 @@
 //! Purges on a node or on all members of its cluster.
+use std::sync::Arc;
+
 use straightway_cache::{Purge, Purged};
+use straightway_ledger::{self as ledger, Action, Change, Command};
+use straightway_proxy::clock::now_ms;
 use straightway_proxy::may_cover_responses;
 
-use crate::keep::messages::KeepError;
+use crate::error::KeepError;
+use crate::ledger::{Requester, ledger_purge};
 use crate::service::Artifacts;
 
 impl Artifacts {
-    /// Purges objects and responses with all forms that a mirror keeps of them, and takes their paths out of the keeps. When this
+    /// Purges objects and responses with all forms that a mirror keeps of them, and takes their files out of the ledger. When this
     /// returns, no reader can find them any longer, even after a crash. A cluster does not count its responses.
     ///
     /// # Errors
     /// The cache or the cluster has failed. A part of the purge may be in force.
-    pub async fn purge(&self, what: Purge) -> Result<Purged, KeepError> {
-        let purges = self.forms_of(what);
-        let may_be_kept = purges.iter().any(may_cover_responses);
-        // First, because after a crash in between the node would fetch the purged files again. An error does not keep them from being hidden.
-        let mut dropped = if may_be_kept { self.keeps.drop_purged(&purges).await } else { Ok(()) };
+    pub async fn purge(
+        self: &Arc<Self>,
+        what: Purge,
+        requester: &Requester,
+    ) -> Result<Purged, KeepError> {
+        self.purge_forms(&what, self.forms_of(what.clone()), requester).await
+    }
+
+    /// As [`Self::purge`], without the other forms of a key.
+    pub async fn purge_exactly(
+        self: &Arc<Self>,
+        what: Purge,
+        requester: &Requester,
+    ) -> Result<Purged, KeepError> {
+        self.purge_forms(&what, vec![what.clone()], requester).await
+    }
+
+    async fn purge_forms(
+        self: &Arc<Self>,
+        what: &Purge,
+        forms: Vec<Purge>,
+        requester: &Requester,
+    ) -> Result<Purged, KeepError> {
+        let ledger = &self.keeps.ledger;
+        let purges: Vec<_> = forms.iter().filter_map(ledger_purge).collect();
+        let mut tagged_keys = Vec::new();
+        if let Purge::Tag(tag) = what
+            && ledger.copy.protects_any()
+        {
+            tagged_keys = self.keeps.tagged(tag).await;
+        }
+        if self.keeps.cluster().is_none() {
+            return self.purge_alone(forms, purges, tagged_keys, requester).await;
+        }
+        // With the ledger, a member whose cache is restored notices the purges that it has missed. A plain proxy does without that cost.
+        let is_unused = || {
+            ledger.copy.read().number() == 0
+                && !ledger.copy.protects_any()
+                && !self.keeps.routes().has_mirror()
+        };
+        if purges.is_empty() {
+            return self.purge_each(&forms).await;
+        }
+        let has_switched = ledger.has_switched().await;
+        if is_unused() {
+            return self.purge_each(&forms).await;
+        }
+        if !has_switched? {
+            let keys = tagged_keys.iter().cloned().map(Purge::Key);
+            let edited = ledger
+                .purge_legacy_keeps(&forms.iter().cloned().chain(keys).collect::<Vec<_>>())
+                .await;
+            let purged = self.purge_each(&forms).await?;
+            if !ledger.has_switched().await? {
+                return edited.map(|()| purged);
+            }
+        }
+        let command = Command::Purge {
+            purges,
+            tagged_keys: tagged_keys.into_iter().map(Into::into).collect(),
+        };
+        Ok(Purged {
+            objects: ledger.commit_with_purge(requester.stamp(now_ms()), command, what).await?,
+            complete: true,
+        })
+    }
+
+    /// No command leases a file between the change of the ledger and the purge of the cache.
+    async fn purge_alone(
+        self: &Arc<Self>,
+        forms: Vec<Purge>,
+        purges: Vec<ledger::Purge>,
+        tagged_keys: Vec<String>,
+        requester: &Requester,
+    ) -> Result<Purged, KeepError> {
+        let copy = &self.keeps.ledger.copy;
+        if purges.is_empty() {
+            return self.purge_each(&forms).await;
+        }
+        let frozen = copy.freeze().await;
+        if tagged_keys.is_empty() && !purges.iter().any(|purge| copy.read().is_touched_by(purge)) {
+            return self.purge_each(&forms).await;
+        }
+        drop(frozen);
+        let command = Command::Purge {
+            purges,
+            tagged_keys: tagged_keys.into_iter().map(Into::into).collect(),
+        };
+        let change =
+            Change { stamp: requester.stamp(now_ms()), action: Action::Commit(None, command) };
+        let artifacts = self.clone();
+        let purging = self.keeps.ledger.runtime.spawn(async move {
+            let mut turn = artifacts.keeps.ledger.copy.turn().await;
+            // An error does not keep the responses from being hidden.
+            let written = turn.write(change).await;
+            let purged = artifacts.purge_each(&forms).await;
+            match &written {
+                Ok(_) if purged.is_ok() => turn.note_finished().await,
+                Ok(effects) => turn.finish(&effects.discards).await,
+                Err(_) => {}
+            }
+            purged.and_then(|purged| written.map(|_| purged))
+        });
+        purging.await.map_err(|_| KeepError::STOPPING)?
+    }
+
+    /// Leaves the ledger as it is.
+    pub(super) async fn purge_each(&self, purges: &[Purge]) -> Result<Purged, KeepError> {
         let mut total = Purged { objects: 0, complete: true };
-        for what in &purges {
-            let purged = self.purge_exactly(what).await?;
+        for what in purges {
+            let purged = self.purge_one(what).await?;
             total.objects += purged.objects;
             total.complete &= purged.complete;
         }
-        // Only now has a member applied every keep that was made before the purge.
-        if may_be_kept && self.keeps.has_cluster() {
-            dropped = self.keeps.drop_purged(&purges).await;
-        }
-        dropped.map(|()| total)
+        Ok(total)
     }
 
     /// As [`Self::purge`], but only makes responses of origins stale. They stay kept.
@@ -37,8 +141,7 @@ impl Artifacts {
         Ok(())
     }
 
-    /// One purge, without the other forms of a key. It leaves the keeps as they are.
-    pub async fn purge_exactly(&self, what: &Purge) -> Result<Purged, KeepError> {
+    async fn purge_one(&self, what: &Purge) -> Result<Purged, KeepError> {
         let proxy = self.keeps.proxy();
         let has_variants = match proxy {
             Some(proxy) => proxy.before_purge(what).await,
@@ -58,7 +161,7 @@ impl Artifacts {
         };
         let mut purged = purged?;
         // A key leads either to one response or to variants. Those of a cluster are counted elsewhere.
-        if !self.keeps.has_cluster() {
+        if self.keeps.cluster().is_none() {
             purged.objects = purged.objects.max(variants);
         }
         Ok(purged)

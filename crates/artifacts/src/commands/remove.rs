@@ -1,14 +1,16 @@
 //! Removes artifacts by name.
-use std::sync::Arc;
-
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
+use straightway_ledger::{self as ledger, Action, Command, Discard, File, ItemId, Ledger, Removal};
 use straightway_mirrors::ArtifactName;
+use straightway_proxy::clock::now_ms;
 
 use super::names::no_match_text;
+use crate::error::KeepError;
 use crate::inventory::{MissingMember, RemovalPlan};
-use crate::keep::messages::KeepError;
+use crate::keep::add_removed;
+use crate::ledger::{Requester, cache_purges, ledger_purge};
 use crate::service::Artifacts;
 
 /// Purges that are under way at a time, so that they share their flushes.
@@ -26,86 +28,134 @@ pub struct ArtifactRemoval {
 }
 
 impl Artifacts {
-    /// Purges the names of all that `name` selects, and the bodies that no other name or keep has. Their keeps end. With `is_soft` they
-    /// only become stale, and stay kept.
+    /// Removes all that `name` selects, with its holds, in one change. A file stays if anything else uses it. With `is_soft` its
+    /// responses only become stale, and stay kept.
     ///
     /// # Errors
     /// [`KeepError::NotFound`] if nothing matches, [`KeepError::Conflict`] if a branch or tag no longer tells which kept version is
     /// meant, and those of a purge.
     ///
     /// # Cancel safety
-    /// Once the removal has begun, it goes on if the future is dropped.
+    /// The removal happens wholly or not at all.
     pub async fn remove(
-        self: &Arc<Self>,
+        &self,
         name: &ArtifactName,
         is_soft: bool,
+        requester: &Requester,
     ) -> Result<ArtifactRemoval, KeepError> {
+        let ledger = &self.keeps.ledger;
+        let has_ledger = is_soft || ledger.has_switched().await?;
+        let as_of = ledger.copy.read().position().clone();
         let selected = name.clone();
-        let (plan, missing_members) = self
+        let (plan, mut missing_members) = self
             .with_inventory(move |inventory| inventory.plan_removal(&selected, is_soft))
             .await?;
-        if plan.names.is_empty()
-            && plan.artifacts.is_empty()
-            && (is_soft || plan.records.is_empty())
-        {
-            if !plan.candidates.is_empty() {
-                let versions = plan.candidates.join(", ");
-                return Err(KeepError::Conflict(format!(
-                    "{name} is not removed, because that branch or tag is lost or has moved; name a version that was kept by it: {versions}"
-                )));
-            }
-            // A keep whose files have never arrived still claims their space.
-            let removed: Vec<_> = if is_soft {
-                Vec::new()
-            } else {
-                let released = self.keeps.release_removed(name.clone(), Vec::new()).await?;
-                released.keeps.into_iter().map(|keep| keep.name).collect()
-            };
-            if removed.is_empty() && missing_members.is_empty() {
-                return Err(KeepError::NotFound(no_match_text(name)));
-            }
-            return Ok(ArtifactRemoval { removed, purged: 0, missing_members });
+        missing_members.retain(|_| plan.is_partial);
+        let has_found = !plan.names.is_empty()
+            || !plan.artifacts.is_empty()
+            || !is_soft && !plan.records.is_empty();
+        if !has_found && !plan.candidates.is_empty() {
+            let versions = plan.candidates.join(", ");
+            return Err(KeepError::Conflict(format!(
+                "{name} is not removed, because that branch or tag is lost or has moved; name a version that was kept by it: {versions}"
+            )));
         }
-        let removed = removed_names(&plan);
-        let purging = tokio::spawn(self.clone().carry_out(name.clone(), plan, is_soft));
-        let purged =
-            purging.await.map_err(|_| KeepError::Busy("the removal broke off; repeat it"))??;
+        let removal = if is_soft {
+            Removal::default()
+        } else {
+            Removal { as_of, ..removal_of(&ledger.copy.read(), name, &plan) }
+        };
+        // A keep whose files have never arrived still claims their space.
+        let removed = if has_found {
+            removed_names(&plan)
+        } else {
+            item_names(&ledger.copy.read(), &removal)
+        };
+        if !has_found && removed.is_empty() {
+            let nothing = ArtifactRemoval { removed, purged: 0, missing_members };
+            return if nothing.missing_members.is_empty() {
+                Err(KeepError::NotFound(no_match_text(name)))
+            } else {
+                Ok(nothing)
+            };
+        }
+        let has_items =
+            !removal.items.is_empty() || !removal.holds.is_empty() || !removal.tags.is_empty();
+        let mut purged = plan.objects;
+        if is_soft {
+            let marking: Vec<_> = plan.names.iter().map(|what| self.mark_stale(what)).collect();
+            stream::iter(marking).buffer_unordered(TOGETHER).try_collect::<()>().await?;
+        } else if has_ledger || has_items {
+            let effects = ledger
+                .commit(requester.stamp(now_ms()), Action::Commit(None, Command::Remove(removal)))
+                .await?;
+            purged += plan
+                .blobs
+                .iter()
+                .filter(|blob| effects.discards.contains(&Discard::Stem(blob.as_str().into())))
+                .count();
+        } else {
+            self.purge_unused(&removal.discards).await?;
+        }
         Ok(ArtifactRemoval { removed, purged, missing_members })
     }
 
-    /// Returns the number of purged objects.
-    async fn carry_out(
-        self: Arc<Self>,
-        name: ArtifactName,
-        plan: RemovalPlan,
-        is_soft: bool,
-    ) -> Result<usize, KeepError> {
-        // The keeps end first, or the node would fetch the purged files again.
-        if !is_soft {
-            self.keeps.release_removed(name, plan.artifacts).await?;
-            self.keeps.drop_purged(&plan.names).await?;
-        }
-        let blobs = self.keeps.versions().unkept_blobs(plan.blobs);
-        let blobs: Vec<_> = blobs.into_iter().map(Purge::Key).collect();
-        let purged = plan.objects + blobs.len();
-        // The names go last, because a removal that is repeated after a failure finds the blobs by them.
-        for purges in [blobs, plan.names] {
-            let purging = stream::iter(purges).map(|what| self.purge_one(what, is_soft));
-            purging.buffer_unordered(TOGETHER).try_collect::<()>().await?;
-        }
-        if !is_soft {
-            self.forget(plan.records).await?;
-        }
-        Ok(purged)
+    /// For a cluster that has no ledger yet.
+    async fn purge_unused(&self, discards: &[Discard]) -> Result<(), KeepError> {
+        let is_used = |what: &Purge| {
+            ledger_purge(what)
+                .is_some_and(|purge| self.keeps.ledger.copy.read().is_touched_by(&purge))
+        };
+        let purges: Vec<_> =
+            discards.iter().flat_map(cache_purges).filter(|what| !is_used(what)).collect();
+        let purging: Vec<_> = purges.chunks(1).map(|what| self.purge_each(what)).collect();
+        stream::iter(purging).buffer_unordered(TOGETHER).try_collect::<Vec<_>>().await.map(drop)
     }
+}
 
-    async fn purge_one(&self, what: Purge, is_soft: bool) -> Result<(), KeepError> {
-        if is_soft {
-            self.mark_stale(&what).await
-        } else {
-            self.purge_exactly(&what).await.map(drop)
-        }
+/// The plan may be outdated by the time of the change, so the ledger decides which of its keys are free.
+fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &RemovalPlan) -> Removal {
+    let mut removal = Removal::default();
+    for records in &plan.records {
+        removal.items.extend(records.items());
+        removal.tags.extend(
+            records.tags.iter().map(|tag| (records.repository.clone(), tag.as_str().into())),
+        );
+        removal.repositories.extend(name.version.is_none().then(|| records.repository.clone()));
     }
+    add_removed(&mut removal, ledger, name, &plan.artifacts);
+    let discard = |what: &Purge| match what {
+        // Another version may have the path of a branch or tag, but its response leads to this one.
+        Purge::Key(key) if plan.pointers.contains(key) => {
+            Some(Discard::Purge(ledger::Purge::Key(key.as_str().into())))
+        }
+        Purge::Key(key) => Some(Discard::Key(key.as_str().into())),
+        Purge::Prefix(prefix) => Some(prefix.strip_suffix('#').map_or_else(
+            || Discard::Folder(prefix.as_str().into()),
+            |stem| Discard::Stem(stem.into()),
+        )),
+        _ => None,
+    };
+    let blobs = plan.blobs.iter().map(|blob| Discard::Stem(blob.as_str().into()));
+    removal.discards = plan.names.iter().filter_map(discard).chain(blobs).collect();
+    let tags = removal
+        .tags
+        .iter()
+        .flat_map(|(repository, tag)| ledger.tag(repository, tag))
+        .flat_map(|entry| &entry.keys);
+    let files = removal.items.iter().filter_map(|id| ledger.item(id)).flat_map(|item| item.files());
+    let stems = files.flat_map(File::keys).map(|(stem, _)| stem).chain(tags);
+    removal.spared_stems =
+        stems.filter(|stem| plan.spared_stems.contains(&***stem)).cloned().collect();
+    removal
+}
+
+fn item_names(ledger: &Ledger, removal: &Removal) -> Vec<String> {
+    let name_of = |id: &ItemId| {
+        let hold = ledger.item(id)?.holds().next();
+        Some(hold.map_or_else(|| id.to_string(), |hold| hold.name.to_string()))
+    };
+    removal.items.iter().filter_map(name_of).collect()
 }
 
 fn removed_names(plan: &RemovalPlan) -> Vec<String> {

@@ -1,5 +1,5 @@
 //! The versions of a repository at a hub: one for each commit that a record, a list or a name speaks of.
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use http::header::LINK;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
@@ -12,7 +12,7 @@ use super::batch::ProbeBatch;
 use super::files::{FileContent, WantedFile, measure};
 use super::kept::is_commit;
 use super::repository::StoredRepository;
-use super::tags;
+use super::tags::{self, Sightings};
 
 /// The bytes of a file's name that [`spelling::path`] would misread.
 const DELIMITERS: &AsciiSet = &CONTROLS.add(b'%').add(b';').add(b'\\');
@@ -47,15 +47,15 @@ struct ModelKeys<'a> {
     lists: BTreeMap<String, CommitList<'a>>,
     /// The newest word on where each branch or tag points: its time, and the commit.
     pointers: BTreeMap<String, (u64, String)>,
-    /// When the service has last spoken of each.
-    sent_ms: HashMap<String, u64>,
+    /// Where the service has said that they point.
+    sightings: Sightings,
 }
 
-/// Also returns the commit of each branch and tag.
+/// Also returns the commit of each branch and tag, and their earlier ones.
 pub(super) async fn versions(
     repository: &StoredRepository,
     batch: &ProbeBatch,
-) -> (Vec<Artifact>, BTreeMap<String, String>) {
+) -> (Vec<Artifact>, BTreeMap<String, String>, Sightings) {
     let mut keys = ModelKeys::default();
     for (key, subject) in repository.subjects() {
         let revision = subject.version.unwrap_or_else(|| HubRequest::MAIN.to_owned());
@@ -86,7 +86,7 @@ pub(super) async fn versions(
     if commits.len() > 1 || lacks_kept || !recorded.is_empty() || keys.pointers.is_empty() {
         keys.read_descriptions(batch).await;
     }
-    for (tag, commit) in tags::newest(repository, &keys.sent_ms) {
+    for (tag, commit) in tags::newest(repository, &keys.sightings.last_ms()) {
         keys.pointers.insert(tag, (0, commit));
     }
     let mut versions = Vec::new();
@@ -104,7 +104,7 @@ pub(super) async fn versions(
         versions.push(artifact);
     }
     let targets = keys.pointers.into_iter().map(|(pointer, (_, commit))| (pointer, commit));
-    (without_remains(repository, versions), targets.collect())
+    (without_remains(repository, versions), targets.collect(), keys.sightings)
 }
 
 /// Leaves out the commits of which nothing is stored but what a listed one needs, as after their removal.
@@ -182,7 +182,7 @@ impl<'a> ModelKeys<'a> {
             let stated = probed.head.as_ref().and_then(|head| head.commit.clone());
             // A service that names no commits has one version for each branch.
             let commit = stated.unwrap_or_else(|| name.revision.clone());
-            point(&mut self.pointers, &mut self.sent_ms, &name.revision, &probed, &commit);
+            point(&mut self.pointers, &mut self.sightings, &name.revision, &probed, &commit);
             (name.commit, name.content) = (Some(commit), FileContent::of(&probed));
         }
     }
@@ -198,7 +198,7 @@ impl<'a> ModelKeys<'a> {
             let found =
                 probed.text().and_then(|text| HubRepository::commit_in(text.as_bytes(), revision));
             if let Some((commit, _)) = found {
-                point(&mut self.pointers, &mut self.sent_ms, revision, &probed, &commit);
+                point(&mut self.pointers, &mut self.sightings, revision, &probed, &commit);
             }
         }
     }
@@ -288,14 +288,13 @@ impl<'a> ModelKeys<'a> {
 /// Notes where a branch or a tag points, unless a newer response has said so.
 fn point(
     pointers: &mut BTreeMap<String, (u64, String)>,
-    sent_ms: &mut HashMap<String, u64>,
+    sightings: &mut Sightings,
     revision: &str,
     probed: &Probed,
     commit: &str,
 ) {
     if !is_commit(revision) {
-        let last = sent_ms.entry(revision.to_owned()).or_default();
-        *last = probed.sent_ms().max(*last);
+        sightings.add(revision, commit, probed.sent_ms());
         let known = pointers.entry(revision.to_owned()).or_default();
         if known.0 <= probed.stored_ms() {
             *known = (probed.stored_ms(), commit.to_owned());

@@ -2,7 +2,8 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use straightway_cache::Purge;
-use straightway_mirrors::record::StoredRecord;
+use straightway_ledger::{ItemId, MirrorId, RepositoryId};
+use straightway_mirrors::record::{RecordKind, StoredRecord};
 use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::probe::{InventoryError, KeyForm, StoredKey};
@@ -22,30 +23,60 @@ pub struct RemovalPlan {
     pub names: Vec<Purge>,
     /// The number of objects that these purges cover.
     pub objects: usize,
-    /// The keys of their blobs that no other stored name has. Another keep may still name some.
+    /// The keys of their blobs that no other stored name has. The ledger may still use some.
     pub blobs: BTreeSet<String>,
     /// The versions that were kept by the named branch or tag, if that leads to no artifact now.
     pub candidates: Vec<String>,
-    /// The records that go after their files.
+    /// The keys among `names` whose responses say where a branch or tag leads.
+    pub(crate) pointers: HashSet<String>,
+    /// The stems of the selected repositories that stay, and the blobs that other names have.
+    pub(crate) spared_stems: HashSet<String>,
+    /// Whether it has to be repeated when all members answer. The documents stay by which it then finds the blobs.
+    pub(crate) is_partial: bool,
+    /// What goes from the ledger.
     pub records: Vec<RecordRemoval>,
 }
 
-/// What a removal takes from the records of one repository at one mirror.
+/// What a removal takes from the ledger for one repository at one mirror.
 #[derive(Debug, Clone)]
 pub struct RecordRemoval {
     /// The repository.
     pub name: ArtifactName,
-    /// The versions whose records go.
+    /// The versions that go.
     pub versions: BTreeSet<String>,
-    pub(crate) root: String,
-    /// They go from all records, or they would lead to an earlier version.
+    pub(crate) repository: RepositoryId,
+    /// They go wholly, or they would lead to an earlier version.
     pub(crate) tags: BTreeSet<String>,
+}
+
+impl RecordRemoval {
+    /// `None`: it would take nothing.
+    fn of(
+        stored: &StoredRepository,
+        versions: BTreeSet<String>,
+        tags: BTreeSet<String>,
+    ) -> Option<Self> {
+        let mirror = MirrorId::new(
+            RecordKind::of(stored.preset.about().name)?.name(),
+            &stored.route.root()?,
+        );
+        let repository = RepositoryId::new(mirror, &stored.name);
+        (versions.len() + tags.len() > 0).then(|| Self {
+            name: stored.artifact(None).name,
+            versions,
+            repository,
+            tags,
+        })
+    }
+
+    pub(crate) fn items(&self) -> impl Iterator<Item = ItemId> {
+        self.versions.iter().map(|version| self.repository.version(version.as_str()))
+    }
 }
 
 struct RemovalPlanner<'a> {
     name: &'a ArtifactName,
-    /// A member that is away may have other versions, and other names for the blobs. So the blobs stay, and with them the documents by
-    /// which a repeated removal finds them.
+    /// A member that is away may have other versions, and other names for the blobs. So the blobs of artifacts without a record stay.
     lacks_member: bool,
     plan: RemovalPlan,
     /// The blobs that other names have.
@@ -68,19 +99,10 @@ impl Inventory<'_> {
                 .iter()
                 .flat_map(|own| &own.revision)
                 .chain(repository.keeps.iter().map(|own| &own.version))
-                // Without it, an eviction would give the name back to the service.
-                .chain(repository.latest_own().map(|it| &it.artifact.version))
             {
                 versions.remove(used);
             }
-            let (name, root) =
-                (repository.artifact(None).name, repository.route.root().unwrap_or_default());
-            unused.extend((!versions.is_empty()).then_some(RecordRemoval {
-                name,
-                versions,
-                root,
-                tags: BTreeSet::new(),
-            }));
+            unused.extend(RecordRemoval::of(repository, versions, BTreeSet::new()));
         })?;
         Ok(unused)
     }
@@ -95,19 +117,36 @@ impl Inventory<'_> {
         is_soft: bool,
     ) -> Result<RemovalPlan, InventoryError> {
         let scope = if name.kind.has_blobs() { ArtifactName::all(name.kind) } else { name.clone() };
-        let plan_with = |lacks_member| {
-            let (plan, shared, folders) = Default::default();
+        let plan_with = |lacks_member, is_partial| {
+            let (shared, folders) = Default::default();
+            let plan = RemovalPlan { is_partial, ..RemovalPlan::default() };
             let mut planner = RemovalPlanner { name, lacks_member, plan, shared, folders };
             self.each_repository(&scope, |repository, versions| planner.add(repository, versions))?;
             let RemovalPlanner { mut plan, shared, mut folders, .. } = planner;
             folders.retain(|_, keys| !keys.is_empty());
             plan.names.extend(folders.into_keys().map(Purge::Prefix));
             plan.blobs.retain(|key| !is_soft && !lacks_member && !shared.contains(key));
+            plan.spared_stems.extend(shared);
             Ok(plan)
         };
         // A member can fail at any question, so only the end shows whether the plan holds.
-        let plan = plan_with(false)?;
-        if !self.caches.missing().is_empty() && !is_soft { plan_with(true) } else { Ok(plan) }
+        let plan = plan_with(false, false)?;
+        if self.caches.missing().is_empty() {
+            return Ok(plan);
+        }
+        // The ledger frees the files of its versions on each member, also on one that returns.
+        let versions: HashSet<_> =
+            plan.records.iter().flat_map(|removal| &removal.versions).collect();
+        let is_in_ledger = |artifact: &Artifact| {
+            !artifact.records.is_empty()
+                || artifact.revision.as_ref().is_some_and(|version| versions.contains(version))
+        };
+        let is_recorded = !plan.records.is_empty() && plan.artifacts.iter().all(is_in_ledger);
+        if is_soft {
+            Ok(RemovalPlan { is_partial: true, ..plan })
+        } else {
+            plan_with(true, !is_recorded)
+        }
     }
 }
 
@@ -143,14 +182,31 @@ impl RemovalPlanner<'_> {
             absent.remove(key.url());
             self.spare(key);
         }
+        let recorded_urls = if is_selected {
+            self.add_records(repository, &going, &staying)
+        } else {
+            HashSet::new()
+        };
+        let staying_keys: HashSet<_> = staying
+            .iter()
+            .flat_map(|own| &own.keys)
+            .filter(|_| !recorded_urls.is_empty())
+            .collect();
+        let is_left_over =
+            |key: &StoredKey| recorded_urls.contains(key.url()) && !staying_keys.contains(&key.key);
         for key in &repository.keys {
             let blob = blob_in_path(repository, key);
-            if !is_whole && !keys.contains(&key.key) {
+            if !is_whole && !keys.contains(&key.key) && !is_left_over(key) {
                 self.shared.extend(blob);
                 self.spare(key);
+                self.plan.spared_stems.extend(is_selected.then(|| key.url().to_owned()));
             } else if let Some(purges) = self.purges_for(repository, key, is_whole) {
                 purges.push(Purge::Key(key.key.clone()));
                 self.plan.blobs.extend(blob);
+                let subject = repository.preset.subject(&key.place());
+                let is_pointer = subject
+                    .is_some_and(|subject| pointer_in(repository.preset, &subject).is_some());
+                self.plan.pointers.extend(is_pointer.then(|| key.key.clone()));
                 self.plan.objects += 1;
             }
         }
@@ -172,44 +228,49 @@ impl RemovalPlanner<'_> {
             going.iter().flat_map(|own| blobs_of(own, |file| file.is_named || file.has_body));
         self.plan.blobs.extend(freed);
         self.shared.extend(staying.iter().flat_map(|own| blobs_of(own, |file| file.is_named)));
-        if is_selected && (is_whole || !self.lacks_member) {
-            self.add_records(repository, &going, &staying);
-        }
+
         self.plan.artifacts.extend(going);
     }
 
-    /// A record also leads to the blobs of a version whose names an earlier attempt has removed.
+    /// A record also leads to the files of a version whose list or manifest is gone. Returns their URLs.
     fn add_records(
         &mut self,
         repository: &StoredRepository,
         going: &[Artifact],
         staying: &[Artifact],
-    ) {
+    ) -> HashSet<String> {
+        let mut urls = HashSet::new();
         let [gone, left]: [HashSet<_>; 2] = [going, staying]
             .map(|all| all.iter().filter_map(|own| own.revision.as_ref()).collect());
-        let mut removal = RecordRemoval {
-            name: repository.artifact(None).name,
-            root: repository.route.root().unwrap_or_default(),
-            versions: BTreeSet::new(),
-            tags: going.iter().flat_map(|own| own.pointers.clone()).collect(),
-        };
+        let kept = repository.keeps.iter().map(|keep| &keep.version);
+        let mut versions: BTreeSet<_> = kept
+            .filter(|version| gone.contains(version) && !left.contains(version))
+            .cloned()
+            .collect();
         for StoredRecord { artifact, tags, .. } in &repository.records {
             let is_named = self.name.version.as_ref().is_none_or(|own| {
                 *own == artifact.version || repository.preset.has_blobs() && tags.contains_key(own)
             });
             if (is_named || gone.contains(&artifact.version)) && !left.contains(&artifact.version) {
-                removal.versions.insert(artifact.version.clone());
+                versions.insert(artifact.version.clone());
                 let files = artifact.chosen_files().filter(|_| !gone.contains(&artifact.version));
-                self.plan.blobs.extend(files.filter_map(|file| {
-                    KeepablePath::below(&repository.route, &artifact.path_of(file))?
-                        .blob(Some(&file.digest.to_string()))
-                }));
+                for file in files {
+                    let Some(place) =
+                        KeepablePath::below(&repository.route, &artifact.path_of(file))
+                    else {
+                        continue;
+                    };
+                    self.plan.blobs.extend(place.blob(Some(&file.digest.to_string())));
+                    urls.insert(place.stem());
+                }
             }
         }
-        removal.versions.retain(|_| !self.lacks_member);
-        if !repository.records.is_empty() && removal.versions.len() + removal.tags.len() > 0 {
-            self.plan.records.push(removal);
-        }
+        let tags = going
+            .iter()
+            .filter(|_| !repository.records.is_empty())
+            .flat_map(|artifact| artifact.pointers.clone());
+        self.plan.records.extend(RecordRemoval::of(repository, versions, tags.collect()));
+        urls
     }
 
     /// Keeps the purge of a folder from covering a key. The image `app/blobs` lies in a folder of `app`, and is visited after it.
@@ -228,7 +289,7 @@ impl RemovalPlanner<'_> {
         is_whole: bool,
     ) -> Option<&mut Vec<Purge>> {
         let preset = repository.preset;
-        if self.lacks_member
+        if self.plan.is_partial
             && preset.has_blobs()
             && let Some(document) = preset.subject(&key.place()).filter(|own| own.file.is_none())
         {

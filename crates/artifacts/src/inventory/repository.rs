@@ -32,10 +32,8 @@ impl StoredRepository {
         self.keys.iter().filter_map(|key| Some((key, self.preset.subject(&key.place())?)))
     }
 
-    /// The record that was imported last, if this is an own model.
-    pub(super) fn latest_own(&self) -> Option<&StoredRecord> {
-        let own = self.records.iter().filter(|it| it.artifact.is_own);
-        own.max_by_key(|it| it.tags.values().map(|tag| tag.since_ms).max())
+    pub(super) fn is_own_model(&self) -> bool {
+        self.records.iter().any(|record| record.artifact.is_own)
     }
 
     /// A record of each version that has one.

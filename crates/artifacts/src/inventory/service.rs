@@ -15,6 +15,7 @@ use super::caches::Caches;
 use super::files::FileContent;
 use super::kept::Holdings;
 use super::repository::StoredRepository;
+use super::tags::Sightings;
 use super::{images, losses, models, packages, tags};
 
 /// Repositories whose lists are in memory at a time.
@@ -211,15 +212,15 @@ async fn versions(
     batch: &ProbeBatch,
     caches: &Caches,
 ) -> Vec<Artifact> {
-    let (mut versions, targets) = if repository.preset.is_hub() {
+    let (mut versions, targets, sightings) = if repository.preset.is_hub() {
         models::versions(repository, batch).await
     } else if repository.preset.has_blobs() {
-        (images::versions(repository, batch).await, BTreeMap::new())
+        (images::versions(repository, batch).await, BTreeMap::new(), Sightings::default())
     } else {
-        (packages::versions(repository, batch).await, BTreeMap::new())
+        (packages::versions(repository, batch).await, BTreeMap::new(), Sightings::default())
     };
     losses::add(repository, batch, &mut versions, &targets).await;
-    tags::settle(repository, &mut versions, &targets, !caches.missing().is_empty());
+    tags::settle(repository, &mut versions, &targets, &sightings, !caches.missing().is_empty());
     let mut records: HashMap<_, Vec<_>> = HashMap::new();
     for StoredRecord { artifact, tags, .. } in &repository.records {
         let record = ArtifactRecord { tags: tags.keys().cloned().collect(), ..artifact.clone() };

@@ -7,10 +7,43 @@ use straightway_mirrors::record::{RecordReason, TagTarget};
 use super::artifact::Artifact;
 use super::repository::StoredRepository;
 
+/// For each branch and tag, the versions that stored responses of the service give it, with the time of the last one.
+#[derive(Debug, Default)]
+pub(super) struct Sightings(HashMap<String, BTreeMap<String, u64>>);
+
+impl Sightings {
+    pub(super) fn add(&mut self, tag: &str, version: &str, sent_ms: u64) {
+        let last_ms =
+            self.0.entry(tag.to_owned()).or_default().entry(version.to_owned()).or_default();
+        *last_ms = sent_ms.max(*last_ms);
+    }
+
+    /// When the service has last spoken of each.
+    pub(super) fn last_ms(&self) -> HashMap<String, u64> {
+        self.0
+            .iter()
+            .filter_map(|(tag, versions)| Some((tag.clone(), *versions.values().max()?)))
+            .collect()
+    }
+
+    /// The versions that a tag has named after a time, the newest first.
+    fn since(&self, tag: &str, time_ms: u64) -> impl Iterator<Item = &String> {
+        let mut later: Vec<_> = self
+            .0
+            .get(tag)
+            .into_iter()
+            .flatten()
+            .filter(|(_, sent_ms)| **sent_ms > time_ms)
+            .collect();
+        later.sort_by_key(|(_, sent_ms)| Reverse(**sent_ms));
+        later.into_iter().map(|(version, _)| version)
+    }
+}
+
 /// For each branch and tag, the versions that it has named, the newest first. Each says whether it was imported.
 fn histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget, bool)>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
-    let is_own = repository.latest_own().is_some();
+    let is_own = repository.is_own_model();
     let records = repository.records.iter().filter(|it| it.artifact.is_own == is_own);
     // The tags of a package are part of its page.
     for record in records.filter(|_| repository.preset.has_blobs()) {
@@ -34,7 +67,7 @@ pub(super) fn newest(
 ) -> Vec<(String, String)> {
     let newest = histories(repository).into_iter().filter_map(|(tag, history)| {
         let (target, is_imported) = history.first()?;
-        let holds = repository.latest_own().is_some()
+        let holds = repository.is_own_model()
             || sent_ms.get(tag).is_none_or(|ms| *is_imported && *ms < target.since_ms);
         holds.then(|| (tag.clone(), target.version.clone()))
     });
@@ -46,6 +79,7 @@ pub(super) fn settle(
     repository: &StoredRepository,
     versions: &mut Vec<Artifact>,
     targets: &BTreeMap<String, String>,
+    sightings: &Sightings,
     lacks_member: bool,
 ) {
     let mut places = HashMap::new();
@@ -54,10 +88,8 @@ pub(super) fn settle(
             .extend(version.pointers.iter().chain(&version.revision).map(|own| (own.clone(), at)));
     }
     // A look at some files of a new commit must not take the branch from a kept one.
-    let samples = repository
-        .records
-        .iter()
-        .filter(|own| own.reason == RecordReason::Chosen && own.kept_until_ms == 0);
+    let samples =
+        repository.records.iter().filter(|own| own.reason == RecordReason::Chosen && !own.is_kept);
     let mut samples: Vec<_> =
         samples.filter_map(|own| places.get(&own.artifact.version).copied()).collect();
     samples.retain(|at| versions[*at].files.iter().any(|file| file.missing.is_some()));
@@ -68,14 +100,17 @@ pub(super) fn settle(
         }
         let named: Vec<_> =
             history.iter().filter_map(|(own, _)| places.get(&own.version).copied()).collect();
-        let (present, whole) = (
-            places.get(tag).copied(),
-            named
-                .iter()
-                .copied()
-                .filter(|at| versions[*at].is_complete())
-                .min_by_key(|at| samples.contains(at)),
-        );
+        let recorded_ms = history
+            .first()
+            .filter(|_| !repository.is_own_model())
+            .map_or(u64::MAX, |(target, _)| target.since_ms);
+        let pulled = sightings.since(tag, recorded_ms).filter_map(|version| places.get(version));
+        let whole = pulled
+            .chain(&named)
+            .copied()
+            .filter(|at| versions[*at].is_complete())
+            .min_by_key(|at| samples.contains(at));
+        let present = places.get(tag).copied();
         let is_unknown = present.is_none()
             && targets.get(tag).is_none_or(|own| history.iter().any(|it| it.0.version == *own));
         // A version that is lost still has its tag.

@@ -3,20 +3,23 @@ use std::sync::Arc;
 
 use straightway_proxy::Proxy;
 
-use super::messages::KeepError;
 use super::replicas::Replicator;
 use super::service::Keeps;
 use crate::cluster::{CallError, MemberAnswer, MemberCall, ReplicaObjectStream};
+use crate::error::KeepError;
 
 impl Keeps {
-    /// Carries out a call. The future must not be dropped, because a change of the table has to go on with that of the cache.
+    /// Carries out a call.
     pub(crate) async fn answer(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
         let members = &self.members;
         let failed = |error: KeepError| CallError(error.to_string());
         Ok(match call {
-            MemberCall::Follow { names } => {
-                MemberAnswer::Follow { refusal: members.follow(&names).await }
+            MemberCall::Follow { .. } => {
+                self.ledger.catch_up().await;
+                MemberAnswer::Follow { refusal: None }
             }
+            MemberCall::LedgerStatus => self.ledger.answer_status()?,
+            MemberCall::LedgerCopy => self.ledger.answer_copy().await?,
             MemberCall::Stores => {
                 members.wait_for_local_stores().await;
                 MemberAnswer::Stores

@@ -1,6 +1,6 @@
-//! What a request for keeps asks of the cache of each member. A node outside a cluster asks itself.
+//! What a command asks of the cache of each member. A node outside a cluster asks itself.
 //!
-//! A member that does not answer is left out: it owns nothing meanwhile, and follows the log when it returns.
+//! A member that does not answer is left out: it owns nothing meanwhile.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -10,16 +10,17 @@ use futures_util::future::join_all;
 use straightway_cache::{CacheError, Keep, KeepStem};
 use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
-use straightway_proxy::keep::{StemContent, StoredPart};
+use straightway_proxy::keep::StemContent;
 use tokio::time::timeout;
 
-use super::agreed::AgreedKeeps;
 use super::losses::KnownLosses;
-use super::messages::{KeepError, KeepLoss};
+use super::messages::KeepLoss;
 use crate::cluster::{MemberAnswer, MemberCall, ask};
+use crate::error::KeepError;
+use crate::ledger::SiteLedger;
 use crate::units::human_bytes;
 
-/// How long a member waits for a majority, and for responses that are being stored.
+/// How long a member waits for responses that are being stored.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Most bytes of keys in a call, which has 64 KiB, and in a page of tagged keys.
 const KEYS_BYTES: usize = 24 << 10;
@@ -31,30 +32,13 @@ const PROBE: &str = "\u{1}room";
 /// The keeps and the cache of this node, and the way to those of the other members.
 #[derive(Debug)]
 pub(super) struct KeepMembers {
-    pub(super) agreed: AgreedKeeps,
+    pub(super) ledger: Arc<SiteLedger>,
     /// Set once the node has routes.
     pub(super) proxy: OnceLock<Arc<Proxy>>,
     pub(super) losses: KnownLosses,
 }
 
 impl KeepMembers {
-    /// Returns once the members follow the log, with the first refusal of one of these keeps.
-    pub(super) async fn settle(&self, names: &[String]) -> Option<String> {
-        self.agreed.table.cluster.as_ref()?;
-        for names in batches(names).into_iter().chain(names.is_empty().then_some(names)) {
-            let call = || MemberCall::Follow { names: names.to_vec() };
-            let (refusal, answers) = tokio::join!(self.follow(names), self.ask_others(call));
-            let mut refusals = answers.into_iter().filter_map(|answer| match answer {
-                MemberAnswer::Follow { refusal } => refusal,
-                _ => None,
-            });
-            if let Some(refusal) = refusal.or_else(|| refusals.next()) {
-                return Some(refusal);
-            }
-        }
-        None
-    }
-
     /// Returns once the responses that clients have received are stored. One slow download makes this take [`SETTLE_TIMEOUT`], so a
     /// request does it only once.
     pub(super) async fn wait_for_stores(&self) {
@@ -67,12 +51,7 @@ impl KeepMembers {
         }
     }
 
-    /// Returns once this member follows the log. It waits for no other member, unless it lacks a record.
-    pub(super) async fn catch_up(&self) {
-        self.follow(&[]).await;
-    }
-
-    /// What any member has under each stem.
+    /// What any member has under each stem. The answers do not say which slices of a striped body each one has.
     pub(super) async fn contents(&self, stems: &[String]) -> Vec<StemContent> {
         let mut all = Vec::new();
         for stems in batches(stems) {
@@ -85,10 +64,6 @@ impl KeepMembers {
                     *known = std::mem::take(known).merged(content);
                 }
             }
-            // The answers do not say which slices each member has. The search for losses asks for that.
-            for content in merged.iter_mut().filter(|content| content.is_striped) {
-                content.part = StoredPart::Body;
-            }
             all.extend(merged);
         }
         all
@@ -97,10 +72,8 @@ impl KeepMembers {
     pub(super) async fn local_contents(&self, stems: &[String]) -> Vec<StemContent> {
         let mut contents = Vec::new();
         for stem in stems {
-            let content = self.agreed.table.storage.responses.content_of(stem).await;
-            contents.push(
-                content.unwrap_or(StemContent { is_unknown: true, ..StemContent::default() }),
-            );
+            let content = self.ledger.copy.storage.responses.content_of(stem).await;
+            contents.push(content.unwrap_or_else(StemContent::unknown));
         }
         contents
     }
@@ -135,7 +108,7 @@ impl KeepMembers {
 
     /// `None` stands for this node.
     async fn tagged_at(&self, member: Option<u64>, tag: &str, cursor: u64) -> Option<MemberAnswer> {
-        match self.agreed.table.cluster.as_deref().zip(member) {
+        match self.ledger.cluster().map(Arc::as_ref).zip(member) {
             Some((cluster, member)) => {
                 ask(cluster, member, MemberCall::Tagged { tag: tag.to_owned(), cursor }).await
             }
@@ -149,7 +122,7 @@ impl KeepMembers {
         tag: &str,
         cursor: u64,
     ) -> Result<MemberAnswer, KeepError> {
-        let storage = &self.agreed.table.storage;
+        let storage = &self.ledger.copy.storage;
         let mut walk = storage.disks.walk_tag(tag, cursor).await;
         let mut keys = Vec::new();
         let mut key_bytes = 0;
@@ -168,8 +141,7 @@ impl KeepMembers {
 
     /// The message for the operator, if the cache has refused a keep for its size.
     pub(super) fn refusal(&self, error: &CacheError) -> Option<String> {
-        let member =
-            self.agreed.table.cluster.as_ref().and_then(|cluster| cluster.member(cluster.id()));
+        let member = self.ledger.cluster().and_then(|cluster| cluster.member(cluster.id()));
         let cache =
             member.map_or("the cache".to_owned(), |own| format!("the cache of {}", own.name));
         match error {
@@ -195,9 +167,19 @@ impl KeepMembers {
         self.refusal(own).map_or(error, KeepError::NoRoom)
     }
 
+    /// As [`Self::lack_of_room`], for the records of an import without a keep. They may exceed the limit by a part, so that a site whose
+    /// keeps are full can still import.
+    pub(super) async fn lack_of_room_for_records(&self, bytes: u64) -> Option<String> {
+        let disks = &self.ledger.copy.storage.disks;
+        if disks.kept_bytes().saturating_add(bytes) <= disks.keep_limit() + disks.keep_limit() / 8 {
+            return None;
+        }
+        Some(format!("the records of the bundle do not fit: {}", self.lack_of_room(bytes).await?))
+    }
+
     /// The refusal, if this node cannot keep that much more.
     pub(super) async fn lack_of_room(&self, bytes: u64) -> Option<String> {
-        let storage = &self.agreed.table.storage;
+        let storage = &self.ledger.copy.storage;
         if bytes == 0
             || storage.disks.kept_bytes().saturating_add(bytes) <= storage.disks.keep_limit()
         {
@@ -210,30 +192,14 @@ impl KeepMembers {
         self.refusal(&storage.keep(probe).await.err()?)
     }
 
-    /// Has this member follow the log. Returns why its cache cannot keep one of these keeps.
-    pub(super) async fn follow(&self, names: &[String]) -> Option<String> {
-        let table = &self.agreed.table;
-        if table.cluster.as_ref()?.ready(SETTLE_TIMEOUT).await
-            && let Err(error) = self.agreed.follow().await
-        {
-            tracing::debug!(%error, "the keeps do not follow the log yet");
-        }
-        names.iter().find(|name| table.get(name).is_some_and(|held| held.is_refused()))?;
-        let refusals = self.agreed.place().await;
-        refusals
-            .iter()
-            .filter(|(name, _)| names.contains(name))
-            .find_map(|(_, error)| self.refusal(error))
-    }
-
     fn others(&self) -> Vec<u64> {
-        let Some(cluster) = &self.agreed.table.cluster else { return Vec::new() };
+        let Some(cluster) = self.ledger.cluster() else { return Vec::new() };
         cluster.members().into_iter().filter(|member| *member != cluster.id()).collect()
     }
 
     /// The answers of the other members that give one.
     async fn ask_others(&self, call: impl Fn() -> MemberCall) -> Vec<MemberAnswer> {
-        let Some(cluster) = self.agreed.table.cluster.as_deref() else { return Vec::new() };
+        let Some(cluster) = self.ledger.cluster().map(Arc::as_ref) else { return Vec::new() };
         let asked: Vec<_> =
             self.others().into_iter().map(|member| ask(cluster, member, call())).collect();
         join_all(asked).await.into_iter().flatten().collect()

@@ -1,18 +1,20 @@
 //! The requests and answers of `/api/keeps`, which are also those of [`Keeps`](super::Keeps) inside the node.
 use serde::{Deserialize, Serialize};
-use straightway_cache::CacheError;
-use straightway_cluster::ClusterError;
-use straightway_proxy::probe::InventoryError;
-use straightway_proxy::transfer::TransferError;
-use thiserror::Error;
 
-use crate::cluster::LogError;
 pub use crate::cluster::{KeepLoss, ReplicaShortage};
+use crate::error::KeepError;
+
+/// Longest name in bytes.
+const MAX_NAME_BYTES: usize = 2000;
+/// Longest path in bytes.
+const MAX_PATH_BYTES: usize = 8192;
+/// Longest `Host` (RFC 1035 §2.3.4), with its port.
+const MAX_HOST_BYTES: usize = 260;
 
 /// The body of `POST /api/keeps`. Its keeps are all made or all refused. The answer is a [`KeepList`] of them.
 ///
-/// Send it before the files are fetched, so that a refusal comes first and nothing is evicted meanwhile. Send it again when they are stored:
-/// the node then reads the digests and lengths that were left out, and from then on fetches a file again that gets lost.
+/// Fetch the files under a [lease](LeaseRequest), and then send it. It may also come before the files, and again when they are stored: the
+/// node then reads the digests and lengths that were left out, and from then on fetches a file again that gets lost.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct KeepRequest {
@@ -21,9 +23,35 @@ pub struct KeepRequest {
     pub host: String,
     /// What is to be kept.
     pub keeps: Vec<WantedKeep>,
+    /// The lease under which the files were fetched. The request is then refused unless all files with `bytes` are stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<u64>,
 }
 
-/// One version of a model, image or package, or one path. If it is kept already, the files are added and the time is replaced.
+/// The body of `POST /api/leases`, which protects files for five minutes without keeping them. The answer is a [`LeaseAnswer`].
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LeaseRequest {
+    /// As in [`KeepRequest::host`].
+    #[serde(default)]
+    pub host: String,
+    /// The lease to renew. If it has ended, a request with files begins another one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lease: Option<u64>,
+    /// The files to add.
+    #[serde(default)]
+    pub files: Vec<WantedFile>,
+}
+
+/// A lease that is in force.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct LeaseAnswer {
+    /// Its number.
+    pub lease: u64,
+}
+
+/// One version of a model, image or package, or one path. If it is kept already, the files are added, and the time of the same owner is
+/// replaced. The owner is its lock file, or else its typed name. A keep with neither replaces the times of all owners.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WantedKeep {
@@ -40,9 +68,9 @@ pub struct WantedKeep {
     pub forever: bool,
     /// All paths that clients need: files by commit or digest and by branch or tag, descriptions, lists, manifests and index pages.
     pub files: Vec<WantedFile>,
-    /// Whether a stored record takes the place of its lists and tags.
-    #[serde(skip)]
-    pub is_imported: bool,
+    /// The digest of the lock file that asks for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock: Option<String>,
 }
 
 /// A path at the node.
@@ -65,18 +93,6 @@ pub struct WantedFile {
 pub struct KeepList {
     /// By name.
     pub keeps: Vec<KeepSummary>,
-}
-
-impl KeepList {
-    /// Fails if the voters could not make enough replicas of new keeps.
-    pub(crate) fn with_majority(self) -> Result<Self, KeepError> {
-        if self.keeps.iter().filter_map(|own| own.shortage).any(|own| own.lacks_majority) {
-            return Err(KeepError::Busy(
-                "the files are kept, but not yet on a majority of their voters, which go on copying; check their disks, and repeat the command",
-            ));
-        }
-        Ok(self)
-    }
 }
 
 /// One keep.
@@ -104,64 +120,6 @@ impl KeepSummary {
     }
 }
 
-/// Why a command has failed.
-#[derive(Debug, Error)]
-pub enum KeepError {
-    /// Status 400.
-    #[error("{0}")]
-    Invalid(String),
-    /// Status 404.
-    #[error("{0}")]
-    NotFound(String),
-    /// Status 409.
-    #[error("{0}")]
-    Conflict(String),
-    /// Status 507. The message names the `--size` that would do.
-    #[error("{0}")]
-    NoRoom(String),
-    /// The cache of this node has failed.
-    #[error(transparent)]
-    Cache(#[from] CacheError),
-    /// The members cannot do it now.
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    /// Status 503.
-    #[error("{0}")]
-    Busy(&'static str),
-    /// A member that the command needs does not answer. Status 503.
-    #[error("{0}")]
-    MemberAway(String),
-    /// Status 503.
-    #[error(transparent)]
-    Inventory(#[from] InventoryError),
-    /// The files of a bundle cannot be read. The error has its status.
-    #[error(transparent)]
-    Transfer(#[from] TransferError),
-    /// A soft purge is in force, but could not be written to its file.
-    #[error("a restart would undo the soft purge, because it cannot be recorded")]
-    Unrecorded(#[source] std::io::Error),
-}
-
-impl From<LogError> for KeepError {
-    fn from(error: LogError) -> Self {
-        match error {
-            LogError::Cache(error) => Self::Cache(error),
-            LogError::Cluster(error) => Self::Cluster(error),
-            LogError::NoCopy => Self::Busy("no member has sent the record of a keep; try again"),
-        }
-    }
-}
-
-impl KeepError {
-    /// Adds to a refusal what has happened all the same.
-    pub(crate) fn after(self, done: &str) -> Self {
-        match self {
-            Self::NoRoom(why) => Self::NoRoom(format!("{done}: {why}")),
-            other => other,
-        }
-    }
-}
-
 /// The body of `POST /api/choices`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -171,4 +129,48 @@ pub struct ChoiceRequest {
     pub host: String,
     /// Commits of models, of which just the wanted files are stored.
     pub names: Vec<String>,
+}
+
+impl KeepRequest {
+    pub(crate) fn check(&self) -> Result<(), KeepError> {
+        let is_name = |name: &String| {
+            (1..=MAX_NAME_BYTES).contains(&name.len()) && !name.contains(char::is_control)
+        };
+        check_paths(&self.host, self.keeps.iter().flat_map(|keep| &keep.files))?;
+        for keep in &self.keeps {
+            if ![&keep.name].into_iter().chain(&keep.typed_name).chain(&keep.lock).all(is_name) {
+                return Err(KeepError::Invalid(format!(
+                    "the name of a keep must have 1 to {MAX_NAME_BYTES} bytes, and no control characters"
+                )));
+            }
+            if !matches!((keep.keep_ms, keep.forever), (None, true) | (Some(1..), false)) {
+                return Err(KeepError::Invalid(
+                    "give a keep either keep_ms above 0 or forever: true; DELETE releases it"
+                        .to_owned(),
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl LeaseRequest {
+    pub(crate) fn check(&self) -> Result<(), KeepError> {
+        check_paths(&self.host, self.files.iter())
+    }
+}
+
+fn check_paths<'a>(
+    host: &str,
+    mut files: impl Iterator<Item = &'a WantedFile>,
+) -> Result<(), KeepError> {
+    if host.len() > MAX_HOST_BYTES || host.contains('/') {
+        return Err(KeepError::Invalid("host is no host; give a name and a port".to_owned()));
+    }
+    if files.any(|file| file.path.len() > MAX_PATH_BYTES || !file.path.starts_with('/')) {
+        return Err(KeepError::Invalid(format!(
+            "each path of a keep must begin with a slash, and have at most {MAX_PATH_BYTES} bytes"
+        )));
+    }
+    Ok(())
 }

@@ -1,120 +1,125 @@
-//! Which keeps a name or an artifact stands for.
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::Arc;
-
+//! Which holds a name stands for. It does no I/O.
+use straightway_ledger::{Hold, HoldSelector, Item, ItemId, Ledger, Owner, Removal};
 use straightway_mirrors::ArtifactName;
-use straightway_proxy::keep::StoredPart;
 
-use super::messages::ReplicaShortage;
-use super::record::{KeepRecord, KeptPath};
-use crate::inventory::{Artifact, KeptResponse, KeptVersion};
+use super::views::versions_of;
+use crate::inventory::Artifact;
+use crate::ledger::tag_owner;
 
 /// Fewest digits by which a commit can be named, as in git.
 const MIN_COMMIT_DIGITS: usize = 7;
 const COMMIT_DIGITS: usize = 40;
 
-/// The keeps at one moment.
-#[derive(Debug, Default)]
-pub struct KeptVersions {
-    /// Those of versions, by repository in lower case.
-    named: HashMap<String, Vec<(ArtifactName, Arc<KeepRecord>)>>,
-    /// Also those of paths, and of a running `warm`.
-    all: Vec<Arc<KeepRecord>>,
-    /// By the names of the keeps.
-    pub(super) shortages: Arc<BTreeMap<String, ReplicaShortage>>,
+/// The owner of the hold that a command sets on the version `name`.
+pub(crate) fn owner_of(name: &str, typed_name: Option<&str>, lock: Option<&str>) -> Owner {
+    match (lock, typed_name) {
+        (Some(lock), _) => Owner::Lock(lock.into()),
+        (None, Some(typed)) if !is_same_name(name, typed) => tag_owner(typed),
+        _ => Owner::Exact,
+    }
 }
 
-impl KeptVersions {
-    pub(super) fn add(&mut self, record: &Arc<KeepRecord>) {
-        self.all.push(record.clone());
-        if let Ok(name) = record.name.parse::<ArtifactName>() {
-            let versions = self.named.entry(name.repository.to_ascii_lowercase()).or_default();
-            versions.push((name, record.clone()));
+/// The holds that `--keep 0` ends for a name, which may come from a lock file.
+///
+/// A lock file ends only its own holds, and the exact version ends all. A branch or tag ends its own ones. If it has none, it ends those
+/// that an import or a lock file has set by that name.
+pub(super) fn released_by(ledger: &Ledger, name: &str, lock: Option<&str>) -> Vec<HoldSelector> {
+    let parsed = name.parse::<ArtifactName>().ok();
+    let is_typed = |hold: &Hold| hold.typed_names.iter().any(|typed| is_same_name(typed, name));
+    let is_named = |hold: &&Hold| is_same_name(&hold.name, name) || is_typed(hold);
+    let near = parsed.iter().flat_map(|parsed| versions_of(ledger, parsed)).chain(ledger.paths());
+    let mut named: Vec<_> = near
+        .flat_map(|(id, item)| item.holds().filter(is_named).map(move |hold| (id, hold)))
+        .collect();
+    if named.is_empty() && lock.is_none() {
+        // A client of the admin API may give a version any typed name.
+        let has_name = |hold: &&Hold| hold.typed_names.contains(name);
+        named.extend(
+            ledger
+                .items()
+                .flat_map(|(id, item)| item.holds().filter(has_name).map(move |hold| (id, hold))),
+        );
+    }
+    let is_exact = |hold: &Hold| lock.is_none() && is_same_name(&hold.name, name);
+    let owner = lock.map_or_else(|| tag_owner(name), |lock| Owner::Lock(lock.into()));
+    let is_own =
+        |hold: &Hold| is_exact(hold) || hold.owner == owner || hold.owner == Owner::Unknown;
+    if lock.is_some() || named.iter().any(|(_, hold)| is_own(hold)) {
+        named.retain(|(_, hold)| is_own(hold));
+    }
+    let selector = |(id, hold): (&ItemId, &Hold)| {
+        if is_exact(hold) {
+            HoldSelector::Item(id.clone())
+        } else {
+            HoldSelector::One(id.clone(), hold.owner.clone())
         }
-    }
-
-    /// The end of its longest keep, as in [`Keep::until_ms`](straightway_cache::Keep::until_ms).
-    pub fn until_ms(&self, artifact: &Artifact) -> Option<u64> {
-        self.of(artifact).map(|own| own.until_ms).max()
-    }
-
-    /// Set if some of its kept files have too few replicas.
-    pub fn shortage(&self, artifact: &Artifact) -> Option<ReplicaShortage> {
-        self.of(artifact).filter_map(|own| self.shortages.get(&own.name)).min().copied()
-    }
-
-    fn of(&self, artifact: &Artifact) -> impl Iterator<Item = &Arc<KeepRecord>> {
-        let ArtifactName { kind, repository, .. } = &artifact.name;
-        let spellings = [repository.as_str()].into_iter().chain(kind.short_name(repository));
-        let versions =
-            spellings.filter_map(|own| self.named.get(&own.to_ascii_lowercase())).flatten();
-        versions.filter(|(name, _)| stands_for(name, artifact)).map(|(_, own)| own)
-    }
-
-    /// Those of these keys that no keep names.
-    pub fn unkept_blobs(&self, mut blobs: BTreeSet<String>) -> BTreeSet<String> {
-        let paths = self.all.iter().flat_map(|record| record.paths.values());
-        for blob in paths.filter_map(|own| own.blob.as_ref()) {
-            blobs.remove(blob);
-        }
-        blobs
-    }
-
-    /// The keeps that a name may select, for the inventory.
-    pub fn near(&self, name: &ArtifactName) -> Vec<KeptVersion> {
-        let response = |(stem, own): (&String, &KeptPath)| KeptResponse {
-            stem: stem.clone(),
-            path: own.path.clone(),
-            blob: own.blob.clone(),
-            bytes: own.bytes,
-            was_stored: own.stored > StoredPart::Nothing,
-        };
-        // Only the paths tell whether the name of an image leaves out `library/`.
-        let is_near = |own: &ArtifactName| {
-            is_same_repository(name, own)
-                || name.is_beginning && name.kind == own.kind && !own.repository.contains('/')
-        };
-        let near = self.named.values().flatten().filter(|(own, _)| is_near(own));
-        let mut near: Vec<_> = near.collect();
-        near.sort_by_key(|(_, record)| &record.name);
-        let version = |(name, record): &(ArtifactName, Arc<KeepRecord>)| KeptVersion {
-            name: name.clone(),
-            responses: record.paths.iter().map(response).collect(),
-        };
-        near.into_iter().map(version).collect()
-    }
-}
-
-/// Whether a name is that of a keep's version, or one by which it was kept.
-pub(super) fn is_named(record: &KeepRecord, name: &str) -> bool {
-    [&record.name].into_iter().chain(&record.typed_names).any(|own| is_same_name(own, name))
-}
-
-/// Whether a keep ends with the removal of a name, which selects the artifacts `going`.
-pub(super) fn is_removed(record: &KeepRecord, name: &ArtifactName, going: &[Artifact]) -> bool {
-    let Ok(own) = record.name.parse::<ArtifactName>() else { return false };
-    if name.version.is_none() {
-        return is_same_repository(name, &own);
-    }
-    if going.is_empty() {
-        return is_named(record, &name.to_string());
-    }
-    // An image that is kept by another tag stays. A keep of the version that a tag had earlier stays too.
-    let has_other_tag = |artifact: &Artifact| {
-        let tag = artifact.name.to_string();
-        artifact.name.version.is_some()
-            && name.version != own.version
-            && record.typed_names.iter().any(|typed| !is_same_name(typed, &tag))
     };
-    going.iter().any(|artifact| stands_for(&own, artifact) && !has_other_tag(artifact))
+    named.into_iter().map(selector).collect()
 }
 
-fn stands_for(name: &ArtifactName, artifact: &Artifact) -> bool {
+/// Adds the items and holds that end with the removal of a name, which selects the artifacts `going`.
+pub(crate) fn add_removed(
+    removal: &mut Removal,
+    ledger: &Ledger,
+    name: &ArtifactName,
+    going: &[Artifact],
+) {
+    let near: Vec<_> = versions_of(ledger, name).chain(ledger.paths()).collect();
+    for (id, item) in near {
+        // Without a route to its mirror, only the ledger knows a version.
+        if let ItemId::Version(_, version) = id
+            && name.version.as_ref().is_none_or(|named| going.is_empty() && **named == **version)
+        {
+            removal.items.push(id.clone());
+            continue;
+        }
+        let Some(kept) = item.holds().find_map(|hold| hold.name.parse::<ArtifactName>().ok())
+        else {
+            continue;
+        };
+        if name.version.is_none() {
+            removal.items.extend(is_same_repository(name, &kept).then(|| id.clone()));
+        } else if going.is_empty() {
+            let text = name.to_string();
+            let is_named = |hold: &Hold| {
+                [&hold.name]
+                    .into_iter()
+                    .chain(&hold.typed_names)
+                    .any(|other| is_same_name(other, &text))
+            };
+            removal.items.extend(item.holds().any(is_named).then(|| id.clone()));
+        } else if let Some(artifact) = going.iter().find(|artifact| stands_for(&kept, artifact)) {
+            removal.holds.extend(holds_of_row(id, item, artifact, name.version == kept.version));
+        }
+    }
+}
+
+/// An image has a row for each tag, and its other tags keep their holds.
+fn holds_of_row(
+    id: &ItemId,
+    item: &Item,
+    artifact: &Artifact,
+    is_exact: bool,
+) -> Vec<HoldSelector> {
+    if is_exact || artifact.name.version.is_none() {
+        return vec![HoldSelector::Item(id.clone())];
+    }
+    let tag = artifact.name.to_string();
+    let has_no_other_tag =
+        |hold: &&Hold| hold.typed_names.iter().all(|typed| is_same_name(typed, &tag));
+    let ending: Vec<_> = item.holds().filter(has_no_other_tag).collect();
+    // A hold by the digest alone is for all tags, so it ends with the last one that is held.
+    let has_other_hold = ending.len() < item.holds().count();
+    let ending = ending.into_iter().filter(|hold| !has_other_hold || !hold.typed_names.is_empty());
+    ending.map(|hold| HoldSelector::One(id.clone(), hold.owner.clone())).collect()
+}
+
+pub(super) fn stands_for(name: &ArtifactName, artifact: &Artifact) -> bool {
     is_same_repository(name, &artifact.name)
         && artifact.has_version(name.version.as_deref().or(name.kind.default_version()))
 }
 
-fn is_same_repository(one: &ArtifactName, other: &ArtifactName) -> bool {
+pub(super) fn is_same_repository(one: &ArtifactName, other: &ArtifactName) -> bool {
     one.kind == other.kind && (one.selects(&other.repository) || other.selects(&one.repository))
 }
 
@@ -125,8 +130,12 @@ fn is_same_name(kept: &str, asked: &str) -> bool {
         return kept == asked;
     };
     let default = kept.kind.default_version().unwrap_or("latest");
-    let [own, other] = [&kept, &asked].map(|name| name.version.as_deref().unwrap_or(default));
-    let may_be_short =
-        kept.kind.is_hub() && own.len() == COMMIT_DIGITS && other.len() >= MIN_COMMIT_DIGITS;
-    is_same_repository(&kept, &asked) && (own == other || may_be_short && own.starts_with(other))
+    let [kept_version, asked_version] =
+        [&kept, &asked].map(|name| name.version.as_deref().unwrap_or(default));
+    let may_be_short = kept.kind.is_hub()
+        && kept_version.len() == COMMIT_DIGITS
+        && asked_version.len() >= MIN_COMMIT_DIGITS;
+    is_same_repository(&kept, &asked)
+        && (kept_version == asked_version
+            || may_be_short && kept_version.starts_with(asked_version))
 }

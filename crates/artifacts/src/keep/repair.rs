@@ -1,21 +1,22 @@
-//! The task that keeps a member's table current, and fetches kept files from their origins that this node owns and no member has.
+//! The task that fetches kept files from their origins that this node owns and no member has.
 //!
-//! It fetches one file at a time. Any change of the keeps ends its request, so it never stores a file that a purge has dropped.
+//! It fetches one file at a time. Any change of the ledger ends its request, so it never stores a file that a purge has dropped.
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use http::StatusCode;
-use straightway_proxy::keep::{KeepablePath, RefetchError, StoredPart};
+use straightway_ledger::Text;
+use straightway_proxy::keep::RefetchError;
 use straightway_proxy::{Proxy, redacted};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::losses::{LostPath, search};
-use super::record::KeepRecord;
+use super::losses::{StoredStem, lost_everywhere, place_of, search};
 use super::service::Keeps;
+use super::views::HeldItem;
 use crate::cluster::ClusterLink;
 
-/// How often a member looks at the log and at the other members.
+/// How often a member looks at the other members.
 const TICK: Duration = Duration::from_millis(500);
 /// How long the members that answer must stay the same before the files of the others are fetched. A restart takes less.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -32,8 +33,7 @@ const MAX_SILENT_ATTEMPTS: u32 = 4;
 struct Repairer {
     keeps: Arc<Keeps>,
     /// The keeps that lacked files at the last search.
-    troubled: HashMap<String, Trouble>,
-    has_warned_of_room: bool,
+    troubled: HashMap<Text, Trouble>,
 }
 
 struct Trouble {
@@ -53,42 +53,24 @@ enum RepairOutcome {
 
 /// Runs until it is dropped.
 pub(super) async fn run(keeps: Arc<Keeps>) {
-    let mut repairer =
-        Repairer { keeps: keeps.clone(), troubled: HashMap::new(), has_warned_of_room: false };
-    let Some(cluster) = keeps.table().cluster.as_deref() else { return repairer.watch().await };
-    let repairing = async {
-        loop {
-            let before = answering(cluster);
-            let changed = async {
-                while answering(cluster) == before {
-                    sleep(TICK).await;
-                }
-            };
-            let watching = async {
-                sleep(SETTLE).await;
-                repairer.troubled.clear();
-                repairer.watch().await;
-            };
-            tokio::select! {
-                () = changed => {}
-                () = watching, if before.is_some() => {}
-            }
-        }
-    };
-    tokio::join!(follow(&keeps, cluster), repairing);
-}
-
-/// Follows the changes that no member has told this one of.
-async fn follow(keeps: &Keeps, cluster: &dyn ClusterLink) {
+    let mut repairer = Repairer { keeps: keeps.clone(), troubled: HashMap::new() };
+    let Some(cluster) = keeps.cluster().map(Arc::as_ref) else { return repairer.watch().await };
     loop {
-        let (agreed, began) = (&keeps.members.agreed, Instant::now());
-        if cluster.may_serve()
-            && let Err(error) = agreed.share_own().await.and(agreed.follow().await)
-        {
-            tracing::debug!(%error, "the keeps do not follow the log yet");
+        let before = answering(cluster);
+        let changed = async {
+            while answering(cluster) == before {
+                sleep(TICK).await;
+            }
+        };
+        let watching = async {
+            sleep(SETTLE).await;
+            repairer.troubled.clear();
+            repairer.watch().await;
+        };
+        tokio::select! {
+            () = changed => {}
+            () = watching, if before.is_some() => {}
         }
-        // With very many keeps, a look at all of them takes long.
-        sleep((began.elapsed() * 10).clamp(TICK, SEARCH_INTERVAL)).await;
     }
 }
 
@@ -102,10 +84,9 @@ pub(super) fn answering(cluster: &dyn ClusterLink) -> Option<Vec<u64>> {
 impl Repairer {
     /// Searches and repairs for ever.
     async fn watch(&mut self) {
-        let mut changed = self.keeps.table().changed.subscribe();
+        let mut changed = self.keeps.ledger.copy.changed.subscribe();
         loop {
-            self.keeps.table().any().await;
-            self.place().await;
+            self.keeps.ledger.copy.until_protecting().await;
             changed.mark_unchanged();
             let pause = tokio::select! {
                 biased;
@@ -117,83 +98,68 @@ impl Repairer {
         }
     }
 
-    async fn place(&mut self) {
-        let keeps = self.keeps.clone();
-
-        let placing = tokio::spawn(async move { keeps.members.agreed.place().await });
-        let refusals = placing.await.unwrap_or_default();
-        if let Some((name, error)) = refusals.first().filter(|_| !self.has_warned_of_room) {
-            let reason = self.keeps.members.refusal(error).unwrap_or_else(|| error.to_string());
-            tracing::warn!(name, reason, "this member cannot keep all files that it owns now");
-        }
-        self.has_warned_of_room = !refusals.is_empty();
-    }
-
     /// Returns the time that the searches have taken.
     async fn repair_all(&mut self) -> Duration {
-        let (keeps, mut searched) = (self.keeps.clone(), Duration::ZERO);
-        self.troubled.retain(|name, _| keeps.table().get(name).is_some());
+        let keeps = self.keeps.clone();
+        let mut searched = Duration::ZERO;
+        self.troubled.retain(|name, _| keeps.has(name));
         keeps.members.losses.unfetched.lock().retain(|name| self.troubled.contains_key(name));
-        let Some(proxy) = keeps.members.proxy.get() else { return searched };
-        for record in keeps.table().all().into_iter().map(|held| held.record) {
+        let Some(proxy) = keeps.proxy().filter(|_| !keeps.is_behind()) else { return searched };
+        let mut cursor = None;
+        while let Some(item) = keeps.held_after(cursor.as_ref()) {
+            cursor = Some(item.id.clone());
             let began = Instant::now();
-            if self.troubled.get(&record.name).is_some_and(|own| own.next > began) {
+            if self.troubled.get(&item.name).is_some_and(|trouble| trouble.next > began) {
                 continue;
             }
-            let mut lost = search(keeps.table(), &record).await.unwrap_or_default().lost;
-            lost.retain(|path| keeps.table().storage.responses.is_kept_anywhere(path.wanted().0));
-            let lost = keeps.lost_everywhere(lost).await;
+            let mut lost = search(&keeps, &item).await.unwrap_or_default().lost;
+            lost.retain(|stored| keeps.storage().responses.is_kept_anywhere(stored.stem));
+            let lost = lost_everywhere(&keeps, lost).await;
             searched += began.elapsed();
             if lost.is_empty() {
-                self.troubled.remove(&record.name);
-                keeps.members.losses.unfetched.lock().remove(&record.name);
+                self.troubled.remove(&item.name);
+                keeps.members.losses.unfetched.lock().remove(&item.name);
             } else {
-                let outcome = self.refetch(proxy, &record, &lost).await;
-                self.note_attempt(&record, outcome);
+                let outcome = self.refetch(proxy, &lost).await;
+                self.note_attempt(&item, outcome);
             }
         }
         searched
     }
 
-    async fn lacks(&self, path: &LostPath<'_>) -> bool {
-        let (table, (stem, part)) = (self.keeps.table(), path.wanted());
-        let responses = &table.storage.responses;
-        part > StoredPart::Nothing
-            && table.owner(stem).is_none()
-            && responses.is_kept_anywhere(stem)
-            && responses.content_of(stem).await.is_some_and(|content| content.part < part)
+    async fn lacks(&self, stored: &StoredStem<'_>) -> bool {
+        let responses = &self.keeps.storage().responses;
+        self.keeps.owns(stored.stem)
+            && responses.is_kept_anywhere(stored.stem)
+            && responses
+                .content_of(stored.stem)
+                .await
+                .is_some_and(|content| !stored.is_in(&content))
     }
 
-    async fn refetch(
-        &self,
-        proxy: &Proxy,
-        record: &KeepRecord,
-        lost: &[LostPath<'_>],
-    ) -> RepairOutcome {
+    async fn refetch(&self, proxy: &Proxy, lost: &[StoredStem<'_>]) -> RepairOutcome {
         let routes = proxy.routes.load_full();
-        let mut places: Vec<_> = (lost.iter())
-            .filter_map(|path| {
-                Some((KeepablePath::new(&routes, &record.host, &path.own.path)?, path))
-            })
-            // The route may lead to another origin by now.
-            .filter(|(place, path)| place.stem() == path.stem)
+        let mut places: Vec<_> = lost
+            .iter()
+            .filter_map(|stored| Some((place_of(&routes, stored.file)?, stored)))
             .collect();
         places.sort_by_key(|(place, _)| place.is_pointer());
-        let (mut outcome, mut failures) = (RepairOutcome::Needless, 0);
+        let mut outcome = RepairOutcome::Needless;
+        let mut failures = 0;
         if places.len() < lost.len() {
             outcome = RepairOutcome::Failed("no route leads to their origin any more".to_owned());
         }
         if places.extract_if(.., |(place, _)| place.is_offline()).count() > 0 {
             outcome = RepairOutcome::Failed("the node is offline".to_owned());
         }
-        for (place, path) in places {
-            if failures == MAX_FAILURES || !self.lacks(path).await {
+        for (place, stored) in places {
+            if failures == MAX_FAILURES || !self.lacks(stored).await {
                 continue;
             }
-            let is_pointer = !path.is_blob && place.is_pointer();
-            let blob = path.own.blob.as_deref().filter(|_| path.is_blob);
-            tracing::debug!(key = &*redacted(path.wanted().0), "fetching a kept file again");
-            let failure = place.refetch(proxy, path.wanted().1, blob).await.err();
+            let is_pointer = !stored.is_blob && place.is_pointer();
+            let blob = stored.is_blob.then_some(&**stored.stem);
+            tracing::debug!(key = &*redacted(stored.stem), "fetching a kept file again");
+            let failure = place.refetch(proxy, stored.part(), blob).await.err();
             failures += usize::from(failure.is_some());
             let has_moved_on =
                 |error: &_| matches!(error, RefetchError::Status(StatusCode::NOT_FOUND));
@@ -206,8 +172,9 @@ impl Repairer {
         outcome
     }
 
-    fn note_attempt(&mut self, record: &KeepRecord, outcome: RepairOutcome) {
-        let (name, now) = (&record.name, Instant::now());
+    fn note_attempt(&mut self, item: &HeldItem, outcome: RepairOutcome) {
+        let name = &item.name;
+        let now = Instant::now();
         let first = || Trouble { attempts: 0, next: now, has_warned: false };
         let trouble = self.troubled.entry(name.clone()).or_insert_with(first);
         trouble.next = now + MAX_PAUSE.min(FIRST_PAUSE * (1 << trouble.attempts.min(16)));
@@ -219,7 +186,7 @@ impl Repairer {
                 "they are not stored".to_owned()
             }
             RepairOutcome::Fetched => {
-                return tracing::info!(name, "lost files of a keep were fetched again");
+                return tracing::info!(name = &**name, "lost files of a keep were fetched again");
             }
             RepairOutcome::Needless => return,
         };

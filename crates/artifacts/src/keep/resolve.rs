@@ -1,122 +1,185 @@
-//! Turns the paths of a request into a record, with what is stored under them and what the node stores beside them.
-use std::collections::BTreeMap;
+//! Turns the paths of a command into files of the ledger, with what is stored under them and what the node stores beside them.
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
 
-use straightway_cache::Keep;
-use straightway_proxy::clock::now_ms;
-use straightway_proxy::keep::{KeepablePath, StoredPart};
-use straightway_proxy::{Routes, redacted};
+use straightway_ledger::{File, FileParts, FileRole, Text};
+use straightway_proxy::keep::{KeepablePath, StemContent, StoredPart};
+use straightway_proxy::{Route, Routes};
 
-use super::members::KeepMembers;
-use super::messages::{KeepError, WantedFile, WantedKeep};
-use super::placement::MAX_WHOLE_BYTES;
-use super::record::{KeepRecord, KeptPath};
+use super::messages::WantedFile;
+use super::service::Keeps;
+use crate::ledger::role_of;
+use crate::placement::MAX_WHOLE_BYTES;
 
-/// Longest name in bytes. In a cluster, it is part of a key.
-const MAX_NAME_BYTES: usize = 2000;
-/// Longest path in bytes.
-const MAX_PATH_BYTES: usize = 8192;
 /// Most steps from a path to its companions. Each page of a list is one.
 const MAX_STEPS: usize = 1024;
 
-/// The record that a keep asks for.
-pub(super) async fn record(
-    members: &KeepMembers,
+/// The paths of one keep.
+#[derive(Debug)]
+pub(crate) struct WantedPaths {
+    pub(crate) name: String,
+    /// The `Host` of their requests.
+    pub(crate) host: String,
+    /// The mirror that has them, if the command has chosen one.
+    pub(crate) route: Option<Arc<Route>>,
+    pub(crate) files: Vec<WantedFile>,
+}
+
+/// What they stand for.
+#[derive(Debug, Default)]
+pub(crate) struct ResolvedPaths {
+    /// By key.
+    pub(crate) files: BTreeMap<Text, File>,
+    /// The keys of those whose lengths the command has given, because it has their bodies.
+    pub(crate) with_bodies: BTreeSet<Text>,
+    /// The places of the given paths.
+    pub(crate) places: Vec<KeepablePath>,
+}
+
+/// Asks the members about each stem once.
+struct Contents<'a> {
+    /// `None`: all counts as not stored.
+    keeps: Option<&'a Keeps>,
+    known: HashMap<String, StemContent>,
+}
+
+/// Leaves out the paths whose responses no route stores. With `keeps`, it reads what is stored.
+pub(crate) async fn resolve(
+    keeps: Option<&Keeps>,
     routes: &Routes,
-    host: &str,
-    mut wanted: WantedKeep,
-) -> Result<KeepRecord, KeepError> {
-    // Names are listed and logged, and that of a path may hold a signature.
-    for name in [&mut wanted.name].into_iter().chain(&mut wanted.typed_name) {
-        *name = redacted(name).into_owned();
-    }
-    let until_ms = end_of(&wanted)?;
-    let WantedKeep { name, typed_name, files: mut next, is_imported, .. } = wanted;
-    let (mut paths, generation) = (BTreeMap::new(), getrandom::u32().ok());
+    wanted: &[WantedPaths],
+) -> Vec<ResolvedPaths> {
+    let mut contents = Contents { keeps, known: HashMap::new() };
+    let mut resolved: Vec<_> = wanted.iter().map(|_| ResolvedPaths::default()).collect();
+    let mut pending: Vec<_> = wanted
+        .iter()
+        .enumerate()
+        .flat_map(|(at, paths)| paths.files.iter().map(move |file| (at, file.clone())))
+        .collect();
     for step in 0..MAX_STEPS {
-        let found: BTreeMap<_, _> = (next.drain(..))
-            .filter_map(|file| Some((KeepablePath::new(routes, host, &file.path)?, file)))
-            .map(|(place, file)| (place.stem(), (place, file)))
-            .filter(|(stem, _)| !paths.contains_key(stem))
-            .collect();
+        let mut found = BTreeMap::new();
+        for (at, file) in pending.drain(..) {
+            let Some(place) = wanted[at].locate(routes, &file.path) else { continue };
+            let stem = place.stem();
+            if !resolved[at].files.contains_key(&*stem) {
+                found.insert((at, stem), (place, file));
+            }
+            tokio::task::consume_budget().await;
+        }
         if found.is_empty() {
             break;
         }
-        let stems: Vec<_> = found.keys().cloned().collect();
-        let contents = members.contents(&stems).await;
-        for ((stem, (place, file)), content) in found.into_iter().zip(contents) {
-            let companions = place.companions(&content).into_iter();
-            let digest = file.digest.filter(|own| own.starts_with("sha256:")).or(content.digest);
+        contents.learn(found.keys().map(|(_, stem)| stem.as_str()).collect()).await;
+        for ((at, stem), (place, given)) in found {
+            let content = contents.of(&stem);
             // Of the companions, only the pages of a list lead on.
-            let is_followed = step == 0 || content.link.is_some();
-            next.extend(
-                companions
-                    .filter(|_| is_followed)
-                    .map(|path| WantedFile { path, ..WantedFile::default() }),
-            );
-            let own = KeptPath {
-                path: file.path,
-                blob: place.blob(digest.as_deref()),
-                bytes: file.bytes.unwrap_or_default().max(content.bytes),
-                is_document: place.is_document(),
-                stored: content.part,
-                is_indivisible: content.is_indivisible && content.bytes > MAX_WHOLE_BYTES,
-                generation,
-                tags: content.tags,
-                ..KeptPath::default()
-            };
-            paths.insert(stem, own);
+            if step == 0 || content.link.is_some() {
+                pending.extend(
+                    place
+                        .companions(&content)
+                        .into_iter()
+                        .map(|path| (at, WantedFile { path, ..WantedFile::default() })),
+                );
+            }
+            let file = wanted[at].file(&stem, &place, &given, &content);
+            resolved[at].with_bodies.extend(given.bytes.map(|_| file.key.clone()));
+            resolved[at].places.extend((step == 0).then_some(place));
+            resolved[at].files.insert(file.key.clone(), file);
+            tokio::task::consume_budget().await;
         }
     }
-    if paths.is_empty() {
-        return Err(KeepError::Invalid(format!(
-            "{name} cannot be kept, because no route stores responses for it; only responses of origins can be kept"
-        )));
+    contents
+        .learn(
+            resolved
+                .iter()
+                .flat_map(|paths| paths.files.values())
+                .filter_map(|file| file.blob.as_deref())
+                .collect(),
+        )
+        .await;
+    for file in resolved.iter_mut().flat_map(|paths| paths.files.values_mut()) {
+        let Some(content) = file.blob.as_ref().map(|blob| contents.of(blob)) else { continue };
+        file.is_indivisible |= is_indivisible(&content);
+        file.stored.blob = content.part == StoredPart::Body;
+        file.bytes = file.bytes.max(content.bytes);
     }
-    let blobs: Vec<_> = paths.values().filter_map(|own| own.blob.clone()).collect();
-    let contents = members.contents(&blobs).await;
-    let with_blobs = paths.values_mut().filter(|own| own.blob.is_some());
-    for (own, content) in with_blobs.zip(contents) {
-        own.is_indivisible |= content.is_indivisible && content.bytes > MAX_WHOLE_BYTES;
-        own.has_blob = content.part == StoredPart::Body;
-        own.bytes = own.bytes.max(content.bytes);
-    }
-    let typed_names = typed_name.filter(|typed| *typed != name).into_iter().collect();
-    Ok(KeepRecord {
-        name,
-        typed_names,
-        until_ms,
-        host: host.to_owned(),
-        is_imported,
-        paths,
-        ..KeepRecord::default()
-    })
+    resolved
 }
 
-/// Checks the texts of a keep too.
-fn end_of(wanted: &WantedKeep) -> Result<u64, KeepError> {
-    let is_name = |name: &String| {
-        (1..=MAX_NAME_BYTES).contains(&name.len()) && !name.contains(char::is_control)
-    };
-    let invalid = |why: String| Err(KeepError::Invalid(why));
-    if ![&wanted.name].into_iter().chain(&wanted.typed_name).all(is_name) {
-        return invalid(format!(
-            "the name of a keep must have 1 to {MAX_NAME_BYTES} bytes, and no control characters"
-        ));
+impl WantedPaths {
+    fn locate(&self, routes: &Routes, path: &str) -> Option<KeepablePath> {
+        match &self.route {
+            Some(route) => KeepablePath::below(route, path.strip_prefix(&route.settings.path)?),
+            None => KeepablePath::new(routes, &self.host, path),
+        }
     }
-    if wanted
-        .files
-        .iter()
-        .any(|file| file.path.len() > MAX_PATH_BYTES || !file.path.starts_with('/'))
-    {
-        return invalid(format!(
-            "each path of a keep must begin with a slash, and have at most {MAX_PATH_BYTES} bytes"
-        ));
+
+    fn file(
+        &self,
+        stem: &str,
+        place: &KeepablePath,
+        given: &WantedFile,
+        content: &StemContent,
+    ) -> File {
+        let digest = given
+            .digest
+            .as_deref()
+            .filter(|digest| digest.starts_with("sha256:"))
+            .or(content.digest.as_deref());
+        File {
+            key: stem.into(),
+            blob: place.blob(digest).map(Text::from),
+            bytes: given.bytes.unwrap_or_default().max(content.bytes),
+            url: format!("{}{}", self.host, given.path).into(),
+            role: role_of(&self.name, stem, &given.path, place.is_document()),
+            stored: parts_under_key(content),
+            is_indivisible: is_indivisible(content),
+            purge_tags: content.tags.iter().map(|tag| tag.as_str().into()).collect(),
+            generation: None,
+        }
     }
-    match (wanted.keep_ms, wanted.forever) {
-        (None, true) => Ok(Keep::FOREVER),
-        (Some(ms @ 1..), false) => Ok(now_ms().saturating_add(ms)),
-        _ => invalid(
-            "give a keep either keep_ms above 0 or forever: true; DELETE releases it".to_owned(),
-        ),
+}
+
+impl ResolvedPaths {
+    /// A file whose body the command has had, and that no client would get now. A document need not be stored, because a record stands
+    /// in for it.
+    pub(crate) fn first_missing(&self) -> Option<&File> {
+        let files = || {
+            self.with_bodies
+                .iter()
+                .filter_map(|key| self.files.get(key))
+                .filter(|file| file.role != FileRole::Document)
+        };
+        // The path of a file by its branch shares the body of that by its commit.
+        let identity = |file: &'_ File| (file.key.rsplit('/').next().map(Text::from), file.bytes);
+        let bodies: BTreeSet<_> =
+            files().filter(|file| file.stored.body || file.stored.blob).map(identity).collect();
+        files().find(|file| !file.stored.name || !bodies.contains(&identity(file)))
     }
+}
+
+impl Contents<'_> {
+    async fn learn(&mut self, stems: BTreeSet<&str>) {
+        let Some(keeps) = self.keeps else { return };
+        let unknown: Vec<_> = stems
+            .into_iter()
+            .filter(|stem| !self.known.contains_key(*stem))
+            .map(str::to_owned)
+            .collect();
+        let contents = keeps.contents(&unknown).await;
+        self.known.extend(unknown.into_iter().zip(contents));
+    }
+
+    fn of(&self, stem: &str) -> StemContent {
+        self.known.get(stem).cloned().unwrap_or_default()
+    }
+}
+
+/// The parts of a file that lie under its own key.
+pub(super) fn parts_under_key(content: &StemContent) -> FileParts {
+    FileParts { name: content.opens_path(), body: content.part == StoredPart::Body, blob: false }
+}
+
+fn is_indivisible(content: &StemContent) -> bool {
+    content.is_indivisible && content.bytes > MAX_WHOLE_BYTES
 }

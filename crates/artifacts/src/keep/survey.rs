@@ -3,15 +3,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use straightway_ledger::{Action, Command, File, Text};
 use straightway_proxy::Routes;
-use straightway_proxy::keep::KeepablePath;
+use straightway_proxy::clock::now_ms;
 use tokio::time::{Instant, sleep};
 
-use super::losses::{LostPath, search};
+use super::losses::{StoredStem, lost_everywhere, place_of, search};
 use super::messages::KeepLoss;
-use super::record::{KeepRecord, KeptPath};
 use super::repair::answering;
 use super::service::Keeps;
+use super::views::HeldItem;
+use crate::cluster::Standing;
+use crate::ledger::{DAMAGED_LEDGER, Requester};
 
 /// How often the task looks for a reason to search.
 const TICK: Duration = Duration::from_millis(100);
@@ -37,8 +40,8 @@ struct Circumstances {
 /// Runs until it is dropped.
 pub(super) async fn run(keeps: &Arc<Keeps>) {
     let of_others = async {
-        while keeps.table().cluster.is_some() {
-            keeps.table().any().await;
+        while keeps.cluster().is_some() {
+            keeps.ledger.copy.until_protecting().await;
             let losses = keeps.members.losses_of_others().await;
             *keeps.members.losses.of_others.lock() = losses;
             sleep(MEMBERS_INTERVAL).await;
@@ -48,11 +51,11 @@ pub(super) async fn run(keeps: &Arc<Keeps>) {
 }
 
 async fn watch(keeps: &Arc<Keeps>) {
-    let (table, mut changed) = (keeps.table(), keeps.table().changed.subscribe());
-    let mut tidied =
-        table.storage.disks.has_been_alone().then(|| table.storage.disks.arrangement());
+    let disks = &keeps.storage().disks;
+    let mut changed = keeps.ledger.copy.changed.subscribe();
+    let mut tidied = disks.has_been_alone().then(|| disks.arrangement());
     loop {
-        table.any().await;
+        keeps.ledger.copy.until_protecting().await;
         changed.mark_unchanged();
         let (before, began) = (Circumstances::of(keeps), Instant::now());
         let found = survey(keeps).await;
@@ -77,15 +80,16 @@ async fn watch(keeps: &Arc<Keeps>) {
 
 impl Circumstances {
     fn of(keeps: &Keeps) -> Self {
-        let (table, losses) = (keeps.table(), &keeps.members.losses);
-        let stats = table.storage.disks.stats();
+        let disks = &keeps.storage().disks;
+        let losses = &keeps.members.losses;
+        let stats = disks.stats();
         Self {
-            disks: table.storage.disks.arrangement(),
+            disks: disks.arrangement(),
             faults: stats.checksum_failures + stats.io_errors,
             stores: losses.own.borrow().iter().flatten().next().map(|_| stats.stores),
             unfetched: losses.unfetched.lock().len(),
             routes: keeps.members.proxy.get().map(|it| Arc::as_ptr(&it.routes.load()).addr()),
-            members: table.cluster.as_deref().and_then(answering),
+            members: keeps.cluster().and_then(|cluster| answering(&**cluster)),
             short_keeps: keeps.replicas.as_ref().map_or(0, |own| own.shortages().len()),
         }
     }
@@ -93,80 +97,88 @@ impl Circumstances {
 
 /// `None`: the cache or the cluster cannot tell now.
 async fn survey(keeps: &Arc<Keeps>) -> Option<Vec<KeepLoss>> {
-    let table = keeps.table();
-    let is_in_doubt = table.storage.responses.doubt().is_some();
-    if table.cluster.as_ref().is_some_and(|cluster| is_in_doubt || !cluster.may_serve()) {
+    let is_in_doubt = keeps.storage().responses.doubt().is_some() || keeps.is_behind();
+    if keeps.cluster().is_some_and(|cluster| is_in_doubt || !cluster.may_serve()) {
         return None;
     }
-    let routes = keeps.members.proxy.get().map(|it| it.routes.load_full()).unwrap_or_default();
+    let routes = keeps.routes();
     let mut losses = Vec::new();
-    for record in table.all().into_iter().map(|held| held.record) {
-        let findings = search(table, &record).await?;
-        losses.extend(loss_of(keeps, &routes, &record, findings.lost).await);
-        if !findings.tags.is_empty() {
-            // A task, because the cache would go on with a change whose future is dropped.
-            drop(tokio::spawn(note_tags(keeps.clone(), record.name.clone(), findings.tags)).await);
-        }
+    let mut tags = BTreeMap::new();
+    let mut next = keeps.held_after(None);
+    while let Some(item) = next {
+        let findings = search(keeps, &item).await?;
+        losses.extend(loss_of(keeps, &routes, &item, findings.lost).await);
+        tags.extend(findings.tags);
+        next = keeps.held_after(Some(&item.id));
     }
+    note_tags(keeps, tags).await;
     Some(losses)
 }
 
 async fn loss_of(
     keeps: &Keeps,
     routes: &Routes,
-    record: &KeepRecord,
-    lost: Vec<LostPath<'_>>,
+    item: &HeldItem,
+    mut lost: Vec<StoredStem<'_>>,
 ) -> Option<KeepLoss> {
-    let is_unfetched = keeps.members.losses.unfetched.lock().contains(&record.name);
-    let lost = keeps.lost_everywhere(lost).await;
-    let place_of = |stem: &str, own: &KeptPath| {
-        KeepablePath::new(routes, &record.host, &own.path).filter(|place| place.stem() == stem)
-    };
+    if *item.name == *DAMAGED_LEDGER {
+        return Some(KeepLoss {
+            name: item.name.to_string(),
+            files: item.files.len() as u64,
+            ..KeepLoss::default()
+        });
+    }
+    if keeps.cluster().is_some() {
+        lost = lost_everywhere(keeps, lost).await;
+    }
+    let is_unfetched = keeps.members.losses.unfetched.lock().contains(&item.name);
     // The paths of a file by its commit and by its branch count once.
-    let (mut files, mut lacks_pointer) =
-        (BTreeMap::<&str, u64>::new(), keeps.shelves.are_lost_for(record));
-    for LostPath { stem, own, is_blob } in lost {
-        if let Some(pointer) = place_of(stem, own).filter(|it| !is_blob && it.is_pointer()) {
+    let mut files = BTreeMap::<&Text, u64>::new();
+    let mut lacks_pointer = false;
+    for StoredStem { file, is_blob, .. } in lost {
+        if let Some(pointer) = place_of(routes, file).filter(|place| !is_blob && place.is_pointer())
+        {
             // Otherwise its branch or tag may only have moved on.
             lacks_pointer |= is_unfetched || pointer.is_offline();
         } else {
-            let bytes = files.entry(own.blob.as_deref().unwrap_or(stem)).or_default();
-            if is_blob || own.blob.is_none() {
-                *bytes = own.bytes;
+            let bytes = files.entry(file.blob.as_ref().unwrap_or(&file.key)).or_default();
+            if is_blob || file.blob.is_none() {
+                *bytes = file.bytes;
             }
         }
     }
     let mut is_unrouted = false;
-    for (stem, own) in &record.paths {
-        if keeps.table().owner(stem).is_none() && place_of(stem, own).is_none() {
-            files.entry(own.blob.as_deref().unwrap_or(stem)).or_default();
-            is_unrouted = true;
-        }
+    for file in item.files.iter().filter(|file| {
+        !file.url.is_empty() && keeps.owns(&file.key) && place_of(routes, file).is_none()
+    }) {
+        files.entry(file.blob.as_ref().unwrap_or(&file.key)).or_default();
+        is_unrouted = true;
     }
     let bytes = files.values().copied().fold(0, u64::saturating_add);
     let files = (files.len() as u64).max(lacks_pointer.into());
-    (files > 0).then(|| KeepLoss { name: record.name.clone(), files, bytes, is_unrouted })
+    (files > 0).then(|| KeepLoss { name: item.name.to_string(), files, bytes, is_unrouted })
 }
 
-async fn note_tags(keeps: Arc<Keeps>, name: String, tags: BTreeMap<String, BTreeSet<String>>) {
-    let edit = |record: Option<&KeepRecord>| {
-        let mut record = record?.clone();
-        for (stem, tags) in &tags {
-            record.paths.entry(stem.clone()).and_modify(|own| own.tags.clone_from(tags));
-        }
-        Some(record)
-    };
-    if let Err(error) = keeps.members.agreed.change(&name, edit).await {
-        tracing::debug!(name, %error, "a keep does not know the tags of its files yet");
+/// A purge of a tag finds a file by them while its disk or member is away.
+async fn note_tags(keeps: &Keeps, tags: BTreeMap<Text, BTreeSet<Text>>) {
+    if tags.is_empty() || keeps.ledger.standing() != Standing::Current {
+        return;
+    }
+    let retagging = keeps
+        .ledger
+        .commit(Requester::default().stamp(now_ms()), Action::Commit(None, Command::Retag(tags)));
+    if let Err(error) = retagging.await {
+        tracing::debug!(%error, "the ledger does not know the tags of some kept files yet");
     }
 }
 
 async fn drop_replaced_slices(keeps: &Keeps) {
-    for held in keeps.table().all() {
-        let bodies = held.record.stems().filter(|(_, bytes, _)| *bytes > 0);
-        let stems: BTreeSet<_> = bodies.map(|(stem, ..)| stem).collect();
-        for stem in stems {
-            keeps.table().storage.responses.drop_replaced_slices(stem).await;
+    let mut next = keeps.held_after(None);
+    while let Some(item) = next {
+        let bodies = item.files.iter().flat_map(File::keys).filter(|(_, bytes)| *bytes > 0);
+        for stem in bodies.map(|(stem, _)| stem).collect::<BTreeSet<_>>() {
+            keeps.storage().responses.drop_replaced_slices(stem).await;
         }
+        next = keeps.held_after(Some(&item.id));
     }
 }

@@ -64,12 +64,12 @@ impl LockFormat {
     ) -> Result<Lock, String> {
         let unix = || text.replace("\r\n", "\n").replace('\r', "\n");
         let lock = match self {
-            Self::Requirements => return requirements::read(path, text, machines, load),
+            Self::Requirements => return requirements::read(path, text, machines, load).map(Lock::with_digest),
             Self::Uv => uv::read(&unix(), machines),
             Self::PyLock => pylock::read(&unix(), machines),
             Self::Npm => npm::read(text, machines),
             Self::Unsupported => Err("this format is not read; give requirements with exact versions, uv.lock, pylock.toml or package-lock.json".into()),
         };
-        lock.map_err(|why| format!("{}: {why}", path.display()))
+        lock.map(Lock::with_digest).map_err(|why| format!("{}: {why}", path.display()))
     }
 }

@@ -1,10 +1,12 @@
 //! [`LockedPackage`]: one version that a lock file pins, and the choice among its files.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use data_encoding::HEXLOWER;
 use pep440_rs::Version;
 use percent_encoding::percent_decode_str;
 use serde::de::{DeserializeOwned, Error as _};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use sha2::{Digest as _, Sha256};
 use straightway_mirrors::{ArtifactName, Digest};
 
 use super::machine::Machine;
@@ -35,12 +37,28 @@ pub struct LockedPackage {
     /// The URLs of its indexes without logins, the preferred one first. An empty one stands for the client's default.
     #[serde(skip)]
     pub(crate) indexes: Vec<String>,
+    /// The digest of the versions that its lock file pins, which owns their keeps.
+    #[serde(skip)]
+    pub(crate) lock: String,
 }
 
 /// The name of a file that an index or the cache has, and its digest if that is known.
 pub type OfferedFile<'a> = (&'a str, Option<&'a Digest>);
 
 impl Lock {
+    /// Gives each package the digest of all names and versions, so the same lock in another order or format is the same owner.
+    pub(super) fn with_digest(mut self) -> Self {
+        let names: BTreeSet<_> =
+            self.packages.iter().map(|package| package.name.to_string()).collect();
+        let digest = names
+            .iter()
+            .fold(Sha256::new(), |hasher, name| hasher.chain_update(name).chain_update([0]))
+            .finalize();
+        let digest = HEXLOWER.encode(&digest[..16]);
+        self.packages.iter_mut().for_each(|package| package.lock.clone_from(&digest));
+        self
+    }
+
     pub(super) fn leave_out(&mut self, what: &str, source: &str) {
         self.warnings.push(format!(
             "{what} is left out, because it comes from {source}; carry it separately"
@@ -118,7 +136,15 @@ impl LockedPackage {
                 )
             })?;
         let (hashes, files, indexes) = Default::default();
-        Ok(Self { name, machines, hashes, files, is_source_only: false, indexes })
+        Ok(Self {
+            name,
+            machines,
+            hashes,
+            files,
+            is_source_only: false,
+            indexes,
+            lock: String::new(),
+        })
     }
 
     /// Whether it comes from a Python index.

@@ -6,13 +6,18 @@ use straightway_proxy::{MissedPurges, Proxy, ProxyCall, ResponseStore};
 
 use super::Artifacts;
 use crate::cluster::{CallError, MemberAnswer, MemberCall};
+use crate::ledger::SiteLedger;
 
-/// Applies the purges of the log to this member's responses, and answers the calls of the others.
+const STOPPING: &str = "it is being stopped";
+
+/// Applies the log to this member's ledger and responses, and answers the calls of the others.
 ///
 /// A member follows the log before its artifacts are open, because they need the log to open. So its parts are set one by one, each once.
 #[derive(Debug, Default)]
 pub struct LocalMember {
     responses: OnceLock<ResponseStore>,
+    /// It must get each entry that counts as applied, also after the start of the node has failed.
+    ledger: OnceLock<Arc<SiteLedger>>,
     artifacts: OnceLock<Weak<Artifacts>>,
 }
 
@@ -20,6 +25,11 @@ impl LocalMember {
     /// Has the purges of the log reach these responses from now on.
     pub fn use_responses(&self, responses: &ResponseStore) {
         self.responses.get_or_init(|| responses.clone());
+    }
+
+    /// Has the entries of the log reach this ledger from now on. It must be called before the first one.
+    pub fn use_ledger(&self, ledger: &Arc<SiteLedger>) {
+        self.ledger.get_or_init(|| ledger.clone());
     }
 
     /// Answers calls from now on.
@@ -48,8 +58,24 @@ impl LocalMember {
         self.change_responses(index, what, change).await;
     }
 
-    /// Makes up for the purges up to an index, before the member installs a snapshot in their place.
-    pub async fn skip_purges(&self, index: u64, why: MissedPurges) {
+    /// Applies the entry of [`ClusterLink::append`](crate::cluster::ClusterLink::append) at an index of the log, with its purge.
+    pub async fn apply_entry(&self, index: u64, entry: &[u8]) {
+        if let Some(ledger) = self.ledger()
+            && ledger.apply_entry(index, entry).await
+        {
+            self.skip_purges(index, MissedPurges::OtherCache).await;
+        }
+    }
+
+    /// Makes up for the entries up to an index, before the member installs a snapshot in their place.
+    pub async fn skip_entries(&self, index: u64, why: MissedPurges) {
+        if let Some(ledger) = self.ledger() {
+            ledger.skip_entries(index).await;
+        }
+        self.skip_purges(index, why).await;
+    }
+
+    async fn skip_purges(&self, index: u64, why: MissedPurges) {
         let change = async |responses: &ResponseStore| responses.skip_purges(why).await;
         self.change_responses(index, &Purge::All, change).await;
     }
@@ -72,8 +98,21 @@ impl LocalMember {
     /// # Errors
     /// The reason for the caller, such as that this node is starting.
     pub async fn answer(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
-        let artifacts = self.artifacts().ok_or("it is starting")?;
-        let keeps = artifacts.keeps.clone();
+        let ledger = self.ledger().ok_or("it is starting")?;
+        // Members that start together wait for each other's ledgers.
+        match call {
+            MemberCall::LedgerStatus => return ledger.answer_status(),
+            MemberCall::LedgerCopy => {
+                return ledger
+                    .runtime
+                    .clone()
+                    .spawn(async move { ledger.answer_copy().await })
+                    .await
+                    .map_err(|_| STOPPING)?;
+            }
+            _ => {}
+        }
+        let keeps = self.artifacts().ok_or("it is starting")?.keeps.clone();
         // Clients wait for these, and they only read memory. So they do not queue behind the work on keeps.
         let is_instant = matches!(
             call,
@@ -83,7 +122,11 @@ impl LocalMember {
         if is_instant {
             return answering.await;
         }
-        artifacts.runtime.spawn(answering).await.map_err(|_| "it is being stopped")?
+        ledger.runtime.spawn(answering).await.map_err(|_| STOPPING)?
+    }
+
+    fn ledger(&self) -> Option<Arc<SiteLedger>> {
+        self.ledger.get().cloned()
     }
 
     fn artifacts(&self) -> Option<Arc<Artifacts>> {

@@ -1,25 +1,28 @@
 //! [`Artifacts`]: the top of the crate, which joins the keeps, the records and the inventory, and answers the proxy.
-mod chores;
 mod member;
-mod recording;
+mod proxy_view;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use straightway_cache::CacheError;
+use straightway_ledger::MirrorId;
 use straightway_mirrors::ArtifactName;
+
 use straightway_proxy::keep::StoredPart;
 use straightway_proxy::probe::InventoryError;
-use straightway_proxy::{Membership, Proxy, RecordSource, RepositoryRecords};
-use tokio::runtime::Handle;
+use straightway_proxy::route::MirrorKeys;
+use straightway_proxy::{Membership, Proxy, RecordSource, RepositoryRecords, Route};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
-use crate::cluster::{ClusterLink, ProxyView};
+use self::proxy_view::ProxyView;
+use crate::cluster::ClusterLink;
+use crate::error::KeepError;
 use crate::inventory::{Caches, Holdings, Inventory, KeptVersion, MissingMember};
-use crate::keep::{KeepStorage, Keeps, KeptVersions};
+use crate::keep::{Keeps, KeptVersions, versions_of};
+use crate::ledger::{SiteLedger, mirror_keys, mirror_of};
 
 pub use member::LocalMember;
 
@@ -35,8 +38,6 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 pub struct Artifacts {
     /// What is kept of them.
     pub keeps: Arc<Keeps>,
-    /// That of the node. A network thread has no threads of its own for blocking work.
-    runtime: Handle,
     operator_runs: Arc<Semaphore>,
     client_runs: Arc<Semaphore>,
 }
@@ -49,24 +50,29 @@ struct NodeHoldings {
 }
 
 impl Artifacts {
-    /// Reads the keeps in the cache. Outside a cluster, they decide at once which responses outlast missed purges.
+    /// A member gives its link, and first catches up with its cluster's ledger, for a few seconds at most.
+    ///
+    /// # Errors
+    /// The member must not go on: its ledger conflicts with the cluster's, or its cache is empty and may replace the only copy.
     pub async fn open(
-        storage: &KeepStorage,
-        cluster: Option<&Arc<dyn ClusterLink>>,
-    ) -> Result<Arc<Self>, CacheError> {
-        let keeps = Keeps::open(storage, cluster).await?;
+        ledger: Arc<SiteLedger>,
+        cluster: Option<Arc<dyn ClusterLink>>,
+    ) -> Result<Arc<Self>, KeepError> {
+        if let Some(cluster) = cluster {
+            ledger.join(cluster).await?;
+        }
+        let keeps = Keeps::open(ledger).await;
         let [operator_runs, client_runs] =
             [RUNS_AT_ONCE; 2].map(|runs| Arc::new(Semaphore::new(runs)));
-        Ok(Arc::new(Self { keeps, runtime: Handle::current(), operator_runs, client_runs }))
+        Ok(Arc::new(Self { keeps, operator_runs, client_runs }))
     }
 
     /// The cluster, for the node's proxy. `None`: the node is in none.
     pub fn membership(&self) -> Option<Arc<dyn Membership>> {
-        let responses = self.keeps.storage().responses.clone();
-        Some(Arc::new(ProxyView { cluster: self.keeps.cluster()?.clone(), responses }))
+        Some(Arc::new(ProxyView::new(self.keeps.cluster()?.clone(), self.keeps.ledger.clone())))
     }
 
-    /// Called once the node has routes.
+    /// Called before the proxy gets its routes.
     pub fn use_proxy(self: &Arc<Self>, proxy: &Arc<Proxy>) {
         self.keeps.use_proxy(proxy);
         proxy.use_records(Arc::<Self>::downgrade(self));
@@ -95,6 +101,7 @@ impl Artifacts {
         finds_losses: bool,
         work: impl FnOnce(Inventory<'_>) -> Result<T, InventoryError> + Send + 'static,
     ) -> Result<(T, Vec<MissingMember>), InventoryError> {
+        self.keeps.ledger.await_changes().await;
         let proxy = self
             .keeps
             .proxy()
@@ -102,7 +109,7 @@ impl Artifacts {
         let local_cache = proxy.local_cache();
         let keeps = self.keeps.clone();
         let turn = turns.clone().acquire_owned().await;
-        let done = self.runtime.spawn_blocking(move || {
+        let done = self.keeps.ledger.runtime.spawn_blocking(move || {
             let _turn = turn;
             let caches = Caches::new(local_cache, keeps.cluster().cloned());
             let holdings = NodeHoldings { kept: finds_losses.then(|| keeps.versions()), keeps };
@@ -118,32 +125,47 @@ impl Holdings for NodeHoldings {
     }
 
     fn recorded(&self, name: &ArtifactName) -> Vec<String> {
-        self.kept.as_ref().map(|_| self.keeps.shelves.repositories(name)).unwrap_or_default()
+        let ledger = self.keeps.ledger.copy.read();
+        let recorded = versions_of(&ledger, name)
+            .take_while(|_| self.kept.is_some())
+            .filter(|(_, item)| item.is_recorded());
+        let repositories: BTreeSet<_> =
+            recorded.filter_map(|(id, _)| Some(&id.repository()?.name)).collect();
+        repositories.into_iter().map(ToString::to_string).collect()
     }
 
     fn records(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
-        Handle::current().block_on(self.keeps.shelves.get(name))
+        self.keeps.records.read(name)
     }
 }
 
 impl RecordSource for Artifacts {
+    fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>> {
+        mirror_keys(&self.keeps.ledger.copy.read(), routes)
+    }
+
     fn has_records(&self) -> bool {
-        !self.keeps.shelves.is_empty()
+        self.keeps.ledger.copy.has_versions() || self.keeps.is_behind()
     }
 
     fn may_have_own_models(&self) -> bool {
-        self.keeps.shelves.may_have_own_models()
+        self.keeps.ledger.may_have_own_names()
     }
 
     fn is_own_model<'a>(&'a self, name: &'a ArtifactName, root: &'a str) -> BoxFuture<'a, bool> {
-        Box::pin(self.keeps.shelves.is_own_model(name, root))
+        // A name stays closed at all hubs while no route leads to its own.
+        let counts = move |mirror: &MirrorId| {
+            *mirror.root == *root
+                || self.keeps.routes().iter().all(|route| mirror_of(route).as_ref() != Some(mirror))
+        };
+        Box::pin(self.keeps.ledger.may_be_own_name(&name.repository, counts))
     }
 
     fn records<'a>(
         &'a self,
         name: &'a ArtifactName,
     ) -> BoxFuture<'a, Option<Arc<RepositoryRecords>>> {
-        Box::pin(self.keeps.shelves.get(name))
+        Box::pin(self.keeps.records.get(name))
     }
 
     fn tags(

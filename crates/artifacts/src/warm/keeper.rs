@@ -3,7 +3,8 @@
 use futures_util::future::BoxFuture;
 
 use super::error::WarmError;
-use crate::keep::messages::{KeepError, KeepList, KeepRequest};
+use crate::error::KeepError;
+use crate::keep::messages::{KeepList, KeepRequest, LeaseAnswer, LeaseRequest};
 
 /// The value of `--keep`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,8 +25,14 @@ pub trait Keeper: Send + Sync {
     /// Makes all keeps of a request, or none.
     fn make(&self, request: KeepRequest) -> KeepAnswer<'_>;
 
-    /// Releases those of a name.
-    fn end<'a>(&'a self, name: &'a str) -> KeepAnswer<'a>;
+    /// Releases those of a name, or only those that the lock file with a digest has made.
+    fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepAnswer<'a>;
+
+    /// Begins or renews a lease.
+    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseAnswer, WarmError>>;
+
+    /// Gives up a lease, as far as the node answers.
+    fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()>;
 
     /// Lists all.
     fn all(&self) -> KeepAnswer<'_>;

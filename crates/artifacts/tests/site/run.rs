@@ -416,6 +416,7 @@ impl Run {
         }
         if has_absent {
             self.note_members();
+            self.change_models(Model::note_return);
         }
         Ok(())
     }

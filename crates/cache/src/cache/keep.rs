@@ -73,6 +73,11 @@ impl RawDiskCache {
         self.engine().catalog.kept_bytes()
     }
 
+    /// Whether a keep has stems. One without any only stores its note.
+    pub(crate) fn protects_objects(&self) -> bool {
+        self.engine().catalog.keep_table().is_some_and(|table| table.last_end_ms() > 0)
+    }
+
     /// The limit on [`Self::kept_bytes`]: three quarters of the space for bodies.
     #[doc(hidden)]
     pub fn keep_limit(&self) -> u64 {

@@ -55,21 +55,18 @@ impl FoundDisk {
         self.roster.as_ref().is_some_and(|roster| roster.names(id))
     }
 
-    /// Whether a disk that does not belong to the set may be emptied. Never one with keeps, because it may be the operator's own.
+    /// Whether a disk that does not belong to the set may be emptied. Never one with kept objects, because it may be the operator's own.
     pub(super) fn check_erasable(&self) -> Result<(), CacheError> {
         let path = self.builder.path.clone();
-        match self.slot.cache.keeps().first() {
-            Some(keep) => Err(CacheError::KeepsAtStake {
-                reason: format!(
-                    "{} keeps {:?}, and has been used without the other disks or is a copy of one; leave out either it or the others. \
-                     To erase all that it keeps, delete the file or zero the first MiB of the device",
-                    path.display(),
-                    keep.name
-                ),
-            }),
-            None if self.builder.format => Ok(()),
-            None => Err(CacheError::OtherCache { path }),
+        if self.slot.cache.protects_objects() {
+            let reason = format!(
+                "{} has kept files, and has been used without the other disks or is a copy of one; leave out either it or the others. \
+                 To erase all that it keeps, delete the file or zero the first MiB of the device",
+                path.display()
+            );
+            return Err(CacheError::KeepsAtStake { reason });
         }
+        if self.builder.format { Ok(()) } else { Err(CacheError::OtherCache { path }) }
     }
 
     /// Formats the disk, which gives it a new number.

@@ -59,6 +59,11 @@ impl Disks {
         self.sum(RawDiskCache::kept_bytes)
     }
 
+    /// As [`Self::kept_bytes`], but 0 if the keeps only store notes.
+    pub fn protected_bytes(&self) -> u64 {
+        if self.each().any(RawDiskCache::protects_objects) { self.kept_bytes() } else { 0 }
+    }
+
     pub fn keep_limit(&self) -> u64 {
         self.sum(RawDiskCache::keep_limit)
     }

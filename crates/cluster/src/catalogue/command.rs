@@ -5,6 +5,9 @@
 //! ```
 //! Validating an archive does not check its type: the same bytes can be valid archives of two types. So version and fingerprint (a checksum
 //! of all limits and of one archived example of each operation) precede the archive, and `kind` names its operation once more.
+//!
+//! A command that purges or does nothing may have an *attachment* for the program, between header and archive: [`ATTACHED`], a length
+//! u32, and its bytes. An archive is read from its end, so a release that knows no attachments passes over them.
 use std::cell::RefCell;
 use std::sync::LazyLock;
 
@@ -19,6 +22,9 @@ use crate::error::ClusterError;
 /// Bytes in front of the archive.
 pub const HEADER_BYTES: usize = 8;
 const MAGIC: u8 = 0xC7;
+
+/// Without an attachment, a text or the number of a member stands in its place. It is neither, so the key of a purge cannot forge it.
+const ATTACHED: &[u8] = b"\xffattach\xff";
 /// The version of commands that this build writes and reads.
 pub const VERSION: u8 = 1;
 
@@ -51,9 +57,14 @@ impl Command {
     /// # Errors
     /// [`ClusterError::Invalid`], if a part is over its limit.
     pub fn encode(&self) -> Result<Bytes, ClusterError> {
+        self.encode_with(&[])
+    }
+
+    /// As [`Self::encode`], with an attachment unless that is empty.
+    pub(crate) fn encode_with(&self, attachment: &[u8]) -> Result<Bytes, ClusterError> {
         SCRATCH.with(|scratch| match scratch.try_borrow_mut() {
-            Ok(mut scratch) => self.encode_by(&mut scratch),
-            Err(_) => self.encode_by(&mut Vec::new()),
+            Ok(mut scratch) => self.encode_by(attachment, &mut scratch),
+            Err(_) => self.encode_by(attachment, &mut Vec::new()),
         })
     }
 
@@ -61,19 +72,26 @@ impl Command {
     #[cfg(test)]
     pub(super) fn encode_unchecked(&self) -> Vec<u8> {
         let mut bytes = Vec::new();
-        self.append_to(&mut bytes);
+        self.append_to(&[], &mut bytes);
         bytes
     }
 
-    fn append_to(&self, bytes: &mut Vec<u8>) {
+    fn append_to(&self, attachment: &[u8], bytes: &mut Vec<u8>) {
         bytes.extend_from_slice(&[MAGIC, VERSION, self.op.kind(), FORMAT]);
         bytes.extend_from_slice(&FINGERPRINT.to_le_bytes());
+        if !attachment.is_empty() {
+            bytes.extend_from_slice(ATTACHED);
+            bytes.extend_from_slice(
+                &u32::try_from(attachment.len()).unwrap_or(u32::MAX).to_le_bytes(),
+            );
+            bytes.extend_from_slice(attachment);
+        }
         append(self, bytes);
     }
 
-    fn encode_by(&self, scratch: &mut Vec<u8>) -> Result<Bytes, ClusterError> {
+    fn encode_by(&self, attachment: &[u8], scratch: &mut Vec<u8>) -> Result<Bytes, ClusterError> {
         scratch.clear();
-        self.append_to(scratch);
+        self.append_to(attachment, scratch);
         // Check the archive itself, because that is what the log will hold.
         limits::check(Self::open(scratch)?)?;
         let bytes = Bytes::copy_from_slice(scratch);
@@ -99,6 +117,15 @@ impl Command {
             }
             _ => None,
         }
+    }
+
+    /// The attachment of a command, with its request.
+    pub(crate) fn attachment_in(bytes: &[u8]) -> Option<(RequestId, &[u8])> {
+        let (len, rest) = bytes.get(HEADER_BYTES..)?.strip_prefix(ATTACHED)?.split_first_chunk()?;
+        let command = Self::view(bytes)
+            .ok()
+            .filter(|command| matches!(command.op, ArchivedOp::Noop | ArchivedOp::Purge(_)))?;
+        Some((command.request.get(), rest.get(..usize::try_from(u32::from_le_bytes(*len)).ok()?)?))
     }
 
     /// Whether a purge is a soft one.

@@ -7,7 +7,9 @@ use tokio::sync::watch;
 
 use super::Catalogue;
 use super::entry::ObjectEntry;
+use super::op::RequestId;
 use super::records::{Member, Ticket};
+use super::requests::Known;
 use super::state::Mark;
 use crate::ids::{ClusterId, NodeKey, ObjectId, RaftId};
 
@@ -30,6 +32,12 @@ impl Catalogue {
     /// The cluster; `None`: the catalogue is empty, and waits for [`Self::bootstrap`] or a snapshot.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.shared.state.read().meta.cluster
+    }
+
+    /// Whether a request would take effect as the next entry. One that was proposed twice does so only the first time.
+    pub(crate) fn is_new(&self, request: RequestId) -> bool {
+        let state = self.shared.state.read();
+        state.members.contains_key(&request.node) && state.requests.look_up(request) == Known::New
     }
 
     /// The entry of a key, even if it has expired: see [`ObjectEntry::live`].

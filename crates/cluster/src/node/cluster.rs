@@ -280,6 +280,17 @@ impl Cluster {
         self.0.writes.purge_softly(scope, value).await
     }
 
+    /// Puts up to 56 KiB into the log, and perhaps a purge into the same entry. Each member gives them to
+    /// [`crate::Observer::attached`] once, unless it installs a snapshot in their place. Returns as [`Self::purge`] does.
+    #[doc(hidden)]
+    pub async fn append(
+        &self,
+        attachment: &[u8],
+        purge: Option<(PurgeScope, &str)>,
+    ) -> Result<u64, ClusterError> {
+        self.0.writes.append(attachment, purge).await
+    }
+
     /// Has [`crate::Observer::answer`] of a member, which may be this one, answer a question. Returns within `patience`, and at once if the
     /// member's heartbeats are missing.
     #[doc(hidden)]

@@ -21,6 +21,13 @@ pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
     fn purging_softly(&self, index: u64, scope: PurgeScope, value: &str) {
         self.purging(index, scope, value);
     }
+    /// The attachment of [`crate::Cluster::append`] is about to be applied here. It takes the place of [`Self::purging`] if the entry has a
+    /// purge. A start after a crash may repeat an index. May block.
+    #[doc(hidden)]
+    fn attached(&self, index: u64, attachment: &[u8]) {
+        let _ = (index, attachment);
+    }
+
     /// As [`Self::purging`], for a snapshot that may include any number of purges.
     fn skipping(&self, index: u64) {
         let _ = index;

@@ -1,26 +1,22 @@
 //! Adds files, records, tags and holds.
 use std::collections::BTreeMap;
 
-use super::readers::admit;
 use crate::catalog::{Catalog, Scope};
 use crate::change::{Addition, NewHold, NewTag};
 use crate::error::LedgerError;
 use crate::names::{ItemId, TagId};
-use crate::state::{ChangeId, File, Hold, HoldEnd, Lease, Position, TagEntry};
+use crate::state::{ChangeId, File, Hold, HoldEnd, Item, Lease, Position, TagEntry};
 
 pub(super) fn check(
     catalog: &Catalog,
     additions: &[Addition],
     lease: Option<&Lease>,
 ) -> Result<(), LedgerError> {
-    if let Some(empty) = additions.iter().find(|addition| addition.files.is_empty()) {
-        return Err(LedgerError::NoFiles(empty.item.clone()));
-    }
     let files = || additions.iter().flat_map(|addition| &addition.files);
     if let Some(lease) = lease {
         files().try_for_each(|file| lease.check(file))?;
     }
-    let leased_keys = lease.map_or(0, |lease| lease.keys.len());
+    let leased_keys = lease.map_or(0, |lease| lease.files().flat_map(File::keys).count());
     catalog.check_room(files().flat_map(File::keys).count().saturating_sub(leased_keys))
 }
 
@@ -62,28 +58,40 @@ fn add_to_item(
     let mut files = Vec::new();
     let mut records = Vec::new();
     let mut holds = Vec::new();
-    let mut readers = Vec::new();
+    let mut inherited_holds = Vec::new();
+    let mut predecessors = Vec::new();
     for addition in additions {
+        if let Some(earlier) = addition.takes_over.as_ref().and_then(|id| catalog.item(id)) {
+            files.extend(earlier.files().cloned());
+            inherited_holds.extend(earlier.holds().cloned());
+        }
+        predecessors.extend(addition.takes_over);
         files.extend(addition.files);
         records.extend(addition.records);
         holds.extend(addition.hold.map(|hold| beginning_at(hold, time_ms)));
-        readers.extend(addition.reader);
+    }
+    if files.is_empty() && catalog.item(id).is_none() {
+        return;
+    }
+    for file in &mut files {
+        catalog.set_generation(file, change);
+    }
+    for predecessor in predecessors {
+        catalog.edit_item(&predecessor, Scope::All, |item| *item = Item::default());
     }
     catalog.edit_item(id, Scope::All, |item| {
         item.add_files(files, change);
         for record in records {
             item.add_record(record, as_of, change);
         }
+        item.add_holds(inherited_holds, change);
         if !holds.is_empty() {
             item.set_holds(holds, change);
         }
     });
-    for login in readers {
-        admit(catalog, id, login, as_of, change);
-    }
 }
 
-fn beginning_at(NewHold { owner, length_ms }: NewHold, time_ms: u64) -> Hold {
+fn beginning_at(NewHold { owner, name, typed_names, length_ms }: NewHold, time_ms: u64) -> Hold {
     let end = |length_ms| HoldEnd::At { time_ms: time_ms.saturating_add(length_ms), length_ms };
-    Hold { owner, end: length_ms.map_or(HoldEnd::Never, end) }
+    Hold { owner, name, typed_names, end: length_ms.map_or(HoldEnd::Never, end) }
 }

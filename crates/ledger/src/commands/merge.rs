@@ -4,11 +4,10 @@
 //! [`Facts`](crate::state::Facts).
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::readers::remove_revoked_readers;
 use crate::catalog::{Catalog, Scope};
 use crate::error::LedgerError;
 use crate::names::{MirrorId, RepositoryId};
-use crate::state::{Content, Facts, Item, Position, Sides, TagHistory};
+use crate::state::{Content, Discard, Facts, Item, Position, Sides, TagHistory};
 
 /// Far beyond any real number of changes, and far from an overflow.
 const MAX_NUMBER: u64 = 1 << 62;
@@ -37,7 +36,9 @@ pub(super) fn merge(catalog: &mut Catalog, theirs: &Content) {
         });
     }
     // One side may have removed or purged the keys that have no user now, while the caches of the other side still have them.
-    catalog.effects.freed.extend(earlier_keys);
+    catalog.effects.discards.extend(earlier_keys.into_iter().map(Discard::Stem));
+    let revocations = theirs.revocations.unknown_to(&our_position);
+    catalog.effects.discards.extend(revocations.cloned().map(Discard::Login));
     let no_tag = TagHistory::default();
     for id in all_keys(&catalog.state.content.tags, &theirs.tags) {
         catalog
@@ -46,11 +47,10 @@ pub(super) fn merge(catalog: &mut Catalog, theirs: &Content) {
     }
     let content = &mut catalog.state.content;
     merge_facts(&mut content.mirrors, &theirs.mirrors, sides);
-    merge_facts(&mut content.revocations, &theirs.revocations, sides);
+    content.revocations.merge(&theirs.revocations, sides);
     for change in theirs.position.last_changes() {
         content.position.advance(change);
     }
-    remove_revoked_readers(catalog);
 }
 
 fn merge_facts<K: Ord + Clone, T: Ord + Clone>(

@@ -2,14 +2,15 @@
 mod add;
 mod merge;
 mod purge;
-mod readers;
 mod remove;
+
+pub(crate) use purge::is_touched;
 
 use crate::catalog::Catalog;
 use crate::change::Command;
 use crate::error::LedgerError;
 use crate::names::LeaseId;
-use crate::state::ChangeId;
+use crate::state::{ChangeId, Discard, Purge};
 
 pub(crate) fn check(
     catalog: &Catalog,
@@ -26,18 +27,27 @@ pub(crate) fn check(
 
 pub(crate) fn run(catalog: &mut Catalog, command: Command, change: ChangeId, time_ms: u64) {
     match command {
-        Command::Add { additions, as_of } => add::add(catalog, additions, &as_of, change, time_ms),
+        Command::Add { additions, as_of, addresses } => {
+            add::add(catalog, additions, &as_of, change, time_ms);
+            for (mirror, address) in addresses {
+                let known = catalog.state.content.mirrors.entry(mirror).or_default();
+                known.remove(|earlier| *earlier == address);
+                known.add([address], change);
+            }
+        }
         Command::Release(holds) => remove::release(catalog, &holds),
         Command::Remove(removal) => remove::remove(catalog, removal),
-        Command::Purge(purges) => purge::purge(catalog, &purges),
+        Command::Purge { purges, tagged_keys } => {
+            catalog.effects.discards.extend(purges.iter().cloned().map(Discard::Purge));
+            purge::purge(
+                catalog,
+                purges.into_iter().chain(tagged_keys.into_iter().map(Purge::Key)),
+            );
+        }
+        Command::Retag(purge_tags) => purge::retag(catalog, &purge_tags, change),
+        Command::Revoke(revocations) => purge::revoke(catalog, revocations, change),
         Command::Expire(expiries) => remove::expire(catalog, expiries),
         Command::Forget { items, as_of } => remove::forget(catalog, &items, &as_of),
-        Command::Revoke { repository, login } => {
-            readers::revoke(catalog, repository, login, change);
-        }
-        Command::Admit { item, login, as_of } => {
-            readers::admit(catalog, &item, login, &as_of, change);
-        }
         Command::SetAddresses(mirror, addresses) => {
             let known = catalog.state.content.mirrors.entry(mirror).or_default();
             known.remove(|_| true);

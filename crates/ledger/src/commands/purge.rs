@@ -1,60 +1,101 @@
-//! Takes purged files out of items, leases and tags.
-use std::collections::BTreeSet;
+//! Takes purged files out of items, leases and tags, and remembers revoked logins.
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::{Catalog, Scope};
-use crate::change::Purge;
-use crate::index::{Index, User};
+use crate::index::User;
 use crate::names::Text;
-use crate::state::File;
+use crate::state::{ChangeId, Discard, File, Purge, Revocation, stems_of};
 
-pub(super) fn purge(catalog: &mut Catalog, purges: &[Purge]) {
-    let mut keys = BTreeSet::new();
-    let mut items = BTreeSet::new();
-    for (key, key_use) in covered(&catalog.indexes().keys.index, purges) {
-        match key_use.user {
-            User::Item(id) => drop(items.insert(id)),
-            User::Lease(id) => {
-                if let Some(lease) = catalog.state.leases.get_mut(&id) {
-                    lease.purged_keys.insert(key.clone());
-                }
-            }
-        }
-        keys.insert(key);
-    }
-    let mut purge_tags = BTreeSet::new();
+/// Most revocations that are remembered for the caches that have missed them.
+const MAX_REVOCATIONS: usize = 4096;
+
+/// Whether a purge may change anything.
+pub(crate) fn is_touched(catalog: &Catalog, purge: &Purge) -> bool {
+    users(catalog, purge).next().is_some()
+        || catalog.indexes().tags_by_key.near(purge).next().is_some()
+}
+
+pub(super) fn purge(catalog: &mut Catalog, purges: impl IntoIterator<Item = Purge>) {
+    let mut by_user = BTreeMap::<User, PurgeSet>::new();
+    let mut tags = BTreeSet::new();
     for purge in purges {
-        let Purge::Tag(tag) = purge else { continue };
-        items.extend(catalog.indexes().items_by_purge_tag.get(tag).cloned());
-        catalog.state.leases.values_mut().for_each(|lease| lease.note_purged_tag(tag));
-        purge_tags.insert(tag.clone());
-    }
-    let is_purged = |file: &File| {
-        file.keys().any(|(key, _)| keys.contains(key)) || !file.purge_tags.is_disjoint(&purge_tags)
-    };
-    for id in &items {
-        catalog.reduce_item(id, Scope::All, |item| item.drop_files(is_purged));
-    }
-    let tags = covered(&catalog.indexes().tags_by_key, purges).into_iter().map(|(_, tag)| tag);
-    for tag in tags.collect::<BTreeSet<_>>() {
-        // No service could tell where the tag of an own model leads.
-        if !catalog.is_own_name(&tag.0) {
-            catalog.edit_tag(&tag, |history| history.remove(|_| true));
+        for user in users(catalog, &purge).collect::<BTreeSet<_>>() {
+            by_user.entry(user).or_default().insert(&purge);
         }
+        tags.extend(catalog.indexes().tags_by_key.near(&purge).cloned());
+        if let Purge::Tag(tag) = &purge {
+            catalog.state.leases.values_mut().for_each(|lease| lease.note_purged_tag(tag));
+        }
+    }
+    for (user, purges) in by_user {
+        match user {
+            User::Item(id) => catalog
+                .reduce_item(&id, Scope::All, |item| item.drop_files(|file| purges.covers(file))),
+            User::Lease(id) => catalog.purge_lease(id, |file| purges.covers(file)),
+        }
+    }
+    // No service could tell where the tag of an own model leads.
+    tags.retain(|tag| !catalog.is_own_name(&tag.0));
+    for tag in tags {
+        catalog.edit_tag(&tag, |history| history.remove(|_| true));
     }
 }
 
-/// The pairs of an index whose keys are purged.
-fn covered<V: Ord + Clone>(index: &Index<Text, V>, purges: &[Purge]) -> Vec<(Text, V)> {
-    let mut pairs = Vec::new();
-    for purge in purges {
-        match purge {
-            Purge::Key(key) => {
-                pairs.extend(index.get(key).map(|value| (key.clone(), value.clone())));
+pub(super) fn retag(
+    catalog: &mut Catalog,
+    purge_tags: &BTreeMap<Text, BTreeSet<Text>>,
+    change: ChangeId,
+) {
+    let mut by_item = BTreeMap::<_, Vec<_>>::new();
+    for (key, tags) in purge_tags {
+        for key_use in catalog.indexes().keys.index.get(key) {
+            if let User::Item(id) = &key_use.user {
+                by_item.entry(id.clone()).or_default().push((key, tags));
             }
-            Purge::Prefix(prefix) => pairs
-                .extend(index.with_prefix(prefix).map(|(key, value)| (key.clone(), value.clone()))),
-            Purge::Tag(_) => {}
         }
     }
-    pairs
+    for (id, changed) in by_item {
+        catalog
+            .edit_item(&id, Scope::All, |item| item.retag(&changed.into_iter().collect(), change));
+    }
+}
+
+pub(super) fn revoke(catalog: &mut Catalog, revocations: Vec<Revocation>, change: ChangeId) {
+    catalog.effects.discards.extend(revocations.iter().cloned().map(Discard::Login));
+    let known = &mut catalog.state.content.revocations;
+    known.remove(|earlier| revocations.contains(earlier));
+    known.add(revocations, change);
+    known.keep_newest(MAX_REVOCATIONS);
+}
+
+/// The items and leases that may have a covered file. A lease learns the tags of its files late, so each one may.
+fn users<'a>(catalog: &'a Catalog, purge: &'a Purge) -> impl Iterator<Item = User> + 'a {
+    let indexes = catalog.indexes();
+    let tag = if let Purge::Tag(tag) = purge { Some(tag) } else { None };
+    let tagged = tag.into_iter().flat_map(|tag| {
+        let leases = catalog.state.leases.keys().copied().map(User::Lease);
+        indexes.items_by_purge_tag.get(tag).cloned().map(User::Item).chain(leases)
+    });
+    indexes.keys.index.near(purge).map(|key_use| key_use.user.clone()).chain(tagged)
+}
+
+/// Purges, of which those of keys may be as many as an item has files.
+#[derive(Default)]
+struct PurgeSet {
+    stems: BTreeSet<Text>,
+    others: Vec<Purge>,
+}
+
+impl PurgeSet {
+    fn insert(&mut self, purge: &Purge) {
+        match purge {
+            Purge::Key(key) => self.stems.extend(stems_of(key).map(Text::from)),
+            _ => self.others.push(purge.clone()),
+        }
+    }
+
+    fn covers(&self, file: &File) -> bool {
+        file.keys().any(|(stem, _)| self.stems.contains(stem))
+            || self.others.iter().any(|purge| purge.covers(file))
+    }
 }

@@ -1,27 +1,23 @@
 //! Ends holds, leases and items.
 use std::collections::{BTreeMap, BTreeSet};
 
-use straightway_mirrors::record::RecordKind;
+use straightway_mirrors::Preset;
 
+use super::purge::purge;
 use crate::catalog::{Catalog, Scope};
 use crate::change::{Expiry, HoldSelector, Removal};
 use crate::names::ItemId;
-use crate::state::{Item, Position};
+use crate::state::{Discard, Item, Position};
 
 pub(super) fn release(catalog: &mut Catalog, selectors: &[HoldSelector]) {
     for selector in selectors {
-        let (items, owner) = match selector {
-            HoldSelector::Item(id) => (vec![id.clone()], None),
-            HoldSelector::One(id, owner) => (vec![id.clone()], Some(owner)),
-            HoldSelector::Owner(owner) => {
-                (catalog.indexes().items_by_owner.get(owner).cloned().collect(), Some(owner))
-            }
+        let (id, owner) = match selector {
+            HoldSelector::Item(id) => (id, None),
+            HoldSelector::One(id, owner) => (id, Some(owner)),
         };
-        for id in items {
-            catalog.reduce_item(&id, Scope::Access, |item| {
-                item.end_holds(|hold| owner.is_none_or(|owner| hold.owner == *owner));
-            });
-        }
+        catalog.reduce_item(id, Scope::Holds, |item| {
+            item.end_holds(|hold| owner.is_none_or(|owner| hold.owner == *owner));
+        });
     }
 }
 
@@ -39,7 +35,7 @@ pub(super) fn expire(catalog: &mut Catalog, expiries: Vec<Expiry>) {
     }
     for (id, expired) in holds {
         catalog
-            .reduce_item(&id, Scope::Access, |item| item.end_holds(|hold| expired.contains(hold)));
+            .reduce_item(&id, Scope::Holds, |item| item.end_holds(|hold| expired.contains(hold)));
     }
 }
 
@@ -49,9 +45,17 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
         items.extend(catalog.state.content.versions(repository).map(|(id, _)| id.clone()));
     }
     let mut tags = BTreeSet::from_iter(removal.tags);
+    tags.retain(|tag| {
+        catalog
+            .state
+            .content
+            .tags
+            .get(tag)
+            .is_none_or(|history| history.is_known_to(&removal.as_of))
+    });
     let tagged = items.iter().filter(|id| takes_its_tags_along(catalog, id));
     tags.extend(tagged.flat_map(|id| catalog.tags_at(id)).cloned());
-    let mut keys = removal.unrecorded_keys;
+    let mut keys = BTreeSet::new();
     for tag in &tags {
         catalog.edit_tag(tag, |history| {
             keys.extend(history.newest_first().flat_map(|entry| entry.keys.iter().cloned()));
@@ -63,13 +67,18 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
             .reduce_item(id, Scope::All, |item| keys.extend(std::mem::take(item).keys().cloned()));
     }
     release(catalog, &removal.holds);
-    catalog.effects.freed.extend(keys.difference(&removal.spared_keys).cloned());
+    let purges = removal.discards.iter().filter_map(|discard| match discard {
+        Discard::Purge(purge) => Some(purge.clone()),
+        _ => None,
+    });
+    purge(catalog, purges);
+    let unspared = keys.difference(&removal.spared_stems).cloned().map(Discard::Stem);
+    catalog.effects.discards.extend(unspared.chain(removal.discards));
 }
 
 /// The tags of a package lead to its highest version, and a sample has never taken a tag from a whole version.
 fn takes_its_tags_along(catalog: &Catalog, id: &ItemId) -> bool {
-    let kind = id.repository().map(|repository| repository.mirror.kind);
-    matches!(kind, Some(RecordKind::HuggingFace | RecordKind::Docker))
+    id.repository().and_then(|repository| repository.mirror.preset()).is_some_and(Preset::has_blobs)
         && !catalog.item(id).is_some_and(Item::is_sample)
 }
 

@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::discard::Revocation;
 use super::facts::Facts;
 use super::item::Item;
 use super::lease::Lease;
@@ -21,9 +22,8 @@ pub struct Content {
     pub(crate) items: BTreeMap<ItemId, Item>,
     #[serde(with = "as_pairs")]
     pub(crate) tags: BTreeMap<TagId, TagHistory>,
-    /// The logins that the service has refused.
-    #[serde(with = "as_pairs")]
-    pub(crate) revocations: BTreeMap<RepositoryId, Facts<Text>>,
+    /// The latest ones, for the caches that have missed them.
+    pub(crate) revocations: Facts<Revocation>,
 }
 
 /// All that a [`Ledger`](crate::Ledger) is restored from.
@@ -35,6 +35,11 @@ pub struct Snapshot {
 }
 
 impl Content {
+    /// The changes that it has.
+    pub fn position(&self) -> &Position {
+        &self.position
+    }
+
     pub(crate) fn versions<'a>(
         &'a self,
         repository: &'a RepositoryId,

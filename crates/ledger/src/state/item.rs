@@ -1,15 +1,13 @@
-//! [`Item`]: the files, records, holds and readers of one version, or of some held paths.
+//! [`Item`]: the files, records and holds of one version, or of some held paths.
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use straightway_mirrors::record::{ArtifactRecord, RecordReason};
 
 use super::facts::{Facts, Sides};
+use super::file::File;
 use super::position::{ChangeId, Position};
 use crate::names::{Owner, Text};
-
-/// Most logins that a version remembers. An earlier one has to be admitted again.
-const MAX_READERS: usize = 1024;
 
 /// A version, or some held paths.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,40 +18,6 @@ pub struct Item {
     records: Facts<Record>,
     #[serde(skip_serializing_if = "Facts::is_empty")]
     holds: Facts<Hold>,
-    /// The logins that its service has admitted.
-    #[serde(skip_serializing_if = "Facts::is_empty")]
-    readers: Facts<Text>,
-}
-
-/// A path that the clients of an item need.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct File {
-    /// The stem of the keys of its responses. It identifies the file within its item.
-    pub key: Text,
-    /// The key of its body, if that is stored under its digest.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub blob: Option<Text>,
-    /// The length of its body. 0: it is not known.
-    pub bytes: u64,
-    /// Its host and path at the node, by which it is fetched again.
-    pub url: Text,
-    /// What it means to its item.
-    pub role: FileRole,
-    /// The tags by which its responses can be purged.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub purge_tags: BTreeSet<Text>,
-}
-
-/// What a file means to its item. The holds end when a purge takes the last file of the highest role.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum FileRole {
-    /// A list, a description or an index page.
-    Document,
-    /// Other versions may have it at the same path, as with the layers of images.
-    Shared,
-    /// Its path names the item.
-    Distinct,
 }
 
 /// An [`ArtifactRecord`] as JSON, which takes a tenth of the memory of its values.
@@ -74,6 +38,11 @@ pub struct Record {
 pub struct Hold {
     /// On whose behalf it was set.
     pub owner: Owner,
+    /// The name of its item, as the operator has spelled it.
+    pub name: Text,
+    /// The other names by which it was set, such as that of a tag.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub typed_names: BTreeSet<Text>,
     /// When it may end.
     pub end: HoldEnd,
 }
@@ -125,6 +94,11 @@ impl Item {
         })
     }
 
+    /// Whether it has a record.
+    pub fn is_recorded(&self) -> bool {
+        !self.records.is_empty()
+    }
+
     /// Why the site has it. A later command can only strengthen the reason.
     pub fn reason(&self) -> RecordReason {
         self.records.values().map(|record| record.reason).max().unwrap_or(RecordReason::Kept)
@@ -141,7 +115,8 @@ impl Item {
         self.is_own() || is_wanted && !self.files.is_empty()
     }
 
-    pub(crate) fn is_held(&self) -> bool {
+    /// Whether it has a hold.
+    pub fn is_held(&self) -> bool {
         !self.holds.is_empty()
     }
 
@@ -155,20 +130,12 @@ impl Item {
     }
 
     /// As [`Self::files`], but with all forms of a file that merged copies have given it.
-    pub(crate) fn all_files(&self) -> impl Iterator<Item = &File> {
+    pub fn all_files(&self) -> impl Iterator<Item = &File> {
         self.files.values()
     }
 
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Text> {
         self.all_files().flat_map(File::keys).map(|(key, _)| key)
-    }
-
-    pub(crate) fn has_reader(&self, login: &str) -> bool {
-        self.readers().any(|reader| **reader == *login)
-    }
-
-    pub(crate) fn readers(&self) -> impl Iterator<Item = &Text> {
-        self.readers.values()
     }
 
     pub(crate) fn is_own_unknown_to(&self, copy: &Position) -> bool {
@@ -210,27 +177,39 @@ impl Item {
     }
 
     /// The holds of one command do not replace each other. They hold all that the item has, also if another copy has ended it meanwhile.
-    pub(crate) fn set_holds(&mut self, holds: Vec<Hold>, change: ChangeId) {
-        let owners: BTreeSet<_> = holds.iter().map(|hold| &hold.owner).collect();
-        self.holds
-            .remove(|earlier| owners.contains(&Owner::Exact) || owners.contains(&earlier.owner));
+    pub(crate) fn set_holds(&mut self, mut holds: Vec<Hold>, change: ChangeId) {
+        self.holds.remove(|earlier| {
+            let replaces =
+                |hold: &&mut Hold| hold.owner == Owner::Exact || hold.owner == earlier.owner;
+            let Some(successor) = holds.iter_mut().find(replaces) else { return false };
+            successor.typed_names.extend(earlier.typed_names.iter().cloned());
+            true
+        });
         self.holds.add(holds, change);
         self.files.confirm(change);
         self.records.confirm(change);
+    }
+
+    pub(crate) fn add_holds(&mut self, holds: Vec<Hold>, change: ChangeId) {
+        self.holds.add(holds, change);
     }
 
     pub(crate) fn end_holds(&mut self, is_ended: impl FnMut(&Hold) -> bool) {
         self.holds.remove(is_ended);
     }
 
-    pub(crate) fn add_reader(&mut self, login: Text, change: ChangeId) {
-        self.remove_reader(&login);
-        self.readers.add([login], change);
-        self.readers.keep_newest(MAX_READERS);
-    }
-
-    pub(crate) fn remove_reader(&mut self, login: &Text) {
-        self.readers.remove(|reader| reader == login);
+    /// Notes the tags by which the responses under some keys can be purged now.
+    pub(crate) fn retag(
+        &mut self,
+        purge_tags: &BTreeMap<&Text, &BTreeSet<Text>>,
+        change: ChangeId,
+    ) {
+        let retagged = |file: &File| {
+            Some(File { purge_tags: (*purge_tags.get(&file.key)?).clone(), ..file.clone() })
+        };
+        let files: Vec<_> = self.files().filter_map(retagged).collect();
+        self.files.remove(|earlier| purge_tags.contains_key(&earlier.key));
+        self.files.add(files, change);
     }
 
     /// Takes out purged files, so that they are neither protected nor fetched again.
@@ -247,27 +226,6 @@ impl Item {
         self.files.merge(&theirs.files, sides);
         self.records.merge(&theirs.records, sides);
         self.holds.merge(&theirs.holds, sides);
-        self.readers.merge(&theirs.readers, sides);
-    }
-}
-
-impl File {
-    /// Its keys, each with the bytes that are stored under it.
-    pub fn keys(&self) -> impl Iterator<Item = (&Text, u64)> {
-        let body_key = self.blob.as_ref().unwrap_or(&self.key);
-        let name_key = self.blob.as_ref().map(|_| (&self.key, 0));
-        name_key.into_iter().chain([(body_key, self.bytes)])
-    }
-
-    /// Takes over what was known about the same body, because a request may leave it out.
-    fn complete_from(&mut self, earlier: &Self) {
-        self.purge_tags.extend(earlier.purge_tags.iter().cloned());
-        if self.blob.is_none() || self.blob == earlier.blob {
-            self.blob.clone_from(&earlier.blob);
-            if self.bytes == 0 {
-                self.bytes = earlier.bytes;
-            }
-        }
     }
 }
 

@@ -3,30 +3,70 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::item::File;
+use super::discard::Discard;
+use super::file::File;
 use crate::error::LedgerError;
 use crate::names::Text;
 
 /// Most purged tags that a lease remembers.
 const MAX_PURGED_TAGS: usize = 1024;
 
+/// The files of a running command. No `rm` frees them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Lease {
+pub struct Lease {
     /// The number of the change that has last renewed it.
     pub(crate) renewal: u64,
-    /// The bytes under each key.
-    pub(crate) keys: BTreeMap<Text, u64>,
+    pub(crate) phase: LeasePhase,
+    pub(crate) member: Option<u64>,
+    /// By key.
+    pub(crate) files: BTreeMap<Text, File>,
+    /// The keys of the files that a purge has taken out.
     pub(crate) purged_keys: BTreeSet<Text>,
-    /// The keys that `rm` would have freed without the lease.
-    pub(crate) removed_keys: BTreeSet<Text>,
+    /// What `rm` would have discarded without the lease.
+    pub(crate) withheld: BTreeSet<Discard>,
     /// The tags of a file are known only once it is stored, so all purged ones are remembered.
     purged_tags: BTreeSet<Text>,
     has_too_many_tags: bool,
-    /// The beginning of the JSON of a command that does not fit into one change.
-    pub(crate) staged: String,
+}
+
+/// What a command needs for its files besides.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LeasePhase {
+    /// Nothing, because it will set no hold.
+    #[default]
+    Unprotected,
+    /// Room, and protection from eviction.
+    Storing,
+    /// Their replicas too, because they are stored.
+    Copying,
 }
 
 impl Lease {
+    /// What its command needs.
+    pub fn phase(&self) -> LeasePhase {
+        self.phase
+    }
+
+    /// The member at which it was last renewed. `None`: a single node.
+    pub fn member(&self) -> Option<u64> {
+        self.member
+    }
+
+    /// Its files, by key.
+    pub fn files(&self) -> impl Iterator<Item = &File> {
+        self.files.values()
+    }
+
+    /// Whether a renewal with this file would protect nothing new.
+    pub fn has(&self, file: &File) -> bool {
+        self.files.get(&file.key).is_some_and(|leased| {
+            (file.blob.is_none() || leased.blob == file.blob)
+                && leased.bytes >= file.bytes
+                && leased.is_indivisible >= file.is_indivisible
+        })
+    }
+
     pub(crate) fn note_purged_tag(&mut self, tag: &Text) {
         self.purged_tags.insert(tag.clone());
         if self.purged_tags.len() > MAX_PURGED_TAGS {
@@ -35,16 +75,14 @@ impl Lease {
         }
     }
 
-    /// Fails unless the lease has protected a file ever since the command could check it.
+    /// Fails unless the lease has had a file ever since the command could check it.
     pub(crate) fn check(&self, file: &File) -> Result<(), LedgerError> {
         let has_purged_tag = |tag| self.has_too_many_tags || self.purged_tags.contains(tag);
-        if file.keys().any(|(key, _)| self.purged_keys.contains(key))
-            || file.purge_tags.iter().any(has_purged_tag)
-        {
-            return Err(LedgerError::Purged(file.key.clone()));
+        if self.purged_keys.contains(&file.key) || file.purge_tags.iter().any(has_purged_tag) {
+            return Err(LedgerError::Purged(file.host_and_path().1.into()));
         }
-        if !file.keys().all(|(key, _)| self.keys.contains_key(key)) {
-            return Err(LedgerError::NotLeased(file.key.clone()));
+        if !self.files.contains_key(&file.key) {
+            return Err(LedgerError::NotLeased(file.host_and_path().1.into()));
         }
         Ok(())
     }

@@ -1,6 +1,8 @@
 //! What a ledger stores.
 mod content;
+mod discard;
 mod facts;
+mod file;
 mod item;
 mod lease;
 mod mirror;
@@ -8,10 +10,14 @@ mod position;
 mod tag;
 
 pub use content::{Content, Snapshot};
+pub(crate) use discard::stems_of;
+pub use discard::{Discard, Purge, Revocation};
 pub(crate) use facts::{Facts, Sides};
-pub use item::{File, FileRole, Hold, HoldEnd, Item, Record};
-pub(crate) use lease::Lease;
-pub use mirror::Address;
+pub use file::{File, FileParts, FileRole};
+pub use item::{Hold, HoldEnd, Item, Record};
+pub use lease::{Lease, LeasePhase};
+pub(crate) use mirror::route_keys;
+pub use mirror::{Address, RouteEnds, RouteKeys};
 pub(crate) use position::ChangeId;
 pub use position::Position;
 pub use tag::TagEntry;

@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::LedgerId;
 
-/// One change among those of all ledgers.
+/// One change among those of all ledgers. Each fact stores one, so it is written as a pair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "(u64, LedgerId)", into = "(u64, LedgerId)")]
 pub(crate) struct ChangeId {
     /// Higher than the number of each change that its ledger had before.
     pub(crate) number: u64,
@@ -42,5 +43,26 @@ impl Position {
 
     pub(crate) fn highest_number(&self) -> u64 {
         self.0.values().copied().max().unwrap_or_default()
+    }
+}
+
+impl ChangeId {
+    /// That of the keys which this change brings into the ledger. It need only differ from the earlier ones of the same key.
+    pub(crate) fn generation(self) -> u32 {
+        (self.ledger.0.wrapping_add(self.number) & u64::from(u32::MAX))
+            .try_into()
+            .unwrap_or_default()
+    }
+}
+
+impl From<(u64, LedgerId)> for ChangeId {
+    fn from((number, ledger): (u64, LedgerId)) -> Self {
+        Self { number, ledger }
+    }
+}
+
+impl From<ChangeId> for (u64, LedgerId) {
+    fn from(change: ChangeId) -> Self {
+        (change.number, change.ledger)
     }
 }

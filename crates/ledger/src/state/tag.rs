@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::facts::{Fact, Sides};
-use super::position::ChangeId;
+use super::position::{ChangeId, Position};
 use crate::names::Text;
 
 /// Where a branch or tag has pointed.
@@ -32,6 +32,11 @@ impl TagHistory {
 
     pub(crate) fn newest_first(&self) -> impl Iterator<Item = &TagEntry> {
         self.0.iter().rev().map(|fact| &fact.value)
+    }
+
+    /// Whether a copy has had all its entries.
+    pub(crate) fn is_known_to(&self, copy: &Position) -> bool {
+        self.0.iter().all(|fact| copy.has(fact.made_by))
     }
 
     /// Appends entries. A version keeps only its newest one.

@@ -1,12 +1,12 @@
 //! One command is one change.
 use straightway_ledger::{
-    Action, Addition, Change, Command, Expiry, File, LeaseId, Ledger, LedgerError, LedgerId, Purge,
-    Record, Stamp,
+    Action, Addition, Change, Command, Expiry, File, LeaseId, LeasePhase, Ledger, LedgerError,
+    LedgerId, Purge, Record, Stamp,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest};
 
-use crate::kit::{Options as _, Site, adding, id, item, keys_of, repository, texts};
+use crate::kit::{Options as _, Site, adding, id, item, lock, purging, repository, texts};
 
 fn model() -> Addition {
     item("m@1", &["a", "b"]).own().on_main().kept()
@@ -32,9 +32,9 @@ fn a_lease_protects_files_and_changes_no_name_until_the_commit() {
 fn a_commit_is_refused_if_its_files_may_be_gone() {
     type Meanwhile = fn(LeaseId) -> Action;
     fn purge(purge: Purge) -> Action {
-        Action::Commit(None, Command::Purge(vec![purge]))
+        Action::Commit(None, purging(purge))
     }
-    let purged = |key: &str| Some(LedgerError::Purged(key.into()));
+    let purged = |key: &str| Some(LedgerError::Purged(format!("/{key}").into()));
     let table: [(&str, Meanwhile, _); 10] = [
         ("given up", Action::EndLease, Some(LedgerError::LeaseEnded)),
         (
@@ -52,9 +52,10 @@ fn a_commit_is_refused_if_its_files_may_be_gone() {
             |_| {
                 Action::Commit(
                     None,
-                    Command::Purge(
-                        (0..1025).map(|tag| Purge::Tag(tag.to_string().into())).collect(),
-                    ),
+                    Command::Purge {
+                        purges: (0..1025).map(|tag| Purge::Tag(tag.to_string().into())).collect(),
+                        tagged_keys: Vec::new(),
+                    },
                 )
             },
             purged("m@1/a"),
@@ -67,7 +68,7 @@ fn a_commit_is_refused_if_its_files_may_be_gone() {
         let lease = site.lease(&model());
         site.act(meanwhile(lease)).expect(what);
         // A renewal brings back neither the lease nor a purged file.
-        drop(site.act(Action::RenewLease(lease, keys_of(&model()))));
+        drop(site.act(Action::RenewLease(lease, LeasePhase::Copying, model().files)));
         assert_eq!(site.commit(lease, model()).err(), refusal, "{what}");
         assert_eq!(site.has("m@1"), refusal.is_none(), "{what}");
     }
@@ -75,49 +76,67 @@ fn a_commit_is_refused_if_its_files_may_be_gone() {
 
 #[test]
 fn one_bad_addition_refuses_the_others_too() {
-    let other = item("n@1", &["c"]).kept();
-    for (second, refusal) in [
-        (other, LedgerError::NotLeased("n@1/c".into())),
-        (item("n@1", &[]).kept(), LedgerError::NoFiles(id("n@1"))),
-    ] {
-        let mut site = Site::new(1);
-        let lease = site.lease(&model());
-        assert_eq!(site.act(Action::Commit(Some(lease), adding([model(), second]))), Err(refusal));
-    }
+    let mut site = Site::new(1);
+    let lease = site.lease(&model());
+    let command = adding([model(), item("n@1", &["c"]).kept()]);
+    assert_eq!(
+        site.act(Action::Commit(Some(lease), command)),
+        Err(LedgerError::NotLeased("/n@1/c".into()))
+    );
+}
+
+#[test]
+fn an_addition_without_files_does_not_bring_an_item_back() {
+    let mut site = Site::with(1, [item("m@1", &["a"]).kept()]);
+    site.run(adding(["m@1", "m@2"].map(|name| item(name, &[]).own().on_main())));
+    assert_eq!((site.has("m@2"), site.main_of("m")), (false, vec!["1"]));
+}
+
+#[test]
+fn a_version_takes_over_the_files_and_holds_of_paths() {
+    let mut site = Site::with(1, [item("paths", &["a"]).held(lock("a"), Some(7))]);
+    let effects =
+        site.add(Addition { takes_over: Some(id("paths")), ..item("m@1", &[]).imported() });
+    assert!(effects.unprotected.is_empty() && effects.discards.is_empty() && !site.has("paths"));
+    assert_eq!((site.protected(), site.held_until_day("m@1")), (vec!["#a", "paths/a"], Some(7)));
+}
+
+#[test]
+fn a_key_keeps_its_generation_until_nothing_has_it() {
+    let generation =
+        |site: &Site, name| site.item(&id(name)).and_then(|item| item.files().next()?.generation);
+    let shared = |name| Addition { item: id(name), ..item("paths", &["a"]).kept() };
+    let mut site = Site::new(1);
+    let lease = site.lease(&shared("m@1"));
+    let first = site.leases()[&lease].files().next().and_then(|file| file.generation);
+    site.commit(lease, shared("m@1")).expect("a commit");
+    site.add(shared("m@2"));
+    site.remove("m@1");
+    assert!(first.is_some() && generation(&site, "m@2") == first);
+    site.run(purging(Purge::Key("paths/a#name".into())));
+    site.add(shared("m@2"));
+    assert_ne!(generation(&site, "m@2"), first);
+}
+
+#[test]
+fn a_lease_keeps_a_blob_for_as_long_as_one_of_its_files_has_it() {
+    let mut site = Site::new(1);
+    let files = [item("m@1", &["a"]).files, item("m@2", &["a"]).files].concat();
+    let lease = site.lease(&Addition { files, ..item("m@1", &[]) });
+    let moved = File { blob: Some("#b".into()), ..item("m@1", &["a"]).files.remove(0) };
+    site.act(Action::RenewLease(lease, LeasePhase::Storing, vec![moved])).expect("a renewal");
+    assert_eq!(site.protected(), ["#a", "#b", "m@1/a", "m@2/a"]);
+    site.act(Action::RenewLease(lease, LeasePhase::Unprotected, Vec::new())).expect("a renewal");
+    assert!(site.protected().is_empty() && site.uses("m@2/a#name"));
 }
 
 #[test]
 fn a_command_may_leave_out_a_purged_file_and_commit_the_rest() {
     let mut site = Site::new(1);
     let lease = site.lease(&model());
-    site.run(Command::Purge(vec![Purge::Key("#b".into())]));
-    let effects = site.commit(lease, item("m@1", &["a"]).kept()).expect("a commit");
-    assert_eq!(texts(&effects.unprotected), ["#b", "m@1/b"]);
-}
-
-#[test]
-fn a_staged_command_counts_only_from_its_commit() {
-    let model = item("mödel@1", &["ä", "b"]).kept();
-    let mut at_once = Site::new(1);
-    at_once.add(model.clone());
-    for part_bytes in [0, 1, 2, 7, 100, 10_000] {
-        let mut site = Site::new(1);
-        let lease = site.lease(&model);
-        let mut actions = adding([model.clone()]).into_actions(lease, part_bytes);
-        let commit = actions.pop().expect("a commit");
-        assert_eq!(actions.is_empty(), part_bytes == 10_000);
-        for (number, part) in actions.iter().enumerate() {
-            if let Some(later_part) = actions.get(number + 2).filter(|_| part_bytes > 2) {
-                assert_eq!(site.act(later_part.clone()), Err(LedgerError::BadParts));
-                assert_eq!(site.act(commit.clone()), Err(LedgerError::BadParts));
-            }
-            site.act(part.clone()).expect("a part");
-            site.act(actions[number / 2].clone()).expect("a repeated part");
-            assert!(!site.has("mödel@1"));
-        }
-        site.act(commit).expect("a commit");
-        assert!(site.protected_keys().eq(at_once.protected_keys()) && site.has("mödel@1"));
-    }
+    site.run(purging(Purge::Key("#b".into())));
+    site.commit(lease, item("m@1", &["a"]).kept()).expect("a commit");
+    assert_eq!(site.protected(), ["#a", "m@1/a"]);
 }
 
 #[test]
@@ -172,6 +191,9 @@ fn a_tag_follows_the_order_of_the_commits_and_not_the_clock() {
 #[test]
 fn the_number_of_leases_is_limited() {
     let mut ledger = Ledger::new(LedgerId(1));
-    let begin = Change { stamp: Stamp::default(), action: Action::BeginLease([].into()) };
+    let begin = Change {
+        stamp: Stamp::default(),
+        action: Action::BeginLease(LeasePhase::Storing, Vec::new()),
+    };
     assert_eq!((0..2000).filter(|_| ledger.apply(begin.clone()).is_ok()).count(), 1024);
 }

@@ -1,7 +1,9 @@
 //! A command shortens only its own hold, and a briefly wrong clock ends nothing.
 use std::time::Duration;
 
-use straightway_ledger::{Action, Command, ExpiryWatch, HoldSelector, LEASE_TIME, Owner};
+use straightway_ledger::{
+    Action, Command, ExpiryWatch, HoldSelector, LEASE_TIME, LeasePhase, Owner,
+};
 
 use crate::kit::{DAY_MS, Options as _, Site, adding, id, item, lock, texts};
 
@@ -38,20 +40,24 @@ fn the_longest_hold_counts_and_a_command_changes_only_its_own() {
             Some(5),
         ),
         ("no hold at all", adding([item("m@1", &["x"]).imported()]), Some(NEVER)),
-        ("a release of the longer one", release(HoldSelector::Owner(lock("a"))), Some(90)),
+        ("a release of the longer one", release(HoldSelector::One(id("m@1"), lock("a"))), Some(90)),
         (
             "a release of the shorter one",
             release(HoldSelector::One(id("m@1"), lock("b"))),
             Some(NEVER),
         ),
-        ("a release of another owner", release(HoldSelector::Owner(lock("c"))), Some(NEVER)),
+        (
+            "a release of another owner",
+            release(HoldSelector::One(id("m@1"), lock("c"))),
+            Some(NEVER),
+        ),
         ("a release of the version", release(HoldSelector::Item(id("m@1"))), None),
     ] {
         let mut site = held_twice();
         let effects = site.run(command);
         assert_eq!(site.held_until_day("m@1"), until_day, "{what}");
         assert_eq!(site.protected().is_empty(), until_day.is_none(), "{what}");
-        assert!(effects.freed.is_empty(), "{what}");
+        assert!(effects.discards.is_empty(), "{what}");
     }
 }
 
@@ -65,7 +71,9 @@ fn only_an_imported_version_outlasts_its_last_hold() {
             item("/path", &["c"]).held(Owner::Exact, None),
         ],
     );
-    let effects = site.run(Command::Release(vec![HoldSelector::Owner(lock("a"))]));
+    let effects = site.run(Command::Release(
+        ["m@1", "m@2"].map(|name| HoldSelector::One(id(name), lock("a"))).into(),
+    ));
     assert_eq!(effects.released, [id("m@1"), id("m@2")].into());
     assert_eq!(effects.ended, [id("m@2")].into());
     assert_eq!((site.protected(), site.main_of("m")), (vec!["#c", "/path/c"], vec!["1"]));
@@ -128,7 +136,7 @@ fn what_is_renewed_before_its_end_is_logged_does_not_end() {
     assert_eq!(due.len(), 2);
     site.time_ms = 2 * DAY_MS;
     site.add(model);
-    site.act(Action::RenewLease(lease, [].into())).expect("a renewal");
+    site.act(Action::RenewLease(lease, LeasePhase::Storing, Vec::new())).expect("a renewal");
     assert!(site.run(Command::Expire(due)).unprotected.is_empty());
     assert_eq!(watch.due(&site, 2 * DAY_MS, Duration::from_hours(2)), []);
 }

@@ -3,9 +3,9 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use straightway_ledger::{
-    Action, Addition, Change, Command, Effects, File, FileRole, HoldEnd, ItemId, LeaseId, Ledger,
-    LedgerError, LedgerId, MirrorId, NewHold, NewTag, Owner, Position, Record, Removal,
-    RepositoryId, Stamp, Text,
+    Action, Addition, Change, Command, Discard, Effects, File, FileRole, HoldEnd, ItemId, LeaseId,
+    LeasePhase, Ledger, LedgerError, LedgerId, MirrorId, NewHold, NewTag, Owner, Position, Purge,
+    Record, Removal, RepositoryId, Stamp, Text,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason};
 
@@ -50,7 +50,7 @@ impl Site {
                 self.protected.retain(|key, _| !effects.unprotected.contains(key));
                 self.protected.extend(effects.protected.clone());
                 assert!(
-                    effects.freed.iter().all(|key| !self.protected.contains_key(key)),
+                    freed(effects).into_iter().all(|key| !self.protected.contains_key(key)),
                     "{effects:?}"
                 );
             }
@@ -73,7 +73,11 @@ impl Site {
     }
 
     pub(crate) fn add(&mut self, addition: Addition) -> Effects {
-        self.run(Command::Add { additions: vec![addition], as_of: self.position().clone() })
+        self.run(Command::Add {
+            additions: vec![addition],
+            as_of: self.position().clone(),
+            addresses: Vec::new(),
+        })
     }
 
     pub(crate) fn remove(&mut self, name: &str) -> Effects {
@@ -81,7 +85,11 @@ impl Site {
     }
 
     pub(crate) fn lease(&mut self, addition: &Addition) -> LeaseId {
-        LeaseId(self.act(Action::BeginLease(keys_of(addition))).expect("a lease").number)
+        LeaseId(
+            self.act(Action::BeginLease(LeasePhase::Storing, addition.files.clone()))
+                .expect("a lease")
+                .number,
+        )
     }
 
     pub(crate) fn commit(
@@ -128,11 +136,15 @@ impl Deref for Site {
 
 /// A command that has read nothing of the ledger.
 pub(crate) fn adding(additions: impl IntoIterator<Item = Addition>) -> Command {
-    Command::Add { additions: additions.into_iter().collect(), as_of: Position::default() }
+    Command::Add {
+        additions: additions.into_iter().collect(),
+        as_of: Position::default(),
+        addresses: Vec::new(),
+    }
 }
 
 pub(crate) fn mirror(root: &str) -> MirrorId {
-    MirrorId { kind: RecordKind::HuggingFace, root: root.into() }
+    MirrorId::new("huggingface", root)
 }
 
 pub(crate) fn repository(name: &str) -> RepositoryId {
@@ -156,20 +168,23 @@ pub(crate) fn item(name: &str, blobs: &[&str]) -> Addition {
         url: format!("/{name}/{blob}").into(),
         role: FileRole::Distinct,
         purge_tags: [Text::from(format!("tag-{blob}"))].into(),
+        ..File::default()
     };
     let files = blobs.iter().map(file).collect();
-    Addition {
-        item: id(name),
-        files,
-        records: Vec::new(),
-        tags: Vec::new(),
-        hold: None,
-        reader: None,
-    }
+    Addition { files, ..Addition::to(id(name)) }
 }
 
-pub(crate) fn keys_of(addition: &Addition) -> BTreeMap<Text, u64> {
-    addition.files.iter().flat_map(File::keys).map(|(key, bytes)| (key.clone(), bytes)).collect()
+pub(crate) fn purging(purge: Purge) -> Command {
+    Command::Purge { purges: vec![purge], tagged_keys: Vec::new() }
+}
+
+/// The keys and stems that a change has freed.
+pub(crate) fn freed(effects: &Effects) -> Vec<&str> {
+    let keys = effects.discards.iter().filter_map(|discard| match discard {
+        Discard::Key(key) | Discard::Stem(key) => Some(key),
+        _ => None,
+    });
+    texts(keys)
 }
 
 pub(crate) fn lock(name: &str) -> Owner {
@@ -185,7 +200,6 @@ pub(crate) trait Options: Sized {
     fn held(self, owner: Owner, days: Option<u64>) -> Self;
     fn recorded(self, reason: RecordReason, is_own: bool) -> Self;
     fn on_main(self) -> Self;
-    fn fetched_by(self, login: &str) -> Self;
 
     fn kept(self) -> Self {
         self.held(Owner::Bundle("bundle".into()), None)
@@ -202,7 +216,18 @@ pub(crate) trait Options: Sized {
 
 impl Options for Addition {
     fn held(self, owner: Owner, days: Option<u64>) -> Self {
-        Self { hold: Some(NewHold { owner, length_ms: days.map(|days| days * DAY_MS) }), ..self }
+        let name = self.item.to_string().into();
+        let typed_names =
+            if let Owner::Name(typed) = &owner { [typed.clone()].into() } else { [].into() };
+        Self {
+            hold: Some(NewHold {
+                owner,
+                name,
+                typed_names,
+                length_ms: days.map(|days| days * DAY_MS),
+            }),
+            ..self
+        }
     }
 
     fn recorded(self, reason: RecordReason, is_own: bool) -> Self {
@@ -217,10 +242,6 @@ impl Options for Addition {
         let model = &self.item.repository().expect("a version").name;
         let keys = [Text::from(format!("{model}/main"))].into();
         Self { tags: vec![NewTag { name: "main".into(), signature: None, keys }], ..self }
-    }
-
-    fn fetched_by(self, login: &str) -> Self {
-        Self { reader: Some(login.into()), ..self }
     }
 }
 

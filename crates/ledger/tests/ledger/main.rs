@@ -8,5 +8,5 @@ mod merging;
 mod mirrors;
 mod purges;
 mod random;
-mod readers;
 mod removals;
+mod revocations;

@@ -3,7 +3,7 @@ use straightway_ledger::{
     Action, Addition, Command, HoldSelector, LedgerError, LedgerId, Purge, RepositoryId,
 };
 
-use crate::kit::{Options as _, Site, item, lock, mirror, repository, texts};
+use crate::kit::{Options as _, Site, freed, id, item, lock, mirror, purging, repository};
 use crate::mirrors::address;
 
 fn import(name: &str) -> Addition {
@@ -16,7 +16,7 @@ fn a_rescue_ends_with_the_latest_copy_in_any_order_of_joining() {
     let mut late = early.clone();
     late.add(import("m@2"));
     late.remove("removed@1");
-    late.run(Command::Purge(vec![Purge::Prefix("purged@".into())]));
+    late.run(purging(Purge::Prefix("purged@".into())));
     for joiners in [[&early, &late], [&late, &early]] {
         let mut founder = Site::new(2);
         founder.merge(joiners[0]).expect("a merge");
@@ -26,7 +26,7 @@ fn a_rescue_ends_with_the_latest_copy_in_any_order_of_joining() {
         assert_eq!(founder.main_of("m"), ["2", "1"]);
         assert!(founder.has("new@1") && !founder.has("removed@1") && !founder.has("purged@1"));
         assert_eq!(
-            texts(&effects.freed),
+            freed(&effects),
             ["#purged@1", "#removed@1", "purged@1/purged@1", "removed@1/removed@1"]
         );
     }
@@ -54,7 +54,7 @@ fn an_unrelated_joiner_moves_no_tag_and_shortens_no_hold() {
     ] {
         joiner.add(addition);
     }
-    assert!(cluster.merge(&joiner).expect("a merge").freed.is_empty());
+    assert!(cluster.merge(&joiner).expect("a merge").discards.is_empty());
     assert_eq!(cluster.main_of("m"), ["february", "january", "january", "december"]);
     assert_eq!(cluster.main_of("new"), ["1"]);
     assert_eq!(
@@ -71,7 +71,7 @@ fn a_joiner_that_comes_again_undoes_no_removal() {
     cluster.remove("m@1");
     let effects = cluster.merge(&joiner.branch(3)).expect("a merge");
     assert!(!cluster.has("m@1"));
-    assert_eq!(texts(&effects.freed), ["#m@1", "m@1/m@1"]);
+    assert_eq!(freed(&effects), ["#m@1", "m@1/m@1"]);
 }
 
 #[test]
@@ -129,10 +129,10 @@ fn an_own_name_conflicts_with_a_mirror_that_has_other_keys_for_the_same_route() 
 fn a_new_hold_keeps_all_files_of_a_version_that_another_copy_has_released() {
     let base = Site::with(1, [item("m@1", &["a", "b"]).held(lock("a"), Some(30))]);
     let mut cluster = base.branch(2);
-    cluster.run(Command::Release(vec![HoldSelector::Owner(lock("a"))]));
+    cluster.run(Command::Release(vec![HoldSelector::One(id("m@1"), lock("a"))]));
     let mut joiner = base.branch(3);
     joiner.add(item("m@1", &["a"]).kept());
-    assert!(cluster.merge(&joiner).expect("a merge").freed.is_empty());
+    assert!(cluster.merge(&joiner).expect("a merge").discards.is_empty());
     assert_eq!(cluster.protected(), joiner.protected());
 }
 

@@ -1,56 +1,80 @@
 //! An edit of a route's path or origin loses no mirror.
-use straightway_ledger::{Address, Command};
-use straightway_mirrors::record::RecordKind;
+use straightway_ledger::{Address, Command, RepositoryId, RouteEnds};
 
-use crate::kit::{Site, mirror};
+use crate::kit::{Options as _, Site, item, mirror};
+
+/// The root of the kit's items, and so the first origin of their mirror.
+const HUB: &str = "hub/";
 
 pub(crate) fn address(path: &str, origin: &str) -> Address {
-    Address { path: path.into(), origin: origin.into() }
+    Address { ends: ends(path, origin), key_path: Some(path.into()) }
 }
 
-fn roots_at_first(site: &Site, routes: &[Address]) -> Vec<String> {
-    site.mirrors_at(RecordKind::HuggingFace, &routes[0], routes)
-        .map(|mirror| mirror.root.to_string())
+fn ends(path: &str, origin: &str) -> RouteEnds {
+    RouteEnds { path: path.into(), origin: origin.into() }
+}
+
+fn site_at(addresses: Vec<Address>) -> Site {
+    let mut site = Site::with(1, [item("m@1", &["a"]).kept()]);
+    site.run(Command::SetAddresses(mirror(HUB), addresses));
+    site
+}
+
+/// The path and the root of the keys of each route.
+fn keys(site: &Site, kind: &str, routes: &[(&str, &str)]) -> Vec<String> {
+    let routes: Vec<_> = routes.iter().map(|(path, origin)| ends(path, origin)).collect();
+    site.route_keys(kind, &routes)
+        .iter()
+        .map(|keys| format!("{} {}", keys.path, keys.root))
         .collect()
 }
 
 #[test]
 fn a_route_matches_by_its_kind_and_its_path_or_origin() {
-    let mut site = Site::new(1);
-    site.run(Command::SetAddresses(mirror("first"), vec![address("/a", "one")]));
-    site.run(Command::SetAddresses(mirror("second"), vec![address("/b", "two")]));
-    for (what, routes, roots) in [
-        ("unchanged", vec![address("/a", "one")], vec!["first"]),
-        ("a new origin", vec![address("/a", "new")], vec!["first"]),
-        ("a new path", vec![address("/new", "one")], vec!["first"]),
-        ("both new", vec![address("/new", "new")], vec![]),
-        ("swapped paths", vec![address("/b", "one"), address("/a", "two")], vec!["first"]),
+    let site = site_at(vec![address("/a", HUB)]);
+    for (what, routes, expected) in [
+        ("unchanged", vec![("/a", HUB)], vec!["/a hub/"]),
+        ("a new origin", vec![("/a", "new")], vec!["/a hub/"]),
+        ("a new path", vec![("/new", HUB)], vec!["/a hub/"]),
+        ("both new", vec![("/new", "new")], vec!["/new new"]),
+        ("a second route", vec![("/b", HUB), ("/a", HUB)], vec!["/b hub/", "/a hub/"]),
         (
             "its path given to a new origin",
-            vec![address("/a", "new"), address("/old", "one")],
-            vec![],
+            vec![("/a", "new"), ("/old", HUB)],
+            vec!["/a# new", "/a hub/"],
         ),
     ] {
-        assert_eq!(roots_at_first(&site, &routes), roots, "{what}");
-        assert_eq!(site.mirrors_at(RecordKind::Npm, &routes[0], &routes).count(), 0, "{what}");
+        assert_eq!(keys(&site, "huggingface", &routes), expected, "{what}");
     }
+    assert_eq!(keys(&site, "npm", &[("/a", "new")]), ["/a new"]);
 }
 
 #[test]
 fn path_and_origin_can_change_one_after_the_other() {
-    let mut site = Site::new(1);
-    site.run(Command::SetAddresses(mirror("first"), vec![address("/a", "one")]));
-    site.run(Command::SetAddresses(mirror("first"), vec![address("/a", "new")]));
-    assert_eq!(roots_at_first(&site, &[address("/new", "new")]), ["first"]);
-    assert!(roots_at_first(&site, &[address("/new", "one")]).is_empty());
+    let site = site_at(vec![address("/a", "new")]);
+    assert_eq!(keys(&site, "huggingface", &[("/new", "new")]), ["/a hub/"]);
 }
 
 #[test]
 fn one_of_two_routes_to_an_origin_can_get_a_new_one() {
+    let site = site_at(vec![address("/a", HUB), address("/b", HUB)]);
+    assert_eq!(keys(&site, "huggingface", &[("/a", "new"), ("/b", HUB)]), ["/a hub/", "/b hub/"]);
+}
+
+#[test]
+fn a_new_route_to_a_former_origin_shares_no_keys_with_the_mirror() {
     let mut site = Site::new(1);
-    site.run(Command::SetAddresses(
-        mirror("first"),
-        vec![address("/a", "one"), address("/b", "one")],
-    ));
-    assert_eq!(roots_at_first(&site, &[address("/a", "new"), address("/b", "one")]), ["first"]);
+    let mut addition = item("m@1", &["a"]).kept();
+    addition.item = RepositoryId::new(mirror("http://old/"), "m").version("1");
+    site.add(addition);
+    site.run(Command::SetAddresses(mirror("http://old/"), vec![address("/a", "http://new/")]));
+    let routes = [("/a", "http://new/"), ("/b", "http://old/")];
+    assert_eq!(keys(&site, "huggingface", &routes), ["/a http://old/", "/b http://mirror@old/"]);
+}
+
+#[test]
+fn a_mirror_without_content_gives_no_keys() {
+    let mut site = Site::new(1);
+    site.run(Command::SetAddresses(mirror(HUB), vec![address("/a", HUB)]));
+    assert_eq!(keys(&site, "huggingface", &[("/a", "new")]), ["/a new"]);
 }

@@ -5,7 +5,7 @@ use straightway_ledger::{
     Removal, TagEntry,
 };
 
-use crate::kit::{Options as _, Site, adding, id, item, keys_of, lock, repository};
+use crate::kit::{Options as _, Site, adding, freed, id, item, lock, purging, repository};
 
 const MODELS: [&str; 2] = ["m", "n"];
 
@@ -22,8 +22,8 @@ fn owner() -> impl Strategy<Value = Owner> {
 fn addition() -> impl Strategy<Value = Addition> {
     let blobs = prop::sample::subsequence(&["a", "b", "c"][..], 1..=3);
     let hold = prop::option::weighted(0.7, (owner(), prop::option::of(1..4_u64)));
-    (version_name(), blobs, hold, any::<[bool; 3]>()).prop_map(
-        |(name, blobs, hold, [is_imported, is_main, is_gated])| {
+    (version_name(), blobs, hold, any::<[bool; 2]>()).prop_map(
+        |(name, blobs, hold, [is_imported, is_main])| {
             let mut addition = item(&name, &blobs);
             if let Some((owner, days)) = hold {
                 addition = addition.held(owner, days);
@@ -33,10 +33,7 @@ fn addition() -> impl Strategy<Value = Addition> {
             } else if is_imported {
                 addition = addition.imported();
             }
-            if is_main {
-                addition = addition.on_main();
-            }
-            if is_gated { addition.fetched_by("guest") } else { addition }
+            if is_main { addition.on_main() } else { addition }
         },
     )
 }
@@ -45,11 +42,10 @@ fn command() -> impl Strategy<Value = Command> {
     let purged_keys = prop::sample::select(&["#a", "m/main", "m@0/b", "n@1/c"][..]);
     prop_oneof![
         8 => prop::collection::vec(addition(), 1..3).prop_map(adding),
-        1 => owner().prop_map(|owner| Command::Release(vec![HoldSelector::Owner(owner)])),
+        1 => (version_name(), owner()).prop_map(|(name, owner)| Command::Release(vec![HoldSelector::One(id(&name), owner)])),
         2 => version_name().prop_map(|name| Command::Remove(Removal { items: vec![id(&name)], ..Removal::default() })),
-        1 => purged_keys.prop_map(|key| Command::Purge(vec![Purge::Key(key.into())])),
+        1 => purged_keys.prop_map(|key| purging(Purge::Key(key.into()))),
         1 => version_name().prop_map(|name| Command::Forget { items: vec![id(&name)], as_of: Position::default() }),
-        1 => Just(Command::Revoke { repository: repository("m"), login: "guest".into() }),
     ]
 }
 
@@ -75,21 +71,17 @@ fn merged(mut cluster: Site, joiner: &Site) -> Site {
 /// All that a user can see.
 #[derive(Debug, PartialEq)]
 struct View {
-    items: Vec<(ItemId, Item, bool)>,
+    items: Vec<(ItemId, Item)>,
     tags: [Vec<TagEntry>; 2],
 }
 
 fn view(site: &Site) -> View {
     View {
-        items: site
-            .items()
-            .map(|(id, item)| (id.clone(), item.clone(), site.may_read(id, "guest")))
-            .collect(),
+        items: site.items().map(|(id, item)| (id.clone(), item.clone())).collect(),
         tags: MODELS.map(|model| site.tag(&repository(model), "main").cloned().collect()),
     }
 }
 
-/// An item without its readers, which a revocation of the other side may take.
 fn holdings(item: &Item) -> (Vec<&File>, Vec<&Hold>, bool) {
     (item.files().collect(), item.holds().collect(), item.is_own())
 }
@@ -125,7 +117,7 @@ proptest! {
         let joiner = after(Site::new(2), theirs);
         let mut both = cluster.clone();
         let effects = both.merge(&joiner).expect("a merge");
-        prop_assert!(effects.freed.is_empty() && effects.unprotected.is_empty() && effects.ended.is_empty());
+        prop_assert!(effects.discards.is_empty() && effects.unprotected.is_empty() && effects.ended.is_empty());
         for (id, item) in cluster.items().chain(joiner.items()) {
             let found = both.item(id).expect("the item");
             prop_assert!(found.held_until() >= item.held_until() && found.reason() >= item.reason());
@@ -166,13 +158,13 @@ proptest! {
     #[test]
     fn no_command_but_a_purge_takes_a_file_from_a_running_one(before in commands(), added in addition(), meanwhile in commands()) {
         let mut site = after(Site::new(1), before);
-        let keys = keys_of(&added);
+        let keys: Vec<_> = added.files.iter().flat_map(File::keys).map(|(key, _)| key.clone()).collect();
         let lease = site.lease(&added);
         let mut is_purged = false;
         for command in meanwhile {
-            is_purged |= matches!(&command, Command::Purge(purges) if keys.keys().any(|key| purges.contains(&Purge::Key(key.clone()))));
+            is_purged |= matches!(&command, Command::Purge { purges, .. } if keys.iter().any(|key| purges.contains(&Purge::Key(key.clone()))));
             let effects = site.run(command);
-            prop_assert!(effects.freed.iter().chain(&effects.unprotected).all(|key| !keys.contains_key(key)));
+            prop_assert!(is_purged || keys.iter().all(|key| !freed(&effects).contains(&&**key) && !effects.unprotected.contains(key)));
         }
         prop_assert_eq!(site.act(Action::Commit(Some(lease), adding([added]))).is_err(), is_purged);
     }

@@ -1,10 +1,10 @@
 //! Bytes are freed by reference, in the ledger's order.
 use straightway_ledger::{
-    Action, Addition, Command, HoldSelector, MirrorId, Owner, Removal, RepositoryId,
+    Action, Addition, Command, Discard, HoldSelector, MirrorId, Owner, Removal, RepositoryId,
 };
-use straightway_mirrors::record::{RecordKind, RecordReason};
+use straightway_mirrors::record::RecordReason;
 
-use crate::kit::{Options as _, Site, id, item, repository, texts};
+use crate::kit::{Options as _, Site, freed, id, item, repository, texts};
 
 #[test]
 fn rm_frees_a_file_unless_something_else_uses_it() {
@@ -21,7 +21,7 @@ fn rm_frees_a_file_unless_something_else_uses_it() {
         ("a running command", |site, _| _ = site.lease(&item("n@1", &["shared"])), false),
         (
             "an artifact without a record",
-            |_, removal| removal.spared_keys = ["#shared".into()].into(),
+            |_, removal| removal.spared_stems = ["#shared".into()].into(),
             false,
         ),
     ];
@@ -32,7 +32,7 @@ fn rm_frees_a_file_unless_something_else_uses_it() {
         let effects = site.run(Command::Remove(removal));
         let mut expected = vec!["#only", "#shared", "m@1/only", "m@1/shared"];
         expected.retain(|key| is_freed || *key != "#shared");
-        assert_eq!(texts(&effects.freed), expected, "{user}");
+        assert_eq!(freed(&effects), expected, "{user}");
         assert_eq!(
             (effects.ended, effects.released),
             ([id("m@1")].into(), [id("m@1")].into()),
@@ -43,10 +43,12 @@ fn rm_frees_a_file_unless_something_else_uses_it() {
 
 #[test]
 fn keys_from_an_earlier_plan_stay_if_a_version_has_come_to_use_them() {
-    let removal =
-        Removal { unrecorded_keys: ["#a".into(), "#b".into()].into(), ..Removal::default() };
+    let removal = Removal {
+        discards: ["#a", "#b", "m@1/a#name"].map(|key| Discard::Key(key.into())).into(),
+        ..Removal::default()
+    };
     let mut site = Site::with(1, [item("m@1", &["a"]).imported()]);
-    assert_eq!(texts(&site.run(Command::Remove(removal)).freed), ["#b"]);
+    assert_eq!(freed(&site.run(Command::Remove(removal))), ["#b"]);
 }
 
 #[test]
@@ -54,7 +56,7 @@ fn an_import_that_overlaps_the_removal_of_its_version_loses_nothing() {
     let model = item("m@1", &["a"]).imported().on_main().kept();
     let mut site = Site::with(1, [model.clone()]);
     let lease = site.lease(&model);
-    assert_eq!(texts(&site.remove("m@1").freed), ["m/main"]);
+    assert_eq!(freed(&site.remove("m@1")), ["m/main"]);
     site.commit(lease, model).expect("a commit");
     assert_eq!((site.protected(), site.main_of("m")), (vec!["#a", "m@1/a"], vec!["1"]));
 }
@@ -66,10 +68,7 @@ fn a_removal_that_has_waited_for_leases_is_completed_when_the_last_one_fails() {
     let leases = [site.lease(&model), site.lease(&model)];
     site.remove("m@1");
     let effects = leases.map(|lease| site.act(Action::EndLease(lease)).expect("an end"));
-    assert_eq!(
-        effects.each_ref().map(|effects| texts(&effects.freed)),
-        [vec![], vec!["#a", "m@1/a"]]
-    );
+    assert_eq!(effects.each_ref().map(freed), [vec![], vec!["#a", "m@1/a"]]);
 }
 
 #[test]
@@ -79,10 +78,7 @@ fn a_sample_or_a_package_leaves_its_tag_to_the_other_versions() {
     site.remove("m@4");
     assert_eq!(site.main_of("m"), ["3", "2", "1"]);
 
-    let package = RepositoryId {
-        mirror: MirrorId { kind: RecordKind::Npm, root: "npm/".into() },
-        name: "p".into(),
-    };
+    let package = RepositoryId { mirror: MirrorId::new("npm", "npm/"), name: "p".into() };
     for version in ["2.0", "1.0"] {
         site.add(
             Addition { item: package.version(version), ..item("p@", &[version]) }.kept().on_main(),
@@ -119,7 +115,7 @@ fn a_repository_goes_with_all_its_versions_and_no_other_one() {
         repositories: vec![repository("m")],
         ..Removal::default()
     }));
-    assert_eq!(texts(&effects.freed), ["m/main", "m@1/a", "m@2/a", "m@3/a"]);
+    assert_eq!(freed(&effects), ["m/main", "m@1/a", "m@2/a", "m@3/a"]);
     assert_eq!(site.tags(&repository("m")).count(), 0);
     assert_eq!(
         (site.protected(), texts(site.tags(&repository("m2")))),
@@ -136,11 +132,27 @@ fn a_tag_and_its_hold_can_go_while_the_version_stays() {
     );
     let removal = Removal {
         tags: vec![(repository("m"), "main".into())],
-        holds: vec![HoldSelector::Owner(by_tag)],
+        as_of: site.position().clone(),
+        holds: vec![HoldSelector::One(id("m@1"), by_tag)],
         ..Removal::default()
     };
-    assert_eq!(texts(&site.run(Command::Remove(removal)).freed), ["m/main"]);
+    assert_eq!(freed(&site.run(Command::Remove(removal))), ["m/main"]);
     assert_eq!((site.protected(), site.main_of("m")), (vec!["#a", "m@1/a"], vec![]));
+}
+
+#[test]
+fn a_removal_leaves_a_tag_that_has_moved_since_its_plan() {
+    let mut site = Site::with(1, [item("m@1", &["a"]).on_main().kept()]);
+    let tags = vec![(repository("m"), "main".into())];
+    let removal = Removal {
+        items: vec![id("m@1")],
+        tags,
+        as_of: site.position().clone(),
+        ..Removal::default()
+    };
+    site.add(item("m@2", &["b"]).on_main().kept());
+    site.run(Command::Remove(removal));
+    assert_eq!(site.main_of("m"), ["2"]);
 }
 
 #[test]
@@ -179,5 +191,5 @@ fn only_versions_that_nothing_needs_are_forgotten() {
     site.add(item("m@again", &["a"]).imported());
     let effects = site.run(Command::Forget { items, as_of });
     assert_eq!(effects.ended, ["m@evicted", "own@old", "untagged@1"].map(id).into());
-    assert!(effects.freed.is_empty());
+    assert!(effects.discards.is_empty());
 }

@@ -180,6 +180,10 @@ impl Preset for Docker {
         repository.strip_prefix("library/").filter(|name| !name.contains('/'))
     }
 
+    fn long_name(&self, short_name: &str) -> Option<String> {
+        (!short_name.contains('/')).then(|| format!("library/{short_name}"))
+    }
+
     fn is_version(&self, typed: &str) -> bool {
         is_name_word(typed) || digest_in(typed).is_some()
     }

@@ -93,7 +93,8 @@ impl HttpCache {
         };
         let mut keys: Vec<String> = uris.into_iter().map(key_of).collect();
         if request.preset().is_some() && !keys.is_empty() {
-            keys.extend(routes.identities(request.key()));
+            // They may be URLs for which the mirror has other keys.
+            keys.extend(keys.iter().flat_map(|key| routes.identities(key)).collect::<Vec<_>>());
             let changed = request.route.changed_by(request.original.path_and_query.path());
             join_all(changed.iter().map(|prefix| self.outdate_pointers(prefix))).await;
         }

@@ -21,43 +21,49 @@ impl HttpCache {
     /// Removes the stored responses with a key, which the origin no longer sends. `ends_login`: a login has lost its access.
     pub(crate) async fn invalidate_stale(&self, key: &str, ends_login: bool) {
         if ends_login && self.bodies.store.is_kept_anywhere(key) {
-            Box::pin(
-                self.revoke(Revocation {
-                    prefixes: vec![key.to_owned()],
-                    ends: vec![key.to_owned()],
-                }),
-            )
-            .await;
+            let keys = Revocation { prefixes: vec![key.to_owned()], ends: vec![key.to_owned()] };
+            Box::pin(self.revoke(keys)).await;
         }
         Box::pin(self.bodies.store.remove(key)).await;
     }
 
-    /// Only a member that finds a key purges it, so an unknown login adds nothing to the log.
+    /// An unknown login adds nothing to the log, unless a member is away that may have its keys.
     pub(crate) async fn revoke(&self, keys: Revocation) {
-        self.revoke_here(&keys).await;
-        if let Some(members) =
+        let has_found = self.revoke_here(&keys).await;
+        let Some(members) =
             self.bodies.origins.members.as_ref().filter(|_| self.bodies.store.has_keeps())
-        {
-            members.tell_holders(ProxyCall::Revoke(serde_json::json!(keys))).await;
+        else {
+            return;
+        };
+        members.tell_holders(ProxyCall::Revoke(serde_json::json!(keys))).await;
+        if !has_found && members.lacks_member() {
+            members.revoke(&keys.prefixes, &keys.ends).await;
         }
     }
 
-    pub(crate) async fn revoke_here(&self, Revocation { prefixes, ends }: &Revocation) {
+    /// Returns whether this node had any of the keys.
+    pub(crate) async fn revoke_here(&self, Revocation { prefixes, ends }: &Revocation) -> bool {
         let store = &self.bodies.store;
+        let mut keys = Vec::new();
         for prefix in prefixes {
-            let mut keys = store.sorted_keys(prefix, MAX_KEYS).await;
-            keys.retain(|key| {
-                ends.iter().any(|end| key.ends_with(end))
-                    && store.is_kept_anywhere(key)
-                    && store.may_hold(key)
-            });
-            let purge = |key: String| async move {
-                store.remove(&key).await;
-                if let Some(members) = &self.bodies.origins.members {
-                    members.remove(PurgeScope::Key, &key).await;
-                }
-            };
+            keys.extend(store.sorted_keys(prefix, MAX_KEYS).await);
+        }
+        keys.retain(|key| {
+            ends.iter().any(|end| key.ends_with(end))
+                && store.is_kept_anywhere(key)
+                && store.may_hold(key)
+        });
+        if keys.is_empty() {
+            return false;
+        }
+        let remove = |key: String| async move { _ = store.remove(&key).await };
+        stream::iter(keys.clone()).for_each_concurrent(AT_ONCE, remove).await;
+        if let Some(members) = &self.bodies.origins.members
+            && !members.revoke(prefixes, ends).await
+        {
+            let purge = |key: String| async move { members.remove(PurgeScope::Key, &key).await };
             stream::iter(keys).for_each_concurrent(AT_ONCE, purge).await;
         }
+        true
     }
 }

@@ -194,7 +194,7 @@ impl Ask<'_> {
         let located = &*self.mirrored.located;
         if located.resource.is_located_by_index {
             let link = self.entry().await?.link.as_ref();
-            let root = located.root.parse().unwrap_or_default();
+            let root = self.request.route.url_of(&located.root).parse().unwrap_or_default();
             let url = link.and_then(|link| resolve_reference(&root, link.as_bytes()));
             return url.map(Destination::Url).ok_or(Unread::Status(StatusCode::NOT_FOUND));
         }

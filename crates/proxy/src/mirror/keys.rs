@@ -121,10 +121,7 @@ pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> Strin
 fn reader(client: &ProxyRequest, mirrored: &Mirrored) -> Option<Vec<u8>> {
     let settings = &client.route.settings;
     let route_counts = mirrored.located.elsewhere.is_some() || settings.has_own_keys();
-    let route = route_counts.then(|| {
-        let host = settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
-        format!("{host}{}", settings.path).into_bytes()
-    });
+    let route = route_counts.then(|| client.route.key_path().into_bytes());
     match &mirrored.credentials {
         Some(own) => Some([&route.unwrap_or_default(), own.as_bytes()].join(&b'\n')),
         None => route,
@@ -137,7 +134,8 @@ fn links(client: &ProxyRequest, rewrite: Rewrite) -> String {
     let node = if rewrite.names_node() { client.node_url() } else { String::new() };
     let hosts = settings.allow_hosts.iter().map(ToString::to_string);
     let xet_from = settings.mirror.as_ref().and_then(|own| Some(own.xet_from?.to_string()));
-    [node, settings.path.clone()]
+    let former_path = client.route.former_path().filter(|_| client.client.has_former_links);
+    [node, former_path.unwrap_or(&settings.path).to_owned()]
         .into_iter()
         .chain(hosts)
         .chain(xet_from)

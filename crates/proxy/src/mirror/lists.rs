@@ -49,21 +49,30 @@ impl OwnReader<'_> {
         pinned.map(|own| own.revision).or(last)
     }
 
-    /// The same request for a commit with a record, in that one's spelling. `last` is the service's last word on its branch.
+    /// The same request for the commit that stands in without the service, in the spelling of its record. `last` is the service's last word on its branch.
     pub(super) async fn recorded_commit(
         self,
         request: &HubRequest,
         last: Option<&str>,
     ) -> Option<HubRequest> {
         let records = RecordReader::of_model(self, &request.repository).await?;
-        let revision = match request.commit() {
+        let branch = percent_decode_str(&request.revision).decode_utf8_lossy();
+        let mut revision = match request.commit() {
             Some(commit) => commit.to_owned(),
-            None => {
-                records
-                    .target(&percent_decode_str(&request.revision).decode_utf8_lossy(), last)
-                    .await?
-            }
+            None => records.target(&branch, last).await?,
         };
+        // The branch may fall back to a commit that clients have merely pulled, which only those can read who have its list.
+        if request.commit().is_none() && last != Some(&revision) && !records.has_version(&revision)
+        {
+            if self
+                .page(&request.repository.list_path(&revision), MissingPages::Fail)
+                .await
+                .is_some()
+            {
+                return Some(HubRequest { revision, ..request.clone() });
+            }
+            revision = records.newest(&branch)?.to_owned();
+        }
         let repository =
             HubRepository::named(&records.version(&revision).await?.artifact.repository);
         Some(HubRequest { repository, revision, question: request.question.clone() })

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use http::{HeaderMap, Method};
-use straightway_mirrors::record::{RecordKind, RecordReason, StoredRecord};
+use straightway_mirrors::record::{RecordKind, RecordReason, StoredRecord, TagTarget};
 use straightway_mirrors::{ArtifactName, Form, HubRepository, Place};
 
 use super::reader::{NodePath, OwnReader};
@@ -122,14 +122,27 @@ impl<'a> RecordReader<'a> {
 
     /// Where a recorded branch or tag leads without the service. `last` is where the service has last said that it does.
     pub(super) async fn target(&self, tag: &str, last: Option<&str>) -> Option<String> {
-        let targets: Vec<_> = self.all().into_iter().filter_map(|own| own.tags.get(tag)).collect();
-        let newest = &targets.iter().max_by_key(|own| own.since_ms)?.version;
-        if targets.iter().all(|own| own.version == *newest) && last.is_none_or(|own| own == newest)
+        let newest = self.newest(tag)?;
+        if self.targets(tag).all(|target| target.version == newest)
+            && last.is_none_or(|last| last == newest)
         {
-            return Some(newest.clone());
+            return Some(newest.to_owned());
         }
         let tags = self.tags().await;
-        Some(tags.as_ref().and_then(|all| all.get(tag)).unwrap_or(newest).clone())
+        Some(tags.as_ref().and_then(|all| all.get(tag)).map_or(newest, String::as_str).to_owned())
+    }
+
+    /// The version that a command has last given a branch or tag.
+    pub(super) fn newest(&self, tag: &str) -> Option<&str> {
+        Some(&self.targets(tag).max_by_key(|target| target.since_ms)?.version)
+    }
+
+    pub(super) fn has_version(&self, version: &str) -> bool {
+        self.records.at(&self.root).any(|record| record.artifact.version == version)
+    }
+
+    fn targets(&self, tag: &str) -> impl Iterator<Item = &TagTarget> {
+        self.records.at(&self.root).filter_map(move |record| record.tags.get(tag))
     }
 
     /// As [`RecordSource::tags`].

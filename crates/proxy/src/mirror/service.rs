@@ -44,7 +44,7 @@ impl MirrorService {
         }
     }
 
-    pub(super) fn record_source(&self) -> Option<Arc<dyn RecordSource>> {
+    pub(crate) fn record_source(&self) -> Option<Arc<dyn RecordSource>> {
         self.records.get()?.upgrade()
     }
 

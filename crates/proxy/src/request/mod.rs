@@ -108,6 +108,8 @@ pub struct ClientInfo {
     pub worker: usize,
     /// Whether the client's socket can send slices of the cache's mapping.
     pub takes_mapped: bool,
+    /// Whether the node itself looks for a document whose links have the former path of the mirror.
+    pub has_former_links: bool,
 }
 
 #[derive(Debug)]
@@ -148,7 +150,7 @@ impl ProxyRequest {
         let uri = if matches!(method, Method::GET | Method::HEAD) {
             uri
         } else {
-            Uri::try_from(target.key.as_str()).unwrap_or(uri)
+            Uri::try_from(&*route.url_of(&target.key)).unwrap_or(uri)
         };
         Self {
             route,

@@ -11,7 +11,10 @@ impl Routes {
         let (query, mut found) =
             (query.unwrap_or_else(|| typed[url.len()..].to_owned()), Vec::new());
         for route in self.all.iter().filter(|_| !typed.contains('#')) {
-            found.extend(route.respelled(url).map(|url| url + &query));
+            let inherited = route.inherited_key(url);
+            found.extend(
+                route.respelled(inherited.as_deref().unwrap_or(url)).map(|url| url + &query),
+            );
         }
         found.retain(|own| own != typed);
         found.sort();
@@ -37,12 +40,12 @@ impl Route {
 
     /// How the keys of the pointers begin that a successful write to this path may have moved.
     pub(crate) fn changed_by(&self, path: &str) -> Vec<String> {
-        let (Some(mirror), Some(first)) = (&self.settings.mirror, self.places.first()) else {
+        let (Some(mirror), Some(root)) = (&self.settings.mirror, self.root()) else {
             return Vec::new();
         };
         let path = spelling::path(path.strip_prefix(&self.settings.path).unwrap_or_default());
         let changed = mirror.preset.changed_by(&path).into_iter();
-        changed.map(|start| format!("{}{}{start}", self.key_start, first.base)).collect()
+        changed.map(|start| format!("{root}{start}")).collect()
     }
 
     /// A URL without a query in the spelling of keys, if this is a mirror that may have it.

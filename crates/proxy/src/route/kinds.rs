@@ -36,9 +36,4 @@ impl Route {
     pub fn preset(&self) -> Option<&'static dyn Preset> {
         self.settings.mirror.as_ref().map(|mirror| mirror.preset)
     }
-
-    /// How the URLs of its origin begin.
-    pub fn root(&self) -> Option<String> {
-        Some(format!("{}{}", self.key_start, self.places.first()?.base))
-    }
 }

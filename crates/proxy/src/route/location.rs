@@ -19,7 +19,7 @@ impl Route {
         let text = location.to_str().ok().filter(|_| self.settings.rewrite_location)?;
         let (url, fragment) = text.split_at(text.find('#').unwrap_or(text.len()));
         if self.settings.mirror.is_some() {
-            let url = resolve_reference(&sent.key.parse().ok()?, url.as_bytes())?;
+            let url = resolve_reference(&self.url_of(&sent.key).parse().ok()?, url.as_bytes())?;
             return format!("{}{fragment}", self.path_for_client(&url)?).try_into().ok();
         }
         let url: Uri = url.parse().ok()?;

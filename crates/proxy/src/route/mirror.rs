@@ -32,7 +32,7 @@ pub(crate) struct Located {
     /// The origin gets the client's spelling, which a signature may cover. The key is the URL of `place`.
     /// Those of the stored responses may continue with `#`.
     pub(crate) target: Target,
-    /// How the URLs of the service begin. Its blobs are stored below that.
+    /// How the keys for the service begin. Its blobs are stored below that.
     pub(crate) root: String,
     /// The URL, if it is on a host that the client has named.
     pub(crate) elsewhere: Option<Uri>,
@@ -157,7 +157,7 @@ impl Routes {
             let reach = route
                 .settings
                 .reach(&url)
-                .or(key.starts_with(&route.key_start).then_some(Reach::Origin));
+                .or(route.url_of(key).starts_with(&route.key_start).then_some(Reach::Origin));
             // The keys of blobs continue the root of their service. Only pages end with a slash, and no link leads to one.
             let may_be_page =
                 !mirror.preset.about().has_large_files && reach != Some(Reach::Public);

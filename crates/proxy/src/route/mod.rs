@@ -9,6 +9,7 @@ mod bucket;
 mod bypass;
 mod hosts;
 mod identity;
+mod keys;
 mod kinds;
 mod listing;
 mod location;
@@ -47,6 +48,7 @@ pub(crate) use allow::{Reach, is_public};
 pub use bucket::NoObject;
 pub(crate) use bucket::{FolderQuery, path_of_name};
 pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
+pub use keys::MirrorKeys;
 pub(crate) use listing::{FileListing, IndexPage, LifetimeRule};
 pub(crate) use mirror::{Located, Routed};
 pub use name_rules::{NamePattern, NameRules};
@@ -114,6 +116,8 @@ pub struct Route {
     places: Vec<Place>,
     /// How the keys begin: with scheme, origin and host, but without the host if that is the client's.
     key_start: String,
+    /// Set if a mirror has had other ends, and goes on with their keys.
+    inherited_keys: Option<MirrorKeys>,
     /// The servers to which the log has said that clients are sent past the node.
     bypassed: parking_lot::Mutex<Vec<String>>,
     /// The key for its buckets, if that comes from the environment.
@@ -145,22 +149,24 @@ pub struct Target {
 impl Routes {
     /// Makes routes from their settings.
     pub fn new(settings: Vec<RouteSettings>) -> Self {
-        Self::default().followed_by(settings)
+        Self::default().followed_by(settings.into_iter().map(Route::new).collect(), Vec::new())
     }
 
-    /// Makes the routes that replace these. Names keep their [numbers](RouteId).
-    pub(crate) fn followed_by(&self, settings: Vec<RouteSettings>) -> Self {
+    /// Makes the routes that replace these. Names keep their [numbers](RouteId). `keys` has those of the mirrors among the routes.
+    pub(crate) fn followed_by(&self, routes: Vec<Route>, keys: Vec<Option<MirrorKeys>>) -> Self {
         static NEXT: AtomicU64 = AtomicU64::new(1);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let mut names = self.names.clone();
-        let numbered = |one| {
-            let mut route = Route { routes: number, ..Route::new(one) };
+        let mut keys = keys.into_iter();
+        let numbered = |route: Route| {
+            let inherited_keys = route.keys_to_inherit(keys.next().flatten());
+            let mut route = Route { routes: number, inherited_keys, ..route };
             if !route.settings.origins.is_empty() {
                 route.id = names.id(&route.name);
             }
             Arc::new(route)
         };
-        let all: Vec<Arc<Route>> = settings.into_iter().map(numbered).collect();
+        let all: Vec<Arc<Route>> = routes.into_iter().map(numbered).collect();
         let deciding = |route: &Arc<Route>| match route.settings.pattern {
             Some(_) => usize::MAX,
             None => route.settings.path.len(),
@@ -168,6 +174,14 @@ impl Routes {
         let longest_path = all.iter().map(deciding).max().unwrap_or(0);
         let by_path = longest_path > 0 || all.iter().any(|route| route.moves_paths());
         Self { all, number, longest_path, by_path, names }
+    }
+
+    /// Whether its mirrors make these keys.
+    pub(crate) fn have_keys(&self, keys: &[Option<MirrorKeys>]) -> bool {
+        self.all
+            .iter()
+            .zip(keys)
+            .all(|(route, keys)| route.inherited_keys == route.keys_to_inherit(keys.clone()))
     }
 
     /// The name of one of these routes, or of an earlier one.
@@ -257,6 +271,7 @@ impl Route {
             readings,
             places,
             key_start,
+            inherited_keys: None,
             bypassed: parking_lot::Mutex::default(),
             bucket_key: KeyCache::default(),
         }
@@ -317,6 +332,9 @@ impl Route {
         };
         if !self.settings.unkeyed_query.is_empty() {
             query::remove_unkeyed(&mut key, start, &self.settings.unkeyed_query);
+        }
+        if let Some(inherited) = self.inherited_key(&key) {
+            key = inherited;
         }
         shorten(&mut key);
         Target { path_and_query, host, key }

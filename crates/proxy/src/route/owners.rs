@@ -45,7 +45,7 @@ impl<'a> Owners<'a> {
         let mut candidates: Vec<_> = hosts.enumerate().collect();
         candidates.sort_by_key(|(place, _)| {
             let route = &routes.all[*place];
-            Reverse(route.places.first().map(|first| route.key_start.len() + first.base.len()))
+            Reverse(route.root().map(|root| root.len()))
         });
         Self { routes, candidates, mirrors: HashMap::new(), path: String::new() }
     }
@@ -119,6 +119,9 @@ impl Routes {
 impl Route {
     /// The client's host, if the route's keys hold it, and what follows the route's path. `None`: its keys begin otherwise.
     pub(super) fn split_key<'k>(&self, key: &'k str) -> Option<(Option<&'k str>, &'k str)> {
+        if let Some(keys) = &self.inherited_keys {
+            return Some((None, key.strip_prefix(&keys.root)?));
+        }
         let mut rest = key.strip_prefix(self.key_start.as_str())?;
         let mut host = None;
         if matches!(self.settings.host_header, HostHeader::Client)

@@ -125,7 +125,8 @@ impl Route {
             _ => node.to_owned(),
         };
         if self.settings.mirror.is_some()
-            && let Some(target) = key.parse::<Uri>().ok().and_then(|url| self.path_for(&url))
+            && let Some(target) =
+                self.url_of(key).parse::<Uri>().ok().and_then(|url| self.path_for(&url))
         {
             return Some((host, target));
         }

@@ -1,9 +1,10 @@
 //! What the cache has under the stem of a keep.
 use std::collections::BTreeSet;
 
+use futures_util::future::join_all;
 use http::header::LINK;
 use serde::{Deserialize, Serialize};
-use straightway_cache::{CacheError, Object};
+use straightway_cache::{CacheError, Object, Purge};
 use straightway_mirrors::HubRequest;
 
 use super::inspect::{MAX_SLICES, is_slice_key};
@@ -15,6 +16,9 @@ use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 pub const KEPT_ELSEWHERE: char = '\u{2}';
 /// Most forms, variants and names of one URL that are looked at.
 const MAX_FORMS: usize = 256;
+/// With this many keys under a stem, a purge of their prefix is faster than one of each.
+const MAX_PURGED_FORMS: usize = 16;
+
 /// Longest `Link` that is reported. Many findings share one answer to a member.
 const MAX_LINK_BYTES: usize = 2048;
 
@@ -36,6 +40,9 @@ pub enum StoredPart {
 pub struct StemContent {
     /// The most that one of them has.
     pub part: StoredPart,
+    /// As [`Self::opens_path`]. `None`: a member of the previous release does not tell.
+    #[serde(default)]
+    opens_path: Option<bool>,
     /// Whether one of them has its slices on several members.
     #[serde(default)]
     pub is_striped: bool,
@@ -61,6 +68,16 @@ pub struct StemContent {
 }
 
 impl StemContent {
+    /// For a cache that cannot tell now.
+    pub fn unknown() -> Self {
+        Self { is_unknown: true, ..Self::default() }
+    }
+
+    /// Whether a request for the path finds one of them. It finds a body that lies beside names only through one of those.
+    pub fn opens_path(&self) -> bool {
+        self.opens_path.unwrap_or(self.part > StoredPart::Nothing || self.is_striped)
+    }
+
     /// Both together.
     #[must_use]
     pub fn merged(self, other: Self) -> Self {
@@ -68,9 +85,10 @@ impl StemContent {
         let is_striped = self.is_striped || other.is_striped;
         let is_unknown = self.is_unknown || other.is_unknown;
         let is_indivisible = self.is_indivisible || other.is_indivisible;
+        let opens_path = Some(self.opens_path() || other.opens_path());
         let tags = &self.tags | &other.tags;
         let newest = if other.requested_ms > self.requested_ms { other } else { self };
-        Self { part, is_striped, is_indivisible, is_unknown, bytes, tags, ..newest }
+        Self { part, opens_path, is_striped, is_indivisible, is_unknown, bytes, tags, ..newest }
     }
 }
 
@@ -121,6 +139,19 @@ impl ResponseStore {
         Some(content)
     }
 
+    /// As [`Self::purge`], for all responses under a stem. It adds no rule to the cache, so thousands of stems cost little.
+    pub async fn purge_stem(&self, stem: &str) {
+        let prefix = format!("{stem}#");
+        let forms = self.cache.try_sorted_keys(&prefix, MAX_PURGED_FORMS).await;
+        let keys = match forms.filter(|forms| forms.len() < MAX_PURGED_FORMS) {
+            Some(forms) => forms.into_iter().map(Purge::Key).collect(),
+            None => vec![Purge::Prefix(prefix)],
+        };
+        let head = self.may_hold(stem).then(|| Purge::Key(stem.to_owned()));
+        let purges: Vec<_> = head.into_iter().chain(keys).collect();
+        join_all(purges.iter().map(|what| self.purge(what))).await;
+    }
+
     /// Removes the slices under a stem whose head was replaced while their disk was away. Their keep would protect them for good.
     pub async fn drop_replaced_slices(&self, stem: &str) {
         let (store, most) = (self.uncounted(), usize::try_from(MAX_SLICES).unwrap_or(usize::MAX));
@@ -152,6 +183,7 @@ impl ResponseStore {
         };
         StemContent {
             part,
+            opens_path: Some(opens_path(key)),
             is_striped: entry.is_striped(),
             is_unknown: false,
             is_indivisible: !is_name && !entry.is_divisible(),
@@ -163,4 +195,9 @@ impl ResponseStore {
             tags: entry.object.meta().tags.iter().cloned().collect(),
         }
     }
+}
+
+/// As [`StemContent::opens_path`], for the response with a key.
+pub(super) fn opens_path(key: &str) -> bool {
+    !key.contains("#body-")
 }

@@ -11,6 +11,7 @@ use straightway_mirrors::HubRequest;
 use super::attributes::{DecodedAttributes, Slices, describe};
 use super::held::HeldSlices;
 use super::inspect::{MAX_SLICES, is_slice_key};
+use super::kept::opens_path;
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
 use crate::request::mirrored::DIGEST;
@@ -46,6 +47,11 @@ impl Replica {
     /// What identifies the response on all members: the key that requests have, and what selects a variant.
     pub fn name(&self) -> (&str, Option<&str>) {
         as_variant(&self.key).map_or((&self.key, None), |(key, _, variant)| (key, Some(variant)))
+    }
+
+    /// As [`StemContent::opens_path`](super::kept::StemContent::opens_path).
+    pub fn opens_path(&self) -> bool {
+        opens_path(&self.key)
     }
 
     /// The indices of all parts, also of missing ones.

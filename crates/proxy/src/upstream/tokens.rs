@@ -1,4 +1,5 @@
 //! Logs in at the token service of a registry, and keeps the tokens. Clients never see them.
+use std::borrow::Cow;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
@@ -35,7 +36,7 @@ const MAX_LOGINS: usize = 4;
 /// The logins for one response, at all servers on the way to it.
 pub(crate) struct TokenLogin<'a> {
     tokens: &'a Tokens,
-    registry: &'a str,
+    registry: Cow<'a, str>,
     /// `None`: the origin takes the credentials as they are.
     scope: Option<&'a str>,
     credentials: Option<&'a HeaderValue>,
@@ -64,7 +65,7 @@ struct Granted {
 impl<'a> TokenLogin<'a> {
     pub(crate) fn new(
         tokens: &'a Tokens,
-        registry: &'a str,
+        registry: Cow<'a, str>,
         scope: Option<&'a str>,
         credentials: Option<&'a HeaderValue>,
     ) -> Self {

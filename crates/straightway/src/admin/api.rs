@@ -19,6 +19,7 @@ use super::{
     origin, purge, regions, resolve, settings, ticker, top, warm,
 };
 use crate::clock::now_ms;
+use crate::http::authorize::requester;
 use crate::http::date;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -47,7 +48,8 @@ straightway admin listener
 /api/export           POST a JSON object with names: the answer is a bundle of these artifacts
 /api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
 /api/choices          POST says that models are complete with the files that they have
-/api/keeps            what is kept: GET; POST keeps paths; DELETE with ?name= releases
+/api/keeps            what is kept: GET; POST keeps paths; DELETE with ?name= releases, and with ?lock= only for that lock file
+/api/leases           POST protects paths for five minutes while a client fetches them; DELETE with ?lease= ends that
 /api/resolve          the keys behind routes for a path or URL: ?key= or ?prefix=, and ?host=; for mirrors: ?kind=
 /api/explain          why a request would be a hit or not, and the setting that would change it: ?url=, ?header=, ?host=
 /events               the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
@@ -99,9 +101,10 @@ async fn route(
     if !reads {
         origin::check(node, request.headers(), peer)?;
     }
+    let requester = requester(node, request.headers(), peer);
     match path {
         "/events" => events::answer(node, request, peer),
-        "/api/artifacts" => artifacts::answer(node, request).await,
+        "/api/artifacts" => artifacts::answer(node, request, &requester).await,
         "/api/du" if reads => {
             json(&du::answer(node, request.uri().query().unwrap_or_default()).await?)
         }
@@ -110,12 +113,15 @@ async fn route(
         }
         "/api/du" | "/api/mirrors" => Err(Problem::method("GET, HEAD")),
         "/api/choices" if request.method() == Method::POST => {
-            super::keeps::choose(node, request).await
+            super::keeps::choose(node, request, &requester).await
         }
-        "/api/keeps" => super::keeps::answer(node, request).await,
-        "/api/purge" if request.method() == Method::POST => purge::answer(node, request).await,
+        "/api/keeps" => super::keeps::answer(node, request, &requester).await,
+        "/api/leases" => super::keeps::lease(node, request, &requester).await,
+        "/api/purge" if request.method() == Method::POST => {
+            purge::answer(node, request, requester).await
+        }
         "/api/import" if request.method() == Method::POST => {
-            Box::pin(bundles::import(node, request)).await
+            Box::pin(bundles::import(node, request, &requester)).await
         }
         "/api/export" if request.method() == Method::POST => {
             Box::pin(bundles::export(node, request)).await
@@ -123,7 +129,7 @@ async fn route(
         "/api/purge" | "/api/import" | "/api/export" | "/api/choices" => {
             Err(Problem::method("POST"))
         }
-        "/api/warm" => warm::answer(node, request).await,
+        "/api/warm" => warm::answer(node, request, requester).await,
         path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,
         "/api/config" if request.method() == Method::POST => settings::reload(node, request).await,

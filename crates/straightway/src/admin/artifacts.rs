@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use http::{HeaderMap, Method, Request, Response};
 use hyper::body::Incoming;
+use straightway_artifacts::Requester;
 use straightway_artifacts::inventory::Artifact;
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::usage::{
@@ -30,12 +31,13 @@ pub(crate) const MAX_LIMIT: usize = 100_000;
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
+    requester: &Requester,
 ) -> Result<Response<Answer>, Problem> {
     let (parts, _) = request.into_parts();
     let query = parts.uri.query().unwrap_or_default();
     match parts.method {
         Method::GET | Method::HEAD => json(&list(node, &parts.headers, query).await?),
-        Method::DELETE => delete(node, &parts.headers, query).await,
+        Method::DELETE => delete(node, &parts.headers, query, requester).await,
         _ => Err(Problem::method("GET, HEAD, DELETE")),
     }
 }
@@ -96,6 +98,7 @@ async fn delete(
     node: &Arc<NodeState>,
     headers: &HeaderMap,
     query: &str,
+    requester: &Requester,
 ) -> Result<Response<Answer>, Problem> {
     authorize(node, headers, Act::Purge)?;
     let (mut typed, mut is_beginning, mut soft) = (String::new(), false, false);
@@ -109,7 +112,7 @@ async fn delete(
     }
     let name = node.artifacts.required_name(&typed, is_beginning)?;
     tracing::info!(%name, is_beginning, soft, "purge");
-    json(&node.artifacts.remove(&name, soft).await?)
+    json(&node.artifacts.remove(&name, soft, requester).await?)
 }
 
 fn switch(name: &str, value: &str) -> Result<bool, Problem> {

@@ -11,8 +11,9 @@ use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use serde::Serialize;
+use straightway_artifacts::Requester;
 use straightway_artifacts::bundle::ImportReport;
-use straightway_artifacts::commands::{ExportRequest, PreparedExport};
+use straightway_artifacts::commands::{ExportRequest, ImportRequest, PreparedExport};
 use straightway_artifacts::keep::messages::KeepSummary;
 use straightway_artifacts::warm::KeepTime;
 use straightway_mirrors::bundle::{BundleError, ImportMode};
@@ -104,9 +105,11 @@ pub(super) async fn export(
 pub(super) async fn import(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
+    requester: &Requester,
 ) -> Result<Response<Answer>, Problem> {
     let (head, mut body) = request.into_parts();
-    let answer = with_pulse(&head.extensions, Box::pin(store(node, &head, &mut body))).await;
+    let answer =
+        with_pulse(&head.extensions, Box::pin(store(node, &head, &mut body, requester))).await;
     tokio::spawn(timeout(LINGER, async move { while let Some(Ok(_)) = body.frame().await {} }));
     answer
 }
@@ -115,6 +118,7 @@ async fn store(
     node: &NodeState,
     head: &Parts,
     body: &mut Incoming,
+    requester: &Requester,
 ) -> Result<Response<Answer>, Problem> {
     let (proxy, mut operator, _permit) = admit(node, head)?;
     let (mut mode, mut keep) = (ImportMode::Artifacts, None);
@@ -142,29 +146,21 @@ async fn store(
     });
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
     let before = if is_offline { OfflineStock::take(node).await } else { None };
-    let stored =
-        match node.artifacts.import(proxy, &operator, (mode, keep.is_some()), bundle.boxed()).await
-        {
-            Ok(mut report) => {
-                tracing::info!(artifacts = report.artifacts.len(), bytes = report.bytes, "import");
-                node.artifacts
-                    .adopt(&mut report, keep)
-                    .await
-                    .map_err(Problem::from)
-                    .map(|kept| (report, kept))
-            }
-            Err(error) => {
-                tracing::warn!(%error, "an import has failed");
-                Err(problem(&error))
-            }
-        };
+    let request = ImportRequest { operator: &operator, requester, mode, keep };
+    let stored = node.artifacts.import(proxy, request, bundle.boxed()).await;
+    match &stored {
+        Ok((report, _)) => {
+            tracing::info!(artifacts = report.artifacts.len(), bytes = report.bytes, "import")
+        }
+        Err(error) => tracing::warn!(%error, "an import has failed"),
+    }
     let evicted = match before {
         Some(before) => before.evicted(node).await,
         None => (!is_offline).then(BTreeSet::new),
     };
     let loss = eviction_warning(evicted.as_ref()).inspect(|text| tracing::warn!("{text}"));
     // An import that fails has taken room too.
-    let (report, kept) = stored.map_err(|problem| match &loss {
+    let (report, kept) = stored.map_err(Problem::from).map_err(|problem| match &loss {
         Some(loss) => problem.besides(loss),
         None => problem,
     })?;
@@ -202,8 +198,4 @@ fn admit<'a>(
     let token = member_token(node, &head.headers);
     let host = node.url.split_once("://").map_or("", |(_, host)| host).to_owned();
     Ok((proxy, BundleOperator { host, route: None, token }, permit))
-}
-
-fn problem(error: &TransferError) -> Problem {
-    Problem::new(error.status(), error.to_string())
 }

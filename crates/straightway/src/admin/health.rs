@@ -2,6 +2,7 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use straightway_artifacts::DAMAGED_LEDGER;
 use straightway_artifacts::keep::messages::{KeepLoss, ReplicaShortage};
 use straightway_cache::{CacheStats, DiskReport};
 use straightway_cluster::Metrics;
@@ -65,7 +66,7 @@ pub(super) struct Signs<'a> {
     pub(super) is_draining: bool,
     pub(super) disks: &'a [DiskReport],
     pub(super) troubles: Troubles,
-    /// Whether the stored responses may have missed purges.
+    /// Whether the ledger or the stored responses may have missed purges.
     pub(super) is_in_doubt: bool,
     pub(super) losses: &'a [KeepLoss],
     pub(super) shortages: &'a [(String, ReplicaShortage)],
@@ -128,7 +129,7 @@ impl Health {
         if let Some(cluster) = signs.cluster {
             health.judge_cluster(cluster);
             if signs.is_in_doubt {
-                let text = "this member may have missed purges, and serves no stored response until it has read the cluster's keeps; \
+                let text = "this member may have missed purges, and serves no stored response until it has read the cluster's ledger; \
                             if that lasts, start the other members";
                 health.add(Status::Degraded, Kind::Lease, "", text);
             }
@@ -215,7 +216,12 @@ impl Health {
 
     fn judge_keeps(&mut self, losses: &[KeepLoss]) {
         for KeepLoss { name, files, is_unrouted, .. } in losses.iter().take(MAX_NAMED_KEEPS) {
-            let text = if *is_unrouted {
+            let text = if name == DAMAGED_LEDGER {
+                format!(
+                    "both copies of the ledger are damaged, so the node does not know its keeps and own models; all their files stay protected. \
+                     Restore the cache file, or import and keep them again. Then release the rest with DELETE /api/keeps?name={name}"
+                )
+            } else if *is_unrouted {
                 format!(
                     "{name} is kept, but no route leads to its files; restore the route with its path and origin"
                 )

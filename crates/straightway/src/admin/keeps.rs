@@ -1,14 +1,16 @@
-//! `/api/keeps`: GET lists the keeps, POST makes some, and DELETE with `?name=` releases those of a name.
+//! `/api/keeps`: GET lists the keeps, POST makes some, and DELETE with `?name=` releases those of a name. `/api/leases` and
+//! `/api/choices` are the other steps of `warm`.
 use std::sync::Arc;
 
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use hyper::body::Incoming;
-use straightway_artifacts::keep::messages::{ChoiceRequest, KeepRequest};
+use serde::de::DeserializeOwned;
+use straightway_artifacts::Requester;
+use straightway_artifacts::keep::messages::{ChoiceRequest, KeepRequest, LeaseRequest};
 use straightway_mirrors::ArtifactName;
-use straightway_mirrors::record::RecordReason;
 use straightway_proxy::transfer::BundleOperator;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::messages::{Answer, json, read_json, read_json_up_to};
 use super::pulse::with_pulse;
@@ -32,6 +34,7 @@ const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(1);
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
+    requester: &Requester,
 ) -> Result<Response<Answer>, Problem> {
     match *request.method() {
         Method::GET | Method::HEAD => json(&node.artifacts.keeps.list()),
@@ -39,38 +42,75 @@ pub(super) async fn answer(
             authorize(node, request.headers(), Act::Purge)?;
             let (token, connection) =
                 (member_token(node, request.headers()), request.extensions().clone());
-            let read =
-                async { (BODIES.acquire().await, read_json_up_to(request, MAX_BODY_BYTES).await) };
-            let late =
-                |_| Problem::busy("the body did not arrive in time, or other keeps are being made");
-            let (turn, wanted) = tokio::time::timeout(BODY_TIMEOUT, read).await.map_err(late)?;
-            let wanted: KeepRequest = wanted?;
+            let (turn, wanted) = read_paths::<KeepRequest>(request).await?;
             // Replicas may take hours, during which other runs of `warm` renew their leases.
             let paths: usize = wanted.keeps.iter().map(|own| own.files.len()).sum();
             let _turn =
                 SHORT_BODIES.try_acquire().ok().filter(|_| paths <= SHORT_PATHS).ok_or(turn);
-            json(&with_pulse(&connection, node.artifacts.keep(wanted, token)).await?)
+            json(&with_pulse(&connection, node.artifacts.keep(wanted, token, requester)).await?)
         }
         Method::DELETE => {
             authorize(node, request.headers(), Act::Purge)?;
             let mut name = None;
+            let mut lock = None;
             for parameter in parameters(request.uri().query().unwrap_or_default()) {
                 match parameter? {
                     ("name", value) => name = Some(value),
-                    (other, _) => return Err(unknown(other, "name")),
+                    ("lock", value) => lock = Some(value),
+                    (other, _) => return Err(unknown(other, "name and lock")),
                 }
             }
             let name = name.ok_or_else(|| bad("give the name or the path of a keep as ?name="))?;
-            json(&node.artifacts.release(&name).await?)
+            json(&node.artifacts.keeps.release(&name, lock.as_deref(), requester).await?)
         }
         _ => Err(Problem::method("GET, HEAD, POST, DELETE")),
     }
+}
+
+/// Answers `/api/leases`: POST begins or renews a lease, and DELETE with `?lease=` gives it up.
+pub(super) async fn lease(
+    node: &NodeState,
+    request: Request<Incoming>,
+    requester: &Requester,
+) -> Result<Response<Answer>, Problem> {
+    authorize(node, request.headers(), Act::Purge)?;
+    match *request.method() {
+        Method::POST => {
+            let (_turn, wanted) = read_paths::<LeaseRequest>(request).await?;
+            json(&node.artifacts.keeps.lease(wanted, requester).await?)
+        }
+        Method::DELETE => {
+            let mut lease = None;
+            for parameter in parameters(request.uri().query().unwrap_or_default()) {
+                match parameter? {
+                    ("lease", value) => lease = value.parse().ok(),
+                    (other, _) => return Err(unknown(other, "lease")),
+                }
+            }
+            let lease = lease.ok_or_else(|| bad("give the number of a lease as ?lease="))?;
+            node.artifacts.keeps.end_lease(lease, requester).await;
+            json(&serde_json::json!({}))
+        }
+        _ => Err(Problem::method("POST, DELETE")),
+    }
+}
+
+/// Reads a body with many paths. The permit stands for its memory.
+async fn read_paths<T: DeserializeOwned>(
+    request: Request<Incoming>,
+) -> Result<(Option<SemaphorePermit<'static>>, T), Problem> {
+    let read =
+        async { (BODIES.acquire().await.ok(), read_json_up_to(request, MAX_BODY_BYTES).await) };
+    let late = |_| Problem::busy("the body did not arrive in time, or other keeps are being made");
+    let (turn, body) = tokio::time::timeout(BODY_TIMEOUT, read).await.map_err(late)?;
+    Ok((turn, body?))
 }
 
 /// Answers `POST /api/choices`, after which these models count as complete with the files that they have.
 pub(super) async fn choose(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
+    requester: &Requester,
 ) -> Result<Response<Answer>, Problem> {
     authorize(node, request.headers(), Act::Purge)?;
     let ChoiceRequest { host, names } = read_json(request).await?;
@@ -83,7 +123,7 @@ pub(super) async fn choose(
         .collect::<Option<_>>()
         .ok_or_else(|| bad("write each name as huggingface:ORG/MODEL@COMMIT"))?;
     let operator = BundleOperator { host, ..BundleOperator::default() };
-    node.artifacts.record(&operator, names, RecordReason::Chosen).await?;
+    node.artifacts.choose(&operator, names, requester).await?;
     json(&serde_json::json!({}))
 }
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde::Deserialize;
+use straightway_artifacts::Requester;
 use straightway_cache::Purge;
 use straightway_proxy::redacted;
 
@@ -34,6 +35,7 @@ struct Wanted {
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
+    requester: Requester,
 ) -> Result<Response<Answer>, Problem> {
     authorize(node, request.headers(), Act::Purge)?;
     let wanted: Wanted = read_json(request).await?;
@@ -55,5 +57,9 @@ pub(super) async fn answer(
         Purge::Prefix(prefix) => tracing::info!(prefix = &*redacted(prefix), soft, "purge"),
         _ => tracing::info!(?what, soft, "purge"),
     }
-    answer_json(&if soft { purge_softly(node, what).await? } else { purge(node, what).await? })
+    answer_json(&if soft {
+        purge_softly(node, what).await?
+    } else {
+        purge(node, what, requester).await?
+    })
 }

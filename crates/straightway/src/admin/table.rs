@@ -252,7 +252,8 @@ impl Snapshot {
         snapshot.health = Health::of(Signs {
             is_draining: node.is_draining(),
             disks: &snapshot.disks,
-            is_in_doubt: node.storage.responses().doubt().is_some(),
+            is_in_doubt: node.storage.responses().doubt().is_some()
+                || node.artifacts.keeps.is_behind(),
             losses: &snapshot.keeps.1,
             shortages: &shortages,
             troubles: node.troubles.note(&snapshot.cache, node.uptime()),

@@ -8,6 +8,7 @@ use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use hyper::body::Incoming;
 use parking_lot::Mutex;
 use serde::Deserialize;
+use straightway_artifacts::Requester;
 use straightway_artifacts::warm::{
     KeepTime, WarmError, WarmObserver, WarmOptions, WarmTarget, Warming,
 };
@@ -43,10 +44,11 @@ struct WarmRequest {
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
+    requester: Requester,
 ) -> Result<Response<Answer>, Problem> {
     match *request.method() {
         Method::GET | Method::HEAD => json(&serde_json::json!({ "jobs": node.warm_jobs.list() })),
-        Method::POST => start(node, request).await,
+        Method::POST => start(node, request, requester).await,
         _ => Err(Problem::method("GET, HEAD, POST")),
     }
 }
@@ -54,6 +56,7 @@ pub(super) async fn answer(
 async fn start(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
+    requester: Requester,
 ) -> Result<Response<Answer>, Problem> {
     authorize(node, request.headers(), Act::Purge)?;
     let token = member_token(node, request.headers());
@@ -65,7 +68,7 @@ async fn start(
         return Err(bad("host is no host; give a name, and a port if needed"));
     }
     let is_given = host.is_some();
-    let mut own = InProcess { node: node.clone(), host: host.unwrap_or(usual), token };
+    let mut own = InProcess { node: node.clone(), host: host.unwrap_or(usual), token, requester };
     let targets = names.iter().map(|name| WarmTarget::read(clean(name), &own));
     let targets = targets.collect::<Result<Vec<_>, _>>().map_err(bad)?;
     let first = targets.first().ok_or_else(|| bad("give at least one name"))?;

@@ -1,6 +1,9 @@
 //! Refusals of requests whose token does not allow what they ask for, and of changes by foreign web pages.
+use std::net::IpAddr;
+
 use http::header::{HOST, ORIGIN};
 use http::{HeaderMap, StatusCode, Uri};
+use straightway_artifacts::Requester;
 use straightway_proxy::Route;
 
 use super::exchange::Exchange;
@@ -21,6 +24,15 @@ pub(crate) fn authorize(
         return Err(Problem::new(StatusCode::FORBIDDEN, detail));
     }
     judge(node, headers, act).map_err(|refused| refusal(node, refused, act))
+}
+
+/// Who has sent a request, as the ledger notes it.
+pub(crate) fn requester(
+    node: &NodeState,
+    headers: &HeaderMap,
+    client: Option<IpAddr>,
+) -> Requester {
+    Requester { token: node.tokens.name_in(headers), client }
 }
 
 /// Refuses an operation on a resource that has several paths if one of them is private, unless the token allows it on one of them.

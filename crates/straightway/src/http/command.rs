@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::request::Parts;
-use http::{HeaderValue, Method, Response, StatusCode, Uri};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use percent_encoding::percent_decode_str;
 use straightway_cache::Purge;
 use straightway_proxy::Proxy;
@@ -12,14 +12,13 @@ use straightway_proxy::explain::QUESTION;
 use straightway_proxy::route::Resolved;
 use straightway_proxy::transfer::BUNDLE_CALL;
 
-use super::authorize::{authorize, authorize_purge};
+use super::authorize::{authorize, authorize_purge, requester};
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
 use super::{admission, delete, proxied, purge, warming};
 use crate::auth::Act;
 use crate::objects::names::is_url;
-use crate::state::NodeState;
 
 /// Marks the request of a command, with [`NAME`] or [`OWN`]. In the answer to `OPTIONS` it says that the node knows this field.
 pub(crate) const COMMAND: &str = "straightway-command";
@@ -95,7 +94,7 @@ pub(super) async fn answer(
         let target: Uri = found.target.parse().map_err(|_| Problem::not_found())?;
         let route = routes.choose(&found.host, target.path()).ok().flatten();
         authorize_purge(node, headers, route.ok_or_else(Problem::not_found)?, &target)?;
-        return remove(node, found.spelled_key).await.map(Some);
+        return remove(exchange, headers, found.spelled_key).await.map(Some);
     }
     // Such as a mirror's blob, or a response of a former route.
     let may_be_key = is_typed && is_url(&name);
@@ -121,7 +120,7 @@ pub(super) async fn answer(
     }
     // No path says who may remove such a response.
     if may_be_key && authorize(node, headers, Act::Purge).is_ok() {
-        return remove(node, name.into_owned()).await.map(Some);
+        return remove(exchange, headers, name.into_owned()).await.map(Some);
     }
     Err(Problem::not_found())
 }
@@ -154,8 +153,14 @@ fn send_again(found: &Resolved) -> Result<Response<Body>, Problem> {
     Ok(response)
 }
 
-async fn remove(node: &Arc<NodeState>, key: String) -> Result<Response<Body>, Problem> {
-    let answer = purge::purge(node, Purge::Key(key)).await?;
+async fn remove(
+    exchange: &Exchange,
+    headers: &HeaderMap,
+    key: String,
+) -> Result<Response<Body>, Problem> {
+    let node = exchange.node();
+    let answer =
+        purge::purge(node, Purge::Key(key), requester(node, headers, exchange.peer())).await?;
     // A member that does not answer may have had it.
     if answer["purged"] != 0 || answer["complete"] == false {
         Ok(empty(StatusCode::NO_CONTENT))

@@ -6,7 +6,7 @@ use http::header::{
 };
 use http::{HeaderValue, Response, StatusCode};
 use serde::Serialize;
-use straightway_artifacts::keep::messages::KeepError;
+use straightway_artifacts::KeepError;
 use straightway_cache::CacheError;
 use straightway_proxy::ranges::unsatisfied_range;
 
@@ -220,9 +220,15 @@ impl From<KeepError> for Problem {
             KeepError::Cluster(error) => ObjectError::from(error).into(),
             KeepError::Transfer(error) => Self::new(error.status(), error.to_string()),
             KeepError::Unrecorded(error) => ObjectError::Unrecorded(error).into(),
-            KeepError::Busy(_) | KeepError::MemberAway(_) | KeepError::Inventory(_) => {
-                Self::busy(error.to_string())
+            KeepError::Ledger(_) if error.is_lack_of_room() => {
+                Self::new(StatusCode::INSUFFICIENT_STORAGE, error.to_string())
             }
+            KeepError::Ledger(_) => Self::new(StatusCode::CONFLICT, error.to_string()),
+            KeepError::Busy(_)
+            | KeepError::MemberAway(_)
+            | KeepError::Inventory(_)
+            | KeepError::NewerLedger
+            | KeepError::LedgerAtStake => Self::busy(error.to_string()),
         }
     }
 }

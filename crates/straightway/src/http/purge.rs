@@ -7,11 +7,12 @@ use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde_json::json;
+use straightway_artifacts::Requester;
 use straightway_cache::{MAX_KEY_BYTES, Purge};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::authorize::authorize;
+use super::authorize::{authorize, requester};
 use super::body::Body;
 use super::exchange::Exchange;
 use super::key;
@@ -46,8 +47,11 @@ pub(super) async fn answer_key(
     key: String,
 ) -> Result<Response<Body>, Problem> {
     let (node, what) = (exchange.node(), Purge::Key(key));
-    let document =
-        if is_soft(headers)? { purge_softly(node, what).await? } else { purge(node, what).await? };
+    let document = if is_soft(headers)? {
+        purge_softly(node, what).await?
+    } else {
+        purge(node, what, requester(node, headers, exchange.peer())).await?
+    };
     let mut response = Response::new(Body::from(Bytes::from(document.to_string())));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
     Ok(response)
@@ -58,9 +62,10 @@ pub(super) async fn answer_key(
 pub(crate) async fn purge(
     node: &Arc<NodeState>,
     what: Purge,
+    requester: Requester,
 ) -> Result<serde_json::Value, Problem> {
     if node.cluster().is_none() || node.proxied().is_none() {
-        return Ok(document(&purge_as_meant(node, what).await?));
+        return Ok(document(&purge_as_meant(node, what, &requester).await?));
     }
     // The members do not count the responses that they remove, and could not tell copies apart. So the count comes first, and the purge
     // is a task, which neither a long count nor a client that leaves can hold back.
@@ -68,7 +73,7 @@ pub(crate) async fn purge(
     let (for_task, covered) = (node.clone(), what.clone());
     let purging = tokio::spawn(async move {
         let cuts_count = timeout(MAX_DELAY, counted).await.is_err();
-        let count = purge_as_meant(&for_task, what).await?;
+        let count = purge_as_meant(&for_task, what, &requester).await?;
         Ok::<_, Problem>(Count { is_partial: count.is_partial || cuts_count, ..count })
     });
     let mut count = node.objects.count_responses(&covered).await;
@@ -79,15 +84,19 @@ pub(crate) async fn purge(
     Ok(document(&count))
 }
 
-async fn purge_as_meant(node: &NodeState, what: Purge) -> Result<Count, Problem> {
+async fn purge_as_meant(
+    node: &NodeState,
+    what: Purge,
+    requester: &Requester,
+) -> Result<Count, Problem> {
     let meant = match &what {
         Purge::Key(key) => key::resolved(key).map(Purge::Key),
         Purge::Prefix(prefix) => key::resolved_prefix(prefix).map(Purge::Prefix),
         _ => None,
     };
-    let mut purged = node.artifacts.purge(what).await?;
+    let mut purged = node.artifacts.purge(what, requester).await?;
     if let Some(meant) = meant.filter(|_| purged.objects == 0 && purged.complete) {
-        purged = node.artifacts.purge_exactly(&meant).await?;
+        purged = node.artifacts.purge_exactly(meant, requester).await?;
     }
     Ok(Count { found: purged.objects, is_partial: !purged.complete, ..Count::default() })
 }

@@ -5,7 +5,7 @@ use std::thread::available_parallelism;
 
 use futures_util::future::{self, FutureExt as _, OptionFuture};
 use straightway_artifacts::cluster::{ClusterLink, ReplicationSettings};
-use straightway_artifacts::{Artifacts, keep};
+use straightway_artifacts::{Artifacts, KeepError, MemberFolder, SiteLedger, spared_on_disk};
 use straightway_cache::{CacheInfo, MemoryStats, Observer};
 use straightway_cluster::Cluster;
 use straightway_proxy::tls_config;
@@ -130,8 +130,10 @@ impl Node {
             warn_of_member(&storage, &files.data_dir).await;
             storage
         };
+        let ledger = open_ledger(&settings, &storage).await?;
         let joined = match &settings.cluster {
             Some(cluster) => {
+                observer.member.use_ledger(&ledger);
                 let config = cluster_config(&settings, cluster, &data_addresses, is_encrypted);
 
                 let joined = join(config, &settings, &storage, &observer).await?;
@@ -157,7 +159,7 @@ impl Node {
         let reloader = Reloader::new(sources, renewable, bound, files.disks.clone());
         let url = url(&data_addresses, is_encrypted);
         let share = FirstShare::due(&settings, &storage);
-        let artifacts = open_artifacts(&settings, &storage, cluster.as_ref()).await?;
+        let artifacts = open_artifacts(&settings, &storage, ledger, cluster.as_ref()).await?;
         observer.member.use_artifacts(&artifacts);
         let parts =
             Parts { storage, url, certificate, cluster, feed, access, tls, reloads, artifacts };
@@ -231,13 +233,30 @@ async fn open_storage(
     settings: &Settings,
     observer: Arc<dyn Observer>,
 ) -> Result<Storage, NodeError> {
-    let opened = Storage::open_files(settings, observer, keep::spared_on_disk).await;
+    let opened = Storage::open_files(settings, observer, spared_on_disk).await;
     opened.map_err(|source| NodeError::Cache { act: "opened", source })
+}
+
+async fn open_ledger(settings: &Settings, storage: &Storage) -> Result<Arc<SiteLedger>, NodeError> {
+    let files = &settings.storage;
+    let folder = settings
+        .cluster
+        .as_ref()
+        .map(|_| MemberFolder { path: files.data_dir.clone(), is_cache_given_up: files.format });
+    Box::pin(SiteLedger::open(storage.for_keeps(), folder.as_ref())).await.map_err(ledger_failure)
+}
+
+fn ledger_failure(error: KeepError) -> NodeError {
+    match error {
+        KeepError::Cache(source) => NodeError::Cache { act: "purged", source },
+        error => NodeError::Ledger(Box::new(error)),
+    }
 }
 
 async fn open_artifacts(
     settings: &Settings,
     storage: &Storage,
+    ledger: Arc<SiteLedger>,
     cluster: Option<&Cluster>,
 ) -> Result<Arc<Artifacts>, NodeError> {
     let mut link: Option<Arc<dyn ClusterLink>> = None;
@@ -251,9 +270,7 @@ async fn open_artifacts(
             replication,
         }));
     }
-    Box::pin(Artifacts::open(&storage.for_keeps(), link.as_ref()))
-        .await
-        .map_err(|source| NodeError::Cache { act: "purged", source })
+    Box::pin(Artifacts::open(ledger, link)).await.map_err(ledger_failure)
 }
 
 /// Raises the soft limit on open files to the hard one, because each connection and subscriber needs a socket.

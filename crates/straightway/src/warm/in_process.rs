@@ -6,7 +6,8 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use http::header::HOST;
 use http::{Extensions, HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
-use straightway_artifacts::keep::messages::KeepRequest;
+use straightway_artifacts::Requester;
+use straightway_artifacts::keep::messages::{KeepRequest, LeaseAnswer, LeaseRequest};
 use straightway_artifacts::warm::{KeepAnswer, Keeper, NodeReply, Transport, WarmError, shown};
 use straightway_proxy::{ClientInfo, ProxyRequest, ProxyResponse};
 
@@ -25,6 +26,7 @@ pub(crate) struct InProcess {
     pub(crate) host: String,
     /// A token of the node, which the other members of a cluster want for private paths.
     pub(crate) token: Option<HeaderValue>,
+    pub(crate) requester: Requester,
 }
 
 impl InProcess {
@@ -111,11 +113,25 @@ impl Transport for InProcess {
 
 impl Keeper for InProcess {
     fn make(&self, request: KeepRequest) -> KeepAnswer<'_> {
-        Box::pin(async move { Ok(self.node.artifacts.keep(request, self.token.clone()).await?) })
+        Box::pin(async move {
+            Ok(self.node.artifacts.keep(request, self.token.clone(), &self.requester).await?)
+        })
     }
 
-    fn end<'a>(&'a self, name: &'a str) -> KeepAnswer<'a> {
-        Box::pin(async move { Ok(self.node.artifacts.release(name).await?) })
+    fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepAnswer<'a> {
+        Box::pin(async move {
+            Ok(self.node.artifacts.keeps.release(name, lock, &self.requester).await?)
+        })
+    }
+
+    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseAnswer, WarmError>> {
+        Box::pin(
+            async move { Ok(self.node.artifacts.keeps.lease(request, &self.requester).await?) },
+        )
+    }
+
+    fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()> {
+        Box::pin(self.node.artifacts.keeps.end_lease(lease, &self.requester))
     }
 
     fn all(&self) -> KeepAnswer<'_> {

@@ -1,17 +1,21 @@
 //! How the command reaches the data listener of a node, and its keeps.
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt as _, stream};
+use futures_util::{FutureExt as _, StreamExt as _, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri};
 use http_body_util::{BodyExt as _, Full};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use straightway_artifacts::keep::messages::{ChoiceRequest, KeepList, KeepRequest};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use straightway_artifacts::keep::messages::{
+    ChoiceRequest, KeepRequest, LeaseAnswer, LeaseRequest,
+};
 use straightway_artifacts::warm::{KeepAnswer, Keeper, NodeReply, Transport, WarmError, shown};
 
 use crate::client::{Client, ClientError, detail_of};
 
 const KEEPS: &str = "/api/keeps";
+const LEASES: &str = "/api/leases";
 /// Longest answer that is read.
 const MAX_ANSWER_BYTES: usize = 128 << 20;
 
@@ -73,9 +77,27 @@ impl Keeper for Remote {
         Box::pin(ask(&self.0, Method::POST, KEEPS.to_owned(), Some(body.into())))
     }
 
-    fn end<'a>(&'a self, name: &'a str) -> KeepAnswer<'a> {
-        let path = format!("{KEEPS}?name={}", utf8_percent_encode(name, NON_ALPHANUMERIC));
-        Box::pin(ask(&self.0, Method::DELETE, path, None))
+    fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepAnswer<'a> {
+        let encoded = |text| utf8_percent_encode(text, NON_ALPHANUMERIC);
+        let lock = lock.map(|lock| format!("&lock={}", encoded(lock))).unwrap_or_default();
+        Box::pin(ask(
+            &self.0,
+            Method::DELETE,
+            format!("{KEEPS}?name={}{lock}", encoded(name)),
+            None,
+        ))
+    }
+
+    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseAnswer, WarmError>> {
+        let body = serde_json::to_vec(&request).unwrap_or_default();
+        Box::pin(ask(&self.0, Method::POST, LEASES.to_owned(), Some(body.into())))
+    }
+
+    fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()> {
+        Box::pin(
+            ask::<IgnoredAny>(&self.0, Method::DELETE, format!("{LEASES}?lease={lease}"), None)
+                .map(drop),
+        )
     }
 
     fn all(&self) -> KeepAnswer<'_> {
@@ -83,16 +105,17 @@ impl Keeper for Remote {
     }
 }
 
-async fn ask(
+async fn ask<T: DeserializeOwned>(
     admin: &Client,
     method: Method,
     path: String,
     body: Option<Bytes>,
-) -> Result<KeepList, WarmError> {
+) -> Result<T, WarmError> {
     let json = HeaderValue::from_static("application/json");
     let headers: HeaderMap = body.iter().map(|_| (CONTENT_TYPE, json.clone())).collect();
     let body = body.map(|body| Full::new(body).map_err(|never| match never {}).boxed_unsync());
-    let reply = admin.expect_success(method, KEEPS, &path, headers, body).await;
+    let resource = path.split('?').next().unwrap_or_default();
+    let reply = admin.expect_success(method, resource, &path, headers, body).await;
     let reply = reply.map_err(|error| match error {
         ClientError::Refused { status: StatusCode::INSUFFICIENT_STORAGE, detail, .. } => {
             WarmError::NoRoom(detail)

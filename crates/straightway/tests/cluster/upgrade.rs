@@ -5,7 +5,7 @@
 #![allow(clippy::expect_used, reason = "a test that cannot go on says so")]
 use crate::nodes::{Nodes, Setup, insist};
 use crate::process::body_of;
-use crate::replicas::site::{ClusterSite, Shipment};
+use crate::replicas::site::{ClusterSite, Shipment, printed};
 use crate::scripted::releases::Services;
 use crate::stripes::{Files, LEN, stored_bytes};
 
@@ -92,29 +92,52 @@ fn large_bodies_are_striped_over_members_of_both_releases() {
 }
 
 #[test]
-fn members_of_both_releases_keep_list_and_remove_for_each_other() {
+fn kept_content_is_served_and_purged_throughout_an_upgrade() {
     let Some(previous) = previous_release() else { return };
     let services = Services::start();
     let setup = Setup { size: "64MiB", ..previous };
     let mut site = ClusterSite::start_as(&services.routes(), &setup, &["--offline"]);
     let first = Shipment::publish(&services, "first");
     site.import(0, &first);
-    for upgraded in 0..3 {
+    let keep_and_discard = |site: &ClusterSite, name: &str, importer, discarder, command| {
+        let shipment = Shipment::publish(&services, name);
+        let said = site.import(importer, &shipment);
+        assert!(!said.contains("replicas"), "{said}");
+        site.assert_served(None, &shipment.releases);
+        let listed = site.run(discarder, &["ls", "huggingface:"]);
+        assert!(listed.contains(&shipment.releases[0].artifact()), "{listed}");
+        match command {
+            "rm" => site.discard(discarder, &["rm"], &shipment.releases),
+            _ => shipment
+                .releases
+                .iter()
+                .for_each(|release| drop(site.run(discarder, &["purge", &release.path]))),
+        }
+        for client in site.clients(None) {
+            for release in &shipment.releases {
+                assert!(
+                    client.get(&release.path).expect("an answer").status >= 400,
+                    "{name}: {}",
+                    release.path
+                );
+            }
+        }
+    };
+    for upgraded in 0..2 {
         upgrade(&mut site.nodes, upgraded);
         site.settle();
-        // Until the last step, the next member runs the previous release.
-        let next = (upgraded + 1) % 3;
-        for (importer, remover) in [(upgraded, next), (next, upgraded)] {
-            let shipment = Shipment::publish(&services, &format!("step{upgraded}by{importer}"));
-            let said = site.import(importer, &shipment);
-            assert!(!said.contains("replicas"), "{said}");
-            site.assert_served(None, &shipment.releases);
-            let listed = site.run(remover, &["ls", "huggingface:"]);
-            assert!(listed.contains(&shipment.releases[0].artifact()), "{listed}");
-            site.discard(remover, &["rm"], &shipment.releases);
-            site.assert_not_served(None, &shipment.releases);
-        }
+        let refused = site.nodes.cli(upgraded, &["rm", &first.releases[0].artifact()]);
+        assert!(printed(&refused).contains("until all members run this release"), "{refused:?}");
+        keep_and_discard(&site, &format!("removed{upgraded}"), 2, 2, "rm");
+        keep_and_discard(&site, &format!("purged{upgraded}"), 2, upgraded, "purge");
         site.wait_for_all_replicas();
         site.assert_served(None, &first.releases);
     }
+    upgrade(&mut site.nodes, 2);
+    site.settle();
+    keep_and_discard(&site, "last", 0, 1, "rm");
+    site.wait_for_all_replicas();
+    site.assert_served(None, &first.releases);
+    site.discard(2, &["rm"], &first.releases);
+    site.assert_not_served(None, &first.releases);
 }

@@ -104,25 +104,73 @@ fn start_and_kill(sample: &Sample, write: u32) -> bool {
     Node::spawn(command).is_ok_and(stop)
 }
 
+/// The sample has two kept versions of an own model, of which `main` names the second, and a model of a hub whose URL was another one.
+fn assert_keeps_are_migrated(sample: &Sample) {
+    let node = Node::start(
+        &sample.cache(),
+        &["--size", sample.size(), "--offline", "--mirror", "huggingface=http://127.0.0.1:9"],
+    );
+    for (path, body) in [
+        ("org/own/resolve/main/config.json", "second"),
+        ("org/own/resolve/4bae63b432252c588fc2f0e2a98ac2047529d1a5/config.json", "first"),
+        ("org/kept/resolve/main/config.json", "of the hub"),
+    ] {
+        assert_eq!(
+            node.client().get(&format!("/huggingface/{path}")).expect("an answer").body,
+            body.as_bytes(),
+            "{path}"
+        );
+    }
+    let get = |path| {
+        Client::connect(node.admin).expect("it accepts").get(path).expect("an answer").json()
+    };
+    let keeps = get("/api/keeps");
+    let ends = keeps["keeps"]
+        .as_array()
+        .expect("keeps")
+        .iter()
+        .map(|keep| keep["kept_until_ms"].is_null());
+    assert_eq!(ends.collect::<Vec<_>>(), [false, true, true], "{keeps}");
+    assert_eq!(get("/api/stats")["health"]["status"], "ok");
+}
+
+#[test]
+fn the_keeps_of_the_release_before_the_ledger_are_migrated() {
+    let sample = Sample::unpack("keeps-v5");
+    assert_keeps_are_migrated(&sample);
+    assert_keeps_are_migrated(&sample);
+}
+
+#[test]
+fn a_migration_of_keeps_that_is_killed_loses_nothing() {
+    kill_first_starts("keeps-v5", assert_keeps_are_migrated);
+}
+
 #[test]
 fn a_first_start_that_is_killed_loses_nothing() {
+    for name in ["cache-v1", "killed-v1"] {
+        kill_first_starts(name, |sample| {
+            sample.verify(&Node::start(&sample.cache(), &["--size", sample.size()]))
+        });
+    }
+}
+
+/// Kills the first start on a sample at one write after the other, and checks what each has left.
+fn kill_first_starts(name: &str, check: impl Fn(&Sample)) {
     if let Err(error) = Command::new("strace").arg("-V").output() {
         println!("SKIP strace does not run ({error}): no first start was killed");
         return;
     }
-    for name in ["cache-v1", "killed-v1"] {
-        let mut write = 1;
-        loop {
-            let sample = Sample::unpack(name);
-            let stopped = start_and_kill(&sample, write);
-            let node = Node::start(&sample.cache(), &["--size", sample.size()]);
-            sample.verify(&node);
-            if stopped {
-                break;
-            }
-            // The first writes most closely.
-            write += 1 + write / rounds(1, 8);
+    let mut write = 1;
+    loop {
+        let sample = Sample::unpack(name);
+        let stopped = start_and_kill(&sample, write);
+        check(&sample);
+        if stopped {
+            break;
         }
-        assert!(write > 1, "no start was killed");
+        // The first writes most closely.
+        write += 1 + write / rounds(1, 8);
     }
+    assert!(write > 1, "no start was killed");
 }

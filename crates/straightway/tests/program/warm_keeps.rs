@@ -73,12 +73,13 @@ fn a_run_that_is_refused_or_fails_changes_no_keep() {
 }
 
 #[test]
-fn a_job_holds_its_files_under_a_keep_that_ends_by_itself() {
+fn a_job_protects_its_files_under_a_lease_until_it_keeps_them() {
     let site = Site::start("", &[]);
     site.publish("a/m", &[("w", 1, 4)]);
     let (admin, (sender, seen)) = (site.node.admin, std::sync::mpsc::channel());
     site.hub.decides(&format!("/a/m/resolve/{COMMIT}/w"), move |_| {
-        sender.send(Client::connect(admin).unwrap().get("/api/keeps").unwrap().body).unwrap();
+        let get = |path| Client::connect(admin).unwrap().get(path).unwrap().body;
+        sender.send(["/api/keeps", "/api/stats"].map(get)).unwrap();
         Reply::ok([1; 4].to_vec())
             .with(format!("x-linked-etag: \"{}\"", sha256(&[1; 4])))
             .with(format!("x-repo-commit: {COMMIT}"))
@@ -87,9 +88,10 @@ fn a_job_holds_its_files_under_a_keep_that_ends_by_itself() {
     assert_eq!(site.admin("POST", "/api/warm", "", &request("soon")).0, 400);
     let job = site.job("", &request("forever"));
     assert_eq!(job["state"], "done", "{job}");
-    let during: Value = serde_json::from_slice(&seen.try_recv().unwrap()).unwrap();
-    let lease = &during["keeps"][0];
-    assert!(lease["kept_until_ms"].is_u64() && lease["name"] != version("a/m"), "{during}");
+    let [listed, stats] =
+        seen.try_recv().unwrap().map(|body| serde_json::from_slice::<Value>(&body).unwrap());
+    assert_eq!(listed, json!({ "keeps": [] }));
+    assert!(stats["cache"]["kept_bytes"].as_u64() > Some(0), "{stats}");
     assert_eq!(keeps(&site), [(version("a/m"), true)]);
     assert_eq!(site.job("", &request("0"))["state"], "done");
     assert_eq!(keeps(&site), []);

@@ -2,10 +2,11 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use straightway_ledger::FileParts;
 use straightway_proxy::keep::Replica;
 
 use crate::cluster::StemHolding;
-use crate::keep::placement::at_offset;
+use crate::placement::at_offset;
 
 /// By member.
 #[derive(Debug, Default)]
@@ -67,30 +68,46 @@ impl StemCensus {
     }
 
     /// The fewest members that count and protect some part, with the place of that part. A client's new login or a new version makes no
-    /// shortage, so the best-off response decides, in any version. `None`: none is whole.
-    pub(super) fn fewest(&self, counts: impl Fn(u64) -> bool) -> Option<(usize, u64)> {
-        let counted = || self.0.iter().filter(|(id, own)| own.is_kept && counts(**id));
-        let each = self.current().into_iter().filter(is_whole).filter_map(|sources| {
-            let model = sources[0].1;
-            let has = |own: &Replica, part| {
-                own.name() == model.name()
-                    && if own.version == model.version {
-                        own.has(part)
+    /// shortage, so the best-off name and the best-off body decide, in any version. One that is `needed` and not whole has no members.
+    /// `None`: there is neither.
+    pub(super) fn fewest(
+        &self,
+        needed: FileParts,
+        counts: impl Fn(u64) -> bool,
+    ) -> Option<(usize, u64)> {
+        let counted = || self.0.iter().filter(|(id, holding)| holding.is_kept && counts(**id));
+        let fewest_of = |model: &Replica| {
+            let has = |replica: &Replica, part| {
+                replica.name() == model.name()
+                    && if replica.version == model.version {
+                        replica.has(part)
                     } else {
-                        own.stored_bytes() == own.len
+                        replica.stored_bytes() == replica.len
                     }
             };
             let holders = |part| {
                 counted()
-                    .filter(|(_, holding)| holding.replicas.iter().any(|own| has(own, part)))
+                    .filter(|(_, holding)| {
+                        holding.replicas.iter().any(|replica| has(replica, part))
+                    })
                     .count()
             };
-            Some((
-                model.len > 0,
-                model.parts().map(|part| (holders(part), model.place_of(part))).min()?,
-            ))
-        });
-        each.max().map(|(_, fewest)| fewest)
+            model.parts().map(|part| (holders(part), model.place_of(part))).min()
+        };
+        let whole: Vec<_> =
+            self.current().into_iter().filter(is_whole).map(|sources| sources[0].1).collect();
+        let best = |is_needed: bool, is_such: fn(&Replica) -> bool| {
+            let found = whole
+                .iter()
+                .filter(|model| is_such(model))
+                .filter_map(|model| fewest_of(model))
+                .max();
+            found.or(is_needed.then_some((0, 0)))
+        };
+        [best(needed.name, Replica::opens_path), best(needed.body, |model| model.len > 0)]
+            .into_iter()
+            .flatten()
+            .min()
     }
 }
 

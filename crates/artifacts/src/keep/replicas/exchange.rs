@@ -65,7 +65,7 @@ impl Replicator {
     }
 
     async fn holdings(&self, stems: &[String]) -> Option<Vec<StemHolding>> {
-        let placement = self.table().claims.read().placement.clone();
+        let placement = self.placement();
         let holding = |(stem, replicas): (&String, _)| StemHolding {
             duties: placement.duties(stem, self.cluster.id()),
             is_kept: self.store().is_kept(stem),

@@ -10,10 +10,13 @@
 //! | `exchange.rs` | their lists and bytes on the way between members |
 //! | `pass.rs` | one pass, and the task that repeats it |
 //! | `rounds.rs` | has all members make passes while an operator waits |
+//! | `confirm.rs` | counts the durable replicas of a command's files before its commit |
 mod census;
+mod confirm;
 mod exchange;
 mod pass;
 mod replicator;
 mod rounds;
 
+pub(crate) use confirm::StemShortages;
 pub(super) use replicator::Replicator;

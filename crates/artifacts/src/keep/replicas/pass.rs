@@ -4,19 +4,21 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
+use straightway_ledger::{File, FileParts, Item, Text};
 use straightway_proxy::keep::ReplicaError;
 use tokio::sync::OnceCell;
 use tokio::time::{Instant, sleep};
 
 use super::census::{Sources, StemCensus, is_whole};
+use super::confirm::lease_name;
 use super::replicator::{POLL, Replicator, STEM_LOCKS};
 use crate::cluster::{MemberAnswer, MemberCall, PassReport, ask};
-use crate::keep::agreed::detached;
 use crate::keep::members::batches;
 use crate::keep::messages::ReplicaShortage;
-use crate::keep::placement::{Placement, at_offset};
+use crate::keep::views::{held_named, keep_name};
+use crate::ledger::detached;
+use crate::placement::{Placement, at_offset};
 
 /// How often the task looks for a reason to make a pass.
 const TICK: Duration = Duration::from_millis(500);
@@ -42,7 +44,8 @@ struct PassBatch<'a> {
 impl Replicator {
     /// Runs until it is dropped.
     pub(in crate::keep) async fn run(&self) {
-        let (disks, mut changed) = (&self.table().storage.disks, self.table().changed.subscribe());
+        let disks = self.disks();
+        let mut changed = self.members.ledger.copy.changed.subscribe();
         let presence =
             || self.voters().into_iter().map(|own| (own.id, own.presence)).collect::<Vec<_>>();
         let circumstances = || {
@@ -87,7 +90,7 @@ impl Replicator {
         }
     }
 
-    /// Covers the keeps with these names, or all. Adds the time that it has spent on lists to `listing`.
+    /// Covers the keeps and leases with these names, or all. Adds the time that it has spent on lists to `listing`.
     pub(super) async fn pass(
         &self,
         names: Option<&[String]>,
@@ -96,7 +99,7 @@ impl Replicator {
         let unsettled =
             PassReport { is_unsettled: true, has_failed: true, ..PassReport::default() };
         let is_current = self.cluster.may_serve() || self.cluster.ready(POLL).await;
-        if !is_current || self.store().doubt().is_some() {
+        if !is_current || self.store().doubt().is_some() || self.members.ledger.is_behind() {
             return unsettled;
         }
         let Ok(placement) = self.replace_placement(listing).await else { return unsettled };
@@ -141,23 +144,23 @@ impl Replicator {
     }
 
     /// A learner counts nothing, and asks a voter.
-    pub(super) async fn sum_shortages(&self) {
-        let (mut short, all) = (BTreeMap::new(), self.table().all());
+    pub(in crate::keep) async fn sum_shortages(&self) {
+        let copy = &self.members.ledger.copy;
+        let mut short = BTreeMap::new();
         if self.cluster.is_lasting(self.cluster.id()) {
-            let placement = self.table().claims.read().placement.clone();
+            let placement = self.placement();
             let stems = &mut self.state.lock().short_stems;
-            stems.retain(|stem, _| placement.stems.contains_key(stem));
-            for record in all.iter().map(|held| &held.record).filter(|own| !own.is_lease()) {
-                let each = record.stems().filter_map(|(stem, ..)| stems.get(stem)?.0);
-                let worst = each.reduce(|one, other| ReplicaShortage {
-                    lacks_room: one.lacks_room || other.lacks_room,
-                    lacks_majority: one.lacks_majority || other.lacks_majority,
-                    ..one.min(other)
-                });
-                short.extend(worst.map(|own| (record.name.clone(), own)));
+            stems.retain(|stem, _| placement.stems.contains_key(&**stem));
+            let has_shortage = stems.values().any(|(shortage, _)| shortage.is_some());
+            for (_, item) in copy.read().items().take_while(|_| has_shortage) {
+                let each =
+                    item.files().flat_map(File::keys).filter_map(|(stem, _)| stems.get(&**stem)?.0);
+                short.extend(
+                    keep_name(item).map(ToString::to_string).zip(ReplicaShortage::worst(each)),
+                );
             }
         } else if let Some(voter) =
-            self.others().into_iter().find(|id| !all.is_empty() && self.cluster.is_lasting(*id))
+            self.others().into_iter().find(|id| copy.protects_any() && self.cluster.is_lasting(*id))
             && let Some(MemberAnswer::Shortages(at_voter)) =
                 ask(&*self.cluster, voter, MemberCall::Shortages).await
         {
@@ -168,27 +171,37 @@ impl Replicator {
 
     /// Those that the member is to give up are always among them, and go first, because they make room.
     fn stems_for(&self, placement: &Placement, names: Option<&[String]>) -> Vec<String> {
-        let records = names.map_or_else(
-            || self.table().all(),
-            |names| names.iter().filter_map(|name| self.table().get(name)).collect(),
-        );
-        let (claims, is_voter) =
-            (self.table().claims.read(), self.cluster.is_lasting(self.cluster.id()));
-        let named = records.iter().flat_map(|held| held.record.stems()).map(|(stem, ..)| stem);
-        let all = named.chain(claims.retained.keys().map(String::as_str));
-        let all = all.filter(|stem| {
-            placement.stems.get(*stem).is_some_and(|own| own.is_replicated)
+        let named: Vec<Text> = match names {
+            Some(names) => {
+                let ledger = self.members.ledger.copy.read();
+                let leases =
+                    ledger.leases().iter().filter(|(id, _)| names.contains(&lease_name(**id)));
+                let kept =
+                    names.iter().flat_map(|name| held_named(&ledger, name)).flat_map(Item::files);
+                leases
+                    .flat_map(|(_, lease)| lease.files())
+                    .chain(kept)
+                    .flat_map(File::keys)
+                    .map(|(stem, _)| stem.clone())
+                    .collect()
+            }
+            None => placement.stems.keys().cloned().collect(),
+        };
+        let is_voter = self.cluster.is_lasting(self.cluster.id());
+        let claims = self.claims().read();
+        let due = named.iter().chain(claims.retained.keys()).filter(|stem| {
+            placement.stems.get(*stem).is_some_and(|placed| placed.is_replicated)
                 && (is_voter || !claims.released.contains(*stem))
         });
-        let all: BTreeSet<_> =
-            all.map(|stem| (!claims.retained.contains_key(stem), stem)).collect();
-        all.into_iter().map(|(_, stem)| stem.to_owned()).collect()
+        let in_order: BTreeSet<_> =
+            due.map(|stem| (!claims.retained.contains_key(stem), stem)).collect();
+        in_order.into_iter().map(|(_, stem)| stem.to_string()).collect()
     }
 
-    /// The task that repairs losses reports a refusal.
+    /// The task that stores the ledger repeats a write that fails, and reports that.
     async fn apply_claims(&self) {
-        let members = self.members.clone();
-        drop(detached(async move { Ok(members.agreed.place().await) }).await);
+        let ledger = self.members.ledger.clone();
+        drop(detached(async move { Ok(ledger.copy.turn().await.protect_all().await?) }).await);
     }
 }
 
@@ -220,13 +233,13 @@ impl PassBatch<'_> {
             census.0.insert(me, own.holding(stem).await?);
         }
         let _placing = own.placing.read().await;
-        let placement = own.table().claims.read().placement.clone();
+        let placement = own.placement();
         // An older census may name a holder that relies on this member by now.
         if self.ended.elapsed() < INTERVAL && placement.duties(stem, me) == duties {
             let needed = self.give_up(stem, &census, &placement).await;
-            report.has_changed |= own.table().claims.write().note_needed(stem, me, needed);
+            report.has_changed |= own.claims().write().note_needed(stem, me, needed);
             report.is_unsettled |=
-                needed.is_some() && own.table().claims.read().retained.contains_key(stem);
+                needed.is_some() && own.claims().read().retained.contains_key(stem);
         } else {
             report.is_unsettled = true;
         }
@@ -262,7 +275,7 @@ impl PassBatch<'_> {
         {
             return Ok(false);
         }
-        let disks = &self.own.table().storage.disks;
+        let disks = self.own.disks();
         if disks.kept_bytes() > disks.keep_limit() + disks.keep_limit() / EXCESS_PART {
             return Err(straightway_cache::CacheError::NoSpace { len: model.len }.into());
         }
@@ -271,7 +284,7 @@ impl PassBatch<'_> {
 
     /// Returns the bytes that this member is still needed for. `None`: it is not, and may treat its copies as any cached ones.
     async fn give_up(&self, stem: &str, census: &StemCensus, placement: &Placement) -> Option<u64> {
-        let (me, disks) = (self.own.cluster.id(), &self.own.table().storage.disks);
+        let (me, disks) = (self.own.cluster.id(), self.own.disks());
         let (holding, current) = (census.0.get(&me)?, census.current());
         // Full members could otherwise wait for each other's room.
         let is_full = disks.kept_bytes() > disks.keep_limit();
@@ -295,7 +308,7 @@ impl PassBatch<'_> {
                 .collect();
             let held = surplus.len();
             surplus.retain(|part| is_safe(*part, self.others));
-            let is_released = self.own.table().claims.read().released.contains(stem);
+            let is_released = self.own.claims().read().released.contains(stem);
             if !surplus.is_empty() && !is_released {
                 let durable = self.flushed().await;
                 surplus.retain(|part| is_safe(*part, durable));
@@ -321,25 +334,14 @@ impl PassBatch<'_> {
     }
 
     async fn flushed(&self) -> &[u64] {
-        let flush = |id| async move {
-            let answer = ask(&*self.own.cluster, id, MemberCall::Flush).await;
-            matches!(answer, Some(MemberAnswer::Flush(true))).then_some(id)
-        };
-        let flushing = || async {
-            join_all(self.others.iter().copied().map(flush).collect::<Vec<_>>())
-                .await
-                .into_iter()
-                .flatten()
-                .collect()
-        };
-        self.flushed.get_or_init(flushing).await
+        self.flushed.get_or_init(|| self.own.flush(self.others)).await
     }
 
     /// Notes the shortage of a stem. Returns whether voters that answer have yet to fetch it.
     fn count(&self, stem: &str, census: &StemCensus, placement: &Placement) -> bool {
         let (wanted, mut is_pending) = (placement.copies, false);
         let shortage = census
-            .fewest(|id| placement.has_voter(id))
+            .fewest(FileParts::default(), |id| placement.has_voter(id))
             .filter(|(replicas, _)| *replicas < wanted)
             .map(|(replicas, place)| {
                 is_pending = replicas
@@ -347,12 +349,7 @@ impl PassBatch<'_> {
                         .holders(stem, place)
                         .filter(|own| census.0.contains_key(&own.id))
                         .count();
-                ReplicaShortage {
-                    replicas,
-                    wanted,
-                    lacks_room: placement.lacks_room(stem),
-                    lacks_majority: is_pending && replicas <= wanted / 2,
-                }
+                ReplicaShortage { replicas, wanted, lacks_room: placement.lacks_room(stem) }
             });
         let stems = &mut self.own.state.lock().short_stems;
         // Another pass may have counted later.

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use straightway_cache::Disks;
+use straightway_ledger::File;
 use straightway_proxy::{ResponseStore, size_to_hold};
 use tokio::sync::{RwLock, Semaphore, watch};
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{
     ClusterLink, KeepCapacity, MemberAnswer, MemberCall, MemberOffer, PassReport,
 };
+use crate::error::KeepError;
 use crate::keep::members::KeepMembers;
-use crate::keep::messages::{KeepError, ReplicaShortage};
-use crate::keep::placement::{Placement, Presence, Voter};
-use crate::keep::record::KeepRecord;
-use crate::keep::table::KeepTable;
+use crate::keep::messages::ReplicaShortage;
+use crate::placement::{MemberClaims, Placement, Presence, Voter, WantedStems};
 use crate::units::human_bytes;
 
 /// How long a member may take for its offer, and how long one with responses waits for the secrets.
@@ -66,7 +66,7 @@ impl Replicator {
         let (state, placing) = Default::default();
         let stem_locks = (0..STEM_LOCKS).map(|_| tokio::sync::Mutex::new(None)).collect();
         let own = Self {
-            cluster: members.agreed.table.cluster.clone()?,
+            cluster: members.ledger.cluster()?.clone(),
             members: members.clone(),
             state,
             placing,
@@ -74,8 +74,8 @@ impl Replicator {
             pulls: Arc::new(Semaphore::new(PULLS_AT_ONCE)),
         };
         let knows_none = || own.store().shared_secrets().is_empty();
-        let brings_responses = knows_none() && own.table().storage.disks.stats().objects > 0
-            || own.table().all().iter().any(|held| held.source.is_none());
+        let brings_responses =
+            knows_none() && own.disks().stats().objects > 0 || members.ledger.has_brought_keeps;
         let learning = async {
             while knows_none() {
                 own.exchange_offers().await;
@@ -103,16 +103,12 @@ impl Replicator {
         self.state.lock().short_keeps.clone()
     }
 
-    /// Refuses a change of the keeps after which more bytes than before would be without any replica.
-    pub(in crate::keep) async fn check_room(
-        &self,
-        before: Vec<Arc<KeepRecord>>,
-        after: Vec<Arc<KeepRecord>>,
-    ) -> Result<(), KeepError> {
+    /// Refuses files with which more bytes than before would be without any replica.
+    pub(in crate::keep) async fn check_room(&self, files: &[File]) -> Result<(), KeepError> {
         self.exchange_offers().await;
-        let after = self.place(after).await?;
+        let after = self.place(files.to_vec()).await?;
         if after.unplaced_bytes == 0
-            || after.unplaced_bytes <= self.place(before).await?.unplaced_bytes
+            || after.unplaced_bytes <= self.place(Vec::new()).await?.unplaced_bytes
         {
             return Ok(());
         }
@@ -137,10 +133,8 @@ impl Replicator {
     ) -> Result<Arc<Placement>, KeepError> {
         self.exchange_offers().await;
         let (_placing, began) = (self.placing.write().await, Instant::now());
-        let next = Arc::new(
-            self.place(self.table().all().into_iter().map(|held| held.record).collect()).await?,
-        );
-        self.table().claims.write().change_placement(next.clone(), self.cluster.id());
+        let next = Arc::new(self.place(Vec::new()).await?);
+        self.claims().write().change_placement(next.clone(), self.cluster.id());
         *spent += began.elapsed();
         Ok(next)
     }
@@ -217,30 +211,40 @@ impl Replicator {
         all.filter(|id| *id != self.cluster.id() && self.cluster.answers(*id)).collect()
     }
 
-    pub(super) fn table(&self) -> &KeepTable {
-        &self.members.agreed.table
+    pub(super) fn claims(&self) -> &parking_lot::RwLock<MemberClaims> {
+        &self.members.ledger.copy.claims
+    }
+
+    pub(super) fn placement(&self) -> Arc<Placement> {
+        self.claims().read().placement.clone()
+    }
+
+    pub(super) fn disks(&self) -> &Disks {
+        &self.members.ledger.copy.storage.disks
     }
 
     pub(super) fn store(&self) -> &ResponseStore {
-        &self.table().storage.responses
+        &self.members.ledger.copy.storage.responses
     }
 
     fn capacity(&self) -> KeepCapacity {
-        let disks = &self.table().storage.disks;
+        let disks = self.disks();
         KeepCapacity { bytes: disks.keep_limit(), region_size: disks.region_size() }
     }
 
-    /// If the voters differ in `--copies`, the highest counts.
-    async fn place(&self, mut records: Vec<Arc<KeepRecord>>) -> Result<Placement, KeepError> {
+    /// Places the files of the ledger, and then these. If the voters differ in `--copies`, the highest counts.
+    async fn place(&self, further: Vec<File>) -> Result<Placement, KeepError> {
         let voters = self.voters();
         let own =
             self.cluster.is_lasting(self.cluster.id()).then(|| self.cluster.replication().copies);
         let copies =
             self.state.lock().offers.values().map(|own| own.copies).chain(own).max().unwrap_or(1);
-        let placing = spawn_blocking(move || {
-            records.sort_by(|one, other| one.name.cmp(&other.name));
-            Placement::new(&records, voters, copies)
+        let ledger = self.members.ledger.clone();
+        let placing = self.members.ledger.runtime.spawn_blocking(move || {
+            let mut wanted = WantedStems::of(&ledger.copy.read());
+            wanted.add(&further, false);
+            Placement::new(wanted, voters, copies)
         });
-        placing.await.map_err(|_| KeepError::Busy("the node is stopping"))
+        placing.await.map_err(|_| KeepError::STOPPING)
     }
 }

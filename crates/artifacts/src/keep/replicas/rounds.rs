@@ -1,8 +1,7 @@
-//! Has all members make passes while an operator waits: for a new keep, and before a member is removed. A new member
+//! Has all members make passes while an operator waits: for the files of a command, and before a member is removed. A new member
 //! makes passes until it is ready.
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -11,8 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::replicator::{POLL, Replicator};
 use crate::cluster::{MemberAnswer, MemberCall, PassReport, ask};
-use crate::keep::members::batches;
-use crate::keep::messages::{KeepError, ReplicaShortage};
+use crate::error::KeepError;
 
 /// Most rounds. One makes room, one copies, one gives up, and one finds that all is done.
 const MAX_ROUNDS: usize = 12;
@@ -21,52 +19,12 @@ const MAX_IDLE_ROUNDS: usize = 3;
 const IDLE_PAUSE: Duration = Duration::from_millis(200);
 /// In place of a member that is leaving: the removal is off. No member has this number.
 const NO_MEMBER: u64 = 0;
-/// How often the rounds for a keep are made until a majority has it, and the pause between.
-const MAJORITY_ATTEMPTS: usize = 5;
-const MAJORITY_PAUSE: Duration = Duration::from_secs(2);
 /// A new member gives up waiting for its share after this time without progress.
 const SHARE_TIMEOUT: Duration = Duration::from_mins(1);
 /// Most passes at a time.
 const MAX_PASSES: usize = 64;
 
 impl Replicator {
-    /// Returns once the members that answer have all replicas of these keeps that they can get.
-    /// Returns a shortage for all of them if too few voters could confirm that.
-    pub(in crate::keep) async fn replicate(
-        self: &Arc<Self>,
-        names: &[String],
-    ) -> Option<ReplicaShortage> {
-        names.first()?;
-        // A busy disk or a run of purges makes copies fail for a while.
-        for _ in 1..MAJORITY_ATTEMPTS {
-            let (unconfirmed, short) = (self.replicate_once(names).await, self.shortages());
-            if unconfirmed.is_none()
-                && names.iter().filter_map(|name| short.get(name)).all(|own| !own.lacks_majority)
-            {
-                return None;
-            }
-            sleep(MAJORITY_PAUSE).await;
-        }
-        self.replicate_once(names).await
-    }
-
-    async fn replicate_once(self: &Arc<Self>, names: &[String]) -> Option<ReplicaShortage> {
-        let mut reports =
-            self.rounds(Some(names).filter(|_| batches(names).len() == 1), None).await;
-        self.sum_shortages().await;
-        reports.retain(|id, _| self.cluster.is_lasting(*id));
-        let (replicas, wanted) = (
-            reports.values().filter(|own| !own.has_failed).count(),
-            self.table().claims.read().placement.copies,
-        );
-        (replicas < reports.len().min(wanted / 2 + 1)).then_some(ReplicaShortage {
-            replicas,
-            wanted,
-            lacks_room: false,
-            lacks_majority: true,
-        })
-    }
-
     /// Makes passes until no voter that answers has replicas left to fetch, or this one gets no further.
     pub(in crate::keep) async fn fetch_share(&self) {
         let mut progress = Instant::now();
@@ -74,11 +32,10 @@ impl Replicator {
             // A pass finds nothing missing if it knows no keeps or hears no holders.
             let hears_others = !self.others().is_empty() || self.cluster.members().len() == 1;
             let is_current = hears_others && self.cluster.ready(POLL).await;
-            self.members.catch_up().await;
-            let (is_behind, mut listing) =
-                (self.members.agreed.is_behind.load(Ordering::Acquire), Duration::ZERO);
+            self.members.ledger.catch_up().await;
+            let mut listing = Duration::ZERO;
             let report = self.pass(None, &mut listing).await;
-            if is_current && !is_behind && !report.is_unsettled {
+            if is_current && !report.is_unsettled {
                 return;
             }
             if report.has_changed || !self.cluster.may_serve() {
@@ -93,7 +50,8 @@ impl Replicator {
 
     /// Has the other voters take over the replicas of a member. Fails if it would still take kept content with it.
     pub(in crate::keep) async fn drain(self: &Arc<Self>, member: u64) -> Result<(), KeepError> {
-        let has_files = self.table().all().iter().any(|held| !held.record.paths.is_empty());
+        let has_files =
+            self.members.ledger.copy.protects_any() || !self.members.ledger.await_changes().await;
         if !has_files
             || self.cluster.member(member).is_none()
             || !self.cluster.answers(member)
@@ -104,8 +62,7 @@ impl Replicator {
         self.require_turn(Some(member))?;
         let reports = self.rounds(None, Some(member)).await;
         let mut of_voters = reports.iter().filter(|(id, _)| self.cluster.is_lasting(**id));
-        let has_room = !self.cluster.is_lasting(member)
-            || self.table().claims.read().placement.unplaced_bytes == 0;
+        let has_room = !self.cluster.is_lasting(member) || self.placement().unplaced_bytes == 0;
         if has_room
             && self.leaving() == Some(member)
             && of_voters.any(|(_, own)| !own.has_failed && own.at_stake == 0)
@@ -130,7 +87,7 @@ impl Replicator {
     }
 
     /// The reports of the last round, by member.
-    async fn rounds(
+    pub(super) async fn rounds(
         self: &Arc<Self>,
         names: Option<&[String]>,
         leaving: Option<u64>,
@@ -196,7 +153,7 @@ impl Replicator {
             let begin = || {
                 let ((sender, receiver), own) = (watch::channel(None), self.clone());
                 tokio::spawn(async move {
-                    own.members.catch_up().await;
+                    own.members.ledger.catch_up().await;
                     sender.send_replace(Some(
                         own.pass(names.as_deref(), &mut Duration::default()).await,
                     ));
@@ -207,7 +164,7 @@ impl Replicator {
         };
         match timeout(POLL, report.wait_for(Option::is_some)).await {
             Ok(Ok(done)) => Ok(*done),
-            Ok(Err(_)) => Err(KeepError::Busy("the node is stopping")),
+            Ok(Err(_)) => Err(KeepError::STOPPING),
             Err(_) => Ok(None),
         }
     }

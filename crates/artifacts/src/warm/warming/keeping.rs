@@ -1,15 +1,17 @@
 //! The steps of `--keep`.
 //!
-//! The files are fetched under a *lease*: a short keep with a name of its own. The keeps that were asked for are made only once all is
+//! The files are fetched under a *lease*, which protects them for a few minutes at a time. The keeps are made only once all is
 //! stored. So a run that fails never touches an earlier keep, and the lease of a run that is killed ends by itself.
+use std::collections::HashSet;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use straightway_mirrors::ArtifactName;
 use tokio::time::{sleep, timeout};
 
 use super::{Item, Warming};
-use crate::keep::messages::{KeepRequest, KeepSummary, WantedFile, WantedKeep};
-use crate::keep::{LEASE_MS, RENEWAL_INTERVAL, lease_name};
+use crate::keep::RENEWAL_INTERVAL;
+use crate::keep::messages::{KeepRequest, KeepSummary, LeaseRequest, WantedFile, WantedKeep};
 use crate::warm::error::{WarmError, shown};
 use crate::warm::keeper::{KeepTime, Keeper};
 use crate::warm::target::WarmTarget;
@@ -22,7 +24,8 @@ const MAX_NAMED: usize = 5;
 /// Protects the files of one run.
 pub(super) struct KeepLease<'a> {
     keeper: &'a dyn Keeper,
-    name: String,
+    /// `None`: it has not begun.
+    id: Mutex<Option<u64>>,
 }
 
 impl Warming<'_> {
@@ -42,7 +45,7 @@ impl Warming<'_> {
         if self.chosen(|_| true).is_empty() {
             return Ok(());
         }
-        let lease = KeepLease { keeper, name: lease_name() };
+        let lease = KeepLease { keeper, id: Mutex::default() };
         let fetched = tokio::select! {
             biased;
             () = stop => Err(WarmError::Stopped),
@@ -50,22 +53,26 @@ impl Warming<'_> {
         };
         // The node finishes a request whose sender leaves, so a stop from here on could not prevent the keeps.
         let result = match fetched {
-            Ok(()) => self.keep_all(keeper, keep_ms).await,
+            Ok(()) => self.keep_all(&lease, keep_ms).await,
             failed => failed,
         };
-        drop(timeout(RELEASE_TIMEOUT, keeper.end(&lease.name)).await);
+        if let Some(id) = lease.id.into_inner().filter(|_| self.kept.is_none()) {
+            drop(timeout(RELEASE_TIMEOUT, keeper.end_lease(id)).await);
+        }
         result
     }
 
     async fn fetch_under(&mut self, lease: &KeepLease<'_>) -> Result<(), WarmError> {
         // This refusal goes first, because the size that it names also holds the files.
         self.renew(lease).await?;
-        let request = self.request_for(lease);
+        let request = self.lease_request();
         let renewing = async {
             loop {
                 sleep(RENEWAL_INTERVAL).await;
                 // The renewal after the download reports a failure that lasts.
-                drop(lease.keeper.make(request.clone()).await);
+                if lease.renew(LeaseRequest::default()).await.is_err() {
+                    drop(lease.renew(request.clone()).await);
+                }
             }
         };
         tokio::select! {
@@ -74,28 +81,19 @@ impl Warming<'_> {
         }
     }
 
-    /// Extends the lease, with the lengths and digests that are known by now. That also restores the paths that a purge has dropped.
+    /// Extends the lease, with the lengths and digests that are known by now. If the node has restarted, that begins another one.
     pub(super) async fn renew(&self, lease: &KeepLease<'_>) -> Result<(), WarmError> {
-        match lease.keeper.make(self.request_for(lease)).await {
-            // The refusal of the real keeps names the target.
-            Ok(_) | Err(WarmError::NotKeepable(_)) => Ok(()),
-            Err(error) => Err(error),
-        }
+        lease.renew(self.lease_request()).await
     }
 
-    fn request_for(&self, lease: &KeepLease<'_>) -> KeepRequest {
+    fn lease_request(&self) -> LeaseRequest {
         let files = self.chosen(|_| true).into_iter().flat_map(|at| self.items[at].files());
-        self.keep_request(vec![WantedKeep {
-            name: lease.name.clone(),
-            keep_ms: Some(LEASE_MS),
-            files: files.collect(),
-            ..WantedKeep::default()
-        }])
+        LeaseRequest { host: self.host(), lease: None, files: files.collect() }
     }
 
     async fn keep_all(
         &mut self,
-        keeper: &dyn Keeper,
+        lease: &KeepLease<'_>,
         keep_ms: Option<u64>,
     ) -> Result<(), WarmError> {
         if !self.summary().is_success() {
@@ -109,14 +107,16 @@ impl Warming<'_> {
                 typed_name: Some(typed),
                 keep_ms,
                 forever: keep_ms.is_none(),
-                ..WantedKeep::default()
+                files: Vec::new(),
+                lock: lock_of(&state.target).map(str::to_owned),
             }
         });
         let mut keeps: Vec<_> = keeps.collect();
         for item in &self.items {
             item.targets.iter().for_each(|at| keeps[*at].files.extend(item.files()));
         }
-        let mut kept = keeper.make(self.keep_request(keeps)).await?.keeps;
+        let request = KeepRequest { host: self.host(), keeps, lease: *lease.id.lock() };
+        let mut kept = lease.keeper.make(request).await?.keeps;
         // A branch and its commit are one keep, and all its rows are the same.
         kept.sort_by(|one, other| one.name.cmp(&other.name));
         kept.dedup_by(|one, other| one.name == other.name);
@@ -142,16 +142,12 @@ impl Warming<'_> {
         Ok(())
     }
 
-    fn keep_request(&self, keeps: Vec<WantedKeep>) -> KeepRequest {
-        KeepRequest { host: self.host(), keeps }
-    }
-
     /// Asks no service, so it also works for content that is withdrawn.
     async fn release(&mut self, keeper: &dyn Keeper) -> Result<(), WarmError> {
         let (mut released, mut unknown) = (Vec::<KeepSummary>::new(), Vec::new());
         for (at, state) in self.targets.iter().enumerate() {
             let name = keep_name(&state.target);
-            let ended = keeper.end(&name).await?.keeps;
+            let ended = keeper.end(&name, lock_of(&state.target)).await?.keeps;
             let has_name =
                 |keep: &KeepSummary| keep.name == name || keep.typed_names.contains(&name);
             if ended.is_empty() && !released.iter().any(has_name) {
@@ -159,11 +155,31 @@ impl Warming<'_> {
             }
             released.extend(ended);
         }
-        let left = if unknown.is_empty() { Vec::new() } else { keeper.all().await?.keeps };
+        let left = keeper.all().await?.keeps;
+        let released_names: HashSet<_> = released.iter().map(|keep| &keep.name).collect();
+        let still_kept: Vec<_> =
+            left.iter().filter(|keep| released_names.contains(&keep.name)).collect();
+        if let Some(first) = still_kept.first() {
+            let others = if still_kept.len() > 1 {
+                format!(" and {} more stay", still_kept.len() - 1)
+            } else {
+                " stays".to_owned()
+            };
+            self.observer.warn(&format!("{}{others} kept for another name, lock file or bundle; name the exact version to end all its holds", first.name));
+        }
         for at in unknown {
             self.fail(&[at], &not_kept(&self.targets[at].target, &left), true);
         }
         self.released = Some(released);
+        Ok(())
+    }
+}
+
+impl KeepLease<'_> {
+    async fn renew(&self, request: LeaseRequest) -> Result<(), WarmError> {
+        let lease = *self.id.lock();
+        let answer = self.keeper.lease(LeaseRequest { lease, ..request }).await?;
+        *self.id.lock() = Some(answer.lease);
         Ok(())
     }
 }
@@ -181,6 +197,13 @@ impl Item {
             files.push(WantedFile { path, digest, bytes: wanted.len });
         }
         files
+    }
+}
+
+fn lock_of(target: &WarmTarget) -> Option<&str> {
+    match target {
+        WarmTarget::Locked(package) => Some(package.lock.as_str()).filter(|lock| !lock.is_empty()),
+        _ => None,
     }
 }
 

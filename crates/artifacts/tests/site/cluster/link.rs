@@ -8,13 +8,12 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::Mutex;
-use sha2::{Digest as _, Sha256};
 use straightway_artifacts::LocalMember;
 use straightway_artifacts::cluster::{
     CallError, ClusterLink, KeeperChoice, LogError, MemberAnswer, MemberCall, NewLogRecord,
     RecordEntry, ReplicaObjectStream, ReplicationSettings,
 };
-use straightway_cache::{Disks, Purge, StoreOptions};
+use straightway_cache::Purge;
 use straightway_cluster::ClusterError;
 use straightway_proxy::{MissedPurges, PeerMember};
 use straightway_testing::Random;
@@ -23,15 +22,12 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::breakpoint::Breakpoint;
-use super::log::{Log, LogState};
-use crate::world::wall_clock::now_ms;
+use super::log::{Event, Log, LogState};
 
 /// The default of `--copies`.
 pub(crate) const COPIES: usize = 3;
 /// How long a change of the log waits for a majority.
 const LOG_TIMEOUT: Duration = Duration::from_secs(5);
-/// How often the leader looks for records that have expired.
-const EXPIRY_INTERVAL: Duration = Duration::from_secs(1);
 const NO_MAJORITY: ClusterError = ClusterError::Busy { what: "the simulated log" };
 
 /// Chooses what happens to each message between members.
@@ -60,8 +56,6 @@ pub(crate) struct SimulatedLink {
     id: u64,
     log: Arc<Log>,
     network: Arc<Network>,
-    /// For this member's copies of records.
-    disks: Disks,
 }
 
 impl Network {
@@ -93,13 +87,11 @@ impl SimulatedLink {
         id: u64,
         log: Arc<Log>,
         network: Arc<Network>,
-        disks: Disks,
         member: Arc<LocalMember>,
     ) -> Arc<Self> {
         log.change(id, |state| state.process = Some((Handle::current(), member.clone())));
-        let link = Arc::new(Self { id, log, network, disks });
+        let link = Arc::new(Self { id, log, network });
         tokio::spawn(link.clone().apply(member));
-        tokio::spawn(link.clone().expire());
         link
     }
 
@@ -118,13 +110,14 @@ impl SimulatedLink {
                 // The first snapshot hides nothing that was meant for this cache.
                 let why =
                     if applied == 0 { MissedPurges::OtherCache } else { MissedPurges::Snapshot };
-                member.skip_purges(last as u64, why).await;
+                member.skip_entries(last as u64, why).await;
                 last
             } else if applied < last {
                 let index = applied + 1;
-                match self.read(|state| state.entries[index].purge.clone()) {
-                    Some((what, true)) => member.purge_softly(index as u64, &what).await,
-                    Some((what, false)) => member.purge(index as u64, &what).await,
+                match self.read(|state| state.entries[index].event.clone()) {
+                    Some(Event::SoftPurge(what)) => member.purge_softly(index as u64, &what).await,
+                    Some(Event::Purge(what)) => member.purge(index as u64, &what).await,
+                    Some(Event::Ledger(entry)) => member.apply_entry(index as u64, &entry).await,
                     None => {}
                 }
                 index
@@ -136,26 +129,6 @@ impl SimulatedLink {
                 let member = state.members.get_mut(&id).expect("a member");
                 member.applied = next;
                 member.has_lease |= is_current;
-            });
-        }
-    }
-
-    /// The leader removes the records that have expired by its own clock.
-    async fn expire(self: Arc<Self>) {
-        loop {
-            // Pause: the real leader looks at intervals too, and the time is simulated.
-            sleep(EXPIRY_INTERVAL).await;
-            let now_ms = now_ms();
-            let is_live = |entry: &RecordEntry| entry.expires_ms.is_none_or(|end| now_ms < end);
-            self.log.state.send_if_modified(|state| {
-                let is_due = state.is_leader(self.id)
-                    && !state.committed().records.values().all(|(entry, _)| is_live(entry));
-                if is_due {
-                    state.commit(None, |agreed| {
-                        agreed.records.retain(|_, (entry, _)| is_live(entry));
-                    });
-                }
-                is_due
             });
         }
     }
@@ -185,9 +158,9 @@ impl SimulatedLink {
         timeout(LOG_TIMEOUT, proposing).await.ok().flatten().ok_or(NO_MAJORITY)
     }
 
-    async fn purge_everywhere(&self, what: &Purge, is_soft: bool) -> Result<(), ClusterError> {
-        let (index, _) =
-            self.propose(|state| state.commit(Some((what.clone(), is_soft)), |_| {})).await?;
+    /// Returns once each member has applied an event or has no lease.
+    async fn publish(&self, event: Event) -> Result<(), ClusterError> {
+        let (index, _) = self.propose(|state| state.commit(Some(event), |_| {})).await?;
         let holds = |state: &LogState| {
             state.members.values().all(|member| member.applied >= index || !member.has_lease)
         };
@@ -301,93 +274,40 @@ impl ClusterLink for SimulatedLink {
         Box::pin(async move { timeout(limit, catching_up).await.is_ok() })
     }
 
-    fn record(&self, name: &str) -> Option<RecordEntry> {
-        self.read(|state| Some(state.applied_by(self.id).records.get(name)?.0.clone()))
+    fn append<'a>(
+        &'a self,
+        entry: &'a [u8],
+        _purge: Option<&'a Purge>,
+    ) -> BoxFuture<'a, Result<u64, ClusterError>> {
+        Box::pin(async move { self.publish(Event::Ledger(entry.into())).await.map(|()| 0) })
     }
 
     fn records(&self) -> Vec<RecordEntry> {
-        self.read(|state| {
-            state.applied_by(self.id).records.values().map(|(entry, _)| entry.clone()).collect()
-        })
-    }
-
-    fn current_record<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<Option<RecordEntry>, LogError>> {
-        Box::pin(async move {
-            let is_current = self.ready(LOG_TIMEOUT).await;
-            is_current.then(|| self.record(name)).ok_or(NO_MAJORITY.into())
-        })
+        Vec::new()
     }
 
     fn read_record<'a>(
         &'a self,
-        entry: &'a RecordEntry,
+        _entry: &'a RecordEntry,
     ) -> BoxFuture<'a, Result<Vec<u8>, LogError>> {
-        Box::pin(async move {
-            let index = usize::try_from(entry.index).expect("an index");
-            let body =
-                self.read(|state| state.entries[index].agreed.records[&entry.name].1.clone());
-            if !self.disks.may_hold(&entry.copy_key) {
-                self.restore_record(entry, &body).await?;
-            }
-            Ok(body.to_vec())
-        })
-    }
-
-    fn restore_record<'a>(
-        &'a self,
-        entry: &'a RecordEntry,
-        body: &'a [u8],
-    ) -> BoxFuture<'a, Result<(), LogError>> {
-        Box::pin(async move {
-            let options = StoreOptions::default();
-            let writer =
-                self.disks.writer_up_to(entry.len, &entry.copy_key, Some(entry.len), options);
-            let mut writer = writer.await?;
-            writer.write(body).await?;
-            writer.finish(Some(entry.digest)).await?;
-            Ok(())
-        })
+        unreachable!("no member is of an earlier release")
     }
 
     fn write_record<'a>(
         &'a self,
-        name: &'a str,
-        expected: Option<u64>,
-        new: Option<NewLogRecord>,
+        _name: &'a str,
+        _expected: u64,
+        _new: Option<NewLogRecord>,
     ) -> BoxFuture<'a, Result<bool, LogError>> {
-        let write = move |state: &mut LogState| {
-            if state.committed().records.get(name).map(|(entry, _)| entry.index) != expected {
-                return false;
-            }
-            let index = state.last_index() as u64 + 1;
-            state.commit(None, |agreed| {
-                agreed.records.remove(name);
-                if let Some(NewLogRecord { body, expires_ms }) = new {
-                    let entry = RecordEntry {
-                        name: name.to_owned(),
-                        index,
-                        copy_key: format!("\u{1}{}-{index}", self.log.cluster_id),
-                        len: body.len() as u64,
-                        digest: Sha256::digest(&body).into(),
-                        expires_ms,
-                    };
-                    agreed.records.insert(name.to_owned(), (entry, body.into()));
-                }
-            });
-            true
-        };
-        Box::pin(async move { Ok(self.propose(write).await?.0) })
+        unreachable!("no member is of an earlier release")
     }
 
     fn purge<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, Result<u64, ClusterError>> {
-        Box::pin(async move { self.purge_everywhere(what, false).await.map(|()| 0) })
+        Box::pin(async move { self.publish(Event::Purge(what.clone())).await.map(|()| 0) })
     }
 
     fn purge_softly<'a>(&'a self, what: &'a Purge) -> BoxFuture<'a, Result<(), ClusterError>> {
-        Box::pin(self.purge_everywhere(what, true))
+        Box::pin(self.publish(Event::SoftPurge(what.clone())))
     }
 
     fn others_may_keep<'a>(&'a self, key: &'a str) -> BoxFuture<'a, bool> {

@@ -1,13 +1,10 @@
-//! [`Log`]: the state of a cluster, with the promises of the real one. An entry is committed only with a majority, and a purge is answered
+//! [`Log`]: the state of a cluster, with the promises of the real one. An entry is committed only with a majority, and is answered
 //! once each member has applied it or has no serve lease.
-//!
-//! The bodies of records are in the log here, so unlike the real ones they outlast the loss of all disks.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use straightway_artifacts::LocalMember;
-use straightway_artifacts::cluster::RecordEntry;
 use straightway_cache::Purge;
 use straightway_proxy::PeerMember;
 use tokio::runtime::Handle;
@@ -37,17 +34,22 @@ pub(super) struct LogState {
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Entry {
-    /// With whether it is soft.
-    pub(super) purge: Option<(Purge, bool)>,
+    pub(super) event: Option<Event>,
     /// The state after this entry.
     pub(super) agreed: Arc<Agreed>,
+}
+
+/// What each member is given for an entry.
+#[derive(Debug, Clone)]
+pub(super) enum Event {
+    Purge(Purge),
+    SoftPurge(Purge),
+    Ledger(Arc<[u8]>),
 }
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Agreed {
     pub(super) voters: Vec<u64>,
-    /// With their bodies.
-    pub(super) records: BTreeMap<String, (RecordEntry, Arc<[u8]>)>,
 }
 
 #[derive(Debug)]
@@ -163,12 +165,12 @@ impl LogState {
     /// Appends an entry, and returns its index.
     pub(super) fn commit(
         &mut self,
-        purge: Option<(Purge, bool)>,
+        event: Option<Event>,
         change: impl FnOnce(&mut Agreed),
     ) -> usize {
         let mut agreed = self.committed().clone();
         change(&mut agreed);
-        self.entries.push(Entry { purge, agreed: Arc::new(agreed) });
+        self.entries.push(Entry { event, agreed: Arc::new(agreed) });
         self.last_index()
     }
 
@@ -187,10 +189,6 @@ impl LogState {
         let voters = &self.committed().voters;
         let reached = voters.iter().filter(|voter| self.connects(member, **voter)).count();
         voters.contains(&member) && 2 * reached > voters.len()
-    }
-
-    pub(super) fn is_leader(&self, member: u64) -> bool {
-        self.committed().voters.iter().find(|voter| self.has_majority(**voter)) == Some(&member)
     }
 }
 

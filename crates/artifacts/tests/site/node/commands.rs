@@ -9,13 +9,14 @@ use futures_util::future::BoxFuture;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use serde_json::{Value, json};
-use straightway_artifacts::commands::ExportRequest;
-use straightway_artifacts::keep::messages::{KeepError, KeepRequest, KeepSummary};
+use straightway_artifacts::commands::{ExportRequest, ImportRequest};
+use straightway_artifacts::keep::messages::{KeepRequest, KeepSummary, LeaseAnswer, LeaseRequest};
 use straightway_artifacts::lock::LockFormat;
 use straightway_artifacts::warm::{
     KeepAnswer, KeepTime, Keeper, MIRROR_PATH, NodeReply, Platform, Transport, WHERE_IS, WarmError,
     WarmObserver, WarmOptions, WarmTarget, Warming,
 };
+use straightway_artifacts::{KeepError, Requester};
 use straightway_cache::Purge;
 use straightway_mirrors::bundle::{EarlierFile, ImportMode};
 use straightway_proxy::explain::QUESTION;
@@ -31,6 +32,8 @@ use crate::world::service::OPERATOR_LOGIN;
 
 /// A bundle arrives in pieces of this length.
 const CHUNK_BYTES: usize = 64 << 10;
+
+static REQUESTER: Requester = Requester { token: None, client: None };
 
 /// What a command has told its operator.
 #[derive(Debug, Clone, PartialEq)]
@@ -102,10 +105,14 @@ impl Node {
             tokio::task::yield_now().await;
             Ok(chunk)
         });
-        let mode = (ImportMode::Artifacts, time.is_some());
-        let mut report =
-            self.artifacts.import(&self.proxy, &operator(), mode, arriving.boxed()).await?;
-        Ok(self.artifacts.adopt(&mut report, time.map(keep_time)).await?.keeps)
+        let request = ImportRequest {
+            operator: &operator(),
+            requester: &REQUESTER,
+            mode: ImportMode::Artifacts,
+            keep: time.map(keep_time),
+        };
+        let (_, kept) = self.artifacts.import(&self.proxy, request, arriving.boxed()).await?;
+        Ok(kept.keeps)
     }
 
     pub(crate) async fn warm(
@@ -164,8 +171,10 @@ impl Node {
     }
 
     async fn remove(&self, name: &str) -> CommandResult<()> {
-        let removal =
-            self.artifacts.remove(&self.artifacts.required_name(name, false)?, false).await?;
+        let removal = self
+            .artifacts
+            .remove(&self.artifacts.required_name(name, false)?, false, &REQUESTER)
+            .await?;
         match removal.missing_members.first() {
             Some(member) => Err(format!("member {} does not answer", member.id).into()),
             None => Ok(()),
@@ -173,7 +182,7 @@ impl Node {
     }
 
     async fn purge(&self, what: Purge) -> CommandResult<()> {
-        self.artifacts.purge(what).await?;
+        self.artifacts.purge(what, &REQUESTER).await?;
         Ok(())
     }
 
@@ -280,11 +289,19 @@ impl Transport for Node {
 
 impl Keeper for Node {
     fn make(&self, request: KeepRequest) -> KeepAnswer<'_> {
-        Box::pin(async move { Ok(self.artifacts.keep(request, None).await?) })
+        Box::pin(async move { Ok(self.artifacts.keep(request, None, &REQUESTER).await?) })
     }
 
-    fn end<'a>(&'a self, name: &'a str) -> KeepAnswer<'a> {
-        Box::pin(async move { Ok(self.artifacts.release(name).await?) })
+    fn end<'a>(&'a self, name: &'a str, lock: Option<&'a str>) -> KeepAnswer<'a> {
+        Box::pin(async move { Ok(self.artifacts.keeps.release(name, lock, &REQUESTER).await?) })
+    }
+
+    fn lease(&self, request: LeaseRequest) -> BoxFuture<'_, Result<LeaseAnswer, WarmError>> {
+        Box::pin(async move { Ok(self.artifacts.keeps.lease(request, &REQUESTER).await?) })
+    }
+
+    fn end_lease(&self, lease: u64) -> BoxFuture<'_, ()> {
+        Box::pin(self.artifacts.keeps.end_lease(lease, &REQUESTER))
     }
 
     fn all(&self) -> KeepAnswer<'_> {

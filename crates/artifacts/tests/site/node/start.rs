@@ -5,8 +5,9 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use straightway_artifacts::cluster::ClusterLink;
-use straightway_artifacts::keep::{KeepStorage, spared_on_disk};
-use straightway_artifacts::{Artifacts, LocalMember};
+use straightway_artifacts::{
+    Artifacts, KeepStorage, LocalMember, MemberFolder, SiteLedger, spared_on_disk,
+};
 use straightway_cache::{DiskPolicy, Disks, IoMode, RawDiskCache};
 use straightway_cluster::node::weighted_rank;
 use straightway_proxy::route::RouteSettings;
@@ -63,18 +64,24 @@ impl Node {
     pub(super) async fn start(settings: NodeSettings) -> Result<Arc<Self>, StartError> {
         let storage = open_storage(&settings).await?;
         let member = Arc::new(LocalMember::default());
+        let folder = settings
+            .cluster
+            .as_ref()
+            .map(|_| MemberFolder { path: settings.data_dir.clone(), is_cache_given_up: false });
+        let ledger = SiteLedger::open(storage.clone(), folder.as_ref()).await?;
+        member.use_ledger(&ledger);
         let link = match &settings.cluster {
             Some(cluster) => Some(join(&settings, cluster.clone(), &storage, &member).await?),
             None => None,
         };
-        let artifacts = Artifacts::open(&storage, link.as_ref()).await?;
+        let artifacts = Artifacts::open(ledger, link.clone()).await?;
         member.use_artifacts(&artifacts);
         let clients = vec![OriginClient::new(TLS.clone())];
         let proxy =
             Proxy::new(Routes::default(), storage.responses, clients, artifacts.membership());
         let node = Self { artifacts, proxy: Arc::new(proxy), disks: storage.disks, link };
-        node.set_mirrors(&settings.mirrors);
         node.artifacts.use_proxy(&node.proxy);
+        node.set_mirrors(&settings.mirrors);
         tokio::spawn(node.artifacts.clone().maintain());
         Ok(Arc::new(node))
     }
@@ -134,7 +141,7 @@ async fn join(
     }
     std::fs::write(marker, disks.secret())?;
     let MemberSettings { id, log, network } = cluster;
-    let link = SimulatedLink::connect(id, log, network, disks.clone(), member.clone());
+    let link = SimulatedLink::connect(id, log, network, member.clone());
     link.ready(TIMEOUT).await;
     Ok(link)
 }

@@ -77,7 +77,7 @@ impl Node {
 
     /// The bytes that are safe from eviction, as `stat` shows them.
     pub(crate) fn kept_bytes(&self) -> u64 {
-        self.disks.kept_bytes()
+        self.disks.protected_bytes()
     }
 
     /// Has clients store other objects, until twice the cache's size has passed through.

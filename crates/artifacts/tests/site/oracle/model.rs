@@ -20,6 +20,8 @@ pub(crate) struct Model {
     fetched_by_tag: BTreeSet<Repository>,
     /// The imported versions of the own model. Its name is an own one while there are any.
     own_versions: BTreeSet<Version>,
+    /// The versions that a failed command may still lease because its machine is absent. `rm` frees them only when that ends.
+    leased: BTreeSet<Version>,
     pub(crate) is_guest_revoked: bool,
 }
 
@@ -88,6 +90,9 @@ impl Model {
         }
         // Files that were stored on the way are cached as any others.
         unchanged.removed.retain(|version, _| !stored.contains(version));
+        if !ended.absent.is_empty() {
+            unchanged.leased.extend(&stored);
+        }
         let effects: Vec<BTreeMap<Version, usize>> = match ended.command {
             Command::Import(..) | Command::Update(..) if ended.outcome == Outcome::NoRoom => {
                 vec![BTreeMap::new()]
@@ -169,6 +174,11 @@ impl Model {
         }
     }
 
+    /// All machines are present, and have ended the leases of their failed commands.
+    pub(crate) fn note_return(&mut self) {
+        self.leased.clear();
+    }
+
     /// The site has reported all replicas of a version.
     pub(crate) fn note_mended(&mut self, version: Version, reported: usize) {
         self.replicas.insert(version, Replicas { reported, ..Replicas::default() });
@@ -239,7 +249,10 @@ impl Model {
 
     fn remove(&mut self, version: Version) {
         self.release(version);
-        self.purge(version, Removed::AllFiles);
+        self.purge(
+            version,
+            if self.leased.contains(&version) { Removed::Nothing } else { Removed::AllFiles },
+        );
         self.own_versions.remove(&version);
     }
 

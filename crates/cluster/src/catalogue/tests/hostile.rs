@@ -187,3 +187,16 @@ proptest! {
         let _ = Command::request_of(&bytes);
     }
 }
+
+#[test]
+fn an_attachment_changes_nothing_for_a_reader_that_knows_none() {
+    let request = RequestId { node: 1, boot: 2, serial: 3 };
+    let command = Command { request, op: Op::Noop };
+    for len in 1..20 {
+        let attachment = vec![0xff; len];
+        let bytes = command.encode_with(&attachment).expect("it fits");
+        assert_eq!(Command::attachment_in(&bytes), Some((request, &attachment[..])));
+        assert_eq!(Command::request_of(&bytes), Some(request));
+    }
+    assert_eq!(Command::attachment_in(&command.encode().expect("it fits")), None);
+}

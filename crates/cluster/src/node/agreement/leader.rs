@@ -69,23 +69,33 @@ impl LeaderClient {
     ///
     /// If the future is dropped, the change happens once or not at all.
     pub(crate) async fn change(&self, op: Op) -> Result<Settled, ClusterError> {
-        self.change_as(op, |request| request).await
+        self.change_with(op, &[]).await
+    }
+
+    /// As [`Self::change`], with an attachment unless that is empty.
+    pub(crate) async fn change_with(
+        &self,
+        op: Op,
+        attachment: &[u8],
+    ) -> Result<Settled, ClusterError> {
+        self.change_as(op, attachment, |request| request).await
     }
 
     /// As [`Self::change`], as a soft purge, which the state machine refuses.
     pub(crate) async fn change_softly(&self, op: Op) -> Result<Settled, ClusterError> {
-        self.change_as(op, as_soft).await
+        self.change_as(op, &[], as_soft).await
     }
 
     async fn change_as(
         &self,
         op: Op,
+        attachment: &[u8],
         named: fn(RequestId) -> RequestId,
     ) -> Result<Settled, ClusterError> {
         let (request, settled) = self.pending.begin()?;
         let _forget = GiveUp { pending: &self.pending, request };
         let request = named(request);
-        let command = encode(&Command { request, op })?;
+        let command = encode(&Command { request, op }, attachment)?;
         let mut settled = settled;
         let deadline = Instant::now() + DEADLINE;
         let mut leaders = self.progress.watch();
@@ -237,8 +247,10 @@ impl LeaderClient {
 }
 
 /// Encodes a command. A value over its limit is the caller's mistake.
-pub(crate) fn encode(command: &Command) -> Result<Bytes, ClusterError> {
-    command.encode().map_err(|error| ClusterError::Config { what: error.to_string() })
+pub(crate) fn encode(command: &Command, attachment: &[u8]) -> Result<Bytes, ClusterError> {
+    command
+        .encode_with(attachment)
+        .map_err(|error| ClusterError::Config { what: error.to_string() })
 }
 
 /// The error for a change that the state machine refused.

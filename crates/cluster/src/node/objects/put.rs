@@ -96,7 +96,7 @@ impl Writes {
     pub(crate) fn check(&self, info: &ObjectInfo) -> Result<(), ClusterError> {
         let request = RequestId { node: self.leader.id(), boot: 0, serial: 0 };
         let put = put_of(ObjectId { node: 0, serial: 0 }, info, Condition::Any, Vec::new(), 0);
-        encode(&Command { request, op: Op::Put(put) }).map(drop)
+        encode(&Command { request, op: Op::Put(put) }, &[]).map(drop)
     }
 
     /// Removes the object of `key` on all members. Returns once no member serves it. `false`: there was none. `None`: the
@@ -130,6 +130,23 @@ impl Writes {
             }
             other => Err(refused(&other)),
         }
+    }
+
+    /// See [`crate::Cluster::append`].
+    pub(crate) async fn append(
+        &self,
+        attachment: &[u8],
+        purge: Option<(PurgeScope, &str)>,
+    ) -> Result<u64, ClusterError> {
+        let op = purge
+            .map_or(Op::Noop, |(scope, value)| Op::Purge(Purge { scope, value: value.to_owned() }));
+        let Settled { index, outcome } = self.leader.change_with(op, attachment).await?;
+        let count = match outcome {
+            Outcome::Purged(count) => count,
+            Outcome::Done => 0,
+            other => return Err(refused(&other)),
+        };
+        self.leader.released(index).await.map(|()| count)
     }
 
     /// See [`crate::Cluster::purge_softly`].

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
 use crate::catalogue::{
-    Applied, Catalogue, Command, Event, Input, Installed, Outcome, SnapshotWriter, Verified, What,
+    Applied, Catalogue, Command, Event, Input, Installed, Outcome, RequestId, SnapshotWriter,
+    Verified, What,
 };
 use crate::consensus::Committed;
 use crate::error::ClusterError;
@@ -81,7 +82,10 @@ impl Applier {
             };
             match task {
                 Some(Task::Apply(batch)) => {
-                    self.apply(&batch)?;
+                    // Whether an attachment counts depends on all entries before it.
+                    for run in batch.chunk_by(|_, next| attachment_of(next).is_none()) {
+                        self.apply(run)?;
+                    }
                     interval = interval.min(sync_interval(&batch));
                 }
                 Some(Task::Install(snapshot, done)) => {
@@ -131,18 +135,9 @@ impl Applier {
             .map(|(committed, members)| input(committed, members))
             .collect();
         // Before the entries are applied, because others can see them from then on.
-        let mut has_soft_purge = false;
+        let mut is_awaited = false;
         for committed in batch {
-            if let Committed::Command { index, data, .. } = committed
-                && let Some((scope, value)) = Command::purge_in(data)
-            {
-                if Command::is_soft(data) {
-                    has_soft_purge = true;
-                    self.observer.purging_softly(*index, scope, value);
-                } else {
-                    self.observer.purging(*index, scope, value);
-                }
-            }
+            is_awaited |= self.announce(committed);
         }
         let (applied, went_on) = self.catalogue.apply(&inputs);
         // A purge waits for the reports of all members, even if it removed nothing.
@@ -150,7 +145,7 @@ impl Applier {
             !applied.forget.is_empty()
                 || matches!(applied.outcome, Outcome::Purged(_) | Outcome::Removed(_))
         });
-        self.advanced(let_go || has_soft_purge);
+        self.advanced(let_go || is_awaited);
         let mut forget = Vec::new();
         for Applied { index, request, outcome, events, forget: objects, .. } in applied {
             for event in &events {
@@ -171,6 +166,24 @@ impl Applier {
         self.wake.wake();
         went_on?;
         self.catalogue.write(WRITE_ROWS)
+    }
+
+    /// Tells the observer of a purge or an attachment. Returns whether the sender waits for the reports of all members.
+    fn announce(&self, committed: &Committed) -> bool {
+        let Committed::Command { index, data, .. } = committed else { return false };
+        if let Some((request, attachment)) = attachment_of(committed) {
+            if self.catalogue.is_new(request) {
+                self.observer.attached(*index, attachment);
+            }
+            return true;
+        }
+        let Some((scope, value)) = Command::purge_in(data) else { return false };
+        if Command::is_soft(data) {
+            self.observer.purging_softly(*index, scope, value);
+        } else {
+            self.observer.purging(*index, scope, value);
+        }
+        true
     }
 
     fn install(&mut self, snapshot: Verified) -> Result<(), ClusterError> {
@@ -202,6 +215,13 @@ fn sync_interval(batch: &[Committed]) -> Duration {
         Committed::Members { .. } => false,
     };
     if batch.iter().any(is_purge) { SYNC_PURGES_EVERY } else { SYNC_EVERY }
+}
+
+fn attachment_of(committed: &Committed) -> Option<(RequestId, &[u8])> {
+    match committed {
+        Committed::Command { data, .. } => Command::attachment_in(data),
+        Committed::Members { .. } => None,
+    }
 }
 
 fn input<'a>(committed: &'a Committed, members: &'a [u8]) -> Input<'a> {

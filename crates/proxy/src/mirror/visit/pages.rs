@@ -19,7 +19,6 @@ use tokio::task::spawn_blocking;
 use super::Visit;
 use super::known::from_list;
 use crate::cache::response::ProxyResponse;
-use crate::clock::now_ms;
 use crate::mirror::lists::bytes_of;
 use crate::mirror::reader::NodePath;
 use crate::mirror::recorded::RecordReader;
@@ -51,10 +50,11 @@ impl Visit<'_> {
 
     /// The page that the service has sent with these fields, if it lacks a kept file.
     pub(super) async fn with_kept_versions(&self, fields: &HeaderMap) -> Option<ProxyResponse> {
-        let (reader, path, now_ms) = (self.reader(), self.node_path(), now_ms());
+        let reader = self.reader();
+        let path = self.node_path();
         let records = RecordReader::of(reader, &path.located.place).await?;
         let mut kept = records.all();
-        kept.retain(|own| own.kept_until_ms > now_ms);
+        kept.retain(|record| record.is_kept);
         kept.first()?;
         let page = records.kind.rules().page(&records.name.repository, &path.located.place.path)?;
         let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
@@ -99,9 +99,13 @@ impl Visit<'_> {
         if !is_offline && !is_changed && records.all().is_empty() {
             return None;
         }
-        let (last, mut visible) = (Box::pin(self.last_page()).await, records.all());
+        let last = Box::pin(self.last_page(false)).await;
+        let has_moved = self.client.route.former_path().is_some();
+        let has_page =
+            last.is_some() || has_moved && Box::pin(self.last_page(true)).await.is_some();
+        let mut visible = records.all();
         // The files of a private index may lie on a public host, under paths that only its page tells.
-        visible.retain(|own| last.is_some() || own.reason == RecordReason::Imported);
+        visible.retain(|own| has_page || own.reason == RecordReason::Imported);
         for bytes in [last, imported].into_iter().flatten() {
             page = self.read_into(page, bytes).await?;
         }
@@ -113,12 +117,13 @@ impl Visit<'_> {
     }
 
     /// The service's last page for this client, in any form.
-    async fn last_page(&self) -> Option<Vec<u8>> {
+    async fn last_page(&self, has_former_links: bool) -> Option<Vec<u8>> {
         let mut get = self.client.derived(Method::GET, HeaderMap::new());
         get.client.takes_mapped = false;
+        get.client.has_former_links = has_former_links;
         let visit =
             Visit { client: &get, own: self.own.clone(), source: self.source.clone(), ..*self };
-        let stored = match self.reader().known(&self.node_path(), MirrorStep::Whole).await {
+        let stored = match visit.reader().known(&self.node_path(), MirrorStep::Whole).await {
             None => visit.stored_elsewhere().await?,
             Some(stored) => stored,
         };

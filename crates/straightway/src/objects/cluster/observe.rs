@@ -33,7 +33,7 @@ const FORGET_QUEUE: usize = 1024;
 pub(crate) struct ClusterObserver {
     feed: Arc<FeedObserver>,
     cache_events: CacheEvents,
-    /// Applies purges to the responses of origins, of which the catalogue does not know.
+    /// Applies the log to the ledger and to the responses of origins, of which the catalogue does not know.
     pub(crate) member: Arc<LocalMember>,
     calls: CallServer,
     cluster: OnceLock<Cluster>,
@@ -138,6 +138,9 @@ impl Observer for ClusterObserver {
                     Purged::All => Scope::All,
                 };
                 self.feed.tell_purge(value, scope);
+                if scope == Scope::All {
+                    self.emptied.notify_one();
+                }
             }
             Event::Joined(member) | Event::Changed(member) | Event::Left(member) => {
                 self.feed.tell(&EventRef {
@@ -150,11 +153,11 @@ impl Observer for ClusterObserver {
     }
 
     fn purging(&self, index: u64, scope: Purged, value: &str) {
-        let what = purge_of(scope, value);
-        self.apply(self.member.purge(index, &what));
-        if what == Purge::All {
-            self.emptied.notify_one();
-        }
+        self.apply(self.member.purge(index, &purge_of(scope, value)));
+    }
+
+    fn attached(&self, index: u64, attachment: &[u8]) {
+        self.apply(self.member.apply_entry(index, attachment));
     }
 
     fn purging_softly(&self, index: u64, scope: Purged, value: &str) {
@@ -187,7 +190,7 @@ impl Observer for ClusterObserver {
     fn skipping(&self, index: u64) {
         let is_new = self.is_new.load(Ordering::Acquire);
         let why = if is_new { MissedPurges::OtherCache } else { MissedPurges::Snapshot };
-        self.apply(self.member.skip_purges(index, why));
+        self.apply(self.member.skip_entries(index, why));
         self.emptied.notify_one();
     }
 

@@ -125,6 +125,20 @@ fn a_branch_or_tag_leads_to_the_newest_complete_version_that_it_has_named() {
 }
 
 #[test]
+fn a_branch_does_not_pass_over_a_newer_version_that_is_complete_and_not_kept() {
+    let (services, site) = start();
+    let [_, warmed] = [KEEP, &[]].map(|flags| {
+        let release = services.publish(Hub, "demo");
+        site.warm(&release.artifact(), flags);
+        release
+    });
+    let newest = services.publish(Hub, "demo");
+    assert_eq!(site.client().newest(&newest).unwrap(), newest.version);
+    services.fail(503);
+    site.serves_as_newest(&warmed);
+}
+
+#[test]
 fn an_outage_shows_the_last_page_and_an_offline_node_only_the_stored_versions() {
     for flags in [KEEP, &[]] {
         let (services, mut site) = start();

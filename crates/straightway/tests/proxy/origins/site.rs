@@ -38,6 +38,16 @@ impl Site {
         self.node = spawn(self.dir.path());
     }
 
+    /// Stops the node, changes the bytes of its cache file, and starts it again.
+    pub fn restart_with_cache(&mut self, change: impl FnOnce(&mut [u8])) {
+        self.node.child.terminate();
+        let file = self.dir.path().join("cache");
+        let mut bytes = fs::read(&file).unwrap();
+        change(&mut bytes);
+        fs::write(file, bytes).unwrap();
+        self.node = spawn(self.dir.path());
+    }
+
     pub fn go_offline(&mut self) {
         wait_until_idle(&self.node);
         self.edit_settings(|settings| format!("offline = true\n{settings}"));

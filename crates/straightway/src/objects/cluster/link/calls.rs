@@ -155,6 +155,7 @@ where
         let json = match answer(call).await {
             Ok(
                 long @ (MemberAnswer::Inventory(_)
+                | MemberAnswer::LedgerCopy(_)
                 | MemberAnswer::Losses(_)
                 | MemberAnswer::Shortages(_)),
             ) => parts::encode_long(long).await,

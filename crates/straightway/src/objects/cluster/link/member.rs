@@ -80,19 +80,16 @@ impl ClusterLink for RaftLink {
         Box::pin(self.cluster.ready(timeout))
     }
 
-    fn record(&self, name: &str) -> Option<RecordEntry> {
-        records::applied(&self.cluster, name)
+    fn append<'a>(
+        &'a self,
+        entry: &'a [u8],
+        purge: Option<&'a Purge>,
+    ) -> BoxFuture<'a, Result<u64, ClusterError>> {
+        Box::pin(self.cluster.append(entry, purge.map(scope_of)))
     }
 
     fn records(&self) -> Vec<RecordEntry> {
         records::all(&self.cluster)
-    }
-
-    fn current_record<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> BoxFuture<'a, Result<Option<RecordEntry>, LogError>> {
-        Box::pin(records::current(&self.cluster, name))
     }
 
     fn read_record<'a>(
@@ -102,18 +99,10 @@ impl ClusterLink for RaftLink {
         Box::pin(records::read(&self.cluster, &self.storage, entry))
     }
 
-    fn restore_record<'a>(
-        &'a self,
-        entry: &'a RecordEntry,
-        body: &'a [u8],
-    ) -> BoxFuture<'a, Result<(), LogError>> {
-        Box::pin(records::store_copy(&self.storage, &entry.copy_key, body, entry.digest))
-    }
-
     fn write_record<'a>(
         &'a self,
         name: &'a str,
-        expected: Option<u64>,
+        expected: u64,
         new: Option<NewLogRecord>,
     ) -> BoxFuture<'a, Result<bool, LogError>> {
         Box::pin(records::write(&self.cluster, &self.storage, name, expected, new))

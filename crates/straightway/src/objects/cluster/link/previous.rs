@@ -54,6 +54,9 @@ pub(super) async fn exchange<F>(
 where
     F: Future<Output = Result<Bytes, CallError>>,
 {
+    if matches!(call, MemberCall::LedgerStatus | MemberCall::LedgerCopy) {
+        return Err(UNKNOWN_QUESTION.into());
+    }
     let reply = send(encode_call(call).into()).await?;
     let keep_reply = || decode::<KeepReply>(&reply);
     Ok(match call {
@@ -75,7 +78,10 @@ where
         MemberCall::Proxy(ProxyCall::Certificate) => MemberAnswer::Proxy(reply.to_vec().into()),
         MemberCall::Proxy(_) if reply.is_empty() => MemberAnswer::Proxy(Value::Null),
         MemberCall::Proxy(_) => MemberAnswer::Proxy(decode(&reply)?),
-        MemberCall::Holdings(_) | MemberCall::Object(_) => return Err(UNKNOWN_QUESTION.into()),
+        MemberCall::Holdings(_)
+        | MemberCall::Object(_)
+        | MemberCall::LedgerStatus
+        | MemberCall::LedgerCopy => return Err(UNKNOWN_QUESTION.into()),
     })
 }
 
@@ -140,7 +146,10 @@ pub(super) async fn encode_answer(
         }
         MemberAnswer::Proxy(Value::Null) => Vec::new(),
         MemberAnswer::Proxy(answer) => encode(&answer),
-        MemberAnswer::Holdings(_) | MemberAnswer::Object(_) => return Err(UNKNOWN_QUESTION.into()),
+        MemberAnswer::Holdings(_)
+        | MemberAnswer::Object(_)
+        | MemberAnswer::LedgerStatus(_)
+        | MemberAnswer::LedgerCopy(_) => return Err(UNKNOWN_QUESTION.into()),
     };
     Ok(reply.into())
 }

@@ -1,10 +1,10 @@
-//! The records of keeps as objects of the cluster. The catalogue has their entries, and the caches of the members their bodies.
+//! The records in which the releases before the ledger have agreed on keeps, as objects of the cluster. The catalogue has their entries, and the caches of the members their bodies.
 use sha2::{Digest as _, Sha256};
 use straightway_artifacts::cluster::{LogError, NewLogRecord, RecordEntry};
 use straightway_buffer::Reason;
 use straightway_cache::{Object, StoreOptions};
 use straightway_cluster::catalogue::{Condition, Entry};
-use straightway_cluster::{Cluster, Consistency, ObjectInfo, PutOutcome};
+use straightway_cluster::{Cluster, ObjectInfo, PutOutcome};
 
 use crate::clock::now_ms;
 use crate::objects::cluster::local_copy;
@@ -14,21 +14,9 @@ use crate::storage::Storage;
 /// Bytes that are read from a copy at a time.
 const READ_BYTES: u64 = 1 << 20;
 
-pub(super) fn applied(cluster: &Cluster, name: &str) -> Option<RecordEntry> {
-    cluster.catalogue().get(&key_of(name)).as_deref().map(record_entry)
-}
-
 pub(super) fn all(cluster: &Cluster) -> Vec<RecordEntry> {
     let entries = cluster.catalogue().list(KEEP_PREFIX, None, usize::MAX);
     entries.iter().map(|entry| record_entry(entry)).collect()
-}
-
-pub(super) async fn current(
-    cluster: &Cluster,
-    name: &str,
-) -> Result<Option<RecordEntry>, LogError> {
-    let entry = cluster.read(&key_of(name), Consistency::Linearizable).await?;
-    Ok(entry.as_deref().map(record_entry))
 }
 
 /// Reads this member's copy, which it first fetches if it has none.
@@ -68,11 +56,11 @@ pub(super) async fn write(
     cluster: &Cluster,
     storage: &Storage,
     name: &str,
-    expected: Option<u64>,
+    expected: u64,
     new: Option<NewLogRecord>,
 ) -> Result<bool, LogError> {
     let key = key_of(name);
-    let condition = expected.map_or(Condition::Absent, Condition::Version);
+    let condition = Condition::Version(expected);
     let Some(NewLogRecord { body, expires_ms }) = new else {
         return Ok(cluster.remove(&key, condition).await?.is_some());
     };
@@ -90,7 +78,7 @@ pub(super) async fn write(
     Ok(!matches!(cluster.put(object.id(), info, condition).await?, PutOutcome::Failed))
 }
 
-pub(super) async fn store_copy(
+async fn store_copy(
     storage: &Storage,
     key: &str,
     body: &[u8],

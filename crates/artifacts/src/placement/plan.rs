@@ -1,40 +1,39 @@
-//! [`Placement`]: which voters hold the replicas of each kept file. It follows from the keeps and the voters alone, so all members compute
+//! [`Placement`]: which voters hold the replicas of each kept file. It follows from the ledger and the voters alone, so all members compute
 //! the same.
 //!
 //! Each file gets its first replica before any gets its second, on the voter that ranks highest for it and has room. So a cluster keeps as
 //! much as with one replica, and gives up further ones as it fills.
 use std::collections::HashMap;
-use std::sync::Arc;
 
 use straightway_cache::Disks;
 use straightway_cluster::node::weighted_rank;
+use straightway_ledger::{File, FileRole, LeasePhase, Ledger, Text};
 
-use super::record::KeepRecord;
 use crate::cluster::KeepCapacity;
 
 /// The unit in which long files are placed, which is the usual length of a slice.
 const EXTENT_BYTES: u64 = 8 << 20;
 /// A file up to this length is placed as a whole.
-pub(super) const MAX_WHOLE_BYTES: u64 = 4 * EXTENT_BYTES;
+pub(crate) const MAX_WHOLE_BYTES: u64 = 4 * EXTENT_BYTES;
 /// Every member protects its copies of responses up to this length, and they get all their replicas first.
 pub(super) const SMALL_BYTES: u64 = 16 << 10;
-/// What a keep and a stem claim on every member, with the record and its copy.
-const KEEP_BYTES: u64 = 10 << 10;
-const STEM_BYTES: u64 = 1536;
+/// What the ledger claims on every member: at least, and for each stem.
+const LEDGER_BYTES: u64 = 64 << 10;
+const STEM_BYTES: u64 = 3 << 10;
 /// Further replicas leave this part of a member's limit free, for files that are moving.
 const RESERVE_PART: u64 = 16;
 
 /// A member that may hold replicas.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Voter {
-    pub(super) id: u64,
-    pub(super) capacity: KeepCapacity,
-    pub(super) presence: Presence,
+pub(crate) struct Voter {
+    pub(crate) id: u64,
+    pub(crate) capacity: KeepCapacity,
+    pub(crate) presence: Presence,
 }
 
 /// An absent voter retains its places, so that its return moves nothing. Others stand in as far as they have room left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Presence {
+pub(crate) enum Presence {
     Answering,
     /// They do so where less than a majority of the holders answers.
     Silent,
@@ -43,31 +42,75 @@ pub(super) enum Presence {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Placement {
+pub(crate) struct Placement {
     /// At most 64.
-    pub(super) voters: Vec<Voter>,
+    pub(crate) voters: Vec<Voter>,
     /// The replicas that each file should have.
-    pub(super) copies: usize,
-    pub(super) stems: HashMap<String, PlacedStem>,
+    pub(crate) copies: usize,
+    pub(crate) stems: HashMap<Text, PlacedStem>,
     /// The bytes for which no voter has room.
-    pub(super) unplaced_bytes: u64,
+    pub(crate) unplaced_bytes: u64,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct PlacedStem {
-    pub(super) bytes: u64,
-    /// Whether more than a lease names it. Otherwise it only has its room.
-    pub(super) is_replicated: bool,
+pub(crate) struct PlacedStem {
+    pub(crate) bytes: u64,
+    /// Otherwise it is still being stored, and only has its room.
+    pub(crate) is_replicated: bool,
+    pub(super) is_document: bool,
     is_indivisible: bool,
     /// For each extent, one bit for each voter that holds it.
     extents: Vec<u64>,
 }
 
+/// Each stem once, in the order of the items, so that whole artifacts get a further replica if not all can.
+#[derive(Debug, Default)]
+pub(crate) struct WantedStems {
+    stems: Vec<(Text, PlacedStem)>,
+    places: HashMap<Text, usize>,
+}
+
+impl WantedStems {
+    /// Those of the holds and leases.
+    pub(crate) fn of(ledger: &Ledger) -> Self {
+        let mut wanted = Self::default();
+        for (_, item) in ledger.items().filter(|(_, item)| item.is_held()) {
+            wanted.add(item.all_files(), true);
+        }
+        for lease in
+            ledger.leases().values().filter(|lease| lease.phase() != LeasePhase::Unprotected)
+        {
+            wanted.add(lease.files(), lease.phase() == LeasePhase::Copying);
+        }
+        wanted
+    }
+
+    pub(crate) fn add<'a>(
+        &mut self,
+        files: impl IntoIterator<Item = &'a File>,
+        is_replicated: bool,
+    ) {
+        for file in files {
+            for (stem, bytes) in file.keys() {
+                let at = *self.places.entry(stem.clone()).or_insert_with(|| {
+                    self.stems.push((stem.clone(), PlacedStem::default()));
+                    self.stems.len() - 1
+                });
+                let placed = &mut self.stems[at].1;
+                placed.bytes = placed.bytes.max(bytes);
+                placed.is_replicated |= is_replicated;
+                placed.is_document |= file.role == FileRole::Document;
+                placed.is_indivisible |= file.is_indivisible && bytes > 0;
+            }
+        }
+    }
+}
+
 impl Placement {
-    /// `records` and `voters` are in the order of their names and numbers.
-    pub(super) fn new(records: &[Arc<KeepRecord>], mut voters: Vec<Voter>, copies: usize) -> Self {
+    /// `voters` are in the order of their numbers.
+    pub(crate) fn new(wanted: WantedStems, mut voters: Vec<Voter>, copies: usize) -> Self {
         voters.truncate(u64::BITS as usize);
-        let (mut stems, copies) = (stems_of(records), copies.min(voters.len()));
+        let (mut stems, copies) = (wanted.stems, copies.min(voters.len()));
         let total = voters.iter().map(|own| own.capacity.bytes).fold(0, u64::saturating_add);
         // A request may state any length.
         let mut divisible = total.saturating_mul(4);
@@ -79,7 +122,7 @@ impl Placement {
                 .map(|_| 0)
                 .collect();
         }
-        let overhead = records.len() as u64 * KEEP_BYTES + stems.len() as u64 * STEM_BYTES;
+        let overhead = LEDGER_BYTES + stems.len() as u64 * STEM_BYTES;
         let mut load = VoterLoad { voters: &voters, used: vec![overhead; voters.len()] };
         let mut rounds = vec![(u64::MAX, 1, Presence::Lost), (SMALL_BYTES, copies, Presence::Lost)];
         rounds.extend((2..=copies).map(|count| (u64::MAX, count, Presence::Lost)));
@@ -94,16 +137,11 @@ impl Placement {
         }
         let unplaced = stems.iter().map(|(_, own)| own.bytes_where(|holders| holders == 0));
         let unplaced_bytes = unplaced.fold(0, u64::saturating_add);
-        Self {
-            stems: stems.into_iter().map(|(stem, own)| (stem.to_owned(), own)).collect(),
-            voters,
-            copies,
-            unplaced_bytes,
-        }
+        Self { stems: stems.into_iter().collect(), voters, copies, unplaced_bytes }
     }
 
     /// The voters that are to hold the byte of a stem at this offset.
-    pub(super) fn holders(&self, stem: &str, offset: u64) -> impl Iterator<Item = &Voter> {
+    pub(crate) fn holders(&self, stem: &str, offset: u64) -> impl Iterator<Item = &Voter> {
         let bits =
             self.stems.get(stem).and_then(|own| at_offset(&own.extents, offset)).unwrap_or(0);
         self.voters
@@ -114,14 +152,14 @@ impl Placement {
     }
 
     /// For each extent of a stem, whether a member is to hold it.
-    pub(super) fn duties(&self, stem: &str, member: u64) -> Vec<bool> {
+    pub(crate) fn duties(&self, stem: &str, member: u64) -> Vec<bool> {
         let (bit, extents) =
             (self.bit_of(member), self.stems.get(stem).into_iter().flat_map(|own| &own.extents));
         extents.map(|holders| holders & bit != 0).collect()
     }
 
     /// The bytes of those extents. `None`: there are none.
-    pub(super) fn share(&self, stem: &str, member: u64) -> Option<u64> {
+    pub(crate) fn share(&self, stem: &str, member: u64) -> Option<u64> {
         let (bit, own) = (self.bit_of(member), self.stems.get(stem)?);
         own.extents
             .iter()
@@ -130,13 +168,13 @@ impl Placement {
     }
 
     /// Whether a stem has fewer places than it should.
-    pub(super) fn lacks_room(&self, stem: &str) -> bool {
+    pub(crate) fn lacks_room(&self, stem: &str) -> bool {
         self.stems.get(stem).is_some_and(|own| {
             own.extents.iter().any(|holders| (holders.count_ones() as usize) < self.copies)
         })
     }
 
-    pub(super) fn has_voter(&self, member: u64) -> bool {
+    pub(crate) fn has_voter(&self, member: u64) -> bool {
         self.bit_of(member) != 0
     }
 
@@ -146,7 +184,7 @@ impl Placement {
 }
 
 /// The value for the extent with this offset. The last one also takes what a file has grown by.
-pub(super) fn at_offset<T: Copy>(extents: &[T], offset: u64) -> Option<T> {
+pub(crate) fn at_offset<T: Copy>(extents: &[T], offset: u64) -> Option<T> {
     extents.get(usize::try_from(offset / EXTENT_BYTES).ok()?).or(extents.last()).copied()
 }
 
@@ -216,46 +254,26 @@ impl VoterLoad<'_> {
     }
 }
 
-/// Each stem once, in the order of the keeps, so that whole artifacts get a further replica if not all can.
-fn stems_of(records: &[Arc<KeepRecord>]) -> Vec<(&str, PlacedStem)> {
-    let (mut all, mut places) = (Vec::<(_, PlacedStem)>::new(), HashMap::new());
-    for record in records {
-        for (stem, bytes, _) in record.stems() {
-            let at = *places.entry(stem).or_insert_with(|| {
-                all.push((stem, PlacedStem::default()));
-                all.len() - 1
-            });
-            all[at].1.bytes = bytes.max(all[at].1.bytes);
-            all[at].1.is_replicated |= !record.is_lease();
-        }
-        for (stem, own) in record.paths.iter().filter(|(_, own)| own.is_indivisible) {
-            all[places[own.blob.as_deref().unwrap_or(stem)]].1.is_indivisible = true;
-        }
-    }
-    all
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::record::KeptPath;
     use super::*;
 
     const MIB: u64 = 1 << 20;
 
     fn place(files: &[u64], voters: &[(u64, Presence)]) -> Placement {
-        let paths = files.iter().enumerate().map(|(at, mib)| {
-            (at.to_string(), KeptPath { bytes: mib * MIB, ..KeptPath::default() })
-        });
+        let mut wanted = WantedStems::default();
+        for (at, mib) in files.iter().enumerate() {
+            wanted.add(
+                [&File { key: at.to_string().into(), bytes: mib * MIB, ..File::default() }],
+                true,
+            );
+        }
         let voters = voters.iter().zip(1..).map(|(&(mib, presence), id)| Voter {
             id,
             capacity: KeepCapacity { bytes: mib * MIB, region_size: 4 * MIB },
             presence,
         });
-        Placement::new(
-            &[Arc::new(KeepRecord { paths: paths.collect(), ..KeepRecord::default() })],
-            voters.collect(),
-            3,
-        )
+        Placement::new(wanted, voters.collect(), 3)
     }
 
     fn fewest(placement: &Placement, among: u64) -> Option<u32> {

@@ -1,32 +1,21 @@
-//! [`KeepRecord`]: one keep, as it is stored and as the members of a cluster share it.
+//! [`KeepRecord`]: one keep, as an earlier release has stored it and as its members share it.
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use serde::{Deserialize, Serialize};
 use straightway_cache::{Keep, Purge};
-use straightway_mirrors::record::StoredRecord;
+use straightway_mirrors::record::{ArtifactRecord, RecordReason, TagTarget};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::StoredPart;
 use straightway_proxy::redacted;
 
-use super::messages::KeepSummary;
-
 /// How the name of a *shelf* begins: a keep without paths that holds the records of one repository. No operator's name does.
-pub(super) const SHELF_PREFIX: &str = "\u{1}records:";
+const SHELF_PREFIX: &str = "\u{1}records:";
 
 /// How the name of a *lease* begins: a short keep that makes room for files while they arrive.
 const LEASE_PREFIX: &str = "warming-";
-/// How long a lease lasts, and how often it is renewed.
-pub(crate) const LEASE_MS: u64 = 5 * 60 * 1000;
-pub(crate) const RENEWAL_INTERVAL: std::time::Duration = std::time::Duration::from_mins(1);
-
-/// A name for a new lease.
-pub(crate) fn lease_name() -> String {
-    format!("{LEASE_PREFIX}{:016x}", getrandom::u64().unwrap_or_default())
-}
-
 /// The paths of one version, or one path, or a shelf.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct KeepRecord {
+pub(in crate::ledger) struct KeepRecord {
     pub(super) name: String,
     pub(super) typed_names: BTreeSet<String>,
     /// As in [`Keep::until_ms`].
@@ -38,12 +27,26 @@ pub(super) struct KeepRecord {
     /// Whether it needs the shelf of its repository.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_imported: bool,
-    /// Those of a shelf. The table leaves them on the disk.
+    /// Those of a shelf.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) artifacts: Vec<StoredRecord>,
+    pub(super) artifacts: Vec<ShelfRecord>,
     /// By the stem at which clients ask for it, each branch and tag of a shelf. A purge finds them by that.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(super) pointers: BTreeMap<String, ShelfPointer>,
+}
+
+/// The record of one version at one mirror.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ShelfRecord {
+    /// Its tags and signatures are in `tags`.
+    pub(super) artifact: ArtifactRecord,
+    /// How the keys of its mirror begin.
+    pub(super) root: String,
+    pub(super) reason: RecordReason,
+    /// The end of its keep, in milliseconds since the Unix epoch. 0: it has none.
+    kept_until_ms: u64,
+    stored_ms: u64,
+    pub(super) tags: BTreeMap<String, TagTarget>,
 }
 
 /// A branch or a tag at one mirror.
@@ -103,54 +106,16 @@ impl KeepRecord {
             .is_some_and(|own| own.len() == 16 && u64::from_str_radix(own, 16).is_ok())
     }
 
-    /// The roots of the mirrors at which a shelf has own models.
-    pub(super) fn own_roots(&self) -> BTreeSet<String> {
-        self.artifacts.iter().filter(|it| it.artifact.is_own).map(|it| it.root.clone()).collect()
-    }
-
     /// A shelf without what has ended. `None`: nothing is left.
-    pub(super) fn tidied(mut self) -> Option<Self> {
+    fn tidied(mut self) -> Option<Self> {
         let now_ms = now_ms();
         self.artifacts.retain(|own| own.until_ms() > now_ms);
         let tags =
             self.artifacts.iter().flat_map(|own| own.tags.keys().map(|tag| (&own.root, tag)));
         let tags: HashSet<_> = tags.collect();
         self.pointers.retain(|_, own| tags.contains(&(&own.root, &own.tag)));
-        self.until_ms = self.artifacts.iter().map(StoredRecord::until_ms).max()?;
+        self.until_ms = self.artifacts.iter().map(ShelfRecord::until_ms).max()?;
         Some(self)
-    }
-
-    /// Each stem with the bytes that lie under it, and whether it is that of a document. Paths may share a blob.
-    pub(super) fn stems(&self) -> impl Iterator<Item = (&str, u64, bool)> {
-        self.paths.iter().flat_map(|(stem, own)| {
-            let bytes = if own.blob.is_some() { 0 } else { own.bytes };
-            let blob = own.blob.as_deref().map(|blob| (blob, own.bytes, false));
-            [(stem.as_str(), bytes, own.is_document)].into_iter().chain(blob)
-        })
-    }
-
-    /// This record, with the paths and names that an earlier one of its name has besides.
-    pub(super) fn added_to(mut self, earlier: Option<&Self>) -> Self {
-        let Some(earlier) = earlier else { return self };
-        self.is_imported |= earlier.is_imported;
-        self.typed_names.extend(earlier.typed_names.iter().cloned());
-        if self.is_shelf() {
-            let added = std::mem::replace(&mut self.artifacts, earlier.artifacts.clone());
-            StoredRecord::add_all(&mut self.artifacts, &added);
-            self.pointers.extend(earlier.pointers.clone());
-            self.until_ms = self.until_ms.max(earlier.until_ms);
-        }
-        for (stem, old) in &earlier.paths {
-            let new = self.paths.entry(stem.clone()).or_insert_with(|| old.clone());
-            new.continue_from(old);
-            if new.blob.is_none() || new.blob == old.blob {
-                new.blob.clone_from(&old.blob);
-                new.bytes = if new.bytes == 0 { old.bytes } else { new.bytes };
-                new.stored = new.stored.max(old.stored);
-                new.has_blob |= old.has_blob;
-            }
-        }
-        self
     }
 
     pub(super) fn is_touched_by(&self, purged: &PurgedStems) -> bool {
@@ -170,7 +135,7 @@ impl KeepRecord {
             // Only `rm` gives the name of an own model back to its service.
             rest.artifacts
                 .retain(|it| it.artifact.is_own || !purged.prefixes.iter().any(String::is_empty));
-            for StoredRecord { artifact, root, tags, .. } in &mut rest.artifacts {
+            for ShelfRecord { artifact, root, tags, .. } in &mut rest.artifacts {
                 tags.retain(|tag, _| artifact.is_own || !ended.contains(&(root, tag)));
             }
             return rest.tidied();
@@ -187,29 +152,16 @@ impl KeepRecord {
         }
         (rest.paths.iter().map(rank).max() == self.paths.iter().map(rank).max()).then_some(rest)
     }
+}
 
-    pub(super) fn summary(&self) -> KeepSummary {
-        let mut stems = BTreeMap::new();
-        stems.extend(self.stems().map(|(stem, bytes, _)| (stem, bytes)));
-        KeepSummary {
-            name: self.name.clone(),
-            typed_names: self.typed_names.iter().cloned().collect(),
-            kept_until_ms: (self.until_ms != Keep::FOREVER).then_some(self.until_ms),
-            paths: self.paths.len(),
-            shortage: None,
-            bytes: stems.into_values().fold(0, u64::saturating_add),
-        }
+impl ShelfRecord {
+    fn until_ms(&self) -> u64 {
+        if self.reason == RecordReason::Kept { self.kept_until_ms } else { u64::MAX }
     }
 }
 
 impl KeptPath {
-    /// Takes over what tells that the path has not been purged.
-    pub(super) fn continue_from(&mut self, earlier: &Self) {
-        (self.generation, self.has_met_tag_purge) = (earlier.generation, earlier.has_met_tag_purge);
-        self.tags.extend(earlier.tags.iter().cloned());
-    }
-
-    pub(super) fn ignores_tags(&self) -> bool {
+    fn ignores_tags(&self) -> bool {
         self.generation.is_none() && !self.has_met_tag_purge
     }
 }
@@ -292,10 +244,5 @@ mod tests {
             purged.add(&what);
             assert_eq!(image().without(&purged).map(|rest| rest.paths.len()), left, "{what:?}");
         }
-    }
-
-    #[test]
-    fn a_blob_of_several_paths_counts_once() {
-        assert_eq!(image().summary().bytes, 3);
     }
 }

@@ -22,15 +22,15 @@ impl KeepStorage {
         self.watch.limit(self.timeout, || self.disks.purge(what)).await
     }
 
-    pub(super) async fn keep(&self, keep: Keep) -> Result<(), CacheError> {
+    pub(crate) async fn keep(&self, keep: Keep) -> Result<(), CacheError> {
         self.watch.limit(self.timeout, || self.disks.keep(keep)).await
     }
 
-    pub(super) async fn amend(&self, keep: Keep) -> Result<(), CacheError> {
+    pub(crate) async fn amend(&self, keep: Keep) -> Result<(), CacheError> {
         self.watch.limit(self.timeout, || self.disks.amend(keep)).await
     }
 
-    pub(super) async fn release(&self, name: &str) -> Result<bool, CacheError> {
+    pub(crate) async fn release(&self, name: &str) -> Result<bool, CacheError> {
         self.watch.limit(self.timeout, || self.disks.release(name)).await
     }
 }

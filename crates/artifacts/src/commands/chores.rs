@@ -1,0 +1,189 @@
+//! The changes that a node makes by itself: it ends holds and leases, notes where its mirrors are, gives a record to each kept version that lacks one, and forgets the
+//! versions of which nothing is left. In a cluster, one member makes them.
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use straightway_ledger::{Action, Command, Expiry, ExpiryWatch, ItemId};
+use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::{RecordKind, RecordReason};
+use straightway_proxy::clock::now_ms;
+use straightway_proxy::transfer::BundleOperator;
+use tokio::time::{Instant, sleep};
+
+use super::records::Additions;
+use crate::error::KeepError;
+use crate::keep::{self, versions_of};
+use crate::ledger::{Requester, address_changes};
+use crate::service::Artifacts;
+
+/// The name by which the members choose the one that does the chores.
+const CHORE: &str = "records";
+const TIDY_INTERVAL: Duration = Duration::from_hours(1);
+/// How often a member looks whether the chores have become its own.
+const CHORE_TICK: Duration = Duration::from_secs(5);
+/// How often it looks for holds and leases that are over.
+const EXPIRY_TICK: Duration = Duration::from_millis(250);
+
+impl Artifacts {
+    /// Follows the cluster, reports and repairs losses, and does the chores, until it is dropped.
+    pub async fn maintain(self: Arc<Self>) {
+        tokio::join!(
+            Box::pin(self.keeps.ledger.maintain()),
+            keep::maintain(self.keeps.clone()),
+            Box::pin(self.expire()),
+            Box::pin(self.tidy()),
+            Box::pin(self.note_addresses())
+        );
+    }
+
+    async fn expire(&self) {
+        let ledger = &self.keeps.ledger;
+        let mut changed = ledger.copy.changed.subscribe();
+        let mut watch = ExpiryWatch::default();
+        let started = Instant::now();
+        loop {
+            while !ledger.copy.read().has_deadlines() {
+                drop(changed.changed().await);
+            }
+            sleep(EXPIRY_TICK).await;
+            if let Err(error) = self.keeps.end_abandoned_leases().await {
+                tracing::debug!(%error, "the lease of a command that has left has not ended yet");
+            }
+            if !self.keeps.has_chore(CHORE) {
+                watch = ExpiryWatch::default();
+                continue;
+            }
+            if watch.due(&ledger.copy.read(), now_ms(), started.elapsed()).is_empty() {
+                continue;
+            }
+            // This member's clock may be the only one that is ahead.
+            let clocks = ledger.clocks().await;
+            let time_ms =
+                clocks.get(clocks.len().saturating_sub(1) / 2).copied().unwrap_or_default();
+            let due = watch.due(&ledger.copy.read(), time_ms, started.elapsed());
+            if let Err(error) = self.end_due(due, time_ms).await {
+                tracing::debug!(%error, "holds and leases that are over have not ended yet");
+                sleep(CHORE_TICK).await;
+            }
+        }
+    }
+
+    async fn end_due(&self, due: Vec<Expiry>, time_ms: u64) -> Result<(), KeepError> {
+        if due.is_empty() {
+            return Ok(());
+        }
+        let action = Action::Commit(None, Command::Expire(due.clone()));
+        let released =
+            self.keeps.ledger.commit(Requester::default().stamp(time_ms), action).await?.released;
+        for expiry in due {
+            match expiry {
+                Expiry::Hold(id, hold) if released.contains(&id) => {
+                    tracing::info!(name = %hold.name, "a keep has ended, because its time is over")
+                }
+                Expiry::Hold(..) => {}
+                Expiry::Lease(lease, _) => tracing::info!(
+                    lease = lease.0,
+                    "the lease of a command has ended, because it was not renewed"
+                ),
+            }
+        }
+        Ok(())
+    }
+
+    async fn note_addresses(&self) {
+        let ledger = &self.keeps.ledger;
+        loop {
+            let changes = address_changes(&ledger.copy.read(), &self.keeps.routes());
+            if !changes.is_empty() && self.keeps.has_chore(CHORE) && ledger.is_handed_out().await {
+                for command in changes {
+                    if let Err(error) = ledger
+                        .commit(Requester::default().stamp(now_ms()), Action::Commit(None, command))
+                        .await
+                    {
+                        tracing::debug!(%error, "the ledger does not know the new address of a mirror yet");
+                    }
+                }
+            }
+            sleep(CHORE_TICK).await;
+        }
+    }
+
+    async fn tidy(&self) {
+        let note = |error: KeepError| tracing::debug!(%error, "the ledger is not tidied yet");
+        loop {
+            while !self.keeps.has_chore(CHORE) || !self.keeps.ledger.is_handed_out().await {
+                sleep(CHORE_TICK).await;
+            }
+            self.record_keeps().await.unwrap_or_else(note);
+            self.keeps.ledger.drop_legacy_keeps().await.unwrap_or_else(note);
+            sleep(TIDY_INTERVAL).await;
+            if self.keeps.has_chore(CHORE) {
+                self.forget_evicted_versions().await.unwrap_or_else(note);
+            }
+        }
+    }
+
+    /// A keep lacks a record if its files were stored later, or if it is older than records.
+    async fn record_keeps(&self) -> Result<(), KeepError> {
+        let ledger = &self.keeps.ledger;
+        let has_records = |name: &ArtifactName| {
+            RecordKind::of(name.kind.about().name).is_some() && name.version.is_some()
+        };
+        let unrecorded: Vec<(ItemId, ArtifactName)> = (ledger.copy.read().items())
+            .filter(|(_, item)| !item.is_recorded())
+            .filter_map(|(id, item)| {
+                Some((id.clone(), item.holds().next()?.name.parse().ok().filter(has_records)?))
+            })
+            .collect();
+        let names = unrecorded.iter().map(|(_, name)| name.clone()).collect();
+        let mut paths = HashMap::<_, Vec<_>>::new();
+        for (id, name) in unrecorded.iter().filter(|(id, _)| id.repository().is_none()) {
+            paths
+                .entry((name.kind.about().name, name.version.clone()))
+                .or_default()
+                .push((id, name));
+        }
+        let mut additions = Additions::default();
+        for (route, record) in
+            self.describe(&BundleOperator::default(), names, &BTreeSet::new()).await?
+        {
+            let mut same_version = paths
+                .get(&(record.kind.name(), Some(record.version.clone())))
+                .into_iter()
+                .flatten();
+            let takes_over = same_version
+                .find(|(_, name)| name.selects(&record.repository))
+                .map(|(id, _)| (*id).clone());
+            additions
+                .add_record(&ledger.copy.read(), &route, record, RecordReason::Kept)
+                .takes_over = takes_over;
+        }
+        self.commit_additions(additions, &Requester::default()).await
+    }
+
+    /// A version stays while it is held, while a member is away, and while no route leads to its origin.
+    pub(super) async fn forget_evicted_versions(&self) -> Result<(), KeepError> {
+        let ledger = &self.keeps.ledger;
+        for kind in self.keeps.routes().kinds() {
+            let as_of = ledger.copy.read().position().clone();
+            if versions_of(&ledger.copy.read(), &ArtifactName::all(kind))
+                .all(|(_, item)| item.is_held())
+            {
+                continue;
+            }
+            let (unused, missing) =
+                self.with_inventory(move |inventory| inventory.unused_records(kind)).await?;
+            let items: Vec<_> = unused.iter().flat_map(|removal| removal.items()).collect();
+            if missing.is_empty() && !items.is_empty() {
+                ledger
+                    .commit(
+                        Requester::default().stamp(now_ms()),
+                        Action::Commit(None, Command::Forget { items, as_of }),
+                    )
+                    .await?;
+            }
+        }
+        Ok(())
+    }
+}

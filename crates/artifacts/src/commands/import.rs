@@ -1,0 +1,180 @@
+//! `import`: leases the files of a bundle, stores them, and commits its versions, tags and holds together.
+use std::collections::{BTreeSet, HashSet};
+
+use straightway_ledger::{File, LeasePhase, MirrorId, NewHold, Owner, RepositoryId};
+use straightway_mirrors::HubRequest;
+use straightway_mirrors::bundle::ImportMode;
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason};
+use straightway_proxy::Proxy;
+use straightway_proxy::transfer::{BundleOperator, TransferStream};
+
+use super::records::{Additions, paths_of, spelled};
+use crate::bundle::{ImportReport, OpenBundle};
+use crate::error::KeepError;
+use crate::keep::messages::KeepList;
+use crate::keep::{CommandLease, ResolvedPaths, WantedPaths, resolve};
+use crate::ledger::Requester;
+use crate::service::Artifacts;
+use crate::warm::KeepTime;
+
+/// How a bundle is imported.
+#[derive(Debug, Clone, Copy)]
+pub struct ImportRequest<'a> {
+    /// For the requests to the mirrors.
+    pub operator: &'a BundleOperator,
+    /// Who has asked for it.
+    pub requester: &'a Requester,
+    /// Whether it makes names.
+    pub mode: ImportMode,
+    /// `None`: its files may be evicted, and have one copy.
+    pub keep: Option<KeepTime>,
+}
+
+impl Artifacts {
+    /// Imports a bundle. Returns what it has stored, and the keeps that it has made.
+    ///
+    /// # Errors
+    /// [`KeepError::NoRoom`] if the keeps do not fit, after the bundle is imported without them. After any other error, all or none of its
+    /// versions, tags and holds are in force.
+    ///
+    /// # Cancel safety
+    /// The same holds if the future is dropped.
+    pub async fn import(
+        &self,
+        proxy: &Proxy,
+        request: ImportRequest<'_>,
+        stream: TransferStream<'_>,
+    ) -> Result<(ImportReport, KeepList), KeepError> {
+        let mut bundle =
+            Box::pin(OpenBundle::read(proxy, request.operator, request.mode, stream)).await?;
+        if request.mode == ImportMode::Blobs {
+            return Ok((
+                Box::pin(bundle.store(&parking_lot::Mutex::default())).await?,
+                KeepList::default(),
+            ));
+        }
+        self.keeps.ledger.require_current().await?;
+        self.give_main_to_new_models(&mut bundle);
+        let (mut lease, refusal) = self.lease_bundle(&wanted_paths(&bundle), request).await?;
+        let keep = request.keep.filter(|_| refusal.is_none());
+        let imported = Box::pin(self.import_under(&mut lease, bundle, keep)).await;
+        lease.end().await;
+        let imported = imported?;
+        refusal
+            .map_or(Ok(imported), |error| Err(error.after("the bundle is imported, but not kept")))
+    }
+
+    /// Also returns the refusal, if the files are to be kept and do not fit.
+    async fn lease_bundle(
+        &self,
+        wanted: &[WantedPaths],
+        request: ImportRequest<'_>,
+    ) -> Result<(CommandLease, Option<KeepError>), KeepError> {
+        let resolved = resolve(None, &self.keeps.routes(), wanted).await;
+        let files: Vec<File> =
+            resolved.into_iter().flat_map(|paths| paths.files.into_values()).collect();
+        let mut refusal = None;
+        if request.keep.is_some() {
+            match self
+                .keeps
+                .begin_lease(request.requester, LeasePhase::Storing, files.clone())
+                .await
+            {
+                Err(error @ KeepError::NoRoom(_)) => refusal = Some(error),
+                leased => return Ok((leased?, None)),
+            }
+        }
+        let mut leased =
+            self.keeps.begin_lease(request.requester, LeasePhase::Unprotected, files.clone()).await;
+        if matches!(leased, Err(KeepError::NoRoom(_)))
+            && self.forget_evicted_versions().await.is_ok()
+        {
+            leased =
+                self.keeps.begin_lease(request.requester, LeasePhase::Unprotected, files).await;
+        }
+        Ok((leased?, refusal))
+    }
+
+    async fn import_under(
+        &self,
+        lease: &mut CommandLease,
+        mut bundle: OpenBundle<'_>,
+        keep: Option<KeepTime>,
+    ) -> Result<(ImportReport, KeepList), KeepError> {
+        let owner = Owner::Bundle(bundle.digest().into());
+        let storing = async {
+            let report = Box::pin(bundle.store(&lease.unfinished)).await?;
+            let resolved =
+                resolve(keep.map(|_| &*self.keeps), &self.keeps.routes(), &wanted_paths(&bundle))
+                    .await;
+            if let Some(missing) =
+                keep.and_then(|_| resolved.iter().find_map(ResolvedPaths::first_missing))
+            {
+                return Err(KeepError::file_is_gone(missing.host_and_path().1));
+            }
+            Ok((report, resolved))
+        };
+        let (report, resolved) = lease.during(storing).await?;
+        let mut additions = Additions::default();
+        let mut with_bodies = BTreeSet::new();
+        for ((site, record), paths) in bundle.artifacts.into_iter().zip(resolved) {
+            let hold = keep.map(|time| hold_of(&record, owner.clone(), time));
+            let addition = additions.add_record(
+                &self.keeps.ledger.copy.read(),
+                site.route(),
+                record,
+                RecordReason::Imported,
+            );
+            addition.files = paths.files.into_values().collect();
+            addition.hold = hold;
+            with_bodies.extend(paths.with_bodies);
+            tokio::task::consume_budget().await;
+        }
+        Ok((report, self.commit_under(lease, additions, &with_bodies).await?))
+    }
+
+    /// A new own model gets `main` even if its bundle names no branch, because clients could not load it otherwise.
+    fn give_main_to_new_models(&self, bundle: &mut OpenBundle<'_>) {
+        let ledger = self.keeps.ledger.copy.read();
+        let tagged =
+            bundle.artifacts.iter().filter(|(_, model)| model.is_own && !model.tags.is_empty());
+        let mut named: HashSet<_> =
+            tagged.map(|(_, model)| model.repository.to_ascii_lowercase()).collect();
+        for (site, model) in bundle.artifacts.iter_mut().filter(|(_, model)| model.is_own) {
+            let mirror = MirrorId::new(model.kind.name(), &site.route().root().unwrap_or_default());
+            if named.insert(model.repository.to_ascii_lowercase())
+                && !ledger.is_own_name(&RepositoryId::new(mirror, &model.repository))
+            {
+                model.tags.insert(HubRequest::MAIN.to_owned());
+            }
+        }
+    }
+}
+
+fn wanted_paths(bundle: &OpenBundle<'_>) -> Vec<WantedPaths> {
+    bundle
+        .artifacts
+        .iter()
+        .map(|(site, record)| {
+            paths_of(site.route(), site.host(), record, |file| file.blob.is_some())
+        })
+        .collect()
+}
+
+/// It has the names that `warm --keep` would give it, so `warm --keep 0` releases it.
+fn hold_of(record: &ArtifactRecord, owner: Owner, time: KeepTime) -> NewHold {
+    let tag = record
+        .tags
+        .first()
+        .filter(|_| record.kind == RecordKind::Docker)
+        .map(|tag| format!(":{tag}"));
+    let typed_name =
+        spelled(format!("{}:{}{}", record.kind.name(), record.repository, tag.unwrap_or_default()));
+    let length_ms = if let KeepTime::Millis(length_ms) = time { Some(length_ms) } else { None };
+    NewHold {
+        owner,
+        name: spelled(record.name()).into(),
+        typed_names: [typed_name.into()].into(),
+        length_ms,
+    }
+}

@@ -1,0 +1,194 @@
+//! `POST /api/keeps`, which also ends `warm --keep`.
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use straightway_ledger::{Addition, File, ItemId, LeaseId, LeasePhase, NewHold, Text};
+use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::{RecordKind, RecordReason};
+use straightway_proxy::clock::now_ms;
+use straightway_proxy::redacted;
+use straightway_proxy::transfer::BundleOperator;
+
+use super::records::Additions;
+use crate::error::KeepError;
+use crate::keep::messages::{KeepList, KeepRequest, KeepSummary, WantedKeep};
+use crate::keep::{CommandLease, ResolvedPaths, WantedPaths, owner_of, resolve};
+use crate::ledger::{Requester, detached};
+use crate::service::Artifacts;
+
+impl Artifacts {
+    /// Makes all keeps of a request, or none, with the records of the versions among them that are stored. When this returns, they
+    /// outlast a crash, and their stored files are on a majority of their replicas. `token` is the operator's, which other members
+    /// want for private paths.
+    ///
+    /// # Errors
+    /// [`KeepError::Invalid`], [`KeepError::NoRoom`], or a failure after which the request may still take effect, as a whole.
+    ///
+    /// # Cancel safety
+    /// The request goes on if the future is dropped.
+    pub async fn keep(
+        self: &Arc<Self>,
+        request: KeepRequest,
+        token: Option<http::HeaderValue>,
+        requester: &Requester,
+    ) -> Result<KeepList, KeepError> {
+        request.check()?;
+        if request.keeps.is_empty() {
+            self.keeps.wait_for_stores().await;
+            return Ok(KeepList::default());
+        }
+        let artifacts = self.clone();
+        let requester = requester.clone();
+        detached(async move { Box::pin(artifacts.make_keeps(request, token, &requester)).await })
+            .await
+    }
+
+    async fn make_keeps(
+        &self,
+        request: KeepRequest,
+        token: Option<http::HeaderValue>,
+        requester: &Requester,
+    ) -> Result<KeepList, KeepError> {
+        let KeepRequest { host, mut keeps, lease } = request;
+        self.keeps.ledger.require_current().await?;
+        self.keeps.wait_for_stores().await;
+        let holds: Vec<_> = keeps.iter().map(hold_of).collect();
+        let paths_of = |(keep, hold): (&mut WantedKeep, &NewHold)| WantedPaths {
+            name: hold.name.to_string(),
+            host: host.clone(),
+            route: None,
+            files: std::mem::take(&mut keep.files),
+        };
+        let wanted: Vec<_> = keeps.iter_mut().zip(&holds).map(paths_of).collect();
+        let resolved = resolve(Some(&self.keeps), &self.keeps.routes(), &wanted).await;
+        if let Some((hold, _)) =
+            holds.iter().zip(&resolved).find(|(_, paths)| paths.files.is_empty())
+        {
+            return Err(KeepError::Invalid(format!(
+                "{} cannot be kept, because no route stores responses for it; only responses of origins can be kept",
+                hold.name
+            )));
+        }
+        let has_fetched = lease.is_some();
+        let mut lease = match lease {
+            Some(id) => self.keeps.resume_lease(requester, LeaseId(id)),
+            // The files follow when they are checked, so that the check covers the time since they were read.
+            None => self.keeps.begin_lease(requester, LeasePhase::Storing, Vec::new()).await?,
+        };
+        let operator = BundleOperator { host, route: None, token };
+        let kept = async {
+            if let Some(missing) =
+                resolved.iter().find_map(ResolvedPaths::first_missing).filter(|_| has_fetched)
+            {
+                return Err(KeepError::file_is_gone(missing.host_and_path().1));
+            }
+            let (additions, with_bodies) =
+                lease.during(self.additions_for(&operator, holds, resolved)).await;
+            self.commit_under(&mut lease, additions, &with_bodies).await
+        };
+        let kept = kept.await;
+        lease.end().await;
+        kept
+    }
+
+    /// Also returns the keys of the files whose bodies the command has had.
+    async fn additions_for(
+        &self,
+        operator: &BundleOperator,
+        holds: Vec<NewHold>,
+        resolved: Vec<ResolvedPaths>,
+    ) -> (Additions, BTreeSet<Text>) {
+        let names = holds.iter().filter_map(|hold| hold.name.parse().ok()).collect();
+        let stems = resolved.iter().flat_map(|paths| paths.files.keys()).collect();
+        let records = self.describe(operator, names, &stems).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "kept versions have no records yet; the node tries again within an hour");
+            Vec::new()
+        });
+        let mut additions = Additions::default();
+        let mut with_bodies = BTreeSet::new();
+        for (hold, paths) in holds.into_iter().zip(resolved) {
+            let as_paths = ItemId::Paths(hold.name.clone());
+            let (item, takes_over) = match version_of(&mut additions, &hold.name, &paths) {
+                Some(version) => (
+                    version,
+                    Some(as_paths).filter(|id| self.keeps.ledger.copy.read().item(id).is_some()),
+                ),
+                None => (as_paths, None),
+            };
+            if let Some(place) = paths.places.first() {
+                additions.add_route(place.route());
+            }
+            with_bodies.extend(paths.with_bodies);
+            additions.all.push(Addition {
+                files: paths.files.into_values().collect(),
+                hold: Some(hold),
+                takes_over,
+                ..Addition::to(item)
+            });
+        }
+        for (route, record) in records {
+            additions.add_record(
+                &self.keeps.ledger.copy.read(),
+                &route,
+                record,
+                RecordReason::Kept,
+            );
+        }
+        (additions, with_bodies)
+    }
+
+    /// The end of each command that adds files: makes sure of them, and commits. Returns the keeps that it has made.
+    pub(super) async fn commit_under(
+        &self,
+        lease: &mut CommandLease,
+        additions: Additions,
+        with_bodies: &BTreeSet<Text>,
+    ) -> Result<KeepList, KeepError> {
+        let files: Vec<&File> = additions.all.iter().flat_map(|addition| &addition.files).collect();
+        let shortages =
+            lease.during(self.keeps.secure(lease, &files, &with_bodies.iter().collect())).await?;
+        let holds = || {
+            additions
+                .all
+                .iter()
+                .filter_map(|addition| Some((addition.hold.as_ref()?, &addition.files)))
+        };
+        let made: Vec<_> = holds()
+            .map(|(hold, files)| (hold.name.clone(), shortages.worst(files.iter())))
+            .collect();
+        let mut time_ms = now_ms();
+        if holds().any(|(hold, _)| hold.length_ms.is_some()) {
+            let clocks = self.keeps.ledger.clocks().await;
+            time_ms = clocks.get(clocks.len() / 2).copied().unwrap_or(time_ms);
+        }
+        lease.commit(time_ms, additions.into_command()).await?;
+        self.keeps.note_commit().await;
+        let keeps = made.into_iter().filter_map(|(name, shortage)| {
+            Some(KeepSummary { shortage, ..self.keeps.find(&name)? })
+        });
+        Ok(KeepList { keeps: keeps.collect() })
+    }
+}
+
+/// Names are listed and logged, and that of a path may hold a signature.
+fn hold_of(keep: &WantedKeep) -> NewHold {
+    let name = redacted(&keep.name);
+    let typed_name = keep.typed_name.as_deref().map(redacted).filter(|typed| *typed != name);
+    NewHold {
+        owner: owner_of(&name, typed_name.as_deref(), keep.lock.as_deref()),
+        name: (*name).into(),
+        typed_names: typed_name.iter().map(|typed| (**typed).into()).collect(),
+        length_ms: keep.keep_ms,
+    }
+}
+
+/// The version that a keep is named as, at the mirror of its paths.
+fn version_of(additions: &mut Additions, name: &str, paths: &ResolvedPaths) -> Option<ItemId> {
+    let name: ArtifactName = name.parse().ok()?;
+    let kind = RecordKind::of(name.kind.about().name)?;
+    let mut places = paths.places.iter().filter(|place| place.route().preset() == Some(name.kind));
+    let (route, repository) = places.find_map(|place| {
+        Some((place.route(), place.repository().filter(|repository| name.selects(repository))?))
+    })?;
+    Some(additions.version_at(route, kind, &repository, name.version.as_ref()?))
+}

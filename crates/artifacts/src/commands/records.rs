@@ -1,0 +1,255 @@
+//! Makes the records of stored versions, as additions to the ledger.
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+
+use straightway_ledger::{
+    Action, Addition, Address, Command, ItemId, Ledger, MirrorId, NewTag, Position, Record,
+    RepositoryId, Text,
+};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason, RecordedFile};
+use straightway_mirrors::{ArtifactName, PRESETS};
+use straightway_proxy::Route;
+use straightway_proxy::clock::now_ms;
+use straightway_proxy::keep::KeepablePath;
+use straightway_proxy::transfer::BundleOperator;
+
+use crate::bundle::ArtifactReader;
+use crate::error::KeepError;
+use crate::inventory::{Artifact, MissingReason};
+use crate::keep::messages::WantedFile;
+use crate::keep::{WantedPaths, resolve};
+use crate::ledger::{Requester, address_of, mirror_of};
+use crate::service::Artifacts;
+
+/// A record, and its mirror.
+pub(crate) type RoutedRecord = (Arc<Route>, ArtifactRecord);
+
+/// The additions of one command.
+#[derive(Debug, Default)]
+pub(crate) struct Additions {
+    pub(crate) all: Vec<Addition>,
+    addresses: BTreeSet<(MirrorId, Address)>,
+    /// That of the ledger when the first earlier record was read.
+    as_of: Option<Position>,
+}
+
+impl Artifacts {
+    /// Answers `POST /api/choices`: these models count as complete with the files that are stored or kept.
+    ///
+    /// # Errors
+    /// A cache cannot be read, or the ledger cannot take a change now.
+    pub async fn choose(
+        &self,
+        operator: &BundleOperator,
+        names: Vec<ArtifactName>,
+        requester: &Requester,
+    ) -> Result<(), KeepError> {
+        self.keeps.ledger.require_current().await?;
+        let records = self.describe(operator, names, &BTreeSet::new()).await?;
+        let wanted: Vec<_> = records
+            .iter()
+            .map(|(route, record)| paths_of(route, &operator.host, record, |file| !file.is_omitted))
+            .collect();
+        let resolved = resolve(None, &self.keeps.routes(), &wanted).await;
+        let mut additions = Additions::default();
+        for ((route, record), paths) in records.into_iter().zip(resolved) {
+            additions
+                .add_record(&self.keeps.ledger.copy.read(), &route, record, RecordReason::Chosen)
+                .files = paths.files.into_values().collect();
+        }
+        self.commit_additions(additions, requester).await
+    }
+
+    /// For additions that set no hold.
+    pub(crate) async fn commit_additions(
+        &self,
+        additions: Additions,
+        requester: &Requester,
+    ) -> Result<(), KeepError> {
+        if !additions.all.is_empty() {
+            self.keeps
+                .ledger
+                .commit(requester.stamp(now_ms()), Action::Commit(None, additions.into_command()))
+                .await?;
+        }
+        Ok(())
+    }
+
+    /// The records of these versions, as far as they are stored. The files of a model that are neither stored nor kept nor `wanted`
+    /// count as left out by choice.
+    pub(crate) async fn describe(
+        &self,
+        operator: &BundleOperator,
+        names: Vec<ArtifactName>,
+        wanted: &BTreeSet<&Text>,
+    ) -> Result<Vec<RoutedRecord>, KeepError> {
+        let Some(proxy) = self.keeps.proxy().filter(|_| !names.is_empty()) else {
+            return Ok(Vec::new());
+        };
+        let mut reader = ArtifactReader::new(proxy, operator);
+        let mut records = Vec::new();
+        for mut stored in self.find_all(names).await? {
+            let is_wanted = |path: &str| {
+                KeepablePath::below(&stored.route, path)
+                    .is_some_and(|place| wanted.contains(&Text::from(place.stem())))
+            };
+            for file in stored
+                .files
+                .iter_mut()
+                .filter(|file| file.missing.is_some() && stored.name.kind.is_hub())
+            {
+                if !file.is_kept && !is_wanted(&file.path) {
+                    file.missing = Some(MissingReason::NotChosen);
+                }
+            }
+            match reader.records(&stored).await {
+                Ok(described) => records
+                    .extend(described.into_iter().map(|record| (stored.route.clone(), record))),
+                Err(error) => {
+                    tracing::info!(name = %stored.versioned_name(), %error, "it gets no record, so only its stored lists describe it");
+                }
+            }
+        }
+        Ok(records)
+    }
+
+    /// The listed versions with these names, from one look at the keys for each kind.
+    async fn find_all(&self, names: Vec<ArtifactName>) -> Result<Vec<Artifact>, KeepError> {
+        let listing = self.with_inventory(move |inventory| {
+            let mut found = Vec::new();
+            for kind in
+                PRESETS.into_iter().filter(|kind| RecordKind::of(kind.about().name).is_some())
+            {
+                let key = |repository: &str| {
+                    kind.short_name(repository).unwrap_or(repository).to_ascii_lowercase()
+                };
+                let mut wanted = HashMap::<_, Vec<_>>::new();
+                let mut scope = None;
+                for name in names.iter().filter(|name| name.kind == kind) {
+                    wanted.entry(key(&name.repository)).or_default().push(name);
+                    scope =
+                        Some(if scope.is_some() { ArtifactName::all(kind) } else { name.clone() });
+                }
+                let Some(scope) = scope else { continue };
+                let is_wanted = |repository: &str| wanted.contains_key(&key(repository));
+                let mut inventory = inventory;
+                inventory.is_wanted = &is_wanted;
+                inventory.each(&scope, |artifact| {
+                    let mut names =
+                        wanted.get(&key(&artifact.name.repository)).into_iter().flatten();
+                    if artifact.is_listed
+                        && artifact.stored_bytes() > 0
+                        && names.any(|name| name.version == artifact.revision)
+                    {
+                        found.push(artifact);
+                    }
+                })?;
+            }
+            Ok(found)
+        });
+        Ok(listing.await?.0)
+    }
+}
+
+impl Additions {
+    /// Adds a record together with the one that the ledger has for its version and index. Its tags become the newest.
+    pub(crate) fn add_record(
+        &mut self,
+        ledger: &Ledger,
+        route: &Arc<Route>,
+        mut record: ArtifactRecord,
+        reason: RecordReason,
+    ) -> &mut Addition {
+        let item = self.version_at(route, record.kind, &record.repository, &record.version);
+        let own_tags = std::mem::take(&mut record.tags).into_iter().map(|tag| (tag, None));
+        let signatures = std::mem::take(&mut record.signatures)
+            .into_iter()
+            .map(|(tag, digest)| (tag, Some(digest)));
+        let tag = |(name, signature): (String, Option<String>)| {
+            let paths = record.kind.rules().pointer_paths(&record.repository, &name);
+            let keys = paths
+                .iter()
+                .filter_map(|path| KeepablePath::below(route, path))
+                .map(|place| place.stem().into())
+                .collect();
+            NewTag { name: name.into(), signature: signature.map(Text::from), keys }
+        };
+        let tags = own_tags.chain(signatures).map(tag).collect();
+        self.as_of.get_or_insert_with(|| ledger.position().clone());
+        if let Some(earlier) = ledger
+            .item(&item)
+            .and_then(|item| item.records().find(|earlier| earlier.index == record.index))
+        {
+            record.extend(&earlier);
+        }
+        self.all.push_mut(Addition {
+            records: vec![Record::new(&record, reason)],
+            tags,
+            ..Addition::to(item)
+        })
+    }
+
+    /// The item of a version at the mirror of a route.
+    pub(crate) fn version_at(
+        &mut self,
+        route: &Route,
+        kind: RecordKind,
+        repository: &str,
+        version: &str,
+    ) -> ItemId {
+        let mirror = MirrorId::new(kind.name(), &route.root().unwrap_or_default());
+        self.add_route(route);
+        RepositoryId::new(mirror, repository).version(version)
+    }
+
+    /// Notes where a route is, if it is a mirror.
+    pub(crate) fn add_route(&mut self, route: &Route) {
+        self.addresses.extend(mirror_of(route).map(|mirror| (mirror, address_of(route))));
+    }
+
+    pub(crate) fn into_command(self) -> Command {
+        Command::Add {
+            additions: self.all,
+            as_of: self.as_of.unwrap_or_default(),
+            addresses: self.addresses.into_iter().collect(),
+        }
+    }
+}
+
+/// The paths of those files of a record that `is_stored` chooses, and those of its list and tags.
+pub(super) fn paths_of(
+    route: &Arc<Route>,
+    host: &str,
+    record: &ArtifactRecord,
+    is_stored: fn(&RecordedFile) -> bool,
+) -> WantedPaths {
+    let rules = record.kind.rules();
+    let at = |path: String| WantedFile {
+        path: format!("{}{path}", route.settings.path),
+        ..WantedFile::default()
+    };
+    let files = record.files.iter().filter(|file| is_stored(file));
+    let files = files.map(|file| WantedFile {
+        digest: Some(file.digest.to_string()),
+        bytes: Some(file.size),
+        ..at(record.path_of(file))
+    });
+    // Nothing is stored there, but a service's 404 for a kept path counts as an outage.
+    let pointers = record
+        .tags
+        .iter()
+        .chain(record.signatures.keys())
+        .flat_map(|tag| rules.pointer_paths(&record.repository, tag));
+    let files = files.chain(pointers.chain(rules.list_path(record)).map(at)).collect();
+    WantedPaths {
+        name: spelled(record.name()),
+        host: host.to_owned(),
+        route: Some(route.clone()),
+        files,
+    }
+}
+
+/// A name as `warm` writes it.
+pub(super) fn spelled(name: String) -> String {
+    name.parse::<ArtifactName>().map_or(name, |parsed| parsed.to_string())
+}

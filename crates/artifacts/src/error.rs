@@ -1,0 +1,93 @@
+//! [`KeepError`]: why a command has failed.
+use straightway_cache::CacheError;
+use straightway_cluster::ClusterError;
+use straightway_ledger::LedgerError;
+use straightway_proxy::probe::InventoryError;
+use straightway_proxy::transfer::TransferError;
+use thiserror::Error;
+
+use crate::cluster::LogError;
+
+/// Why a command has failed.
+#[derive(Debug, Error)]
+pub enum KeepError {
+    /// Status 400.
+    #[error("{0}")]
+    Invalid(String),
+    /// Status 404.
+    #[error("{0}")]
+    NotFound(String),
+    /// Status 409.
+    #[error("{0}")]
+    Conflict(String),
+    /// Status 507. The message names the `--size` that would do.
+    #[error("{0}")]
+    NoRoom(String),
+    /// The cache of this node has failed.
+    #[error(transparent)]
+    Cache(#[from] CacheError),
+    /// The members cannot do it now.
+    #[error(transparent)]
+    Cluster(#[from] ClusterError),
+    /// Status 503.
+    #[error("{0}")]
+    Busy(&'static str),
+    /// A member or a disk that the command needs does not answer. Status 503.
+    #[error("{0}")]
+    MemberAway(String),
+    /// Status 503.
+    #[error(transparent)]
+    Inventory(#[from] InventoryError),
+    /// The files of a bundle cannot be read. The error has its status.
+    #[error(transparent)]
+    Transfer(#[from] TransferError),
+    /// A soft purge is in force, but could not be written to its file.
+    #[error("a restart would undo the soft purge, because it cannot be recorded")]
+    Unrecorded(#[source] std::io::Error),
+    /// The ledger has refused a change. Status 507 at a limit, and otherwise 409.
+    #[error(transparent)]
+    Ledger(#[from] LedgerError),
+    /// The node cannot start.
+    #[error("a later release has written the ledger in the cache; start that release")]
+    NewerLedger,
+    /// A member cannot start.
+    #[error(
+        "kept content is at stake: the cache is not the one that has kept files for this member, and no other member has sent the ledger. Mount its disk, or start another member first. If all their disks are gone for good, start once with --format, which ends all keeps"
+    )]
+    LedgerAtStake,
+}
+
+impl From<LogError> for KeepError {
+    fn from(error: LogError) -> Self {
+        match error {
+            LogError::Cache(error) => Self::Cache(error),
+            LogError::Cluster(error) => Self::Cluster(error),
+            LogError::NoCopy => Self::Busy("no member has sent the record of a keep; try again"),
+        }
+    }
+}
+
+impl KeepError {
+    pub(crate) const STOPPING: Self = Self::Busy("the node is stopping");
+
+    /// Whether the caches or the ledger are too full for the command.
+    pub fn is_lack_of_room(&self) -> bool {
+        matches!(self, Self::NoRoom(_) | Self::Ledger(LedgerError::Limit { .. }))
+    }
+
+    /// For a file that a command has stored, and that no member has any more.
+    pub(crate) fn file_is_gone(path: &str) -> Self {
+        Self::MemberAway(format!(
+            "nothing new is kept, because {} was stored and is gone; check the disks and the members, and repeat the command",
+            straightway_proxy::redacted(path)
+        ))
+    }
+
+    /// Adds to a refusal what has happened all the same.
+    pub(crate) fn after(self, done: &str) -> Self {
+        match self {
+            Self::NoRoom(why) => Self::NoRoom(format!("{done}: {why}")),
+            other => other,
+        }
+    }
+}

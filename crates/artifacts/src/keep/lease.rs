@@ -1,0 +1,174 @@
+//! [`CommandLease`]: the lease of a running command, from its first file to its commit.
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use straightway_ledger::{
+    Action, Command, Discard, File, LeaseId, LeasePhase, LedgerError, Removal,
+};
+use straightway_proxy::clock::now_ms;
+use tokio::time::{sleep, timeout};
+
+use crate::error::KeepError;
+use crate::ledger::{Requester, SiteLedger};
+
+/// How often a command renews its lease, which lasts [`LEASE_TIME`](straightway_ledger::LEASE_TIME).
+pub(crate) const RENEWAL_INTERVAL: Duration = Duration::from_mins(1);
+/// How long a command that has failed waits for the end of its lease.
+const END_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The leases of the commands that run at this node, and of its clients.
+#[derive(Debug)]
+pub(super) struct LocalLeases {
+    ledger: Arc<SiteLedger>,
+    running: Mutex<BTreeSet<LeaseId>>,
+}
+
+/// It is given up when it is dropped.
+#[derive(Debug)]
+pub(crate) struct CommandLease {
+    leases: Arc<LocalLeases>,
+    requester: Requester,
+    pub(crate) id: LeaseId,
+    /// The key of the body that is being stored. Its slices go if the command ends before that is whole.
+    pub(crate) unfinished: Mutex<Option<String>>,
+    is_over: bool,
+}
+
+impl LocalLeases {
+    pub(super) fn new(ledger: Arc<SiteLedger>) -> Arc<Self> {
+        Arc::new(Self { ledger, running: Mutex::default() })
+    }
+
+    pub(super) async fn begin(
+        self: &Arc<Self>,
+        requester: &Requester,
+        phase: LeasePhase,
+        files: Vec<File>,
+    ) -> Result<CommandLease, KeepError> {
+        let effects =
+            self.ledger.commit(requester.stamp(now_ms()), Action::BeginLease(phase, files)).await?;
+        Ok(self.resume(requester, LeaseId(effects.number)))
+    }
+
+    /// A lease that a client has begun.
+    pub(super) fn resume(self: &Arc<Self>, requester: &Requester, id: LeaseId) -> CommandLease {
+        self.running.lock().insert(id);
+        CommandLease {
+            leases: self.clone(),
+            requester: requester.clone(),
+            id,
+            unfinished: Mutex::default(),
+            is_over: false,
+        }
+    }
+
+    /// Those of this node that no command has: it has left or was killed, or its end did not reach the log. No lease may begin meanwhile.
+    pub(super) fn abandoned(&self) -> Vec<LeaseId> {
+        let ledger = self.ledger.copy.read();
+        let mut running = self.running.lock();
+        running.retain(|id| ledger.leases().contains_key(id));
+        let of_node =
+            ledger.leases().iter().filter(|(_, lease)| lease.member() == self.ledger.member_id());
+        of_node.map(|(id, _)| *id).filter(|id| !running.contains(id)).collect()
+    }
+}
+
+impl CommandLease {
+    /// Leaves it to a client, which has to renew or end it.
+    pub(super) fn hand_over(mut self) -> LeaseId {
+        self.is_over = true;
+        self.id
+    }
+
+    pub(super) fn phase(&self) -> Result<LeasePhase, KeepError> {
+        Ok(self
+            .leases
+            .ledger
+            .copy
+            .read()
+            .leases()
+            .get(&self.id)
+            .ok_or(LedgerError::LeaseEnded)?
+            .phase())
+    }
+
+    /// Those of these files that it lacks.
+    pub(super) fn lacking<'a>(&self, files: impl Iterator<Item = &'a File>) -> Vec<File> {
+        let ledger = self.leases.ledger.copy.read();
+        let lease = ledger.leases().get(&self.id);
+        files.filter(|file| !lease.is_some_and(|lease| lease.has(file))).cloned().collect()
+    }
+
+    pub(super) async fn renew(&self, phase: LeasePhase, files: Vec<File>) -> Result<(), KeepError> {
+        self.leases
+            .ledger
+            .commit(self.requester.stamp(now_ms()), Action::RenewLease(self.id, phase, files))
+            .await
+            .map(drop)
+    }
+
+    /// Renews it for as long as some work takes. The commit reports a failure that lasts.
+    pub(crate) async fn during<T>(&self, work: impl Future<Output = T>) -> T {
+        let renewing = async {
+            loop {
+                sleep(RENEWAL_INTERVAL).await;
+                if let Ok(phase) = self.phase() {
+                    drop(self.renew(phase, Vec::new()).await);
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            done = work => done,
+            never = renewing => never,
+        }
+    }
+
+    /// Carries out the command. Its holds count from `time_ms`.
+    pub(crate) async fn commit(&mut self, time_ms: u64, command: Command) -> Result<(), KeepError> {
+        self.leases
+            .ledger
+            .commit(self.requester.stamp(time_ms), Action::Commit(Some(self.id), command))
+            .await?;
+        self.is_over = true;
+        Ok(())
+    }
+
+    /// Gives it up, unless it was committed. If that fails, it counts as [abandoned](LocalLeases::abandoned).
+    pub(crate) async fn end(mut self) {
+        if let Some(ending) = self.begin_end() {
+            drop(timeout(END_TIMEOUT, ending).await);
+        }
+    }
+
+    fn begin_end(&mut self) -> Option<tokio::task::JoinHandle<()>> {
+        if std::mem::replace(&mut self.is_over, true) {
+            return None;
+        }
+        let action = match self.unfinished.get_mut().take() {
+            Some(key) => Action::Commit(
+                Some(self.id),
+                Command::Remove(Removal {
+                    discards: vec![Discard::Stem(key.into())],
+                    ..Removal::default()
+                }),
+            ),
+            None => Action::EndLease(self.id),
+        };
+        let leases = self.leases.clone();
+        let id = self.id;
+        let stamp = self.requester.stamp(now_ms());
+        Some(self.leases.ledger.runtime.spawn(async move {
+            drop(leases.ledger.commit(stamp, action).await);
+            leases.running.lock().remove(&id);
+        }))
+    }
+}
+
+impl Drop for CommandLease {
+    fn drop(&mut self) {
+        self.begin_end();
+    }
+}

@@ -1,0 +1,142 @@
+//! Counts the durable replicas of a command's files, before its commit.
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use straightway_ledger::{File, FileParts, LeaseId, Text};
+use straightway_proxy::redacted;
+use tokio::time::sleep;
+
+use super::replicator::Replicator;
+use crate::cluster::{MemberAnswer, MemberCall, ReplicaShortage, ask};
+use crate::error::KeepError;
+use crate::keep::losses::stored_parts;
+use crate::keep::members::batches;
+use crate::placement::Presence;
+
+/// How often the members make their passes until a majority has each file, and the pause between. A busy disk or a run of purges makes
+/// copies fail for a while.
+const ATTEMPTS: usize = 5;
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// The stems that have fewer replicas than they should.
+#[derive(Debug, Default)]
+pub(crate) struct StemShortages(HashMap<String, ReplicaShortage>);
+
+impl StemShortages {
+    /// That of the worst-off file.
+    pub(crate) fn worst<'a>(
+        &self,
+        files: impl Iterator<Item = &'a File>,
+    ) -> Option<ReplicaShortage> {
+        ReplicaShortage::worst(
+            files.flat_map(File::keys).filter_map(|(stem, _)| self.0.get(&**stem).copied()),
+        )
+    }
+}
+
+impl Replicator {
+    /// Has the members copy the files of a lease, and returns once each stored one is durable on a majority of its replicas. Where there
+    /// is room for fewer, those count.
+    ///
+    /// # Errors
+    /// Too few members have confirmed a file, or none has one that is `required`.
+    pub(in crate::keep) async fn replicate(
+        self: &Arc<Self>,
+        lease: LeaseId,
+        files: &[&File],
+        required: &[&File],
+    ) -> Result<StemShortages, KeepError> {
+        let mut needed: BTreeMap<&Text, FileParts> = files
+            .iter()
+            .flat_map(|file| stored_parts(file))
+            .map(|stored| (stored.stem, FileParts::default()))
+            .collect();
+        for stored in required.iter().flat_map(|file| stored_parts(file)) {
+            // The census cannot tell an empty body from a name.
+            needed.insert(
+                stored.stem,
+                FileParts {
+                    body: stored.needed().body && stored.file.bytes > 0,
+                    ..stored.needed()
+                },
+            );
+        }
+        let mut attempts = 0;
+        loop {
+            self.rounds(Some(&[lease_name(lease)]), None).await;
+            attempts += 1;
+            match self.confirm(&needed).await {
+                Err(_) if attempts < ATTEMPTS => sleep(PAUSE).await,
+                confirmed => return confirmed,
+            }
+        }
+    }
+
+    async fn confirm(
+        &self,
+        needed: &BTreeMap<&Text, FileParts>,
+    ) -> Result<StemShortages, KeepError> {
+        let placement = self.placement();
+        let durable = self.flush(&self.others()).await;
+        let is_flushed_here = self.store().flush().await;
+        let is_durable =
+            |member| durable.contains(&member) || member == self.cluster.id() && is_flushed_here;
+        let stems: Vec<_> = needed.keys().map(ToString::to_string).collect();
+        let mut parts = needed.values();
+        let mut others = durable.clone();
+        let mut shortages = StemShortages::default();
+        for stems in batches(&stems) {
+            for ((stem, census), needed) in
+                stems.iter().zip(self.census(&mut others, stems).await).zip(parts.by_ref())
+            {
+                let Some((replicas, place)) = census
+                    .fewest(*needed, |member| placement.has_voter(member) && is_durable(member))
+                else {
+                    continue;
+                };
+                let places = placement
+                    .holders(stem, place)
+                    .filter(|voter| voter.presence == Presence::Answering)
+                    .count();
+                let wanted = placement.copies;
+                if replicas < places.min(wanted / 2 + 1).max(1) {
+                    return Err(KeepError::MemberAway(format!(
+                        "nothing new is kept, because {} has only {replicas} of {wanted} replicas; check the disks and the members, and repeat the command",
+                        redacted(stem)
+                    )));
+                }
+                if replicas < wanted {
+                    shortages.0.insert(
+                        stem.clone(),
+                        ReplicaShortage {
+                            replicas,
+                            wanted,
+                            lacks_room: placement.lacks_room(stem),
+                        },
+                    );
+                }
+            }
+        }
+        Ok(shortages)
+    }
+
+    /// Returns those of these members that have written all that they hold to the medium.
+    pub(super) async fn flush(&self, members: &[u64]) -> Vec<u64> {
+        let flush = |member| async move {
+            let answer = ask(&*self.cluster, member, MemberCall::Flush).await;
+            matches!(answer, Some(MemberAnswer::Flush(true))).then_some(member)
+        };
+        join_all(members.iter().copied().map(flush).collect::<Vec<_>>())
+            .await
+            .into_iter()
+            .flatten()
+            .collect()
+    }
+}
+
+/// Stands for the files of a lease among the names of keeps, none of which has a control character.
+pub(super) fn lease_name(lease: LeaseId) -> String {
+    format!("\u{1}{}", lease.0)
+}

@@ -1,0 +1,108 @@
+//! [`KeptVersions`]: finds the holds of stored artifacts.
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use straightway_ledger::{File, Item, ItemId, Ledger};
+use straightway_mirrors::ArtifactName;
+
+use super::messages::ReplicaShortage;
+use super::names::{is_same_repository, stands_for};
+use super::views::{end_ms, keep_name, versions_of};
+use crate::inventory::{Artifact, KeptResponse, KeptVersion};
+use crate::ledger::SiteLedger;
+
+/// For looking up many artifacts.
+#[derive(Debug)]
+pub struct KeptVersions {
+    ledger: Arc<SiteLedger>,
+    /// The held paths that are named as an artifact, by its repository in lower case. Their kind has no records, or their mirror is
+    /// not known.
+    named_paths: HashMap<String, Vec<ItemId>>,
+    /// By the names of the keeps.
+    shortages: Arc<BTreeMap<String, ReplicaShortage>>,
+}
+
+impl KeptVersions {
+    pub(super) fn new(
+        ledger: Arc<SiteLedger>,
+        shortages: Arc<BTreeMap<String, ReplicaShortage>>,
+    ) -> Self {
+        let mut named_paths = HashMap::<_, Vec<_>>::new();
+        for (id, item) in ledger.copy.read().paths() {
+            if let Some(name) = artifact_name(item) {
+                named_paths
+                    .entry(name.repository.to_ascii_lowercase())
+                    .or_default()
+                    .push(id.clone());
+            }
+        }
+        Self { ledger, named_paths, shortages }
+    }
+
+    /// The end of its longest hold, in milliseconds since the Unix epoch. `u64::MAX`: it has none.
+    pub fn until_ms(&self, artifact: &Artifact) -> Option<u64> {
+        self.of(&self.ledger.copy.read(), artifact)
+            .into_iter()
+            .filter_map(Item::held_until)
+            .max()
+            .map(end_ms)
+    }
+
+    /// Set if some of its kept files have too few replicas.
+    pub fn shortage(&self, artifact: &Artifact) -> Option<ReplicaShortage> {
+        self.shortages.first_key_value()?;
+        let ledger = self.ledger.copy.read();
+        self.of(&ledger, artifact)
+            .into_iter()
+            .filter_map(|item| self.shortages.get(&**keep_name(item)?))
+            .min()
+            .copied()
+    }
+
+    /// The keeps that a name may select, for the inventory.
+    pub(crate) fn near(&self, name: &ArtifactName) -> Vec<KeptVersion> {
+        let ledger = self.ledger.copy.read();
+        let response = |file: &File| KeptResponse {
+            stem: file.key.to_string(),
+            path: file.host_and_path().1.to_owned(),
+            blob: file.blob.as_ref().map(ToString::to_string),
+            bytes: file.bytes,
+            was_stored: file.stored.name || file.stored.body,
+        };
+        // Only the paths tell whether the name of an image leaves out `library/`.
+        let is_near = |kept: &ArtifactName| {
+            is_same_repository(name, kept)
+                || name.is_beginning && name.kind == kept.kind && !kept.repository.contains('/')
+        };
+        let paths = ledger
+            .paths()
+            .filter(|(_, item)| artifact_name(item).is_some_and(|kept| is_near(&kept)));
+        let version = |(_, item): (_, &Item)| {
+            Some(KeptVersion {
+                name: artifact_name(item)?,
+                responses: item.files().map(response).collect(),
+            })
+        };
+        versions_of(&ledger, name).chain(paths).filter_map(version).collect()
+    }
+
+    fn of<'a>(&self, ledger: &'a Ledger, artifact: &'a Artifact) -> Vec<&'a Item> {
+        let ArtifactName { kind, repository, .. } = &artifact.name;
+        let spellings = [repository.as_str()].into_iter().chain(kind.short_name(repository));
+        let paths = spellings
+            .filter_map(|spelling| self.named_paths.get(&spelling.to_ascii_lowercase()))
+            .flatten();
+        let is_this_version = |id: &ItemId| matches!(id, ItemId::Version(_, version) if artifact.has_version(Some(version)));
+        let versions = versions_of(ledger, &artifact.name)
+            .filter(|(id, _)| is_this_version(id))
+            .map(|(_, item)| item);
+        let items = versions.chain(paths.filter_map(|id| ledger.item(id)));
+        items
+            .filter(|item| artifact_name(item).is_some_and(|name| stands_for(&name, artifact)))
+            .collect()
+    }
+}
+
+fn artifact_name(item: &Item) -> Option<ArtifactName> {
+    keep_name(item)?.parse().ok()
+}

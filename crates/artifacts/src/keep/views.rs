@@ -1,0 +1,182 @@
+//! The ledger as `/api/keeps`, health and the mirrors see it. It does no I/O.
+use std::collections::{BTreeMap, BTreeSet};
+
+use straightway_ledger::{File, Hold, HoldEnd, Item, ItemId, Ledger, MirrorId, RepositoryId, Text};
+use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::{RecordReason, StoredRecord, TagTarget};
+
+use super::messages::KeepSummary;
+
+/// A held item, which can be read while the ledger changes.
+#[derive(Debug)]
+pub(super) struct HeldItem {
+    pub(super) id: ItemId,
+    pub(super) name: Text,
+    /// Whether a record takes the place of its lists and tags.
+    pub(super) is_imported: bool,
+    pub(super) files: Vec<File>,
+}
+
+/// The versions of one repository at one mirror, whose records are yet to be parsed.
+pub(super) struct RepositoryItems {
+    root: Text,
+    /// Each with the tags that it has brought.
+    versions: Vec<(Item, BTreeMap<String, TagTarget>)>,
+}
+
+impl HeldItem {
+    /// The next one after an item, or the first.
+    pub(super) fn after(ledger: &Ledger, earlier: Option<&ItemId>) -> Option<Self> {
+        ledger.items_after(earlier).find_map(|(id, item)| {
+            let name = keep_name(item)?.clone();
+            Some(Self {
+                id: id.clone(),
+                name,
+                is_imported: item.reason() == RecordReason::Imported,
+                files: item.files().cloned().collect(),
+            })
+        })
+    }
+}
+
+/// The name by which operators know a held item. `None`: it is not held.
+pub(super) fn keep_name(item: &Item) -> Option<&Text> {
+    item.holds().max_by_key(|hold| hold.end).map(|hold| &hold.name)
+}
+
+/// In milliseconds since the Unix epoch. `u64::MAX`: it has no end.
+pub(super) fn end_ms(end: HoldEnd) -> u64 {
+    match end {
+        HoldEnd::At { time_ms, .. } => time_ms,
+        HoldEnd::Never => u64::MAX,
+    }
+}
+
+/// The keep of these held items, which are one version at several mirrors.
+pub(super) fn summary(name: &str, items: &[&Item]) -> KeepSummary {
+    let holds = || items.iter().flat_map(|item| item.holds());
+    let files = || items.iter().flat_map(|item| item.files());
+    let typed_names: BTreeSet<_> = holds().flat_map(|hold: &Hold| &hold.typed_names).collect();
+    let stems: BTreeMap<_, _> = files().flat_map(File::keys).collect();
+    KeepSummary {
+        name: name.to_owned(),
+        typed_names: typed_names.into_iter().map(ToString::to_string).collect(),
+        kept_until_ms: holds()
+            .map(|hold| end_ms(hold.end))
+            .max()
+            .filter(|end_ms| *end_ms != u64::MAX),
+        paths: files().count(),
+        bytes: stems.into_values().fold(0, u64::saturating_add),
+        shortage: None,
+    }
+}
+
+/// The keeps of those items that are held, by name.
+pub(super) fn summaries<'a>(items: impl Iterator<Item = &'a Item>) -> Vec<KeepSummary> {
+    let mut by_name = BTreeMap::<_, Vec<_>>::new();
+    for item in items {
+        if let Some(name) = keep_name(item) {
+            by_name.entry(name).or_default().push(item);
+        }
+    }
+    by_name.into_iter().map(|(name, items)| summary(name, &items)).collect()
+}
+
+/// The versions of the repositories that a name selects, at all mirrors of its kind.
+pub(crate) fn versions_of<'a>(
+    ledger: &'a Ledger,
+    name: &'a ArtifactName,
+) -> impl Iterator<Item = (&'a ItemId, &'a Item)> {
+    mirrors_of(ledger, name).flat_map(move |mirror| {
+        let long_name = name
+            .kind
+            .long_name(&name.repository)
+            .filter(|long_name| !long_name.starts_with(&name.repository));
+        let spellings = [name.repository.clone()].into_iter().chain(long_name);
+        let versions = spellings.flat_map(move |spelling| {
+            let first = RepositoryId::new(mirror.clone(), &spelling);
+            let whole_name = (!name.is_beginning).then(|| first.name.clone());
+            let is_near = move |id: &ItemId| {
+                whole_name.is_none()
+                    || id.repository().map(|repository| &repository.name) == whole_name.as_ref()
+            };
+            ledger.versions_from(first).take_while(move |(id, _)| is_near(id))
+        });
+        versions.filter(|(id, _)| {
+            id.repository().is_some_and(|repository| name.selects(&repository.name))
+        })
+    })
+}
+
+/// The held items with exactly this name.
+pub(super) fn held_named<'a>(ledger: &'a Ledger, name: &str) -> Vec<&'a Item> {
+    let mut ids = vec![ItemId::Paths(name.into())];
+    if let Ok(parsed) = name.parse::<ArtifactName>()
+        && let Some(version) = &parsed.version
+    {
+        let spellings = || {
+            [parsed.repository.clone()].into_iter().chain(parsed.kind.long_name(&parsed.repository))
+        };
+        for mirror in mirrors_of(ledger, &parsed) {
+            ids.extend(spellings().map(|spelling| {
+                RepositoryId::new(mirror.clone(), &spelling).version(version.as_str())
+            }));
+        }
+    }
+    ids.iter()
+        .filter_map(|id| ledger.item(id))
+        .filter(|item| item.holds().any(|hold| *hold.name == *name))
+        .collect()
+}
+
+fn mirrors_of<'a>(
+    ledger: &'a Ledger,
+    name: &ArtifactName,
+) -> impl Iterator<Item = &'a MirrorId> + use<'a> {
+    let kind = name.kind.about().name;
+    ledger.mirrors().filter(move |mirror| *mirror.kind == *kind)
+}
+
+impl RepositoryItems {
+    /// Those of the repository with exactly this name, at each mirror that has records of it.
+    pub(super) fn all(ledger: &Ledger, name: &ArtifactName) -> Vec<Self> {
+        let repositories = mirrors_of(ledger, name)
+            .map(|mirror| RepositoryId::new(mirror.clone(), &name.repository));
+        repositories
+            .map(|repository| Self::of(ledger, &repository))
+            .filter(|items| !items.versions.is_empty())
+            .collect()
+    }
+
+    fn of(ledger: &Ledger, repository: &RepositoryId) -> Self {
+        let recorded = ledger.versions(repository).filter(|(_, item)| item.is_recorded());
+        let mut versions: BTreeMap<_, _> =
+            recorded.map(|(id, item)| (id.clone(), (item.clone(), BTreeMap::new()))).collect();
+        for tag in ledger.tags(repository) {
+            let mut since_ms = 0;
+            for entry in ledger.tag(repository, tag).collect::<Vec<_>>().into_iter().rev() {
+                since_ms = entry.time_ms.max(since_ms + 1);
+                if let Some((_, tags)) =
+                    versions.get_mut(&repository.version(entry.version.clone()))
+                {
+                    let version = entry.signature.as_ref().unwrap_or(&entry.version).to_string();
+                    tags.insert(tag.to_string(), TagTarget { version, since_ms });
+                }
+            }
+        }
+        Self { root: repository.mirror.root.clone(), versions: versions.into_values().collect() }
+    }
+
+    /// Parses the records.
+    pub(super) fn records(&self) -> impl Iterator<Item = StoredRecord> {
+        self.versions.iter().flat_map(move |(item, tags)| {
+            item.records().map(move |artifact| StoredRecord {
+                artifact,
+                root: self.root.to_string(),
+                reason: item.reason(),
+                is_kept: item.is_held(),
+                tags: tags.clone(),
+            })
+        })
+    }
+}

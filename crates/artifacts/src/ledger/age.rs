@@ -1,0 +1,93 @@
+//! [`AgeFile`]: how far the cluster's ledger had come when this member last saw it.
+//!
+//! It lies in the data folder, beside the log. The copy in the cache says how far it has come itself, so a start notices a cache that
+//! was restored, replaced or not written.
+use std::fs::{self, File};
+use std::io::{self, Write as _};
+use std::path::{Path, PathBuf};
+
+use serde::{Deserialize, Serialize};
+
+use super::store::LogPlace;
+
+const FILE_NAME: &str = "ledger";
+/// The file always has this length, so that it is overwritten in one sector and needs no further room.
+const FILE_BYTES: usize = 128;
+
+/// The data folder of a member.
+#[derive(Debug, Clone)]
+pub struct MemberFolder {
+    /// Its path.
+    pub path: PathBuf,
+    /// Whether the operator has given up the content of the cache, by `--format`.
+    pub is_cache_given_up: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Age {
+    /// A copy that has all changes is at least there.
+    pub(super) place: LogPlace,
+    /// Whether the cluster's ledger has had no change, so that no copy is stored.
+    pub(super) is_blank: bool,
+    /// Whether it has had holds.
+    pub(super) has_holds: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct AgeFile(PathBuf);
+
+impl AgeFile {
+    pub(super) fn new(folder: &Path) -> Self {
+        Self(folder.join(FILE_NAME))
+    }
+
+    /// `None`: the member has not seen a ledger in its cluster. A damaged file gives an age that no copy has.
+    pub(super) async fn read(&self) -> Option<Age> {
+        let bytes = tokio::fs::read(&self.0).await;
+        if bytes.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
+            return None;
+        }
+        Some(
+            bytes
+                .ok()
+                .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+                .unwrap_or_else(Age::unknown),
+        )
+    }
+
+    pub(super) async fn write(&self, age: Age) {
+        let mut bytes = serde_json::to_vec(&age).unwrap_or_default();
+        bytes.resize(FILE_BYTES, b' ');
+        self.change(move |path| {
+            let is_new = !path.exists();
+            let mut file = File::options().write(true).create(true).truncate(false).open(path)?;
+            file.write_all(&bytes)?;
+            file.sync_data()?;
+            if is_new { sync_folder(path) } else { Ok(()) }
+        })
+        .await;
+    }
+
+    pub(super) async fn remove(&self) {
+        self.change(|path| fs::remove_file(path).and_then(|()| sync_folder(path))).await;
+    }
+
+    async fn change(&self, change: impl FnOnce(&Path) -> io::Result<()> + Send + 'static) {
+        let path = self.0.clone();
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(move || change(&path)).await {
+            let path = self.0.display();
+            tracing::error!(%path, %error, "a file cannot be written, so a start may not notice an outdated cache; check --data-dir");
+        }
+    }
+}
+
+impl Age {
+    pub(super) fn unknown() -> Self {
+        let place = LogPlace { folder: getrandom::u64().unwrap_or_default(), index: 0 };
+        Self { place, is_blank: false, has_holds: false }
+    }
+}
+
+fn sync_folder(path: &Path) -> io::Result<()> {
+    path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
+}

@@ -1,0 +1,408 @@
+//! Gives a member the cluster's ledger, or the cluster that of a member.
+//!
+//! The snapshots of the log do not have the ledger. So a member that is behind takes the copy of a current one, after it has merged in
+//! what only its own copy has. If no member is current, the best copy *founds* the cluster's ledger, and the others join that. This one
+//! way serves a new cluster, an upgrade, a join, a rescue and a lost or restored disk.
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use straightway_ledger::{Action, Change, Command, Ledger, Stamp};
+use straightway_proxy::clock::now_ms;
+
+use super::copy::{LedgerCopy, Turn, blocking, json_line, note_failure};
+use super::entry;
+use super::follower::{Follower, Founding};
+use super::found::{blank, is_salvaged};
+use super::legacy::{LegacyRecords, migrate};
+use super::spared;
+use crate::cluster::{
+    ClusterLink, LedgerStatus, LedgerTransfer, MemberAnswer, MemberCall, Standing,
+};
+use crate::error::KeepError;
+
+/// How long a member waits for a majority, and for the status of another member.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a member may take to begin with its copy.
+const COPY_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// A member's part in its cluster's ledger.
+#[derive(Clone, Copy)]
+pub(super) struct MemberLedger<'a> {
+    pub(super) copy: &'a LedgerCopy,
+    pub(super) follower: &'a Follower,
+    pub(super) cluster: &'a Arc<dyn ClusterLink>,
+}
+
+/// What another member has said about its copy.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Peer {
+    Answering(LedgerStatus),
+    /// Its release has no ledger.
+    Older,
+    /// With whether it is [lasting](ClusterLink::is_lasting).
+    Silent(bool),
+}
+
+/// The next step of a member that is not current.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Step {
+    TakeCopyOf(u64),
+    Found,
+    /// The cluster has no ledger yet, and another member has to found it or to be upgraded.
+    ServeUnswitched,
+    /// A member that does not answer may be current, or another one has to found the ledger.
+    Wait,
+}
+
+/// `was_current`: the member's copy has been the cluster's ledger.
+fn next_step(member: u64, status: LedgerStatus, was_current: bool, peers: &[(u64, Peer)]) -> Step {
+    let standing_of = |peer: &Peer| match peer {
+        Peer::Answering(status) => Some(status.standing),
+        Peer::Older => Some(Standing::Unswitched),
+        Peer::Silent(_) => None,
+    };
+    if let Some((current, _)) =
+        peers.iter().find(|(_, peer)| standing_of(peer) == Some(Standing::Current))
+    {
+        return Step::TakeCopyOf(*current);
+    }
+    let gives_way = |(other, peer): &(u64, Peer)| match peer {
+        Peer::Answering(theirs) => (theirs.rank, member) < (status.rank, *other),
+        Peer::Older => false,
+        Peer::Silent(is_lasting) => !is_lasting,
+    };
+    let is_unswitched = |standing| standing == Some(Standing::Unswitched);
+    if status.rank > 0 && peers.iter().all(gives_way) {
+        Step::Found
+    } else if is_unswitched(Some(status.standing))
+        || status.standing == Standing::Behind
+            && !was_current
+            && peers.iter().any(|(_, peer)| is_unswitched(standing_of(peer)))
+    {
+        Step::ServeUnswitched
+    } else {
+        Step::Wait
+    }
+}
+
+/// The answer to [`MemberCall::LedgerStatus`].
+pub(super) fn status(copy: &LedgerCopy, follower: &Follower) -> LedgerStatus {
+    let ledger = copy.read();
+
+    let rank = match ledger.number() {
+        _ if follower.is_at_stake() => 0,
+        0 => 1,
+        _ if is_salvaged(&ledger) => 2,
+        number => 2 + number,
+    };
+    LedgerStatus {
+        standing: follower.standing(),
+        rank,
+        is_stored: copy.is_stored(),
+        time_ms: now_ms(),
+    }
+}
+
+impl MemberLedger<'_> {
+    /// Makes one attempt to become current, and to decide which responses outlast missed purges.
+    pub(super) async fn catch_up(self) -> Result<(), KeepError> {
+        let mut legacy = self.follower.legacy.lock().await;
+        if self.follower.standing() != Standing::Current {
+            self.take_step(&mut legacy).await?;
+        }
+        if self.follower.standing() == Standing::Current {
+            legacy.clear();
+        }
+        self.sort_out(Standing::Current).await
+    }
+
+    /// Ends a doubt about the responses by a copy that has seen every purge, if the member has this standing.
+    async fn sort_out(self, standing: Standing) -> Result<(), KeepError> {
+        let responses = &self.copy.storage.responses;
+        // A member falls behind before its responses fall into doubt, so the doubt is read first.
+        let Some(seen) = responses.doubt() else { return Ok(()) };
+        let _state = self.follower.state.lock().await;
+        if self.follower.standing() == standing {
+            let spared = spared::all_of(&self.copy.read());
+            responses.sort_out(spared).await?;
+            responses.end_doubt(seen).await;
+        }
+        Ok(())
+    }
+
+    /// The answer to [`MemberCall::LedgerCopy`]. `None`: this member is not current.
+    pub(super) async fn transfer(self) -> Option<LedgerTransfer> {
+        let applied = self.cluster.applied();
+        let state = self.follower.state.lock().await;
+        (self.follower.standing() == Standing::Current).then(|| LedgerTransfer {
+            index: applied.max(state.age.place.index),
+            snapshot: self.copy.read().snapshot().clone(),
+        })
+    }
+
+    pub(super) async fn peers(self) -> Vec<(u64, Peer)> {
+        let mut others = self.cluster.members();
+        others.retain(|member| *member != self.cluster.id());
+        let ask = |member| async move {
+            let peer =
+                match self.cluster.call(member, MemberCall::LedgerStatus, STATUS_TIMEOUT).await {
+                    Ok(MemberAnswer::LedgerStatus(status)) => Peer::Answering(status),
+                    Err(error) if error.is_unknown_call() => Peer::Older,
+                    _ => Peer::Silent(self.cluster.is_lasting(member)),
+                };
+            (member, peer)
+        };
+        join_all(others.into_iter().map(ask).collect::<Vec<_>>()).await
+    }
+
+    /// Puts a change into the log, and perhaps a purge into its last entry. Returns the number of objects that this has purged.
+    pub(super) async fn propose(
+        self,
+        number: u64,
+        json: &[u8],
+        purge: Option<&straightway_cache::Purge>,
+    ) -> Result<u64, KeepError> {
+        /// Parts that are on their way at a time.
+        const AT_ONCE: usize = 8;
+        let (parts, last) = entry::of_change(number, json);
+        for some in parts.chunks(AT_ONCE) {
+            let appending: Vec<_> =
+                some.iter().map(|part| self.cluster.append(part, None)).collect();
+            futures_util::future::try_join_all(appending).await?;
+        }
+        Ok(self.cluster.append(&last, purge).await?)
+    }
+
+    async fn take_step(self, legacy: &mut LegacyRecords) -> Result<(), KeepError> {
+        // The doubt begins before a snapshot is installed, so it is read before the wait for the log.
+        let doubt = self.copy.storage.responses.doubt();
+        self.await_log().await?;
+        if legacy.are_of_other_cluster(self.cluster.cluster_id().as_deref()) {
+            let mut turn = self.copy.turn().await;
+            if turn.is_provisional() {
+                turn.store(None).await?;
+            }
+            legacy.clear();
+        }
+        let age = self.follower.state.lock().await.age;
+        let was_current = self
+            .copy
+            .turn()
+            .await
+            .stored_place()
+            .is_some_and(|place| place.folder == age.place.folder);
+        let status = status(self.copy, self.follower);
+        match next_step(self.cluster.id(), status, was_current, &self.peers().await) {
+            Step::TakeCopyOf(member) => self.take_copy_of(member).await,
+            Step::Found => {
+                let records = self.cluster.records();
+                if !was_current {
+                    self.follow_legacy(legacy, doubt).await?;
+                }
+                let number = getrandom::u64().unwrap_or_default();
+                self.follower.state.lock().await.founding = Some(Founding { number, records });
+                Ok(self.cluster.append(&entry::founding(number), None).await.map(drop)?)
+            }
+            Step::ServeUnswitched => {
+                self.follow_legacy(legacy, doubt).await?;
+                let state = self.follower.state.lock().await;
+                if self.follower.standing() == Standing::Behind && state.age == age {
+                    self.follower.become_unswitched(&state).await;
+                }
+                Ok(())
+            }
+            Step::Wait => Ok(()),
+        }
+    }
+
+    async fn take_copy_of(self, member: u64) -> Result<(), KeepError> {
+        let mut theirs = self.fetch(member).await?;
+        let contribution =
+            self.follower.state.lock().await.contribution(&self.copy.turn().await, self.copy);
+        if let Some(content) =
+            contribution.filter(|content| !theirs.1.position().covers(content.position()))
+        {
+            let action = Action::Commit(None, Command::Merge(Box::new(content)));
+            theirs.1.check(&action)?;
+            let change = Change { stamp: Stamp { time_ms: now_ms(), ..Stamp::default() }, action };
+            let json = blocking(move || json_line(&change)).await?;
+            self.propose(getrandom::u64().unwrap_or_default(), &json, None).await?;
+            theirs = self.fetch(member).await?;
+        }
+        let (index, ledger) = theirs;
+        // This member must have met each change that the copy has, so that its responses are in doubt if one of them removes any.
+        self.await_log().await?;
+        let mut state = self.follower.state.lock().await;
+        let mut turn = self.copy.turn().await;
+        let lacks_own = state
+            .contribution(&turn, self.copy)
+            .is_some_and(|content| !ledger.position().covers(content.position()));
+        if index < state.gap || lacks_own || self.follower.standing() == Standing::Current {
+            return Ok(());
+        }
+        let doubt = self.copy.storage.responses.doubt();
+        self.replace(&mut turn, ledger, doubt, false).await?;
+        self.follower.become_current(&mut state, &mut turn, self.copy, index).await;
+        if let Some(seen) = doubt {
+            self.copy.storage.responses.end_doubt(seen).await;
+        }
+        Ok(())
+    }
+
+    /// Makes a provisional copy from the keeps that the members of an earlier release have agreed on.
+    async fn follow_legacy(
+        self,
+        legacy: &mut LegacyRecords,
+        doubt: Option<u64>,
+    ) -> Result<(), KeepError> {
+        let has_changed = legacy.follow(&**self.cluster).await?;
+        if !has_changed && (doubt.is_none() || legacy.is_empty()) {
+            return self.sort_out(Standing::Unswitched).await;
+        }
+        let mut state = self.follower.state.lock().await;
+        let mut turn = self.copy.turn().await;
+        if self.follower.standing() == Standing::Current {
+            return Ok(());
+        }
+        if !turn.is_provisional() {
+            state.own_ledger = Some(self.copy.read().clone());
+        }
+        let mut ledger = state.own_ledger.clone().unwrap_or_else(blank);
+        let records = legacy.records();
+        let ledger = blocking(move || {
+            migrate(&mut ledger, records.iter().map(Arc::as_ref));
+            ledger
+        });
+        self.replace(&mut turn, ledger.await?, doubt, true).await?;
+        turn.protect_provisionally().await.unwrap_or_else(|error| note_failure(&error));
+        if let Some(seen) = doubt {
+            self.copy.storage.responses.end_doubt(seen).await;
+        }
+        Ok(())
+    }
+
+    /// The responses are judged first, because that needs the earlier ledger.
+    async fn replace(
+        self,
+        turn: &mut Turn<'_>,
+        ledger: Ledger,
+        doubt: Option<u64>,
+        is_provisional: bool,
+    ) -> Result<(), KeepError> {
+        if doubt.is_some() {
+            let spared = spared::between(&self.copy.read(), &ledger);
+            self.copy.storage.responses.sort_out(spared).await?;
+        }
+        turn.replace(ledger, is_provisional);
+        Ok(())
+    }
+
+    /// The ledger of a current member, with the index up to which it has the changes.
+    async fn fetch(self, member: u64) -> Result<(u64, Ledger), KeepError> {
+        match self.cluster.call(member, MemberCall::LedgerCopy, COPY_TIMEOUT).await {
+            Ok(MemberAnswer::LedgerCopy(transfer)) => {
+                blocking(move || (transfer.index, Ledger::restore(transfer.snapshot))).await
+            }
+            Ok(_) => Err(KeepError::MemberAway(format!("member {member} has not sent its ledger"))),
+            Err(reason) => Err(KeepError::MemberAway(format!(
+                "member {member} has not sent its ledger, because {reason}"
+            ))),
+        }
+    }
+
+    async fn await_log(self) -> Result<(), KeepError> {
+        let is_ready = self.cluster.ready(STATUS_TIMEOUT).await;
+        is_ready
+            .then_some(())
+            .ok_or(KeepError::Busy("no majority of the members answers; start the others"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use Standing::{Behind, Current, Switching, Unswitched};
+
+    use super::*;
+
+    #[test]
+    fn a_member_founds_the_ledger_only_if_no_better_copy_can_exist() {
+        let status = |standing, rank| LedgerStatus { standing, rank, is_stored: true, time_ms: 0 };
+        let peer = |standing, rank| Peer::Answering(status(standing, rank));
+        for (what, standing, rank, was_current, first, third, step) in [
+            (
+                "a current member",
+                Behind,
+                9,
+                true,
+                Peer::Silent(true),
+                peer(Current, 1),
+                Step::TakeCopyOf(3),
+            ),
+            ("the best copy", Behind, 9, true, peer(Behind, 8), peer(Behind, 9), Step::Found),
+            ("an equal copy", Behind, 9, true, peer(Behind, 9), peer(Behind, 1), Step::Wait),
+            ("an absent voter", Behind, 9, true, Peer::Silent(true), peer(Behind, 1), Step::Wait),
+            (
+                "an absent learner",
+                Behind,
+                9,
+                true,
+                Peer::Silent(false),
+                peer(Behind, 1),
+                Step::Found,
+            ),
+            ("only lost disks", Behind, 0, false, Peer::Silent(false), peer(Behind, 0), Step::Wait),
+            (
+                "an upgrade",
+                Unswitched,
+                9,
+                false,
+                Peer::Older,
+                peer(Unswitched, 1),
+                Step::ServeUnswitched,
+            ),
+            (
+                "its end",
+                Unswitched,
+                9,
+                false,
+                peer(Unswitched, 1),
+                peer(Unswitched, 1),
+                Step::Found,
+            ),
+            (
+                "a snapshot during it",
+                Behind,
+                9,
+                false,
+                Peer::Older,
+                Peer::Older,
+                Step::ServeUnswitched,
+            ),
+            (
+                "a founder that is away",
+                Switching,
+                9,
+                false,
+                Peer::Silent(true),
+                peer(Unswitched, 1),
+                Step::Wait,
+            ),
+            (
+                "a late member of an older release",
+                Behind,
+                9,
+                true,
+                Peer::Older,
+                peer(Behind, 1),
+                Step::Wait,
+            ),
+        ] {
+            assert_eq!(
+                next_step(2, status(standing, rank), was_current, &[(1, first), (3, third)]),
+                step,
+                "{what}"
+            );
+        }
+    }
+}

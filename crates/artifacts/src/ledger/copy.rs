@@ -1,0 +1,485 @@
+//! [`LedgerCopy`]: the ledger of this node in memory, and its way into the cache.
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{OnceLock, Weak};
+
+use parking_lot::{RwLock, RwLockReadGuard};
+use straightway_cache::CacheError;
+use straightway_ledger::{
+    Action, Change, Command, Discard, Effects, File, LeasePhase, Ledger, LedgerId, Stamp, Text,
+};
+use straightway_proxy::Proxy;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+
+use super::discards::Discarder;
+use super::found::{FoundKeeps, FoundLedger, Source, has_lost_own_names, new_id};
+use super::legacy::LegacyNotes;
+use super::protection::Protection;
+use super::store::{LedgerStore, LogPlace, Run};
+use crate::error::KeepError;
+use crate::placement::MemberClaims;
+use crate::storage::KeepStorage;
+
+/// Each takes a flush, and changes wait meanwhile.
+const RELEASES_IN_A_TURN: usize = 16;
+
+#[derive(Debug)]
+pub(crate) struct LedgerCopy {
+    pub(crate) storage: KeepStorage,
+    pub(crate) claims: RwLock<MemberClaims>,
+    /// Notified after each change.
+    pub(crate) changed: watch::Sender<()>,
+    pub(super) proxy: OnceLock<Weak<Proxy>>,
+    ledger: RwLock<Ledger>,
+    /// Held from the check of a change until the cache has followed it.
+    writer: tokio::sync::RwLock<Writer>,
+    summary: Summary,
+}
+
+/// What requests ask of the ledger without a lock.
+#[derive(Debug, Default)]
+struct Summary {
+    /// Rises with each change that may concern records.
+    revision: AtomicU64,
+    has_versions: AtomicBool,
+    may_have_own_names: AtomicBool,
+    protects_any: AtomicBool,
+    is_stored: AtomicBool,
+}
+
+#[derive(Debug)]
+struct Writer {
+    store: LedgerStore,
+    protection: Protection,
+    /// The names of the keeps of an earlier release. They go once the store has what they say.
+    legacy_names: Vec<String>,
+    /// Whether the ledger only stands in for that of a cluster, or for a damaged one. The store does not have such a one.
+    is_provisional: bool,
+    /// Whether the ledger has branched in this process.
+    has_branched: bool,
+}
+
+/// The right to change the ledger.
+pub(crate) struct Turn<'a> {
+    copy: &'a LedgerCopy,
+    writer: tokio::sync::RwLockWriteGuard<'a, Writer>,
+}
+
+impl LedgerCopy {
+    /// Reads the copy in the cache, and completes what a crash or an earlier release has left. Also returns the keeps of that release.
+    pub(super) async fn open(
+        storage: KeepStorage,
+        is_member: bool,
+    ) -> Result<(Self, Source, LegacyNotes), KeepError> {
+        let mut found = FoundKeeps::default();
+        for name in storage.disks.keep_names() {
+            if !found.records.has_twin_of(&name)
+                && let Ok(Some(keep)) = storage.disks.read_keep(&name).await
+            {
+                found.add(keep);
+            }
+        }
+        let (ledger, found) = blocking(|| (found.ledger(), found)).await?;
+        let FoundLedger { ledger, source, unfinished } = ledger.ok_or(KeepError::NewerLedger)?;
+        let FoundKeeps { records, protection, legacy } = found;
+        let store = LedgerStore::new(storage.clone(), &records, source == Source::Store);
+        storage.responses.add_secrets([&store.head().secrets[..], legacy.secrets()].concat()).await;
+        let is_provisional = matches!(source, Source::ClusterKeeps | Source::Salvage);
+        let claims = MemberClaims::restore(
+            is_member,
+            legacy.claims().chain(protection.claims().map(|(stem, claim)| (&**stem, claim))),
+        );
+        let writer = Writer {
+            store,
+            protection,
+            legacy_names: legacy.names().to_vec(),
+            is_provisional,
+            has_branched: false,
+        };
+        let copy = Self {
+            storage,
+            claims: RwLock::new(claims),
+            changed: watch::Sender::default(),
+            proxy: OnceLock::new(),
+            ledger: RwLock::new(ledger),
+            writer: tokio::sync::RwLock::new(writer),
+            summary: Summary::default(),
+        };
+        let mut turn = copy.turn().await;
+        if source == Source::Salvage {
+            tracing::error!(
+                "both copies of the ledger are damaged; the files that it has kept stay protected"
+            );
+        } else if source == Source::OwnKeeps {
+            tracing::info!(
+                keeps = legacy.names().len(),
+                "the keeps of an earlier release are moved into the ledger"
+            );
+            turn.store(None).await.unwrap_or_else(|error| note_failure(&error));
+        } else if source == Source::Store {
+            // The node can serve without these writes, and repeats them.
+            turn.writer.store.mend(&records).await.unwrap_or_else(|error| note_failure(&error));
+            turn.finish(&unfinished).await;
+            turn.protect_all().await.unwrap_or_else(|error| note_failure(&error));
+        }
+        turn.publish(true);
+        drop(turn);
+        Ok((copy, source, legacy))
+    }
+
+    /// The guard must not be held across an `await`.
+    pub(crate) fn read(&self) -> RwLockReadGuard<'_, Ledger> {
+        self.ledger.read()
+    }
+
+    pub(crate) async fn turn(&self) -> Turn<'_> {
+        Turn { copy: self, writer: self.writer.write().await }
+    }
+
+    /// Keeps the ledger from changing for as long as the guard lives.
+    pub(crate) async fn freeze(&self) -> impl Drop + Send {
+        self.writer.read().await
+    }
+
+    /// Differs after each change of a version, a tag or a hold.
+    pub(crate) fn revision(&self) -> u64 {
+        self.summary.revision.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn has_versions(&self) -> bool {
+        self.summary.has_versions.load(Ordering::Acquire)
+    }
+
+    pub(super) fn may_have_own_names(&self) -> bool {
+        self.summary.may_have_own_names.load(Ordering::Acquire)
+    }
+
+    /// Whether the cache has the ledger as it is in memory.
+    pub(super) fn is_stored(&self) -> bool {
+        self.summary.is_stored.load(Ordering::Acquire)
+    }
+
+    /// Whether there is a hold, or a lease that protects files.
+    pub(crate) fn protects_any(&self) -> bool {
+        self.summary.protects_any.load(Ordering::Acquire)
+    }
+
+    /// Returns once [`Self::protects_any`] holds.
+    pub(crate) async fn until_protecting(&self) {
+        let mut changed = self.changed.subscribe();
+        while !self.protects_any() {
+            drop(changed.changed().await);
+        }
+    }
+
+    /// Replaces the stored changes by a snapshot if that saves enough. Changes go on while it is written.
+    pub(super) async fn compact(&self) -> Result<(), KeepError> {
+        let mut turn = self.turn().await;
+        let size = self.read().size();
+        if !turn.writer.store.is_wasteful(size) {
+            return Ok(());
+        }
+        let cut = turn.writer.store.cut().await?;
+        let snapshot = self.read().snapshot().clone();
+        drop(turn);
+        let run = Run::write(&self.storage, &blocking(move || json_line(&snapshot)).await?).await?;
+        Ok(self.turn().await.writer.store.splice(run, size, cut).await?)
+    }
+}
+
+/// Changes.
+impl Turn<'_> {
+    /// Makes a change on a single node, durably. [`Self::finish`] has to follow with its discards.
+    ///
+    /// # Errors
+    /// The ledger is as it was, although a restart before the next change may find this one.
+    pub(crate) async fn write(&mut self, change: Change) -> Result<Effects, KeepError> {
+        self.branch().await?;
+        self.copy.read().check(&change.action)?;
+        let raised = self.raise_claims(&change.action);
+        let mut written = self.writer.protection.write(&self.copy.storage).await;
+        if raised.is_empty() {
+            // A removal must not wait for a segment that an earlier change has left.
+            written = Ok(());
+        }
+        if written.is_ok() {
+            written = self.writer.store.append(&json_line(&change), None, false).await;
+        }
+        if let Err(error) = written {
+            self.update_claims(&raised);
+            drop(self.writer.protection.write(&self.copy.storage).await);
+            return Err(error.into());
+        }
+        let effects = self.apply(change)?;
+        self.update_claims(&raised);
+        self.protect().await.unwrap_or_else(|error| note_failure(&error));
+        Ok(effects)
+    }
+
+    /// Carries out the discards of the last change.
+    pub(crate) async fn finish(&mut self, discards: &BTreeSet<Discard>) {
+        if !discards.is_empty() {
+            self.discard(discards, 0).await;
+            self.note_finished().await;
+        }
+    }
+
+    /// In place of [`Self::finish`], if the caller has carried them out.
+    pub(crate) async fn note_finished(&mut self) {
+        self.writer.store.finish().await.unwrap_or_else(|error| note_failure(&error));
+    }
+
+    /// Applies a change of the cluster's log. A blank ledger first branches to `id`. The log has the change until the next start,
+    /// so it is stored last.
+    pub(super) async fn follow(
+        &mut self,
+        change: Change,
+        id: LedgerId,
+        place: LogPlace,
+    ) -> Result<Effects, KeepError> {
+        self.copy.read().check(&change.action)?;
+        if self.copy.read().number() == 0 {
+            self.apply(Change { stamp: change.stamp.clone(), action: Action::Branch(id) })?;
+            // Protected keys without a store would look like a damaged ledger. The place is that of no change.
+            self.store(Some(LogPlace { index: 0, ..place }))
+                .await
+                .unwrap_or_else(|error| note_failure(&error));
+        }
+        let json = json_line(&change);
+        let raised = self.raise_claims(&change.action);
+        let effects = self.apply(change)?;
+        self.update_claims(&raised);
+        self.protect().await.unwrap_or_else(|error| note_failure(&error));
+        self.discard(&effects.discards, place.index).await;
+        if !self.writer.store.is_current() {
+            return Ok(effects);
+        }
+        if let Err(error) = self.writer.store.append(&json, Some(place), true).await {
+            note_failure(&error);
+            self.writer.store.outdate();
+        }
+        Ok(effects)
+    }
+
+    /// Goes on with another ledger, which the store does not have yet.
+    pub(super) fn replace(&mut self, ledger: Ledger, is_provisional: bool) {
+        let _replaced = std::mem::replace(&mut *self.copy.ledger.write(), ledger);
+        self.writer.is_provisional = is_provisional;
+        self.writer.store.outdate();
+        self.publish(true);
+    }
+
+    /// Makes the ledger one of its own, which has all changes so far and no leases.
+    pub(super) async fn branch_to(&mut self, id: LedgerId) -> Result<(), KeepError> {
+        let effects = self.apply(Change { stamp: Stamp::default(), action: Action::Branch(id) })?;
+        self.writer.is_provisional = false;
+        self.writer.store.outdate();
+        self.discard(&effects.discards, 0).await;
+        Ok(())
+    }
+
+    /// A single node's file may be a copy or a backup, so it branches once in each process.
+    pub(super) async fn branch(&mut self) -> Result<(), KeepError> {
+        if self.writer.has_branched && self.writer.store.is_current() {
+            return Ok(());
+        }
+        if !self.writer.store.is_current() {
+            self.store(None).await?;
+        }
+        let change = Change { stamp: Stamp::default(), action: Action::Branch(new_id()) };
+        self.writer.store.append(&json_line(&change), None, false).await?;
+        let effects = self.apply(change)?;
+        self.writer.has_branched = true;
+        self.protect().await.unwrap_or_else(|error| note_failure(&error));
+        self.finish(&effects.discards).await;
+        Ok(())
+    }
+
+    fn apply(&mut self, change: Change) -> Result<Effects, KeepError> {
+        let is_commit = matches!(change.action, Action::Commit(..));
+        let effects = self.copy.ledger.write().apply(change)?;
+        self.update_claims(effects.protected.keys().chain(&effects.unprotected));
+        self.publish(is_commit);
+        Ok(effects)
+    }
+
+    async fn discard(&self, discards: &BTreeSet<Discard>, index: u64) {
+        let proxy = self.copy.proxy.get().and_then(Weak::upgrade);
+        let discarder = Discarder {
+            storage: &self.copy.storage,
+            ledger: &self.copy.ledger,
+            proxy: proxy.as_deref(),
+            index,
+        };
+        discarder.discard_all(discards).await;
+    }
+
+    /// The keeps of an earlier release protect their files themselves.
+    fn protects_any(&self) -> bool {
+        !self.writer.protection.is_empty() || !self.writer.legacy_names.is_empty()
+    }
+
+    fn publish(&self, may_concern_records: bool) {
+        let (ledger, summary) = (self.copy.read(), &self.copy.summary);
+        summary.has_versions.store(ledger.mirrors().next().is_some(), Ordering::Release);
+        summary
+            .may_have_own_names
+            .store(ledger.has_own_names() || has_lost_own_names(&ledger), Ordering::Release);
+        drop(ledger);
+        summary.protects_any.store(self.protects_any(), Ordering::Release);
+        if let Some(proxy) = self.copy.proxy.get().and_then(Weak::upgrade) {
+            proxy.renew_mirror_keys();
+        }
+        summary.revision.fetch_add(may_concern_records.into(), Ordering::AcqRel);
+        self.copy.changed.send_replace(());
+    }
+}
+
+impl Drop for Turn<'_> {
+    fn drop(&mut self) {
+        self.copy.summary.is_stored.store(self.is_stored(), Ordering::Release);
+    }
+}
+
+/// The cache.
+impl Turn<'_> {
+    pub(super) fn is_provisional(&self) -> bool {
+        self.writer.is_provisional
+    }
+
+    pub(super) fn is_stored(&self) -> bool {
+        self.writer.store.is_current()
+    }
+
+    /// How far the stored copy has followed a log.
+    pub(super) fn stored_place(&self) -> Option<LogPlace> {
+        self.writer.store.head().place.filter(|_| self.is_stored())
+    }
+
+    /// Writes the whole ledger, and has the cache protect exactly its keys.
+    pub(super) async fn store(&mut self, place: Option<LogPlace>) -> Result<(), KeepError> {
+        let (snapshot, size) = {
+            let ledger = self.copy.read();
+            (ledger.snapshot().clone(), ledger.size())
+        };
+        let has_legacy_keeps = !self.writer.legacy_names.is_empty();
+        self.writer
+            .store
+            .replace(blocking(move || json_line(&snapshot)).await?, size, place, has_legacy_keeps)
+            .await?;
+        self.writer.is_provisional = false;
+        Ok(self.protect_all().await?)
+    }
+
+    /// Has the cache protect exactly the keys of the ledger, with the bytes that this node claims now.
+    pub(crate) async fn protect_all(&mut self) -> Result<(), CacheError> {
+        let claims = {
+            let (ledger, claims) = (self.copy.read(), self.copy.claims.read());
+            ledger
+                .protected_keys()
+                .map(|(stem, bytes)| (stem.clone(), claims.claim(stem, bytes)))
+                .collect()
+        };
+        self.writer.protection.set_all(claims);
+        // The task that follows a change calls this, so only news is published.
+        if self.protects_any() != self.copy.protects_any() {
+            self.publish(false);
+        }
+        self.protect().await
+    }
+
+    /// Gives the cache what it lacks so far, or since its disks have changed.
+    pub(super) async fn protect(&mut self) -> Result<(), CacheError> {
+        let (storage, writer) = (&self.copy.storage, &mut *self.writer);
+        writer.protection.write(storage).await?;
+        if !writer.store.is_current() {
+            return Ok(());
+        }
+        writer.store.mark(self.copy.may_have_own_names()).await?;
+        if writer.store.lacks_secrets() {
+            writer.store.rewrite_head().await?;
+        }
+        Ok(())
+    }
+
+    /// Ends a few keeps of an earlier release, if the ledger and its protected keys are stored. Returns whether there are more.
+    pub(super) async fn release_legacy_keeps(&mut self) -> Result<bool, CacheError> {
+        if !self.is_stored() || !self.writer.store.head().replaces_legacy_keeps {
+            return Ok(false);
+        }
+        self.protect().await?;
+        for _ in 0..RELEASES_IN_A_TURN {
+            let Some(name) = self.writer.legacy_names.last() else {
+                self.publish(false);
+                return self.writer.store.finish_migration().await.map(|()| false);
+            };
+            self.copy.storage.release(name).await?;
+            self.writer.legacy_names.pop();
+        }
+        Ok(true)
+    }
+
+    /// As [`Self::protect_all`], for a ledger that follows the keeps of an earlier release.
+    pub(super) async fn protect_provisionally(&mut self) -> Result<(), CacheError> {
+        self.writer.store.mark_provisional().await?;
+        self.protect_all().await
+    }
+
+    /// Protects the files of an action before it is stored, and returns their stems.
+    fn raise_claims(&mut self, action: &Action) -> Vec<Text> {
+        let files: Vec<&File> = match action {
+            Action::BeginLease(phase, files) | Action::RenewLease(_, phase, files)
+                if *phase != LeasePhase::Unprotected =>
+            {
+                files.iter().collect()
+            }
+            Action::Commit(_, Command::Add { additions, .. }) => additions
+                .iter()
+                .filter(|addition| addition.hold.is_some())
+                .flat_map(|addition| &addition.files)
+                .collect(),
+            _ => Vec::new(),
+        };
+        let (ledger, claims) = (self.copy.read(), self.copy.claims.read());
+        let has_several_disks = !self.copy.storage.disks.has_been_alone();
+        let mut stems = Vec::new();
+        for (stem, bytes) in files.into_iter().flat_map(File::keys) {
+            let bytes = ledger.claim(stem).unwrap_or_default().max(bytes);
+            self.writer.protection.set(stem, Some(claims.claim(stem, bytes)));
+            if has_several_disks {
+                self.writer.protection.recharge(stem);
+            }
+            stems.push(stem.clone());
+        }
+        stems
+    }
+
+    /// Gives these stems the claims that the ledger has for them.
+    fn update_claims<'s>(&mut self, stems: impl IntoIterator<Item = &'s Text>) {
+        let (ledger, claims) = (self.copy.read(), self.copy.claims.read());
+        for stem in stems {
+            self.writer
+                .protection
+                .set(stem, ledger.claim(stem).map(|bytes| claims.claim(stem, bytes)));
+        }
+    }
+}
+
+pub(super) fn note_failure(error: &impl std::fmt::Display) {
+    tracing::warn!(%error, "the cache has not followed the ledger yet; the node tries again");
+}
+
+pub(super) fn json_line(value: &impl serde::Serialize) -> Vec<u8> {
+    // All maps of a ledger have texts or numbers as keys, so this cannot fail.
+    let mut json = serde_json::to_vec(value).unwrap_or_default();
+    json.push(b'\n');
+    json
+}
+
+/// For work that takes as long as the ledger is large.
+pub(super) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, KeepError> {
+    spawn_blocking(work).await.map_err(|_| KeepError::STOPPING)
+}

@@ -1,0 +1,160 @@
+//! The entries of the cluster's log that concern the ledger.
+//!
+//! ```text
+//!  0 kind   1 number u64   9 offset u64   17 bytes
+//! ```
+//! The number is random, and the same for all entries of one change. The JSON of a change that is too long for one entry is staged in
+//! *parts*, which count only from the last entry.
+use std::collections::BTreeMap;
+
+use bytes::{Buf as _, Bytes};
+use straightway_ledger::Change;
+
+const FOUNDING: u8 = b'F';
+const PART: u8 = b'P';
+const COMMIT: u8 = b'C';
+/// An entry has to fit into a call of the leader.
+const PART_BYTES: usize = 48 << 10;
+/// Most bytes of all unfinished changes, and the most of them. A member that has dropped parts catches up as after a snapshot.
+const MAX_STAGED_BYTES: usize = 1 << 30;
+const MAX_STAGED_CHANGES: usize = 64;
+
+/// What an entry asks of a member.
+#[derive(Debug, PartialEq)]
+pub(super) enum Entry {
+    /// The copy of the member that has drawn the number is the cluster's ledger from now on.
+    Founding(u64),
+    /// With its number.
+    Change(u64, Box<Change>),
+    /// A change of which this member lacks a part, or which a later release has written.
+    Unreadable,
+}
+
+pub(super) fn founding(number: u64) -> Bytes {
+    encode(FOUNDING, number, 0, &[])
+}
+
+/// The parts of a change, which may be committed in any order, and then its last entry.
+pub(super) fn of_change(number: u64, json: &[u8]) -> (Vec<Bytes>, Bytes) {
+    let (staged, last) = json.split_at(json.len().saturating_sub(PART_BYTES));
+    let parts = staged
+        .chunks(PART_BYTES)
+        .enumerate()
+        .map(|(at, part)| encode(PART, number, at * PART_BYTES, part));
+    (parts.collect(), encode(COMMIT, number, staged.len(), last))
+}
+
+fn encode(kind: u8, number: u64, offset: usize, bytes: &[u8]) -> Bytes {
+    [&[kind][..], &number.to_le_bytes(), &(offset as u64).to_le_bytes(), bytes].concat().into()
+}
+
+/// Reads entries in the order of the log.
+#[derive(Debug, Default)]
+pub(super) struct EntryReader {
+    /// The unfinished changes, the oldest first, each with its number and its parts by their offsets.
+    staged: Vec<(u64, BTreeMap<u64, Vec<u8>>)>,
+    staged_bytes: usize,
+}
+
+impl EntryReader {
+    /// `None`: it is a part.
+    pub(super) fn read(&mut self, mut bytes: &[u8]) -> Option<Entry> {
+        let (Ok(kind), Ok(number), Ok(offset)) =
+            (bytes.try_get_u8(), bytes.try_get_u64_le(), bytes.try_get_u64_le())
+        else {
+            return Some(Entry::Unreadable);
+        };
+        Some(match kind {
+            FOUNDING => Entry::Founding(number),
+            PART => {
+                self.stage(number, offset, bytes);
+                return None;
+            }
+            COMMIT => self
+                .complete(number, offset, bytes)
+                .map_or(Entry::Unreadable, |change| Entry::Change(number, change)),
+            _ => Entry::Unreadable,
+        })
+    }
+
+    fn stage(&mut self, number: u64, offset: u64, part: &[u8]) {
+        let at = self.place_of(number).unwrap_or_else(|| {
+            self.staged.push((number, BTreeMap::new()));
+            self.staged.len() - 1
+        });
+        let replaced = self.staged[at].1.insert(offset, part.to_vec());
+        self.staged_bytes = self.staged_bytes + part.len() - replaced.map_or(0, |part| part.len());
+        while self.staged.len() > MAX_STAGED_CHANGES || self.staged_bytes > MAX_STAGED_BYTES {
+            self.take(0);
+        }
+    }
+
+    fn complete(&mut self, number: u64, offset: u64, last: &[u8]) -> Option<Box<Change>> {
+        let parts = self.place_of(number).map(|at| self.take(at)).unwrap_or_default();
+        let mut json = Vec::new();
+        for (offset, part) in
+            parts.iter().map(|(offset, part)| (*offset, &part[..])).chain([(offset, last)])
+        {
+            (offset == json.len() as u64).then_some(())?;
+            json.extend_from_slice(part);
+        }
+        serde_json::from_slice(&json).ok()
+    }
+
+    fn place_of(&self, number: u64) -> Option<usize> {
+        self.staged.iter().position(|(other, _)| *other == number)
+    }
+
+    fn take(&mut self, at: usize) -> BTreeMap<u64, Vec<u8>> {
+        let (_, parts) = self.staged.remove(at);
+        self.staged_bytes -= parts.values().map(Vec::len).sum::<usize>();
+        parts
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use straightway_ledger::{Action, Command, Purge, Stamp};
+
+    use super::*;
+
+    fn change(key_bytes: usize) -> Change {
+        let purges = vec![Purge::Key("k".repeat(key_bytes).into())];
+        Change {
+            stamp: Stamp::default(),
+            action: Action::Commit(None, Command::Purge { purges, tagged_keys: Vec::new() }),
+        }
+    }
+
+    #[test]
+    fn a_long_change_counts_from_its_last_entry_and_only_with_all_parts() {
+        for key_bytes in [1, PART_BYTES, 3 * PART_BYTES] {
+            let (parts, last) = of_change(7, &serde_json::to_vec(&change(key_bytes)).unwrap());
+            for skipped in 0..=parts.len() {
+                let mut reader = EntryReader::default();
+                for (_, part) in parts.iter().enumerate().rev().filter(|(at, _)| *at != skipped) {
+                    assert_eq!(reader.read(part), None);
+                }
+                let whole = Entry::Change(7, Box::new(change(key_bytes)));
+                assert_eq!(
+                    reader.read(&last),
+                    Some(if skipped < parts.len() { Entry::Unreadable } else { whole })
+                );
+                assert_eq!(reader.staged_bytes, 0);
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn no_bytes_make_the_reader_panic_or_grow_without_bounds(entries in prop::collection::vec((0..4_usize, 0..100_u64, 0..3_usize, any::<Vec<u8>>()), 0..200)) {
+            let mut reader = EntryReader::default();
+            for (kind, number, offset, bytes) in entries {
+                reader.read(&bytes);
+                reader.read(&encode([PART, PART, COMMIT, 0][kind], number, offset, &bytes));
+                prop_assert!(reader.staged.len() <= MAX_STAGED_CHANGES);
+            }
+        }
+    }
+}

@@ -1,0 +1,31 @@
+//! What commands and the migration both make of a path and of a typed name.
+use straightway_ledger::{FileRole, Owner};
+use straightway_mirrors::ArtifactName;
+use straightway_proxy::redacted;
+
+/// What a path at the node means to the keep with this name.
+pub(crate) fn role_of(keep_name: &str, stem: &str, path: &str, is_document: bool) -> FileRole {
+    let version = keep_name.rsplit(['@', ':']).next().filter(|_| !keep_name.starts_with('/'));
+    if redacted(path) == keep_name {
+        FileRole::Distinct
+    } else if is_document {
+        FileRole::Document
+    } else if version.is_some_and(|version| stem.contains(version)) {
+        FileRole::Distinct
+    } else {
+        FileRole::Shared
+    }
+}
+
+/// The owner for a name as it was typed. All spellings of a branch or tag are one owner.
+pub(crate) fn tag_owner(typed: &str) -> Owner {
+    let Ok(mut name) = typed.parse::<ArtifactName>() else { return Owner::Name(typed.into()) };
+    if let Some(short_name) = name.kind.short_name(&name.repository) {
+        name.repository = short_name.to_owned();
+    }
+    if name.kind.ignores_case() {
+        name.repository.make_ascii_lowercase();
+    }
+    name.version.get_or_insert_with(|| name.kind.default_version().unwrap_or("latest").to_owned());
+    Owner::Name(name.to_string().into())
+}

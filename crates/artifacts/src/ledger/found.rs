@@ -1,0 +1,144 @@
+//! [`FoundKeeps`]: the keeps of a cache, and the ledger that follows from them. It does no I/O.
+use std::collections::BTreeSet;
+
+use serde::Deserialize as _;
+use straightway_cache::Keep;
+use straightway_ledger::{
+    Action, Addition, Change, Command, Discard, File, ItemId, Ledger, LedgerId, NewHold, Owner,
+    Position, Snapshot, Stamp, Text,
+};
+
+use super::legacy::{LegacyNotes, migrate};
+use super::protection::Protection;
+use super::store::{StoredRecords, Unreadable};
+use crate::placement::Claim;
+
+/// The name of the keep that stands in for a ledger of which both copies are damaged. It has all that the cache has protected.
+pub const DAMAGED_LEDGER: &str = "damaged-ledger";
+/// The key of a file of that keep, if there were own names. No response has it.
+const LOST_OWN_NAMES: &str = "\u{1}own-names";
+
+#[derive(Debug, Default)]
+pub(super) struct FoundKeeps {
+    pub(super) records: StoredRecords,
+    pub(super) protection: Protection,
+    pub(super) legacy: LegacyNotes,
+}
+
+#[derive(Debug)]
+pub(super) struct FoundLedger {
+    pub(super) ledger: Ledger,
+    pub(super) source: Source,
+    /// The discards that a crash may have interrupted.
+    pub(super) unfinished: BTreeSet<Discard>,
+}
+
+/// Where a ledger comes from.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Source {
+    Nothing,
+    Store,
+    /// Keeps that an earlier release has made on this node.
+    OwnKeeps,
+    /// Keeps that an earlier release has copied from a cluster, which may have changed them since.
+    ClusterKeeps,
+    /// The protected keys of a damaged ledger.
+    Salvage,
+}
+
+impl FoundKeeps {
+    pub(super) fn add(&mut self, keep: Keep) {
+        if let Some(keep) = self.records.take(keep).and_then(|keep| self.protection.take(keep)) {
+            self.legacy.add(&keep);
+        }
+    }
+
+    /// `None`: a later release has written it.
+    pub(super) fn ledger(&self) -> Option<FoundLedger> {
+        let stored = self.records.stream().and_then(|found| {
+            let Some((head, stream)) = found else { return Ok(None) };
+            let (ledger, discards) = replay(&stream).ok_or(Unreadable::Damaged)?;
+            Ok(Some((ledger, if head.is_finished { BTreeSet::new() } else { discards })))
+        });
+        let (mut ledger, mut source, unfinished) = match stored {
+            Ok(Some((ledger, unfinished))) => (ledger, Source::Store, unfinished),
+            Ok(None)
+                if self.protection.is_empty()
+                    || self.records.is_provisional()
+                    || !self.legacy.is_empty() =>
+            {
+                (blank(), Source::Nothing, BTreeSet::new())
+            }
+            Ok(None) | Err(Unreadable::Damaged) => {
+                (self.salvage(), Source::Salvage, BTreeSet::new())
+            }
+            Err(Unreadable::Newer) => return None,
+        };
+        if !self.legacy.is_empty() && !self.records.replaces_legacy_keeps() {
+            migrate(&mut ledger, self.legacy.records());
+            source =
+                if self.legacy.is_of_cluster() { Source::ClusterKeeps } else { Source::OwnKeeps };
+        }
+        Some(FoundLedger { ledger, source, unfinished })
+    }
+
+    fn salvage(&self) -> Ledger {
+        let file = |(key, claim): (&Text, Claim)| File {
+            key: key.clone(),
+            bytes: claim.bytes(),
+            ..File::default()
+        };
+        let own_names = self
+            .records
+            .may_have_had_own_names()
+            .then(|| File { key: LOST_OWN_NAMES.into(), ..File::default() });
+        let files = self.protection.claims().map(file).chain(own_names).collect();
+        let hold = NewHold {
+            owner: Owner::Unknown,
+            name: DAMAGED_LEDGER.into(),
+            typed_names: BTreeSet::new(),
+            length_ms: None,
+        };
+        let additions = vec![Addition {
+            files,
+            hold: Some(hold),
+            ..Addition::to(ItemId::Paths(DAMAGED_LEDGER.into()))
+        }];
+        let command = Command::Add { additions, as_of: Position::default(), addresses: Vec::new() };
+        let mut ledger = Ledger::new(new_id());
+        drop(
+            ledger.apply(Change { stamp: Stamp::default(), action: Action::Commit(None, command) }),
+        );
+        ledger
+    }
+}
+
+/// Whether it has the keep that stands in for a damaged ledger.
+pub(super) fn is_salvaged(ledger: &Ledger) -> bool {
+    ledger.item(&ItemId::Paths(DAMAGED_LEDGER.into())).is_some()
+}
+
+/// Whether any name of a hub may be an own one, because the ledger that knew them is damaged.
+pub(super) fn has_lost_own_names(ledger: &Ledger) -> bool {
+    ledger.uses(LOST_OWN_NAMES)
+}
+
+/// A ledger that has had no change. It branches before its first one.
+pub(super) fn blank() -> Ledger {
+    Ledger::new(LedgerId(0))
+}
+
+pub(super) fn new_id() -> LedgerId {
+    LedgerId(getrandom::u64().unwrap_or_default())
+}
+
+/// Also returns the discards of the last change.
+fn replay(stream: &[u8]) -> Option<(Ledger, BTreeSet<Discard>)> {
+    let mut json = serde_json::Deserializer::from_slice(stream);
+    let mut ledger = Ledger::restore(Snapshot::deserialize(&mut json).ok()?);
+    let mut discards = BTreeSet::new();
+    for change in json.into_iter() {
+        discards = ledger.apply(change.ok()?).ok()?.discards;
+    }
+    Some((ledger, discards))
+}

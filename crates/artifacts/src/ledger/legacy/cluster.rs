@@ -1,0 +1,145 @@
+//! [`LegacyRecords`]: the keeps in the log of a cluster that has members of an earlier release.
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+use straightway_cache::{Keep, Purge};
+use straightway_proxy::clock::now_ms;
+
+use super::notes::LegacyNotes;
+use super::record::{KeepRecord, PurgedStems};
+use crate::cluster::{ClusterLink, NewLogRecord, RecordEntry};
+use crate::error::KeepError;
+
+/// How often a purge is repeated because another member has changed a record meanwhile.
+const ATTEMPTS: usize = 8;
+/// How long it waits for a majority.
+const LOG_TIMEOUT: Duration = Duration::from_secs(5);
+/// Records that are removed at a time.
+const AT_ONCE: usize = 32;
+
+#[derive(Debug, Default)]
+pub(in crate::ledger) struct LegacyRecords {
+    /// By the digests of their bodies.
+    known: HashMap<[u8; 32], Arc<KeepRecord>>,
+    /// The digests of those that the member's copy was made from, in the order of their names.
+    followed: Vec<[u8; 32]>,
+    /// The cluster from which the cache has copied keeps.
+    cluster: Option<String>,
+}
+
+impl LegacyRecords {
+    /// The notes spare a member the reading of records, whose bodies may be lost.
+    pub(in crate::ledger) fn new(notes: LegacyNotes) -> Self {
+        if !notes.is_of_cluster() {
+            return Self::default();
+        }
+        let known: Vec<_> = notes
+            .records
+            .into_iter()
+            .filter_map(|(record, digest)| Some((digest?, record)))
+            .collect();
+        Self {
+            followed: known.iter().map(|(digest, _)| *digest).collect(),
+            known: known.into_iter().collect(),
+            cluster: notes.cluster,
+        }
+    }
+
+    /// Another cluster knows nothing of the cache's keeps, which must not pass for their removal.
+    pub(in crate::ledger) fn are_of_other_cluster(&self, cluster: Option<&str>) -> bool {
+        self.cluster.as_deref().zip(cluster).is_some_and(|(earlier, present)| earlier != present)
+    }
+
+    pub(in crate::ledger) fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    pub(in crate::ledger) fn is_empty(&self) -> bool {
+        self.followed.is_empty()
+    }
+
+    /// Reads the records as this member has applied the log. Returns whether they differ from those of the last call.
+    pub(in crate::ledger) async fn follow(
+        &mut self,
+        cluster: &dyn ClusterLink,
+    ) -> Result<bool, KeepError> {
+        let digests: Vec<_> =
+            self.read_all(cluster).await?.iter().map(|(entry, _)| entry.digest).collect();
+        Ok(std::mem::replace(&mut self.followed, digests) != self.followed)
+    }
+
+    /// Those of the last [`Self::follow`].
+    pub(in crate::ledger) fn records(&self) -> Vec<Arc<KeepRecord>> {
+        self.followed.iter().filter_map(|digest| self.known.get(digest).cloned()).collect()
+    }
+
+    /// Takes the covered paths out of the records, as a member of the earlier release would.
+    pub(in crate::ledger) async fn purge(
+        &mut self,
+        cluster: &dyn ClusterLink,
+        purges: &[Purge],
+    ) -> Result<(), KeepError> {
+        let mut purged = PurgedStems::default();
+        purges.iter().for_each(|what| purged.add(what));
+        for _ in 0..ATTEMPTS {
+            let mut is_done = cluster.may_serve() || cluster.ready(LOG_TIMEOUT).await;
+            for (entry, record) in self.read_all(cluster).await? {
+                let rest = record.is_touched_by(&purged).then(|| record.without(&purged));
+                if let Some(rest) = rest.filter(|rest| rest.as_ref() != Some(&*record)) {
+                    is_done &= cluster
+                        .write_record(&entry.name, entry.index, rest.as_ref().map(encode))
+                        .await?;
+                }
+            }
+            if is_done {
+                return Ok(());
+            }
+        }
+        Err(KeepError::Busy("other members keep changing the same keep; try again"))
+    }
+
+    async fn read_all(
+        &mut self,
+        cluster: &dyn ClusterLink,
+    ) -> Result<Vec<(RecordEntry, Arc<KeepRecord>)>, KeepError> {
+        let now_ms = now_ms();
+        let mut records = Vec::new();
+        for entry in cluster.records().into_iter().filter(|entry| entry.is_live(now_ms)) {
+            let record = match self.known.get(&entry.digest) {
+                Some(record) => record.clone(),
+                None => Arc::new(decode(&cluster.read_record(&entry).await?)?),
+            };
+            self.known.insert(entry.digest, record.clone());
+            records.push((entry, record));
+        }
+        if self.known.len() > 2 * records.len() + self.followed.len() {
+            self.known =
+                records.iter().map(|(entry, record)| (entry.digest, record.clone())).collect();
+        }
+        Ok(records)
+    }
+}
+
+pub(in crate::ledger) async fn remove_all(cluster: &dyn ClusterLink) -> Result<(), KeepError> {
+    for some in cluster.records().chunks(AT_ONCE) {
+        let removing: Vec<_> =
+            some.iter().map(|entry| cluster.write_record(&entry.name, entry.index, None)).collect();
+        try_join_all(removing).await?;
+    }
+    Ok(())
+}
+
+fn decode(body: &[u8]) -> Result<KeepRecord, KeepError> {
+    serde_json::from_slice(body).map_err(|error| {
+        KeepError::Invalid(format!("the record of a keep cannot be read: {error}"))
+    })
+}
+
+fn encode(record: &KeepRecord) -> NewLogRecord {
+    NewLogRecord {
+        body: serde_json::to_vec(record).unwrap_or_default(),
+        expires_ms: Some(record.until_ms).filter(|until_ms| *until_ms != Keep::FOREVER),
+    }
+}

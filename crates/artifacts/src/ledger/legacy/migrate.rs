@@ -1,0 +1,188 @@
+//! Adds the keeps and shelves of an earlier release to a ledger. It does no I/O, and knows no routes.
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use straightway_cache::Keep;
+use straightway_ledger::{
+    Action, Addition, Address, Change, Command, File, FileParts, FileRole, ItemId, Ledger,
+    MirrorId, NewHold, NewTag, Owner, Position, Record, RepositoryId, RouteEnds, Stamp, Text,
+};
+use straightway_mirrors::record::RecordedFile;
+use straightway_mirrors::{Algorithm, ArtifactName};
+use straightway_proxy::clock::now_ms;
+use straightway_proxy::keep::StoredPart;
+
+use super::record::{KeepRecord, KeptPath, ShelfRecord};
+use crate::ledger::files::{role_of, tag_owner};
+use crate::ledger::found::new_id;
+
+/// The generation of a path that was kept before there were any, and whose purge tags are not known.
+pub(in crate::ledger) const UNTAGGED_GENERATION: u32 = 0;
+
+/// A keep without a record becomes an item of paths, until the node has found its mirror.
+pub(in crate::ledger) fn migrate<'a>(
+    ledger: &mut Ledger,
+    records: impl Iterator<Item = &'a KeepRecord>,
+) {
+    let (shelves, keeps): (Vec<_>, Vec<_>) =
+        records.filter(|record| !record.is_lease()).partition(|record| record.is_shelf());
+    if shelves.is_empty() && keeps.is_empty() {
+        return;
+    }
+    let now_ms = now_ms();
+    let mut by_name = HashMap::<_, Vec<_>>::new();
+    for record in shelves.iter().flat_map(|shelf| &shelf.artifacts) {
+        by_name.entry(comparable(&record.artifact.name())).or_default().push(record);
+    }
+    let mut additions = Vec::new();
+    for keep in keeps {
+        let recorded = by_name.get(&comparable(&keep.name)).map_or(&[][..], Vec::as_slice);
+        // Several mirrors may have the version, and the files of a package may lie on another server.
+        let is_at_mirror =
+            |record: &&&ShelfRecord| keep.paths.keys().any(|stem| stem.starts_with(&record.root));
+        let record = recorded.iter().find(is_at_mirror).or(recorded.first());
+        additions.extend(of_keep(
+            keep,
+            record
+                .map_or_else(|| ItemId::Paths(keep.name.as_str().into()), |record| item_of(record)),
+            now_ms,
+        ));
+    }
+    let kept: BTreeSet<_> = additions.iter().map(|addition| addition.item.clone()).collect();
+    let mut tags_by_time = BTreeMap::<u64, Vec<Addition>>::new();
+    for shelf in shelves {
+        for record in &shelf.artifacts {
+            let item = item_of(record);
+            let files = if kept.contains(&item) {
+                Vec::new()
+            } else {
+                record.artifact.chosen_files().map(|file| unkept_file(record, file)).collect()
+            };
+            additions.push(Addition {
+                files,
+                records: vec![Record::new(&record.artifact, record.reason)],
+                ..Addition::to(item.clone())
+            });
+            for (tag, since_ms) in tags_of(shelf, record) {
+                tags_by_time
+                    .entry(since_ms)
+                    .or_default()
+                    .push(Addition { tags: vec![tag], ..Addition::to(item.clone()) });
+            }
+        }
+    }
+    drop(ledger.apply(Change { stamp: Stamp::default(), action: Action::Branch(new_id()) }));
+    for (time_ms, additions) in [(now_ms, additions)].into_iter().chain(tags_by_time) {
+        let addresses: BTreeSet<_> = additions.iter().filter_map(address_in).collect();
+        let command = Command::Add {
+            additions,
+            as_of: Position::default(),
+            addresses: addresses.into_iter().collect(),
+        };
+        // Only its limit on keys could refuse that, which is four times what an earlier release has allowed.
+        drop(ledger.apply(Change {
+            stamp: Stamp { time_ms, ..Stamp::default() },
+            action: Action::Commit(None, command),
+        }));
+    }
+}
+
+/// Where the route of a kept version was, by the path and the key of a file. The upgrade may come together with a new URL.
+fn address_in(addition: &Addition) -> Option<(MirrorId, Address)> {
+    let mirror = &addition.item.repository()?.mirror;
+    let path = addition.files.iter().find_map(|file| {
+        file.host_and_path().1.strip_suffix(file.key.strip_prefix(&*mirror.root)?)
+    })?;
+    let ends = RouteEnds { path: path.into(), origin: mirror.root.clone() };
+    Some((mirror.clone(), Address { ends, key_path: None }))
+}
+
+/// One addition for each owner.
+fn of_keep(keep: &KeepRecord, item: ItemId, now_ms: u64) -> Vec<Addition> {
+    let length_ms = (keep.until_ms != Keep::FOREVER).then(|| keep.until_ms.saturating_sub(now_ms));
+    let typed_names = keep.typed_names.iter().map(|typed| Text::from(typed.as_str()));
+    let owners: Vec<(_, BTreeSet<_>)> = if keep.is_imported || keep.typed_names.is_empty() {
+        vec![(Owner::Unknown, typed_names.collect())]
+    } else {
+        typed_names.map(|typed| (tag_owner(&typed), [typed].into())).collect()
+    };
+    let mut files: Vec<_> =
+        keep.paths.iter().map(|(stem, path)| kept_file(keep, stem, path)).collect();
+    let addition = |(owner, typed_names)| Addition {
+        files: std::mem::take(&mut files),
+        hold: Some(NewHold { owner, name: keep.name.as_str().into(), typed_names, length_ms }),
+        ..Addition::to(item.clone())
+    };
+    owners.into_iter().map(addition).collect()
+}
+
+fn kept_file(keep: &KeepRecord, stem: &str, path: &KeptPath) -> File {
+    File {
+        key: stem.into(),
+        blob: path.blob.as_deref().map(Text::from),
+        bytes: path.bytes,
+        url: format!("{}{}", keep.host, path.path).into(),
+        role: role_of(&keep.name, stem, &path.path, path.is_document),
+        stored: FileParts {
+            name: path.stored > StoredPart::Nothing,
+            body: path.stored == StoredPart::Body,
+            blob: path.has_blob,
+        },
+        is_indivisible: path.is_indivisible,
+        purge_tags: path.tags.iter().map(|tag| tag.as_str().into()).collect(),
+        generation: Some(
+            path.generation.unwrap_or(UNTAGGED_GENERATION + u32::from(path.has_met_tag_purge)),
+        ),
+    }
+}
+
+/// A shelf does not have the keys of its files. The key of one that lies on another server comes out wrong, and then refers to nothing.
+fn unkept_file(record: &ShelfRecord, file: &RecordedFile) -> File {
+    let preset = straightway_mirrors::named(record.artifact.kind.name());
+    let path = record.artifact.path_of(file);
+    let path = preset.and_then(|preset| preset.identity(&path)).unwrap_or(path);
+    let is_blob = preset.is_some_and(|preset| preset.has_blobs())
+        && file.digest.algorithm() == Algorithm::Sha256;
+    File {
+        key: format!("{}{path}", record.root).into(),
+        blob: is_blob.then(|| format!("{}#{}", record.root, file.digest).into()),
+        bytes: file.size,
+        role: FileRole::Shared,
+        ..File::default()
+    }
+}
+
+/// Each with the time at which it was recorded.
+fn tags_of<'a>(
+    shelf: &'a KeepRecord,
+    record: &'a ShelfRecord,
+) -> impl Iterator<Item = (NewTag, u64)> + 'a {
+    record.tags.iter().map(|(name, target)| {
+        let pointers = shelf
+            .pointers
+            .iter()
+            .filter(|(_, pointer)| pointer.root == record.root && pointer.tag == *name);
+        let signature =
+            (target.version != record.artifact.version).then(|| target.version.as_str().into());
+        (
+            NewTag {
+                name: name.as_str().into(),
+                signature,
+                keys: pointers.map(|(stem, _)| stem.as_str().into()).collect(),
+            },
+            target.since_ms,
+        )
+    })
+}
+
+fn item_of(record: &ShelfRecord) -> ItemId {
+    let mirror = MirrorId::new(record.artifact.kind.name(), &record.root);
+    RepositoryId::new(mirror, &record.artifact.repository).version(record.artifact.version.as_str())
+}
+
+/// The same text for all spellings of a version's name.
+fn comparable(name: &str) -> String {
+    let Ok(name) = name.parse::<ArtifactName>() else { return name.to_owned() };
+    let repository =
+        name.kind.short_name(&name.repository).unwrap_or(&name.repository).to_ascii_lowercase();
+    ArtifactName { repository, ..name }.to_string()
+}

@@ -1,0 +1,84 @@
+//! [`LegacyNotes`]: the keeps that an earlier release has left in a cache.
+use std::sync::Arc;
+
+use serde::Deserialize;
+use straightway_cache::{Keep, KeepStem};
+use straightway_proxy::keep::{KEPT_ELSEWHERE, KeySecret};
+
+use super::record::KeepRecord;
+use crate::placement::Claim;
+
+#[derive(Debug, Default)]
+pub(in crate::ledger) struct LegacyNotes {
+    /// Each with the digest of the cluster's record that it was copied from.
+    pub(super) records: Vec<(Arc<KeepRecord>, Option<[u8; 32]>)>,
+    /// The cluster that has those records, if the notes say so.
+    pub(super) cluster: Option<String>,
+    names: Vec<String>,
+    stems: Vec<KeepStem>,
+    secrets: Vec<KeySecret>,
+}
+
+/// The note of a keep, in JSON.
+#[derive(Deserialize)]
+struct KeepNote {
+    record: KeepRecord,
+    source: Option<RecordCopy>,
+    cluster: Option<String>,
+    #[serde(default)]
+    secrets: Vec<KeySecret>,
+}
+
+#[derive(Deserialize)]
+struct RecordCopy {
+    digest: [u8; 32],
+}
+
+impl LegacyNotes {
+    /// Passes over a keep with any other note.
+    pub(in crate::ledger) fn add(&mut self, keep: &Keep) {
+        let Ok(KeepNote { record, source, cluster, secrets }) = serde_json::from_slice(&keep.note)
+        else {
+            return;
+        };
+        self.names.push(keep.name.clone());
+        self.stems.extend(keep.stems.iter().cloned());
+        if secrets.len() > self.secrets.len() {
+            self.secrets = secrets;
+        }
+        self.cluster = self.cluster.take().or(cluster);
+        // A member of a release without shelves has dropped their content.
+        if !record.is_shelf() || !record.artifacts.is_empty() {
+            self.records.push((Arc::new(record), source.map(|source| source.digest)));
+        }
+    }
+
+    pub(in crate::ledger) fn is_empty(&self) -> bool {
+        self.names.is_empty()
+    }
+
+    /// Whether all were copied from a cluster.
+    pub(in crate::ledger) fn is_of_cluster(&self) -> bool {
+        self.records.iter().all(|(_, digest)| digest.is_some())
+    }
+
+    pub(in crate::ledger) fn records(&self) -> impl Iterator<Item = &KeepRecord> {
+        self.records.iter().map(|(record, _)| &**record)
+    }
+
+    /// Those of the keeps in the cache.
+    pub(in crate::ledger) fn names(&self) -> &[String] {
+        &self.names
+    }
+
+    pub(in crate::ledger) fn secrets(&self) -> &[KeySecret] {
+        &self.secrets
+    }
+
+    pub(in crate::ledger) fn claims(&self) -> impl Iterator<Item = (&str, Claim)> {
+        self.stems.iter().map(|KeepStem { stem, bytes }| match stem.strip_prefix(KEPT_ELSEWHERE) {
+            Some(stem) => (stem, Claim::Elsewhere),
+            None => (&**stem, Claim::Here(*bytes)),
+        })
+    }
+}

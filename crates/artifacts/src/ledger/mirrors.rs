@@ -1,0 +1,51 @@
+//! The routes of a node as mirrors of the ledger. It does no I/O.
+use std::collections::{BTreeMap, BTreeSet};
+
+use straightway_ledger::{Address, Command, Ledger, MirrorId, RouteEnds};
+use straightway_mirrors::PRESETS;
+use straightway_proxy::route::MirrorKeys;
+use straightway_proxy::{Route, Routes};
+
+/// `None`: the route is no mirror.
+pub(crate) fn mirror_of(route: &Route) -> Option<MirrorId> {
+    Some(MirrorId::new(route.preset()?.about().name, &route.root()?))
+}
+
+pub(crate) fn address_of(route: &Route) -> Address {
+    Address { ends: ends_of(route), key_path: Some(route.key_path().into()) }
+}
+
+/// For each route that is a mirror, the keys under which the ledger has its files.
+pub(crate) fn mirror_keys(ledger: &Ledger, routes: &[&Route]) -> Vec<Option<MirrorKeys>> {
+    let mut all = vec![None; routes.len()];
+    for kind in PRESETS {
+        let of_kind = routes.iter().enumerate().filter(|(_, route)| route.preset() == Some(kind));
+        let (places, ends): (Vec<_>, Vec<_>) =
+            of_kind.map(|(place, route)| (place, ends_of(route))).unzip();
+        for (place, keys) in places.into_iter().zip(ledger.route_keys(kind.about().name, &ends)) {
+            all[place] =
+                Some(MirrorKeys { root: keys.root.to_string(), path: keys.path.to_string() });
+        }
+    }
+    all
+}
+
+/// The changes after which the ledger knows where the routes of its mirrors are, so that their other end may change next.
+pub(crate) fn address_changes(ledger: &Ledger, routes: &Routes) -> Vec<Command> {
+    let mut addresses = BTreeMap::<_, BTreeSet<_>>::new();
+    for route in routes.iter() {
+        if let Some(mirror) = mirror_of(route).filter(|mirror| ledger.has_content_at(mirror)) {
+            addresses.entry(mirror).or_default().insert(address_of(route));
+        }
+    }
+    addresses.retain(|mirror, present| !ledger.addresses(mirror).eq(&*present));
+    addresses
+        .into_iter()
+        .map(|(mirror, present)| Command::SetAddresses(mirror, present.into_iter().collect()))
+        .collect()
+}
+
+fn ends_of(route: &Route) -> RouteEnds {
+    let MirrorKeys { root, path } = route.ends();
+    RouteEnds { path: path.into(), origin: root.into() }
+}

@@ -1,0 +1,156 @@
+//! [`Protection`]: the keys that the cache must not evict.
+//!
+//! They follow from the ledger, but the cache needs them from the moment that it opens. So they lie in keeps of the cache, in *segments*
+//! of a few hundred. A change writes only the segments that have its keys.
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use sha2::{Digest as _, Sha256};
+use straightway_cache::{CacheError, Keep, KeepStem};
+use straightway_ledger::Text;
+use straightway_proxy::keep::KEPT_ELSEWHERE;
+
+use crate::placement::Claim;
+use crate::storage::KeepStorage;
+
+/// How the names of the segments begin.
+const PREFIX: &str = "\u{1}protected/";
+const SEGMENT_STEMS: usize = 512;
+/// The arrangement of a single disk. With any other one, a start charges each disk anew.
+const ONE_DISK: u64 = 1;
+
+#[derive(Debug)]
+pub(super) struct Protection {
+    /// By their numbers.
+    segments: BTreeMap<u32, BTreeMap<Text, Claim>>,
+    segment_of: HashMap<Text, u32>,
+    with_room: BTreeSet<u32>,
+    /// The segments that the cache has in another state.
+    unwritten: BTreeSet<u32>,
+    /// That of the disks among which the cache has divided the bytes.
+    arrangement: u64,
+}
+
+impl Default for Protection {
+    fn default() -> Self {
+        let (segments, segment_of, with_room, unwritten) = Default::default();
+        Self { segments, segment_of, with_room, unwritten, arrangement: ONE_DISK }
+    }
+}
+
+impl Protection {
+    /// Takes a keep if it is a segment, and returns any other one.
+    pub(super) fn take(&mut self, keep: Keep) -> Option<Keep> {
+        let Some(number) = keep.name.strip_prefix(PREFIX).and_then(|number| number.parse().ok())
+        else {
+            return Some(keep);
+        };
+        let segment = self.segments.entry(number).or_default();
+        for KeepStem { stem, bytes } in &keep.stems {
+            let (stem, claim) = match stem.strip_prefix(KEPT_ELSEWHERE) {
+                Some(stem) => (Text::from(stem), Claim::Elsewhere),
+                None => (Text::from(&**stem), Claim::Here(*bytes)),
+            };
+            // A crash may have left it in two segments.
+            if *self.segment_of.entry(stem.clone()).or_insert(number) == number {
+                segment.insert(stem, claim);
+            } else {
+                self.unwritten.insert(number);
+            }
+        }
+        self.with_room.extend((segment.len() < SEGMENT_STEMS).then_some(number));
+        None
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.segment_of.is_empty()
+    }
+
+    pub(super) fn claims(&self) -> impl Iterator<Item = (&Text, Claim)> {
+        self.segments.values().flatten().map(|(stem, claim)| (stem, *claim))
+    }
+
+    /// `None`: the stem may be evicted. The cache learns of it by [`Self::write`].
+    pub(super) fn set(&mut self, stem: &Text, claim: Option<Claim>) {
+        let number =
+            match self.segment_of.get(stem) {
+                Some(number) => *number,
+                None if claim.is_none() => return,
+                None => self.with_room.first().copied().unwrap_or_else(|| {
+                    self.segments.last_key_value().map_or(0, |(last, _)| last + 1)
+                }),
+            };
+        let segment = self.segments.entry(number).or_default();
+        if segment.get(stem) == claim.as_ref() {
+            return;
+        }
+        if let Some(claim) = claim {
+            segment.insert(stem.clone(), claim);
+            self.segment_of.insert(stem.clone(), number);
+        } else {
+            segment.remove(stem);
+            self.segment_of.remove(stem);
+        }
+        if segment.len() < SEGMENT_STEMS {
+            self.with_room.insert(number);
+        } else {
+            self.with_room.remove(&number);
+        }
+        self.unwritten.insert(number);
+    }
+
+    /// Makes these all stems that are protected.
+    pub(super) fn set_all(&mut self, claims: Vec<(Text, Claim)>) {
+        for (stem, claim) in &claims {
+            self.set(stem, Some(*claim));
+        }
+        if self.segment_of.len() > claims.len() {
+            let wanted: BTreeSet<_> = claims.into_iter().map(|(stem, _)| stem).collect();
+            let surplus: Vec<_> =
+                self.segment_of.keys().filter(|stem| !wanted.contains(*stem)).cloned().collect();
+            for stem in surplus {
+                self.set(&stem, None);
+            }
+        }
+    }
+
+    /// Has the cache divide the bytes of a stem among its disks again, by what each one holds now.
+    pub(super) fn recharge(&mut self, stem: &Text) {
+        self.unwritten.extend(self.segment_of.get(stem));
+    }
+
+    /// Gives the cache the segments that have changed. The next call repeats those that fail.
+    pub(super) async fn write(&mut self, storage: &KeepStorage) -> Result<(), CacheError> {
+        let arrangement = storage.disks.arrangement();
+        if std::mem::replace(&mut self.arrangement, arrangement) != arrangement {
+            self.unwritten.extend(self.segments.keys());
+        }
+        let mut outcome = Ok(());
+        for number in self.unwritten.clone() {
+            let name = format!("{PREFIX}{number}");
+            let written = match self.segments.get(&number).filter(|segment| !segment.is_empty()) {
+                Some(segment) => storage.amend(keep_of(name, segment)).await,
+                None => storage.release(&name).await.map(drop),
+            };
+            match written {
+                Ok(()) => drop(self.unwritten.remove(&number)),
+                // Another segment may still give up stems.
+                Err(CacheError::KeepOverLimit { .. }) => outcome = written,
+                Err(error) => return Err(error),
+            }
+        }
+        outcome
+    }
+}
+
+fn keep_of(name: String, segment: &BTreeMap<Text, Claim>) -> Keep {
+    let stem_of = |(stem, claim): (&Text, &Claim)| match claim {
+        Claim::Here(bytes) => KeepStem { stem: stem.to_string(), bytes: *bytes },
+        Claim::Elsewhere => KeepStem { stem: format!("{KEPT_ELSEWHERE}{stem}"), bytes: 0 },
+    };
+    let stems: Vec<_> = segment.iter().map(stem_of).collect();
+    // The disks of a set compare their keeps by the notes.
+    let digest = stems
+        .iter()
+        .fold(Sha256::new(), |hasher, stem| hasher.chain_update(&stem.stem).chain_update([0]));
+    Keep { name, until_ms: Keep::FOREVER, stems, note: digest.finalize().to_vec().into() }
+}

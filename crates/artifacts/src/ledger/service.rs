@@ -1,0 +1,473 @@
+//! [`SiteLedger`]: the ledger of a node or its cluster, as commands change it.
+use std::net::IpAddr;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use straightway_cache::{CacheError, Purge};
+use straightway_ledger::{
+    Action, Change, Command, Effects, LedgerError, MirrorId, RepositoryId, Stamp,
+};
+use straightway_mirrors::Preset;
+use straightway_proxy::Proxy;
+use straightway_proxy::clock::now_ms;
+use tokio::runtime::Handle;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::age::MemberFolder;
+use super::catch_up::{self, MemberLedger, Peer};
+use super::copy::{LedgerCopy, json_line, note_failure};
+use super::follower::Follower;
+use super::found::{Source, has_lost_own_names};
+use super::legacy;
+use super::spared;
+use crate::cluster::{CallError, ClusterLink, MemberAnswer, Standing};
+use crate::error::KeepError;
+use crate::storage::KeepStorage;
+
+/// How often a member looks whether it has to catch up.
+const TICK: Duration = Duration::from_millis(500);
+/// The pause between the attempts of a member that is starting.
+const START_PAUSE: Duration = Duration::from_millis(100);
+/// How long a start, a command and a client's request wait for a member to catch up.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the cache is given again what it has refused, and the longest pause between two attempts to catch up.
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
+
+const UNSWITCHED: KeepError = KeepError::Busy(
+    "keeps cannot change until all members run this release and answer; upgrade or start the others, or remove them from the cluster",
+);
+const BEHIND: KeepError = KeepError::Busy(
+    "this member has missed changes of the ledger, and no other one has sent them yet; start the other members, or remove those that are gone for good",
+);
+
+/// The ledger of a node, or of the cluster that it is a member of.
+#[derive(Debug)]
+pub struct SiteLedger {
+    pub(crate) copy: LedgerCopy,
+    /// Only in a cluster.
+    follower: Option<Follower>,
+    /// Set once the node has joined.
+    cluster: OnceLock<Arc<dyn ClusterLink>>,
+    /// Whether the node has started with files in a ledger that was not its cluster's.
+    pub(crate) has_brought_keeps: bool,
+    /// That of the node. A network thread has no threads of its own for blocking work.
+    pub(crate) runtime: Handle,
+}
+
+/// Who has asked for a command. The ledger stores that with its change.
+#[derive(Debug, Clone, Default)]
+pub struct Requester {
+    /// The name of the operator's token.
+    pub token: Option<Arc<str>>,
+    /// The address of the client. `None`: it is not known, or the node acts by itself.
+    pub client: Option<IpAddr>,
+}
+
+impl Requester {
+    pub(crate) fn stamp(&self, time_ms: u64) -> Stamp {
+        Stamp {
+            time_ms,
+            token: self.token.as_deref().map(Into::into),
+            client: self.client.map(|client| client.to_string().into()),
+            member: None,
+        }
+    }
+}
+
+/// Start and upkeep.
+impl SiteLedger {
+    /// Reads the ledger in the cache, and migrates the keeps of an earlier release. A member gives its data folder, and does this before
+    /// it follows the log.
+    ///
+    /// # Errors
+    /// The cache has failed, or a later release has written its ledger.
+    pub async fn open(
+        storage: KeepStorage,
+        folder: Option<&MemberFolder>,
+    ) -> Result<Arc<Self>, KeepError> {
+        let (copy, source, legacy) = LedgerCopy::open(storage, folder.is_some()).await?;
+        let has_files =
+            matches!(source, Source::Store | Source::OwnKeeps) && copy.read().size() > 0;
+        let has_brought_keeps = has_files && copy.turn().await.stored_place().is_none();
+        let mut follower = None;
+        if let Some(folder) = folder {
+            follower = Some(Follower::open(&copy, source, folder, legacy).await);
+        } else {
+            settle_alone(&copy).await?;
+        }
+        Ok(Arc::new(Self {
+            copy,
+            follower,
+            cluster: OnceLock::new(),
+            has_brought_keeps,
+            runtime: Handle::current(),
+        }))
+    }
+
+    /// Has a member catch up, for a few seconds at most.
+    ///
+    /// # Errors
+    /// The member must not go on: its ledger conflicts with the cluster's, or its cache is empty and may replace the only copy.
+    pub(crate) async fn join(&self, cluster: Arc<dyn ClusterLink>) -> Result<(), KeepError> {
+        self.cluster.get_or_init(|| cluster);
+        let Some(member) = self.member() else { return Ok(()) };
+        let began = Instant::now();
+        loop {
+            match member.catch_up().await {
+                Err(error @ KeepError::Ledger(LedgerError::OwnNameConflict(_))) => {
+                    return Err(error);
+                }
+                Err(error) => tracing::debug!(%error, "the ledger has not caught up yet"),
+                Ok(()) => {}
+            }
+            let is_at_stake = member.follower.is_at_stake();
+            let is_worth_waiting = is_at_stake
+                || self.is_behind()
+                    && member.cluster.members().iter().all(|other| member.cluster.answers(*other));
+            if !is_worth_waiting || began.elapsed() >= START_TIMEOUT {
+                return if is_at_stake { Err(KeepError::LedgerAtStake) } else { Ok(()) };
+            }
+            sleep(START_PAUSE).await;
+        }
+    }
+
+    pub(crate) fn use_proxy(&self, proxy: &Arc<Proxy>) {
+        self.copy.proxy.get_or_init(|| Arc::downgrade(proxy));
+    }
+
+    /// Keeps a member current, and the store short and whole, until it is dropped.
+    pub(crate) async fn maintain(self: &Arc<Self>) {
+        let following = async {
+            let Some(member) = self.member() else { return };
+            let mut standing = member.follower.standing.subscribe();
+            loop {
+                let began = Instant::now();
+                standing.mark_unchanged();
+                self.catch_up().await;
+                // With very many keeps, an attempt takes long.
+                drop(
+                    timeout((began.elapsed() * 4).clamp(TICK, UPKEEP_INTERVAL), standing.changed())
+                        .await,
+                );
+            }
+        };
+        let storing = async {
+            let mut changed = self.copy.changed.subscribe();
+            let mut arrangement = self.copy.storage.disks.arrangement();
+            let mut last_upkeep = Instant::now();
+            loop {
+                let has_changed = timeout(TICK, changed.changed()).await.is_ok();
+                let earlier =
+                    std::mem::replace(&mut arrangement, self.copy.storage.disks.arrangement());
+                if has_changed || earlier != arrangement || last_upkeep.elapsed() >= UPKEEP_INTERVAL
+                {
+                    let ledger = self.clone();
+                    if let Err(error) = detached(async move { ledger.upkeep().await }).await {
+                        note_failure(&error);
+                        sleep(UPKEEP_INTERVAL).await;
+                    }
+                    last_upkeep = Instant::now();
+                }
+            }
+        };
+        tokio::join!(following, storing);
+    }
+
+    async fn upkeep(&self) -> Result<(), KeepError> {
+        if let Some(follower) = &self.follower {
+            let state = follower.state.lock().await;
+            let mut turn = self.copy.turn().await;
+            if follower.standing() == Standing::Current && !state.age.is_blank && !turn.is_stored()
+            {
+                turn.store(Some(state.age.place)).await?;
+            }
+        }
+        self.copy.turn().await.protect().await?;
+        while self.copy.turn().await.release_legacy_keeps().await? {}
+        self.copy.compact().await
+    }
+
+    /// Makes one attempt, unless the member is current.
+    pub(crate) async fn catch_up(self: &Arc<Self>) {
+        if self.standing() == Standing::Current && self.copy.storage.responses.doubt().is_none() {
+            return;
+        }
+        let ledger = self.clone();
+        let catching_up = detached(async move {
+            match ledger.member() {
+                Some(member) => member.catch_up().await,
+                None => Ok(()),
+            }
+        });
+        let failure = catching_up.await.err();
+        let Some(follower) = &self.follower else { return };
+        let failure = failure
+            .filter(|error| !matches!(error, KeepError::Busy(_)))
+            .map(|error| error.to_string());
+        let earlier = std::mem::replace(&mut *follower.last_failure.lock(), failure.clone());
+        if let Some(error) = failure.filter(|error| earlier.as_ref() != Some(error)) {
+            tracing::warn!(
+                error,
+                "this member cannot get the cluster's ledger, and goes on trying"
+            );
+        }
+    }
+}
+
+/// Changes.
+impl SiteLedger {
+    /// Makes a change. When this returns, it outlasts a crash, and each member has followed it or has lost its serve lease.
+    ///
+    /// # Errors
+    /// After a refusal, nothing has changed. After a failure of the cache or the cluster, the change may still happen.
+    ///
+    /// # Cancel safety
+    /// The change happens wholly or not at all.
+    pub(crate) async fn commit(
+        self: &Arc<Self>,
+        stamp: Stamp,
+        action: Action,
+    ) -> Result<Effects, KeepError> {
+        let change = Change { stamp: Stamp { member: self.member_id(), ..stamp }, action };
+        let Some(member) = self.member() else {
+            let ledger = self.clone();
+            let writing = self.runtime.spawn(async move {
+                let mut turn = ledger.copy.turn().await;
+                let effects = turn.write(change).await?;
+                turn.finish(&effects.discards).await;
+                Ok(effects)
+            });
+            return writing.await.map_err(|_| KeepError::STOPPING)?;
+        };
+        self.require_current().await?;
+        let number = getrandom::u64().unwrap_or_default();
+        let awaited = member.follower.await_change(number);
+        member.propose(number, &json_line(&change), None).await?;
+        awaited.outcome().unwrap_or(Err(KeepError::Busy("this member has fallen behind, so it cannot tell whether the command has taken effect; repeat it")))
+    }
+
+    /// Makes a purge one entry with the change of the ledger. Returns the number of purged objects of clients.
+    pub(crate) async fn commit_with_purge(
+        &self,
+        stamp: Stamp,
+        command: Command,
+        purge: &Purge,
+    ) -> Result<u64, KeepError> {
+        let member = self.member().ok_or(KeepError::STOPPING)?;
+        let stamp = Stamp { member: self.member_id(), ..stamp };
+        let json = json_line(&Change { stamp, action: Action::Commit(None, command) });
+        member.propose(getrandom::u64().unwrap_or_default(), &json, Some(purge)).await
+    }
+
+    /// Takes purged paths out of the keeps of a cluster that has no ledger yet.
+    pub(crate) async fn purge_legacy_keeps(
+        self: &Arc<Self>,
+        purges: &[Purge],
+    ) -> Result<(), KeepError> {
+        let Some(member) = self.member() else { return Ok(()) };
+        member.follower.legacy.lock().await.purge(&**member.cluster, purges).await?;
+        self.catch_up().await;
+        Ok(())
+    }
+
+    /// Whether no member that answers is still taking over the ledger. A change would put it behind, which its clients notice.
+    pub(crate) async fn is_handed_out(&self) -> bool {
+        let Some(member) = self.member() else { return true };
+        let is_waiting = |(_, peer): &(u64, Peer)| matches!(peer, Peer::Answering(status) if status.standing != Standing::Current);
+        !member.peers().await.iter().any(is_waiting)
+    }
+
+    /// Removes the keeps of an earlier release from the log, once each voter has stored the ledger that replaces them.
+    pub(crate) async fn drop_legacy_keeps(&self) -> Result<(), KeepError> {
+        let Some(member) = self.member().filter(|member| !member.cluster.records().is_empty())
+        else {
+            return Ok(());
+        };
+        let has_stored = |peer: Peer| match peer {
+            Peer::Answering(status) => status.standing == Standing::Current && status.is_stored,
+            Peer::Older => false,
+            Peer::Silent(is_lasting) => !is_lasting,
+        };
+        let here = Peer::Answering(catch_up::status(&self.copy, member.follower));
+        if member.peers().await.into_iter().map(|(_, peer)| peer).chain([here]).all(has_stored) {
+            legacy::remove_all(&**member.cluster).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns once this node has all changes that were answered before the call.
+    ///
+    /// # Errors
+    /// It cannot take part in changes now.
+    pub(crate) async fn require_current(&self) -> Result<(), KeepError> {
+        let Some(member) = self.member() else { return Ok(()) };
+        let mut standing = member.follower.standing.subscribe();
+        drop(
+            timeout(COMMAND_TIMEOUT, standing.wait_for(|standing| *standing == Standing::Current))
+                .await,
+        );
+        if !member.cluster.may_serve() && !member.cluster.ready(COMMAND_TIMEOUT).await {
+            return Err(
+                straightway_cluster::ClusterError::NoQuorum { waited: COMMAND_TIMEOUT }.into()
+            );
+        }
+        match self.standing() {
+            Standing::Current => Ok(()),
+            Standing::Unswitched => Err(UNSWITCHED),
+            Standing::Switching | Standing::Behind => Err(BEHIND),
+        }
+    }
+
+    /// Waits a moment until the member knows whether its cluster has a ledger, and returns that.
+    pub(crate) async fn has_switched(&self) -> Result<bool, KeepError> {
+        let Some(follower) = &self.follower else { return Ok(true) };
+        let is_known =
+            |standing: &Standing| matches!(standing, Standing::Current | Standing::Unswitched);
+        drop(timeout(COMMAND_TIMEOUT, follower.standing.subscribe().wait_for(is_known)).await);
+        Some(self.standing())
+            .filter(is_known)
+            .map(|standing| standing == Standing::Current)
+            .ok_or(BEHIND)
+    }
+
+    /// The times of day of the members that answer, in order. With the one in the middle, a single wrong clock does no harm.
+    pub(crate) async fn clocks(&self) -> Vec<u64> {
+        let mut clocks = Vec::new();
+        if let Some(member) = self.member() {
+            for (_, peer) in member.peers().await {
+                clocks.extend(if let Peer::Answering(status) = peer {
+                    Some(status.time_ms)
+                } else {
+                    None
+                });
+            }
+        }
+        clocks.push(now_ms());
+        clocks.sort_unstable();
+        clocks
+    }
+}
+
+/// The cluster.
+impl SiteLedger {
+    /// `None`: the node is in no cluster.
+    pub(crate) fn cluster(&self) -> Option<&Arc<dyn ClusterLink>> {
+        self.cluster.get()
+    }
+
+    /// `None`: the node is in no cluster.
+    pub(crate) fn member_id(&self) -> Option<u64> {
+        self.cluster().map(|cluster| cluster.id())
+    }
+
+    /// A single node is always current.
+    pub(crate) fn standing(&self) -> Standing {
+        self.follower.as_ref().map_or(Standing::Current, Follower::standing)
+    }
+
+    /// Whether this member lacks changes of its cluster's ledger.
+    pub fn is_behind(&self) -> bool {
+        self.follower.as_ref().is_some_and(Follower::is_behind)
+    }
+
+    /// Waits a moment for a member that is behind. `false`: it still is.
+    pub(crate) async fn await_changes(&self) -> bool {
+        if let Some(follower) = self.follower.as_ref().filter(|follower| follower.is_behind()) {
+            drop(
+                timeout(
+                    REQUEST_TIMEOUT,
+                    follower
+                        .standing
+                        .subscribe()
+                        .wait_for(|standing| *standing != Standing::Behind),
+                )
+                .await,
+            );
+        }
+        !self.is_behind()
+    }
+
+    /// Takes no lock, because each request to a hub asks.
+    pub(crate) fn may_have_own_names(&self) -> bool {
+        self.copy.may_have_own_names() || self.is_behind()
+    }
+
+    /// Whether a repository is an own one at a mirror that `counts`. That also holds while this node cannot tell.
+    pub(crate) async fn may_be_own_name(
+        &self,
+        repository: &str,
+        counts: impl Fn(&MirrorId) -> bool,
+    ) -> bool {
+        if !self.await_changes().await {
+            return true;
+        }
+        let ledger = self.copy.read();
+        let has_name =
+            |mirror: &MirrorId| ledger.is_own_name(&RepositoryId::new(mirror.clone(), repository));
+        ledger.mirrors().any(|mirror| {
+            mirror.preset().is_some_and(Preset::is_hub) && has_name(mirror) && counts(mirror)
+        }) || has_lost_own_names(&ledger)
+    }
+
+    /// Applies an entry of the log. Returns whether this member has missed a change that removes responses.
+    pub(crate) async fn apply_entry(&self, index: u64, entry: &[u8]) -> bool {
+        match &self.follower {
+            Some(follower) => {
+                follower.apply(&self.copy, self.cluster().map(Arc::as_ref), index, entry).await
+            }
+            None => false,
+        }
+    }
+
+    /// A snapshot takes the place of the log's entries up to an index.
+    pub(crate) async fn skip_entries(&self, index: u64) {
+        if let Some(follower) = &self.follower {
+            follower.skip(index).await;
+        }
+    }
+
+    pub(crate) fn answer_status(&self) -> Result<MemberAnswer, CallError> {
+        let follower = self.follower.as_ref().ok_or("it is in no cluster")?;
+        Ok(MemberAnswer::LedgerStatus(catch_up::status(&self.copy, follower)))
+    }
+
+    pub(crate) async fn answer_copy(&self) -> Result<MemberAnswer, CallError> {
+        let transfer = self.member().ok_or("it is starting")?.transfer().await;
+        Ok(MemberAnswer::LedgerCopy(Box::new(transfer.ok_or("it lacks changes itself")?)))
+    }
+
+    fn member(&self) -> Option<MemberLedger<'_>> {
+        Some(MemberLedger {
+            copy: &self.copy,
+            follower: self.follower.as_ref()?,
+            cluster: self.cluster.get()?,
+        })
+    }
+}
+
+/// Decides which responses outlast missed purges, and ends the leases of the last process.
+async fn settle_alone(copy: &LedgerCopy) -> Result<(), KeepError> {
+    let responses = &copy.storage.responses;
+    let mut turn = copy.turn().await;
+    if let Some(seen) = responses.doubt() {
+        let spared = spared::all_of(&copy.read());
+        responses.sort_out(spared).await?;
+        // A member that runs without its cluster has yet to learn what that has purged.
+        if turn.stored_place().is_none() && !turn.is_provisional() {
+            responses.end_doubt(seen).await;
+        }
+    }
+    if !copy.read().leases().is_empty() {
+        turn.branch().await.unwrap_or_else(|error| note_failure(&error));
+    }
+    Ok(())
+}
+
+/// The cache goes on with a change whose future is dropped, so the ledger must too.
+pub(crate) async fn detached<T: Send + 'static>(
+    change: impl Future<Output = Result<T, KeepError>> + Send + 'static,
+) -> Result<T, KeepError> {
+    tokio::spawn(change).await.map_err(|_| KeepError::Cache(CacheError::Closed))?
+}

@@ -1,0 +1,140 @@
+//! Which responses stay on a disk or member that may have missed purges.
+//!
+//! A purge or a removal takes its files out of the ledger. So a file that is there in the same generation as before the absence was not
+//! purged. The key of a blob is its digest, so its bytes are right in any generation.
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+use straightway_cache::{Keep, SpareTest};
+use straightway_ledger::{File, Lease, Ledger, Text};
+
+use super::found::{FoundKeeps, is_salvaged};
+use super::legacy::UNTAGGED_GENERATION;
+
+/// `earlier` is the ledger from before the absence.
+pub(super) fn between(earlier: &Ledger, present: &Ledger) -> SpareTest {
+    // No generation tells what was purged then, and the cache may have the only copy.
+    if is_salvaged(earlier) || is_salvaged(present) {
+        return all_of(present);
+    }
+    let generations: HashSet<_> = files(earlier).map(|file| (&file.key, file.generation)).collect();
+    // By stem, the tags whose purges would have changed the ledger. `None`: it stays whatever its tags are.
+    let mut stems = HashMap::<Text, Option<BTreeSet<Text>>>::new();
+    for file in files(present) {
+        stems.extend(file.blob.clone().map(|blob| (blob, None)));
+        if !generations.contains(&(&file.key, file.generation)) {
+            continue;
+        }
+        if file.generation == Some(UNTAGGED_GENERATION) {
+            stems.insert(file.key.clone(), None);
+        } else if let Some(tags) = stems.entry(file.key.clone()).or_insert(Some(BTreeSet::new())) {
+            tags.extend(file.purge_tags.iter().cloned());
+        }
+    }
+    let revocations: Vec<_> = present.revocations_unknown_to(earlier.position()).cloned().collect();
+    Arc::new(move |key, tags| {
+        let has_only_known_tags = |known: &Option<BTreeSet<Text>>| {
+            known.as_ref().is_none_or(|known| tags.iter().all(|tag| known.contains(*tag)))
+        };
+        Keep::stems_of(key).filter_map(|stem| stems.get(stem)).any(has_only_known_tags)
+            && !revocations.iter().any(|revocation| revocation.covers(key))
+    })
+}
+
+/// For a cache whose ledger has seen every purge.
+pub(super) fn all_of(ledger: &Ledger) -> SpareTest {
+    let stems: HashSet<Text> =
+        files(ledger).flat_map(File::keys).map(|(stem, _)| stem.clone()).collect();
+    Arc::new(move |key, _| Keep::stems_of(key).any(|stem| stems.contains(stem)))
+}
+
+/// For a disk that returns, from its keeps and those of the other disks.
+pub fn on_disk(earlier: &[Keep], present: &[Keep]) -> SpareTest {
+    let [earlier, present] = [earlier, present].map(|keeps| {
+        let mut found = FoundKeeps::default();
+        keeps.iter().cloned().for_each(|keep| found.add(keep));
+        found
+    });
+    // The node does not start with a ledger that it cannot read.
+    let Some((before, now)) = earlier.ledger().zip(present.ledger()) else {
+        return Arc::new(|_, _| true);
+    };
+    let is_spared = between(&before.ledger, &now.ledger);
+    if !present.records.is_provisional() {
+        return is_spared;
+    }
+    // The keeps of the earlier release are as they were at the upgrade. Only the protected keys have followed the cluster since.
+    let protected: HashSet<Text> =
+        present.protection.claims().map(|(stem, _)| stem.clone()).collect();
+    Arc::new(move |key, tags| {
+        is_spared(key, tags) && Keep::stems_of(key).any(|stem| protected.contains(stem))
+    })
+}
+
+fn files(ledger: &Ledger) -> impl Iterator<Item = &File> {
+    let of_items = ledger.items().flat_map(|(_, item)| item.all_files());
+    of_items.chain(ledger.leases().values().flat_map(Lease::files))
+}
+
+#[cfg(test)]
+mod tests {
+    use straightway_ledger::{
+        Action, Addition, Change, Command, ItemId, LedgerId, NewHold, Owner, Position, Purge,
+        Revocation, Stamp,
+    };
+
+    use super::*;
+
+    fn keep() -> Command {
+        let file = File {
+            key: "o/a".into(),
+            blob: Some("o/#sha256:1".into()),
+            purge_tags: ["known".into()].into(),
+            ..File::default()
+        };
+        let hold = NewHold {
+            owner: Owner::Exact,
+            name: "a".into(),
+            typed_names: BTreeSet::new(),
+            length_ms: None,
+        };
+        let additions = vec![Addition {
+            files: vec![file],
+            hold: Some(hold),
+            ..Addition::to(ItemId::Paths("a".into()))
+        }];
+        Command::Add { additions, as_of: Position::default(), addresses: Vec::new() }
+    }
+
+    fn after(mut ledger: Ledger, commands: Vec<Command>) -> Ledger {
+        for command in commands {
+            ledger
+                .apply(Change { stamp: Stamp::default(), action: Action::Commit(None, command) })
+                .unwrap();
+        }
+        ledger
+    }
+
+    #[test]
+    fn only_what_no_missed_change_can_have_covered_is_spared() {
+        let purge =
+            || Command::Purge { purges: vec![Purge::Tag("known".into())], tagged_keys: Vec::new() };
+        let revoke = |suffix: &str| {
+            Command::Revoke(vec![Revocation { prefix: "o/".into(), suffix: suffix.into() }])
+        };
+        let earlier = after(Ledger::new(LedgerId(1)), vec![keep(), revoke("-guest")]);
+        for (what, missed, has_name, has_blob) in [
+            ("nothing", vec![], true, true),
+            ("kept once more", vec![keep()], true, true),
+            ("purged and kept again", vec![purge(), keep()], false, true),
+            ("purged", vec![purge()], false, false),
+            ("another login revoked", vec![revoke("-other")], true, true),
+            ("revoked again", vec![revoke("-guest")], false, true),
+        ] {
+            let stays = between(&earlier, &after(earlier.clone(), missed));
+            let found = (stays("o/a#name-guest", &["known"]), stays("o/#sha256:1#slice", &[]));
+            assert_eq!(found, (has_name, has_blob), "{what}");
+            assert!(!stays("o/a", &["unknown"]) && !stays("o/ab", &[]), "{what}");
+        }
+    }
+}

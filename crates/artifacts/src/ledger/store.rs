@@ -1,0 +1,427 @@
+//! [`LedgerStore`]: a ledger in the cache. Each disk has each of its records twice.
+//!
+//! The ledger is one stream of JSON: a snapshot, and the changes since. Its beginning lies in *pieces*, which never change. Its end lies
+//! in the *head*, which also lists the pieces. So one write of the head makes a change count, or replaces the whole stream.
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use straightway_cache::{CacheError, Keep};
+use straightway_proxy::keep::KeySecret;
+
+use crate::storage::KeepStorage;
+
+/// The version of the head and of the stream.
+const FORMAT: u32 = 1;
+/// How the names of the records begin. No name that an operator could give to a keep does.
+const PREFIX: &str = "\u{1}ledger/";
+const HEAD: &str = "head";
+/// A record that is never replaced by a change, so it tells that there was a head. Its note says whether there were own names.
+const MARK: &str = "mark";
+const HAS_OWN_NAMES: &[u8] = b"own names";
+/// The note of a mark without a head: the protected keys are those of a cluster that has no ledger yet.
+const PROVISIONAL: &[u8] = b"provisional";
+const COPIES: [&str; 2] = ["/a", "/b"];
+/// A longer end of the stream moves from the head to pieces, because each change writes the head.
+const MAX_TAIL_BYTES: usize = 32 << 10;
+const PIECE_BYTES: usize = 4 << 20;
+/// The stream is replaced by a snapshot once it is this much longer than two snapshots.
+const SLACK_BYTES: u64 = 64 << 10;
+
+#[derive(Debug)]
+pub(super) struct LedgerStore {
+    storage: KeepStorage,
+    head: Head,
+    /// Whether the head on the disks leads to the ledger in memory.
+    is_current: bool,
+    /// The note of the mark, if there is one.
+    mark: Option<Bytes>,
+}
+
+/// Its record has a line with its JSON, and then the tail.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Head {
+    format: u32,
+    /// Of two copies, the one with the higher number counts.
+    sequence: u64,
+    runs: Vec<Run>,
+    /// The bytes of the snapshot for each unit of [`Ledger::size`](straightway_ledger::Ledger::size).
+    unit_bytes: u64,
+    /// `None`: the last change was made outside a cluster.
+    pub(super) place: Option<LogPlace>,
+    /// Whether the cache is known to have carried out the discards of the last change.
+    pub(super) is_finished: bool,
+    /// Whether the keeps of an earlier release only wait for their release, so that a start must not migrate them again.
+    pub(super) replaces_legacy_keeps: bool,
+    /// Those of the keys of responses. They stay with the cache if it leaves its cluster.
+    pub(super) secrets: Vec<KeySecret>,
+    #[serde(skip)]
+    tail: Vec<u8>,
+}
+
+/// How far a copy has followed a cluster's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct LogPlace {
+    /// Tells the data folder of its member from any other.
+    pub(super) folder: u64,
+    /// The copy has all changes up to this entry.
+    pub(super) index: u64,
+}
+
+/// Pieces that follow each other.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Run {
+    id: u64,
+    pieces: u32,
+    bytes: u64,
+}
+
+/// The notes of a ledger's records that a cache has, by their names.
+#[derive(Debug, Default)]
+pub(super) struct StoredRecords(BTreeMap<String, Bytes>);
+
+/// Why the records are no ledger.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Unreadable {
+    /// Both copies of a record are damaged.
+    Damaged,
+    /// A later release has written it.
+    Newer,
+}
+
+impl StoredRecords {
+    /// Takes a keep if it is such a record, and returns any other one.
+    pub(super) fn take(&mut self, keep: Keep) -> Option<Keep> {
+        if !keep.name.starts_with(PREFIX) {
+            return Some(keep);
+        }
+        self.0.insert(keep.name, keep.note);
+        None
+    }
+
+    /// Whether a record need not be read, because it is the second copy of a piece that is here.
+    pub(super) fn has_twin_of(&self, name: &str) -> bool {
+        let record = name.strip_prefix(PREFIX).and_then(|name| name.strip_suffix(COPIES[1]));
+        record.is_some_and(|record| record != HEAD && self.get(record).is_some())
+    }
+
+    /// The head and the stream. `None`: there has never been a ledger.
+    pub(super) fn stream(&self) -> Result<Option<(Head, Vec<u8>)>, Unreadable> {
+        let Some(head) = self.head() else {
+            return if self.get(MARK).is_some() && !self.is_provisional() {
+                Err(Unreadable::Damaged)
+            } else {
+                Ok(None)
+            };
+        };
+        if head.format > FORMAT {
+            return Err(Unreadable::Newer);
+        }
+        let pieces =
+            head.runs.iter().flat_map(Run::names).map(|name| self.get(&name).map(|note| &note[..]));
+        let pieces: Option<Vec<_>> = pieces.chain([Some(&head.tail[..])]).collect();
+        let stream = pieces.ok_or(Unreadable::Damaged)?.concat();
+        Ok(Some((head, stream)))
+    }
+
+    /// Whether the member has followed the keeps of an earlier release, and has stored no ledger.
+    pub(super) fn is_provisional(&self) -> bool {
+        self.get(MARK).is_some_and(|note| note == PROVISIONAL) && self.head().is_none()
+    }
+
+    /// As [`Head::replaces_legacy_keeps`].
+    pub(super) fn replaces_legacy_keeps(&self) -> bool {
+        self.head().is_some_and(|head| head.replaces_legacy_keeps)
+    }
+
+    /// Whether a ledger that cannot be read may have had own names.
+    pub(super) fn may_have_had_own_names(&self) -> bool {
+        self.get(MARK).is_none_or(|note| note == HAS_OWN_NAMES)
+    }
+
+    fn head(&self) -> Option<Head> {
+        self.copies(HEAD).filter_map(|note| Head::decode(note)).max_by_key(|head| head.sequence)
+    }
+
+    fn get(&self, record: &str) -> Option<&Bytes> {
+        self.copies(record).next()
+    }
+
+    fn copies(&self, record: &str) -> impl Iterator<Item = &Bytes> + use<'_> {
+        copy_names(record).into_iter().filter_map(|name| self.0.get(&name))
+    }
+}
+
+impl LedgerStore {
+    /// `is_current`: the records have the ledger that the node goes on with.
+    pub(super) fn new(storage: KeepStorage, records: &StoredRecords, is_current: bool) -> Self {
+        Self {
+            storage,
+            head: records.head().unwrap_or_default(),
+            is_current,
+            mark: records.get(MARK).cloned(),
+        }
+    }
+
+    pub(super) fn head(&self) -> &Head {
+        &self.head
+    }
+
+    pub(super) fn is_current(&self) -> bool {
+        self.is_current
+    }
+
+    /// The ledger in memory has changed without this store.
+    pub(super) fn outdate(&mut self) {
+        self.is_current = false;
+    }
+
+    /// Writes each record again of which a copy is damaged or older, and drops the pieces that a crash has left.
+    pub(super) async fn mend(&mut self, records: &StoredRecords) -> Result<(), CacheError> {
+        let mut present: BTreeSet<_> = self.storage.disks.keep_names().into_iter().collect();
+        let needed =
+            self.head.runs.iter().flat_map(Run::names).chain([HEAD, MARK].map(str::to_owned));
+        for record in needed {
+            let note = if record == HEAD {
+                Some(self.head.encode())
+            } else {
+                records.get(&record).cloned()
+            };
+            for name in copy_names(&record) {
+                let is_sound = present.remove(&name)
+                    && records.0.get(&name).is_none_or(|copy| Some(copy) == note.as_ref());
+                if let Some(note) = note.clone().filter(|_| !is_sound) {
+                    tracing::warn!(
+                        "one copy of a record of the ledger was damaged or unfinished, and is written again"
+                    );
+                    put(&self.storage, name, note).await?;
+                }
+            }
+        }
+        for name in present.iter().filter(|name| name.starts_with(PREFIX)) {
+            self.storage.release(name).await?;
+        }
+        Ok(())
+    }
+
+    /// Adds changes durably. After an error, the disks may or may not have them, until the next write.
+    pub(super) async fn append(
+        &mut self,
+        json: &[u8],
+        place: Option<LogPlace>,
+        is_finished: bool,
+    ) -> Result<(), CacheError> {
+        let mut head = Head { place, is_finished, ..self.head.clone() };
+        head.tail.extend_from_slice(json);
+        if head.tail.len() > MAX_TAIL_BYTES {
+            self.seal(&mut head).await?;
+        }
+        self.write_head(head).await
+    }
+
+    /// Replaces the stream by a snapshot of a ledger with this size.
+    pub(super) async fn replace(
+        &mut self,
+        snapshot: Vec<u8>,
+        size: usize,
+        place: Option<LogPlace>,
+        replaces_legacy_keeps: bool,
+    ) -> Result<(), CacheError> {
+        let unit_bytes = unit_bytes(snapshot.len() as u64, size);
+        let mut head = Head {
+            runs: Vec::new(),
+            unit_bytes,
+            place,
+            is_finished: true,
+            replaces_legacy_keeps,
+            tail: snapshot,
+            ..self.head.clone()
+        };
+        if head.tail.len() > MAX_TAIL_BYTES {
+            head.runs.push(Run::write(&self.storage, &std::mem::take(&mut head.tail)).await?);
+        }
+        let replaced = self.head.runs.clone();
+        self.write_head(head).await?;
+        self.is_current = true;
+        Run::release(&self.storage, &replaced).await
+    }
+
+    /// Notes that the discards of the last change are carried out.
+    pub(super) async fn finish(&mut self) -> Result<(), CacheError> {
+        self.write_head(Head { is_finished: true, ..self.head.clone() }).await
+    }
+
+    /// Notes that the keeps of an earlier release are gone.
+    pub(super) async fn finish_migration(&mut self) -> Result<(), CacheError> {
+        self.write_head(Head { replaces_legacy_keeps: false, ..self.head.clone() }).await
+    }
+
+    /// Stores the present secrets.
+    pub(super) async fn rewrite_head(&mut self) -> Result<(), CacheError> {
+        self.write_head(self.head.clone()).await
+    }
+
+    pub(super) fn lacks_secrets(&self) -> bool {
+        self.head.secrets.len() < self.storage.responses.shared_secrets().len()
+    }
+
+    pub(super) async fn mark(&mut self, has_own_names: bool) -> Result<(), CacheError> {
+        self.write_mark(if has_own_names { HAS_OWN_NAMES } else { b"" }).await
+    }
+
+    /// Without this, protected keys would look like the remains of a damaged ledger.
+    pub(super) async fn mark_provisional(&mut self) -> Result<(), CacheError> {
+        if self.mark.is_some() { Ok(()) } else { self.write_mark(PROVISIONAL).await }
+    }
+
+    async fn write_mark(&mut self, note: &'static [u8]) -> Result<(), CacheError> {
+        let note = Bytes::from_static(note);
+        if self.mark.as_ref() != Some(&note) {
+            put_twice(&self.storage, MARK, &note).await?;
+            self.mark = Some(note);
+        }
+        Ok(())
+    }
+
+    /// Whether a snapshot of a ledger with this size would save enough.
+    pub(super) fn is_wasteful(&self, size: usize) -> bool {
+        let bytes = self.head.runs.iter().map(|run| run.bytes).sum::<u64>();
+        self.is_current && bytes > SLACK_BYTES + 2 * self.head.unit_bytes * (size as u64 + 1)
+    }
+
+    /// Has later changes go to a new run, which it returns. A snapshot of the present ledger can then replace all earlier runs.
+    pub(super) async fn cut(&mut self) -> Result<Run, CacheError> {
+        let mut head = self.head.clone();
+        self.seal(&mut head).await?;
+        let next = Run::new();
+        head.runs.push(next);
+        self.write_head(head).await.map(|()| next)
+    }
+
+    /// Puts the snapshot from the time of a [cut](Self::cut) in place, unless the stream was replaced meanwhile.
+    pub(super) async fn splice(
+        &mut self,
+        snapshot: Run,
+        size: usize,
+        cut: Run,
+    ) -> Result<(), CacheError> {
+        let Some(end) = self.head.runs.iter().position(|run| run.id == cut.id) else {
+            return Run::release(&self.storage, &[snapshot]).await;
+        };
+        let mut head = Head { unit_bytes: unit_bytes(snapshot.bytes, size), ..self.head.clone() };
+        let replaced: Vec<_> = head.runs.splice(..end, [snapshot]).collect();
+        self.write_head(head).await?;
+        Run::release(&self.storage, &replaced).await
+    }
+
+    /// Moves the tail to pieces.
+    async fn seal(&mut self, head: &mut Head) -> Result<(), CacheError> {
+        let mut run = head.runs.pop().unwrap_or_else(Run::new);
+        run.extend(&self.storage, &std::mem::take(&mut head.tail)).await?;
+        head.runs.push(run);
+        Ok(())
+    }
+
+    async fn write_head(&mut self, head: Head) -> Result<(), CacheError> {
+        self.head.sequence += 1;
+        let secrets = self.storage.responses.shared_secrets();
+        let head = Head { format: FORMAT, sequence: self.head.sequence, secrets, ..head };
+        let [first, second] = copy_names(HEAD);
+        let note = head.encode();
+        if let Err(error) = put(&self.storage, first, note.clone()).await {
+            // The write may still arrive, so the pieces that it lists must not be written again.
+            if head.runs != self.head.runs {
+                self.head.runs.push(Run::new());
+            }
+            return Err(error);
+        }
+        self.head = head;
+        if let Err(error) = put(&self.storage, second, note).await {
+            tracing::warn!(%error, "the last change of the ledger has only one copy, until the next change or start");
+        }
+        Ok(())
+    }
+}
+
+impl Head {
+    fn encode(&self) -> Bytes {
+        [&serde_json::to_vec(self).unwrap_or_default()[..], b"\n", &self.tail].concat().into()
+    }
+
+    fn decode(note: &[u8]) -> Option<Self> {
+        let (json, tail) = note.split_at(note.iter().position(|byte| *byte == b'\n')?);
+        Some(Self { tail: tail[1..].to_vec(), ..serde_json::from_slice(json).ok()? })
+    }
+}
+
+impl Run {
+    fn new() -> Self {
+        Self { id: getrandom::u64().unwrap_or_default(), ..Self::default() }
+    }
+
+    /// Writes pieces that no head lists yet.
+    pub(super) async fn write(storage: &KeepStorage, bytes: &[u8]) -> Result<Self, CacheError> {
+        let mut run = Self::new();
+        run.extend(storage, bytes).await.map(|()| run)
+    }
+
+    /// After an error, it gives the room of the new pieces back as far as it can.
+    async fn extend(&mut self, storage: &KeepStorage, bytes: &[u8]) -> Result<(), CacheError> {
+        let earlier_pieces = self.pieces;
+        for piece in bytes.chunks(PIECE_BYTES) {
+            let written =
+                put_twice(storage, &self.name(self.pieces), &Bytes::copy_from_slice(piece)).await;
+            self.pieces += 1;
+            self.bytes += piece.len() as u64;
+            if written.is_err() {
+                for name in
+                    (earlier_pieces..self.pieces).flat_map(|piece| copy_names(&self.name(piece)))
+                {
+                    storage.release(&name).await?;
+                }
+                return written;
+            }
+        }
+        Ok(())
+    }
+
+    async fn release(storage: &KeepStorage, runs: &[Self]) -> Result<(), CacheError> {
+        let names: Vec<_> =
+            runs.iter().flat_map(Self::names).flat_map(|record| copy_names(&record)).collect();
+        for name in names {
+            storage.release(&name).await?;
+        }
+        Ok(())
+    }
+
+    fn names(&self) -> impl Iterator<Item = String> + use<> {
+        let run = *self;
+        (0..run.pieces).map(move |piece| run.name(piece))
+    }
+
+    fn name(&self, piece: u32) -> String {
+        format!("{:016x}/{piece}", self.id)
+    }
+}
+
+/// A ledger that has grown from nothing does not have the short entries of its first snapshot.
+fn unit_bytes(snapshot_bytes: u64, size: usize) -> u64 {
+    const MIN_UNIT_BYTES: u64 = 256;
+    (snapshot_bytes / (size as u64 + 1)).max(MIN_UNIT_BYTES)
+}
+
+fn copy_names(record: &str) -> [String; 2] {
+    COPIES.map(|copy| format!("{PREFIX}{record}{copy}"))
+}
+
+async fn put_twice(storage: &KeepStorage, record: &str, note: &Bytes) -> Result<(), CacheError> {
+    for name in copy_names(record) {
+        put(storage, name, note.clone()).await?;
+    }
+    Ok(())
+}
+
+async fn put(storage: &KeepStorage, name: String, note: Bytes) -> Result<(), CacheError> {
+    storage.amend(Keep { name, until_ms: Keep::FOREVER, stems: Vec::new(), note }).await
+}

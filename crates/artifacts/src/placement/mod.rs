@@ -1,0 +1,6 @@
+//! Which voters hold the replicas of each kept file, and what a member therefore protects. It does no I/O.
+mod claims;
+mod plan;
+
+pub(crate) use claims::{Claim, MemberClaims};
+pub(crate) use plan::{MAX_WHOLE_BYTES, Placement, Presence, Voter, WantedStems, at_offset};

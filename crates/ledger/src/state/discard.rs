@@ -1,0 +1,78 @@
+//! [`Discard`]: responses that a change removes from the caches.
+use serde::{Deserialize, Serialize};
+
+use super::file::File;
+use crate::names::Text;
+
+/// How the keys continue of the files that an index has linked with a signature.
+const SIGNED_LINK: &str = "#link-";
+
+/// Responses that the caches must remove.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Discard {
+    /// That with exactly this key. The ledger withholds it while its stem is in use.
+    Key(Text),
+    /// All under this stem. The ledger withholds it likewise.
+    Stem(Text),
+    /// Those whose keys begin with this, unless the ledger [uses](crate::Ledger::uses) them.
+    Folder(Text),
+    /// All that a purge covers.
+    Purge(Purge),
+    /// Those of a login.
+    Login(Revocation),
+}
+
+/// What a purge covers. A file leaves the ledger even if that is only one of its responses.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Purge {
+    /// The response with this key.
+    Key(Text),
+    /// Those whose keys begin with it. An empty one covers all.
+    Prefix(Text),
+    /// Those with this tag, as far as [`File::purge_tags`] knows.
+    Tag(Text),
+}
+
+/// The responses that the service has refused to a login.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Revocation {
+    /// How their keys begin.
+    pub prefix: Text,
+    /// How they end, which is the hash of the login.
+    pub suffix: Text,
+}
+
+impl Purge {
+    pub(crate) fn covers(&self, file: &File) -> bool {
+        match self {
+            // The same stem without a signature is another file.
+            Self::Prefix(prefix) if prefix.ends_with(SIGNED_LINK) && !file.url.contains('?') => {
+                false
+            }
+            Self::Tag(tag) => file.purge_tags.contains(tag),
+            _ => file.keys().any(|(stem, _)| self.covers_stem(stem)),
+        }
+    }
+
+    fn covers_stem(&self, stem: &str) -> bool {
+        match self {
+            Self::Prefix(prefix) if stem.starts_with(&**prefix) => true,
+            Self::Key(key) | Self::Prefix(key) => stems_of(key).any(|other| other == stem),
+            Self::Tag(_) => false,
+        }
+    }
+}
+
+impl Revocation {
+    /// Whether it covers the response with this key.
+    pub fn covers(&self, key: &str) -> bool {
+        key.starts_with(&*self.prefix) && key.ends_with(&*self.suffix)
+    }
+}
+
+/// The stems that cover a key: all that precedes a `#`, and the key itself.
+pub(crate) fn stems_of(key: &str) -> impl Iterator<Item = &str> {
+    key.match_indices('#').map(|(at, _)| &key[..at]).chain([key])
+}
