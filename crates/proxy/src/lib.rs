@@ -15,6 +15,7 @@ mod error;
 pub mod explain;
 pub mod extent;
 pub mod keep;
+pub mod key;
 pub mod media_type;
 mod mirror;
 mod origin;

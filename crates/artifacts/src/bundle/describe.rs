@@ -9,6 +9,7 @@ use straightway_mirrors::bundle::{
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest};
 use straightway_proxy::Proxy;
+use straightway_proxy::key::ResponseKey;
 use straightway_proxy::transfer::{
     BodyHasher, BundleOperator, FoundBody, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
     TransferError, WantedFile, collect,
@@ -216,7 +217,8 @@ impl ArtifactReader {
             }
         }
         for document in &stored.documents {
-            let digest = document.key.rsplit_once('#').and_then(|(_, digest)| digest.parse().ok());
+            let digest =
+                ResponseKey::parse(&document.key).digest.and_then(|digest| digest.parse().ok());
             let source = SourceFile { path: document.path.clone(), len: None, digest };
             let found = self.open(site, &source).await?;
             let bytes = collect(Some(found), MAX_DOCUMENT_BYTES)

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{ArtifactName, Preset, Subject};
 use straightway_proxy::RepositoryRecords;
+use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::StoredKey;
 use straightway_proxy::route::{Owners, Route, Routes, place_of};
 
@@ -72,7 +73,7 @@ impl KeptVersion {
         for response in self.responses {
             let KeptResponse { stem, path, .. } = &response;
             let mut key = StoredKey { key: stem.clone(), base: 0, is_elsewhere: false };
-            let owner = owners.of(&format!("{stem}#name"), stem);
+            let owner = owners.of(&ResponseKey::parse(&format!("{stem}#name")));
             let (at, place) = if let Some(owner) = owner {
                 (key.base, key.is_elsewhere) = (owner.base, owner.is_elsewhere);
                 (owner.place, place_of(stem, owner.base, owner.is_elsewhere))

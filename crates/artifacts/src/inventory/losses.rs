@@ -1,6 +1,7 @@
 //! Compares the stored versions of a repository with its keeps, and adds the versions, files and tags that are lost.
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{KeyForm, StoredKey};
 
 use super::artifact::{Artifact, MissingReason};
@@ -121,18 +122,17 @@ impl LossSearch<'_> {
         let wanted = |place: &'a KeptPlace| {
             let name = place.subject.file.as_ref().filter(|name| known.insert(*name))?;
             let (own, base) = (&place.response, &self.repository.route.settings.path);
-            let (root, digest) =
-                own.blob.as_ref().and_then(|key| key.split_once('#')).unwrap_or_default();
+            let blob = ResponseKey::parse(own.blob.as_deref().unwrap_or_default());
             let path = own.path.strip_prefix(base).filter(|_| place.key.base == 0);
             Some(WantedFile {
                 name: name.clone(),
                 path: path.map_or_else(|| self.repository.path_of(&place.key), str::to_owned),
                 content: FileContent {
                     len: Some(own.bytes),
-                    digest: digest.parse().ok(),
+                    digest: blob.digest.and_then(|digest| digest.parse().ok()),
                     etag: None,
                 },
-                root,
+                root: blob.url,
                 is_named: self.has(place),
                 places: Vec::new(),
                 whole: None,

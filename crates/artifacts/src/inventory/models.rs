@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use http::header::LINK;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 use straightway_mirrors::{HubRepository, HubRequest, ListedFile};
+use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{KeyForm, Probe, Probed, StoredKey};
 use straightway_proxy::route::spelling;
 
@@ -206,7 +207,7 @@ impl<'a> ModelKeys<'a> {
     /// The body of a file, the names beside it, and those that open it if its commit has none. Those of an unchanged file lie in another revision.
     fn needed_for(&self, commit: &str, file: &ArtifactFile) -> impl Iterator<Item = &'a StoredKey> {
         let keys = self.files.get(&file.name).map_or(&[][..], Vec::as_slice);
-        let stem = file.body_key.as_ref().and_then(|key| Some(key.rsplit_once('#')?.0));
+        let stem = file.body_key.as_ref().map(|key| ResponseKey::parse(key).stem);
         let has_name = keys.iter().any(|own| own.commit.as_deref() == Some(commit));
         let is_needed = move |own: &&FileKey<'_>| {
             let is_borrowed = own.revision != commit && Some(own.key.stem()) == stem;

@@ -6,6 +6,7 @@ use straightway_ledger::{ItemId, MirrorId, RepositoryId};
 use straightway_mirrors::record::{RecordKind, StoredRecord};
 use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::keep::KeepablePath;
+use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{InventoryError, KeyForm, StoredKey};
 
 use super::artifact::{Artifact, ArtifactFile};
@@ -107,7 +108,8 @@ impl Inventory<'_> {
         Ok(unused)
     }
 
-    /// Plans the removal of all that a name selects. It reads the lists of all repositories of that kind, because any may share a blob.
+    /// Plans the removal of all that a name selects. It also reads the other repositories of that kind that have names
+    /// which are not kept, because they may share a blob. The ledger knows that of the kept ones.
     ///
     /// # Errors
     /// A cache cannot be read.
@@ -116,12 +118,20 @@ impl Inventory<'_> {
         name: &ArtifactName,
         is_soft: bool,
     ) -> Result<RemovalPlan, InventoryError> {
-        let scope = if name.kind.has_blobs() { ArtifactName::all(name.kind) } else { name.clone() };
+        let all = ArtifactName::all(name.kind);
+        let mut sharers =
+            if name.kind.has_blobs() { self.with_unkept_names(&all)? } else { HashSet::new() };
+        sharers.retain(|repository| !name.selects(repository));
+        let scope = if sharers.is_empty() { name } else { &all };
+        let is_wanted = |repository: &str| name.selects(repository) || sharers.contains(repository);
+        let mut inventory = *self;
+        inventory.is_wanted = &is_wanted;
         let plan_with = |lacks_member, is_partial| {
             let (shared, folders) = Default::default();
             let plan = RemovalPlan { is_partial, ..RemovalPlan::default() };
             let mut planner = RemovalPlanner { name, lacks_member, plan, shared, folders };
-            self.each_repository(&scope, |repository, versions| planner.add(repository, versions))?;
+            inventory
+                .each_repository(scope, |repository, versions| planner.add(repository, versions))?;
             let RemovalPlanner { mut plan, shared, mut folders, .. } = planner;
             folders.retain(|_, keys| !keys.is_empty());
             plan.names.extend(folders.into_keys().map(Purge::Prefix));
@@ -174,7 +184,7 @@ impl RemovalPlanner<'_> {
             going.iter().flat_map(|own| &own.absent).map(|key| (key.url(), key)).collect();
         for key in staying.iter().flat_map(|own| &own.keys) {
             keys.remove(key);
-            absent.remove(key.split('#').next().unwrap_or(key));
+            absent.remove(ResponseKey::parse(key).url);
         }
         let attached = going.iter().filter(|own| own.is_attached).flat_map(|own| &own.keys);
         keys.extend(attached.filter(|key| key.contains("/manifests/")));
@@ -322,7 +332,7 @@ fn blobs_of(
     files
         .chain(manifests)
         .chain(&artifact.kept_blobs)
-        .filter(|key| key.contains("#sha256:"))
+        .filter(|key| ResponseKey::parse(key).form == KeyForm::Blob)
         .cloned()
 }
 

@@ -3,6 +3,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
 use straightway_mirrors::{ArtifactName, Preset};
+use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{
     CacheAnswer, CacheQuestion, HeldKeys, InventoryError, KeyForm, Probe, PullCount, StoredKey,
     address_of,
@@ -87,7 +88,7 @@ impl<'a> Inventory<'a> {
     pub fn files_behind(&self, keys: &[String]) -> Result<Vec<Option<FileState>>, InventoryError> {
         let (mut owners, batch) = (Owners::new(self.caches.local.routes()), ProbeBatch::default());
         let names = keys.iter().map(|key| {
-            let owner = owners.of(key, key.split('#').next()?)?;
+            let owner = owners.of(&ResponseKey::parse(key))?;
             let name =
                 StoredKey { key: key.clone(), base: owner.base, is_elsewhere: owner.is_elsewhere };
             Some((owner.route.preset()?, name)).filter(|(_, name)| name.form() == KeyForm::Name)
@@ -143,17 +144,33 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    fn repositories(&self, name: &ArtifactName) -> Result<Vec<StoredRepository>, InventoryError> {
-        let (kind, repository) = (name.kind.about().name.to_owned(), name.repository.clone());
-        let question = CacheQuestion::Keys {
-            kind,
-            repository,
+    /// Those of the selected repositories that have a name which is not kept.
+    pub(super) fn with_unkept_names(
+        &self,
+        name: &ArtifactName,
+    ) -> Result<HashSet<String>, InventoryError> {
+        let mut found = HashSet::new();
+        for answer in self.caches.ask(&self.question(name, true))? {
+            let CacheAnswer::Keys { repositories, .. } = answer else { continue };
+            found.extend(repositories.into_iter().map(|held| held.repository));
+        }
+        Ok(found)
+    }
+
+    fn question(&self, name: &ArtifactName, is_for_unkept_names: bool) -> CacheQuestion {
+        CacheQuestion::Keys {
+            kind: name.kind.about().name.to_owned(),
+            repository: name.repository.clone(),
             is_beginning: name.is_beginning,
             prefixes: self.prefixes.to_vec(),
-        };
+            is_for_unkept_names,
+        }
+    }
+
+    fn repositories(&self, name: &ArtifactName) -> Result<Vec<StoredRepository>, InventoryError> {
         let mut keys: BTreeMap<_, (Vec<StoredKey>, Vec<_>)> = BTreeMap::new();
         let mut counts: HashMap<String, HashMap<String, PullCount>> = HashMap::new();
-        for answer in self.caches.ask(&question)? {
+        for answer in self.caches.ask(&self.question(name, false))? {
             let CacheAnswer::Keys { repositories, pulls } = answer else { continue };
             for HeldKeys { route, repository, keys: own } in repositories {
                 keys.entry((repository, route)).or_default().0.extend(own);

@@ -1,14 +1,7 @@
-//! The keys of a mirror's responses, and the requests that have them.
+//! The keys of a mirror's responses, and the requests that have them. [`ResponseKey`](crate::key::ResponseKey) takes them apart.
 //!
-//! | response | key |
-//! |---|---|
-//! | for everybody, and the same for all | `URL` |
-//! | for one set of credentials, one `Accept`, one rewriting, or on another host | `URL#HASH` |
-//! | a name | `URL#name`, `URL#name-HASH` |
-//! | a blob | `ORIGIN/#sha256:HEX` |
-//! | another body behind names | `URL#body-HASH` |
-//!
-//! `URL` has one spelling for all clients. For a signed link of an index, it ends with `#link-HASH` in place of the signature.
+//! A response that is the same for everybody has just its URL, in one spelling for all clients. One for a set of credentials, an `Accept`,
+//! a rewriting or another host has a keyed hash of those behind it.
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;

@@ -4,16 +4,18 @@ use std::sync::Arc;
 
 use http::StatusCode;
 use http::header::{ETAG, LINK};
+use straightway_mirrors::record::RecordKind;
 use straightway_mirrors::{ArtifactName, HubRequest, named};
 
 use super::question::{
     CacheAnswer, CacheQuestion, HeldKeys, InventoryError, Probe, Probed, ProbedHead, StoredKey,
 };
+use crate::key::{KeyForm, ResponseKey};
 use crate::mirror::keys::body_key;
 use crate::mirror::service::MirrorService;
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 use crate::route::{Owners, Route, Routes, place_of};
-use crate::store::inspect::is_slice_key;
+
 use crate::store::responses::{ResponseStore, now};
 
 /// Most keys in one answer. They take about 200 bytes each.
@@ -37,13 +39,19 @@ impl LocalCache {
     /// The disk fails, or the question is about too many keys or an unknown kind of mirror.
     pub fn answer(&self, question: &CacheQuestion) -> Result<CacheAnswer, InventoryError> {
         Ok(match question {
-            CacheQuestion::Keys { kind, repository, is_beginning, prefixes } => {
+            CacheQuestion::Keys {
+                kind,
+                repository,
+                is_beginning,
+                prefixes,
+                is_for_unkept_names,
+            } => {
                 let unknown = || InventoryError::Refused(format!("it has no mirror for {kind}"));
                 let (kind, repository) = (named(kind).ok_or_else(unknown)?, repository.clone());
                 let name =
                     ArtifactName { kind, repository, version: None, is_beginning: *is_beginning };
                 CacheAnswer::Keys {
-                    repositories: self.keys(&name, prefixes)?,
+                    repositories: self.keys(&name, prefixes, *is_for_unkept_names)?,
                     pulls: self.mirrors.pulls.of(&name),
                 }
             }
@@ -69,17 +77,28 @@ impl LocalCache {
         &self,
         name: &ArtifactName,
         prefixes: &[String],
+        is_for_unkept_names: bool,
     ) -> Result<Vec<HeldKeys>, InventoryError> {
         let (mut owners, mut count) = (Owners::new(&self.routes), 0);
         let mut found: HashMap<(usize, String), Vec<StoredKey>> = HashMap::new();
+        let word = word_of(name);
         let starts =
             if prefixes.is_empty() { &self.routes.key_starts_of(name.kind) } else { prefixes };
         let is_whole = self.store().each_key(starts, |key| {
-            let (url, form) = key.split_once('#').unwrap_or((key, ""));
-            if form.starts_with("sha256:") || is_slice_key(key) || count > MAX_KEYS {
+            if count > MAX_KEYS || !may_spell(key, word) {
                 return;
             }
-            let Some(owner) = owners.of(key, url) else { return };
+            let parsed @ ResponseKey { url, form, sliced_body: None, .. } = ResponseKey::parse(key)
+            else {
+                return;
+            };
+            if form == KeyForm::Blob
+                || is_for_unkept_names
+                    && (form != KeyForm::Name || self.store().is_kept_anywhere(key))
+            {
+                return;
+            }
+            let Some(owner) = owners.of(&parsed) else { return };
             let place = place_of(url, owner.base, owner.is_elsewhere);
             let subject = owner
                 .route
@@ -175,7 +194,7 @@ impl LocalCache {
                 text: body.and_then(|body| String::from_utf8(body.into()).ok()),
             })
         });
-        let is_name = key.rsplit('#').next().is_some_and(|form| form.starts_with("name"));
+        let is_name = ResponseKey::parse(key).form == KeyForm::Name;
         let len = if is_name { parsed(fields, &LENGTH) } else { Some(entry.len()) };
         let striped = entry.sliced().filter(|body| body.slices.is_striped);
         let slices = striped.map(|body| Box::new(store.held_slices(&body)));
@@ -188,4 +207,23 @@ impl LocalCache {
 pub fn address_of(route: &Route) -> String {
     let host = route.settings.host.as_ref().map(ToString::to_string);
     host.unwrap_or_default() + &route.settings.path
+}
+
+/// A word that each key of the selected repositories has. Looking for it takes a fraction of the time to find the repository of a key.
+fn word_of(name: &ArtifactName) -> &str {
+    let last_segment = name
+        .repository
+        .rsplit('/')
+        .next()
+        .filter(|_| RecordKind::of(name.kind.about().name).is_some());
+    let words =
+        last_segment.unwrap_or_default().split(|letter: char| !letter.is_ascii_alphanumeric());
+    // A beginning may select by a registry or a namespace that the keys leave out.
+    words.max_by_key(|word| word.len()).filter(|_| !name.is_beginning).unwrap_or_default()
+}
+
+fn may_spell(key: &str, word: &str) -> bool {
+    word.is_empty()
+        || key.contains('%')
+        || key.as_bytes().windows(word.len()).any(|part| part.eq_ignore_ascii_case(word.as_bytes()))
 }

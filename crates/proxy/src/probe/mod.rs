@@ -4,8 +4,9 @@ mod question;
 
 pub use local::{LocalCache, address_of};
 pub use question::{
-    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, KeyForm, Probe, Probed, ProbedHead,
-    StoredKey,
+    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, Probe, Probed, ProbedHead, StoredKey,
 };
 
 pub use crate::mirror::pulls::PullCount;
+
+pub use crate::key::KeyForm;

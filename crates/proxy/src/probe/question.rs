@@ -3,6 +3,7 @@ use serde::{Deserialize, Serialize};
 use straightway_mirrors::Place;
 use thiserror::Error;
 
+use crate::key::{KeyForm, ResponseKey};
 use crate::mirror::pulls::PullCount;
 use crate::route::place_of;
 use crate::store::held::HeldSlices;
@@ -36,6 +37,9 @@ pub enum CacheQuestion {
         /// How their keys begin. Empty: that is not known, so all keys are read.
         #[serde(default)]
         prefixes: Vec<String>,
+        /// Whether only the names that are not kept are of interest. An answer may have other keys too.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        is_for_unkept_names: bool,
     },
     /// The answer may end early, but has at least one entry.
     Probes(Vec<Probe>),
@@ -193,26 +197,15 @@ impl Probed {
     }
 }
 
-/// What a key leads to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum KeyForm {
-    /// A head that opens a body.
-    Name,
-    /// Such a body.
-    Body,
-    /// A head with its body.
-    Whole,
-}
-
 impl StoredKey {
     /// The key up to its first `#`.
     pub fn url(&self) -> &str {
-        self.key.split('#').next().unwrap_or_default()
+        ResponseKey::parse(&self.key).url
     }
 
     /// What the keys of a name and of its body have in common.
     pub fn stem(&self) -> &str {
-        self.key.rsplit_once('#').map_or(&self.key, |(stem, _)| stem)
+        ResponseKey::parse(&self.key).stem
     }
 
     /// How the URLs of its service begin.
@@ -232,10 +225,6 @@ impl StoredKey {
 
     /// What it leads to.
     pub fn form(&self) -> KeyForm {
-        match self.key.rsplit_once('#') {
-            Some((_, form)) if form.starts_with("name") => KeyForm::Name,
-            Some((_, form)) if form.starts_with("body-") => KeyForm::Body,
-            _ => KeyForm::Whole,
-        }
+        ResponseKey::parse(&self.key).form
     }
 }

@@ -8,6 +8,7 @@ use straightway_mirrors::{Place, Service};
 use super::allow::Reach;
 use super::settings::{HostHeader, OriginAddress};
 use super::{Route, Routes, bare_host};
+use crate::key::{KeyForm, ResponseKey};
 
 /// Other servers than origins whose mirror is remembered. The keys of further ones have no route.
 const MAX_SERVERS: usize = 4096;
@@ -50,8 +51,9 @@ impl<'a> Owners<'a> {
         Self { routes, candidates, mirrors: HashMap::new(), path: String::new() }
     }
 
-    /// The route of a key. `url` is the key up to its first `#`. `None`: no present route has the key.
-    pub fn of(&mut self, key: &str, url: &str) -> Option<Owner<'a>> {
+    /// The route of a key. `None`: no present route has the key.
+    pub fn of(&mut self, key: &ResponseKey<'_>) -> Option<Owner<'a>> {
+        let url = key.url;
         let all = &self.routes.all;
         for (place, own_host) in &self.candidates {
             let route = &*all[*place];
@@ -66,9 +68,8 @@ impl<'a> Owners<'a> {
             }
         }
         // A mirror's keys for other servers always go on behind their URL.
-        let form = key[url.len()..].strip_prefix('#')?;
-        let server = server_of(url)?;
-        let place = if form.starts_with("sha256:") {
+        let server = server_of(url).filter(|_| key.head != url)?;
+        let place = if key.form == KeyForm::Blob {
             all.iter().position(|route| route.keeps_blobs_at(url, server))?
         } else {
             self.mirror_of(server, url)?

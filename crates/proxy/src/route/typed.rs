@@ -3,7 +3,8 @@ use http::Uri;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::settings::HostHeader;
-use super::{MAX_KEY_BYTES, Route, Routes, bare_host};
+use super::{Route, Routes, bare_host};
+use crate::key::{KeyForm, ResponseKey};
 
 /// Bytes that cannot stand in a request's target. All others stay, because keys have the target as the client sent it.
 const IN_TARGET: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'#').add(b'<').add(b'>').add(b'`');
@@ -26,7 +27,7 @@ impl Routes {
     /// What a path, a client's URL or a key stands for. `node` is the host by which the operator reaches the node. `None`: no route
     /// to an origin leads there.
     pub fn resolve(&self, typed: &str, node: &str) -> Option<Resolved> {
-        if is_shortened(typed) {
+        if ResponseKey::parse(typed).is_shortened() {
             return None;
         }
         self.resolve_key(typed, node).or_else(|| {
@@ -78,12 +79,8 @@ impl Routes {
     }
 
     fn resolve_key(&self, key: &str, node: &str) -> Option<Resolved> {
-        let url = match key.split_once('#') {
-            // A mirror's blob belongs to no single URL.
-            Some((_, form)) if form.starts_with("sha256:") => return None,
-            Some((url, _)) => url,
-            None => key,
-        };
+        // A mirror's blob belongs to no single URL.
+        let url = Some(ResponseKey::parse(key)).filter(|key| key.form != KeyForm::Blob)?.url;
         self.all.iter().find_map(|route| {
             let (host, target) = route.request_for(url, node)?;
             // An earlier route may take that request.
@@ -139,16 +136,6 @@ impl Route {
 /// Whether a prefix covers the routes whose paths begin with it. `p`, meant for the node's own objects, must not cover `/pypi/`.
 fn covers_routes(typed: &str) -> bool {
     typed.starts_with('/') || without_scheme(typed).is_some()
-}
-
-/// Whether a key has a digest in the place of the end of its URL, which is then unknown.
-fn is_shortened(key: &str) -> bool {
-    let mut parts = key.split('#');
-    let (start, digest) = (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
-    // The cut is before a character, of at most four bytes.
-    start.len() + digest.len() + 4 >= MAX_KEY_BYTES
-        && digest.len() == 64
-        && digest.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 /// The host and the target of a URL, or of a path at the node.

@@ -64,8 +64,3 @@ impl ResponseStore {
         stats.evictions > 0 || stats.bytes > self.capacity() / 2
     }
 }
-
-/// Whether a key is that of a slice, which ends with `#NUMBER.INDEX`.
-pub(crate) fn is_slice_key(key: &str) -> bool {
-    key.rsplit_once('#').is_some_and(|(_, last)| last.as_bytes().get(16) == Some(&b'.'))
-}

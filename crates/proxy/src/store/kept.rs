@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use straightway_cache::{CacheError, Object, Purge};
 use straightway_mirrors::HubRequest;
 
-use super::inspect::{MAX_SLICES, is_slice_key};
+use super::inspect::MAX_SLICES;
 use super::responses::{ResponseStore, hidden};
 use super::stored_response::StoredResponse;
+use crate::key::{KeyForm, ResponseKey};
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 
 /// Stands before a stem in the keep of a member that holds no replica of it. No key begins with it, so that stem protects nothing.
@@ -129,7 +130,8 @@ impl ResponseStore {
         let forms = store.cache.try_sorted_keys(&format!("{stem}#"), MAX_FORMS).await?;
         let mut content = StemContent::default();
         // A slice has a head too, and would count as a whole body.
-        let forms = forms.iter().map(String::as_str).filter(|key| !is_slice_key(key));
+        let forms =
+            forms.iter().map(String::as_str).filter(|key| !ResponseKey::parse(key).is_slice());
         for key in [stem].into_iter().chain(forms) {
             let entry = store.reopen(key).await.ok()?;
             if let Some(entry) = entry.filter(|entry| entry.head.status().as_u16() < 400) {
@@ -157,13 +159,16 @@ impl ResponseStore {
         let (store, most) = (self.uncounted(), usize::try_from(MAX_SLICES).unwrap_or(usize::MAX));
         let mut keys =
             store.cache.try_sorted_keys(&format!("{stem}#"), most).await.unwrap_or_default();
-        keys.retain(|key| is_slice_key(key));
-        let body_of = |key: &str| key.rsplit_once('.').map(|(body, _)| body.to_owned());
-        for slices in keys.chunk_by(|one, next| body_of(one) == body_of(next)).collect::<Vec<_>>() {
-            let head_key = slices[0].rsplit_once('#').map_or(stem, |(head, _)| head);
-            let Ok(Some(head)) = store.reopen(head_key).await else { continue };
+        keys.retain(|key| ResponseKey::parse(key).is_slice());
+        let is_same_body = |one: &String, next: &String| {
+            let [one, next] = [one, next].map(|key| ResponseKey::parse(key));
+            (one.head, one.sliced_body) == (next.head, next.sliced_body)
+        };
+        for slices in keys.chunk_by(is_same_body).collect::<Vec<_>>() {
+            let slice = ResponseKey::parse(&slices[0]);
+            let Ok(Some(head)) = store.reopen(slice.head).await else { continue };
             let is_own =
-                head.sliced().is_some_and(|body| body_of(&body.key(0)) == body_of(&slices[0]));
+                head.sliced().is_some_and(|body| Some(body.slices.number) == slice.sliced_body);
             if !is_own && self.content_in(&head).part == StoredPart::Body {
                 // Otherwise the next start tries again.
                 drop(store.cache.discard(slices).await);
@@ -172,8 +177,9 @@ impl ResponseStore {
     }
 
     fn content_in(&self, entry: &StoredResponse) -> StemContent {
-        let (key, fields) = (&entry.object.meta().key, entry.head.headers());
-        let is_name = key.rsplit_once('#').is_some_and(|(_, form)| form.starts_with("name"));
+        let key = ResponseKey::parse(&entry.object.meta().key);
+        let fields = entry.head.headers();
+        let is_name = key.form == KeyForm::Name;
         let part = match entry.sliced() {
             _ if is_name => StoredPart::Name,
             Some(body) if !(0..body.count()).all(|index| self.may_hold(&body.key(index))) => {
@@ -183,7 +189,7 @@ impl ResponseStore {
         };
         StemContent {
             part,
-            opens_path: Some(opens_path(key)),
+            opens_path: Some(key.opens_path()),
             is_striped: entry.is_striped(),
             is_unknown: false,
             is_indivisible: !is_name && !entry.is_divisible(),
@@ -195,9 +201,4 @@ impl ResponseStore {
             tags: entry.object.meta().tags.iter().cloned().collect(),
         }
     }
-}
-
-/// As [`StemContent::opens_path`], for the response with a key.
-pub(super) fn opens_path(key: &str) -> bool {
-    !key.contains("#body-")
 }

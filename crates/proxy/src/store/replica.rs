@@ -10,10 +10,10 @@ use straightway_mirrors::HubRequest;
 
 use super::attributes::{DecodedAttributes, Slices, describe};
 use super::held::HeldSlices;
-use super::inspect::{MAX_SLICES, is_slice_key};
-use super::kept::opens_path;
+use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
+use crate::key::ResponseKey;
 use crate::request::mirrored::DIGEST;
 
 /// Most responses under one stem that get replicas. Each login may have one.
@@ -51,7 +51,7 @@ impl Replica {
 
     /// As [`StemContent::opens_path`](super::kept::StemContent::opens_path).
     pub fn opens_path(&self) -> bool {
-        opens_path(&self.key)
+        ResponseKey::parse(&self.key).opens_path()
     }
 
     /// The indices of all parts, also of missing ones.
@@ -93,7 +93,10 @@ impl ResponseStore {
     fn replicas_under(&self, stem: String) -> Option<Vec<Replica>> {
         let (prefix, mut keys) = (format!("{stem}#"), BTreeSet::from([stem]));
         let add = |key: &str| {
-            keys.extend((!is_slice_key(key) && keys.len() < MAX_RESPONSES).then(|| key.to_owned()));
+            keys.extend(
+                (!ResponseKey::parse(key).is_slice() && keys.len() < MAX_RESPONSES)
+                    .then(|| key.to_owned()),
+            );
         };
         self.each_key(&[prefix], add).then_some(())?;
         // A purge of its list leaves a variant behind.
@@ -169,7 +172,5 @@ pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
 
 /// The key of a variant's list, that list's number, and the rest of the variant's key.
 pub(super) fn as_variant(key: &str) -> Option<(&str, u64, &str)> {
-    let (of_list, last) = key.rsplit_once('#')?;
-    let (number, rest) = last.split_once('-').filter(|(number, _)| number.len() == 16)?;
-    Some((of_list, u64::from_str_radix(number, 16).ok()?, rest))
+    ResponseKey::parse(key).variant.map(|variant| (variant.list, variant.number, variant.selector))
 }

@@ -14,6 +14,7 @@ use straightway_caching::{Stored, Timestamp};
 use tokio::sync::Mutex;
 
 use crate::bounded_table::BoundedTable;
+use crate::key::ResponseKey;
 use crate::request::ProxyRequest;
 use crate::store::attributes::{self, ALIAS, DecodedAttributes, Slices, describe};
 use crate::store::key_secret::SharedSecrets;
@@ -418,11 +419,11 @@ impl ResponseStore {
             Box::pin(self.cache.add_spare(key)).await;
         }
         let Err(error) = renewed else {
-            self.oversized.note_tags(key.split('#').next().unwrap_or(key), head);
+            self.oversized.note_tags(ResponseKey::parse(key).url, head);
             return;
         };
         tracing::debug!(key, %error, "a newer head was not stored");
-        self.oversized.note(key.split('#').next().unwrap_or(key), &error);
+        self.oversized.note(ResponseKey::parse(key).url, &error);
         // A purge of the new tags would miss it, unless another request has renewed it.
         if !entry.has_tags_of(head)
             && !matches!(self.reopen(key).await, Ok(Some(now)) if now.has_tags_of(head))

@@ -6,14 +6,11 @@ use straightway_mirrors::Preset;
 
 use super::largest::LargestPrefixes;
 use super::survey::{MAX_ROWS, UsageAmount, UsageKind, UsageLabel, UsageRow, UsageSurvey};
+use crate::key::{BLOB_START, KeyForm, ResponseKey, SCHEMES};
 use crate::request::mirrored::{DIGEST, LENGTH, parsed};
 use crate::route::{Owner, Owners, Routes, place_of};
 use crate::store::attributes::{DecodedAttributes, decode};
 
-/// How the keys of responses begin.
-const SCHEMES: [&str; 3] = ["file://", "http://", "https://"];
-/// What follows the root of a service in the key of a blob.
-const BLOB: &str = "#sha256:";
 /// Blobs, and names, that are matched with each other. Further blobs count as having no name. Both together take about 16 MiB.
 const MAX_BLOBS: usize = 100_000;
 /// Limit on the bytes of the prefixes that blobs may count for.
@@ -74,7 +71,7 @@ impl<'a> UsageCounter<'a> {
 
     /// Whether [`Self::add`] needs the attributes of the object with this key.
     pub fn needs_attributes(key: &str) -> bool {
-        is_response(key) && key.split_once('#').is_some_and(|(_, form)| form.starts_with("name"))
+        ResponseKey::of_response(key).is_some_and(|key| key.form == KeyForm::Name)
     }
 
     /// Counts a stored object, unless it lies outside the prefix.
@@ -86,9 +83,13 @@ impl<'a> UsageCounter<'a> {
             }
             return;
         }
-        let (url, form) = key.split_at(key.find('#').unwrap_or(key.len()));
-        let amount = UsageAmount { bytes, objects: u64::from(is_main_object(form)) };
-        let Some(owner) = self.owners.of(key, url) else {
+        let parsed = ResponseKey::parse(key);
+        let url = parsed.url;
+        let amount = UsageAmount {
+            bytes,
+            objects: u64::from(parsed.variant.is_none() && !parsed.is_slice()),
+        };
+        let Some(owner) = self.owners.of(&parsed) else {
             if let Some(matched) = matched {
                 let server = key.find("://").map_or(0, |end| end + "://".len());
                 self.largest.add(UNROUTED, row_of(key, url, matched, server), amount);
@@ -97,8 +98,9 @@ impl<'a> UsageCounter<'a> {
         };
         let (group, mirror) = (ROUTES + owner.place, owner.route.settings.mirror.as_ref());
         let matched = matched.or_else(|| self.matched_elsewhere(owner, url));
-        if let Some(digits) = form.strip_prefix(BLOB).filter(|_| mirror.is_some()) {
-            let row = matched.map(|matched| &key[..matched.max(url.len() + BLOB.len())]);
+        if let Some(digits) = key[url.len()..].strip_prefix(BLOB_START).filter(|_| mirror.is_some())
+        {
+            let row = matched.map(|matched| &key[..matched.max(url.len() + BLOB_START.len())]);
             self.add_blob(blob_number(url, digits), group, row, amount);
             return;
         }
@@ -115,7 +117,7 @@ impl<'a> UsageCounter<'a> {
             .filter(|_| matched <= owner.base)
             .unwrap_or_else(|| row_of(key, url, matched, start));
         self.largest.add(group, row, amount);
-        if form.starts_with("#name") {
+        if parsed.form == KeyForm::Name {
             self.add_name(&url[..owner.base], attributes, group, row);
         }
     }
@@ -128,7 +130,8 @@ impl<'a> UsageCounter<'a> {
                 let kind = if group == OWN { UsageKind::Own } else { UsageKind::Unrouted };
                 return UsageLabel { prefix, route: None, kind, path: None };
             };
-            let kind = if prefix.contains(BLOB) { UsageKind::Digests } else { UsageKind::Route };
+            let kind =
+                if prefix.contains(BLOB_START) { UsageKind::Digests } else { UsageKind::Route };
             let path = route.client_path(&prefix, self.node).filter(|_| !prefix.contains('#'));
             let path = path
                 .or_else(|| (!prefix.is_empty() && !is_response(&prefix)).then(|| prefix.clone()));
@@ -181,7 +184,7 @@ impl<'a> UsageCounter<'a> {
             return;
         };
         let digest = head.headers().get(DIGEST).and_then(|digest| digest.to_str().ok());
-        if let Some(digits) = digest.and_then(|digest| digest.strip_prefix(&BLOB[1..]))
+        if let Some(digits) = digest.and_then(|digest| digest.strip_prefix(&BLOB_START[1..]))
             && self.names.len() < MAX_BLOBS
             && let Some(label) = self.label(group, row)
         {
@@ -217,13 +220,6 @@ fn disjoint(mut prefixes: Vec<String>) -> Vec<String> {
     prefixes.sort();
     prefixes.dedup_by(|later, earlier| later.starts_with(earlier.as_str()));
     prefixes
-}
-
-/// Whether a key that goes on like this behind its URL stands for a response, and not for a variant or a slice.
-fn is_main_object(form: &str) -> bool {
-    let last = form.rsplit('#').next().unwrap_or_default();
-    // Both begin with a number of 16 digits.
-    !matches!(last.as_bytes().get(16), Some(b'-' | b'.'))
 }
 
 /// The text up to the first slash from `start` on, or all of it.

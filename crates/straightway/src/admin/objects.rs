@@ -6,12 +6,12 @@
 //! not be seen. Members of a cluster that do not answer are named in `missing_members`.
 use serde::Serialize;
 use straightway_cache::ObjectMeta;
+use straightway_proxy::key::{KeyForm, ResponseKey};
 
 use super::query::{number, parameters, unknown};
 use crate::artifacts::lookup::with_inventory;
 use crate::http::etag;
 use crate::http::problem::Problem;
-use crate::objects::names::is_url;
 use crate::objects::{self, Cursor, MissingMember};
 use crate::state::NodeState;
 
@@ -70,7 +70,9 @@ pub(super) async fn list(node: &NodeState, query: &str) -> Result<Page, Problem>
     let mut objects: Vec<_> = objects.into_iter().map(ListedObject::from).collect();
     let names: Vec<_> = objects
         .iter_mut()
-        .filter(|object| is_url(&object.key) && object.key.contains("#name"))
+        .filter(|object| {
+            ResponseKey::of_response(&object.key).is_some_and(|key| key.form == KeyForm::Name)
+        })
         .collect();
     let keys: Vec<_> = names.iter().map(|name| name.key.clone()).collect();
     // A member that is away would hold up each page once more.

@@ -3,6 +3,7 @@
 //! They begin with a character that no client's key begins with. The cache of a node outside a cluster may hold some too, if the
 //! node was a member before.
 use straightway_cluster::ObjectId;
+use straightway_proxy::key::{KeyForm, ResponseKey};
 
 /// The name prefix of the cluster's objects in the cache. No client's key starts with it.
 pub(crate) const MARK: &str = "\u{1}";
@@ -33,54 +34,39 @@ pub(crate) fn is_object_key(key: &str) -> bool {
 
 /// Whether a key is that of a response of an origin, or belongs to one.
 pub(crate) fn is_url(key: &str) -> bool {
-    ["http://", "https://", "file://"].iter().any(|scheme| key.starts_with(scheme))
+    ResponseKey::of_response(key).is_some()
 }
 
 /// The URL that a response of an origin was stored for. Variants have more in their keys.
 pub(crate) fn url_of_key(key: &str) -> &str {
-    let found = key.split_once('#').filter(|(url, rest)| is_url(url) && is_variant(rest));
-    found.map_or(key, |(url, _)| url)
-}
-
-/// Whether this part of a key is the number of a list of variants, and the digest of the fields that select one.
-fn is_variant(part: &str) -> bool {
-    let fits = |(at, byte): (usize, u8)| {
-        if at == 16 { byte == b'-' } else { byte.is_ascii_hexdigit() }
-    };
-    part.len() == 49 && part.bytes().enumerate().all(fits)
+    let parsed = ResponseKey::of_response(key).filter(|parsed| !parsed.is_slice());
+    parsed
+        .and_then(|parsed| parsed.variant.filter(|variant| variant.list == parsed.url))
+        .map_or(key, |variant| variant.list)
 }
 
 /// `URL#`, if the key is that of a variant or another form of a URL. The rest of such a key may differ between the members of a cluster.
 /// That of a mirror's blob does not, and comes after all others.
 pub(super) fn family_of_key(key: &str) -> Option<&str> {
-    let (url, rest) = key.split_once('#')?;
-    (is_url(url) && rest < "sha256:").then(|| &key[..=url.len()])
+    key.get(
+        ..=ResponseKey::of_response(key).filter(|parsed| parsed.form != KeyForm::Blob)?.url.len(),
+    )
 }
 
 /// The key without the parts that each member chooses itself: the number of a list of variants, and a mirror's keyed hashes.
 pub(super) fn common_key(key: &str) -> String {
-    let Some(family) = family_of_key(key) else { return key.to_owned() };
-    let parts = key[family.len()..].split('#').map(|part| {
-        let (kind, hash) = part.split_at(part.rfind('-').map_or(0, |at| at + 1));
-        match () {
-            () if is_variant(part) => hash,
-            () if hash.len() == 32 => kind,
-            () => part,
-        }
-    });
-    family.to_owned() + &parts.collect::<Vec<_>>().join("#")
+    let Some(parsed) = ResponseKey::of_response(key).filter(|parsed| parsed.form != KeyForm::Blob)
+    else {
+        return key.to_owned();
+    };
+    let selector =
+        parsed.variant.map(|variant| format!("#{}", variant.selector)).unwrap_or_default();
+    format!("{}{selector}{}", parsed.without_hash(), &key[parsed.head.len()..])
 }
 
 /// The name of a cached object in events. `None`: it is one of the pieces of a large response, which has an event of its own.
 pub(crate) fn name_of_key(key: &str) -> Option<&str> {
-    let is_piece = |rest: &str| {
-        let is_number = |text: &str| text.bytes().all(|byte| byte.is_ascii_hexdigit());
-        rest.split_once('.').is_some_and(|(number, index)| {
-            number.len() == 16 && is_number(number) && !index.is_empty() && is_number(index)
-        })
-    };
-    let found = key.rsplit_once('#').filter(|(url, rest)| is_url(url) && is_piece(rest));
-    found.is_none().then(|| url_of_key(key))
+    ResponseKey::of_response(key).is_none_or(|parsed| !parsed.is_slice()).then(|| url_of_key(key))
 }
 
 #[cfg(test)]

@@ -21,6 +21,7 @@ use super::hashing::BodyHasher;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
+use crate::key::{KeyForm, ResponseKey};
 use crate::mirror::service::MirrorService;
 use crate::mirror::{fields, keys};
 use crate::reason::Reason;
@@ -399,7 +400,7 @@ fn striped(
     let body = mirrors.cache.striped_body(entry)?;
     let mut own = request.derived(Method::GET, request.headers.clone());
     own.headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
-    if body.head_key.contains("#body-") {
+    if ResponseKey::parse(&body.head_key).form == KeyForm::Body {
         own.mirrored.as_mut()?.step = MirrorStep::Body(BodyName::of(body.head.headers())?);
         own.target.key = body.head_key.to_string();
     }
@@ -428,9 +429,9 @@ async fn any_form(
     // A blob has one key.
     if request.key().starts_with(url) {
         let others = store.sorted_keys(&format!("{url}#"), MAX_FORMS).await;
-        // The keys of slices have a dot behind the URL.
         let is_body = |key: &String| {
-            !key[url.len()..].starts_with("#name") && !key[url.len()..].contains('.')
+            let key = ResponseKey::parse(key);
+            key.form != KeyForm::Name && !key.is_slice()
         };
         keys.extend(
             others

@@ -1,10 +1,10 @@
 //! The request that an operator asks about, from the query of `/api/explain`.
 use http::header::HOST;
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use straightway_proxy::key::{KeyForm, ResponseKey};
 
 use crate::admin::query::{bad, parameters, unknown};
 use crate::http::problem::Problem;
-use crate::objects::names::is_url;
 
 /// Most fields of the request.
 const MAX_FIELDS: usize = 100;
@@ -37,15 +37,11 @@ impl Question {
                 _ => return Err(unknown(name, "url, header and host")),
             }
         }
-        if let Some((url, form)) = typed.split_once('#').filter(|_| is_url(&typed)) {
-            // The keys of a mirror's blobs, and those that were too long.
-            if form.starts_with("sha256:")
-                || form.split('#').next().is_some_and(|it| it.len() == 64)
-            {
+        if let Some(key) = ResponseKey::of_response(&typed) {
+            if key.form == KeyForm::Blob || key.is_shortened() {
                 return Err(bad("this key does not tell its URL; give the path that clients use"));
             }
-            let end = url.len();
-            typed.truncate(end);
+            typed.truncate(key.url.len());
         }
         if typed.is_empty() {
             return Err(bad("give a path, a URL or a key as url"));

@@ -1,0 +1,199 @@
+//! [`ResponseKey`]: the one place that takes the key of a stored response apart.
+//!
+//! No request target has a `#`, so the parts of a key follow its URL behind one each. All are optional, and they come in this order:
+//!
+//! | part | for |
+//! |---|---|
+//! | `#DIGEST`, 64 digits | the end of a URL that is too long |
+//! | `#link-ID` | the signature of a link of an index |
+//! | `#HASH`, `#name`, `#name-HASH`, `#body-HASH` or `#sha256:HEX` | the [form](KeyForm) in which a mirror stores it |
+//! | `#NUMBER-HASH` | a variant |
+//! | `#NUMBER.INDEX` | a slice of the body |
+
+/// How the keys of responses begin.
+pub(crate) const SCHEMES: [&str; 3] = ["file://", "http://", "https://"];
+/// What follows the root of a service in the key of a blob.
+pub(crate) const BLOB_START: &str = "#sha256:";
+/// The hexadecimal digits of a number, of a keyed hash and of a digest.
+const NUMBER_DIGITS: usize = 16;
+const HASH_DIGITS: usize = 32;
+const DIGEST_DIGITS: usize = 64;
+
+/// The parts of a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ResponseKey<'a> {
+    /// All up to the first `#`. For a blob, that is the root of its service.
+    pub url: &'a str,
+    /// All before the form. A name and its body have the same one.
+    pub stem: &'a str,
+    /// What the response is to its mirror.
+    pub form: KeyForm,
+    /// `sha256:HEX`, if it is a blob.
+    pub digest: Option<&'a str>,
+    /// Set if it is one of several responses that `Vary` tells apart.
+    pub variant: Option<VariantKey<'a>>,
+    /// All but the part for a slice: the key of the response's head.
+    pub head: &'a str,
+    /// The number that all slices of one body have, if it is such a slice.
+    pub sliced_body: Option<u64>,
+}
+
+/// What a key leads to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyForm {
+    /// A head that opens a body.
+    Name,
+    /// Such a body, beside its names.
+    Body,
+    /// Such a body, under its digest.
+    Blob,
+    /// A head with its body.
+    Whole,
+}
+
+/// The parts of a variant's key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct VariantKey<'a> {
+    /// The key of the list of all variants.
+    pub list: &'a str,
+    /// The number of that list, which each member chooses itself.
+    pub number: u64,
+    /// The hash of the fields that select it.
+    pub selector: &'a str,
+}
+
+impl<'a> ResponseKey<'a> {
+    /// Any text is a key. A part that fits no pattern belongs to its stem.
+    pub fn parse(key: &'a str) -> Self {
+        let slice = numbered_end(key, '.');
+        let head = slice.map_or(key, |(head, ..)| head);
+        let variant =
+            numbered_end(head, '-').filter(|(.., selector)| selector.len() == HASH_DIGITS);
+        let variant = variant.map(|(list, number, selector)| VariantKey { list, number, selector });
+        let of_form = variant.map_or(head, |variant| variant.list);
+        let (stem, form, digest) = match of_form.rsplit_once('#') {
+            Some((stem, part)) if part == "name" || part.starts_with("name-") => {
+                (stem, KeyForm::Name, None)
+            }
+            Some((stem, part)) if part.starts_with("body-") => (stem, KeyForm::Body, None),
+            Some((stem, part)) if part.starts_with(&BLOB_START[1..]) => {
+                (stem, KeyForm::Blob, Some(part))
+            }
+            Some((stem, part)) if part.len() == HASH_DIGITS && is_hex(part) => {
+                (stem, KeyForm::Whole, None)
+            }
+            _ => (of_form, KeyForm::Whole, None),
+        };
+        let url = stem.split_once('#').map_or(stem, |(url, _)| url);
+        Self {
+            url,
+            stem,
+            form,
+            digest,
+            variant,
+            head,
+            sliced_body: slice.map(|(_, number, _)| number),
+        }
+    }
+
+    /// As [`Self::parse`]. `None`: it is the key of an object that a client has put, or of the node's own data.
+    pub fn of_response(key: &'a str) -> Option<Self> {
+        SCHEMES.iter().any(|scheme| key.starts_with(scheme)).then(|| Self::parse(key))
+    }
+
+    /// The stem and the form, without the keyed hash.
+    pub fn without_hash(&self) -> &'a str {
+        let with_form = self.variant.map_or(self.head, |variant| variant.list);
+        let hash_start = with_form
+            .len()
+            .checked_sub(HASH_DIGITS)
+            .filter(|start| *start > self.stem.len() && self.form != KeyForm::Blob);
+        hash_start.and_then(|start| with_form.get(..start)).unwrap_or(with_form)
+    }
+
+    /// Whether it is a slice of a body.
+    pub fn is_slice(&self) -> bool {
+        self.sliced_body.is_some()
+    }
+
+    /// Whether a request for its URL finds it. It finds a body that lies beside names only through one of those.
+    pub fn opens_path(&self) -> bool {
+        self.form != KeyForm::Body
+    }
+
+    /// Whether a digest has taken the place of the end of its URL, which is then unknown.
+    pub fn is_shortened(&self) -> bool {
+        self.stem[self.url.len()..]
+            .split('#')
+            .any(|part| part.len() == DIGEST_DIGITS && is_hex(part))
+    }
+}
+
+/// What precedes the last part of a key, the number with which that part begins, and the digits behind the separator.
+fn numbered_end(key: &str, separator: char) -> Option<(&str, u64, &str)> {
+    let (start, part) = key.rsplit_once('#')?;
+    let (number, rest) = part.split_at_checked(NUMBER_DIGITS)?;
+    let digits = rest.strip_prefix(separator).filter(|digits| is_hex(number) && is_hex(digits))?;
+    Some((start, u64::from_str_radix(number, 16).ok()?, digits))
+}
+
+fn is_hex(text: &str) -> bool {
+    !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_hexdigit())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_combination_of_parts_is_taken_apart() {
+        let url = "http://o/a.b-c?d";
+        let hash = "a".repeat(HASH_DIGITS);
+        let digest = "b".repeat(DIGEST_DIGITS);
+        let forms = [
+            (String::new(), KeyForm::Whole),
+            (format!("#{hash}"), KeyForm::Whole),
+            ("#name".to_owned(), KeyForm::Name),
+            (format!("#name-{hash}"), KeyForm::Name),
+            (format!("#body-{hash}"), KeyForm::Body),
+            (format!("#sha256:{digest}"), KeyForm::Blob),
+        ];
+        for stem in [url.to_owned(), format!("{url}#{digest}"), format!("{url}#link-{hash}")] {
+            for (form_part, form) in &forms {
+                let list = format!("{stem}{form_part}");
+                for head in [list.clone(), format!("{list}#00000000000000ff-{hash}")] {
+                    for key in [head.clone(), format!("{head}#0000000000000010.1f")] {
+                        let expected = ResponseKey {
+                            url,
+                            stem: &stem,
+                            form: *form,
+                            digest: (*form == KeyForm::Blob).then(|| &form_part[1..]),
+                            variant: (head != list).then_some(VariantKey {
+                                list: &list,
+                                number: 255,
+                                selector: &hash,
+                            }),
+                            head: &head,
+                            sliced_body: (key != head).then_some(16),
+                        };
+                        assert_eq!(ResponseKey::parse(&key), expected);
+                        assert_eq!(expected.is_shortened(), stem.ends_with(&digest));
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn the_parts_of_any_text_begin_it() {
+        let pieces = ["#", "é", "name", "body-", "sha256:", "0123456789abcdef", "-", ".", "+"];
+        let mut random = straightway_testing::Random::new(1);
+        for _ in 0..10_000 {
+            let key: String = (0..random.below(8)).map(|_| random.one_of(&pieces)).collect();
+            let parsed = ResponseKey::parse(&key);
+            assert!(key.starts_with(parsed.head) && parsed.head.starts_with(parsed.stem), "{key}");
+            assert_eq!(Some(parsed.url), key.split('#').next());
+        }
+    }
+}
