@@ -96,6 +96,7 @@ impl Catalog {
 
     /// Changes an item, which is empty if it is new. It ends unless it [lasts](Item::lasts) afterwards.
     pub(crate) fn edit_item(&mut self, id: &ItemId, scope: Scope, edit: impl FnOnce(&mut Item)) {
+        self.effects.edited.insert(id.clone());
         let earlier = self.state.content.items.remove(id);
         let is_new = earlier.is_none();
         let mut item = earlier.unwrap_or_default();
@@ -177,7 +178,7 @@ impl Catalog {
         let user = User::Lease(id);
         let was_protected = is_protected(&lease);
         lease.renewal = change.number;
-        lease.phase = phase;
+        lease.phase = lease.phase.max(phase);
         lease.member = member;
         if is_protected(&lease) != was_protected {
             for file in lease.files() {
@@ -244,6 +245,7 @@ impl Catalog {
                 lease.withheld.insert(discard.clone());
             }
         }
+        self.effects.has_withheld |= !leases.is_empty();
         leases.is_empty()
     }
 
@@ -257,6 +259,7 @@ impl Catalog {
             self.prune_tag(&tag);
         }
         effects.discards.retain(|discard| self.may_discard(discard));
+        effects.has_withheld = std::mem::take(&mut self.effects.has_withheld);
         for (key, claim) in self.indexes.keys.take_changed_claims() {
             if let Some(bytes) = claim {
                 effects.protected.insert(key, bytes);

@@ -16,6 +16,10 @@ pub struct Effects {
     pub unprotected: BTreeSet<Text>,
     /// The responses that must go.
     pub discards: BTreeSet<Discard>,
+    /// Whether further ones go only when the leases that use them have ended.
+    pub has_withheld: bool,
+    /// The items that it has changed, made or ended.
+    pub edited: BTreeSet<ItemId>,
     /// The items that have lost a hold, apart from those whose hold was replaced.
     pub released: BTreeSet<ItemId>,
     /// The items that the ledger no longer has.

@@ -75,7 +75,7 @@ impl Ledger {
                 stamp.member,
             ),
             Action::RenewLease(lease, phase, files) => {
-                self.catalog.extend_lease(lease, phase, files, change, stamp.member)
+                self.catalog.extend_lease(lease, phase, files, change, stamp.member);
             }
             Action::EndLease(lease) => self.catalog.end_lease(lease),
             Action::Commit(lease, command) => {

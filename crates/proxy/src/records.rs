@@ -19,8 +19,8 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// Whether any repository may be an own model. Takes no lock, because each request to a hub asks.
     fn may_have_own_models(&self) -> bool;
 
-    /// Whether a repository is an own model of the mirror whose keys begin with `root`.
-    fn is_own_model<'a>(&'a self, name: &'a ArtifactName, root: &'a str) -> BoxFuture<'a, bool>;
+    /// Whether a repository is an own model, for which the origin of a route must not be asked.
+    fn is_own_model<'a>(&'a self, name: &'a ArtifactName, route: &'a Route) -> BoxFuture<'a, bool>;
 
     /// The records of a repository at all mirrors of its kind.
     fn records<'a>(

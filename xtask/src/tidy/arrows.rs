@@ -39,6 +39,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "straightway-cache",
             "straightway-caching",
             "straightway-cluster",
+            "straightway-ledger",
             "straightway-mirrors",
             "straightway-proxy",
         ],

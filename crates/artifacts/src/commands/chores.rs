@@ -13,6 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::records::Additions;
 use crate::error::KeepError;
+use crate::inventory::RecordRemoval;
 use crate::keep::{self, versions_of};
 use crate::ledger::{Requester, address_changes};
 use crate::service::Artifacts;
@@ -30,7 +31,7 @@ impl Artifacts {
     pub async fn maintain(self: Arc<Self>) {
         tokio::join!(
             Box::pin(self.keeps.ledger.maintain()),
-            keep::maintain(self.keeps.clone()),
+            keep::watch(self.keeps.clone()),
             Box::pin(self.expire()),
             Box::pin(self.tidy()),
             Box::pin(self.note_addresses())
@@ -79,7 +80,7 @@ impl Artifacts {
         for expiry in due {
             match expiry {
                 Expiry::Hold(id, hold) if released.contains(&id) => {
-                    tracing::info!(name = %hold.name, "a keep has ended, because its time is over")
+                    tracing::info!(name = %hold.name, "a keep has ended, because its time is over");
                 }
                 Expiry::Hold(..) => {}
                 Expiry::Lease(lease, _) => tracing::info!(
@@ -174,7 +175,7 @@ impl Artifacts {
             }
             let (unused, missing) =
                 self.with_inventory(move |inventory| inventory.unused_records(kind)).await?;
-            let items: Vec<_> = unused.iter().flat_map(|removal| removal.items()).collect();
+            let items: Vec<_> = unused.iter().flat_map(RecordRemoval::items).collect();
             if missing.is_empty() && !items.is_empty() {
                 ledger
                     .commit(

@@ -83,7 +83,7 @@ impl Artifacts {
                 return Err(KeepError::file_is_gone(missing.host_and_path().1));
             }
             let (additions, with_bodies) =
-                lease.during(self.additions_for(&operator, holds, resolved)).await;
+                lease.during(Box::pin(self.additions_for(&operator, holds, resolved))).await;
             self.commit_under(&mut lease, additions, &with_bodies).await
         };
         let kept = kept.await;

@@ -2,7 +2,9 @@
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
-use straightway_ledger::{self as ledger, Action, Command, Discard, File, ItemId, Ledger, Removal};
+use straightway_ledger::{
+    self as ledger, Action, Command, Discard, File, Item, ItemId, Ledger, Removal,
+};
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::clock::now_ms;
 
@@ -25,6 +27,9 @@ pub struct ArtifactRemoval {
     pub purged: usize,
     /// The members that may still have some of it.
     pub missing_members: Vec<MissingMember>,
+    /// Whether a running command uses some of the files. They go when it ends, unless it keeps them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_leased: bool,
 }
 
 impl Artifacts {
@@ -72,7 +77,7 @@ impl Artifacts {
             item_names(&ledger.copy.read(), &removal)
         };
         if !has_found && removed.is_empty() {
-            let nothing = ArtifactRemoval { removed, purged: 0, missing_members };
+            let nothing = ArtifactRemoval { removed, purged: 0, missing_members, is_leased: false };
             return if nothing.missing_members.is_empty() {
                 Err(KeepError::NotFound(no_match_text(name)))
             } else {
@@ -82,6 +87,7 @@ impl Artifacts {
         let has_items =
             !removal.items.is_empty() || !removal.holds.is_empty() || !removal.tags.is_empty();
         let mut purged = plan.objects;
+        let mut is_leased = false;
         if is_soft {
             let marking: Vec<_> = plan.names.iter().map(|what| self.mark_stale(what)).collect();
             stream::iter(marking).buffer_unordered(TOGETHER).try_collect::<()>().await?;
@@ -89,6 +95,7 @@ impl Artifacts {
             let effects = ledger
                 .commit(requester.stamp(now_ms()), Action::Commit(None, Command::Remove(removal)))
                 .await?;
+            is_leased = effects.has_withheld;
             purged += plan
                 .blobs
                 .iter()
@@ -97,7 +104,7 @@ impl Artifacts {
         } else {
             self.purge_unused(&removal.discards).await?;
         }
-        Ok(ArtifactRemoval { removed, purged, missing_members })
+        Ok(ArtifactRemoval { removed, purged, missing_members, is_leased })
     }
 
     /// For a cluster that has no ledger yet.
@@ -143,7 +150,7 @@ fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &RemovalPlan) -> Remov
         .iter()
         .flat_map(|(repository, tag)| ledger.tag(repository, tag))
         .flat_map(|entry| &entry.keys);
-    let files = removal.items.iter().filter_map(|id| ledger.item(id)).flat_map(|item| item.files());
+    let files = removal.items.iter().filter_map(|id| ledger.item(id)).flat_map(Item::files);
     let stems = files.flat_map(File::keys).map(|(stem, _)| stem).chain(tags);
     removal.spared_stems =
         stems.filter(|stem| plan.spared_stems.contains(&***stem)).cloned().collect();

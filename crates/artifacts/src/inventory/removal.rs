@@ -197,8 +197,9 @@ impl RemovalPlanner<'_> {
         } else {
             HashSet::new()
         };
-        let staying_keys: HashSet<_> = staying
-            .iter()
+        // The row for layers without a manifest may have those of a recorded image. The names that stay spare their own blobs.
+        let staying_versions = || staying.iter().filter(|own| own.revision.is_some());
+        let staying_keys: HashSet<_> = staying_versions()
             .flat_map(|own| &own.keys)
             .filter(|_| !recorded_urls.is_empty())
             .collect();
@@ -237,7 +238,7 @@ impl RemovalPlanner<'_> {
         let freed =
             going.iter().flat_map(|own| blobs_of(own, |file| file.is_named || file.has_body));
         self.plan.blobs.extend(freed);
-        self.shared.extend(staying.iter().flat_map(|own| blobs_of(own, |file| file.is_named)));
+        self.shared.extend(staying_versions().flat_map(|own| blobs_of(own, |file| file.is_named)));
 
         self.plan.artifacts.extend(going);
     }

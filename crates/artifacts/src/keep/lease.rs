@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use straightway_ledger::{
-    Action, Command, Discard, File, LeaseId, LeasePhase, LedgerError, Removal,
+    Action, Command, Discard, Expiry, File, LeaseId, LeasePhase, LedgerError, Removal,
 };
 use straightway_proxy::clock::now_ms;
 use tokio::time::{sleep, timeout};
@@ -65,21 +65,24 @@ impl LocalLeases {
     }
 
     /// Those of this node that no command has: it has left or was killed, or its end did not reach the log. No lease may begin meanwhile.
-    pub(super) fn abandoned(&self) -> Vec<LeaseId> {
+    pub(super) fn abandoned(&self) -> Vec<Expiry> {
         let ledger = self.ledger.copy.read();
         let mut running = self.running.lock();
         running.retain(|id| ledger.leases().contains_key(id));
         let of_node =
             ledger.leases().iter().filter(|(_, lease)| lease.member() == self.ledger.member_id());
-        of_node.map(|(id, _)| *id).filter(|id| !running.contains(id)).collect()
+        of_node
+            .filter(|(id, _)| !running.contains(id))
+            .map(|(id, lease)| Expiry::Lease(*id, lease.renewal()))
+            .collect()
     }
 }
 
 impl CommandLease {
     /// Leaves it to a client, which has to renew or end it.
-    pub(super) fn hand_over(mut self) -> LeaseId {
+    pub(super) fn handed_over(mut self) -> Self {
         self.is_over = true;
-        self.id
+        self
     }
 
     pub(super) fn phase(&self) -> Result<LeasePhase, KeepError> {

@@ -2,12 +2,13 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use straightway_ledger::{File, FileParts, FileRole, Text};
+use straightway_ledger::{File, FileRole, Text};
 use straightway_proxy::keep::{KeepablePath, StemContent, StoredPart};
 use straightway_proxy::{Route, Routes};
 
 use super::messages::WantedFile;
 use super::service::Keeps;
+use super::stored::parts_under_key;
 use crate::ledger::role_of;
 use crate::placement::MAX_WHOLE_BYTES;
 
@@ -173,11 +174,6 @@ impl Contents<'_> {
     fn of(&self, stem: &str) -> StemContent {
         self.known.get(stem).cloned().unwrap_or_default()
     }
-}
-
-/// The parts of a file that lie under its own key.
-pub(super) fn parts_under_key(content: &StemContent) -> FileParts {
-    FileParts { name: content.opens_path(), body: content.part == StoredPart::Body, blob: false }
 }
 
 fn is_indivisible(content: &StemContent) -> bool {

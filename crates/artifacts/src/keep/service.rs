@@ -4,9 +4,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use straightway_cache::Disks;
-use straightway_ledger::{
-    Action, Command, File, HoldSelector, ItemId, LeaseId, LeasePhase, LedgerError, Text,
-};
+use straightway_ledger::{Action, Command, File, HoldSelector, ItemId, LeaseId, LeasePhase, Text};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::{StemContent, StoredPart};
 use straightway_proxy::{Proxy, Routes, redacted};
@@ -14,20 +12,18 @@ use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 use super::lease::{CommandLease, LocalLeases};
-use super::losses::{KnownLosses, lost_everywhere, stored_parts};
+use super::losses::KnownLosses;
 use super::members::KeepMembers;
-use super::messages::{
-    KeepList, KeepLoss, KeepSummary, LeaseAnswer, LeaseRequest, ReplicaShortage,
-};
+use super::messages::{KeepList, KeepLoss, KeepSummary, ReplicaShortage};
 use super::names::released_by;
 use super::records::RecentRecords;
 use super::replicas::{Replicator, StemShortages};
-use super::resolve::{WantedPaths, resolve};
+use super::stored::{StoredStem, stored_parts};
 use super::versions::KeptVersions;
 use super::views::{HeldItem, held_named, summaries, summary};
 use crate::cluster::{ClusterLink, KeeperChoice, Standing};
 use crate::error::KeepError;
-use crate::ledger::{Requester, SiteLedger};
+use crate::ledger::{ItemSelection, Requester, SiteLedger};
 use crate::storage::KeepStorage;
 
 /// What the ledger takes in the cache for a command, and for each of its files.
@@ -170,54 +166,6 @@ impl Keeps {
         }
         Ok(KeepList { keeps })
     }
-
-    /// Begins or renews a lease for a client that fetches the files itself.
-    ///
-    /// # Errors
-    /// The files do not fit, or a lease that is renewed without files has ended.
-    pub async fn lease(
-        &self,
-        request: LeaseRequest,
-        requester: &Requester,
-    ) -> Result<LeaseAnswer, KeepError> {
-        request.check()?;
-        self.ledger.require_current().await?;
-        let LeaseRequest { host, lease, files } = request;
-        let running =
-            lease.map(LeaseId).filter(|id| self.ledger.copy.read().leases().contains_key(id));
-        if running.is_none() && lease.is_some() && files.is_empty() {
-            return Err(LedgerError::LeaseEnded.into());
-        }
-        let wanted = [WantedPaths { name: String::new(), host, route: None, files }];
-        let resolved = resolve(Some(self), &self.routes(), &wanted).await;
-        let files = resolved.into_iter().flat_map(|paths| paths.files.into_values());
-        let Some(id) = running else {
-            return Ok(LeaseAnswer {
-                lease: self
-                    .begin_lease(requester, LeasePhase::Storing, files.collect())
-                    .await?
-                    .hand_over()
-                    .0,
-            });
-        };
-        let lease = self.resume_lease(requester, id);
-        let renewed = self
-            .extend_lease(
-                &lease,
-                LeasePhase::Storing,
-                lease.lacking(files.collect::<Vec<_>>().iter()),
-            )
-            .await;
-        lease.hand_over();
-        renewed.map(|()| LeaseAnswer { lease: id.0 })
-    }
-
-    /// Gives up a lease of [`Self::lease`], unless it has ended.
-    pub async fn end_lease(&self, lease: u64, requester: &Requester) {
-        if self.ledger.copy.read().leases().contains_key(&LeaseId(lease)) {
-            self.resume_lease(requester, LeaseId(lease)).end().await;
-        }
-    }
 }
 
 /// The steps of a command that adds files.
@@ -230,12 +178,19 @@ impl Keeps {
         phase: LeasePhase,
         files: Vec<File>,
     ) -> Result<CommandLease, KeepError> {
-        let _leasing = self.leasing.lock().await;
+        let needs_room = phase == LeasePhase::Storing && !files.is_empty();
+        let leasing = self.leasing.lock().await;
         self.check_room(phase, &files).await?;
-        self.leases
+        let lease = self
+            .leases
             .begin(requester, phase, files)
             .await
-            .map_err(|error| self.members.explained(error))
+            .map_err(|error| self.members.explained(error))?;
+        drop(leasing);
+        if let Some(replicas) = self.replicas.as_ref().filter(|_| needs_room) {
+            lease.during(replicas.make_room()).await;
+        }
+        Ok(lease)
     }
 
     pub(crate) fn resume_lease(&self, requester: &Requester, id: LeaseId) -> CommandLease {
@@ -245,9 +200,12 @@ impl Keeps {
     /// Ends the leases that would only hold back `rm` and eviction until their time is over.
     pub(crate) async fn end_abandoned_leases(&self) -> Result<(), KeepError> {
         let abandoned = self.leasing.try_lock().map(|_leasing| self.leases.abandoned());
-        for lease in abandoned.unwrap_or_default() {
+        if let Some(leases) = abandoned.ok().filter(|leases| !leases.is_empty()) {
             self.ledger
-                .commit(Requester::default().stamp(now_ms()), Action::EndLease(lease))
+                .commit(
+                    Requester::default().stamp(now_ms()),
+                    Action::Commit(None, Command::Expire(leases)),
+                )
                 .await?;
         }
         Ok(())
@@ -276,10 +234,10 @@ impl Keeps {
         if !lacking.is_empty() {
             self.extend_lease(lease, phase, lacking).await?;
             // They were read before the lease had them.
-            if let Some(gone) =
-                lost_everywhere(self, required.into_iter().flat_map(stored_parts).collect())
-                    .await
-                    .first()
+            if let Some(gone) = self
+                .lost_everywhere(required.into_iter().flat_map(stored_parts).collect())
+                .await
+                .first()
             {
                 return Err(KeepError::file_is_gone(gone.file.host_and_path().1));
             }
@@ -299,15 +257,21 @@ impl Keeps {
         self.members.wait_for_stores().await;
     }
 
-    async fn extend_lease(
+    pub(super) async fn extend_lease(
         &self,
         lease: &CommandLease,
         phase: LeasePhase,
         files: Vec<File>,
     ) -> Result<(), KeepError> {
-        let _leasing = self.leasing.lock().await;
+        let needs_room = phase == LeasePhase::Storing && !files.is_empty();
+        let leasing = self.leasing.lock().await;
         self.check_room(phase, &files).await?;
-        lease.renew(phase, files).await.map_err(|error| self.members.explained(error))
+        lease.renew(phase, files).await.map_err(|error| self.members.explained(error))?;
+        drop(leasing);
+        if let Some(replicas) = self.replicas.as_ref().filter(|_| needs_room) {
+            lease.during(replicas.make_room()).await;
+        }
+        Ok(())
     }
 
     /// Judges the files together, so that a refusal names a size for all of them.
@@ -385,6 +349,19 @@ impl Keeps {
         contents
     }
 
+    /// Those of the stems that all members together lack.
+    pub(super) async fn lost_everywhere<'a>(
+        &self,
+        mut stems: Vec<StoredStem<'a>>,
+    ) -> Vec<StoredStem<'a>> {
+        let mut contents = self
+            .contents(&stems.iter().map(|stored| stored.stem.to_string()).collect::<Vec<_>>())
+            .await
+            .into_iter();
+        stems.retain(|stored| contents.next().is_none_or(|content| !stored.is_in(&content)));
+        stems
+    }
+
     /// The kept keys with a tag, on all members that answer.
     pub(crate) async fn tagged(&self, tag: &str) -> Vec<String> {
         self.members.tagged(tag).await
@@ -405,9 +382,13 @@ impl Keeps {
             })
     }
 
-    /// The held item that follows one, or the first.
-    pub(super) fn held_after(&self, earlier: Option<&ItemId>) -> Option<HeldItem> {
-        HeldItem::after(&self.ledger.copy.read(), earlier)
+    /// The held item of a selection that follows one, or the first.
+    pub(super) fn held_after(
+        &self,
+        items: &ItemSelection,
+        earlier: Option<&ItemId>,
+    ) -> Option<HeldItem> {
+        HeldItem::after(&self.ledger.copy.read(), items, earlier)
     }
 
     pub(super) fn has(&self, name: &str) -> bool {

@@ -1,11 +1,13 @@
 //! The ledger as `/api/keeps`, health and the mirrors see it. It does no I/O.
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
 
 use straightway_ledger::{File, Hold, HoldEnd, Item, ItemId, Ledger, MirrorId, RepositoryId, Text};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{RecordReason, StoredRecord, TagTarget};
 
 use super::messages::KeepSummary;
+use crate::ledger::ItemSelection;
 
 /// A held item, which can be read while the ledger changes.
 #[derive(Debug)]
@@ -25,16 +27,31 @@ pub(super) struct RepositoryItems {
 }
 
 impl HeldItem {
-    /// The next one after an item, or the first.
-    pub(super) fn after(ledger: &Ledger, earlier: Option<&ItemId>) -> Option<Self> {
-        ledger.items_after(earlier).find_map(|(id, item)| {
-            let name = keep_name(item)?.clone();
-            Some(Self {
-                id: id.clone(),
-                name,
-                is_imported: item.reason() == RecordReason::Imported,
-                files: item.files().cloned().collect(),
-            })
+    /// The next one of a selection after an item, or the first.
+    pub(super) fn after(
+        ledger: &Ledger,
+        items: &ItemSelection,
+        earlier: Option<&ItemId>,
+    ) -> Option<Self> {
+        match items {
+            ItemSelection::All => {
+                ledger.items_after(earlier).find_map(|(id, item)| Self::of(id, item))
+            }
+            ItemSelection::Only(ids) => {
+                let mut later = ids
+                    .range((earlier.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded));
+                later.find_map(|id| Self::of(id, ledger.item(id)?))
+            }
+        }
+    }
+
+    fn of(id: &ItemId, item: &Item) -> Option<Self> {
+        let name = keep_name(item)?.clone();
+        Some(Self {
+            id: id.clone(),
+            name,
+            is_imported: item.reason() == RecordReason::Imported,
+            files: item.files().cloned().collect(),
         })
     }
 }

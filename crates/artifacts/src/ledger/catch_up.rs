@@ -13,7 +13,8 @@ use straightway_proxy::clock::now_ms;
 use super::copy::{LedgerCopy, Turn, blocking, json_line, note_failure};
 use super::entry;
 use super::follower::{Follower, Founding};
-use super::found::{blank, is_salvaged};
+use super::found::is_salvaged;
+use super::ids::blank;
 use super::legacy::{LegacyRecords, migrate};
 use super::spared;
 use crate::cluster::{

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{OnceLock, Weak};
 
-use parking_lot::{RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use straightway_cache::CacheError;
 use straightway_ledger::{
     Action, Change, Command, Discard, Effects, File, LeasePhase, Ledger, LedgerId, Stamp, Text,
@@ -13,9 +13,11 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use super::discards::Discarder;
-use super::found::{FoundKeeps, FoundLedger, Source, has_lost_own_names, new_id};
+use super::found::{FoundKeeps, FoundLedger, Source, has_lost_own_names};
+use super::ids::new_id;
 use super::legacy::LegacyNotes;
 use super::protection::Protection;
+use super::selection::ItemSelection;
 use super::store::{LedgerStore, LogPlace, Run};
 use crate::error::KeepError;
 use crate::placement::MemberClaims;
@@ -32,6 +34,8 @@ pub(crate) struct LedgerCopy {
     pub(crate) changed: watch::Sender<()>,
     pub(super) proxy: OnceLock<Weak<Proxy>>,
     ledger: RwLock<Ledger>,
+    /// As [`Self::take_edited`].
+    edited: Mutex<ItemSelection>,
     /// Held from the check of a change until the cache has followed it.
     writer: tokio::sync::RwLock<Writer>,
     summary: Summary,
@@ -103,6 +107,7 @@ impl LedgerCopy {
             changed: watch::Sender::default(),
             proxy: OnceLock::new(),
             ledger: RwLock::new(ledger),
+            edited: Mutex::default(),
             writer: tokio::sync::RwLock::new(writer),
             summary: Summary::default(),
         };
@@ -140,6 +145,11 @@ impl LedgerCopy {
     /// Keeps the ledger from changing for as long as the guard lives.
     pub(crate) async fn freeze(&self) -> impl Drop + Send {
         self.writer.read().await
+    }
+
+    /// The items that have changed since the last call.
+    pub(crate) fn take_edited(&self) -> ItemSelection {
+        std::mem::take(&mut self.edited.lock())
     }
 
     /// Differs after each change of a version, a tag or a hold.
@@ -265,6 +275,7 @@ impl Turn<'_> {
     /// Goes on with another ledger, which the store does not have yet.
     pub(super) fn replace(&mut self, ledger: Ledger, is_provisional: bool) {
         let _replaced = std::mem::replace(&mut *self.copy.ledger.write(), ledger);
+        self.copy.edited.lock().add(ItemSelection::All);
         self.writer.is_provisional = is_provisional;
         self.writer.store.outdate();
         self.publish(true);
@@ -298,7 +309,8 @@ impl Turn<'_> {
 
     fn apply(&mut self, change: Change) -> Result<Effects, KeepError> {
         let is_commit = matches!(change.action, Action::Commit(..));
-        let effects = self.copy.ledger.write().apply(change)?;
+        let mut effects = self.copy.ledger.write().apply(change)?;
+        self.copy.edited.lock().add(ItemSelection::Only(std::mem::take(&mut effects.edited)));
         self.update_claims(effects.protected.keys().chain(&effects.unprotected));
         self.publish(is_commit);
         Ok(effects)

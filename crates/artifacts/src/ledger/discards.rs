@@ -47,7 +47,7 @@ impl Discarder<'_> {
             }
             Discard::Stem(stem) => {
                 self.outdating(&cache_purges(discard), self.storage.responses.purge_stem(stem))
-                    .await
+                    .await;
             }
             _ => {
                 for what in cache_purges(discard) {

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 use serde::Deserialize as _;
 use straightway_cache::Keep;
 use straightway_ledger::{
-    Action, Addition, Change, Command, Discard, File, ItemId, Ledger, LedgerId, NewHold, Owner,
-    Position, Snapshot, Stamp, Text,
+    Action, Addition, Change, Command, Discard, File, ItemId, Ledger, NewHold, Owner, Position,
+    Snapshot, Stamp, Text,
 };
 
+use super::ids::{blank, new_id};
 use super::legacy::{LegacyNotes, migrate};
 use super::protection::Protection;
 use super::store::{StoredRecords, Unreadable};
@@ -121,15 +122,6 @@ pub(super) fn is_salvaged(ledger: &Ledger) -> bool {
 /// Whether any name of a hub may be an own one, because the ledger that knew them is damaged.
 pub(super) fn has_lost_own_names(ledger: &Ledger) -> bool {
     ledger.uses(LOST_OWN_NAMES)
-}
-
-/// A ledger that has had no change. It branches before its first one.
-pub(super) fn blank() -> Ledger {
-    Ledger::new(LedgerId(0))
-}
-
-pub(super) fn new_id() -> LedgerId {
-    LedgerId(getrandom::u64().unwrap_or_default())
 }
 
 /// Also returns the discards of the last change.

@@ -45,6 +45,23 @@ pub(crate) fn address_changes(ledger: &Ledger, routes: &Routes) -> Vec<Command> 
         .collect()
 }
 
+/// Whether the own names of a mirror are closed at a route. That includes the path at which clients have known them, and all routes
+/// while none leads to the mirror.
+pub(crate) fn has_own_names_of(
+    ledger: &Ledger,
+    mirror: &MirrorId,
+    route: &Route,
+    routes: &Routes,
+) -> bool {
+    let leads_to_it = |route: &Route| mirror_of(route).as_ref() == Some(mirror);
+    let path = ends_of(route).path;
+    leads_to_it(route)
+        || ledger
+            .addresses(mirror)
+            .any(|address| address.ends.path == path || address.key_path.as_ref() == Some(&path))
+        || !routes.iter().any(|route| leads_to_it(route))
+}
+
 fn ends_of(route: &Route) -> RouteEnds {
     let MirrorKeys { root, path } = route.ends();
     RouteEnds { path: path.into(), origin: root.into() }

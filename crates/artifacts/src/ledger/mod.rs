@@ -9,12 +9,13 @@
 //! |---|---|
 //! | `service.rs` | [`SiteLedger`]: commits changes. Begin here |
 //! | `copy.rs` | this node's copy, which applies a change and has the cache follow it |
-//! | `store.rs`, `found.rs` | how the copy lies in the cache, and what a start makes of that |
+//! | `store.rs`, `found.rs`, `ids.rs` | how the copy lies in the cache, and what a start makes of that |
 //! | `protection.rs`, `discards.rs` | the keys that the cache must not evict, and those that it must drop |
 //! | `entry.rs`, `follower.rs` | changes in the cluster's log |
 //! | `age.rs`, `catch_up.rs`, `spared.rs` | how a copy notices that it has missed changes, gets them, and which responses stay then |
 //! | `files.rs` | what commands and the migration both make of a path |
 //! | `mirrors.rs` | which mirror of the ledger a route is |
+//! | `selection.rs` | the items that have changed |
 //! | `legacy/` | the keeps and shelves of earlier releases |
 mod age;
 mod catch_up;
@@ -24,9 +25,11 @@ mod entry;
 mod files;
 mod follower;
 mod found;
+mod ids;
 mod legacy;
 mod mirrors;
 mod protection;
+mod selection;
 mod service;
 mod spared;
 mod store;
@@ -35,7 +38,8 @@ pub use age::MemberFolder;
 pub(crate) use discards::{cache_purges, ledger_purge};
 pub(crate) use files::{role_of, tag_owner};
 pub use found::DAMAGED_LEDGER;
-pub(crate) use mirrors::{address_changes, address_of, mirror_keys, mirror_of};
+pub(crate) use mirrors::{address_changes, address_of, has_own_names_of, mirror_keys, mirror_of};
+pub(crate) use selection::ItemSelection;
 pub(crate) use service::detached;
 pub use service::{Requester, SiteLedger};
 pub use spared::on_disk as spared_on_disk;

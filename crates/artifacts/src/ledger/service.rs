@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use straightway_cache::{CacheError, Purge};
 use straightway_ledger::{
-    Action, Change, Command, Effects, LedgerError, MirrorId, RepositoryId, Stamp,
+    Action, Change, Command, Effects, Ledger, LedgerError, MirrorId, RepositoryId, Stamp,
 };
 use straightway_mirrors::Preset;
 use straightway_proxy::Proxy;
@@ -398,7 +398,7 @@ impl SiteLedger {
     pub(crate) async fn may_be_own_name(
         &self,
         repository: &str,
-        counts: impl Fn(&MirrorId) -> bool,
+        counts: impl Fn(&Ledger, &MirrorId) -> bool,
     ) -> bool {
         if !self.await_changes().await {
             return true;
@@ -407,7 +407,9 @@ impl SiteLedger {
         let has_name =
             |mirror: &MirrorId| ledger.is_own_name(&RepositoryId::new(mirror.clone(), repository));
         ledger.mirrors().any(|mirror| {
-            mirror.preset().is_some_and(Preset::is_hub) && has_name(mirror) && counts(mirror)
+            mirror.preset().is_some_and(Preset::is_hub)
+                && has_name(mirror)
+                && counts(&ledger, mirror)
         }) || has_lost_own_names(&ledger)
     }
 

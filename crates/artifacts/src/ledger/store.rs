@@ -70,7 +70,7 @@ pub(super) struct LogPlace {
 }
 
 /// Pieces that follow each other.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Run {
     id: u64,
     pieces: u32,
@@ -357,7 +357,7 @@ impl Head {
 
 impl Run {
     fn new() -> Self {
-        Self { id: getrandom::u64().unwrap_or_default(), ..Self::default() }
+        Self { id: getrandom::u64().unwrap_or_default(), pieces: 0, bytes: 0 }
     }
 
     /// Writes pieces that no head lists yet.

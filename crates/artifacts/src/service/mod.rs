@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use straightway_ledger::MirrorId;
+use straightway_ledger::{Ledger, MirrorId};
 use straightway_mirrors::ArtifactName;
 
 use straightway_proxy::keep::StoredPart;
@@ -22,7 +22,7 @@ use crate::cluster::ClusterLink;
 use crate::error::KeepError;
 use crate::inventory::{Caches, Holdings, Inventory, KeptVersion, MissingMember};
 use crate::keep::{Keeps, KeptVersions, versions_of};
-use crate::ledger::{SiteLedger, mirror_keys, mirror_of};
+use crate::ledger::{SiteLedger, has_own_names_of, mirror_keys};
 
 pub use member::LocalMember;
 
@@ -152,11 +152,9 @@ impl RecordSource for Artifacts {
         self.keeps.ledger.may_have_own_names()
     }
 
-    fn is_own_model<'a>(&'a self, name: &'a ArtifactName, root: &'a str) -> BoxFuture<'a, bool> {
-        // A name stays closed at all hubs while no route leads to its own.
-        let counts = move |mirror: &MirrorId| {
-            *mirror.root == *root
-                || self.keeps.routes().iter().all(|route| mirror_of(route).as_ref() != Some(mirror))
+    fn is_own_model<'a>(&'a self, name: &'a ArtifactName, route: &'a Route) -> BoxFuture<'a, bool> {
+        let counts = move |ledger: &Ledger, mirror: &MirrorId| {
+            has_own_names_of(ledger, mirror, route, &self.keeps.routes())
         };
         Box::pin(self.keeps.ledger.may_be_own_name(&name.repository, counts))
     }

@@ -335,7 +335,7 @@ impl Run {
         }
         let mut ended = Vec::new();
         for (command, began_ms, outcome) in outputs {
-            let outcome = outcome.unwrap_or_else(|| Outcome::Failed("it was cut off".to_owned()));
+            let outcome = outcome.unwrap_or_else(Outcome::cut_off);
             self.history.push(format!("  {command:?}: {outcome:?}"));
             let absent = self.site.absent();
             ended.push(EndedCommand { command, outcome, began_ms, ended_ms: now_ms(), absent });

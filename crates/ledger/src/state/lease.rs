@@ -29,8 +29,8 @@ pub struct Lease {
     has_too_many_tags: bool,
 }
 
-/// What a command needs for its files besides.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+/// What a command needs for its files besides. A renewal never takes a lease back to an earlier one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum LeasePhase {
     /// Nothing, because it will set no hold.
@@ -46,6 +46,11 @@ impl Lease {
     /// What its command needs.
     pub fn phase(&self) -> LeasePhase {
         self.phase
+    }
+
+    /// The number of the change that has last renewed it.
+    pub fn renewal(&self) -> u64 {
+        self.renewal
     }
 
     /// The member at which it was last renewed. `None`: a single node.

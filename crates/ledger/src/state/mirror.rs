@@ -37,19 +37,26 @@ impl Address {
     }
 }
 
-/// `mirrors` has the root and the addresses of each mirror.
-pub(crate) fn route_keys(
-    mirrors: &[(&Text, Vec<&Address>)],
-    routes: &[RouteEnds],
-) -> Vec<RouteKeys> {
-    let inherited: Vec<_> =
-        routes.iter().map(|route| inherited_keys(mirrors, route, routes)).collect();
-    let heirs = || routes.iter().zip(&inherited);
+/// The root of a mirror, with its addresses.
+type Mirror<'a> = (&'a Text, Vec<&'a Address>);
+
+/// No two origins get the same root, and no two routes the same path, because they would serve each other's responses.
+pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<RouteKeys> {
+    let mut inherited: Vec<(Option<&Text>, Option<&Text>)> = Vec::new();
+    for route in routes {
+        let (root, path) = inherited_keys(mirrors, route, routes);
+        let is_shared = routes
+            .iter()
+            .zip(&inherited)
+            .any(|(other, (taken, _))| *taken == root && other.origin != route.origin);
+        inherited.push(if is_shared && root.is_some() { (None, None) } else { (root, path) });
+    }
     let keys_of = |(route, (root, path)): (&RouteEnds, &(Option<&Text>, Option<&Text>))| {
-        // Another route may have inherited the keys that this one would get, and must not share its responses.
-        let is_root_taken = heirs()
+        let is_root_taken = routes
+            .iter()
+            .zip(&inherited)
             .any(|(heir, (root, _))| *root == Some(&route.origin) && heir.origin != route.origin);
-        let is_path_taken = heirs().any(|(_, (_, path))| *path == Some(&route.path));
+        let is_path_taken = inherited.iter().any(|(_, path)| *path == Some(&route.path));
         let new_root = if is_root_taken {
             route.origin.replacen("://", "://mirror@", 1).into()
         } else {
@@ -62,35 +69,39 @@ pub(crate) fn route_keys(
             path: path.cloned().unwrap_or(new_path),
         }
     };
-    heirs().map(keys_of).collect()
+    routes.iter().zip(&inherited).map(keys_of).collect()
 }
 
 /// The root and the path of a route's keys, as far as the ledger has them. Its origin counts before its path.
 fn inherited_keys<'a>(
-    mirrors: &[(&'a Text, Vec<&'a Address>)],
+    mirrors: &[Mirror<'a>],
     route: &RouteEnds,
     routes: &[RouteEnds],
 ) -> (Option<&'a Text>, Option<&'a Text>) {
-    let find = |is_such: &dyn Fn(&RouteEnds) -> bool| {
-        let addresses = mirrors
+    let addresses = || {
+        mirrors
             .iter()
-            .flat_map(|(root, addresses)| addresses.iter().map(move |address| (*root, *address)));
-        // Merged ledgers may have several mirrors for one route.
-        addresses
+            .flat_map(|(root, addresses)| addresses.iter().map(move |address| (*root, *address)))
+    };
+    // Merged ledgers may have several mirrors for one route.
+    let find = |is_such: &dyn Fn(&RouteEnds) -> bool| {
+        addresses()
             .filter(|(_, address)| is_such(&address.ends))
             .min_by_key(|(root, _)| **root != route.origin)
     };
-    let is_known_path = |path: &Text| find(&|ends| ends.path == *path).is_some();
-
-    let is_origin_at_new_path = |ends: &RouteEnds| {
-        routes.iter().any(|other| other.origin == ends.origin && !is_known_path(&other.path))
-    };
-    let is_unused = |ends: &RouteEnds| !routes.contains(ends);
+    let is_left = |ends: &RouteEnds| ends.origin == route.origin && !routes.contains(ends);
+    let is_new =
+        |other: &&RouteEnds| other.origin == route.origin && find(&|ends| ends == *other).is_none();
+    let is_renamed = addresses().filter(|(_, address)| is_left(&address.ends)).count() == 1
+        && routes.iter().filter(is_new).count() == 1;
+    let of_origin = find(&|ends| ends.origin == route.origin);
+    let has_lost_its_origin =
+        |ends: &RouteEnds| routes.iter().all(|other| other.origin != ends.origin);
     let predecessor = find(&|ends| ends == route)
-        .or_else(|| find(&|ends| ends.origin == route.origin && is_unused(ends)))
-        .or_else(|| find(&|ends| ends.path == route.path && !is_origin_at_new_path(ends)));
+        .or_else(|| find(&is_left).filter(|_| is_renamed))
+        .or_else(|| find(&|ends| ends.path == route.path && has_lost_its_origin(ends)));
     match predecessor {
         Some((root, address)) => (Some(root), address.key_path.as_ref()),
-        None => (find(&|ends| ends.origin == route.origin).map(|(root, _)| root), None),
+        None => (of_origin.map(|(root, _)| root), None),
     }
 }

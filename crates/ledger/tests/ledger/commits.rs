@@ -127,7 +127,9 @@ fn a_lease_keeps_a_blob_for_as_long_as_one_of_its_files_has_it() {
     site.act(Action::RenewLease(lease, LeasePhase::Storing, vec![moved])).expect("a renewal");
     assert_eq!(site.protected(), ["#a", "#b", "m@1/a", "m@2/a"]);
     site.act(Action::RenewLease(lease, LeasePhase::Unprotected, Vec::new())).expect("a renewal");
-    assert!(site.protected().is_empty() && site.uses("m@2/a#name"));
+    assert_eq!(site.protected().len(), 4, "a late renewal takes no lease back to an earlier phase");
+    site.act(Action::EndLease(lease)).expect("an end");
+    assert!(site.protected().is_empty() && !site.uses("m@2/a#name"));
 }
 
 #[test]

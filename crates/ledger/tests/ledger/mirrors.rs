@@ -56,9 +56,17 @@ fn path_and_origin_can_change_one_after_the_other() {
 }
 
 #[test]
-fn one_of_two_routes_to_an_origin_can_get_a_new_one() {
+fn two_routes_to_one_origin_never_inherit_the_same_keys() {
     let site = site_at(vec![address("/a", HUB), address("/b", HUB)]);
-    assert_eq!(keys(&site, "huggingface", &[("/a", "new"), ("/b", HUB)]), ["/a hub/", "/b hub/"]);
+    for (routes, expected) in [
+        ([("/a", "new"), ("/b", "new")], ["/a hub/", "/b hub/"]),
+        ([("/a", "new"), ("/b", HUB)], ["/a new", "/b hub/"]),
+        ([("/a", "one"), ("/b", "two")], ["/a hub/", "/b two"]),
+        ([("/x", HUB), ("/b", HUB)], ["/a hub/", "/b hub/"]),
+        ([("/x", HUB), ("/y", HUB)], ["/x hub/", "/y hub/"]),
+    ] {
+        assert_eq!(keys(&site, "huggingface", &routes), expected);
+    }
 }
 
 #[test]

@@ -50,8 +50,12 @@ impl<'a> ServiceCall<'a> {
         let client = mirrors.cache.bodies.origins.client_for(request);
         let credentials = mirrored.credentials.as_ref().or(route.settings.credentials.as_ref());
         let scope = located.resource.scope.as_deref();
-        let login =
-            TokenLogin::new(&mirrors.tokens, route.url_of(&located.root), scope, credentials);
+        let login = TokenLogin::new(
+            &mirrors.tokens,
+            located.url_of(route, &located.root),
+            scope,
+            credentials,
+        );
         Self { mirrors, client, request, mirrored, login, has_name: false }
     }
 

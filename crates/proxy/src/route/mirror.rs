@@ -1,4 +1,5 @@
 //! The paths of a mirror: which URL a client's path stands for, and which path stands for a link.
+use std::borrow::Cow;
 use std::time::Duration;
 
 use http::uri::{Authority, Scheme};
@@ -56,6 +57,11 @@ impl Located {
     /// The path of `place` as the origin gets it.
     pub(crate) fn spelled_path(&self) -> &str {
         self.spelled.as_ref().map_or(&self.place.path, |spelled| &spelled.path)
+    }
+
+    /// The URL that its key or its root stands for.
+    pub(crate) fn url_of<'k>(&self, route: &Route, key: &'k str) -> Cow<'k, str> {
+        if self.elsewhere.is_some() { key.into() } else { route.url_of(key) }
     }
 
     /// Adds what an index says about it.

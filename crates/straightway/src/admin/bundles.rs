@@ -150,7 +150,7 @@ async fn store(
     let stored = node.artifacts.import(proxy, request, bundle.boxed()).await;
     match &stored {
         Ok((report, _)) => {
-            tracing::info!(artifacts = report.artifacts.len(), bytes = report.bytes, "import")
+            tracing::info!(artifacts = report.artifacts.len(), bytes = report.bytes, "import");
         }
         Err(error) => tracing::warn!(%error, "an import has failed"),
     }

@@ -237,6 +237,11 @@ pub(super) async fn remove(
         };
     Missing::of(removal.missing_members.clone())
         .warn("all removed, so repeat the command when it is back");
+    if removal.is_leased {
+        eprintln!(
+            "warning: a running command uses files of {name}; they go when it ends, unless it keeps them"
+        );
+    }
     Ok(Some(removal))
 }
 

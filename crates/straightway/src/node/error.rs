@@ -37,9 +37,6 @@ pub enum NodeError {
         #[source]
         source: CacheError,
     },
-    /// The ledger of kept content cannot be used.
-    #[error("the ledger could not be opened")]
-    Ledger(#[source] Box<dyn std::error::Error + Send + Sync>),
     /// An address could not be listened on.
     #[error(
         "cannot listen on {address}; free it, or choose another with --listen, --admin or --monitor"

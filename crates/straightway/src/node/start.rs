@@ -6,7 +6,7 @@ use std::thread::available_parallelism;
 use futures_util::future::{self, FutureExt as _, OptionFuture};
 use straightway_artifacts::cluster::{ClusterLink, ReplicationSettings};
 use straightway_artifacts::{Artifacts, KeepError, MemberFolder, SiteLedger, spared_on_disk};
-use straightway_cache::{CacheInfo, MemoryStats, Observer};
+use straightway_cache::{CacheError, CacheInfo, MemoryStats, Observer};
 use straightway_cluster::Cluster;
 use straightway_proxy::tls_config;
 use tokio::task::JoinHandle;
@@ -249,7 +249,10 @@ async fn open_ledger(settings: &Settings, storage: &Storage) -> Result<Arc<SiteL
 fn ledger_failure(error: KeepError) -> NodeError {
     match error {
         KeepError::Cache(source) => NodeError::Cache { act: "purged", source },
-        error => NodeError::Ledger(Box::new(error)),
+        error => NodeError::Cache {
+            act: "opened",
+            source: CacheError::KeepsAtStake { reason: error.to_string() },
+        },
     }
 }
 

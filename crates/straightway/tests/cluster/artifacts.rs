@@ -93,5 +93,10 @@ fn remove_without_a_member(is_kept: bool) {
         // It fails for the names of which the first one has found all.
         run(&nodes, 1, &["rm"]);
     }
-    assert_eq!(json_of(&nodes, 1, &["ls", &format!("{}/", hub.origin.url())]), json!([]));
+    let left = json_of(&nodes, 1, &["ls", &format!("{}/", hub.origin.url())]);
+    // The answers that an image has no signatures belong to no version, and expire.
+    let is_probe = |row: &serde_json::Value| {
+        is_kept && row["len"] == 0 && !row["key"].as_str().unwrap().contains("/blobs/")
+    };
+    assert!(left.as_array().unwrap().iter().all(is_probe), "{left}");
 }

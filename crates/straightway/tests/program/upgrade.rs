@@ -150,7 +150,7 @@ fn a_migration_of_keeps_that_is_killed_loses_nothing() {
 fn a_first_start_that_is_killed_loses_nothing() {
     for name in ["cache-v1", "killed-v1"] {
         kill_first_starts(name, |sample| {
-            sample.verify(&Node::start(&sample.cache(), &["--size", sample.size()]))
+            sample.verify(&Node::start(&sample.cache(), &["--size", sample.size()]));
         });
     }
 }

@@ -11,8 +11,8 @@ use tokio::time::sleep;
 use super::replicator::Replicator;
 use crate::cluster::{MemberAnswer, MemberCall, ReplicaShortage, ask};
 use crate::error::KeepError;
-use crate::keep::losses::stored_parts;
 use crate::keep::members::batches;
+use crate::keep::stored::stored_parts;
 use crate::placement::Presence;
 
 /// How often the members make their passes until a majority has each file, and the pause between. A busy disk or a run of purges makes

@@ -8,7 +8,7 @@ use futures_util::{StreamExt as _, stream};
 use straightway_ledger::{File, FileParts, Item, Text};
 use straightway_proxy::keep::ReplicaError;
 use tokio::sync::OnceCell;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::census::{Sources, StemCensus, is_whole};
 use super::confirm::lease_name;
@@ -20,10 +20,8 @@ use crate::keep::views::{held_named, keep_name};
 use crate::ledger::detached;
 use crate::placement::{Placement, at_offset};
 
-/// How often the task looks for a reason to make a pass.
-const TICK: Duration = Duration::from_millis(500);
-/// The least time between two passes without a reason. Their lists take at most a hundredth of the time.
-const INTERVAL: Duration = Duration::from_secs(10);
+/// The time after which a census of some stems counts as old.
+const CENSUS_LIFETIME: Duration = Duration::from_secs(10);
 /// Stems that are fetched at a time.
 const AT_ONCE: usize = 16;
 /// A member fetches nothing while its claims exceed their limit by this part.
@@ -42,56 +40,8 @@ struct PassBatch<'a> {
 }
 
 impl Replicator {
-    /// Runs until it is dropped.
-    pub(in crate::keep) async fn run(&self) {
-        let disks = self.disks();
-        let mut changed = self.members.ledger.copy.changed.subscribe();
-        let presence =
-            || self.voters().into_iter().map(|own| (own.id, own.presence)).collect::<Vec<_>>();
-        let circumstances = || {
-            (
-                presence(),
-                self.cluster.may_serve(),
-                disks.arrangement(),
-                disks.stats().checksum_failures,
-            )
-        };
-        let (mut pause, mut before) = (TICK, circumstances());
-        loop {
-            // It would only repeat the work of the passes for which an operator waits.
-            let waiting = Instant::now();
-            while waiting.elapsed() < INTERVAL
-                && self.state.lock().last_poll.is_some_and(|own| own.elapsed() < POLL)
-                && circumstances() == before
-            {
-                sleep(TICK).await;
-            }
-            changed.mark_unchanged();
-            before = circumstances();
-            let mut listing = Duration::ZERO;
-            let report = self.pass(None, &mut listing).await;
-            let longest = INTERVAL.max(listing * 100);
-            pause = match report {
-                PassReport { has_changed: true, .. } => TICK,
-                PassReport { is_unsettled: true, .. } => longest.min(pause * 2),
-                _ => longest,
-            };
-            let next = Instant::now() + pause;
-            sleep(TICK.max(listing * 4).min(INTERVAL)).await;
-            while circumstances() == before
-                && !changed.has_changed().unwrap_or(true)
-                && Instant::now() < next
-            {
-                sleep(TICK).await;
-            }
-            if Instant::now() < next {
-                pause = TICK;
-            }
-        }
-    }
-
     /// Covers the keeps and leases with these names, or all. Adds the time that it has spent on lists to `listing`.
-    pub(super) async fn pass(
+    pub(in crate::keep) async fn pass(
         &self,
         names: Option<&[String]>,
         listing: &mut Duration,
@@ -128,7 +78,7 @@ impl Replicator {
                 report.add(own.unwrap_or(unsettled));
             }
             // A long pass shows what is still missing.
-            if began.elapsed() > INTERVAL {
+            if began.elapsed() > CENSUS_LIFETIME {
                 self.sum_shortages().await;
             }
         }
@@ -235,7 +185,7 @@ impl PassBatch<'_> {
         let _placing = own.placing.read().await;
         let placement = own.placement();
         // An older census may name a holder that relies on this member by now.
-        if self.ended.elapsed() < INTERVAL && placement.duties(stem, me) == duties {
+        if self.ended.elapsed() < CENSUS_LIFETIME && placement.duties(stem, me) == duties {
             let needed = self.give_up(stem, &census, &placement).await;
             report.has_changed |= own.claims().write().note_needed(stem, me, needed);
             report.is_unsettled |=

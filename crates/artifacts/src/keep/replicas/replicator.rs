@@ -166,7 +166,7 @@ impl Replicator {
     }
 
     /// One that has never made an offer counts as large as this member.
-    pub(super) fn voters(&self) -> Vec<Voter> {
+    pub(in crate::keep) fn voters(&self) -> Vec<Voter> {
         let leaving = self.leaving();
         let patience = self.cluster.replication().repair_after;
         let mut ids = self.cluster.members();
@@ -194,6 +194,11 @@ impl Replicator {
             }
         };
         ids.into_iter().map(voter).collect()
+    }
+
+    /// Whether an operator waits for passes.
+    pub(in crate::keep) fn is_polled(&self) -> bool {
+        self.state.lock().last_poll.is_some_and(|polled| polled.elapsed() < POLL)
     }
 
     /// The member that an operator is removing.

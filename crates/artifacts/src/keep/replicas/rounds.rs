@@ -48,6 +48,11 @@ impl Replicator {
         );
     }
 
+    /// Returns once the members have claimed the room for the files of the leases, and have given up other replicas for that.
+    pub(in crate::keep) async fn make_room(self: &Arc<Self>) {
+        self.rounds(Some(&[]), None).await;
+    }
+
     /// Has the other voters take over the replicas of a member. Fails if it would still take kept content with it.
     pub(in crate::keep) async fn drain(self: &Arc<Self>, member: u64) -> Result<(), KeepError> {
         let has_files =

@@ -82,7 +82,9 @@ impl LegacyRecords {
         purges: &[Purge],
     ) -> Result<(), KeepError> {
         let mut purged = PurgedStems::default();
-        purges.iter().for_each(|what| purged.add(what));
+        for what in purges {
+            purged.add(what);
+        }
         for _ in 0..ATTEMPTS {
             let mut is_done = cluster.may_serve() || cluster.ready(LOG_TIMEOUT).await;
             for (entry, record) in self.read_all(cluster).await? {

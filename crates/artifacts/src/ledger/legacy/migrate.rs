@@ -7,13 +7,13 @@ use straightway_ledger::{
     MirrorId, NewHold, NewTag, Owner, Position, Record, RepositoryId, RouteEnds, Stamp, Text,
 };
 use straightway_mirrors::record::RecordedFile;
-use straightway_mirrors::{Algorithm, ArtifactName};
+use straightway_mirrors::{Algorithm, ArtifactName, Preset};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::StoredPart;
 
 use super::record::{KeepRecord, KeptPath, ShelfRecord};
 use crate::ledger::files::{role_of, tag_owner};
-use crate::ledger::found::new_id;
+use crate::ledger::ids::new_id;
 
 /// The generation of a path that was kept before there were any, and whose purge tags are not known.
 pub(in crate::ledger) const UNTAGGED_GENERATION: u32 = 0;
@@ -42,7 +42,7 @@ pub(in crate::ledger) fn migrate<'a>(
         let record = recorded.iter().find(is_at_mirror).or(recorded.first());
         additions.extend(of_keep(
             keep,
-            record
+            &record
                 .map_or_else(|| ItemId::Paths(keep.name.as_str().into()), |record| item_of(record)),
             now_ms,
         ));
@@ -97,7 +97,7 @@ fn address_in(addition: &Addition) -> Option<(MirrorId, Address)> {
 }
 
 /// One addition for each owner.
-fn of_keep(keep: &KeepRecord, item: ItemId, now_ms: u64) -> Vec<Addition> {
+fn of_keep(keep: &KeepRecord, item: &ItemId, now_ms: u64) -> Vec<Addition> {
     let length_ms = (keep.until_ms != Keep::FOREVER).then(|| keep.until_ms.saturating_sub(now_ms));
     let typed_names = keep.typed_names.iter().map(|typed| Text::from(typed.as_str()));
     let owners: Vec<(_, BTreeSet<_>)> = if keep.is_imported || keep.typed_names.is_empty() {
@@ -140,8 +140,8 @@ fn unkept_file(record: &ShelfRecord, file: &RecordedFile) -> File {
     let preset = straightway_mirrors::named(record.artifact.kind.name());
     let path = record.artifact.path_of(file);
     let path = preset.and_then(|preset| preset.identity(&path)).unwrap_or(path);
-    let is_blob = preset.is_some_and(|preset| preset.has_blobs())
-        && file.digest.algorithm() == Algorithm::Sha256;
+    let is_blob =
+        preset.is_some_and(Preset::has_blobs) && file.digest.algorithm() == Algorithm::Sha256;
     File {
         key: format!("{}{path}", record.root).into(),
         blob: is_blob.then(|| format!("{}#{}", record.root, file.digest).into()),

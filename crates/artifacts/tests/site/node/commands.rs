@@ -46,6 +46,12 @@ pub(crate) enum Outcome {
     Failed(String),
 }
 
+impl Outcome {
+    pub(crate) fn cut_off() -> Self {
+        Self::Failed("it was cut off".to_owned())
+    }
+}
+
 /// A bundle, and the files that a site has after its import.
 #[derive(Debug, Clone)]
 pub(crate) struct Bundle {

@@ -22,6 +22,8 @@ pub(crate) struct Model {
     own_versions: BTreeSet<Version>,
     /// The versions that a failed command may still lease because its machine is absent. `rm` frees them only when that ends.
     leased: BTreeSet<Version>,
+    /// The same for a `warm` that was cut off. The node cannot tell that its client has left.
+    leased_by_client: BTreeSet<Version>,
     pub(crate) is_guest_revoked: bool,
 }
 
@@ -92,6 +94,9 @@ impl Model {
         unchanged.removed.retain(|version, _| !stored.contains(version));
         if !ended.absent.is_empty() {
             unchanged.leased.extend(&stored);
+        }
+        if matches!(ended.command, Command::Warm(..)) && ended.outcome == Outcome::cut_off() {
+            unchanged.leased_by_client.extend(&stored);
         }
         let effects: Vec<BTreeMap<Version, usize>> = match ended.command {
             Command::Import(..) | Command::Update(..) if ended.outcome == Outcome::NoRoom => {
@@ -249,10 +254,8 @@ impl Model {
 
     fn remove(&mut self, version: Version) {
         self.release(version);
-        self.purge(
-            version,
-            if self.leased.contains(&version) { Removed::Nothing } else { Removed::AllFiles },
-        );
+        let is_leased = self.leased.contains(&version) || self.leased_by_client.contains(&version);
+        self.purge(version, if is_leased { Removed::Nothing } else { Removed::AllFiles });
         self.own_versions.remove(&version);
     }
 

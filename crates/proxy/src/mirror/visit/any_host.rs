@@ -56,7 +56,8 @@ impl Visit<'_> {
         else {
             return response;
         };
-        let url = self.client.route.url_of(&located.target.key).parse().unwrap_or_default();
+        let url =
+            located.url_of(&self.client.route, &located.target.key).parse().unwrap_or_default();
         let links = link_map(self.client, rewrite, url);
         let state = Some((body, Rewriter::new(rewrite, "application/json", links)));
         let chunks = stream::try_unfold(state, |state| async move {

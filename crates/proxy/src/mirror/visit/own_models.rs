@@ -48,10 +48,10 @@ impl MirrorService {
         let Some(source) = self.record_source().filter(|it| it.may_have_own_models()) else {
             return false;
         };
-        let root = request.route.root().unwrap_or_default();
+
         for repository in request.route.repositories_in(request.original.path_and_query.path()) {
             let name = ArtifactName { kind, repository, version: None, is_beginning: false };
-            if source.is_own_model(&name, &root).await {
+            if source.is_own_model(&name, &request.route).await {
                 return true;
             }
         }

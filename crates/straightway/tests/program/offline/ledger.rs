@@ -82,6 +82,22 @@ fn an_own_name_stays_closed_after_both_ends_of_its_route_have_changed() {
 }
 
 #[test]
+fn an_own_name_stays_closed_at_a_path_that_is_given_to_another_hub() {
+    let (services, mut site) = start();
+    import_own_model(&site);
+    let other = Services::start();
+    other.publish(Source::Hub, "own");
+    let moved = services.routes().replacen("origin", "path = '/old/'\norigin", 1);
+    let hub = other.routes().split_inclusive("ttl = '0s'\n").next().unwrap().to_owned();
+    site.edit_settings(|settings| settings.replace(&services.routes(), &(hub + &moved)));
+    for _ in 0..2 {
+        site.restart();
+        assert_eq!((site.get(OWN_FILE).status >= 400, other.requests()), (true, 0));
+        assert_eq!(site.get(&OWN_FILE.replace("huggingface", "old")).body, b"own");
+    }
+}
+
+#[test]
 fn a_new_path_of_a_mirror_loses_no_kept_file() {
     let (services, mut site) = start();
     let release = services.publish(Source::PyPi, "demo");
@@ -157,4 +173,19 @@ fn a_lease_protects_files_and_a_purge_refuses_its_keep() {
     site.serves(&release);
     assert_eq!((keep(&purged), is_protected()), (409, false));
     assert_eq!((keep(&begin()), is_protected()), (200, true));
+}
+
+#[test]
+fn rm_leaves_a_leased_file_until_the_lease_ends() {
+    let (services, site) = start();
+    let release = services.publish(Source::Npm, "demo");
+    site.warm(&release.artifact(), KEEP);
+    services.fail(503);
+    let (_, lease) =
+        admin(&site, "POST", "/api/leases", &json!({ "files": [{ "path": release.path }] }));
+    let said = String::from_utf8(site.try_run(&["rm", &release.artifact()]).stderr).unwrap();
+    assert!(said.contains("a running command"), "{said}");
+    assert_eq!(site.get(&release.path).status, 200);
+    admin(&site, "DELETE", &format!("/api/leases?lease={}", lease["lease"]), &Value::Null);
+    assert!(site.get(&release.path).status >= 400);
 }

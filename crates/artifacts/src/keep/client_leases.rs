@@ -1,0 +1,60 @@
+//! `/api/leases`: the leases of clients that fetch their files themselves.
+use straightway_ledger::{LeaseId, LeasePhase, LedgerError};
+
+use super::messages::{LeaseAnswer, LeaseRequest};
+use super::resolve::{WantedPaths, resolve};
+use super::service::Keeps;
+use crate::error::KeepError;
+use crate::ledger::Requester;
+
+impl Keeps {
+    /// Begins or renews a lease for a client that fetches the files itself.
+    ///
+    /// # Errors
+    /// The files do not fit, or a lease that is renewed without files has ended.
+    pub async fn lease(
+        &self,
+        request: LeaseRequest,
+        requester: &Requester,
+    ) -> Result<LeaseAnswer, KeepError> {
+        request.check()?;
+        self.ledger.require_current().await?;
+        let LeaseRequest { host, lease, files } = request;
+        let running =
+            lease.map(LeaseId).filter(|id| self.ledger.copy.read().leases().contains_key(id));
+        if running.is_none() && lease.is_some() && files.is_empty() {
+            return Err(LedgerError::LeaseEnded.into());
+        }
+        let wanted = [WantedPaths { name: String::new(), host, route: None, files }];
+        let resolved = resolve(Some(self), &self.routes(), &wanted).await;
+        let files = resolved.into_iter().flat_map(|paths| paths.files.into_values());
+        let Some(id) = running else {
+            return Ok(LeaseAnswer {
+                lease: self
+                    .begin_lease(requester, LeasePhase::Storing, files.collect())
+                    .await?
+                    .handed_over()
+                    .id
+                    .0,
+            });
+        };
+        // A renewal that is cut off must not end it.
+        let lease = self.resume_lease(requester, id).handed_over();
+        let renewed = self
+            .extend_lease(
+                &lease,
+                LeasePhase::Storing,
+                lease.lacking(files.collect::<Vec<_>>().iter()),
+            )
+            .await;
+
+        renewed.map(|()| LeaseAnswer { lease: id.0 })
+    }
+
+    /// Gives up a lease of [`Self::lease`], unless it has ended.
+    pub async fn end_lease(&self, lease: u64, requester: &Requester) {
+        if self.ledger.copy.read().leases().contains_key(&LeaseId(lease)) {
+            self.resume_lease(requester, LeaseId(lease)).end().await;
+        }
+    }
+}

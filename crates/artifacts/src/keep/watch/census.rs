@@ -1,0 +1,131 @@
+//! Finds the kept files that this node owns and no member has.
+use std::collections::{BTreeMap, BTreeSet};
+
+use straightway_ledger::{Action, Command, File, FileRole, ItemId, Text};
+use straightway_mirrors::Preset;
+use straightway_proxy::Routes;
+use straightway_proxy::clock::now_ms;
+
+use crate::cluster::Standing;
+use crate::keep::service::Keeps;
+use crate::keep::stored::{StoredStem, place_of, stored_parts};
+use crate::keep::views::HeldItem;
+use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester};
+
+/// What a held item lacks.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Damage {
+    /// That of its keep.
+    pub(super) name: Text,
+    /// Each with whether it lacks its blob, and not what lies under its own key.
+    pub(super) lost: Vec<(File, bool)>,
+    /// The files to which no route leads. They may be stored.
+    pub(super) unrouted: Vec<File>,
+}
+
+/// The stems whose responses have other tags than the ledger knows.
+type NewTags = BTreeMap<Text, BTreeSet<Text>>;
+
+impl Damage {
+    pub(super) fn lost_stems(&self) -> impl Iterator<Item = StoredStem<'_>> {
+        self.lost.iter().flat_map(|(file, is_blob)| {
+            stored_parts(file).filter(|stored| stored.is_blob == *is_blob)
+        })
+    }
+}
+
+/// The damaged ones among some items. `None`: the cache or the cluster cannot tell now.
+pub(super) async fn take(keeps: &Keeps, items: &ItemSelection) -> Option<BTreeMap<ItemId, Damage>> {
+    let is_in_doubt = keeps.storage().responses.doubt().is_some() || keeps.is_behind();
+    if keeps.cluster().is_some_and(|cluster| is_in_doubt || !cluster.may_serve()) {
+        return None;
+    }
+    let routes = keeps.routes();
+    let mut damaged = BTreeMap::new();
+    let mut tags = NewTags::new();
+    let mut next = keeps.held_after(items, None);
+    while let Some(item) = next {
+        let damage = damage_of(keeps, &routes, &item, &mut tags).await?;
+        next = keeps.held_after(items, Some(&item.id));
+        if !damage.lost.is_empty() || !damage.unrouted.is_empty() {
+            damaged.insert(item.id, damage);
+        }
+    }
+    note_tags(keeps, tags).await;
+    Some(damaged)
+}
+
+async fn damage_of(
+    keeps: &Keeps,
+    routes: &Routes,
+    item: &HeldItem,
+    tags: &mut NewTags,
+) -> Option<Damage> {
+    if *item.name == *DAMAGED_LEDGER {
+        return Some(Damage {
+            name: item.name.clone(),
+            lost: Vec::new(),
+            unrouted: item.files.clone(),
+        });
+    }
+    let mut lost = Vec::new();
+    for file in &item.files {
+        for stored in stored_parts(file).filter(|stored| keeps.owns(stored.stem)) {
+            let content = keeps.storage().responses.content_of(stored.stem).await?;
+            if !stored.is_in(&content) {
+                lost.extend((!is_replaced_by_record(item, file)).then_some(stored));
+            } else if !stored.is_blob
+                && !content
+                    .tags
+                    .iter()
+                    .map(String::as_str)
+                    .eq(file.purge_tags.iter().map(|tag| &**tag))
+            {
+                tags.insert(file.key.clone(), content.tags.into_iter().map(Text::from).collect());
+            }
+        }
+        tokio::task::consume_budget().await;
+    }
+    if keeps.cluster().is_some() {
+        lost = keeps.lost_everywhere(lost).await;
+    }
+    let is_unrouted = |file: &&File| {
+        !file.url.is_empty() && keeps.owns(&file.key) && place_of(routes, file).is_none()
+    };
+    Some(Damage {
+        name: item.name.clone(),
+        lost: lost.into_iter().map(|stored| (stored.file.clone(), stored.is_blob)).collect(),
+        unrouted: item.files.iter().filter(is_unrouted).cloned().collect(),
+    })
+}
+
+/// An import does not bring back lists, branches and tags, because its record answers for them.
+fn is_replaced_by_record(item: &HeldItem, file: &File) -> bool {
+    let ItemId::Version(repository, version) = &item.id else { return false };
+    let has_pointers = repository.mirror.preset().is_some_and(Preset::has_blobs);
+    let is_pointer =
+        has_pointers && !file.key.contains(&**version) && !file.key.contains("/sha256:");
+    item.is_imported && (file.role == FileRole::Document || is_pointer)
+}
+
+/// A purge of a tag finds a file by them while its disk or member is away.
+async fn note_tags(keeps: &Keeps, tags: NewTags) {
+    if tags.is_empty() || keeps.ledger.standing() != Standing::Current {
+        return;
+    }
+    let action = Action::Commit(None, Command::Retag(tags));
+    if let Err(error) = keeps.ledger.commit(Requester::default().stamp(now_ms()), action).await {
+        tracing::debug!(%error, "the ledger does not know the tags of some kept files yet");
+    }
+}
+
+pub(super) async fn drop_replaced_slices(keeps: &Keeps) {
+    let mut next = keeps.held_after(&ItemSelection::All, None);
+    while let Some(item) = next {
+        let bodies = item.files.iter().flat_map(File::keys).filter(|(_, bytes)| *bytes > 0);
+        for stem in bodies.map(|(stem, _)| stem).collect::<BTreeSet<_>>() {
+            keeps.storage().responses.drop_replaced_slices(stem).await;
+        }
+        next = keeps.held_after(&ItemSelection::All, Some(&item.id));
+    }
+}

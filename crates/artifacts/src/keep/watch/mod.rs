@@ -1,0 +1,129 @@
+//! The one loop that watches kept files.
+//!
+//! ```text
+//!   circumstances, edited items --> the plan --> jobs, side by side --> outcomes --> the plan --> health
+//! ```
+//!
+//! | file | job |
+//! |---|---|
+//! | `census.rs` | finds the kept files that no member has |
+//! | `plan.rs` | decides what is due. It does no I/O, and reads no clock |
+//! | `refetch.rs` | fetches lost files from their origins |
+//! | `report.rs` | what health says about them |
+//!
+//! No job waits for another one, so a slow origin or a long copy delays no report.
+mod census;
+mod plan;
+mod refetch;
+mod report;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::future::{AbortHandle, abortable};
+use futures_util::stream::FuturesUnordered;
+use tokio::time::{Instant, sleep};
+
+use self::plan::{Circumstances, Job, Outcome, Plan, Surroundings, TICK};
+use super::service::Keeps;
+
+/// The pause of a member while nothing is kept.
+const IDLE_TICK: Duration = Duration::from_millis(500);
+
+/// Reports and repairs losses, and moves replicas, until it is dropped.
+pub(crate) async fn watch(keeps: Arc<Keeps>) {
+    let copy = &keeps.ledger.copy;
+    let mut plan =
+        Plan::new(Instant::now(), circumstances(&keeps), keeps.storage().disks.has_been_alone());
+    let mut jobs = FuturesUnordered::new();
+    let mut refetching = None::<AbortHandle>;
+    loop {
+        plan.observe(Instant::now(), circumstances(&keeps), copy.take_edited());
+        if let Some(refetching) = refetching.take_if(|_| plan.cancels_refetch()) {
+            refetching.abort();
+        }
+        for job in plan.due(Instant::now()) {
+            let is_refetch = matches!(job, Job::Refetch(..));
+            let (running, handle) = abortable(Box::pin(run(&keeps, job)));
+            if is_refetch {
+                refetching = Some(handle);
+            }
+            jobs.push(running);
+        }
+        let pause = async {
+            match () {
+                () if copy.protects_any() => sleep(TICK).await,
+                () if keeps.cluster().is_some() => sleep(IDLE_TICK).await,
+                () => copy.until_protecting().await,
+            }
+        };
+        tokio::select! {
+            Some(outcome) = jobs.next() => {
+                if plan.finish(Instant::now(), outcome.unwrap_or(Outcome::Cancelled)) {
+                    let routes = keeps.routes();
+                    let losses = plan.damaged().filter_map(|(damage, is_unfetched)| report::loss_of(&routes, damage, is_unfetched));
+                    keeps.members.losses.own.send_replace(Some(losses.collect()));
+                }
+            }
+            () = pause => {}
+        }
+    }
+}
+
+async fn run(keeps: &Keeps, job: Job) -> Outcome {
+    let began = Instant::now();
+    match job {
+        Job::Census(items) => {
+            let damaged = census::take(keeps, &items).await;
+            Outcome::Census { items, damaged, took: began.elapsed() }
+        }
+        Job::Refetch(id, damage, attempts) => {
+            Outcome::Refetch(id, refetch::attempt(keeps, &damage, attempts).await)
+        }
+        Job::Replicate => {
+            let mut listing = Duration::ZERO;
+            let report = match &keeps.replicas {
+                Some(replicas) => replicas.pass(None, &mut listing).await,
+                None => crate::cluster::PassReport::default(),
+            };
+            Outcome::Replicate { report, listing }
+        }
+        Job::AskMembers => {
+            let losses = keeps.members.losses_of_others().await;
+            *keeps.members.losses.of_others.lock() = losses;
+            Outcome::AskMembers
+        }
+        Job::DropReplacedSlices => {
+            census::drop_replaced_slices(keeps).await;
+            Outcome::DropReplacedSlices
+        }
+    }
+}
+
+fn circumstances(keeps: &Keeps) -> Circumstances {
+    let copy = &keeps.ledger.copy;
+    let disks = &keeps.storage().disks;
+    let stats = disks.stats();
+    let replicas = keeps.replicas.as_ref();
+    let answering = keeps.cluster().filter(|cluster| cluster.may_serve()).map(|cluster| {
+        cluster.members().into_iter().filter(|member| cluster.answers(*member)).collect()
+    });
+    let surroundings = Surroundings {
+        disks: disks.arrangement(),
+        faults: stats.checksum_failures + stats.io_errors,
+        routes: keeps.proxy().map(|proxy| Arc::as_ptr(&proxy.routes.load()).addr()),
+        answering,
+        voters: replicas.map(|replicas| replicas.voters()).unwrap_or_default(),
+    };
+    let change = (copy.read().number(), copy.revision());
+    Circumstances {
+        surroundings,
+        change,
+        stores: stats.stores,
+        short_keeps: replicas.map_or(0, |replicas| replicas.shortages().len()),
+        is_member: replicas.is_some(),
+        protects_any: copy.protects_any(),
+        is_polled: replicas.is_some_and(|replicas| replicas.is_polled()),
+    }
+}

@@ -1,0 +1,411 @@
+//! [`Plan`]: decides which jobs are due.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use straightway_ledger::ItemId;
+use tokio::time::Instant;
+
+use super::census::Damage;
+use super::refetch::Attempts;
+use crate::cluster::PassReport;
+use crate::ledger::ItemSelection;
+use crate::placement::Voter;
+
+/// How often the loop looks for a reason to act, and the least rest between two censuses.
+pub(super) const TICK: Duration = Duration::from_millis(100);
+/// The least rest between two passes over the replicas.
+const PASS_REST: Duration = Duration::from_millis(500);
+/// The least time between two censuses or passes without a reason.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// Without a reason, they take at most this part of the time.
+const TIME_SHARE: u32 = 100;
+/// About how long the report takes for each damaged item.
+const REPORT_TIME: Duration = Duration::from_micros(10);
+/// How often a member asks the others for their losses.
+const MEMBERS_INTERVAL: Duration = Duration::from_secs(3);
+/// How long the members that answer must stay the same before the files of the others are fetched. A restart takes less.
+const SETTLE: Duration = Duration::from_secs(3);
+/// The pause before the files of a keep are fetched once more. It doubles up to [`MAX_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
+const MAX_PAUSE: Duration = Duration::from_hours(1);
+
+/// What the loop can see without I/O.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Circumstances {
+    pub(super) surroundings: Surroundings,
+    /// Differs after each change of the ledger.
+    pub(super) change: (u64, u64),
+    /// Counts the objects that the cache has stored.
+    pub(super) stores: u64,
+    pub(super) short_keeps: usize,
+    pub(super) is_member: bool,
+    pub(super) protects_any: bool,
+    /// Whether an operator waits for passes over the replicas.
+    pub(super) is_polled: bool,
+}
+
+/// A change of any of these may lose any file, or bring it back.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(super) struct Surroundings {
+    /// Their arrangement.
+    pub(super) disks: u64,
+    pub(super) faults: u64,
+    /// The address of their table.
+    pub(super) routes: Option<usize>,
+    /// `None`: the node is in no cluster, or may be the one that is cut off.
+    pub(super) answering: Option<Vec<u64>>,
+    pub(super) voters: Vec<Voter>,
+}
+
+/// One of each kind runs at a time.
+#[derive(Debug, PartialEq)]
+pub(super) enum Job {
+    Census(ItemSelection),
+    Refetch(ItemId, Arc<Damage>, Attempts),
+    Replicate,
+    AskMembers,
+    DropReplacedSlices,
+}
+
+/// The end of the [`Job`] of the same name.
+#[derive(Debug)]
+pub(super) enum Outcome {
+    /// Without `damaged`, the cache or the cluster cannot tell now.
+    Census {
+        items: ItemSelection,
+        damaged: Option<BTreeMap<ItemId, Damage>>,
+        took: Duration,
+    },
+    Refetch(ItemId, Attempts),
+    /// A refetch has ended by [`Plan::cancels_refetch`].
+    Cancelled,
+    /// `listing` is its time without the copies.
+    Replicate {
+        report: PassReport,
+        listing: Duration,
+    },
+    AskMembers,
+    DropReplacedSlices,
+}
+
+#[derive(Debug)]
+pub(super) struct Plan {
+    seen: Circumstances,
+    census: Schedule,
+    /// The items that the next census has to cover.
+    unsure: ItemSelection,
+    /// Whether it has to cover the damaged ones too.
+    has_new_stores: bool,
+    damaged: BTreeMap<ItemId, Trouble>,
+    /// When the files of each of them may be fetched next. An entry counts only while its [`Trouble`] has that time.
+    next_attempts: BTreeSet<(Instant, ItemId)>,
+    /// The item whose files are being fetched, and whether that has to end.
+    refetch: Option<(ItemId, bool)>,
+    /// From then on, the members that answer count as settled.
+    settled: Instant,
+    replicas: Schedule,
+    has_reason_to_replicate: bool,
+    replica_pause: Duration,
+    members: Schedule,
+    /// The arrangement of the disks among which no replaced slices are left.
+    tidied_disks: Option<u64>,
+    is_tidying: bool,
+}
+
+/// When a kind of job runs.
+#[derive(Debug, Clone, Copy)]
+struct Schedule {
+    /// With a reason. `None`: it is running.
+    earliest: Option<Instant>,
+    /// Without one.
+    latest: Instant,
+}
+
+/// An item that lacks files.
+#[derive(Debug)]
+struct Trouble {
+    damage: Arc<Damage>,
+    attempts: Attempts,
+    next_attempt: Instant,
+}
+
+impl Plan {
+    pub(super) fn new(now: Instant, seen: Circumstances, has_had_one_disk: bool) -> Self {
+        let at_once = Schedule { earliest: Some(now), latest: now };
+        Self {
+            tidied_disks: has_had_one_disk.then_some(seen.surroundings.disks),
+            settled: if seen.is_member { now + SETTLE } else { now },
+            seen,
+            census: at_once,
+            unsure: ItemSelection::All,
+            has_new_stores: false,
+            damaged: BTreeMap::new(),
+            next_attempts: BTreeSet::new(),
+            refetch: None,
+            replicas: at_once,
+            has_reason_to_replicate: false,
+            replica_pause: PASS_REST,
+            members: at_once,
+            is_tidying: false,
+        }
+    }
+
+    /// `edited` are the items of the ledger that have changed since the last call.
+    pub(super) fn observe(&mut self, now: Instant, seen: Circumstances, edited: ItemSelection) {
+        let earlier = std::mem::replace(&mut self.seen, seen);
+        let has_new_surroundings = earlier.surroundings != self.seen.surroundings;
+        let has_new_members = earlier.surroundings.answering != self.seen.surroundings.answering;
+        if let Some((id, is_cancelled)) = &mut self.refetch {
+            // It must not store a file that a purge has dropped.
+            *is_cancelled |= has_new_members || edited.has(id);
+        }
+        if has_new_members || !edited.is_empty() {
+            for (id, trouble) in
+                self.damaged.iter_mut().filter(|(id, _)| has_new_members || edited.has(id))
+            {
+                self.next_attempts.remove(&(trouble.next_attempt, id.clone()));
+                self.next_attempts.insert((now, id.clone()));
+                trouble.attempts.count = 0;
+                trouble.next_attempt = now;
+            }
+        }
+        if has_new_members {
+            self.settled = now + SETTLE;
+        }
+        if has_new_surroundings || earlier.short_keeps != self.seen.short_keeps {
+            self.unsure = ItemSelection::All;
+        } else if earlier.stores != self.seen.stores {
+            self.has_new_stores = true;
+        }
+        self.unsure.add(edited);
+        self.has_reason_to_replicate |= has_new_surroundings || earlier.change != self.seen.change;
+        if has_new_surroundings {
+            self.replicas.latest = self.replicas.latest.min(now);
+        }
+    }
+
+    /// Whether the running refetch has to end.
+    pub(super) fn cancels_refetch(&self) -> bool {
+        self.refetch.as_ref().is_some_and(|(_, is_cancelled)| *is_cancelled)
+    }
+
+    /// The jobs that begin now.
+    pub(super) fn due(&mut self, now: Instant) -> Vec<Job> {
+        let Circumstances { is_member, protects_any, is_polled, .. } = self.seen;
+        let mut jobs = Vec::new();
+        if protects_any && now >= self.census.latest && self.census.earliest.is_some() {
+            self.unsure = ItemSelection::All;
+        }
+        let has_reason = !self.unsure.is_empty() || self.has_new_stores && !self.damaged.is_empty();
+        if (protects_any || !self.damaged.is_empty()) && has_reason && self.census.begin(now, true)
+        {
+            if std::mem::take(&mut self.has_new_stores) {
+                self.unsure.add(ItemSelection::Only(self.damaged.keys().cloned().collect()));
+            }
+            jobs.push(Job::Census(std::mem::take(&mut self.unsure)));
+        }
+        jobs.extend(self.begin_refetch(now));
+        // It would only repeat the work of the passes for which an operator waits.
+        if is_member && self.replicas.begin(now, self.has_reason_to_replicate && !is_polled) {
+            if std::mem::take(&mut self.has_reason_to_replicate) {
+                self.replica_pause = PASS_REST;
+            }
+            jobs.push(Job::Replicate);
+        }
+        if is_member && protects_any && self.members.begin(now, false) {
+            jobs.push(Job::AskMembers);
+        }
+        let disks = Some(self.seen.surroundings.disks);
+        let has_counted = self.census.earliest.is_some() && self.unsure.is_empty();
+        if has_counted
+            && self.tidied_disks != disks
+            && !std::mem::replace(&mut self.is_tidying, true)
+        {
+            self.tidied_disks = disks;
+            jobs.push(Job::DropReplacedSlices);
+        }
+        jobs
+    }
+
+    /// Returns whether health has to be told.
+    pub(super) fn finish(&mut self, now: Instant, outcome: Outcome) -> bool {
+        match outcome {
+            Outcome::Census { items, damaged, took } => {
+                return self.finish_census(now, items, damaged, took);
+            }
+            Outcome::Refetch(id, attempts) => {
+                self.refetch = None;
+                let Some(trouble) = self.damaged.get_mut(&id) else { return false };
+                trouble.next_attempt =
+                    now + MAX_PAUSE.min(FIRST_PAUSE * (1 << trouble.attempts.count.min(16)));
+                trouble.attempts = attempts;
+                self.next_attempts.insert((trouble.next_attempt, id.clone()));
+                // The census tells health, for many items at a time.
+                self.unsure.add(ItemSelection::Only([id].into()));
+            }
+            Outcome::Cancelled => self.refetch = None,
+            Outcome::Replicate { report, listing } => {
+                let longest = INTERVAL.max(listing * TIME_SHARE);
+                self.replica_pause = match report {
+                    PassReport { has_changed: true, .. } => PASS_REST,
+                    PassReport { is_unsettled: true, .. } => longest.min(self.replica_pause * 2),
+                    _ => longest,
+                };
+                self.replicas = Schedule {
+                    earliest: Some(now + (listing * 4).clamp(PASS_REST, INTERVAL)),
+                    latest: now + self.replica_pause,
+                };
+            }
+            Outcome::AskMembers => {
+                self.members = Schedule { earliest: Some(now), latest: now + MEMBERS_INTERVAL }
+            }
+            Outcome::DropReplacedSlices => self.is_tidying = false,
+        }
+        false
+    }
+
+    /// The items that lack files, each with whether the last attempt to fetch them has failed.
+    pub(super) fn damaged(&self) -> impl Iterator<Item = (&Damage, bool)> {
+        self.damaged.values().map(|trouble| (&*trouble.damage, trouble.attempts.has_failed))
+    }
+
+    fn begin_refetch(&mut self, now: Instant) -> Option<Job> {
+        let is_cut_off = self.seen.is_member && self.seen.surroundings.answering.is_none();
+        if self.refetch.is_some() || now < self.settled || is_cut_off {
+            return None;
+        }
+        while self.next_attempts.first()?.0 <= now {
+            let (time, id) = self.next_attempts.pop_first()?;
+            if let Some(trouble) = self
+                .damaged
+                .get(&id)
+                .filter(|trouble| trouble.next_attempt == time && !trouble.damage.lost.is_empty())
+            {
+                self.refetch = Some((id.clone(), false));
+                return Some(Job::Refetch(id, trouble.damage.clone(), trouble.attempts));
+            }
+        }
+        None
+    }
+
+    fn finish_census(
+        &mut self,
+        now: Instant,
+        items: ItemSelection,
+        damaged: Option<BTreeMap<ItemId, Damage>>,
+        took: Duration,
+    ) -> bool {
+        let cost = took + REPORT_TIME * u32::try_from(self.damaged.len()).unwrap_or(u32::MAX);
+        self.census.earliest = Some(now + (cost * 9).clamp(TICK, INTERVAL.max(cost)));
+        let Some(damaged) = damaged else {
+            self.unsure.add(items);
+            return false;
+        };
+        if items == ItemSelection::All {
+            self.census.latest = now + INTERVAL.max(took * TIME_SHARE);
+        }
+        self.damaged.retain(|id, _| !items.has(id) || damaged.contains_key(id));
+        for (id, damage) in damaged {
+            let earlier =
+                self.damaged.remove(&id).map(|trouble| (trouble.attempts, trouble.next_attempt));
+            let (attempts, next_attempt) = earlier.unwrap_or((Attempts::default(), now));
+            self.next_attempts.insert((next_attempt, id.clone()));
+            self.damaged.insert(id, Trouble { damage: Arc::new(damage), attempts, next_attempt });
+        }
+        true
+    }
+}
+
+impl Schedule {
+    /// Whether the job begins now.
+    fn begin(&mut self, now: Instant, has_reason: bool) -> bool {
+        let is_wanted = has_reason || now >= self.latest;
+        self.earliest.take_if(|earliest| is_wanted && now >= *earliest).is_some()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use straightway_ledger::File;
+
+    use super::*;
+
+    fn id(name: &str) -> ItemId {
+        ItemId::Paths(name.into())
+    }
+
+    fn only(name: &str) -> ItemSelection {
+        ItemSelection::Only([id(name)].into())
+    }
+
+    fn keeping() -> Circumstances {
+        Circumstances { protects_any: true, ..Circumstances::default() }
+    }
+
+    /// A single node whose first census has found that these items lack a file.
+    fn after_census(now: Instant, damaged: &[&str]) -> Plan {
+        let mut plan = Plan::new(now, keeping(), true);
+        assert_eq!(plan.due(now), [Job::Census(ItemSelection::All)]);
+        let damage = |name: &&str| {
+            (id(name), Damage { lost: vec![(File::default(), false)], ..Damage::default() })
+        };
+        let damaged = Some(damaged.iter().map(damage).collect());
+        assert!(plan.finish(
+            now,
+            Outcome::Census { items: ItemSelection::All, damaged, took: Duration::ZERO }
+        ));
+        plan
+    }
+
+    #[test]
+    fn a_census_covers_only_what_may_have_changed() {
+        let now = Instant::now();
+        let faulty = Surroundings { faults: 1, ..Surroundings::default() };
+        for (after, seen, edited, covered) in [
+            (TICK, keeping(), ItemSelection::default(), None),
+            (TICK, Circumstances { stores: 1, ..keeping() }, ItemSelection::default(), None),
+            (TICK, keeping(), only("a"), Some(only("a"))),
+            (
+                TICK,
+                Circumstances { surroundings: faulty, ..keeping() },
+                only("a"),
+                Some(ItemSelection::All),
+            ),
+            (INTERVAL, keeping(), ItemSelection::default(), Some(ItemSelection::All)),
+        ] {
+            let mut plan = after_census(now, &[]);
+            plan.observe(now + after, seen, edited);
+            assert_eq!(plan.due(now + after), Vec::from_iter(covered.map(Job::Census)));
+        }
+    }
+
+    #[test]
+    fn a_refetch_delays_no_census_and_ends_with_a_change_of_its_item() {
+        let now = Instant::now();
+        let mut plan = after_census(now, &["a", "b"]);
+        assert!(matches!(&plan.due(now)[..], [Job::Refetch(item, ..)] if *item == id("a")));
+        plan.observe(now + TICK, keeping(), only("c"));
+        assert_eq!(
+            (plan.due(now + TICK), plan.cancels_refetch()),
+            (vec![Job::Census(only("c"))], false)
+        );
+        plan.observe(now + TICK, keeping(), only("a"));
+        assert!(plan.cancels_refetch());
+    }
+
+    #[test]
+    fn the_pause_between_failed_refetches_doubles() {
+        let mut now = Instant::now();
+        let mut plan = after_census(now, &["a"]);
+        for count in 1..4 {
+            assert!(plan.begin_refetch(now).is_some());
+            plan.finish(
+                now,
+                Outcome::Refetch(id("a"), Attempts { count, has_failed: true, has_warned: true }),
+            );
+            now += FIRST_PAUSE * (1 << (count - 1));
+            assert_eq!(plan.begin_refetch(now - TICK), None);
+        }
+    }
+}

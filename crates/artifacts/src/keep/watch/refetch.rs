@@ -1,0 +1,99 @@
+//! Fetches the lost files of one item from their origins, one at a time.
+use http::StatusCode;
+use straightway_proxy::keep::RefetchError;
+use straightway_proxy::redacted;
+
+use super::census::Damage;
+use crate::keep::service::Keeps;
+use crate::keep::stored::{StoredStem, place_of};
+
+/// After this many failed requests, the other files of the item wait for the next attempt.
+const MAX_FAILURES: usize = 64;
+/// After this many attempts in a row, the log names a keep whose files arrive and are not stored.
+const MAX_SILENT_ATTEMPTS: u32 = 4;
+
+/// Those since an item has lost files.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Attempts {
+    pub(super) count: u32,
+    /// Whether the last one has.
+    pub(super) has_failed: bool,
+    pub(super) has_warned: bool,
+}
+
+/// How an attempt has ended.
+enum RefetchOutcome {
+    /// No file was at stake. A branch or a tag may have moved on, which is no loss.
+    Needless,
+    Fetched,
+    /// With the reason of the first failure.
+    Failed(String),
+}
+
+/// Makes one more attempt, and logs what the operator has to know.
+pub(super) async fn attempt(keeps: &Keeps, damage: &Damage, earlier: Attempts) -> Attempts {
+    let name = &*damage.name;
+    let attempts = Attempts { count: earlier.count + 1, has_failed: false, ..earlier };
+    let reason = match refetch(keeps, damage).await {
+        RefetchOutcome::Failed(reason) => reason,
+        RefetchOutcome::Fetched if attempts.count >= MAX_SILENT_ATTEMPTS => {
+            "they are not stored".to_owned()
+        }
+        RefetchOutcome::Fetched => {
+            tracing::info!(name, "lost files of a keep were fetched again");
+            return attempts;
+        }
+        RefetchOutcome::Needless => return attempts,
+    };
+    if !earlier.has_warned {
+        tracing::warn!(
+            reason,
+            "kept files are lost, and the node could not fetch them again without a login; it goes on trying. Bring their disk or member back, import them, or run: straightway warm {name}",
+        );
+    }
+    Attempts { has_failed: true, has_warned: true, ..attempts }
+}
+
+async fn refetch(keeps: &Keeps, damage: &Damage) -> RefetchOutcome {
+    let mut outcome = RefetchOutcome::Needless;
+    let Some(proxy) = keeps.proxy().filter(|_| !keeps.is_behind()) else { return outcome };
+    // The census may be older than a purge, or than the return of a member.
+    let kept =
+        damage.lost_stems().filter(|stored| keeps.ledger.copy.read().claim(stored.stem).is_some());
+    let lost = keeps.lost_everywhere(kept.collect()).await;
+    let routes = keeps.routes();
+    let mut places: Vec<_> =
+        lost.iter().filter_map(|stored| Some((place_of(&routes, stored.file)?, stored))).collect();
+    places.sort_by_key(|(place, _)| place.is_pointer());
+    if places.len() < lost.len() {
+        outcome = RefetchOutcome::Failed("no route leads to their origin any more".to_owned());
+    }
+    if places.extract_if(.., |(place, _)| place.is_offline()).count() > 0 {
+        outcome = RefetchOutcome::Failed("the node is offline".to_owned());
+    }
+    let mut failures = 0;
+    for (place, stored) in places {
+        if failures == MAX_FAILURES || !lacks(keeps, stored).await {
+            continue;
+        }
+        let is_pointer = !stored.is_blob && place.is_pointer();
+        let blob = stored.is_blob.then_some(&**stored.stem);
+        tracing::debug!(key = &*redacted(stored.stem), "fetching a kept file again");
+        let failure = place.refetch(proxy, stored.part(), blob).await.err();
+        failures += usize::from(failure.is_some());
+        let has_moved_on = |error: &_| matches!(error, RefetchError::Status(StatusCode::NOT_FOUND));
+        let is_at_stake = !is_pointer || !failure.as_ref().is_none_or(has_moved_on);
+        if is_at_stake && !matches!(outcome, RefetchOutcome::Failed(_)) {
+            outcome = failure
+                .map_or(RefetchOutcome::Fetched, |error| RefetchOutcome::Failed(error.to_string()));
+        }
+    }
+    outcome
+}
+
+async fn lacks(keeps: &Keeps, stored: &StoredStem<'_>) -> bool {
+    let responses = &keeps.storage().responses;
+    keeps.owns(stored.stem)
+        && responses.is_kept_anywhere(stored.stem)
+        && responses.content_of(stored.stem).await.is_some_and(|content| !stored.is_in(&content))
+}

@@ -1,0 +1,43 @@
+//! What health says about a damaged item. It does no I/O.
+use std::collections::BTreeMap;
+
+use straightway_ledger::{File, Text};
+use straightway_proxy::Routes;
+
+use super::census::Damage;
+use crate::keep::messages::KeepLoss;
+use crate::keep::stored::place_of;
+
+/// `is_unfetched`: the last attempt to fetch the lost files has failed. `None`: nothing is at stake.
+pub(super) fn loss_of(routes: &Routes, damage: &Damage, is_unfetched: bool) -> Option<KeepLoss> {
+    let mut files = BTreeMap::<_, u64>::new();
+    let mut lacks_pointer = false;
+    for (file, is_blob) in &damage.lost {
+        if let Some(pointer) = place_of(routes, file).filter(|place| !is_blob && place.is_pointer())
+        {
+            // Otherwise its branch or tag may only have moved on.
+            lacks_pointer |= is_unfetched || pointer.is_offline();
+        } else {
+            let bytes = files.entry(body_key(file)).or_default();
+            if *is_blob || file.blob.is_none() {
+                *bytes = file.bytes;
+            }
+        }
+    }
+    for file in &damage.unrouted {
+        files.entry(body_key(file)).or_default();
+    }
+    let bytes = files.values().copied().fold(0, u64::saturating_add);
+    let files = (files.len() as u64).max(lacks_pointer.into());
+    (files > 0).then(|| KeepLoss {
+        name: damage.name.to_string(),
+        files,
+        bytes,
+        is_unrouted: !damage.unrouted.is_empty(),
+    })
+}
+
+/// The paths of a file by its commit and by its branch count once.
+fn body_key(file: &File) -> &Text {
+    file.blob.as_ref().unwrap_or(&file.key)
+}
