@@ -16,6 +16,8 @@ pub(crate) enum Benchmark {
     Cold,
     /// 1.5 million small objects: memory, restart, lists and purges
     Keys,
+    /// The ledger of a large site: keeping and exporting packages, removing a model, and a start
+    Ledger,
     /// A model of 4 GiB behind a mirror: eight clients at once, a second pull, the cost of verification, and a cold pull from a slow origin
     Mirror,
     /// Acquiring and releasing buffers, beside malloc, mimalloc and other pools
@@ -42,7 +44,9 @@ impl Benchmark {
     /// The arguments by which cargo finds the benchmark's package, and builds no other one.
     fn package(self) -> [&'static str; 2] {
         let manifest = match self {
-            Self::Node | Self::Cold | Self::Keys | Self::Mirror => "bench/servers/Cargo.toml",
+            Self::Node | Self::Cold | Self::Keys | Self::Ledger | Self::Mirror => {
+                "bench/servers/Cargo.toml"
+            }
             Self::Lookup => "bench/cache/Cargo.toml",
             Self::Pool => "bench/buffer/Cargo.toml",
             Self::Packet | Self::Udp => "bench/packet/Cargo.toml",
@@ -58,7 +62,10 @@ impl Benchmark {
 
     /// Whether the benchmark starts the release build of the program.
     fn starts_nodes(self) -> bool {
-        matches!(self, Self::Node | Self::Cold | Self::Keys | Self::Mirror | Self::Cluster)
+        matches!(
+            self,
+            Self::Node | Self::Cold | Self::Keys | Self::Ledger | Self::Mirror | Self::Cluster
+        )
     }
 }
 
