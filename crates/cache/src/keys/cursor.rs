@@ -92,7 +92,7 @@ impl<'a> RunCursor<'a> {
             let end = part.counts.data.min(self.next_block + blocks);
             self.read = self.next_block..end;
             self.buffer.resize(self.read.len() * BLOCK, 0);
-            self.blobs.read(blob, self.next_block * BLOCK, &mut self.buffer)?;
+            self.run.recent.read(self.blobs, blob, self.next_block * BLOCK, &mut self.buffer)?;
         }
         self.start = (self.next_block - self.read.start) * BLOCK;
         let block = &self.buffer[self.start..self.start + BLOCK];

@@ -5,8 +5,10 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-/// Names that a cursor copies at once. The committer waits for the lock during that time.
-const COPIED_NAMES: usize = 128;
+/// Names that a cursor copies at first, because most searches end there.
+const FIRST_COPIED_NAMES: usize = 2;
+/// The most that it copies at once. The committer waits for the lock during that time.
+const MAX_COPIED_NAMES: usize = 128;
 /// Memory for a name beside its bytes: an allocation's overhead, and its place in the set.
 const NAME_OVERHEAD_BYTES: usize = 48;
 
@@ -67,9 +69,9 @@ impl Fresh {
     }
 
     /// Copies some names from a bound on.
-    fn copy(&self, from: Bound<&[u8]>) -> VecDeque<Box<[u8]>> {
+    fn copy(&self, from: Bound<&[u8]>, count: usize) -> VecDeque<Box<[u8]>> {
         let names = self.names.lock();
-        names.set.range::<[u8], _>((from, Bound::Unbounded)).take(COPIED_NAMES).cloned().collect()
+        names.set.range::<[u8], _>((from, Bound::Unbounded)).take(count).cloned().collect()
     }
 }
 
@@ -79,13 +81,15 @@ pub(super) struct FreshCursor {
     fresh: Arc<Fresh>,
     /// The current name, and some of those after it.
     names: VecDeque<Box<[u8]>>,
+    /// The number that it has asked for last.
+    copied: usize,
 }
 
 impl FreshCursor {
     /// A cursor at the first name that is not below `from`.
     pub(super) fn new(fresh: Arc<Fresh>, from: &[u8]) -> Self {
-        let names = fresh.copy(Bound::Included(from));
-        Self { fresh, names }
+        let names = fresh.copy(Bound::Included(from), FIRST_COPIED_NAMES);
+        Self { fresh, names, copied: FIRST_COPIED_NAMES }
     }
 
     /// The current name. `None`: the end.
@@ -96,7 +100,8 @@ impl FreshCursor {
     pub(super) fn advance(&mut self) {
         let Some(current) = self.names.pop_front() else { return };
         if self.names.is_empty() {
-            self.names = self.fresh.copy(Bound::Excluded(&*current));
+            self.copied = MAX_COPIED_NAMES.min(4 * self.copied);
+            self.names = self.fresh.copy(Bound::Excluded(&*current), self.copied);
         }
     }
 }

@@ -6,7 +6,7 @@
 //! ```text
 //! add -> newest set -> full sets -> runs -> merged runs          fresh, run, plan, worker
 //!        (in memory)                (blobs of the cache)
-//! scan: all of these, merged on the way                          cursor, merge, scan
+//! scan: all of these, merged on the way                          cursor, recent, merge, scan
 //! ```
 //! *Either complete or unavailable.* If names are missing, because of a crash, damage, or too many stores at once, a scan is
 //! refused and the caller walks over the index instead, until a [`collect::Collection`] has added what is missing.
@@ -20,6 +20,7 @@ mod list;
 mod merge;
 mod name;
 mod plan;
+mod recent;
 mod run;
 mod scan;
 mod state;

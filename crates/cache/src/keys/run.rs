@@ -11,6 +11,7 @@ use std::io;
 use super::blobs::{Blobs, MAX_BLOB_BYTES};
 use super::block::{self, BLOCK, Blocks, Counts, place};
 use super::name::Name;
+use super::recent::RecentReads;
 
 const MAX_PART_BLOCKS: usize = MAX_BLOB_BYTES / BLOCK;
 /// Parts of a run: 16 TiB.
@@ -41,6 +42,7 @@ pub(super) struct Run {
     pub(super) number: u32,
     pub(super) parts: Vec<Part>,
     pub(super) size: Size,
+    pub(super) recent: RecentReads,
 }
 
 /// A part of a run.
@@ -63,7 +65,7 @@ impl Run {
             names.next(&bytes, &mut first)?;
             found.push(Part { first: first.into(), counts });
         }
-        Ok(Self { number, parts: found, size })
+        Ok(Self { number, parts: found, size, recent: RecentReads::default() })
     }
 
     /// The part and the data block with the first name that is not below `from`, or the block before it.
@@ -74,7 +76,7 @@ impl Run {
         let mut bytes = vec![0; part.counts.tables * BLOCK];
         let blob = blob_of(self.number, number);
         if !bytes.is_empty() {
-            blobs.read(blob, part.counts.data * BLOCK, &mut bytes)?;
+            self.recent.read(blobs, blob, part.counts.data * BLOCK, &mut bytes)?;
         }
         for (table, bytes) in bytes.chunks_exact(BLOCK).enumerate() {
             let (_, mut names) = block::open(bytes, place(blob, part.counts.data + table))?;
@@ -100,7 +102,12 @@ pub(super) struct RunWriter {
 
 impl RunWriter {
     pub(super) fn new(number: u32) -> Self {
-        let run = Run { number, parts: Vec::new(), size: Size::default() };
+        let run = Run {
+            number,
+            parts: Vec::new(),
+            size: Size::default(),
+            recent: RecentReads::default(),
+        };
         Self { run, first: Vec::new(), data: Blocks::default(), table: Blocks::default() }
     }
 
@@ -151,8 +158,11 @@ impl RunWriter {
 
     /// The parts written so far.
     pub(super) fn abandon(&mut self) -> Run {
-        let (number, size) = (self.run.number, self.run.size);
-        Run { number, parts: std::mem::take(&mut self.run.parts), size }
+        Run {
+            parts: std::mem::take(&mut self.run.parts),
+            recent: RecentReads::default(),
+            ..self.run
+        }
     }
 }
 

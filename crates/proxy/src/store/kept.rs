@@ -127,7 +127,11 @@ impl ResponseStore {
     /// `None`: the disk does not answer, or the keys are being collected after a crash.
     pub async fn content_of(&self, stem: &str) -> Option<StemContent> {
         let store = self.uncounted();
-        let forms = store.cache.try_sorted_keys(&format!("{stem}#"), MAX_FORMS).await?;
+        // Only its slices lie below a blob.
+        let forms = match ResponseKey::parse(stem).form {
+            KeyForm::Blob => Vec::new(),
+            _ => store.cache.try_sorted_keys(&format!("{stem}#"), MAX_FORMS).await?,
+        };
         let mut content = StemContent::default();
         // A slice has a head too, and would count as a whole body.
         let forms =

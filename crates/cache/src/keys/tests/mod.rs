@@ -427,3 +427,30 @@ fn runs_of_a_version_that_could_lose_names_are_not_trusted() {
     let _worker = Worker::start(&keys, &disk.blobs, &disk.objects);
     assert!(keys.with_prefix(&disk.blobs, "", None).is_none());
 }
+
+#[test]
+fn searches_for_neighbouring_keys_read_each_run_about_once() {
+    let disk = Disk::default();
+    let keys = KeyIndex::new(None);
+    let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+    keys.wait_until_missing().expect("a new cache").finish();
+    let mut model = Model::new(&disk);
+    for number in 0..6000 {
+        model.store(&keys, &format!("{}/{number}/file", number % 2), "red");
+        if number % 2000 == 1999 {
+            keys.write_soon();
+            work(&mut worker);
+        }
+    }
+    let stored_bytes: usize = disk.blobs.blobs.lock().values().map(Vec::len).sum();
+    *disk.blobs.read_bytes.lock() = 0;
+    let all: Vec<_> = model.objects.keys().collect();
+    let (even, odd) = all.split_at(all.len() / 2);
+    // A command goes through the lists and the files of its models together.
+    for key in even.iter().zip(odd).flat_map(<[_; 2]>::from) {
+        let found = keys.with_prefix(&disk.blobs, key, None).expect("complete");
+        assert_eq!(found.collect::<io::Result<Vec<_>>>().expect("sound"), [key.as_str()]);
+    }
+    let read_bytes = *disk.blobs.read_bytes.lock();
+    assert!(read_bytes <= 4 * stored_bytes, "{read_bytes} of {stored_bytes} bytes");
+}

@@ -425,28 +425,26 @@ async fn any_form(
 ) -> Option<StoredResponse> {
     let store = mirrors.cache.bodies.store.uncounted();
     let url = &request.mirrored.as_ref()?.located.target.key;
-    let mut keys = vec![request.key().to_owned()];
+    let whole_response = async |key: &str| {
+        let entry = store.reopen(key).await.ok()??;
+        (is_like(&entry, file) && is_complete(mirrors, request, &entry).await).then_some(entry)
+    };
+    let mut is_next = || skip.checked_sub(1).map(|fewer| skip = fewer).is_none();
+    let exact = whole_response(request.key()).await.filter(|_| is_next());
     // A blob has one key.
-    if request.key().starts_with(url) {
-        let others = store.sorted_keys(&format!("{url}#"), MAX_FORMS).await;
-        let is_body = |key: &String| {
-            let key = ResponseKey::parse(key);
-            key.form != KeyForm::Name && !key.is_slice()
-        };
-        keys.extend(
-            others
-                .into_iter()
-                .chain([url.clone()])
-                .filter(|key| is_body(key) && key != request.key()),
-        );
+    if exact.is_some() || !request.key().starts_with(url) {
+        return exact;
     }
-    for key in keys {
-        if let Ok(Some(entry)) = store.reopen(&key).await
-            && is_like(&entry, file)
-            && is_complete(mirrors, request, &entry).await
-        {
-            let Some(fewer) = skip.checked_sub(1) else { return Some(entry) };
-            skip = fewer;
+    let is_other_body = |key: &String| {
+        let parsed = ResponseKey::parse(key);
+        parsed.form != KeyForm::Name && !parsed.is_slice() && key != request.key()
+    };
+    let mut others = store.sorted_keys(&format!("{url}#"), MAX_FORMS).await;
+    others.push(url.clone());
+    others.retain(is_other_body);
+    for key in others {
+        if let Some(entry) = whole_response(&key).await.filter(|_| is_next()) {
+            return Some(entry);
         }
     }
     None

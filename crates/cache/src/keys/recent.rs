@@ -1,0 +1,60 @@
+//! [`RecentReads`]: the blocks of a run that searches have read last.
+use std::collections::VecDeque;
+use std::io;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+
+use super::blobs::Blobs;
+use super::block::BLOCK;
+
+/// Enough for the table and the data block at each of a few places.
+const MAX_READS: usize = 8;
+/// Longer reads are not remembered.
+const MAX_READ_BYTES: usize = 4 * BLOCK;
+
+/// Commands search for thousands of neighbouring keys, one at a time. Each search would otherwise read every run twice.
+#[derive(Debug, Default)]
+pub(super) struct RecentReads(Mutex<VecDeque<Read>>);
+
+#[derive(Debug)]
+struct Read {
+    blob: u64,
+    offset: usize,
+    bytes: Arc<[u8]>,
+}
+
+impl RecentReads {
+    /// As [`Blobs::read`], for blobs that never change.
+    pub(super) fn read(
+        &self,
+        blobs: &dyn Blobs,
+        blob: u64,
+        offset: usize,
+        buffer: &mut [u8],
+    ) -> io::Result<()> {
+        if let Some(bytes) = self.find(blob, offset, buffer.len()) {
+            buffer.copy_from_slice(&bytes);
+            return Ok(());
+        }
+        blobs.read(blob, offset, buffer)?;
+        if buffer.len() <= MAX_READ_BYTES {
+            let mut reads = self.0.lock();
+            reads.truncate(MAX_READS - 1);
+            reads.push_front(Read { blob, offset, bytes: Arc::from(&*buffer) });
+        }
+        Ok(())
+    }
+
+    /// Makes the read that it finds the newest one.
+    fn find(&self, blob: u64, offset: usize, len: usize) -> Option<Arc<[u8]>> {
+        let mut reads = self.0.lock();
+        let is_wanted =
+            |read: &Read| read.blob == blob && read.offset == offset && read.bytes.len() == len;
+        let place = reads.iter().position(is_wanted)?;
+        let read = reads.remove(place)?;
+        let bytes = read.bytes.clone();
+        reads.push_front(read);
+        Some(bytes)
+    }
+}
