@@ -276,7 +276,7 @@ impl Indexes {
         let mut indexes = Self::default();
         let mut key_uses = Vec::new();
         for (id, item) in &state.content.items {
-            let user = User::Item(id.clone());
+            let user = User::item(id);
             for file in item.all_files() {
                 key_uses.extend(KeyUses::of_file(file, &user, item.is_held()));
                 indexes.set_purge_tags(id, file, true);
@@ -297,7 +297,7 @@ impl Indexes {
     }
 
     fn set_files(&mut self, id: &ItemId, item: &Item, is_held: bool, is_present: bool) {
-        let user = User::Item(id.clone());
+        let user = User::item(id);
         for file in item.all_files() {
             self.keys.set(file, &user, is_held, is_present);
             self.set_purge_tags(id, file, is_present);

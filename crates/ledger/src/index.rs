@@ -1,6 +1,7 @@
 //! [`Index`] and [`KeyUses`]: from a value to the things that have it.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crate::names::{ItemId, LeaseId, Text};
 use crate::state::{File, Purge, stems_of};
@@ -76,11 +77,16 @@ impl<V: Ord> Index<Text, V> {
 /// Something that needs a key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum User {
-    Item(ItemId),
+    /// Shared, because the index has it once for each key.
+    Item(Arc<ItemId>),
     Lease(LeaseId),
 }
 
 impl User {
+    pub(crate) fn item(id: &ItemId) -> Self {
+        Self::Item(Arc::new(id.clone()))
+    }
+
     pub(crate) fn lease(&self) -> Option<LeaseId> {
         match self {
             Self::Item(_) => None,

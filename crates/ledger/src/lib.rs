@@ -14,6 +14,7 @@
 //! | `commands/` | what each command does |
 //! | `state/` | what is stored: items, tags, mirrors and leases |
 //! | `catalog.rs`, `index.rs` | the indexes, by which a command reads only its own items |
+//! | `stream.rs` | reads a stored ledger |
 //! | `expiry.rs` | [`ExpiryWatch`]: when holds and leases end |
 mod catalog;
 mod change;
@@ -25,6 +26,7 @@ mod index;
 mod ledger;
 mod names;
 mod state;
+mod stream;
 
 pub use change::{
     Action, Addition, Change, Command, Expiry, HoldSelector, NewHold, NewTag, Removal, Stamp,

@@ -31,6 +31,8 @@ const COMMAND_BYTES: u64 = 32 << 10;
 const FILE_BYTES: u64 = 1536;
 /// How long a start waits for the first survey.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(2);
+/// With a larger ledger, the survey would not end in that time.
+const MAX_AWAITED_SIZE: usize = 50_000;
 
 /// The kept files of a node or its cluster.
 #[derive(Debug)]
@@ -105,7 +107,7 @@ impl Keeps {
 
     /// Waits a moment for the first search for lost files, so that a node does not begin with the wrong health.
     pub async fn first_survey(&self) {
-        if self.ledger.copy.protects_any() {
+        if self.ledger.copy.protects_any() && self.ledger.copy.read().size() <= MAX_AWAITED_SIZE {
             let mut losses = self.members.losses.own.subscribe();
             drop(timeout(SURVEY_TIMEOUT, losses.wait_for(Option::is_some)).await);
         }

@@ -187,7 +187,8 @@ impl LedgerCopy {
     pub(super) async fn compact(&self) -> Result<(), KeepError> {
         let mut turn = self.turn().await;
         let size = self.read().size();
-        if !turn.writer.store.is_wasteful(size) {
+        let has_lease = !self.read().leases().is_empty();
+        if !turn.writer.store.is_wasteful(size, has_lease) {
             return Ok(());
         }
         let cut = turn.writer.store.cut().await?;
@@ -333,7 +334,8 @@ impl Turn<'_> {
     }
 
     fn publish(&self, may_concern_records: bool) {
-        let (ledger, summary) = (self.copy.read(), &self.copy.summary);
+        let ledger = self.copy.read();
+        let summary = &self.copy.summary;
         summary.has_versions.store(ledger.mirrors().next().is_some(), Ordering::Release);
         summary
             .may_have_own_names
@@ -371,10 +373,8 @@ impl Turn<'_> {
 
     /// Writes the whole ledger, and has the cache protect exactly its keys.
     pub(super) async fn store(&mut self, place: Option<LogPlace>) -> Result<(), KeepError> {
-        let (snapshot, size) = {
-            let ledger = self.copy.read();
-            (ledger.snapshot().clone(), ledger.size())
-        };
+        let snapshot = self.copy.read().snapshot().clone();
+        let size = self.copy.read().size();
         let has_legacy_keeps = !self.writer.legacy_names.is_empty();
         self.writer
             .store
@@ -387,7 +387,8 @@ impl Turn<'_> {
     /// Has the cache protect exactly the keys of the ledger, with the bytes that this node claims now.
     pub(crate) async fn protect_all(&mut self) -> Result<(), CacheError> {
         let claims = {
-            let (ledger, claims) = (self.copy.read(), self.copy.claims.read());
+            let ledger = self.copy.read();
+            let claims = self.copy.claims.read();
             ledger
                 .protected_keys()
                 .map(|(stem, bytes)| (stem.clone(), claims.claim(stem, bytes)))
@@ -403,8 +404,8 @@ impl Turn<'_> {
 
     /// Gives the cache what it lacks so far, or since its disks have changed.
     pub(super) async fn protect(&mut self) -> Result<(), CacheError> {
-        let (storage, writer) = (&self.copy.storage, &mut *self.writer);
-        writer.protection.write(storage).await?;
+        let writer = &mut *self.writer;
+        writer.protection.write(&self.copy.storage).await?;
         if !writer.store.is_current() {
             return Ok(());
         }
@@ -453,7 +454,8 @@ impl Turn<'_> {
                 .collect(),
             _ => Vec::new(),
         };
-        let (ledger, claims) = (self.copy.read(), self.copy.claims.read());
+        let ledger = self.copy.read();
+        let claims = self.copy.claims.read();
         let has_several_disks = !self.copy.storage.disks.has_been_alone();
         let mut stems = Vec::new();
         for (stem, bytes) in files.into_iter().flat_map(File::keys) {
@@ -469,7 +471,8 @@ impl Turn<'_> {
 
     /// Gives these stems the claims that the ledger has for them.
     fn update_claims<'s>(&mut self, stems: impl IntoIterator<Item = &'s Text>) {
-        let (ledger, claims) = (self.copy.read(), self.copy.claims.read());
+        let ledger = self.copy.read();
+        let claims = self.copy.claims.read();
         for stem in stems {
             self.writer
                 .protection

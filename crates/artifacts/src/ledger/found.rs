@@ -1,11 +1,10 @@
 //! [`FoundKeeps`]: the keeps of a cache, and the ledger that follows from them. It does no I/O.
 use std::collections::BTreeSet;
 
-use serde::Deserialize as _;
 use straightway_cache::Keep;
 use straightway_ledger::{
     Action, Addition, Change, Command, Discard, File, ItemId, Ledger, NewHold, Owner, Position,
-    Snapshot, Stamp, Text,
+    Stamp, Text,
 };
 
 use super::ids::{blank, new_id};
@@ -58,8 +57,9 @@ impl FoundKeeps {
     pub(super) fn ledger(&self) -> Option<FoundLedger> {
         let stored = self.records.stream().and_then(|found| {
             let Some((head, stream)) = found else { return Ok(None) };
-            let (ledger, discards) = replay(&stream).ok_or(Unreadable::Damaged)?;
-            Ok(Some((ledger, if head.is_finished { BTreeSet::new() } else { discards })))
+            let json = simdutf8::basic::from_utf8(&stream).map_err(|_| Unreadable::Damaged)?;
+            let (ledger, effects) = Ledger::replay(json).ok_or(Unreadable::Damaged)?;
+            Ok(Some((ledger, if head.is_finished { BTreeSet::new() } else { effects.discards })))
         });
         let (mut ledger, mut source, unfinished) = match stored {
             Ok(Some((ledger, unfinished))) => (ledger, Source::Store, unfinished),
@@ -122,15 +122,4 @@ pub(super) fn is_salvaged(ledger: &Ledger) -> bool {
 /// Whether any name of a hub may be an own one, because the ledger that knew them is damaged.
 pub(super) fn has_lost_own_names(ledger: &Ledger) -> bool {
     ledger.uses(LOST_OWN_NAMES)
-}
-
-/// Also returns the discards of the last change.
-fn replay(stream: &[u8]) -> Option<(Ledger, BTreeSet<Discard>)> {
-    let mut json = serde_json::Deserializer::from_slice(stream);
-    let mut ledger = Ledger::restore(Snapshot::deserialize(&mut json).ok()?);
-    let mut discards = BTreeSet::new();
-    for change in json.into_iter() {
-        discards = ledger.apply(change.ok()?).ok()?.discards;
-    }
-    Some((ledger, discards))
 }

@@ -2,8 +2,10 @@
 //!
 //! They follow from the ledger, but the cache needs them from the moment that it opens. So they lie in keeps of the cache, in *segments*
 //! of a few hundred. A change writes only the segments that have its keys.
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::hash_map::Entry;
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
+use foldhash::fast::RandomState;
 use sha2::{Digest as _, Sha256};
 use straightway_cache::{CacheError, Keep, KeepStem};
 use straightway_ledger::Text;
@@ -21,8 +23,9 @@ const ONE_DISK: u64 = 1;
 #[derive(Debug)]
 pub(super) struct Protection {
     /// By their numbers.
-    segments: BTreeMap<u32, BTreeMap<Text, Claim>>,
-    segment_of: HashMap<Text, u32>,
+    segments: BTreeMap<u32, BTreeSet<Text>>,
+    /// A start hashes each stem several times.
+    stems: HashMap<Text, ProtectedStem, RandomState>,
     with_room: BTreeSet<u32>,
     /// The segments that the cache has in another state.
     unwritten: BTreeSet<u32>,
@@ -30,10 +33,21 @@ pub(super) struct Protection {
     arrangement: u64,
 }
 
+#[derive(Debug, Clone, Copy)]
+struct ProtectedStem {
+    segment: u32,
+    claim: Claim,
+}
+
 impl Default for Protection {
     fn default() -> Self {
-        let (segments, segment_of, with_room, unwritten) = Default::default();
-        Self { segments, segment_of, with_room, unwritten, arrangement: ONE_DISK }
+        Self {
+            segments: BTreeMap::new(),
+            stems: HashMap::default(),
+            with_room: BTreeSet::new(),
+            unwritten: BTreeSet::new(),
+            arrangement: ONE_DISK,
+        }
     }
 }
 
@@ -44,51 +58,54 @@ impl Protection {
         else {
             return Some(keep);
         };
-        let segment = self.segments.entry(number).or_default();
+        let mut segment = Vec::with_capacity(keep.stems.len());
         for KeepStem { stem, bytes } in &keep.stems {
             let (stem, claim) = match stem.strip_prefix(KEPT_ELSEWHERE) {
                 Some(stem) => (Text::from(stem), Claim::Elsewhere),
                 None => (Text::from(&**stem), Claim::Here(*bytes)),
             };
             // A crash may have left it in two segments.
-            if *self.segment_of.entry(stem.clone()).or_insert(number) == number {
-                segment.insert(stem, claim);
+            if let Entry::Vacant(place) = self.stems.entry(stem.clone()) {
+                place.insert(ProtectedStem { segment: number, claim });
+                segment.push(stem);
             } else {
                 self.unwritten.insert(number);
             }
         }
         self.with_room.extend((segment.len() < SEGMENT_STEMS).then_some(number));
+        self.segments.insert(number, segment.into_iter().collect());
         None
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.segment_of.is_empty()
+        self.stems.is_empty()
     }
 
     pub(super) fn claims(&self) -> impl Iterator<Item = (&Text, Claim)> {
-        self.segments.values().flatten().map(|(stem, claim)| (stem, *claim))
+        self.stems.iter().map(|(stem, protected)| (stem, protected.claim))
     }
 
     /// `None`: the stem may be evicted. The cache learns of it by [`Self::write`].
     pub(super) fn set(&mut self, stem: &Text, claim: Option<Claim>) {
+        let earlier = self.stems.get(stem);
+        if earlier.map(|earlier| earlier.claim) == claim {
+            return;
+        }
         let number =
-            match self.segment_of.get(stem) {
-                Some(number) => *number,
-                None if claim.is_none() => return,
+            match earlier {
+                Some(earlier) => earlier.segment,
                 None => self.with_room.first().copied().unwrap_or_else(|| {
                     self.segments.last_key_value().map_or(0, |(last, _)| last + 1)
                 }),
             };
         let segment = self.segments.entry(number).or_default();
-        if segment.get(stem) == claim.as_ref() {
-            return;
-        }
+
         if let Some(claim) = claim {
-            segment.insert(stem.clone(), claim);
-            self.segment_of.insert(stem.clone(), number);
+            segment.insert(stem.clone());
+            self.stems.insert(stem.clone(), ProtectedStem { segment: number, claim });
         } else {
             segment.remove(stem);
-            self.segment_of.remove(stem);
+            self.stems.remove(stem);
         }
         if segment.len() < SEGMENT_STEMS {
             self.with_room.insert(number);
@@ -103,10 +120,11 @@ impl Protection {
         for (stem, claim) in &claims {
             self.set(stem, Some(*claim));
         }
-        if self.segment_of.len() > claims.len() {
-            let wanted: BTreeSet<_> = claims.into_iter().map(|(stem, _)| stem).collect();
+        if self.stems.len() > claims.len() {
+            let wanted: HashSet<_, RandomState> =
+                claims.into_iter().map(|(stem, _)| stem).collect();
             let surplus: Vec<_> =
-                self.segment_of.keys().filter(|stem| !wanted.contains(*stem)).cloned().collect();
+                self.stems.keys().filter(|stem| !wanted.contains(*stem)).cloned().collect();
             for stem in surplus {
                 self.set(&stem, None);
             }
@@ -115,7 +133,7 @@ impl Protection {
 
     /// Has the cache divide the bytes of a stem among its disks again, by what each one holds now.
     pub(super) fn recharge(&mut self, stem: &Text) {
-        self.unwritten.extend(self.segment_of.get(stem));
+        self.unwritten.extend(self.stems.get(stem).map(|protected| protected.segment));
     }
 
     /// Gives the cache the segments that have changed. The next call repeats those that fail.
@@ -128,7 +146,7 @@ impl Protection {
         for number in self.unwritten.clone() {
             let name = format!("{PREFIX}{number}");
             let written = match self.segments.get(&number).filter(|segment| !segment.is_empty()) {
-                Some(segment) => storage.amend(keep_of(name, segment)).await,
+                Some(segment) => storage.amend(self.keep_of(name, segment)).await,
                 None => storage.release(&name).await.map(drop),
             };
             match written {
@@ -140,17 +158,18 @@ impl Protection {
         }
         outcome
     }
-}
 
-fn keep_of(name: String, segment: &BTreeMap<Text, Claim>) -> Keep {
-    let stem_of = |(stem, claim): (&Text, &Claim)| match claim {
-        Claim::Here(bytes) => KeepStem { stem: stem.to_string(), bytes: *bytes },
-        Claim::Elsewhere => KeepStem { stem: format!("{KEPT_ELSEWHERE}{stem}"), bytes: 0 },
-    };
-    let stems: Vec<_> = segment.iter().map(stem_of).collect();
-    // The disks of a set compare their keeps by the notes.
-    let digest = stems
-        .iter()
-        .fold(Sha256::new(), |hasher, stem| hasher.chain_update(&stem.stem).chain_update([0]));
-    Keep { name, until_ms: Keep::FOREVER, stems, note: digest.finalize().to_vec().into() }
+    fn keep_of(&self, name: String, segment: &BTreeSet<Text>) -> Keep {
+        let stem_of = |(stem, protected): (&Text, &ProtectedStem)| match protected.claim {
+            Claim::Here(bytes) => KeepStem { stem: stem.to_string(), bytes },
+            Claim::Elsewhere => KeepStem { stem: format!("{KEPT_ELSEWHERE}{stem}"), bytes: 0 },
+        };
+        let stems: Vec<_> =
+            segment.iter().filter_map(|stem| self.stems.get_key_value(stem)).map(stem_of).collect();
+        // The disks of a set compare their keeps by the notes.
+        let digest = stems
+            .iter()
+            .fold(Sha256::new(), |hasher, stem| hasher.chain_update(&stem.stem).chain_update([0]));
+        Keep { name, until_ms: Keep::FOREVER, stems, note: digest.finalize().to_vec().into() }
+    }
 }

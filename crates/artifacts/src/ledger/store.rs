@@ -25,7 +25,9 @@ const COPIES: [&str; 2] = ["/a", "/b"];
 /// A longer end of the stream moves from the head to pieces, because each change writes the head.
 const MAX_TAIL_BYTES: usize = 32 << 10;
 const PIECE_BYTES: usize = 4 << 20;
-/// The stream is replaced by a snapshot once it is this much longer than two snapshots.
+/// The stream is replaced by a snapshot once the changes are longer than this part of one, and [`SLACK_BYTES`] more. A start takes several
+/// times as long for a byte of a change as for one of the snapshot.
+const CHANGES_PART: u64 = 8;
 const SLACK_BYTES: u64 = 64 << 10;
 
 #[derive(Debug)]
@@ -48,6 +50,8 @@ pub(super) struct Head {
     runs: Vec<Run>,
     /// The bytes of the snapshot for each unit of [`Ledger::size`](straightway_ledger::Ledger::size).
     unit_bytes: u64,
+    /// The size of the ledger at the snapshot.
+    snapshot_size: usize,
     /// `None`: the last change was made outside a cluster.
     pub(super) place: Option<LogPlace>,
     /// Whether the cache is known to have carried out the discards of the last change.
@@ -232,6 +236,7 @@ impl LedgerStore {
         let mut head = Head {
             runs: Vec::new(),
             unit_bytes,
+            snapshot_size: size,
             place,
             is_finished: true,
             replaces_legacy_keeps,
@@ -284,10 +289,16 @@ impl LedgerStore {
         Ok(())
     }
 
-    /// Whether a snapshot of a ledger with this size would save enough.
-    pub(super) fn is_wasteful(&self, size: usize) -> bool {
+    /// Whether a snapshot of a ledger with this size would save enough. One that has a lease would soon be outdated, so it must save more.
+    pub(super) fn is_wasteful(&self, size: usize, has_lease: bool) -> bool {
         let bytes = self.head.runs.iter().map(|run| run.bytes).sum::<u64>();
-        self.is_current && bytes > SLACK_BYTES + 2 * self.head.unit_bytes * (size as u64 + 1)
+        let snapshot_bytes = |size: usize| self.head.unit_bytes * (size as u64 + 1);
+        let most_bytes = if has_lease {
+            2 * snapshot_bytes(size)
+        } else {
+            snapshot_bytes(size.min(self.head.snapshot_size)) / CHANGES_PART * (CHANGES_PART + 1)
+        };
+        self.is_current && bytes > SLACK_BYTES + most_bytes
     }
 
     /// Has later changes go to a new run, which it returns. A snapshot of the present ledger can then replace all earlier runs.
@@ -309,7 +320,11 @@ impl LedgerStore {
         let Some(end) = self.head.runs.iter().position(|run| run.id == cut.id) else {
             return Run::release(&self.storage, &[snapshot]).await;
         };
-        let mut head = Head { unit_bytes: unit_bytes(snapshot.bytes, size), ..self.head.clone() };
+        let mut head = Head {
+            unit_bytes: unit_bytes(snapshot.bytes, size),
+            snapshot_size: size,
+            ..self.head.clone()
+        };
         let replaced: Vec<_> = head.runs.splice(..end, [snapshot]).collect();
         self.write_head(head).await?;
         Run::release(&self.storage, &replaced).await

@@ -208,6 +208,24 @@ impl KeepEntry {
 }
 
 impl KeepTable {
+    /// The table of keeps with distinct names and slots.
+    pub(crate) fn of(entries: &[&Arc<KeepEntry>], limits: &KeepLimits) -> Self {
+        let stem_bytes = sorted_values(entries, |_, bytes| bytes);
+        let mut table = Self {
+            stem_bytes: SharedSet::from_sorted(&stem_bytes),
+            stem_ends: SharedSet::from_sorted(&sorted_values(entries, |entry, _| entry.until_ms)),
+            ..Self::default()
+        };
+        for of_stem in stem_bytes.chunk_by(|one, next| one.hash == next.hash) {
+            table.replace_claim(None, of_stem.last().map(|greatest| greatest.value), limits);
+        }
+        for entry in entries {
+            table.insert_record(entry, limits);
+            table.commit(entry, limits);
+        }
+        table
+    }
+
     /// Adds a keep in a free slot. It covers its stems at once, but is found by name only after [`Self::commit`].
     pub(crate) fn insert(&mut self, entry: &Arc<KeepEntry>, limits: &KeepLimits) {
         let KeepEntry { slot, until_ms, .. } = **entry;
@@ -217,6 +235,12 @@ impl KeepTable {
             self.stem_bytes.insert(StemValue { hash, value: bytes, slot });
             self.stem_ends.insert(StemValue { hash, value: until_ms, slot });
         }
+        self.insert_record(entry, limits);
+    }
+
+    /// Adds all of a keep but its stems and its name.
+    fn insert_record(&mut self, entry: &Arc<KeepEntry>, limits: &KeepLimits) {
+        let KeepEntry { slot, until_ms, .. } = **entry;
         self.replace_claim(None, Some(large_extent_len(entry.record_bytes)), limits);
         if !entry.stems.is_empty() {
             self.protecting.insert((until_ms, slot));
@@ -312,6 +336,21 @@ impl KeepTable {
         stems.dedup();
         stems
     }
+}
+
+/// `value_of` gets a keep and the bytes of one of its stems.
+fn sorted_values(
+    entries: &[&Arc<KeepEntry>],
+    value_of: fn(&KeepEntry, u64) -> u64,
+) -> Vec<StemValue> {
+    let mut values = Vec::new();
+    for entry in entries {
+        let value =
+            |&(hash, bytes)| StemValue { hash, value: value_of(entry, bytes), slot: entry.slot };
+        values.extend(entry.stems.iter().map(value));
+    }
+    values.sort_unstable();
+    values
 }
 
 fn greatest(values: &SharedSet<StemValue>, stem: u64) -> Option<u64> {

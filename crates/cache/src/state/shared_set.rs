@@ -23,6 +23,18 @@ impl<T> Default for SharedSet<T> {
 }
 
 impl<T: Ord + Clone> SharedSet<T> {
+    /// The set of these items, which are distinct and in order. It takes a fraction of the time of inserting each.
+    pub(crate) fn from_sorted(items: &[T]) -> Self {
+        let leaf =
+            |items: &[T]| Self(Arc::new(Node { items: items.to_vec(), children: Vec::new() }));
+        let mut level: Vec<_> = items.chunks(MAX_ITEMS).map(leaf).collect();
+        while level.len() > 1 {
+            level =
+                level.chunks(MAX_ITEMS).map(|children| Self::branch(children.to_vec())).collect();
+        }
+        level.pop().unwrap_or_default()
+    }
+
     pub(crate) fn first(&self) -> Option<&T> {
         self.0.items.first()
     }
@@ -56,9 +68,7 @@ impl<T: Ord + Clone> SharedSet<T> {
     /// Adds an item that the set does not have.
     pub(crate) fn insert(&mut self, item: T) {
         if let Some(upper) = self.insert_and_split(item) {
-            let children = vec![std::mem::take(self), upper];
-            let items = children.iter().filter_map(Self::first).cloned().collect();
-            self.0 = Arc::new(Node { items, children });
+            *self = Self::branch(vec![std::mem::take(self), upper]);
         }
     }
 
@@ -79,6 +89,11 @@ impl<T: Ord + Clone> SharedSet<T> {
                 items.shrink_to_fit();
             }
         }
+    }
+
+    fn branch(children: Vec<Self>) -> Self {
+        let items = children.iter().filter_map(Self::first).cloned().collect();
+        Self(Arc::new(Node { items, children }))
     }
 
     /// Returns the upper half of this node if it has overflowed.
@@ -126,6 +141,21 @@ mod tests {
         let mut items = Vec::new();
         set.for_each_unshared(other, &mut |it| items.push(*it));
         items
+    }
+
+    #[test]
+    fn a_set_from_sorted_items_finds_and_changes_as_any_other() {
+        for count in [0, 1, 64, 65, 5000] {
+            let even: Vec<u32> = (0..count).map(|item| 2 * item).collect();
+            let mut set = SharedSet::from_sorted(&even);
+            for item in &even {
+                assert_eq!(set.last_where(|other| *other <= item + 1), Some(item));
+                set.insert(item + 1);
+                set.remove(item);
+            }
+            let odd = even.iter().map(|item| item + 1);
+            assert!(unshared(&set, &SharedSet::default()).into_iter().eq(odd));
+        }
     }
 
     #[test]

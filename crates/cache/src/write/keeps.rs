@@ -2,7 +2,7 @@
 //!
 //! A record lies in the blobs of a numbered slot, and never changes. A new one goes to a free slot and is flushed before the one that it
 //! replaces is removed, so a crash leaves at least one of them. A start finds the records by asking the index for every slot.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::{io, panic, thread};
 
@@ -55,12 +55,12 @@ impl KeepRecords {
             gaps: below_last.filter(|slot| slots.binary_search(slot).is_err()).collect(),
             next_sequence: entries.last().map_or(0, |it| it.sequence.saturating_add(1)),
         };
-        let mut table = KeepTable::default();
+        let mut newest = BTreeMap::new();
         for entry in &entries {
-            table.insert(entry, &catalog.keeps.limits);
-            records.note_written(entry, table.commit(entry, &catalog.keeps.limits).as_deref());
+            records.note_written(entry, newest.insert(&entry.name, entry).map(Arc::as_ref));
         }
-        catalog.keeps.publish(table);
+        let in_force: Vec<_> = newest.into_values().collect();
+        catalog.keeps.publish(KeepTable::of(&in_force, &catalog.keeps.limits));
         if let Some(table) = catalog.keep_table() {
             let (needed, allowed) = (table.claimed().entries, catalog.keeps.limits.entries);
             if needed > allowed {

@@ -74,7 +74,7 @@ fn users<'a>(catalog: &'a Catalog, purge: &'a Purge) -> impl Iterator<Item = Use
     let tag = if let Purge::Tag(tag) = purge { Some(tag) } else { None };
     let tagged = tag.into_iter().flat_map(|tag| {
         let leases = catalog.state.leases.keys().copied().map(User::Lease);
-        indexes.items_by_purge_tag.get(tag).cloned().map(User::Item).chain(leases)
+        indexes.items_by_purge_tag.get(tag).map(User::item).chain(leases)
     });
     indexes.keys.index.near(purge).map(|key_use| key_use.user.clone()).chain(tagged)
 }
