@@ -12,7 +12,8 @@ pub(crate) fn mirror_of(route: &Route) -> Option<MirrorId> {
 }
 
 pub(crate) fn address_of(route: &Route) -> Address {
-    Address { ends: ends_of(route), key_path: Some(route.key_path().into()) }
+    let former_paths = route.former_paths().iter().map(|path| path.as_str().into()).collect();
+    Address { ends: ends_of(route), key_path: Some(route.key_path().into()), former_paths }
 }
 
 /// For each route that is a mirror, the keys under which the ledger has its files.
@@ -23,8 +24,11 @@ pub(crate) fn mirror_keys(ledger: &Ledger, routes: &[&Route]) -> Vec<Option<Mirr
         let (places, ends): (Vec<_>, Vec<_>) =
             of_kind.map(|(place, route)| (place, ends_of(route))).unzip();
         for (place, keys) in places.into_iter().zip(ledger.route_keys(kind.about().name, &ends)) {
-            all[place] =
-                Some(MirrorKeys { root: keys.root.to_string(), path: keys.path.to_string() });
+            all[place] = Some(MirrorKeys {
+                root: keys.root.to_string(),
+                path: keys.path.to_string(),
+                former_paths: keys.former_paths.iter().map(ToString::to_string).collect(),
+            });
         }
     }
     all
@@ -45,7 +49,7 @@ pub(crate) fn address_changes(ledger: &Ledger, routes: &Routes) -> Vec<Command> 
         .collect()
 }
 
-/// Whether the own names of a mirror are closed at a route. That includes the path at which clients have known them, and all routes
+/// Whether the own names of a mirror are closed at a route. That includes the paths at which clients have known them, and all routes
 /// while none leads to the mirror.
 pub(crate) fn has_own_names_of(
     ledger: &Ledger,
@@ -56,13 +60,17 @@ pub(crate) fn has_own_names_of(
     let leads_to_it = |route: &Route| mirror_of(route).as_ref() == Some(mirror);
     let path = ends_of(route).path;
     leads_to_it(route)
-        || ledger
-            .addresses(mirror)
-            .any(|address| address.ends.path == path || address.key_path.as_ref() == Some(&path))
+        || ledger.addresses(mirror).any(|address| {
+            [&address.ends.path]
+                .into_iter()
+                .chain(&address.key_path)
+                .chain(&address.former_paths)
+                .any(|known| *known == path)
+        })
         || !routes.iter().any(|route| leads_to_it(route))
 }
 
 fn ends_of(route: &Route) -> RouteEnds {
-    let MirrorKeys { root, path } = route.ends();
+    let MirrorKeys { root, path, .. } = route.ends();
     RouteEnds { path: path.into(), origin: root.into() }
 }

@@ -3,6 +3,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::Text;
 
+/// Most paths that are remembered of a route besides its first and its present one.
+const MAX_FORMER_PATHS: usize = 8;
+
 /// The two ends of a route. An operator may change one of them at a time.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RouteEnds {
@@ -19,6 +22,8 @@ pub struct RouteKeys {
     pub root: Text,
     /// What stands for the route in the keys that no other route may use.
     pub path: Text,
+    /// The other paths that it has had since, the latest first. Documents with links have their path in their keys.
+    pub former_paths: Vec<Text>,
 }
 
 /// A route of a mirror, as the ledger remembers it.
@@ -28,12 +33,23 @@ pub struct Address {
     pub ends: RouteEnds,
     /// As [`RouteKeys::path`]. `None`: an earlier release has not noted that.
     pub key_path: Option<Text>,
+    /// As [`RouteKeys::former_paths`].
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_paths: Vec<Text>,
 }
 
 impl Address {
     /// Whether one route may stand for both.
     pub(crate) fn overlaps(&self, other: &Self) -> bool {
         self.ends.origin == other.ends.origin || self.ends.path == other.ends.path
+    }
+
+    /// The former paths of its route, once that has this path.
+    fn paths_before(&self, path: &Text) -> Vec<Text> {
+        let paths = [&self.ends.path].into_iter().chain(&self.former_paths);
+        let others =
+            paths.filter(|former| *former != path && Some(*former) != self.key_path.as_ref());
+        others.take(MAX_FORMER_PATHS).cloned().collect()
     }
 }
 
@@ -42,42 +58,52 @@ type Mirror<'a> = (&'a Text, Vec<&'a Address>);
 
 /// No two origins get the same root, and no two routes the same path, because they would serve each other's responses.
 pub(crate) fn route_keys(mirrors: &[Mirror<'_>], routes: &[RouteEnds]) -> Vec<RouteKeys> {
-    let mut inherited: Vec<(Option<&Text>, Option<&Text>)> = Vec::new();
+    let mut inherited: Vec<(Option<&Text>, Option<&Address>)> = Vec::new();
     for route in routes {
-        let (root, path) = inherited_keys(mirrors, route, routes);
+        let (root, predecessor) = inherited_keys(mirrors, route, routes);
         let is_shared = routes
             .iter()
             .zip(&inherited)
             .any(|(other, (taken, _))| *taken == root && other.origin != route.origin);
-        inherited.push(if is_shared && root.is_some() { (None, None) } else { (root, path) });
-    }
-    let keys_of = |(route, (root, path)): (&RouteEnds, &(Option<&Text>, Option<&Text>))| {
-        let is_root_taken = routes
-            .iter()
-            .zip(&inherited)
-            .any(|(heir, (root, _))| *root == Some(&route.origin) && heir.origin != route.origin);
-        let is_path_taken = inherited.iter().any(|(_, path)| *path == Some(&route.path));
-        let new_root = if is_root_taken {
-            route.origin.replacen("://", "://mirror@", 1).into()
+        inherited.push(if is_shared && root.is_some() {
+            (None, None)
         } else {
-            route.origin.clone()
+            (root, predecessor)
+        });
+    }
+    let keys_of =
+        |(route, (root, predecessor)): (&RouteEnds, &(Option<&Text>, Option<&Address>))| {
+            let is_root_taken = routes.iter().zip(&inherited).any(|(heir, (root, _))| {
+                *root == Some(&route.origin) && heir.origin != route.origin
+            });
+            let is_path_taken = inherited
+                .iter()
+                .filter_map(|(_, address)| *address)
+                .any(|address| address.key_path.as_ref() == Some(&route.path));
+            let new_root = if is_root_taken {
+                route.origin.replacen("://", "://mirror@", 1).into()
+            } else {
+                route.origin.clone()
+            };
+            let new_path =
+                if is_path_taken { format!("{}#", route.path).into() } else { route.path.clone() };
+            RouteKeys {
+                root: root.cloned().unwrap_or(new_root),
+                path: predecessor.and_then(|address| address.key_path.clone()).unwrap_or(new_path),
+                former_paths: predecessor
+                    .map(|address| address.paths_before(&route.path))
+                    .unwrap_or_default(),
+            }
         };
-        let new_path =
-            if is_path_taken { format!("{}#", route.path).into() } else { route.path.clone() };
-        RouteKeys {
-            root: root.cloned().unwrap_or(new_root),
-            path: path.cloned().unwrap_or(new_path),
-        }
-    };
     routes.iter().zip(&inherited).map(keys_of).collect()
 }
 
-/// The root and the path of a route's keys, as far as the ledger has them. Its origin counts before its path.
+/// The root of a route's keys and its last address, as far as the ledger has them. Its origin counts before its path.
 fn inherited_keys<'a>(
     mirrors: &[Mirror<'a>],
     route: &RouteEnds,
     routes: &[RouteEnds],
-) -> (Option<&'a Text>, Option<&'a Text>) {
+) -> (Option<&'a Text>, Option<&'a Address>) {
     let addresses = || {
         mirrors
             .iter()
@@ -101,7 +127,7 @@ fn inherited_keys<'a>(
         .or_else(|| find(&is_left).filter(|_| is_renamed))
         .or_else(|| find(&|ends| ends.path == route.path && has_lost_its_origin(ends)));
     match predecessor {
-        Some((root, address)) => (Some(root), address.key_path.as_ref()),
+        Some((root, address)) => (Some(root), Some(address)),
         None => (of_origin.map(|(root, _)| root), None),
     }
 }

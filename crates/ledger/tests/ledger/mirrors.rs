@@ -1,5 +1,5 @@
 //! An edit of a route's path or origin loses no mirror.
-use straightway_ledger::{Address, Command, RepositoryId, RouteEnds};
+use straightway_ledger::{Address, Command, RepositoryId, RouteEnds, RouteKeys};
 
 use crate::kit::{Options as _, Site, item, mirror};
 
@@ -7,7 +7,7 @@ use crate::kit::{Options as _, Site, item, mirror};
 const HUB: &str = "hub/";
 
 pub(crate) fn address(path: &str, origin: &str) -> Address {
-    Address { ends: ends(path, origin), key_path: Some(path.into()) }
+    Address { ends: ends(path, origin), key_path: Some(path.into()), former_paths: Vec::new() }
 }
 
 fn ends(path: &str, origin: &str) -> RouteEnds {
@@ -53,6 +53,24 @@ fn a_route_matches_by_its_kind_and_its_path_or_origin() {
 fn path_and_origin_can_change_one_after_the_other() {
     let site = site_at(vec![address("/a", "new")]);
     assert_eq!(keys(&site, "huggingface", &[("/new", "new")]), ["/a hub/"]);
+}
+
+#[test]
+fn a_route_remembers_the_paths_between_its_first_and_its_present_one() {
+    let mut site = site_at(vec![address("/a", HUB)]);
+    for (path, expected) in
+        [("/b", &[][..]), ("/c", &["/b"]), ("/a", &["/c", "/b"]), ("/b", &["/c"])]
+    {
+        let RouteKeys { path: key_path, former_paths, .. } =
+            site.route_keys("huggingface", &[ends(path, HUB)]).remove(0);
+        assert_eq!(&*key_path, "/a");
+        assert!(
+            former_paths.iter().map(|former| &**former).eq(expected.iter().copied()),
+            "{path}: {former_paths:?}"
+        );
+        let address = Address { ends: ends(path, HUB), key_path: Some(key_path), former_paths };
+        site.run(Command::SetAddresses(mirror(HUB), vec![address]));
+    }
 }
 
 #[test]

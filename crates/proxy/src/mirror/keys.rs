@@ -127,7 +127,10 @@ fn links(client: &ProxyRequest, rewrite: Rewrite) -> String {
     let node = if rewrite.names_node() { client.node_url() } else { String::new() };
     let hosts = settings.allow_hosts.iter().map(ToString::to_string);
     let xet_from = settings.mirror.as_ref().and_then(|own| Some(own.xet_from?.to_string()));
-    let former_path = client.route.former_path().filter(|_| client.client.has_former_links);
+    let former_path = client
+        .client
+        .former_links
+        .and_then(|place| client.route.former_link_paths().nth(place.into()));
     [node, former_path.unwrap_or(&settings.path).to_owned()]
         .into_iter()
         .chain(hosts)

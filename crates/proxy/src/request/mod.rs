@@ -108,8 +108,8 @@ pub struct ClientInfo {
     pub worker: usize,
     /// Whether the client's socket can send slices of the cache's mapping.
     pub takes_mapped: bool,
-    /// Whether the node itself looks for a document whose links have the former path of the mirror.
-    pub has_former_links: bool,
+    /// Set if the node itself looks for a document whose links have a former path of the mirror: the place of that path among them.
+    pub former_links: Option<u8>,
 }
 
 #[derive(Debug)]

@@ -11,6 +11,8 @@ pub struct MirrorKeys {
     pub root: String,
     /// What stands for its host and path in the keys that no other route may use.
     pub path: String,
+    /// The other hosts and paths that it has had since. Documents with links may be stored for each.
+    pub former_paths: Vec<String>,
 }
 
 impl Route {
@@ -24,15 +26,29 @@ impl Route {
         self.inherited_keys.as_ref().map_or_else(|| self.host_and_path(), |keys| keys.path.clone())
     }
 
-    /// The path that it has had when its files were kept, if that was another one.
-    pub(crate) fn former_path(&self) -> Option<&str> {
-        let key_path = &self.inherited_keys.as_ref()?.path;
-        key_path.get(key_path.find('/')?..).filter(|path| *path != self.settings.path)
+    /// As [`MirrorKeys::former_paths`].
+    pub fn former_paths(&self) -> &[String] {
+        self.inherited_keys.as_ref().map_or(&[], |keys| &keys.former_paths)
+    }
+
+    /// The paths other than its present one with which the links of its kept documents may begin.
+    pub(crate) fn former_link_paths(&self) -> impl Iterator<Item = &str> {
+        let with_hosts = self
+            .inherited_keys
+            .iter()
+            .flat_map(|keys| keys.former_paths.iter().chain([&keys.path]));
+        with_hosts
+            .filter_map(|path| path.get(path.find('/')?..))
+            .filter(|path| *path != self.settings.path)
     }
 
     /// The URL of its origin, and its host and path.
     pub fn ends(&self) -> MirrorKeys {
-        MirrorKeys { root: self.origin_url().unwrap_or_default(), path: self.host_and_path() }
+        MirrorKeys {
+            root: self.origin_url().unwrap_or_default(),
+            path: self.host_and_path(),
+            former_paths: Vec::new(),
+        }
     }
 
     /// The URL at the origin that one of its keys stands for. Any other key stays as it is.

@@ -93,7 +93,7 @@ fn address_in(addition: &Addition) -> Option<(MirrorId, Address)> {
         file.host_and_path().1.strip_suffix(file.key.strip_prefix(&*mirror.root)?)
     })?;
     let ends = RouteEnds { path: path.into(), origin: mirror.root.clone() };
-    Some((mirror.clone(), Address { ends, key_path: None }))
+    Some((mirror.clone(), Address { ends, key_path: None, former_paths: Vec::new() }))
 }
 
 /// One addition for each owner.

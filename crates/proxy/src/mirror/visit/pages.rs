@@ -99,10 +99,8 @@ impl Visit<'_> {
         if !is_offline && !is_changed && records.all().is_empty() {
             return None;
         }
-        let last = Box::pin(self.last_page(false)).await;
-        let has_moved = self.client.route.former_path().is_some();
-        let has_page =
-            last.is_some() || has_moved && Box::pin(self.last_page(true)).await.is_some();
+        let last = Box::pin(self.last_page(None)).await;
+        let has_page = last.is_some() || Box::pin(self.has_page_at_former_path()).await;
         let mut visible = records.all();
         // The files of a private index may lie on a public host, under paths that only its page tells.
         visible.retain(|own| has_page || own.reason == RecordReason::Imported);
@@ -116,11 +114,21 @@ impl Visit<'_> {
         self.write(Some(page).filter(|_| is_changed)?).await
     }
 
+    async fn has_page_at_former_path(&self) -> bool {
+        let places = (0..u8::MAX).take(self.client.route.former_link_paths().count());
+        for place in places {
+            if self.last_page(Some(place)).await.is_some() {
+                return true;
+            }
+        }
+        false
+    }
+
     /// The service's last page for this client, in any form.
-    async fn last_page(&self, has_former_links: bool) -> Option<Vec<u8>> {
+    async fn last_page(&self, former_links: Option<u8>) -> Option<Vec<u8>> {
         let mut get = self.client.derived(Method::GET, HeaderMap::new());
         get.client.takes_mapped = false;
-        get.client.has_former_links = has_former_links;
+        get.client.former_links = former_links;
         let visit =
             Visit { client: &get, own: self.own.clone(), source: self.source.clone(), ..*self };
         let stored = match visit.reader().known(&self.node_path(), MirrorStep::Whole).await {

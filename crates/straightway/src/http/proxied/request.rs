@@ -74,7 +74,7 @@ pub(in crate::http) fn request(
         token_name,
         worker: exchange.worker(),
         takes_mapped: !exchange.copies(),
-        has_former_links: false,
+        former_links: None,
     };
 
     Arc::new(ProxyRequest::new(route, &host, method, uri, headers, client))

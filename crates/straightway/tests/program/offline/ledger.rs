@@ -98,23 +98,30 @@ fn an_own_name_stays_closed_at_a_path_that_is_given_to_another_hub() {
 }
 
 #[test]
-fn a_new_path_of_a_mirror_loses_no_kept_file() {
+fn new_paths_of_a_mirror_lose_no_kept_file() {
     let (services, mut site) = start();
-    let release = services.publish(Source::PyPi, "demo");
-    site.warm(&release.artifact(), KEEP);
-    let page = |site: &Site, path: &str| {
-        String::from_utf8(site.get(&format!("{path}simple/demo/")).body).unwrap()
+    let page = |site: &Site, path: &str, name: &str| {
+        String::from_utf8(site.get(&format!("{path}simple/{name}/")).body).unwrap()
     };
-    let links = page(&site, "/pypi/");
-    let link =
-        links.split("href=\"").nth(1).and_then(|rest| rest.split(['"', '#']).next()).unwrap();
     site.edit_settings(|settings| {
-        settings.replacen("mirror = 'pypi'", "mirror = 'pypi'\npath = '/python/'", 1)
+        settings.replacen("mirror = 'pypi'", "mirror = 'pypi'\npath = '/first/'", 1)
     });
+    let mut kept = Vec::new();
+    for (name, next_path) in [("first", "/second/"), ("second", "/last/")] {
+        site.restart();
+        let release = services.publish(Source::PyPi, name);
+        site.warm(&release.artifact(), KEEP);
+        let path = format!("/{name}/");
+        let links = page(&site, &path, name);
+        let link = links.split("href=\"").nth(1).and_then(|rest| rest.split(['"', '#']).next());
+        kept.push((release, link.unwrap().replacen(&path, "/last/", 1)));
+        site.edit_settings(|settings| settings.replacen(&path, next_path, 1));
+    }
     site.go_offline();
-    let moved = link.replacen("/pypi/", "/python/", 1);
-    assert!(page(&site, "/python/").contains(&moved), "{links}");
-    assert_eq!(site.get(&moved).body, release.payload());
+    for (release, link) in kept {
+        assert!(page(&site, "/last/", &release.name).contains(&link), "{link}");
+        assert_eq!(site.get(&link).body, release.payload());
+    }
     assert_eq!(troubled_keeps(&site), Vec::<Value>::new());
 }
 
