@@ -1,7 +1,7 @@
 //! [`LedgerError`]: why a change is refused.
 use thiserror::Error;
 
-use crate::names::{RepositoryId, Text};
+use crate::names::{MirrorId, RepositoryId, Text};
 
 /// Why a change is refused. The ledger is then as it was.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -21,6 +21,17 @@ pub enum LedgerError {
         "{0} is an own model on one side, and has kept versions of its service on the other; remove it on one side, and join again"
     )]
     OwnNameConflict(RepositoryId),
+    /// A copy cannot be merged, because the two sides have stored the files of one route under different keys.
+    #[error(
+        "the {} mirror has stored its files for {} in the cluster, and for {joiner} on this node, and it can serve only one of the two; start this node alone, export its artifacts, import them into the cluster, and then join with --format",
+        .cluster.kind, .cluster.root
+    )]
+    MirrorConflict {
+        /// The mirror of the ledger that was to take the copy.
+        cluster: MirrorId,
+        /// The root of the copy's mirror.
+        joiner: Text,
+    },
     /// A copy has a number of changes that no ledger can reach.
     #[error("the ledger of the joining node is damaged; run `straightway fsck` on its cache")]
     DamagedCopy,

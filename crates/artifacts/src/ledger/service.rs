@@ -116,7 +116,11 @@ impl SiteLedger {
         let began = Instant::now();
         loop {
             match member.catch_up().await {
-                Err(error @ KeepError::Ledger(LedgerError::OwnNameConflict(_))) => {
+                Err(
+                    error @ KeepError::Ledger(
+                        LedgerError::OwnNameConflict(_) | LedgerError::MirrorConflict { .. },
+                    ),
+                ) => {
                     return Err(error);
                 }
                 Err(error) => tracing::debug!(%error, "the ledger has not caught up yet"),

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::catalog::{Catalog, Scope};
 use crate::error::LedgerError;
 use crate::names::{MirrorId, RepositoryId};
-use crate::state::{Content, Discard, Facts, Item, Position, Sides, TagHistory};
+use crate::state::{Address, Content, Discard, Facts, Item, Position, Sides, TagHistory};
 
 /// Far beyond any real number of changes, and far from an overflow.
 const MAX_NUMBER: u64 = 1 << 62;
@@ -17,8 +17,15 @@ pub(super) fn check(catalog: &Catalog, theirs: &Content) -> Result<(), LedgerErr
         return Err(LedgerError::DamagedCopy);
     }
     let ours = &catalog.state.content;
-    match own_name_conflict(ours, theirs).or_else(|| own_name_conflict(theirs, ours)) {
-        Some(repository) => Err(LedgerError::OwnNameConflict(repository.clone())),
+    if let Some(repository) =
+        own_name_conflict(ours, theirs).or_else(|| own_name_conflict(theirs, ours))
+    {
+        return Err(LedgerError::OwnNameConflict(repository.clone()));
+    }
+    match mirror_conflict(ours, theirs) {
+        Some([ours, theirs]) => {
+            Err(LedgerError::MirrorConflict { cluster: ours.clone(), joiner: theirs.root.clone() })
+        }
         None => Ok(()),
     }
 }
@@ -77,22 +84,33 @@ fn own_name_conflict<'a>(owning: &'a Content, keeping: &Content) -> Option<&'a R
     let is_kept_of_service =
         |item: &Item, copy: &Position| !item.is_own() && item.is_held_unknown_to(copy);
     let newly_kept = repositories_where(keeping, &owning.position, is_kept_of_service);
-    let kept_mirrors: BTreeSet<_> =
-        newly_kept.iter().map(|repository| &repository.mirror).collect();
-    let share_route = |one: &MirrorId, other: &MirrorId| {
-        let has_overlap = owning
-            .addresses(one)
-            .any(|address| keeping.addresses(other).any(|other| address.overlaps(other)));
-        one == other || one.kind == other.kind && has_overlap
+    // If the name is an own one on that side too, the version is hidden already.
+    let is_hidden = |name: &RepositoryId| keeping.versions(name).any(|(_, item)| item.is_own());
+    new_own_names.into_iter().find(|name| newly_kept.contains(name) && !is_hidden(name))
+}
+
+/// A mirror of each side for which one route would stand. A route makes the keys of only one mirror, so it would not find the other's files.
+fn mirror_conflict<'a>(ours: &'a Content, theirs: &'a Content) -> Option<[&'a MirrorId; 2]> {
+    let share_route = |our_mirror: &MirrorId, their_mirror: &MirrorId| {
+        let overlaps =
+            |address: &Address| theirs.addresses(their_mirror).any(|other| address.overlaps(other));
+        our_mirror.kind == their_mirror.kind
+            && our_mirror != their_mirror
+            && ours.addresses(our_mirror).any(overlaps)
     };
-    new_own_names.into_iter().find(|own_name| {
-        kept_mirrors.iter().filter(|mirror| share_route(&own_name.mirror, mirror)).any(|mirror| {
-            let namesake = RepositoryId { mirror: (*mirror).clone(), name: own_name.name.clone() };
-            // If the name is an own one on that side too, the version is hidden already.
-            newly_kept.contains(&namesake)
-                && !keeping.versions(&namesake).any(|(_, item)| item.is_own())
-        })
+    let mut pairs =
+        ours.mirrors.keys().flat_map(|one| theirs.mirrors.keys().map(move |other| [one, other]));
+    pairs.find(|[our_mirror, their_mirror]| {
+        share_route(our_mirror, their_mirror)
+            && brings_mirror(ours, our_mirror, theirs)
+            && brings_mirror(theirs, their_mirror, ours)
     })
+}
+
+/// Whether a merge would give `taking` its first files of a mirror.
+fn brings_mirror(bringing: &Content, mirror: &MirrorId, taking: &Content) -> bool {
+    taking.items_at(mirror).next().is_none()
+        && bringing.items_at(mirror).any(|item| item.has_file_unknown_to(&taking.position))
 }
 
 fn repositories_where<'a>(

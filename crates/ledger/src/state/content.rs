@@ -56,6 +56,15 @@ impl Content {
         from_first.map_while(move |((other, name), _)| (other == repository).then_some(name))
     }
 
+    /// The versions of a mirror, and the paths whose keys begin as its own do. It reads all items.
+    pub(crate) fn items_at<'a>(&'a self, mirror: &'a MirrorId) -> impl Iterator<Item = &'a Item> {
+        let is_at_mirror = move |(id, item): &(&ItemId, &Item)| match id.repository() {
+            Some(repository) => repository.mirror == *mirror,
+            None => item.keys().any(|key| key.starts_with(&*mirror.root)),
+        };
+        self.items.iter().filter(is_at_mirror).map(|(_, item)| item)
+    }
+
     pub(crate) fn addresses(&self, mirror: &MirrorId) -> impl Iterator<Item = &Address> {
         self.mirrors.get(mirror).into_iter().flat_map(Facts::values)
     }

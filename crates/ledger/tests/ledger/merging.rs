@@ -113,16 +113,32 @@ fn a_join_is_refused_if_an_own_name_would_hide_kept_versions() {
 }
 
 #[test]
-fn an_own_name_conflicts_with_a_mirror_that_has_other_keys_for_the_same_route() {
-    let mut cluster = Site::with(1, [item("m@own", &["a"]).own()]);
+fn a_join_is_refused_if_one_route_would_have_files_under_two_roots() {
+    let mut cluster = Site::with(1, [import("m@1")]);
     cluster.run(Command::SetAddresses(mirror("hub/"), vec![address("/hub", "new")]));
-    let elsewhere = RepositoryId { mirror: mirror("old/"), name: "m".into() };
-    for (path, is_refused) in [("/hub", true), ("/other", false)] {
-        let mut joiner =
-            Site::with(2, [Addition { item: elsewhere.version("hub"), ..import("m@hub") }]);
-        joiner.run(Command::SetAddresses(mirror("old/"), vec![address(path, "old")]));
-        assert_eq!(cluster.clone().merge(&joiner).is_err(), is_refused, "{path}");
+    let keep_under = |site: &mut Site, root: &str, address| {
+        let repository = RepositoryId { mirror: mirror(root), name: "n".into() };
+        site.add(Addition { item: repository.version("1"), ..import("n@1") });
+        site.run(Command::SetAddresses(mirror(root), vec![address]));
+    };
+    for (what, root, address, is_refused) in [
+        ("the same route", "new", address("/hub", "new"), true),
+        ("the same path", "old", address("/hub", "old"), true),
+        ("another route", "old", address("/other", "old"), false),
+        ("the same root", "hub/", address("/hub", "hub/"), false),
+    ] {
+        let mut joiner = Site::new(2);
+        keep_under(&mut joiner, root, address);
+        let refusal = is_refused
+            .then(|| LedgerError::MirrorConflict { cluster: mirror("hub/"), joiner: root.into() });
+        assert_eq!(cluster.clone().merge(&joiner).err(), refusal, "{what}");
     }
+
+    let mut later = cluster.clone();
+    later.remove("m@1");
+    keep_under(&mut later, "new", address("/hub", "new"));
+    cluster.clone().merge(&later).expect("the files under the first root are removed");
+    later.merge(&cluster).expect("the files under the first root stay removed");
 }
 
 #[test]
