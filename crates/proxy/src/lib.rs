@@ -48,7 +48,7 @@ pub use proxy::Proxy;
 pub use reason::Reason;
 pub use reason::served::Served;
 pub use reason::too_large::size_to_hold;
-pub use records::{RecordSource, RepositoryRecords};
+pub use records::{RecordSource, RepositoryRecords, Revocation};
 pub use redact::redacted;
 pub use request::{ClientInfo, FOR_ANY_HOST, ProxyRequest, WARMING};
 pub use route::{Route, RouteId, Routes, reading};

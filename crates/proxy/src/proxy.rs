@@ -102,7 +102,7 @@ impl Proxy {
     }
 
     fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>> {
-        self.mirrors.record_source().map(|source| source.mirror_keys(routes)).unwrap_or_default()
+        self.cache.record_source().map(|source| source.mirror_keys(routes)).unwrap_or_default()
     }
 
     /// Answers a `GET` or `HEAD` without a body, if this thread remembers a fresh response to it. `None`: the request needs
@@ -207,7 +207,7 @@ impl Proxy {
 
     /// Has the mirrors answer from these records. Only the first call counts.
     pub fn use_records(&self, source: Weak<dyn RecordSource>) {
-        self.mirrors.records.get_or_init(|| source);
+        self.cache.records.get_or_init(|| source);
     }
 
     /// The way to the stored files for one import or export.

@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
+use serde::{Deserialize, Serialize};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::StoredRecord;
 
@@ -39,6 +40,19 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
 
     /// For each URL, whether a member may have a whole body for it.
     fn are_stored<'a>(&'a self, urls: &'a [String]) -> BoxFuture<'a, Vec<bool>>;
+
+    /// Has all other members and disks remove these responses, also those that are away or are restored later. It waits only a moment,
+    /// and goes on by itself. `false`: it has not happened yet.
+    fn revoke(&self, revocation: &Revocation) -> BoxFuture<'_, bool>;
+}
+
+/// The responses that a login may no longer read.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Revocation {
+    /// Their keys begin with one of these.
+    pub prefixes: Vec<String>,
+    /// They end with one of these.
+    pub ends: Vec<String>,
 }
 
 /// The records of one repository at one moment.

@@ -39,11 +39,7 @@ impl Discarder<'_> {
             Discard::Login(revocation) => {
                 // No copy of a replica that has begun before may bring one back.
                 self.outdate(&[Purge::Key(revocation.prefix.to_string())]);
-                let responses = &self.storage.responses;
-                self.purge_below(&revocation.prefix, |key| {
-                    revocation.covers(key) && responses.is_kept_anywhere(key)
-                })
-                .await;
+                self.purge_below(&revocation.prefix, |key| revocation.covers(key)).await;
             }
             Discard::Stem(stem) => {
                 self.outdating(&cache_purges(discard), self.storage.responses.purge_stem(stem))

@@ -1,6 +1,7 @@
 //! [`Artifacts`]: the top of the crate, which joins the keeps, the records and the inventory, and answers the proxy.
 mod member;
 mod proxy_view;
+mod revocations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,11 +14,12 @@ use straightway_mirrors::ArtifactName;
 use straightway_proxy::keep::StoredPart;
 use straightway_proxy::probe::InventoryError;
 use straightway_proxy::route::MirrorKeys;
-use straightway_proxy::{Membership, Proxy, RecordSource, RepositoryRecords, Route};
+use straightway_proxy::{Membership, Proxy, RecordSource, RepositoryRecords, Revocation, Route};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use self::proxy_view::ProxyView;
+use self::revocations::RevocationRecorder;
 use crate::cluster::ClusterLink;
 use crate::error::KeepError;
 use crate::inventory::{Caches, Holdings, Inventory, KeptVersion, MissingMember};
@@ -40,6 +42,7 @@ pub struct Artifacts {
     pub keeps: Arc<Keeps>,
     operator_runs: Arc<Semaphore>,
     client_runs: Arc<Semaphore>,
+    revocations: RevocationRecorder,
 }
 
 /// For one run of the inventory.
@@ -61,15 +64,18 @@ impl Artifacts {
         if let Some(cluster) = cluster {
             ledger.join(cluster).await?;
         }
-        let keeps = Keeps::open(ledger).await;
-        let [operator_runs, client_runs] =
-            [RUNS_AT_ONCE; 2].map(|runs| Arc::new(Semaphore::new(runs)));
-        Ok(Arc::new(Self { keeps, operator_runs, client_runs }))
+        Ok(Arc::new(Self {
+            keeps: Keeps::open(ledger.clone()).await,
+            operator_runs: Arc::new(Semaphore::new(RUNS_AT_ONCE)),
+            client_runs: Arc::new(Semaphore::new(RUNS_AT_ONCE)),
+            revocations: RevocationRecorder::new(ledger),
+        }))
     }
 
     /// The cluster, for the node's proxy. `None`: the node is in none.
     pub fn membership(&self) -> Option<Arc<dyn Membership>> {
-        Some(Arc::new(ProxyView::new(self.keeps.cluster()?.clone(), self.keeps.ledger.clone())))
+        let responses = self.keeps.storage().responses.clone();
+        Some(Arc::new(ProxyView::new(self.keeps.cluster()?.clone(), responses)))
     }
 
     /// Called before the proxy gets its routes.
@@ -173,19 +179,22 @@ impl RecordSource for Artifacts {
         prefixes: Vec<String>,
     ) -> BoxFuture<'static, Option<BTreeMap<String, String>>> {
         let work = move |inventory: Inventory<'_>| {
-            let (mut tags, mut fallbacks, mut inventory) = (BTreeMap::new(), Vec::new(), inventory);
+            let mut tags = BTreeMap::new();
+            let mut fallbacks = Vec::new();
+            let mut inventory = inventory;
             inventory.prefixes = &prefixes;
-            inventory.each(&name, |own| {
+            inventory.each(&name, |artifact| {
                 let Some(version) =
-                    own.revision.filter(|_| own.route.root().as_ref() == Some(&root))
+                    artifact.revision.filter(|_| artifact.route.root().as_ref() == Some(&root))
                 else {
                     return;
                 };
-                tags.extend(own.pointers.into_iter().map(|tag| (tag, version.clone())));
+                tags.extend(artifact.pointers.into_iter().map(|tag| (tag, version.clone())));
                 tags.extend(
-                    own.attachments.into_iter().filter_map(|it| Some((it.tag?, it.digest))),
+                    artifact.attachments.into_iter().filter_map(|it| Some((it.tag?, it.digest))),
                 );
-                fallbacks.extend(own.fallback_for.into_iter().map(|tag| (tag, version.clone())));
+                fallbacks
+                    .extend(artifact.fallback_for.into_iter().map(|tag| (tag, version.clone())));
             })?;
             tags.extend(fallbacks);
             Ok(tags)
@@ -201,12 +210,17 @@ impl RecordSource for Artifacts {
         })
     }
 
+    fn revoke(&self, revocation: &Revocation) -> BoxFuture<'_, bool> {
+        Box::pin(self.revocations.record(revocation))
+    }
+
     fn are_stored<'a>(&'a self, urls: &'a [String]) -> BoxFuture<'a, Vec<bool>> {
         Box::pin(async move {
             match timeout(CLIENT_TIMEOUT, self.keeps.contents(urls)).await {
-                Ok(all) => {
-                    all.iter().map(|own| own.part == StoredPart::Body || own.is_unknown).collect()
-                }
+                Ok(all) => all
+                    .iter()
+                    .map(|content| content.part == StoredPart::Body || content.is_unknown)
+                    .collect(),
                 Err(_) => vec![true; urls.len()],
             }
         })

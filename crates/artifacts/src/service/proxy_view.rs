@@ -6,12 +6,9 @@ use futures_util::future::BoxFuture;
 use serde_json::Value;
 use straightway_cache::Purge;
 use straightway_cluster::ClusterError;
-use straightway_ledger::{self as ledger, Action, Command, Revocation};
-use straightway_proxy::clock::now_ms;
 use straightway_proxy::{Membership, PeerMember, ProxyCall, PurgeScope, ResponseStore, redacted};
 
-use crate::cluster::{ClusterLink, KeeperChoice, MemberAnswer, MemberCall, Standing};
-use crate::ledger::{Requester, SiteLedger};
+use crate::cluster::{ClusterLink, KeeperChoice, MemberAnswer, MemberCall};
 
 /// How often a request looks whether the responses are still in doubt.
 const DOUBT_CHECK: Duration = Duration::from_millis(20);
@@ -20,13 +17,12 @@ const DOUBT_CHECK: Duration = Duration::from_millis(20);
 #[derive(Debug)]
 pub(super) struct ProxyView {
     cluster: Arc<dyn ClusterLink>,
-    ledger: Arc<SiteLedger>,
     responses: ResponseStore,
 }
 
 impl ProxyView {
-    pub(super) fn new(cluster: Arc<dyn ClusterLink>, ledger: Arc<SiteLedger>) -> Self {
-        Self { cluster, responses: ledger.copy.storage.responses.clone(), ledger }
+    pub(super) fn new(cluster: Arc<dyn ClusterLink>, responses: ResponseStore) -> Self {
+        Self { cluster, responses }
     }
 }
 
@@ -64,29 +60,6 @@ impl Membership for ProxyView {
 
     fn lacks_member(&self) -> bool {
         self.cluster.members().into_iter().any(|member| !self.cluster.answers(member))
-    }
-
-    fn revoke<'a>(&'a self, prefixes: &'a [String], ends: &'a [String]) -> BoxFuture<'a, bool> {
-        let is_in_ledger = |prefix: &&String| {
-            self.ledger.copy.read().is_touched_by(&ledger::Purge::Prefix(prefix.as_str().into()))
-        };
-        let pairs = prefixes
-            .iter()
-            .filter(is_in_ledger)
-            .flat_map(|prefix| ends.iter().map(move |end| (prefix, end)));
-        let revocations: Vec<_> = pairs
-            .map(|(prefix, end)| Revocation {
-                prefix: prefix.as_str().into(),
-                suffix: end.as_str().into(),
-            })
-            .collect();
-        Box::pin(async move {
-            if revocations.is_empty() || self.ledger.standing() != Standing::Current {
-                return false;
-            }
-            let action = Action::Commit(None, Command::Revoke(revocations));
-            self.ledger.commit(Requester::default().stamp(now_ms()), action).await.is_ok()
-        })
     }
 
     fn others(&self) -> Vec<PeerMember> {

@@ -136,7 +136,12 @@ impl Disks {
 
     /// Whether the set has one disk, and knows of no other one that it has had.
     pub fn has_been_alone(&self) -> bool {
-        self.only().is_some() && self.0.roster.try_lock().is_ok_and(|it| it.departed.is_empty())
+        self.only().is_some() && !self.lacks_disk()
+    }
+
+    /// Whether a disk that the set has had is away, and may return.
+    pub fn lacks_disk(&self) -> bool {
+        !self.0.roster.try_lock().is_ok_and(|roster| roster.departed.is_empty())
     }
 
     /// The unfinished operations of all disks in use.

@@ -1,5 +1,5 @@
 //! [`HttpCache`]: the layer that decides which response answers a request, and what a response does to the stored ones.
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use straightway_cache::Purge;
@@ -8,6 +8,7 @@ use crate::body::service::BodyService;
 use crate::bounded_table::BoundedTable;
 use crate::cache::heat::RelayHeat;
 use crate::origin::membership::PurgeScope;
+use crate::records::RecordSource;
 use crate::shared::transfer::stripe_checks::StripeChecks;
 use crate::store::soft_purges::pointer_rule;
 
@@ -19,6 +20,8 @@ pub(crate) struct HttpCache {
     pub(super) checks: StripeChecks,
     /// The last 1,024 kept models, images and URLs whose withdrawal is in the log.
     pub(super) withdrawn: Mutex<BoundedTable<(), 1024>>,
+    /// Weak, because it uses the proxy too.
+    pub(crate) records: OnceLock<Weak<dyn RecordSource>>,
 }
 
 impl HttpCache {
@@ -29,7 +32,12 @@ impl HttpCache {
             checks: StripeChecks::default(),
             bodies: Arc::new(bodies),
             withdrawn: Mutex::default(),
+            records: OnceLock::new(),
         }
+    }
+
+    pub(crate) fn record_source(&self) -> Option<Arc<dyn RecordSource>> {
+        self.records.get()?.upgrade()
     }
 
     /// Removes the stored responses with a key, and keeps those in flight from being stored. Returns as how many purges that

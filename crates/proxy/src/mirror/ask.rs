@@ -60,8 +60,10 @@ impl Origin for MirrorService {
                 }
                 Err(Unread::Error(error)) => Err(error),
             };
-            let may_open_kept = mirrored.is_personal() && store.has_keeps();
-            if may_open_kept && let Ok(response) = &mut answer {
+            if mirrored.is_personal()
+                && store.has_keeps()
+                && let Ok(response) = &mut answer
+            {
                 Box::pin(self.denials.judge(&self.cache, request, sent, response)).await;
             }
             let head = answer.as_ref().map(|own| (own.status(), own.extensions()));
@@ -70,8 +72,8 @@ impl Origin for MirrorService {
                 if !(is_withdrawn && store.is_kept_anywhere(request.key())) {
                     Box::pin(self.forget_other_form(request)).await;
                 }
-                if may_open_kept {
-                    Box::pin(self.forget_kept_names(request, mirrored)).await;
+                if mirrored.is_personal() {
+                    Box::pin(self.forget_names(request, mirrored)).await;
                 }
             }
             let mut response = answer?;

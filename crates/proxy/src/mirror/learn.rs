@@ -20,8 +20,8 @@ use super::lists::MissingPages;
 use super::reader::{NodePath, OwnReader, ReadFailure, read_body};
 use super::service::MirrorService;
 use super::steps::StepSource;
-use crate::cache::revoke::Revocation;
 use crate::origin::verdict::is_withdrawal;
+use crate::records::Revocation;
 use crate::request::mirrored::{DIGEST, FORMER, MirrorStep, Mirrored, WITNESS, parsed, set};
 use crate::request::{Origin, ProxyRequest};
 use crate::upstream::{FOREVER, OriginBody, OriginError};
@@ -95,9 +95,9 @@ impl MirrorService {
         url.is_some_and(|url| self.lessons.is_announced(url))
     }
 
-    /// Removes the kept names that a refused login has in the repository. They would restore its access for good once the service
-    /// withdraws the repository.
-    pub(super) async fn forget_kept_names(
+    /// Removes the names that a refused login has in the repository. They would restore its access in an outage, and the kept ones for
+    /// good once the service withdraws the repository.
+    pub(super) async fn forget_names(
         self: &Arc<Self>,
         request: &ProxyRequest,
         mirrored: &Mirrored,

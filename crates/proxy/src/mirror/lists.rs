@@ -8,7 +8,7 @@ use straightway_mirrors::{HubQuestion, HubRepository, HubRequest, ListError, Lis
 use super::reader::{OwnReader, ReadFailure, read_body};
 use super::recorded::RecordReader;
 use crate::cache::response::ProxyResponse;
-use crate::cache::revoke::Revocation;
+use crate::records::Revocation;
 use crate::request::mirrored::{MirrorStep, parsed};
 
 /// Longest description of a repository, or list of its branches, that is read.

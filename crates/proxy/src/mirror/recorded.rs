@@ -33,7 +33,7 @@ pub(super) struct RecordReader<'a> {
 impl<'a> RecordReader<'a> {
     /// For the repository that a request is about, which may have no records.
     pub(super) async fn of(reader: OwnReader<'a>, place: &Place) -> Option<Self> {
-        let (preset, source) = (reader.client.preset()?, reader.mirrors.record_source()?);
+        let (preset, source) = (reader.client.preset()?, reader.mirrors.cache.record_source()?);
         let (kind, subject) = (RecordKind::of(preset.about().name)?, preset.subject(place)?);
         let (repository, version) = (subject.repository, subject.version);
         let name = ArtifactName { kind: preset, repository, version, is_beginning: false };

@@ -1,5 +1,5 @@
 //! [`MirrorService`]: the top layer of the proxy, which turns a client's request into requests of the cache.
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
 
 use super::lessons::Lessons;
 use super::lfs_links::RecentLinks;
@@ -9,7 +9,6 @@ use super::redirects::BodyRedirects;
 use super::revoked::DeniedLogins;
 use super::served::VersionTables;
 use crate::cache::service::HttpCache;
-use crate::records::RecordSource;
 use crate::upstream::Tokens;
 
 /// The mirrors of a node.
@@ -17,8 +16,6 @@ use crate::upstream::Tokens;
 pub(crate) struct MirrorService {
     pub(crate) cache: Arc<HttpCache>,
     pub(crate) pulls: PullTable,
-    /// Weak, because it uses the proxy too.
-    pub(crate) records: OnceLock<Weak<dyn RecordSource>>,
     pub(super) recent: RecentAnswers,
     pub(super) tokens: Tokens,
     pub(super) denials: DeniedLogins,
@@ -33,7 +30,6 @@ impl MirrorService {
         Self {
             cache,
             pulls: PullTable::default(),
-            records: OnceLock::new(),
             recent: RecentAnswers::default(),
             tokens: Tokens::default(),
             redirects: BodyRedirects::default(),
@@ -42,10 +38,6 @@ impl MirrorService {
             lfs_links: RecentLinks::default(),
             versions: VersionTables::default(),
         }
-    }
-
-    pub(crate) fn record_source(&self) -> Option<Arc<dyn RecordSource>> {
-        self.records.get()?.upgrade()
     }
 
     /// The tasks that no client waits for, with those of the cache.

@@ -68,11 +68,6 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn lacks_member(&self) -> bool {
         false
     }
-    /// Has all members remove the kept responses whose keys have one of these beginnings and ends, also those members that are away.
-    /// `false`: the cluster cannot do that now.
-    fn revoke<'a>(&'a self, _prefixes: &'a [String], _ends: &'a [String]) -> BoxFuture<'a, bool> {
-        Box::pin(std::future::ready(false))
-    }
     /// The other members that answer, in the order in which they would own the key.
     fn ranking(&self, _key: &str) -> Vec<PeerMember> {
         Vec::new()

@@ -249,17 +249,6 @@ impl Peers {
         }
     }
 
-    /// As [`Membership::revoke`]. It waits only a moment, and the revocation goes on.
-    pub(crate) async fn revoke(&self, prefixes: &[String], ends: &[String]) -> bool {
-        let Ok(place) = self.removals.clone().try_acquire_owned() else { return false };
-        let (cluster, prefixes, ends) = (self.cluster.clone(), prefixes.to_vec(), ends.to_vec());
-        let revoking = tokio::spawn(async move {
-            let _place = place;
-            cluster.revoke(&prefixes, &ends).await
-        });
-        matches!(timeout(REMOVAL_TIMEOUT, revoking).await, Ok(Ok(true)))
-    }
-
     /// Purges a key or a prefix on all members, and waits a moment for that.
     pub(crate) async fn remove(&self, scope: PurgeScope, key: &str) {
         let Ok(place) = self.removals.clone().try_acquire_owned() else {

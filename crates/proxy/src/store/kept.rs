@@ -120,6 +120,11 @@ impl ResponseStore {
         writer.finish(None).await.map(drop)
     }
 
+    /// Whether a disk is away that may return with kept responses.
+    pub(crate) fn lacks_disk(&self) -> bool {
+        self.has_keeps() && self.cache.untimed().lacks_disk()
+    }
+
     pub(crate) fn has_keeps(&self) -> bool {
         self.cache.kept_bytes() > 0
     }

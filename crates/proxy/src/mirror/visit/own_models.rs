@@ -45,7 +45,7 @@ impl MirrorService {
     /// Whether a request has to be kept from the service.
     pub(crate) async fn is_about_own_model(&self, request: &ProxyRequest) -> bool {
         let Some(kind) = request.preset().filter(|kind| kind.is_hub()) else { return false };
-        let Some(source) = self.record_source().filter(|it| it.may_have_own_models()) else {
+        let Some(source) = self.cache.record_source().filter(|it| it.may_have_own_models()) else {
             return false;
         };
 

@@ -85,7 +85,8 @@ impl Visit<'_> {
 
     /// Whether even a fresh answer of the service may be the wrong one.
     fn may_differ_from_service(&self) -> bool {
-        let has_records = || self.mirrors.record_source().is_some_and(|own| own.has_records());
+        let has_records =
+            || self.mirrors.cache.record_source().is_some_and(|own| own.has_records());
         self.own.located.resource.class == Class::Revalidate
             && (self.client.route.settings.offline
                 || self.client.preset().is_some_and(Preset::has_index_pages) && has_records())

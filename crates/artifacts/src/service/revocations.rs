@@ -1,0 +1,67 @@
+//! [`RevocationRecorder`]: puts the revocations of logins into the ledger, for the caches that do not see them at once.
+use std::sync::Arc;
+use std::time::Duration;
+
+use straightway_ledger::{self as ledger, Action, Command, Purge};
+use straightway_proxy::Revocation;
+use straightway_proxy::clock::now_ms;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::cluster::Standing;
+use crate::ledger::{Requester, SiteLedger};
+
+/// How long the refused request waits.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(3);
+/// Most revocations that are under way.
+const MAX_PENDING: usize = 1024;
+
+#[derive(Debug)]
+pub(super) struct RevocationRecorder {
+    ledger: Arc<SiteLedger>,
+    pending: Arc<Semaphore>,
+}
+
+impl RevocationRecorder {
+    pub(super) fn new(ledger: Arc<SiteLedger>) -> Self {
+        Self { ledger, pending: Arc::new(Semaphore::new(MAX_PENDING)) }
+    }
+
+    /// As [`RecordSource::revoke`](straightway_proxy::RecordSource::revoke).
+    pub(super) fn record(
+        &self,
+        Revocation { prefixes, ends }: &Revocation,
+    ) -> impl Future<Output = bool> + use<'_> {
+        let mut revocations = Vec::new();
+        for prefix in prefixes.iter().filter(|prefix| self.may_return(prefix)) {
+            let revocation = |end: &String| ledger::Revocation {
+                prefix: prefix.as_str().into(),
+                suffix: end.as_str().into(),
+            };
+            revocations.extend(ends.iter().map(revocation));
+        }
+        async move { revocations.is_empty() || self.commit(revocations).await }
+    }
+
+    /// Whether another cache could bring back responses with a prefix. A disk that returns has only those of the ledger.
+    fn may_return(&self, prefix: &str) -> bool {
+        let copy = &self.ledger.copy;
+        self.ledger.cluster().is_some()
+            || !copy.storage.disks.has_been_alone()
+                && copy.read().is_touched_by(&Purge::Prefix(prefix.into()))
+    }
+
+    async fn commit(&self, revocations: Vec<ledger::Revocation>) -> bool {
+        let place = self.pending.clone().try_acquire_owned().ok();
+        let Some(place) = place.filter(|_| self.ledger.standing() == Standing::Current) else {
+            return false;
+        };
+        let ledger = self.ledger.clone();
+        let committing = self.ledger.runtime.spawn(async move {
+            let _place = place;
+            let action = Action::Commit(None, Command::Revoke(revocations));
+            ledger.commit(Requester::default().stamp(now_ms()), action).await
+        });
+        matches!(timeout(RECORD_TIMEOUT, committing).await, Ok(Ok(Ok(_))))
+    }
+}
