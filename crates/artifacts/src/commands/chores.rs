@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use straightway_ledger::{Action, Command, Expiry, ExpiryWatch, ItemId};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{RecordKind, RecordReason};
@@ -29,9 +30,10 @@ const EXPIRY_TICK: Duration = Duration::from_millis(250);
 impl Artifacts {
     /// Follows the cluster, reports and repairs losses, and does the chores, until it is dropped.
     pub async fn maintain(self: Arc<Self>) {
+        let complete_among = |versions| self.complete_among(versions).boxed();
         tokio::join!(
             Box::pin(self.keeps.ledger.maintain()),
-            keep::watch(self.keeps.clone()),
+            keep::watch(&self.keeps, &complete_among),
             Box::pin(self.expire()),
             Box::pin(self.tidy()),
             Box::pin(self.note_addresses())

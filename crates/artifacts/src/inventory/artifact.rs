@@ -154,7 +154,7 @@ impl Artifact {
         self.name.kind.default_version().is_some_and(|default| self.has_version(Some(default)))
     }
 
-    /// Whether a client can pull it without the service.
+    /// Whether a client can pull it without the service. `ls`, `stat`, health, export and the answers from records all go by this.
     pub fn is_complete(&self) -> bool {
         self.is_listed
             && !self.has_lost_lists

@@ -1,6 +1,7 @@
 //! The versions of a package: one for each that has a stored file. No client needs all files of a version, so only those count.
 use std::collections::{BTreeMap, HashSet};
 
+use straightway_mirrors::record::RecordReason;
 use straightway_proxy::probe::{KeyForm, Probe, Probed, StoredKey};
 use straightway_proxy::route::spelling;
 
@@ -26,12 +27,16 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
             (version, _) => documents.entry(version).or_default().push(key),
         }
     }
-    let (mut versions, recorded) = (Vec::new(), repository.recorded());
+    // Only a client that can read a stored page is told of the other recorded versions.
+    let imported =
+        repository.records.iter().filter(|record| record.reason == RecordReason::Imported);
+    let imported: HashSet<_> = imported.map(|record| &record.artifact.version).collect();
+    let mut versions = Vec::new();
     for (version, files) in files {
         let mut artifact = repository.artifact(Some(version.clone()));
         let pages = documents.get(&None).into_iter().flatten();
         artifact.is_listed = pages.clone().next().is_some()
-            || recorded.contains_key(&*version)
+            || imported.contains(&version)
             || !repository.preset.has_index_pages();
         for key in pages.chain(documents.get(&Some(version)).into_iter().flatten()) {
             artifact.keys.push(key.key.clone());

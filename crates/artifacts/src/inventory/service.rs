@@ -1,6 +1,7 @@
 //! [`Inventory`]: gathers the keys of all caches, and has the artifacts of each repository derived from them.
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use straightway_ledger::{ItemId, RepositoryId};
 use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
 use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::key::ResponseKey;
@@ -70,6 +71,24 @@ impl<'a> Inventory<'a> {
                 })
                 .for_each(&mut visit);
         })
+    }
+
+    /// Whether a version of the ledger is stored, and complete under each of its tags.
+    pub(crate) fn is_complete(&self, id: &ItemId) -> Result<bool, InventoryError> {
+        let ItemId::Version(RepositoryId { mirror, name }, version) = id else { return Ok(false) };
+        let Some(kind) = mirror.preset() else { return Ok(false) };
+        let name = ArtifactName {
+            kind,
+            repository: name.to_string(),
+            version: Some(version.to_string()),
+            is_beginning: false,
+        };
+        let mut verdicts = Vec::new();
+        self.each(&name, |artifact| {
+            let is_at_mirror = artifact.route.root().is_some_and(|root| root == *mirror.root);
+            verdicts.extend(is_at_mirror.then(|| artifact.is_complete()));
+        })?;
+        Ok(!verdicts.is_empty() && !verdicts.contains(&false))
     }
 
     /// The text of a stored document of up to 8 MiB.

@@ -28,7 +28,7 @@ impl Keeps {
                 MemberAnswer::Content(members.local_contents(&stems).await)
             }
             MemberCall::Losses => {
-                MemberAnswer::Losses(members.losses.own.borrow().clone().unwrap_or_default())
+                MemberAnswer::Losses(members.losses.local.borrow().clone().unwrap_or_default())
             }
             MemberCall::Tagged { tag, cursor } => {
                 members.local_tagged(&tag, cursor).await.map_err(failed)?

@@ -10,7 +10,7 @@ use super::messages::KeepLoss;
 #[derive(Debug, Default)]
 pub(super) struct KnownLosses {
     /// `None` until the first census has ended.
-    pub(super) own: watch::Sender<Option<Vec<KeepLoss>>>,
+    pub(super) local: watch::Sender<Option<Vec<KeepLoss>>>,
     pub(super) of_others: Mutex<Vec<KeepLoss>>,
 }
 
@@ -18,7 +18,7 @@ impl KnownLosses {
     /// Those of all members together, by name.
     pub(super) fn all(&self) -> Vec<KeepLoss> {
         let mut all = BTreeMap::<String, KeepLoss>::new();
-        for loss in self.own.borrow().iter().flatten().chain(&*self.of_others.lock()) {
+        for loss in self.local.borrow().iter().flatten().chain(&*self.of_others.lock()) {
             let sum = all.entry(loss.name.clone()).or_default();
             sum.files = sum.files.saturating_add(loss.files);
             sum.bytes = sum.bytes.saturating_add(loss.bytes);

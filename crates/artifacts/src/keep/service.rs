@@ -108,7 +108,7 @@ impl Keeps {
     /// Waits a moment for the first search for lost files, so that a node does not begin with the wrong health.
     pub async fn first_survey(&self) {
         if self.ledger.copy.protects_any() && self.ledger.copy.read().size() <= MAX_AWAITED_SIZE {
-            let mut losses = self.members.losses.own.subscribe();
+            let mut losses = self.members.losses.local.subscribe();
             drop(timeout(SURVEY_TIMEOUT, losses.wait_for(Option::is_some)).await);
         }
     }

@@ -4,7 +4,7 @@ use std::ops::Bound;
 
 use straightway_ledger::{File, Hold, HoldEnd, Item, ItemId, Ledger, MirrorId, RepositoryId, Text};
 use straightway_mirrors::ArtifactName;
-use straightway_mirrors::record::{RecordReason, StoredRecord, TagTarget};
+use straightway_mirrors::record::{StoredRecord, TagTarget};
 
 use super::messages::KeepSummary;
 use crate::ledger::ItemSelection;
@@ -14,8 +14,6 @@ use crate::ledger::ItemSelection;
 pub(super) struct HeldItem {
     pub(super) id: ItemId,
     pub(super) name: Text,
-    /// Whether a record takes the place of its lists and tags.
-    pub(super) is_imported: bool,
     pub(super) files: Vec<File>,
 }
 
@@ -47,12 +45,7 @@ impl HeldItem {
 
     fn of(id: &ItemId, item: &Item) -> Option<Self> {
         let name = keep_name(item)?.clone();
-        Some(Self {
-            id: id.clone(),
-            name,
-            is_imported: item.reason() == RecordReason::Imported,
-            files: item.files().cloned().collect(),
-        })
+        Some(Self { id: id.clone(), name, files: item.files().cloned().collect() })
     }
 }
 

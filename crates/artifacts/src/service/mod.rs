@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use straightway_ledger::{Ledger, MirrorId};
+use straightway_ledger::{ItemId, Ledger, MirrorId};
 use straightway_mirrors::ArtifactName;
 
 use straightway_proxy::keep::StoredPart;
@@ -32,7 +32,7 @@ pub use member::LocalMember;
 const RUNS_AT_ONCE: usize = 2;
 /// Longest wait of an operator for earlier runs and for the own one.
 const OPERATOR_TIMEOUT: Duration = Duration::from_mins(2);
-/// Longest wait of a client.
+/// Longest wait of a client, and of health.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The models, images and packages of a node or its cluster.
@@ -42,6 +42,7 @@ pub struct Artifacts {
     pub keeps: Arc<Keeps>,
     operator_runs: Arc<Semaphore>,
     client_runs: Arc<Semaphore>,
+    health_runs: Arc<Semaphore>,
     revocations: RevocationRecorder,
 }
 
@@ -68,6 +69,7 @@ impl Artifacts {
             keeps: Keeps::open(ledger.clone()).await,
             operator_runs: Arc::new(Semaphore::new(RUNS_AT_ONCE)),
             client_runs: Arc::new(Semaphore::new(RUNS_AT_ONCE)),
+            health_runs: Arc::new(Semaphore::new(1)),
             revocations: RevocationRecorder::new(ledger),
         }))
     }
@@ -99,6 +101,23 @@ impl Artifacts {
         timeout(OPERATOR_TIMEOUT, self.run(&self.operator_runs, true, work))
             .await
             .map_err(|_| InventoryError::Refused(late.into()))?
+    }
+
+    /// Those of these versions that are [complete](crate::inventory::Artifact::is_complete). It has none that the inventory cannot judge in a moment.
+    pub(crate) async fn complete_among(&self, versions: Vec<ItemId>) -> BTreeSet<ItemId> {
+        let work = |inventory: Inventory<'_>| {
+            let mut complete = BTreeSet::new();
+            for id in versions {
+                if inventory.is_complete(&id)? {
+                    complete.insert(id);
+                }
+            }
+            Ok(complete)
+        };
+        match timeout(CLIENT_TIMEOUT, self.run(&self.health_runs, true, work)).await {
+            Ok(Ok((complete, _))) => complete,
+            _ => BTreeSet::new(),
+        }
     }
 
     async fn run<T: Send + 'static>(

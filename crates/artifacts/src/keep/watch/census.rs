@@ -1,8 +1,8 @@
 //! Finds the kept files that this node owns and no member has.
 use std::collections::{BTreeMap, BTreeSet};
 
-use straightway_ledger::{Action, Command, File, FileRole, ItemId, Text};
-use straightway_mirrors::Preset;
+use futures_util::future::BoxFuture;
+use straightway_ledger::{Action, Command, File, ItemId, Text};
 use straightway_proxy::Routes;
 use straightway_proxy::clock::now_ms;
 
@@ -11,6 +11,13 @@ use crate::keep::service::Keeps;
 use crate::keep::stored::{StoredStem, place_of, stored_parts};
 use crate::keep::views::HeldItem;
 use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester};
+
+/// If more versions lack files, the inventory is not asked about the others. Health has enough to name then.
+const MAX_JUDGED_VERSIONS: usize = 256;
+
+/// Finds those of some versions that clients can pull without the service.
+pub(crate) type CompleteAmong<'a> =
+    dyn Fn(Vec<ItemId>) -> BoxFuture<'a, BTreeSet<ItemId>> + Sync + 'a;
 
 /// What a held item lacks.
 #[derive(Debug, Default, PartialEq)]
@@ -21,6 +28,8 @@ pub(super) struct Damage {
     pub(super) lost: Vec<(File, bool)>,
     /// The files to which no route leads. They may be stored.
     pub(super) unrouted: Vec<File>,
+    /// Whether clients get all of it nevertheless, because its record or another response stands in.
+    pub(super) is_complete: bool,
 }
 
 /// The stems whose responses have other tags than the ledger knows.
@@ -35,7 +44,11 @@ impl Damage {
 }
 
 /// The damaged ones among some items. `None`: the cache or the cluster cannot tell now.
-pub(super) async fn take(keeps: &Keeps, items: &ItemSelection) -> Option<BTreeMap<ItemId, Damage>> {
+pub(super) async fn take(
+    keeps: &Keeps,
+    complete_among: &CompleteAmong<'_>,
+    items: &ItemSelection,
+) -> Option<BTreeMap<ItemId, Damage>> {
     let is_in_doubt = keeps.storage().responses.doubt().is_some() || keeps.is_behind();
     if keeps.cluster().is_some_and(|cluster| is_in_doubt || !cluster.may_serve()) {
         return None;
@@ -52,6 +65,15 @@ pub(super) async fn take(keeps: &Keeps, items: &ItemSelection) -> Option<BTreeMa
         }
     }
     note_tags(keeps, tags).await;
+    let versions = damaged
+        .iter()
+        .filter(|(id, damage)| id.repository().is_some() && damage.unrouted.is_empty());
+    let versions: Vec<_> = versions.map(|(id, _)| id.clone()).take(MAX_JUDGED_VERSIONS).collect();
+    if !versions.is_empty() {
+        for id in complete_among(versions).await {
+            damaged.entry(id).and_modify(|damage| damage.is_complete = true);
+        }
+    }
     Some(damaged)
 }
 
@@ -64,8 +86,8 @@ async fn damage_of(
     if *item.name == *DAMAGED_LEDGER {
         return Some(Damage {
             name: item.name.clone(),
-            lost: Vec::new(),
             unrouted: item.files.clone(),
+            ..Damage::default()
         });
     }
     let mut lost = Vec::new();
@@ -73,7 +95,7 @@ async fn damage_of(
         for stored in stored_parts(file).filter(|stored| keeps.owns(stored.stem)) {
             let content = keeps.storage().responses.content_of(stored.stem).await?;
             if !stored.is_in(&content) {
-                lost.extend((!is_replaced_by_record(item, file)).then_some(stored));
+                lost.push(stored);
             } else if !stored.is_blob
                 && !content
                     .tags
@@ -96,16 +118,8 @@ async fn damage_of(
         name: item.name.clone(),
         lost: lost.into_iter().map(|stored| (stored.file.clone(), stored.is_blob)).collect(),
         unrouted: item.files.iter().filter(is_unrouted).cloned().collect(),
+        is_complete: false,
     })
-}
-
-/// An import does not bring back lists, branches and tags, because its record answers for them.
-fn is_replaced_by_record(item: &HeldItem, file: &File) -> bool {
-    let ItemId::Version(repository, version) = &item.id else { return false };
-    let has_pointers = repository.mirror.preset().is_some_and(Preset::has_blobs);
-    let is_pointer =
-        has_pointers && !file.key.contains(&**version) && !file.key.contains("/sha256:");
-    item.is_imported && (file.role == FileRole::Document || is_pointer)
 }
 
 /// A purge of a tag finds a file by them while its disk or member is away.

@@ -6,7 +6,7 @@
 //!
 //! | file | job |
 //! |---|---|
-//! | `census.rs` | finds the kept files that no member has |
+//! | `census.rs` | finds the kept files that no member has, and asks the inventory whether their versions are still complete |
 //! | `plan.rs` | decides what is due. It does no I/O, and reads no clock |
 //! | `refetch.rs` | fetches lost files from their origins |
 //! | `report.rs` | what health says about them |
@@ -25,6 +25,7 @@ use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
 use tokio::time::{Instant, sleep};
 
+use self::census::CompleteAmong;
 use self::plan::{Circumstances, Job, Outcome, Plan, Surroundings, TICK};
 use super::service::Keeps;
 
@@ -32,20 +33,20 @@ use super::service::Keeps;
 const IDLE_TICK: Duration = Duration::from_millis(500);
 
 /// Reports and repairs losses, and moves replicas, until it is dropped.
-pub(crate) async fn watch(keeps: Arc<Keeps>) {
+pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
     let copy = &keeps.ledger.copy;
     let mut plan =
-        Plan::new(Instant::now(), circumstances(&keeps), keeps.storage().disks.has_been_alone());
+        Plan::new(Instant::now(), circumstances(keeps), keeps.storage().disks.has_been_alone());
     let mut jobs = FuturesUnordered::new();
     let mut refetching = None::<AbortHandle>;
     loop {
-        plan.observe(Instant::now(), circumstances(&keeps), copy.take_edited());
+        plan.observe(Instant::now(), circumstances(keeps), copy.take_edited());
         if let Some(refetching) = refetching.take_if(|_| plan.cancels_refetch()) {
             refetching.abort();
         }
         for job in plan.due(Instant::now()) {
             let is_refetch = matches!(job, Job::Refetch(..));
-            let (running, handle) = abortable(Box::pin(run(&keeps, job)));
+            let (running, handle) = abortable(Box::pin(run(keeps, complete_among, job)));
             if is_refetch {
                 refetching = Some(handle);
             }
@@ -63,7 +64,7 @@ pub(crate) async fn watch(keeps: Arc<Keeps>) {
                 if plan.finish(Instant::now(), outcome.unwrap_or(Outcome::Cancelled)) {
                     let routes = keeps.routes();
                     let losses = plan.damaged().filter_map(|(damage, is_unfetched)| report::loss_of(&routes, damage, is_unfetched));
-                    keeps.members.losses.own.send_replace(Some(losses.collect()));
+                    keeps.members.losses.local.send_replace(Some(losses.collect()));
                 }
             }
             () = pause => {}
@@ -71,11 +72,11 @@ pub(crate) async fn watch(keeps: Arc<Keeps>) {
     }
 }
 
-async fn run(keeps: &Keeps, job: Job) -> Outcome {
+async fn run(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: Job) -> Outcome {
     let began = Instant::now();
     match job {
         Job::Census(items) => {
-            let damaged = census::take(keeps, &items).await;
+            let damaged = census::take(keeps, complete_among, &items).await;
             Outcome::Census { items, damaged, took: began.elapsed() }
         }
         Job::Refetch(id, damage, attempts) => {

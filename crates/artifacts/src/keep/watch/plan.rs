@@ -95,7 +95,7 @@ pub(super) struct Plan {
     census: Schedule,
     /// The items that the next census has to cover.
     unsure: ItemSelection,
-    /// Whether it has to cover the damaged ones too.
+    /// Whether it has to cover the incomplete ones too.
     has_new_stores: bool,
     damaged: BTreeMap<ItemId, Trouble>,
     /// When the files of each of them may be fetched next. An entry counts only while its [`Trouble`] has that time.
@@ -197,12 +197,15 @@ impl Plan {
         if protects_any && now >= self.census.latest && self.census.earliest.is_some() {
             self.unsure = ItemSelection::All;
         }
-        let has_reason = !self.unsure.is_empty() || self.has_new_stores && !self.damaged.is_empty();
+        if self.census.earliest.is_some_and(|earliest| now >= earliest)
+            && std::mem::take(&mut self.has_new_stores)
+        {
+            let incomplete = self.damaged.iter().filter(|(_, trouble)| !trouble.damage.is_complete);
+            self.unsure.add(ItemSelection::Only(incomplete.map(|(id, _)| id.clone()).collect()));
+        }
+        let has_reason = !self.unsure.is_empty();
         if (protects_any || !self.damaged.is_empty()) && has_reason && self.census.begin(now, true)
         {
-            if std::mem::take(&mut self.has_new_stores) {
-                self.unsure.add(ItemSelection::Only(self.damaged.keys().cloned().collect()));
-            }
             jobs.push(Job::Census(std::mem::take(&mut self.unsure)));
         }
         jobs.extend(self.begin_refetch(now));

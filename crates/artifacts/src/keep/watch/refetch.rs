@@ -45,6 +45,9 @@ pub(super) async fn attempt(keeps: &Keeps, damage: &Damage, earlier: Attempts) -
         }
         RefetchOutcome::Needless => return attempts,
     };
+    if damage.is_complete {
+        return attempts;
+    }
     if !earlier.has_warned {
         tracing::warn!(
             reason,

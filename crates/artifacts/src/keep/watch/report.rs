@@ -29,7 +29,7 @@ pub(super) fn loss_of(routes: &Routes, damage: &Damage, is_unfetched: bool) -> O
     }
     let bytes = files.values().copied().fold(0, u64::saturating_add);
     let files = (files.len() as u64).max(lacks_pointer.into());
-    (files > 0).then(|| KeepLoss {
+    (files > 0 && !damage.is_complete).then(|| KeepLoss {
         name: damage.name.to_string(),
         files,
         bytes,

@@ -2,6 +2,7 @@
 mod answers;
 mod exports;
 mod ledger;
+mod losses;
 mod records;
 
 use crate::origins::releases::{Release, Services, Source};

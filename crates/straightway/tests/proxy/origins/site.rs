@@ -40,11 +40,17 @@ impl Site {
 
     /// Stops the node, changes the bytes of its cache file, and starts it again.
     pub fn restart_with_cache(&mut self, change: impl FnOnce(&mut [u8])) {
+        self.restart_with_cache_file(|file| {
+            let mut bytes = fs::read(file).unwrap();
+            change(&mut bytes);
+            fs::write(file, bytes).unwrap();
+        });
+    }
+
+    /// As [`Self::restart_with_cache`], with the path of the file.
+    pub fn restart_with_cache_file(&mut self, change: impl FnOnce(&Path)) {
         self.node.child.terminate();
-        let file = self.dir.path().join("cache");
-        let mut bytes = fs::read(&file).unwrap();
-        change(&mut bytes);
-        fs::write(file, bytes).unwrap();
+        change(&self.dir.path().join("cache"));
         self.node = spawn(self.dir.path());
     }
 
