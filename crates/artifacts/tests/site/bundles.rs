@@ -29,6 +29,11 @@ pub(crate) fn for_command(command: Command) -> Option<Bytes> {
     }
 }
 
+/// Whether the update to a version leaves out a file. Otherwise it is the whole bundle, and has the same digest.
+pub(crate) fn has_shorter_update(version: Version) -> bool {
+    BUNDLES[&(version, true)] != BUNDLES[&(version, false)]
+}
+
 fn make_all() -> BTreeMap<(Version, bool), Bytes> {
     let setup = Setup { members: 1, is_offline: false, network: None, variety: Variety::Uniform };
     let mut bundles = BTreeMap::new();

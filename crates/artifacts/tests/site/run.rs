@@ -4,6 +4,9 @@ use std::fs;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use straightway_artifacts::KeepError;
+use straightway_ledger::LedgerError;
+
 use crate::bundles;
 use crate::cluster::link::{COPIES, Fate};
 use crate::node::commands::Outcome;
@@ -38,6 +41,8 @@ pub(crate) struct Run {
     /// The versions that a step may have stored.
     versions: BTreeSet<Version>,
     backup: Option<Backup>,
+    /// Whether the site may have stored files for another URL than a joining node has.
+    has_had_new_url: bool,
     /// Counts the observations.
     turn: usize,
     /// A line for each step and each command that has ended.
@@ -81,6 +86,7 @@ pub(crate) fn run(scenario: &Scenario) -> Result<(), Failure> {
         models: vec![Model::default()],
         versions: BTreeSet::new(),
         backup: None,
+        has_had_new_url: false,
         turn: 0,
         history: Vec::new(),
     };
@@ -157,6 +163,7 @@ impl Run {
             }
             Step::Revoke(pick) => self.revoke(pick),
             Step::NewUrl => {
+                self.has_had_new_url = true;
                 site.service.state().has_moved ^= true;
                 for machine in site.machines.iter().filter(|machine| machine.node().is_some()) {
                     let mirrors = site.mirrors();
@@ -340,6 +347,9 @@ impl Run {
             let absent = self.site.absent();
             ended.push(EndedCommand { command, outcome, began_ms, ended_ms: now_ms(), absent });
         }
+        for overlapping in ended.iter().filter(|_| ended.len() > 1) {
+            self.change_models(|model| model.note_begun(overlapping.command));
+        }
         let earlier = std::mem::take(&mut self.models);
         for _ in 0..ended.len() {
             let follow = |models: Vec<Model>, ended| {
@@ -439,10 +449,26 @@ impl Run {
             let importing = machine.spawn(|node| node.run(command, bundles::for_command(command)));
             assert!(matches!(self.site.finish(importing), Some(Outcome::Done(_))), "{command:?}");
             machine.kill(&self.site.timeline);
-            self.versions.insert(version);
-            self.change_models(|model| model.merge(version));
         }
-        self.site.add(machine)?;
+        match self.site.add(machine) {
+            Err(error) if self.has_had_new_url && is_mirror_conflict(&error) => {
+                let refused = self
+                    .site
+                    .machines
+                    .pop()
+                    .and_then(|machine| machine.cluster.clone())
+                    .expect("a member");
+                refused.log.note_killed(refused.id);
+                refused.log.remove(refused.id);
+            }
+            joined => {
+                joined?;
+                self.versions.extend(content);
+                self.change_models(|model| {
+                    content.into_iter().for_each(|version| model.merge(version))
+                });
+            }
+        }
         self.note_members();
         Ok(())
     }
@@ -539,6 +565,10 @@ impl Run {
         }
         Ok(())
     }
+}
+
+fn is_mirror_conflict(error: &StartError) -> bool {
+    matches!(error.downcast_ref(), Some(KeepError::Ledger(LedgerError::MirrorConflict { .. })))
 }
 
 /// The violation of the only model, or else that of all or nothing.

@@ -1,6 +1,7 @@
 //! [`Model`]: what a site holds according to its commands.
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::bundles;
 use crate::node::commands::Outcome;
 use crate::scenario::{Command, HoldTime, Target};
 use crate::world::catalog::{Repository, Version};
@@ -24,6 +25,8 @@ pub(crate) struct Model {
     leased: BTreeSet<Version>,
     /// The same for a `warm` that was cut off. The node cannot tell that its client has left.
     leased_by_client: BTreeSet<Version>,
+    /// The versions of which `warm` may have stored only the list. Such a one uses the names that other versions have for its files.
+    begun: BTreeSet<Version>,
     pub(crate) is_guest_revoked: bool,
 }
 
@@ -92,6 +95,7 @@ impl Model {
         }
         // Files that were stored on the way are cached as any others.
         unchanged.removed.retain(|version, _| !stored.contains(version));
+        unchanged.note_begun(ended.command);
         if !ended.absent.is_empty() {
             unchanged.leased.extend(&stored);
         }
@@ -119,8 +123,9 @@ impl Model {
         match ended.command {
             Command::Import(version, time) | Command::Update(version, time) => {
                 model.import(version);
-                let owner =
-                    Owner::Bundle { is_update: matches!(ended.command, Command::Update(..)) };
+                let is_update = matches!(ended.command, Command::Update(..))
+                    && bundles::has_shorter_update(version);
+                let owner = Owner::Bundle { is_update };
                 model.hold(owner, time.unwrap_or(HoldTime::Forever), ended, kept);
             }
             Command::Warm(target, time) => {
@@ -135,6 +140,7 @@ impl Model {
             }
             Command::Remove(version) => model.remove(version),
             Command::RemoveAll(repository) => {
+                model.begun.retain(|version| version.repository != repository);
                 repository.versions().for_each(|version| model.remove(version));
             }
             Command::Purge(version) if self.fetched_by_tag.contains(&version.repository) => {
@@ -158,6 +164,13 @@ impl Model {
         let forever = HoldEnd { earliest_ms: u64::MAX, latest_ms: u64::MAX };
         self.holds.insert((version, Owner::Bundle { is_update: false }), forever);
         self.replicas.insert(version, Replicas { reported: 1, ..Replicas::default() });
+    }
+
+    /// A command is under way, or has stopped halfway.
+    pub(crate) fn note_begun(&mut self, command: Command) {
+        if let Command::Warm(target, _) = command {
+            self.begun.extend(target.versions());
+        }
     }
 
     /// A client has fetched a version from the service.
@@ -241,6 +254,7 @@ impl Model {
         for (version, reported) in kept {
             let end = HoldEnd { earliest_ms: end(ended.began_ms), latest_ms: end(ended.ended_ms) };
             self.holds.insert((*version, owner), end);
+            self.begun.remove(version);
             self.removed.remove(version);
             let uncounted = ended.absent.iter().copied().collect();
             let replicas = Replicas { reported: *reported, uncounted, damaged: BTreeSet::new() };
@@ -255,7 +269,16 @@ impl Model {
     fn remove(&mut self, version: Version) {
         self.release(version);
         let is_leased = self.leased.contains(&version) || self.leased_by_client.contains(&version);
-        self.purge(version, if is_leased { Removed::Nothing } else { Removed::AllFiles });
+        let lends_names = self
+            .begun
+            .iter()
+            .any(|other| other.repository == version.repository && *other != version);
+        let files = match () {
+            () if is_leased => Removed::Nothing,
+            () if lends_names => Removed::FirstFile,
+            () => Removed::AllFiles,
+        };
+        self.purge(version, files);
         self.own_versions.remove(&version);
     }
 

@@ -79,6 +79,7 @@ impl Generator {
         match self.random.below(if is_first { 55 } else { 100 }) {
             0..30 => vec![Step::Run(pick, self.command())],
             30..38 if !self.stored.is_empty() => self.race(pick),
+            38..42 => self.overlapping_holds(pick),
             30..55 => {
                 // Most commands take tens of events, and some take hundreds.
                 let most = self.random.one_of(&[10, 30, 60, 120, 300]);
@@ -98,6 +99,18 @@ impl Generator {
         let [first, second] = self.random.one_of(&[[removal, keeping], [keeping, removal]]);
         let events = self.events(if first == removal { 10 } else { 30 });
         vec![Step::Interrupt(pick, first, events, Interruption::Run(self.pick(), second))]
+    }
+
+    /// Two owners hold one version, and the second one for less long.
+    fn overlapping_holds(&mut self, pick: Pick) -> Vec<Step> {
+        let version = self.version();
+        let [long, short] =
+            [HoldTime::Forever, HoldTime::Minute].map(|time| self.keeping_of(version, time));
+        vec![
+            Step::Run(pick, long),
+            Step::Run(self.pick(), short),
+            Step::Wait(Duration::from_secs(100)),
+        ]
     }
 
     fn trouble_of_members(&mut self, pick: Pick) -> Vec<Step> {
@@ -195,6 +208,10 @@ impl Generator {
         use HoldTime::{Forever, Minute, NinetyDays};
         let version = self.version();
         let time = self.random.one_of(&[Forever, Forever, Forever, NinetyDays, Minute]);
+        self.keeping_of(version, time)
+    }
+
+    fn keeping_of(&mut self, version: Version, time: HoldTime) -> Command {
         let has_service = !self.setup.is_offline && version.repository != Repository::Own;
         if !is_public(version) || has_service && self.random.one_in(2) {
             return Command::Warm(self.target(version), time);
