@@ -77,7 +77,7 @@ impl ArtifactReader {
             return self.add_image(&site, &record, stored, layout).await;
         }
         for mut record in self.describe(&site, record, stored, true).await? {
-            record.mirror.take_if(|own| own == stored.name.kind.about().path);
+            record.mirror.take_if(|path| path == stored.name.kind.about().path);
             layout.add_artifact(record)?;
         }
         Ok(())
@@ -85,7 +85,8 @@ impl ArtifactReader {
 
     /// The mirror of a version, and its record without files.
     fn begin(&self, stored: &Artifact) -> Result<(Arc<MirrorSite>, ArtifactRecord), TransferError> {
-        let (about, path) = (stored.name.kind.about(), &stored.route.settings.path);
+        let about = stored.name.kind.about();
+        let path = &stored.route.settings.path;
         let kind = RecordKind::of(about.name).ok_or(TransferError::NoMirror(about.name))?;
         let named = BundleOperator {
             route: Some(stored.route.name().to_string()),
@@ -114,12 +115,13 @@ impl ArtifactReader {
         stored: &Artifact,
         has_blobs: bool,
     ) -> Result<Vec<ArtifactRecord>, TransferError> {
-        let (rules, is_package, mut files) =
-            (record.kind.rules(), stored.name.kind.has_index_pages(), Vec::new());
+        let rules = record.kind.rules();
+        let is_package = stored.name.kind.has_index_pages();
+        let mut files = Vec::new();
         // A model lists its missing files too.
-        for file in stored.files.iter().filter(|own| own.missing.is_none() || !is_package) {
+        for file in stored.files.iter().filter(|file| file.missing.is_none() || !is_package) {
             let algorithm = rules.algorithm(file.digest.as_ref().map(Digest::algorithm));
-            let stated = file.digest.clone().filter(|own| own.algorithm() == algorithm);
+            let stated = file.digest.clone().filter(|digest| digest.algorithm() == algorithm);
             let described = match file.len.zip(stated) {
                 Some((len, digest)) if file.missing.is_some() || !has_blobs => RecordedFile {
                     is_omitted: file.missing == Some(MissingReason::NotChosen),
@@ -144,7 +146,8 @@ impl ArtifactReader {
     ) -> Result<Vec<(String, Vec<u8>)>, TransferError> {
         let paths: BTreeSet<_> =
             stored.documents.iter().map(|document| document.path.clone()).collect();
-        let (mut pages, mut left) = (Vec::new(), MAX_PAGE_BYTES);
+        let mut pages = Vec::new();
+        let mut left = MAX_PAGE_BYTES;
         for path in paths {
             let request = site.request(&path, &ResponseForm::Any)?;
             for skip in 0..MAX_PAGES {
@@ -167,7 +170,8 @@ impl ArtifactReader {
         file: &ArtifactFile,
         algorithm: Algorithm,
     ) -> Result<RecordedFile, TransferError> {
-        let (source, stated) = (SourceFile::of(file), file.digest.as_ref().map(Digest::algorithm));
+        let source = SourceFile::of(file);
+        let stated = file.digest.as_ref().map(Digest::algorithm);
         let (len, mut body) = self.open(site, &source).await?;
         let known = source
             .digest
@@ -182,11 +186,11 @@ impl ArtifactReader {
                 hasher.update(bytes).await?;
             }
             let hashers = hasher.finish().await.unwrap_or_default();
-            let [sha256, own] = &hashers[..] else { return Err(unreadable(&source)) };
-            if stated == Some(algorithm) && source.digest != Some(own.actual()) {
+            let [sha256, hashed] = &hashers[..] else { return Err(unreadable(&source)) };
+            if stated == Some(algorithm) && source.digest != Some(hashed.actual()) {
                 return Err(unreadable(&source));
             }
-            (sha256.actual(), own.actual())
+            (sha256.actual(), hashed.actual())
         };
         self.blobs.insert(sha256.hex(), (site.clone(), source));
         Ok(RecordedFile {
@@ -203,10 +207,12 @@ impl ArtifactReader {
         stored: &Artifact,
         layout: &mut LayoutWriter,
     ) -> Result<(), TransferError> {
-        let (mut left_out, mut known, mut manifests) =
-            (LeftOut::default(), BTreeSet::new(), BTreeMap::new());
+        let mut left_out = LeftOut::default();
+        let mut known = BTreeSet::new();
+        let mut manifests = BTreeMap::new();
         for file in &stored.files {
-            let digest = file.digest.as_ref().filter(|own| own.algorithm() == Algorithm::Sha256);
+            let digest =
+                file.digest.as_ref().filter(|digest| digest.algorithm() == Algorithm::Sha256);
             let digest = digest.ok_or_else(|| BundleError::Name("a SHA-256", file.name.clone()))?;
             known.insert(digest.hex());
             if file.missing.is_some() {
@@ -226,8 +232,8 @@ impl ArtifactReader {
                 .ok_or_else(|| unreadable(&source))?;
             let parts = ImageParts::read(&BundleBlob::of(&bytes).hex, &bytes)?;
             let of_other_platforms =
-                parts.blobs.into_iter().filter(|own| known.insert(own.hex.clone()));
-            left_out.omitted.extend(of_other_platforms.map(|own| format!("sha256:{}", own.hex)));
+                parts.blobs.into_iter().filter(|blob| known.insert(blob.hex.clone()));
+            left_out.omitted.extend(of_other_platforms.map(|blob| format!("sha256:{}", blob.hex)));
             let blob = layout.add_document(bytes);
             manifests.insert(format!("sha256:{}", blob.hex), (parts.media_type, blob));
         }
@@ -239,8 +245,8 @@ impl ArtifactReader {
             stored
                 .attachments
                 .iter()
-                .filter(|own| own.is_complete)
-                .map(|own| (own.tag.as_ref(), &own.digest)),
+                .filter(|attachment| attachment.is_complete)
+                .map(|attachment| (attachment.tag.as_ref(), &attachment.digest)),
         );
         for (tag, digest) in roots {
             let (media_type, root) =
@@ -257,7 +263,7 @@ impl ArtifactReader {
         site: &MirrorSite,
         file: &SourceFile,
     ) -> Result<FoundBody, TransferError> {
-        let as_blob = file.digest.clone().filter(|own| own.algorithm() == Algorithm::Sha256);
+        let as_blob = file.digest.clone().filter(|digest| digest.algorithm() == Algorithm::Sha256);
         let as_blob =
             as_blob.map(|digest| ResponseForm::Bytes(digest, file.len.unwrap_or_default()));
         for form in as_blob.into_iter().chain([ResponseForm::Any]) {

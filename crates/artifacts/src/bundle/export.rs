@@ -31,7 +31,8 @@ pub(crate) async fn prepare(
     artifacts: Vec<Artifact>,
     since: BTreeSet<EarlierFile>,
 ) -> Result<BundleExport, TransferError> {
-    let (mut sources, mut layout) = (ArtifactReader::new(proxy, operator), LayoutWriter::default());
+    let mut sources = ArtifactReader::new(proxy, operator);
+    let mut layout = LayoutWriter::default();
     for artifact in artifacts {
         sources.add_to(&mut layout, &artifact).await?;
     }

@@ -216,7 +216,8 @@ fn with_sites(
     let mut sites = BTreeMap::new();
     let sited = records.into_iter().map(|record| {
         let site = site_for(proxy, operator, record.kind, record.mirror.as_deref())?;
-        let (route, path) = (site.route().clone(), record.mirror.clone().unwrap_or_default());
+        let route = site.route().clone();
+        let path = record.mirror.clone().unwrap_or_default();
         let joins_other_index = route.preset().is_some_and(Preset::has_index_pages)
             && record.index.is_none()
             && route.settings.path != path;
@@ -235,7 +236,8 @@ impl Import {
         artifacts: &[SitedRecord],
         mode: ImportMode,
     ) -> Result<u64, TransferError> {
-        let (mut keys, mut total) = (HashSet::new(), 0);
+        let mut keys = HashSet::new();
+        let mut total = 0;
         let mut shares = BTreeMap::new();
         for artifact in artifacts {
             for (hex, placement, len) in body_placements(artifact, mode) {
@@ -250,9 +252,9 @@ impl Import {
                     share.bytes = if is_kept { 0 } else { share.bytes + OVERHEAD_BYTES };
                     let both = [Some(share), shares.remove(&member)];
                     let bytes =
-                        both.iter().flatten().map(|own| own.bytes).fold(0, u64::saturating_add);
-                    let longest = both.into_iter().flatten().max_by_key(|own| own.object_len);
-                    shares.extend(longest.map(|own| (member, FileShare { bytes, ..own })));
+                        both.iter().flatten().map(|share| share.bytes).fold(0, u64::saturating_add);
+                    let longest = both.into_iter().flatten().max_by_key(|share| share.object_len);
+                    shares.extend(longest.map(|share| (member, FileShare { bytes, ..share })));
                 }
                 let places = self.bodies.entry(hex).or_default();
                 total += if places.is_empty() { len } else { 0 };
@@ -294,7 +296,8 @@ impl Import {
         unfinished: &Unfinished,
     ) -> Result<(), TransferError> {
         let sha256 = Digest::from_hex(Algorithm::Sha256, &blob.hex).ok_or(BundleError::Cut)?;
-        let (mut unread, mut first) = (Some(bytes), None);
+        let mut unread = Some(bytes);
+        let mut first = None;
         for placement in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
             let ResponseForm::Bytes(digest, _) = &placement.form else { continue };
             if self.holds(placement, true).await? {
@@ -311,8 +314,9 @@ impl Import {
             };
             let in_path = MirrorSite::digest_in(&request);
             let mut digests = vec![sha256.clone()];
-            digests
-                .extend([digest.clone()].into_iter().chain(in_path).filter(|own| *own != sha256));
+            digests.extend(
+                [digest.clone()].into_iter().chain(in_path).filter(|digest| *digest != sha256),
+            );
             let mut fields = file_fields(digest, blob.len);
             if !request.is_for_shared_body() {
                 fields.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
@@ -342,7 +346,8 @@ impl Import {
         for root in roots {
             self.holders.outdate_pointers(&root).await;
         }
-        let (mut running, mut placements) = (FuturesUnordered::new(), Vec::new());
+        let mut running = FuturesUnordered::new();
+        let mut placements = Vec::new();
         for (site, record) in artifacts {
             for file in &record.files {
                 if running.len() == AT_ONCE {
@@ -426,7 +431,8 @@ fn body_placements(
     (site, artifact): &SitedRecord,
     mode: ImportMode,
 ) -> Vec<(String, Placement, u64)> {
-    let (kind, mut all) = (artifact.kind, Vec::new());
+    let kind = artifact.kind;
+    let mut all = Vec::new();
     for file in &artifact.files {
         let Some(hex) = &file.blob else { continue };
         let mut paths = vec![artifact.path_of(file)];

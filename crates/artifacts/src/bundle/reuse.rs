@@ -29,7 +29,7 @@ pub(super) fn site_for(
     kind: RecordKind,
     path: Option<&str>,
 ) -> Result<MirrorSite, TransferError> {
-    let usual = straightway_mirrors::named(kind.name()).map(|own| own.about().path);
+    let usual = straightway_mirrors::named(kind.name()).map(|preset| preset.about().path);
     proxy.site(operator, kind, path.or(usual))
 }
 
@@ -41,16 +41,19 @@ pub(super) async fn find_sources(
     reused: &[ReusedBlob],
 ) -> Result<Vec<ReuseSource>, TransferError> {
     // The update's own places come first, so that it can be imported again after the earlier versions were removed.
-    let mut places: BTreeMap<_, _> = reused.iter().map(|own| (&own.blob.hex, Vec::new())).collect();
+    let mut places: BTreeMap<_, _> =
+        reused.iter().map(|file| (&file.blob.hex, Vec::new())).collect();
     for (site, record) in artifacts {
         for file in &record.files {
             if let Some(all) = file.blob.as_ref().and_then(|hex| places.get_mut(hex)) {
-                let (path, digest) = (record.path_of(file), file.digest.clone());
+                let path = record.path_of(file);
+                let digest = file.digest.clone();
                 all.push(ReuseSource { site: site.clone(), path, digest, len: file.size });
             }
         }
     }
-    let (mut sources, mut missing) = (Vec::new(), Vec::<&EarlierFile>::new());
+    let mut sources = Vec::new();
+    let mut missing = Vec::<&EarlierFile>::new();
     'blobs: for ReusedBlob { blob, files } in reused {
         let mut candidates = places.remove(&blob.hex).unwrap_or_default();
         candidates.extend(files.iter().filter_map(|file| {

@@ -82,7 +82,9 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
     if request.names.is_empty() && request.locked.is_empty() {
         return Err(KeepError::Invalid("names is empty; give at least one".to_owned()));
     }
-    let (mut choice, mut files, mut first_refusal) = (ExportChoice::default(), 0, None);
+    let mut choice = ExportChoice::default();
+    let mut files = 0;
+    let mut first_refusal = None;
     for typed in &request.names {
         let name = artifacts.required_name(typed, true)?;
         let kind = RecordKind::of(name.kind.about().name).ok_or_else(|| {
@@ -107,8 +109,11 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
         for artifact in found {
             if can_travel(&artifact) {
                 files += 1 + artifact.files.len();
-                for own in artifact.attachments.iter().filter(|own| !own.is_complete) {
-                    let version = Some(own.tag.as_ref().unwrap_or(&own.digest).clone());
+                for attachment in
+                    artifact.attachments.iter().filter(|attachment| !attachment.is_complete)
+                {
+                    let version =
+                        Some(attachment.tag.as_ref().unwrap_or(&attachment.digest).clone());
                     choice
                         .left_out
                         .push(ArtifactName { version, ..artifact.name.clone() }.to_string());
@@ -135,7 +140,7 @@ async fn choose_locked(
 ) -> Result<(), KeepError> {
     let mut stored = Vec::new();
     for kind in ["pypi", "npm"] {
-        if request.locked.iter().any(|own| own.name.kind.about().name == kind) {
+        if request.locked.iter().any(|package| package.name.kind.about().name == kind) {
             let (found, missing) =
                 artifacts.find(&artifacts.required_name(&format!("{kind}:"), true)?).await?;
             if let Some(member) = missing.first().filter(|_| !request.partial) {
@@ -147,14 +152,16 @@ async fn choose_locked(
     }
     let (mut found, lacking) = locked::select(&request.locked, &stored);
     // A name takes all files of a version.
-    let key = |own: &Artifact| (own.route.name().to_string(), own.versioned_name().to_string());
+    let key = |artifact: &Artifact| {
+        (artifact.route.name().to_string(), artifact.versioned_name().to_string())
+    };
     let named: BTreeSet<_> = choice.sources.iter().map(key).collect();
-    found.retain(|own| !named.contains(&key(own)));
+    found.retain(|artifact| !named.contains(&key(artifact)));
     choice.sources.extend(found);
     if !lacking.is_empty() && (!request.partial || choice.sources.is_empty()) {
         return Err(locked::refusal(&lacking));
     }
-    choice.left_out.extend(lacking.iter().map(|(own, _)| own.name.to_string()));
+    choice.left_out.extend(lacking.iter().map(|(package, _)| package.name.to_string()));
     Ok(())
 }
 

@@ -16,21 +16,22 @@ pub(super) fn select<'a>(
     stored: &[Artifact],
 ) -> (Vec<Artifact>, Vec<(&'a LockedPackage, String)>) {
     let mut by_name = HashMap::<_, Vec<_>>::new();
-    for (at, own) in stored.iter().enumerate().filter(|(_, own)| own.is_listed) {
-        let version = own.revision.as_deref().unwrap_or_default();
+    for (at, artifact) in stored.iter().enumerate().filter(|(_, artifact)| artifact.is_listed) {
+        let version = artifact.revision.as_deref().unwrap_or_default();
         by_name
-            .entry((own.name.kind.about().name, &own.name.repository))
+            .entry((artifact.name.kind.about().name, &artifact.name.repository))
             .or_default()
             .push((version, at));
     }
-    let (mut needed, mut lacking) = (BTreeMap::<usize, BTreeSet<usize>>::new(), Vec::new());
+    let mut needed = BTreeMap::<usize, BTreeSet<usize>>::new();
+    let mut lacking = Vec::new();
     for package in packages {
         let found = by_name.get(&(package.name.kind.about().name, &package.name.repository));
         let found = found.map_or(&[][..], Vec::as_slice);
         let mut fault = Some("is not stored".to_owned());
         for version in package.versions_among(found.iter().map(|(version, _)| *version)) {
             // Several mirrors may have it, and the node does not know which one the clients ask.
-            for (_, at) in found.iter().filter(|(own, _)| *own == version) {
+            for (_, at) in found.iter().filter(|(stored_version, _)| *stored_version == version) {
                 match files_of(package, &stored[*at]) {
                     Ok(files) => {
                         needed.entry(*at).or_default().extend(files);
@@ -54,7 +55,8 @@ pub(super) fn select<'a>(
 }
 
 pub(super) fn refusal(lacking: &[(&LockedPackage, String)]) -> KeepError {
-    let named = lacking.iter().take(MAX_NAMED).map(|(own, why)| format!("{} {why}", own.name));
+    let named =
+        lacking.iter().take(MAX_NAMED).map(|(package, why)| format!("{} {why}", package.name));
     let detail = format!(
         "the node lacks {} of the lock's packages: {}. Run warm with the same --file, --platform and --python, or export the others with --partial",
         lacking.len(),
@@ -74,14 +76,15 @@ pub(super) fn verify(
         by_name.entry((record.kind.rules().name(), &record.repository)).or_default().push(record);
     }
     let left_out: BTreeSet<_> = left_out.iter().collect();
-    for package in packages.iter().filter(|own| !left_out.contains(&own.name.to_string())) {
+    for package in packages.iter().filter(|package| !left_out.contains(&package.name.to_string())) {
         let found = by_name.get(&(package.name.kind.about().name, &package.name.repository));
         let found = || found.into_iter().flatten();
-        let versions = package.versions_among(found().map(|own| &*own.version));
-        let files =
-            found().filter(|own| versions.contains(&&*own.version)).flat_map(|own| &own.files);
+        let versions = package.versions_among(found().map(|record| &*record.version));
+        let files = found()
+            .filter(|record| versions.contains(&&*record.version))
+            .flat_map(|record| &record.files);
         let files: Vec<OfferedFile<'_>> =
-            files.map(|own| (&*own.name, Some(&own.digest))).collect();
+            files.map(|file| (&*file.name, Some(&file.digest))).collect();
         package
             .choose(&files)
             .map_err(|why| KeepError::Conflict(format!("{} {why}", package.name)))?;
@@ -92,7 +95,7 @@ pub(super) fn verify(
 /// The positions of the needed files, which are all stored.
 fn files_of(package: &LockedPackage, stored: &Artifact) -> Result<Vec<usize>, String> {
     let offered: Vec<_> =
-        stored.files.iter().map(|own| (&*own.name, own.digest.as_ref())).collect();
+        stored.files.iter().map(|file| (&*file.name, file.digest.as_ref())).collect();
     let files = stored.files.iter().enumerate().zip(package.choose(&offered)?);
     let needed = files.filter_map(|(file, is_needed)| is_needed.then_some(file));
     needed

@@ -140,8 +140,10 @@ impl Artifact {
     pub fn has_version(&self, version: Option<&str>) -> bool {
         let Some(version) = version else { return true };
         let is_short = self.name.kind.is_hub() && version.len() >= MIN_COMMIT_DIGITS;
-        let fits = |own: &str| own == version || is_short && own.starts_with(version);
-        self.revision.as_deref().is_some_and(fits) || self.pointers.iter().any(|own| own == version)
+        let fits =
+            |revision: &str| revision == version || is_short && revision.starts_with(version);
+        self.revision.as_deref().is_some_and(fits)
+            || self.pointers.iter().any(|pointer| pointer == version)
     }
 
     /// Whether it was imported from a folder, so that no service has it.
@@ -180,7 +182,7 @@ impl Artifact {
             .files
             .iter()
             .filter_map(|file| Some((file.body_key.as_deref()?, file.stored_bytes)));
-        let others = self.keys.iter().chain(self.documents.iter().map(|own| &own.key));
+        let others = self.keys.iter().chain(self.documents.iter().map(|document| &document.key));
         files.filter(|(_, bytes)| *bytes > 0).chain(others.map(|key| (key.as_str(), 0)))
     }
 

@@ -21,8 +21,8 @@ pub(super) struct ProbeBatch(RefCell<Vec<Waiting>>);
 impl ProbeBatch {
     /// The finding of each probe. Only for a task of [`Self::run`].
     pub(super) async fn probe(&self, probes: impl IntoIterator<Item = Probe>) -> Vec<Probed> {
-        let (probes, (sender, findings)) =
-            (probes.into_iter().collect::<Vec<_>>(), oneshot::channel());
+        let probes = probes.into_iter().collect::<Vec<_>>();
+        let (sender, findings) = oneshot::channel();
         if probes.is_empty() {
             return Vec::new();
         }

@@ -43,7 +43,8 @@ impl FileContent {
 
     /// The key of the body, if the service shares it among its repositories.
     pub(super) fn blob_key(&self, preset: &dyn Preset, root: &str) -> Option<String> {
-        let digest = self.digest.as_ref().filter(|own| own.algorithm() == Algorithm::Sha256)?;
+        let digest =
+            self.digest.as_ref().filter(|digest| digest.algorithm() == Algorithm::Sha256)?;
         preset.has_blobs().then(|| format!("{root}#{digest}"))
     }
 }
@@ -72,19 +73,26 @@ pub(super) async fn measure(
     batch: &ProbeBatch,
     wanted: Vec<WantedFile<'_>>,
 ) -> Vec<ArtifactFile> {
-    let (mut probes, mut asked) = (Vec::new(), Vec::with_capacity(wanted.len()));
+    let mut probes = Vec::new();
+    let mut asked = Vec::with_capacity(wanted.len());
     for file in wanted {
         let blob_key = file.content.blob_key(repository.preset, file.root);
-        let own = file.probes(blob_key.as_ref());
-        asked.push((file, blob_key, own.len()));
-        probes.extend(own);
+        let file_probes = file.probes(blob_key.as_ref());
+        asked.push((file, blob_key, file_probes.len()));
+        probes.extend(file_probes);
     }
     let mut findings = batch.probe(probes).await.into_iter();
     let measured = |(file, blob_key, count): (WantedFile<'_>, Option<String>, usize)| {
-        let (mut path, mut body_key, mut best) = (file.path, blob_key.clone(), Probed::default());
+        let mut path = file.path;
+        let mut body_key = blob_key.clone();
+        let mut best = Probed::default();
         let is_named = file.is_named || file.whole.is_some();
-        let places =
-            file.places.iter().filter(|_| blob_key.is_none()).map(|own| Some(*own)).chain([None]);
+        let places = file
+            .places
+            .iter()
+            .filter(|_| blob_key.is_none())
+            .map(|place| Some(*place))
+            .chain([None]);
         let beside = findings.by_ref().take(count).zip(places);
         for (probed, place) in beside.chain(file.whole.map(|(key, probed)| (probed, Some(key)))) {
             if let Some(place) = place.filter(|_| probed.is_found && !best.is_whole()) {
@@ -100,7 +108,8 @@ pub(super) async fn measure(
             () => Some(MissingReason::NeverFetched),
         };
         let stored_bytes = if is_named { best.stored_bytes } else { 0 };
-        let (name, digest) = (file.name, file.content.digest);
+        let name = file.name;
+        let digest = file.content.digest;
         let has_body = best.is_found;
         ArtifactFile {
             name,

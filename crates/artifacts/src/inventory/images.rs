@@ -57,9 +57,10 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
     let parsed = keys.manifests.values().filter_map(|manifest| manifest.parsed.as_ref());
     let parts = parsed.flat_map(|index| index.manifests.iter().flatten()).map(|part| &part.digest);
     // The index of a kept image may be lost.
-    let headless = repository.keeps.iter().filter(|own| !keys.manifests.contains_key(&own.version));
+    let headless =
+        repository.keeps.iter().filter(|keep| !keys.manifests.contains_key(&keep.version));
     let of_keeps =
-        headless.flat_map(|own| &own.places).filter_map(|own| own.subject.version.as_ref());
+        headless.flat_map(|keep| &keep.places).filter_map(|place| place.subject.version.as_ref());
     let reached: BTreeSet<_> = parts.chain(keys.tags.values()).chain(of_keeps).collect();
     let untagged = keys.manifests.keys().filter(|digest| !reached.contains(digest));
     let roots = keys.tags.iter().map(|(tag, digest)| (Some(tag), digest));
@@ -68,7 +69,9 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
         versions.push(keys.version(repository, batch, tag, digest).await);
     }
     if versions.is_empty() {
-        versions.extend(keys.loose_layers(repository, batch).await.map(|own| (own, Vec::new())));
+        versions.extend(
+            keys.loose_layers(repository, batch).await.map(|artifact| (artifact, Vec::new())),
+        );
     }
     let (mut versions, manifests): (Vec<_>, Vec<_>) = versions.into_iter().unzip();
     keys.attach(repository, &mut versions, &manifests);
@@ -101,7 +104,8 @@ impl ImageKeys<'_> {
                 self.sent_ms.insert(reference.clone(), probed.sent_ms());
                 self.tags.insert(reference.clone(), digest.clone());
             }
-            let (mut document, parsed) = (repository.document(key), manifest_in(&probed));
+            let mut document = repository.document(key);
+            let parsed = manifest_in(&probed);
             if let Some(blob_key) =
                 content.blob_key(repository.preset, key.root()).filter(|_| parsed.is_none())
             {
@@ -112,9 +116,10 @@ impl ImageKeys<'_> {
             }
         }
         let unread: Vec<_> =
-            self.manifests.values_mut().filter(|own| own.parsed.is_none()).collect();
-        let findings =
-            batch.probe(unread.iter().map(|own| Probe::Document(own.document.key.clone()))).await;
+            self.manifests.values_mut().filter(|manifest| manifest.parsed.is_none()).collect();
+        let findings = batch
+            .probe(unread.iter().map(|manifest| Probe::Document(manifest.document.key.clone())))
+            .await;
         for (manifest, probed) in unread.into_iter().zip(findings) {
             manifest.parsed = manifest_in(&probed);
         }
@@ -136,16 +141,18 @@ impl ImageKeys<'_> {
         }
         let keys_of = |reference: &String| self.references.get(reference).into_iter().flatten();
         artifact.keys.extend(tag.into_iter().flat_map(keys_of).map(|key| key.key.clone()));
-        let record = self.recorded.get(&**digest).into_iter().flat_map(|own| own.chosen_files());
+        let record =
+            self.recorded.get(&**digest).into_iter().flat_map(|record| record.chosen_files());
         let recorded: BTreeSet<_> = record.map(|file| file.digest.to_string()).collect();
-        let (mut pending, mut seen, mut layers) =
-            (vec![(digest, true)], BTreeSet::new(), BTreeMap::new());
+        let mut pending = vec![(digest, true)];
+        let mut seen = BTreeSet::new();
+        let mut layers = BTreeMap::new();
         artifact.is_listed = true;
         while let Some((digest, is_pulled)) = pending.pop() {
             let Some(NamedManifest { document, parsed }) = self
                 .manifests
                 .get(digest)
-                .filter(|own| (is_pulled || own.parsed.is_some()) && seen.insert(digest))
+                .filter(|manifest| (is_pulled || manifest.parsed.is_some()) && seen.insert(digest))
             else {
                 continue;
             };
@@ -159,11 +166,12 @@ impl ImageKeys<'_> {
                 continue;
             };
             // containerd also reads the configurations of other platforms.
-            let config = manifest.config.iter().filter(|own| self.blobs.contains_key(&own.digest));
+            let config =
+                manifest.config.iter().filter(|blob| self.blobs.contains_key(&blob.digest));
             let blobs = manifest
                 .blobs()
-                .filter(|own| {
-                    is_pulled && (own.data.is_none() || self.blobs.contains_key(&own.digest))
+                .filter(|blob| {
+                    is_pulled && (blob.data.is_none() || self.blobs.contains_key(&blob.digest))
                 })
                 .chain(config);
             layers.extend(blobs.map(|blob| (&blob.digest, blob.size)));
@@ -192,9 +200,11 @@ impl ImageKeys<'_> {
         let named: Vec<_> =
             parts.iter().filter(|part| self.manifests.contains_key(&part.digest)).collect();
         let layers_of = |part: &ImagePart| -> Vec<_> {
-            let manifest = self.manifests.get(&part.digest).and_then(|own| own.parsed.as_ref());
-            let layers =
-                manifest.into_iter().flat_map(|own| own.blobs().skip(own.config.iter().len()));
+            let manifest =
+                self.manifests.get(&part.digest).and_then(|manifest| manifest.parsed.as_ref());
+            let layers = manifest
+                .into_iter()
+                .flat_map(|manifest| manifest.blobs().skip(manifest.config.iter().len()));
             layers.map(|layer| &layer.digest).collect()
         };
         let is_wanted =
@@ -203,7 +213,7 @@ impl ImageKeys<'_> {
         let explained: BTreeSet<_> =
             named.iter().filter(|part| is_whole(part)).flat_map(|part| layers_of(part)).collect();
         let is_begun = |part: &ImagePart| {
-            layers_of(part).iter().any(|own| is_wanted(own) && !explained.contains(own))
+            layers_of(part).iter().any(|layer| is_wanted(layer) && !explained.contains(layer))
         };
         // Another version may have brought a base layer, and a record says exactly which platforms were chosen.
         let pulled = named
@@ -221,7 +231,8 @@ impl ImageKeys<'_> {
         versions: &mut [Artifact],
         manifests: &[Vec<String>],
     ) {
-        let (mut by_subject, mut images) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        let mut by_subject = BTreeMap::<_, Vec<_>>::new();
+        let mut images = Vec::new();
         for (at, version) in versions.iter().enumerate() {
             let stated = || {
                 Some(
@@ -242,25 +253,26 @@ impl ImageKeys<'_> {
         }
         let kept: BTreeSet<_> = repository.keeps.iter().map(|keep| &keep.version).collect();
         for image in images {
-            let (mut pending, mut seen) = (Vec::from_iter(&manifests[image]), BTreeSet::new());
+            let mut pending = Vec::from_iter(&manifests[image]);
+            let mut seen = BTreeSet::new();
             while let Some(subject) = pending.pop() {
                 for at in
                     by_subject.get(subject).into_iter().flatten().filter(|at| seen.insert(**at))
                 {
-                    let own = versions[*at].clone();
-                    let (is_complete, digest) =
-                        (own.is_complete(), own.revision.unwrap_or_default());
+                    let attached = versions[*at].clone();
+                    let is_complete = attached.is_complete();
+                    let digest = attached.revision.unwrap_or_default();
                     versions[*at].is_attached = !kept.contains(&digest);
                     let image = &mut versions[image];
                     image.attachments.push(Attachment {
                         digest,
-                        tag: own.pointers.into_iter().next(),
+                        tag: attached.pointers.into_iter().next(),
                         is_complete,
                     });
-                    image.keys.extend(own.keys);
+                    image.keys.extend(attached.keys);
                     if is_complete {
-                        image.files.extend(own.files);
-                        image.documents.extend(own.documents);
+                        image.files.extend(attached.files);
+                        image.documents.extend(attached.documents);
                         pending.extend(&manifests[*at]);
                     }
                 }
@@ -301,7 +313,7 @@ impl ImageKeys<'_> {
             .collect();
         let findings = batch.probe(wholes.iter().map(|key| Probe::Head(key.key.clone()))).await;
         let mut wholes: BTreeMap<_, _> =
-            wholes.into_iter().zip(findings).filter(|(_, own)| own.is_found).collect();
+            wholes.into_iter().zip(findings).filter(|(_, probed)| probed.is_found).collect();
         let wanted = layers.into_iter().map(|(digest, len)| {
             artifact.keys.extend(keys_of(digest).map(|key| key.key.clone()));
             let places: Vec<_> =

@@ -67,9 +67,10 @@ pub(super) struct KeptPlace {
 impl KeptVersion {
     /// Sorts its paths by their mirrors.
     pub(super) fn split(self, routes: &Routes, owners: &mut Owners<'_>) -> Vec<RepositoryKeep> {
-        let (name, mut parts) = (self.name, BTreeMap::<_, Vec<_>>::new());
+        let name = self.name;
+        let mut parts = BTreeMap::<_, Vec<_>>::new();
         let mirrors =
-            || routes.iter().enumerate().filter(|(_, own)| own.preset() == Some(name.kind));
+            || routes.iter().enumerate().filter(|(_, route)| route.preset() == Some(name.kind));
         for response in self.responses {
             let KeptResponse { stem, path, .. } = &response;
             let mut key = StoredKey { key: stem.clone(), base: 0, is_elsewhere: false };
@@ -78,21 +79,21 @@ impl KeptVersion {
                 (key.base, key.is_elsewhere) = (owner.base, owner.is_elsewhere);
                 (owner.place, place_of(stem, owner.base, owner.is_elsewhere))
             } else if let Some((at, route)) =
-                mirrors().find(|(_, own)| path.starts_with(&own.settings.path))
+                mirrors().find(|(_, route)| path.starts_with(&route.settings.path))
             {
                 (at, place_of(path, route.settings.path.len(), false))
             } else {
                 continue;
             };
             if let Some(subject) =
-                name.kind.subject(&place).filter(|own| name.selects(&own.repository))
+                name.kind.subject(&place).filter(|subject| name.selects(&subject.repository))
             {
                 let places = parts.entry((at, subject.repository.clone())).or_default();
                 places.push(KeptPlace { response, subject, key });
             }
         }
         let part = |((at, repository), places)| {
-            let route = mirrors().find(|(own, _)| *own == at)?.1.clone();
+            let route = mirrors().find(|(index, _)| *index == at)?.1.clone();
             let version = name.version.as_deref().or(name.kind.default_version())?.to_owned();
             Some(RepositoryKeep {
                 route,
@@ -109,13 +110,13 @@ impl KeptVersion {
 impl RepositoryKeep {
     /// The paths that can be lost.
     pub(super) fn stored(&self) -> impl Iterator<Item = &KeptPlace> {
-        self.places.iter().filter(|own| own.response.was_stored)
+        self.places.iter().filter(|place| place.response.was_stored)
     }
 
     /// The branches and tags by which it was kept. They may have moved since.
     pub(super) fn pointers(&self, preset: &dyn Preset) -> BTreeSet<&str> {
-        let versioned = self.stored().filter(|own| own.subject.version.is_some());
-        versioned.filter_map(|own| pointer_in(preset, &own.subject)).collect()
+        let versioned = self.stored().filter(|place| place.subject.version.is_some());
+        versioned.filter_map(|place| pointer_in(preset, &place.subject)).collect()
     }
 }
 
@@ -123,10 +124,11 @@ impl RepositoryKeep {
 pub(super) fn pointer_in<'a>(preset: &dyn Preset, subject: &'a Subject) -> Option<&'a str> {
     let version = subject.version.as_deref();
     if preset.is_hub() {
-        version.or(preset.default_version()).filter(|own| !is_commit(own))
+        version.or(preset.default_version()).filter(|version| !is_commit(version))
     } else {
-        version
-            .filter(|own| preset.has_blobs() && !own.contains(':') && subject_of_tag(own).is_none())
+        version.filter(|version| {
+            preset.has_blobs() && !version.contains(':') && subject_of_tag(version).is_none()
+        })
     }
 }
 

@@ -37,7 +37,7 @@ pub(super) async fn add(
         for pointer in keep.pointers(repository.preset) {
             search.add_pointer(keep, pointer, targets.get(pointer), versions);
         }
-        for artifact in versions.iter_mut().filter(|own| is_of(keep, own)) {
+        for artifact in versions.iter_mut().filter(|artifact| is_of(keep, artifact)) {
             let unlisted = measure(repository, batch, search.unlisted_files(keep, artifact)).await;
             // The manifest of one platform may be lost while those of the others are there.
             artifact.is_listed &= !is_image || unlisted.is_empty();
@@ -60,7 +60,9 @@ impl LossSearch<'_> {
 
     fn add_version(&self, keep: &RepositoryKeep, versions: &mut Vec<Artifact>) {
         // A version can be whole without a row of its own, as one platform of a stored index is.
-        if versions.iter().any(|own| is_of(keep, own)) || keep.stored().all(|own| self.has(own)) {
+        if versions.iter().any(|artifact| is_of(keep, artifact))
+            || keep.stored().all(|place| self.has(place))
+        {
             return;
         }
         let mut artifact = self.repository.artifact(Some(keep.version.clone()));
@@ -70,7 +72,7 @@ impl LossSearch<'_> {
             artifact.name.repository.clone_from(&keep.spelled);
         }
         // It takes the place of the row for layers without a manifest.
-        versions.retain(|own| own.revision.is_some());
+        versions.retain(|artifact| artifact.revision.is_some());
         versions.push(artifact);
     }
 
@@ -83,19 +85,21 @@ impl LossSearch<'_> {
         versions: &mut Vec<Artifact>,
     ) {
         let StoredRepository { keeps, preset, .. } = self.repository;
-        let has_moved = target.is_some_and(|own| *own != keep.version);
-        if has_moved || versions.iter().any(|own| own.has_version(Some(pointer))) {
+        let has_moved = target.is_some_and(|target| *target != keep.version);
+        if has_moved || versions.iter().any(|artifact| artifact.has_version(Some(pointer))) {
             return;
         }
-        let Some(mut at) = versions.iter().position(|own| is_of(keep, own)) else { return };
-        let mut places =
-            keep.stored().filter(|own| pointer_in(*preset, &own.subject) == Some(pointer));
-        let is_lost = target.is_none() && places.any(|own| !self.has(own));
-        let is_rival = |other: &Artifact| {
-            let mut kept = keeps.iter().flat_map(|own| &own.places);
-            other.pointers.is_empty() && !kept.any(|own| own.subject.version == other.revision)
+        let Some(mut at) = versions.iter().position(|artifact| is_of(keep, artifact)) else {
+            return;
         };
-        let is_only = keeps.iter().filter(|own| own.pointers(*preset).contains(pointer)).count()
+        let mut places =
+            keep.stored().filter(|place| pointer_in(*preset, &place.subject) == Some(pointer));
+        let is_lost = target.is_none() && places.any(|place| !self.has(place));
+        let is_rival = |other: &Artifact| {
+            let mut kept = keeps.iter().flat_map(|keep| &keep.places);
+            other.pointers.is_empty() && !kept.any(|place| place.subject.version == other.revision)
+        };
+        let is_only = keeps.iter().filter(|keep| keep.pointers(*preset).contains(pointer)).count()
             == 1
             && !versions.iter().any(is_rival);
         if target.is_some() || is_lost && is_only {
@@ -118,17 +122,18 @@ impl LossSearch<'_> {
     ) -> Vec<WantedFile<'a>> {
         let mut known: HashSet<_> = artifact.files.iter().map(|file| &file.name).collect();
         // Except for a layer, a path that has a response and no file is a redirect, or that of a branch which has moved.
-        let places = keep.stored().filter(|own| self.is_image || !self.has(own));
+        let places = keep.stored().filter(|place| self.is_image || !self.has(place));
         let wanted = |place: &'a KeptPlace| {
             let name = place.subject.file.as_ref().filter(|name| known.insert(*name))?;
-            let (own, base) = (&place.response, &self.repository.route.settings.path);
-            let blob = ResponseKey::parse(own.blob.as_deref().unwrap_or_default());
-            let path = own.path.strip_prefix(base).filter(|_| place.key.base == 0);
+            let response = &place.response;
+            let base = &self.repository.route.settings.path;
+            let blob = ResponseKey::parse(response.blob.as_deref().unwrap_or_default());
+            let path = response.path.strip_prefix(base).filter(|_| place.key.base == 0);
             Some(WantedFile {
                 name: name.clone(),
                 path: path.map_or_else(|| self.repository.path_of(&place.key), str::to_owned),
                 content: FileContent {
-                    len: Some(own.bytes),
+                    len: Some(response.bytes),
                     digest: blob.digest.and_then(|digest| digest.parse().ok()),
                     etag: None,
                 },
@@ -144,11 +149,12 @@ impl LossSearch<'_> {
     /// Notes which files of an artifact are kept and lost, and gives it the keys that its keep names.
     fn mark(&self, keep: &RepositoryKeep, artifact: &mut Artifact) {
         for place in &keep.places {
-            let (KeptPlace { response, subject, key }, files) = (place, &mut artifact.files);
+            let KeptPlace { response, subject, key } = place;
+            let files = &mut artifact.files;
             let is_absent = response.was_stored && !self.has(place);
             if let Some(name) = &subject.file {
-                let first = files.partition_point(|own| own.name < *name);
-                for file in files[first..].iter_mut().take_while(|own| own.name == *name) {
+                let first = files.partition_point(|file| file.name < *name);
+                for file in files[first..].iter_mut().take_while(|file| file.name == *name) {
                     file.is_kept = true;
                     if response.was_stored {
                         file.missing = file.missing.and(Some(MissingReason::Lost));
@@ -160,7 +166,7 @@ impl LossSearch<'_> {
                 artifact.has_lost_lists |= may_be_lost && !artifact.is_listed;
             }
             if artifact.has_version(pointer_in(self.repository.preset, subject)) {
-                artifact.keys.extend(self.keys_of(place).iter().map(|own| own.key.clone()));
+                artifact.keys.extend(self.keys_of(place).iter().map(|key| key.key.clone()));
                 artifact.absent.extend(is_absent.then(|| key.clone()));
                 artifact.kept_blobs.extend(response.blob.clone());
             }

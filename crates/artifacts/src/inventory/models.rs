@@ -62,8 +62,9 @@ pub(super) async fn versions(
         let revision = subject.version.unwrap_or_else(|| HubRequest::MAIN.to_owned());
         match subject.file {
             Some(file) => {
-                let own = FileKey { key, revision, commit: None, content: FileContent::default() };
-                keys.files.entry(file).or_default().push(own);
+                let file_key =
+                    FileKey { key, revision, commit: None, content: FileContent::default() };
+                keys.files.entry(file).or_default().push(file_key);
             }
             None if key.form() == KeyForm::Whole => keys.documents.push((key, revision)),
             None => {}
@@ -110,14 +111,15 @@ pub(super) async fn versions(
 
 /// Leaves out the commits of which nothing is stored but what a listed one needs, as after their removal.
 fn without_remains(repository: &StoredRepository, versions: Vec<Artifact>) -> Vec<Artifact> {
-    let is_kept =
-        |own: &Artifact| repository.keeps.iter().any(|keep| own.has_version(Some(&keep.version)));
-    let (mut named, mut others): (Vec<_>, Vec<_>) = versions
-        .into_iter()
-        .partition(|own| own.is_listed || !own.pointers.is_empty() || is_kept(own));
+    let is_kept = |artifact: &Artifact| {
+        repository.keeps.iter().any(|keep| artifact.has_version(Some(&keep.version)))
+    };
+    let (mut named, mut others): (Vec<_>, Vec<_>) = versions.into_iter().partition(|artifact| {
+        artifact.is_listed || !artifact.pointers.is_empty() || is_kept(artifact)
+    });
     if !others.is_empty() {
-        let needed: HashSet<_> = named.iter().flat_map(|own| &own.keys).collect();
-        others.retain(|own| !own.keys.iter().all(|key| needed.contains(key)));
+        let needed: HashSet<_> = named.iter().flat_map(|artifact| &artifact.keys).collect();
+        others.retain(|artifact| !artifact.keys.iter().all(|key| needed.contains(key)));
     }
     named.extend(others);
     named
@@ -154,10 +156,11 @@ impl<'a> ModelKeys<'a> {
 
     /// The path of most names tells their commit, and its list their digest. Only the other heads are read.
     async fn read_names(&mut self, batch: &ProbeBatch) {
-        let (mut unread, mut branches) = (Vec::new(), HashSet::new());
+        let mut unread = Vec::new();
+        let mut branches = HashSet::new();
         for (file, keys) in &mut self.files {
             let mut is_known = false;
-            for name in keys.iter_mut().filter(|own| own.key.form() == KeyForm::Name) {
+            for name in keys.iter_mut().filter(|name| name.key.form() == KeyForm::Name) {
                 let listed = self.lists.get(&name.revision).and_then(|list| list.files.get(file));
                 if let Some(content) = listed.filter(|content| content.digest.is_some()) {
                     (name.commit, name.content, is_known) =
@@ -166,7 +169,7 @@ impl<'a> ModelKeys<'a> {
             }
             for name in keys
                 .iter_mut()
-                .filter(|own| own.key.form() == KeyForm::Name && own.commit.is_none())
+                .filter(|name| name.key.form() == KeyForm::Name && name.commit.is_none())
             {
                 // One name of each branch says where that points.
                 let is_first =
@@ -208,18 +211,18 @@ impl<'a> ModelKeys<'a> {
     fn needed_for(&self, commit: &str, file: &ArtifactFile) -> impl Iterator<Item = &'a StoredKey> {
         let keys = self.files.get(&file.name).map_or(&[][..], Vec::as_slice);
         let stem = file.body_key.as_ref().map(|key| ResponseKey::parse(key).stem);
-        let has_name = keys.iter().any(|own| own.commit.as_deref() == Some(commit));
-        let is_needed = move |own: &&FileKey<'_>| {
-            let is_borrowed = own.revision != commit && Some(own.key.stem()) == stem;
-            let is_same = file.digest.is_some() && own.content.digest == file.digest;
-            match own.key.form() {
+        let has_name = keys.iter().any(|file_key| file_key.commit.as_deref() == Some(commit));
+        let is_needed = move |file_key: &&FileKey<'_>| {
+            let is_borrowed = file_key.revision != commit && Some(file_key.key.stem()) == stem;
+            let is_same = file.digest.is_some() && file_key.content.digest == file.digest;
+            match file_key.key.form() {
                 KeyForm::Body => is_borrowed,
                 // A mirror looks for a body only in revisions that have names.
-                _ if is_borrowed => is_same || own.commit.is_none(),
+                _ if is_borrowed => is_same || file_key.commit.is_none(),
                 _ => is_same && !has_name,
             }
         };
-        keys.iter().filter(is_needed).map(|own| own.key)
+        keys.iter().filter(is_needed).map(|file_key| file_key.key)
     }
 
     /// One version, and the files whose bodies are still to be looked for.
@@ -241,7 +244,7 @@ impl<'a> ModelKeys<'a> {
         artifact.name.repository = spelled_name(repository, sample);
         let pointers = self.pointers.iter().filter(|(_, (_, target))| *target == commit);
         artifact.pointers = pointers.map(|(pointer, _)| pointer.clone()).collect();
-        let is_own =
+        let names_commit =
             |revision: &String| *revision == commit || artifact.pointers.contains(revision);
         let folder = format!("{}/resolve/{commit}/", artifact.name.repository);
         let wanted = |(file, content): (&String, &FileContent)| {
@@ -252,18 +255,20 @@ impl<'a> ModelKeys<'a> {
             };
             let encoded = utf8_percent_encode(file, DELIMITERS).to_string();
             let target = format!("{folder}{}", spelling::path(&encoded));
-            let has_body = keys.iter().any(|own| own.key.form() == KeyForm::Body);
-            let mut places: Vec<_> =
-                keys.iter().filter(|own| own.key.form() == KeyForm::Body || !has_body).collect();
+            let has_body = keys.iter().any(|file_key| file_key.key.form() == KeyForm::Body);
+            let mut places: Vec<_> = keys
+                .iter()
+                .filter(|file_key| file_key.key.form() == KeyForm::Body || !has_body)
+                .collect();
             // The first whole body counts, and a version that has its own needs none of another.
-            places.sort_by_key(|own| !is_own(&own.revision));
+            places.sort_by_key(|file_key| !names_commit(&file_key.revision));
             WantedFile {
                 name: file.clone(),
                 path: repository.path_beside(sample, &target),
                 content: content.clone(),
                 root: sample.root(),
                 is_named: keys.iter().any(opens),
-                places: places.into_iter().map(|own| own.key).collect(),
+                places: places.into_iter().map(|file_key| file_key.key).collect(),
                 whole: None,
             }
         };
@@ -272,16 +277,23 @@ impl<'a> ModelKeys<'a> {
             list.is_recorded
                 || list.cursors.contains("") && list.next_cursors.is_subset(&list.cursors)
         });
-        for (key, _) in self.documents.iter().filter(|(_, revision)| is_own(revision)) {
+        for (key, _) in self.documents.iter().filter(|(_, revision)| names_commit(revision)) {
             artifact.documents.push(repository.document(key));
             artifact.keys.push(key.key.clone());
         }
-        let is_own = |own: &&FileKey<'_>| {
-            own.commit.as_ref().map_or_else(|| is_own(&own.revision), |of| *of == commit)
+        let is_of_version = |file_key: &&FileKey<'_>| {
+            file_key
+                .commit
+                .as_ref()
+                .map_or_else(|| names_commit(&file_key.revision), |of| *of == commit)
         };
-        artifact
-            .keys
-            .extend(self.files.values().flatten().filter(is_own).map(|own| own.key.key.clone()));
+        artifact.keys.extend(
+            self.files
+                .values()
+                .flatten()
+                .filter(is_of_version)
+                .map(|file_key| file_key.key.key.clone()),
+        );
         Some((artifact, wanted))
     }
 }

@@ -17,7 +17,9 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
     let findings = batch.probe(keys.iter().map(|(key, _)| Probe::Head(key.key.clone()))).await;
     let mut files: BTreeMap<String, BTreeMap<_, FoundKeys<'_>>> = BTreeMap::new();
     let mut documents: BTreeMap<Option<String>, Vec<&StoredKey>> = BTreeMap::new();
-    for ((key, subject), probed) in keys.into_iter().zip(findings).filter(|(_, own)| own.is_found) {
+    for ((key, subject), probed) in
+        keys.into_iter().zip(findings).filter(|(_, probed)| probed.is_found)
+    {
         match (subject.version, subject.file) {
             (Some(version), Some(file)) => {
                 // Two indexes may have other files of the same name.
@@ -50,9 +52,9 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
             .filter_map(|((name, _), keys)| wanted(repository, name, keys))
             .collect();
         artifact.files = measure(repository, batch, wanted).await;
-        let whole = artifact.files.iter().filter(|own| own.missing.is_none());
-        let whole: HashSet<_> = whole.map(|own| own.name.clone()).collect();
-        artifact.files.retain(|own| own.missing.is_none() || !whole.contains(&own.name));
+        let whole = artifact.files.iter().filter(|file| file.missing.is_none());
+        let whole: HashSet<_> = whole.map(|file| file.name.clone()).collect();
+        artifact.files.retain(|file| file.missing.is_none() || !whole.contains(&file.name));
         versions.push(artifact);
     }
     versions
@@ -71,7 +73,8 @@ fn wanted<'a>(
         .as_ref()
         .or(names().max_by_key(|(_, probed)| probed.stored_ms()))
         .or(others.first())?;
-    let (key, content): (&'a StoredKey, _) = (key, FileContent::of(probed));
+    let key: &'a StoredKey = key;
+    let content = FileContent::of(probed);
     let is_named = names().next().is_some();
     let has_body = others.iter().any(|(key, _)| key.form() == KeyForm::Body);
     let places = others

@@ -98,8 +98,8 @@ impl Inventory<'_> {
                 repository.recorded().into_keys().map(str::to_owned).collect();
             for used in rows
                 .iter()
-                .flat_map(|own| &own.revision)
-                .chain(repository.keeps.iter().map(|own| &own.version))
+                .flat_map(|artifact| &artifact.revision)
+                .chain(repository.keeps.iter().map(|keep| &keep.version))
             {
                 versions.remove(used);
             }
@@ -127,7 +127,8 @@ impl Inventory<'_> {
         let mut inventory = *self;
         inventory.is_wanted = &is_wanted;
         let plan_with = |lacks_member, is_partial| {
-            let (shared, folders) = Default::default();
+            let shared = HashSet::new();
+            let folders = BTreeMap::new();
             let plan = RemovalPlan { is_partial, ..RemovalPlan::default() };
             let mut planner = RemovalPlanner { name, lacks_member, plan, shared, folders };
             inventory
@@ -162,33 +163,40 @@ impl Inventory<'_> {
 
 impl RemovalPlanner<'_> {
     fn add(&mut self, repository: &StoredRepository, versions: Vec<Artifact>) {
-        let (is_selected, version) =
-            (self.name.selects(&repository.name), self.name.version.as_deref());
+        let is_selected = self.name.selects(&repository.name);
+        let version = self.name.version.as_deref();
         // An attachment shares the fate of its image, unless it is named itself.
         let is_named =
-            |own: &Artifact| is_selected && version.is_some() && own.has_version(version);
-        let versions = versions.into_iter().filter(|own| !own.is_attached || is_named(own));
+            |artifact: &Artifact| is_selected && version.is_some() && artifact.has_version(version);
+        let versions =
+            versions.into_iter().filter(|artifact| !artifact.is_attached || is_named(artifact));
         let (going, staying): (Vec<_>, Vec<_>) =
-            versions.partition(|own| is_selected && own.has_version(version));
+            versions.partition(|artifact| is_selected && artifact.has_version(version));
         let is_last = staying.is_empty() && !going.is_empty() && !self.lacks_member;
         let is_whole = is_selected && (version.is_none() || is_last);
         if let Some(pointer) = version.filter(|_| is_selected && going.is_empty()) {
             let keeps = repository
                 .keeps
                 .iter()
-                .filter(|own| own.pointers(repository.preset).contains(pointer));
-            self.plan.candidates.extend(keeps.map(|own| own.version.clone()));
+                .filter(|keep| keep.pointers(repository.preset).contains(pointer));
+            self.plan.candidates.extend(keeps.map(|keep| keep.version.clone()));
         }
-        let mut keys: HashSet<_> = going.iter().flat_map(|own| &own.keys).collect();
-        let mut absent: BTreeMap<_, _> =
-            going.iter().flat_map(|own| &own.absent).map(|key| (key.url(), key)).collect();
-        for key in staying.iter().flat_map(|own| &own.keys) {
+        let mut keys: HashSet<_> = going.iter().flat_map(|artifact| &artifact.keys).collect();
+        let mut absent: BTreeMap<_, _> = going
+            .iter()
+            .flat_map(|artifact| &artifact.absent)
+            .map(|key| (key.url(), key))
+            .collect();
+        for key in staying.iter().flat_map(|artifact| &artifact.keys) {
             keys.remove(key);
             absent.remove(ResponseKey::parse(key).url);
         }
-        let attached = going.iter().filter(|own| own.is_attached).flat_map(|own| &own.keys);
+        let attached = going
+            .iter()
+            .filter(|artifact| artifact.is_attached)
+            .flat_map(|artifact| &artifact.keys);
         keys.extend(attached.filter(|key| key.contains("/manifests/")));
-        for key in staying.iter().flat_map(|own| &own.absent) {
+        for key in staying.iter().flat_map(|artifact| &artifact.absent) {
             absent.remove(key.url());
             self.spare(key);
         }
@@ -198,9 +206,9 @@ impl RemovalPlanner<'_> {
             HashSet::new()
         };
         // The row for layers without a manifest may have those of a recorded image. The names that stay spare their own blobs.
-        let staying_versions = || staying.iter().filter(|own| own.revision.is_some());
+        let staying_versions = || staying.iter().filter(|artifact| artifact.revision.is_some());
         let staying_keys: HashSet<_> = staying_versions()
-            .flat_map(|own| &own.keys)
+            .flat_map(|artifact| &artifact.keys)
             .filter(|_| !recorded_urls.is_empty())
             .collect();
         let is_left_over =
@@ -223,11 +231,12 @@ impl RemovalPlanner<'_> {
         }
         // The layers of an image are shared under one URL.
         let needed: HashSet<_> =
-            staying.iter().flat_map(|own| &own.files).map(|own| &own.path).collect();
+            staying.iter().flat_map(|artifact| &artifact.files).map(|file| &file.path).collect();
         absent.retain(|_, key| !needed.contains(&repository.path_of(key)));
         // All names of a listed version may lie on the absent member. One of them brings the purge of their folder.
         let samples = going.iter().filter(|_| is_whole && self.lacks_member);
-        let samples: Vec<_> = samples.filter_map(|own| url_of_a_file(repository, own)).collect();
+        let samples: Vec<_> =
+            samples.filter_map(|artifact| url_of_a_file(repository, artifact)).collect();
         for key in absent.into_values().chain(&samples) {
             if let Some(purges) = self.purges_for(repository, key, is_whole) {
                 purges
@@ -235,10 +244,13 @@ impl RemovalPlanner<'_> {
             }
         }
         // A branch that has moved leaves blobs behind, to which only the list of their commit leads.
-        let freed =
-            going.iter().flat_map(|own| blobs_of(own, |file| file.is_named || file.has_body));
+        let freed = going
+            .iter()
+            .flat_map(|artifact| blobs_of(artifact, |file| file.is_named || file.has_body));
         self.plan.blobs.extend(freed);
-        self.shared.extend(staying_versions().flat_map(|own| blobs_of(own, |file| file.is_named)));
+        self.shared.extend(
+            staying_versions().flat_map(|artifact| blobs_of(artifact, |file| file.is_named)),
+        );
 
         self.plan.artifacts.extend(going);
     }
@@ -252,15 +264,16 @@ impl RemovalPlanner<'_> {
     ) -> HashSet<String> {
         let mut urls = HashSet::new();
         let [gone, left]: [HashSet<_>; 2] = [going, staying]
-            .map(|all| all.iter().filter_map(|own| own.revision.as_ref()).collect());
+            .map(|all| all.iter().filter_map(|artifact| artifact.revision.as_ref()).collect());
         let kept = repository.keeps.iter().map(|keep| &keep.version);
         let mut versions: BTreeSet<_> = kept
             .filter(|version| gone.contains(version) && !left.contains(version))
             .cloned()
             .collect();
         for StoredRecord { artifact, tags, .. } in &repository.records {
-            let is_named = self.name.version.as_ref().is_none_or(|own| {
-                *own == artifact.version || repository.preset.has_blobs() && tags.contains_key(own)
+            let is_named = self.name.version.as_ref().is_none_or(|version| {
+                *version == artifact.version
+                    || repository.preset.has_blobs() && tags.contains_key(version)
             });
             if (is_named || gone.contains(&artifact.version)) && !left.contains(&artifact.version) {
                 versions.insert(artifact.version.clone());
@@ -287,8 +300,8 @@ impl RemovalPlanner<'_> {
     /// Keeps the purge of a folder from covering a key. The image `app/blobs` lies in a folder of `app`, and is visited after it.
     fn spare(&mut self, key: &StoredKey) {
         let folder = self.folders.range_mut::<String, _>(..=&key.key).next_back();
-        if let Some((_, own)) = folder.filter(|(own, _)| key.key.starts_with(*own)) {
-            self.plan.names.append(own);
+        if let Some((_, purges)) = folder.filter(|(prefix, _)| key.key.starts_with(*prefix)) {
+            self.plan.names.append(purges);
         }
     }
 
@@ -302,7 +315,8 @@ impl RemovalPlanner<'_> {
         let preset = repository.preset;
         if self.plan.is_partial
             && preset.has_blobs()
-            && let Some(document) = preset.subject(&key.place()).filter(|own| own.file.is_none())
+            && let Some(document) =
+                preset.subject(&key.place()).filter(|subject| subject.file.is_none())
         {
             let is_needless = is_whole && pointer_in(preset, &document).is_some();
             return is_needless.then_some(&mut self.plan.names);

@@ -38,7 +38,7 @@ impl StoredRepository {
 
     /// A record of each version that has one.
     pub(super) fn recorded(&self) -> HashMap<&str, &ArtifactRecord> {
-        self.records.iter().map(|own| (&*own.artifact.version, &own.artifact)).collect()
+        self.records.iter().map(|record| (&*record.artifact.version, &record.artifact)).collect()
     }
 
     /// A version that has no files yet.

@@ -65,9 +65,9 @@ impl<'a> Inventory<'a> {
         self.each_repository(name, |_, versions| {
             versions
                 .into_iter()
-                .filter(|own| {
-                    own.has_version(name.version.as_deref())
-                        && (!own.is_attached || name.version.is_some())
+                .filter(|artifact| {
+                    artifact.has_version(name.version.as_deref())
+                        && (!artifact.is_attached || name.version.is_some())
                 })
                 .for_each(&mut visit);
         })
@@ -105,7 +105,8 @@ impl<'a> Inventory<'a> {
     /// # Errors
     /// A cache cannot be read.
     pub fn files_behind(&self, keys: &[String]) -> Result<Vec<Option<FileState>>, InventoryError> {
-        let (mut owners, batch) = (Owners::new(self.caches.local.routes()), ProbeBatch::default());
+        let mut owners = Owners::new(self.caches.local.routes());
+        let batch = ProbeBatch::default();
         let names = keys.iter().map(|key| {
             let owner = owners.of(&ResponseKey::parse(key))?;
             let name =
@@ -116,7 +117,8 @@ impl<'a> Inventory<'a> {
             let (preset, name) = name?;
             let content =
                 FileContent::of(&batch.probe([Probe::Head(name.key.clone())]).await.pop()?);
-            let (len, blob_key) = (content.len?, content.blob_key(preset, name.root()));
+            let len = content.len?;
+            let blob_key = content.blob_key(preset, name.root());
             let body = |stem: &str, etag| Probe::Body {
                 stem: stem.to_owned(),
                 etag,
@@ -128,7 +130,7 @@ impl<'a> Inventory<'a> {
                 None => vec![body(name.stem(), content.etag), body(name.stem(), None)],
             };
             let stored_bytes =
-                batch.probe(probes).await.iter().map(|own| own.stored_bytes).max()?;
+                batch.probe(probes).await.iter().map(|probed| probed.stored_bytes).max()?;
             Some(FileState { len, stored_bytes })
         };
         batch.run(self.caches, names.map(&file))
@@ -140,8 +142,8 @@ impl<'a> Inventory<'a> {
         name: &ArtifactName,
         mut visit: impl FnMut(&StoredRepository, Vec<Artifact>),
     ) -> Result<(), InventoryError> {
-        let (mut repositories, batch) =
-            (self.repositories(name)?.into_iter(), ProbeBatch::default());
+        let mut repositories = self.repositories(name)?.into_iter();
+        let batch = ProbeBatch::default();
         loop {
             let mut some: Vec<_> = repositories.by_ref().take(TOGETHER).collect();
             if some.is_empty() {
@@ -191,8 +193,8 @@ impl<'a> Inventory<'a> {
         let mut counts: HashMap<String, HashMap<String, PullCount>> = HashMap::new();
         for answer in self.caches.ask(&self.question(name, false))? {
             let CacheAnswer::Keys { repositories, pulls } = answer else { continue };
-            for HeldKeys { route, repository, keys: own } in repositories {
-                keys.entry((repository, route)).or_default().0.extend(own);
+            for HeldKeys { route, repository, keys: held } in repositories {
+                keys.entry((repository, route)).or_default().0.extend(held);
             }
             for (repository, version, count) in pulls {
                 counts.entry(repository).or_default().entry(version).or_default().add(&count);
@@ -203,8 +205,8 @@ impl<'a> Inventory<'a> {
             .holdings
             .keeps(name)
             .into_iter()
-            .flat_map(|own| own.split(self.caches.local.routes(), &mut owners));
-        for keep in keeps.filter(|own| name.selects(&own.repository)) {
+            .flat_map(|keep| keep.split(self.caches.local.routes(), &mut owners));
+        for keep in keeps.filter(|keep| name.selects(&keep.repository)) {
             keys.entry((keep.repository.clone(), address_of(&keep.route)))
                 .or_default()
                 .1
@@ -213,8 +215,8 @@ impl<'a> Inventory<'a> {
         // Of several mirrors of one origin, the first has the keys.
         let mut roots = HashSet::new();
         let mirrors =
-            self.caches.local.routes().iter().filter(|own| own.preset() == Some(name.kind));
-        let mirrors: Vec<_> = mirrors.filter(|own| roots.insert(own.root())).collect();
+            self.caches.local.routes().iter().filter(|route| route.preset() == Some(name.kind));
+        let mirrors: Vec<_> = mirrors.filter(|route| roots.insert(route.root())).collect();
         for repository in self.holdings.recorded(name) {
             for route in &mirrors {
                 keys.entry((repository.clone(), address_of(route))).or_default();
@@ -263,8 +265,11 @@ async fn versions(
         records.entry(&artifact.version).or_default().push(record);
     }
     for version in &mut versions {
-        version.records =
-            version.revision.as_ref().and_then(|own| records.remove(own)).unwrap_or_default();
+        version.records = version
+            .revision
+            .as_ref()
+            .and_then(|revision| records.remove(revision))
+            .unwrap_or_default();
     }
     versions.sort_by_key(Artifact::is_default);
     versions

@@ -44,7 +44,7 @@ impl Sightings {
 fn histories(repository: &StoredRepository) -> BTreeMap<&String, Vec<(&TagTarget, bool)>> {
     let mut all = BTreeMap::<_, Vec<_>>::new();
     let is_own = repository.is_own_model();
-    let records = repository.records.iter().filter(|it| it.artifact.is_own == is_own);
+    let records = repository.records.iter().filter(|record| record.artifact.is_own == is_own);
     // The tags of a package are part of its page.
     for record in records.filter(|_| repository.preset.has_blobs()) {
         for (tag, target) in &record.tags {
@@ -84,14 +84,17 @@ pub(super) fn settle(
 ) {
     let mut places = HashMap::new();
     for (at, version) in versions.iter().enumerate() {
-        places
-            .extend(version.pointers.iter().chain(&version.revision).map(|own| (own.clone(), at)));
+        places.extend(
+            version.pointers.iter().chain(&version.revision).map(|name| (name.clone(), at)),
+        );
     }
     // A look at some files of a new commit must not take the branch from a kept one.
-    let samples =
-        repository.records.iter().filter(|own| own.reason == RecordReason::Chosen && !own.is_kept);
+    let samples = repository
+        .records
+        .iter()
+        .filter(|record| record.reason == RecordReason::Chosen && !record.is_kept);
     let mut samples: Vec<_> =
-        samples.filter_map(|own| places.get(&own.artifact.version).copied()).collect();
+        samples.filter_map(|record| places.get(&record.artifact.version).copied()).collect();
     samples.retain(|at| versions[*at].files.iter().any(|file| file.missing.is_some()));
     for (tag, mut history) in histories(repository) {
         // The files of the last import may only be out of sight, which must not roll it back.
@@ -99,7 +102,7 @@ pub(super) fn settle(
             history.truncate(1);
         }
         let named: Vec<_> =
-            history.iter().filter_map(|(own, _)| places.get(&own.version).copied()).collect();
+            history.iter().filter_map(|(target, _)| places.get(&target.version).copied()).collect();
         let recorded_ms = history
             .first()
             .filter(|_| !repository.is_own_model())
@@ -112,15 +115,18 @@ pub(super) fn settle(
             .min_by_key(|at| samples.contains(at));
         let present = places.get(tag).copied();
         let is_unknown = present.is_none()
-            && targets.get(tag).is_none_or(|own| history.iter().any(|it| it.0.version == *own));
+            && targets
+                .get(tag)
+                .is_none_or(|version| history.iter().any(|(target, _)| target.version == *version));
         // A version that is lost still has its tag.
         let Some(at) = whole.or(named.first().copied().filter(|_| is_unknown)) else { continue };
-        let suffices = |own: usize| {
+        let suffices = |candidate: usize| {
             let has = |platform| {
-                versions[own].platforms.is_empty() || versions[own].platforms.contains(platform)
+                versions[candidate].platforms.is_empty()
+                    || versions[candidate].platforms.contains(platform)
             };
-            versions[own].is_complete()
-                && (own == at || !samples.contains(&own))
+            versions[candidate].is_complete()
+                && (candidate == at || !samples.contains(&candidate))
                 && versions[at].platforms.iter().all(has)
         };
         if present.is_some_and(suffices) {
@@ -138,7 +144,7 @@ fn move_tag(tag: &str, from: Option<usize>, mut to: usize, versions: &mut Vec<Ar
     // An image has a row for each tag, which is part of its name.
     let is_image = versions[to].name.version.is_some();
     if let Some(former) = from.map(|at| &mut versions[at]) {
-        former.pointers.retain(|own| own != tag);
+        former.pointers.retain(|pointer| pointer != tag);
         former.name.version = former.revision.clone().filter(|_| is_image);
     }
     if is_image && !versions[to].pointers.is_empty() {

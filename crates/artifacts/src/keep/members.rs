@@ -143,7 +143,7 @@ impl KeepMembers {
     pub(super) fn refusal(&self, error: &CacheError) -> Option<String> {
         let member = self.ledger.cluster().and_then(|cluster| cluster.member(cluster.id()));
         let cache =
-            member.map_or("the cache".to_owned(), |own| format!("the cache of {}", own.name));
+            member.map_or("the cache".to_owned(), |member| format!("the cache of {}", member.name));
         match error {
             CacheError::KeepTooLarge { needed, allowed, size } => {
                 // The parts of the file that hold no bodies grow with it.
@@ -163,8 +163,8 @@ impl KeepMembers {
 
     /// The error of a change, with such a message.
     pub(super) fn explained(&self, error: KeepError) -> KeepError {
-        let KeepError::Cache(own) = &error else { return error };
-        self.refusal(own).map_or(error, KeepError::NoRoom)
+        let KeepError::Cache(cause) = &error else { return error };
+        self.refusal(cause).map_or(error, KeepError::NoRoom)
     }
 
     /// As [`Self::lack_of_room`], for the records of an import without a keep. They may exceed the limit by a part, so that a site whose

@@ -116,7 +116,9 @@ pub struct KeepSummary {
 impl KeepSummary {
     /// The warning for the operator who has just made it.
     pub fn warning(&self) -> Option<String> {
-        self.shortage.map(|own| format!("{} has only {own}, because {}", self.name, own.advice()))
+        self.shortage.map(|shortage| {
+            format!("{} has only {shortage}, because {}", self.name, shortage.advice())
+        })
     }
 }
 

@@ -42,10 +42,10 @@ pub(super) fn released_by(ledger: &Ledger, name: &str, lock: Option<&str>) -> Ve
     }
     let is_exact = |hold: &Hold| lock.is_none() && is_same_name(&hold.name, name);
     let owner = lock.map_or_else(|| tag_owner(name), |lock| Owner::Lock(lock.into()));
-    let is_own =
+    let is_selected =
         |hold: &Hold| is_exact(hold) || hold.owner == owner || hold.owner == Owner::Unknown;
-    if lock.is_some() || named.iter().any(|(_, hold)| is_own(hold)) {
-        named.retain(|(_, hold)| is_own(hold));
+    if lock.is_some() || named.iter().any(|(_, hold)| is_selected(hold)) {
+        named.retain(|(_, hold)| is_selected(hold));
     }
     let selector = |(id, hold): (&ItemId, &Hold)| {
         if is_exact(hold) {

@@ -110,15 +110,16 @@ impl Placement {
     /// `voters` are in the order of their numbers.
     pub(crate) fn new(wanted: WantedStems, mut voters: Vec<Voter>, copies: usize) -> Self {
         voters.truncate(u64::BITS as usize);
-        let (mut stems, copies) = (wanted.stems, copies.min(voters.len()));
-        let total = voters.iter().map(|own| own.capacity.bytes).fold(0, u64::saturating_add);
+        let mut stems = wanted.stems;
+        let copies = copies.min(voters.len());
+        let total = voters.iter().map(|voter| voter.capacity.bytes).fold(0, u64::saturating_add);
         // A request may state any length.
         let mut divisible = total.saturating_mul(4);
-        for (_, own) in &mut stems {
+        for (_, placed) in &mut stems {
             let is_spread =
-                !own.is_indivisible && (MAX_WHOLE_BYTES + 1..=divisible).contains(&own.bytes);
-            divisible -= if is_spread { own.bytes } else { 0 };
-            own.extents = (0..if is_spread { own.bytes.div_ceil(EXTENT_BYTES) } else { 1 })
+                !placed.is_indivisible && (MAX_WHOLE_BYTES + 1..=divisible).contains(&placed.bytes);
+            divisible -= if is_spread { placed.bytes } else { 0 };
+            placed.extents = (0..if is_spread { placed.bytes.div_ceil(EXTENT_BYTES) } else { 1 })
                 .map(|_| 0)
                 .collect();
         }
@@ -131,11 +132,11 @@ impl Placement {
             (u64::MAX, copies, Presence::Silent),
         ]);
         for (longest, count, worst) in rounds {
-            for (stem, own) in stems.iter_mut().filter(|(_, own)| own.bytes <= longest) {
-                load.fill(stem, own, count, worst);
+            for (stem, placed) in stems.iter_mut().filter(|(_, placed)| placed.bytes <= longest) {
+                load.fill(stem, placed, count, worst);
             }
         }
-        let unplaced = stems.iter().map(|(_, own)| own.bytes_where(|holders| holders == 0));
+        let unplaced = stems.iter().map(|(_, placed)| placed.bytes_where(|holders| holders == 0));
         let unplaced_bytes = unplaced.fold(0, u64::saturating_add);
         Self { stems: stems.into_iter().collect(), voters, copies, unplaced_bytes }
     }
@@ -143,34 +144,36 @@ impl Placement {
     /// The voters that are to hold the byte of a stem at this offset.
     pub(crate) fn holders(&self, stem: &str, offset: u64) -> impl Iterator<Item = &Voter> {
         let bits =
-            self.stems.get(stem).and_then(|own| at_offset(&own.extents, offset)).unwrap_or(0);
+            self.stems.get(stem).and_then(|placed| at_offset(&placed.extents, offset)).unwrap_or(0);
         self.voters
             .iter()
             .enumerate()
             .filter(move |(at, _)| bits >> at & 1 == 1)
-            .map(|(_, own)| own)
+            .map(|(_, voter)| voter)
     }
 
     /// For each extent of a stem, whether a member is to hold it.
     pub(crate) fn duties(&self, stem: &str, member: u64) -> Vec<bool> {
-        let (bit, extents) =
-            (self.bit_of(member), self.stems.get(stem).into_iter().flat_map(|own| &own.extents));
+        let bit = self.bit_of(member);
+        let extents = self.stems.get(stem).into_iter().flat_map(|placed| &placed.extents);
         extents.map(|holders| holders & bit != 0).collect()
     }
 
     /// The bytes of those extents. `None`: there are none.
     pub(crate) fn share(&self, stem: &str, member: u64) -> Option<u64> {
-        let (bit, own) = (self.bit_of(member), self.stems.get(stem)?);
-        own.extents
+        let bit = self.bit_of(member);
+        let placed = self.stems.get(stem)?;
+        placed
+            .extents
             .iter()
             .any(|holders| holders & bit != 0)
-            .then(|| own.bytes_where(|holders| holders & bit != 0))
+            .then(|| placed.bytes_where(|holders| holders & bit != 0))
     }
 
     /// Whether a stem has fewer places than it should.
     pub(crate) fn lacks_room(&self, stem: &str) -> bool {
-        self.stems.get(stem).is_some_and(|own| {
-            own.extents.iter().any(|holders| (holders.count_ones() as usize) < self.copies)
+        self.stems.get(stem).is_some_and(|placed| {
+            placed.extents.iter().any(|holders| (holders.count_ones() as usize) < self.copies)
         })
     }
 
@@ -179,7 +182,7 @@ impl Placement {
     }
 
     fn bit_of(&self, member: u64) -> u64 {
-        self.voters.iter().position(|own| own.id == member).map_or(0, |at| 1 << at)
+        self.voters.iter().position(|voter| voter.id == member).map_or(0, |at| 1 << at)
     }
 }
 
@@ -213,16 +216,18 @@ struct VoterLoad<'a> {
 
 impl VoterLoad<'_> {
     /// Gives each extent `count` holders among the voters that are at least as present as `worst`.
-    fn fill(&mut self, stem: &str, own: &mut PlacedStem, count: usize, worst: Presence) {
+    fn fill(&mut self, stem: &str, placed: &mut PlacedStem, count: usize, worst: Presence) {
         let voters = self.voters;
         let eligible = || (0..voters.len()).filter(|at| voters[*at].presence <= worst);
-        let mut shares: Vec<_> =
-            (0..voters.len()).map(|at| own.bytes_where(|holders| holders >> at & 1 == 1)).collect();
-        for index in 0..own.extents.len() {
-            for _ in eligible().filter(|at| own.extents[index] >> at & 1 == 1).count()..count {
-                let (holders, len) = (own.extents[index], own.len_of(index));
+        let mut shares: Vec<_> = (0..voters.len())
+            .map(|at| placed.bytes_where(|holders| holders >> at & 1 == 1))
+            .collect();
+        for index in 0..placed.extents.len() {
+            for _ in eligible().filter(|at| placed.extents[index] >> at & 1 == 1).count()..count {
+                let holders = placed.extents[index];
+                let len = placed.len_of(index);
                 // The keys by which requests find the owners, so that an owner is a holder.
-                let key = if own.extents.len() == 1 {
+                let key = if placed.extents.len() == 1 {
                     stem.to_owned()
                 } else {
                     format!("{stem}#{index:x}")
@@ -234,7 +239,7 @@ impl VoterLoad<'_> {
                     let [before, after] =
                         [shares[at], shares[at] + len].map(|len| Disks::claim_of(region_size, len));
                     let used = (self.used[at] + after).saturating_sub(before);
-                    let reserve = if holders == 0 || own.bytes <= SMALL_BYTES {
+                    let reserve = if holders == 0 || placed.bytes <= SMALL_BYTES {
                         0
                     } else {
                         bytes / RESERVE_PART
@@ -246,7 +251,7 @@ impl VoterLoad<'_> {
                 else {
                     break;
                 };
-                own.extents[index] |= 1 << at;
+                placed.extents[index] |= 1 << at;
                 shares[at] += len;
                 self.used[at] = used;
             }
@@ -280,8 +285,8 @@ mod tests {
         placement
             .stems
             .values()
-            .flat_map(|own| &own.extents)
-            .map(|own| (own & among).count_ones())
+            .flat_map(|placed| &placed.extents)
+            .map(|holders| (holders & among).count_ones())
             .min()
     }
 

@@ -210,7 +210,10 @@ impl RecordSource for Artifacts {
                 };
                 tags.extend(artifact.pointers.into_iter().map(|tag| (tag, version.clone())));
                 tags.extend(
-                    artifact.attachments.into_iter().filter_map(|it| Some((it.tag?, it.digest))),
+                    artifact
+                        .attachments
+                        .into_iter()
+                        .filter_map(|attachment| Some((attachment.tag?, attachment.digest))),
                 );
                 fallbacks
                     .extend(artifact.fallback_for.into_iter().map(|tag| (tag, version.clone())));

@@ -20,17 +20,21 @@ impl StemCensus {
     pub(super) fn current(&self) -> Vec<Sources<'_>> {
         let mut versions = BTreeMap::<_, Sources<'_>>::new();
         for (member, holding) in &self.0 {
-            for own in &holding.replicas {
-                versions.entry((own.name(), own.version)).or_default().push((*member, own));
+            for replica in &holding.replicas {
+                versions
+                    .entry((replica.name(), replica.version))
+                    .or_default()
+                    .push((*member, replica));
             }
         }
         let mut versions: Vec<_> = versions.into_values().collect();
         for sources in &mut versions {
-            sources.sort_by_key(|(_, own)| Reverse(own.time));
+            sources.sort_by_key(|(_, replica)| Reverse(replica.time));
         }
         versions.sort_by_cached_key(|sources| Reverse((is_whole(sources), sources[0].1.time)));
         // A key leads either to a response or to variants.
-        let (mut varies, mut current) = (BTreeMap::new(), BTreeMap::new());
+        let mut varies = BTreeMap::new();
+        let mut current = BTreeMap::new();
         for sources in versions {
             let (key, variant) = sources[0].1.name();
             if *varies.entry(key).or_insert(variant.is_some()) == variant.is_some() {
@@ -44,11 +48,10 @@ impl StemCensus {
     /// other.
     pub(super) fn vouches(&self, member: u64, sources: &Sources<'_>, part: u64) -> bool {
         let place = sources[0].1.place_of(part);
-        sources.iter().any(|(id, own)| *id == member && own.has(part))
-            && self
-                .0
-                .get(&member)
-                .is_some_and(|own| own.is_kept && at_offset(&own.duties, place) == Some(true))
+        sources.iter().any(|(id, replica)| *id == member && replica.has(part))
+            && self.0.get(&member).is_some_and(|holding| {
+                holding.is_kept && at_offset(&holding.duties, place) == Some(true)
+            })
     }
 
     /// Whether the members together have all of a body.
@@ -58,10 +61,11 @@ impl StemCensus {
 
     /// Whether any part of a response would go with this member.
     pub(super) fn depends_on(&self, member: u64) -> bool {
-        let is_safe = |id: &u64| *id != member && self.0.get(id).is_some_and(|own| own.is_kept);
+        let is_safe =
+            |id: &u64| *id != member && self.0.get(id).is_some_and(|holding| holding.is_kept);
         self.current().iter().any(|sources| {
             let has = |part, is_asked: &dyn Fn(&u64) -> bool| {
-                sources.iter().any(|(id, own)| is_asked(id) && own.has(part))
+                sources.iter().any(|(id, replica)| is_asked(id) && replica.has(part))
             };
             sources[0].1.parts().any(|part| has(part, &|id| *id == member) && !has(part, &is_safe))
         })
@@ -112,5 +116,5 @@ impl StemCensus {
 }
 
 pub(super) fn is_whole(sources: &Sources<'_>) -> bool {
-    sources[0].1.parts().all(|part| sources.iter().any(|(_, own)| own.has(part)))
+    sources[0].1.parts().all(|part| sources.iter().any(|(_, replica)| replica.has(part)))
 }

@@ -34,9 +34,9 @@ impl Replicator {
     /// Whether a striped body lacks slices on all members together. `false` also if one of them cannot tell.
     pub(in crate::keep) async fn lacks_slices(&self, stem: &str) -> bool {
         let mut others = self.others();
-        let (asked, census) =
-            (others.len() + 1, self.census(&mut others, &[stem.to_owned()]).await);
-        census.iter().any(|own| own.0.len() == asked && !own.has_body())
+        let asked = others.len() + 1;
+        let census = self.census(&mut others, &[stem.to_owned()]).await;
+        census.iter().any(|stem_census| stem_census.0.len() == asked && !stem_census.has_body())
     }
 
     /// What this member and `others` hold under each stem of a batch. Those that do not answer are taken out of `others`.
@@ -47,11 +47,11 @@ impl Replicator {
                 _ => None,
             }
         });
-        let (answers, own) = tokio::join!(join_all(asked), self.holdings(stems));
+        let (answers, local) = tokio::join!(join_all(asked), self.holdings(stems));
         others.extend(answers.iter().flatten().map(|(id, _)| *id));
         let mut all: Vec<_> = stems.iter().map(|_| StemCensus::default()).collect();
         for (id, holdings) in
-            answers.into_iter().flatten().chain(own.map(|own| (self.cluster.id(), own)))
+            answers.into_iter().flatten().chain(local.map(|holdings| (self.cluster.id(), holdings)))
         {
             for (census, holding) in all.iter_mut().zip(holdings) {
                 census.0.insert(id, holding);

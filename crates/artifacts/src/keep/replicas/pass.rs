@@ -29,7 +29,7 @@ const EXCESS_PART: u64 = 8;
 
 /// The work on the stems of one census.
 struct PassBatch<'a> {
-    own: &'a Replicator,
+    replicator: &'a Replicator,
     /// The members that have answered.
     others: &'a [u64],
     /// Those whose listed replicas are known to be on the medium.
@@ -54,15 +54,17 @@ impl Replicator {
         }
         let Ok(placement) = self.replace_placement(listing).await else { return unsettled };
         self.apply_claims().await;
-        let (stems, mut others, mut report) =
-            (self.stems_for(&placement, names), self.others(), PassReport::default());
+        let stems = self.stems_for(&placement, names);
+        let mut others = self.others();
+        let mut report = PassReport::default();
         let asked = others.len();
         for stems in batches(&stems) {
             let began = Instant::now();
-            let (answering, all) = (others.len(), self.census(&mut others, stems).await);
+            let answering = others.len();
+            let all = self.census(&mut others, stems).await;
             *listing += if others.len() == answering { began.elapsed() } else { Duration::ZERO };
             let batch = PassBatch {
-                own: self,
+                replicator: self,
                 others: &others,
                 flushed: OnceCell::new(),
                 began,
@@ -74,8 +76,8 @@ impl Replicator {
                 .map(|(stem, census)| Box::pin(batch.mend(stem, census)))
                 .collect();
             let mut work = stream::iter(work).buffer_unordered(AT_ONCE);
-            while let Some(own) = work.next().await {
-                report.add(own.unwrap_or(unsettled));
+            while let Some(outcome) = work.next().await {
+                report.add(outcome.unwrap_or(unsettled));
             }
             // A long pass shows what is still missing.
             if began.elapsed() > CENSUS_LIFETIME {
@@ -158,13 +160,15 @@ impl Replicator {
 impl PassBatch<'_> {
     /// `None`: the cache cannot tell now.
     async fn mend(&self, stem: &str, mut census: StemCensus) -> Option<PassReport> {
-        let (own, me, mut report) = (self.own, self.own.cluster.id(), PassReport::default());
+        let replicator = self.replicator;
+        let me = self.replicator.cluster.id();
+        let mut report = PassReport::default();
         let lock =
             BuildHasherDefault::<DefaultHasher>::default().hash_one(stem) % STEM_LOCKS as u64;
-        let mut last_change = own.stem_locks.get(usize::try_from(lock).ok()?)?.lock().await;
+        let mut last_change = replicator.stem_locks.get(usize::try_from(lock).ok()?)?.lock().await;
         let duties = census.0.get(&me)?.duties.clone();
         if *last_change >= Some(self.began) {
-            census.0.insert(me, own.holding(stem).await?);
+            census.0.insert(me, replicator.holding(stem).await?);
         }
         for sources in census.current() {
             match self.fetch(&census, &sources).await {
@@ -178,22 +182,22 @@ impl PassBatch<'_> {
         if report.has_changed {
             *last_change = Some(Instant::now());
             if census.current().iter().any(|sources| sources[0].1.parts().end > 1) {
-                own.store().drop_replaced_slices(stem).await;
+                replicator.store().drop_replaced_slices(stem).await;
             }
-            census.0.insert(me, own.holding(stem).await?);
+            census.0.insert(me, replicator.holding(stem).await?);
         }
-        let _placing = own.placing.read().await;
-        let placement = own.placement();
+        let _placing = replicator.placing.read().await;
+        let placement = replicator.placement();
         // An older census may name a holder that relies on this member by now.
         if self.ended.elapsed() < CENSUS_LIFETIME && placement.duties(stem, me) == duties {
             let needed = self.give_up(stem, &census, &placement).await;
-            report.has_changed |= own.claims().write().note_needed(stem, me, needed);
+            report.has_changed |= replicator.claims().write().note_needed(stem, me, needed);
             report.is_unsettled |=
-                needed.is_some() && own.claims().read().retained.contains_key(stem);
+                needed.is_some() && replicator.claims().read().retained.contains_key(stem);
         } else {
             report.is_unsettled = true;
         }
-        report.at_stake = own
+        report.at_stake = replicator
             .leaving()
             .is_some_and(|id| !census.0.contains_key(&id) || census.depends_on(id))
             .into();
@@ -207,11 +211,14 @@ impl PassBatch<'_> {
         census: &StemCensus,
         sources: &Sources<'_>,
     ) -> Result<bool, ReplicaError> {
-        let (me, model) = (self.own.cluster.id(), sources[0].1);
-        let Some(holding) = census.0.get(&me).filter(|own| own.is_kept) else { return Ok(false) };
-        let former = holding.replicas.iter().find(|own| own.name() == model.name());
+        let me = self.replicator.cluster.id();
+        let model = sources[0].1;
+        let Some(holding) = census.0.get(&me).filter(|holding| holding.is_kept) else {
+            return Ok(false);
+        };
+        let former = holding.replicas.iter().find(|replica| replica.name() == model.name());
         let (same, others): (Vec<_>, Vec<_>) = sources.iter().partition(|(id, _)| *id == me);
-        let has = |some: &Sources<'_>, part| some.iter().any(|(_, own)| own.has(part));
+        let has = |some: &Sources<'_>, part| some.iter().any(|(_, replica)| replica.has(part));
         let is_due = |part: &u64| {
             at_offset(&holding.duties, model.place_of(*part)) == Some(true)
                 && !has(&same, *part)
@@ -221,31 +228,40 @@ impl PassBatch<'_> {
         // The rest of the version that this member has may be on one that is away.
         if parts.is_empty()
             || same.is_empty()
-                && former.is_some_and(|own| !is_whole(sources) || own.time > model.time)
+                && former.is_some_and(|replica| !is_whole(sources) || replica.time > model.time)
         {
             return Ok(false);
         }
-        let disks = self.own.disks();
+        let disks = self.replicator.disks();
         if disks.kept_bytes() > disks.keep_limit() + disks.keep_limit() / EXCESS_PART {
             return Err(straightway_cache::CacheError::NoSpace { len: model.len }.into());
         }
-        self.own.store().copy_replica(self.own, &others, former, &parts).await.map(|()| true)
+        self.replicator
+            .store()
+            .copy_replica(self.replicator, &others, former, &parts)
+            .await
+            .map(|()| true)
     }
 
     /// Returns the bytes that this member is still needed for. `None`: it is not, and may treat its copies as any cached ones.
     async fn give_up(&self, stem: &str, census: &StemCensus, placement: &Placement) -> Option<u64> {
-        let (me, disks) = (self.own.cluster.id(), self.own.disks());
-        let (holding, current) = (census.0.get(&me)?, census.current());
+        let me = self.replicator.cluster.id();
+        let disks = self.replicator.disks();
+        let holding = census.0.get(&me)?;
+        let current = census.current();
         // Full members could otherwise wait for each other's room.
         let is_full = disks.kept_bytes() > disks.keep_limit();
-        let (share, mut needed) = (placement.share(stem, me), None);
-        for own in &holding.replicas {
-            let Some(sources) = current.iter().find(|it| it[0].1.name() == own.name()) else {
+        let share = placement.share(stem, me);
+        let mut needed = None;
+        for replica in &holding.replicas {
+            let Some(sources) =
+                current.iter().find(|sources| sources[0].1.name() == replica.name())
+            else {
                 continue;
             };
             let model = sources[0].1;
             let is_safe = |part: u64, durable: &[u64]| {
-                let holders = placement.holders(stem, model.place_of(part)).map(|it| it.id);
+                let holders = placement.holders(stem, model.place_of(part)).map(|voter| voter.id);
                 let (sure, unsure): (Vec<_>, Vec<_>) = holders
                     .partition(|id| durable.contains(id) && census.vouches(*id, sources, part));
                 !sure.is_empty()
@@ -254,42 +270,50 @@ impl PassBatch<'_> {
             };
             let mut surplus: Vec<_> = model
                 .parts()
-                .filter(|part| own.version != model.version || own.has(*part))
+                .filter(|part| replica.version != model.version || replica.has(*part))
                 .collect();
             let held = surplus.len();
             surplus.retain(|part| is_safe(*part, self.others));
-            let is_released = self.own.claims().read().released.contains(stem);
+            let is_released = self.replicator.claims().read().released.contains(stem);
             if !surplus.is_empty() && !is_released {
                 let durable = self.flushed().await;
                 surplus.retain(|part| is_safe(*part, durable));
             }
             if surplus.len() == held
                 && share.is_none()
-                && (own.version == model.version || own.time <= model.time)
+                && (replica.version == model.version || replica.time <= model.time)
             {
                 continue;
             }
-            let mut bytes = own.stored_bytes();
-            if own.version == model.version && own.is_divisible && !surplus.is_empty() {
+            let mut bytes = replica.stored_bytes();
+            if replica.version == model.version && replica.is_divisible && !surplus.is_empty() {
                 let dropped: u64 = surplus
                     .iter()
-                    .map(|part| own.place_of(part + 1).min(own.len) - own.place_of(*part))
+                    .map(|part| {
+                        replica.place_of(part + 1).min(replica.len) - replica.place_of(*part)
+                    })
                     .sum();
-                bytes -= self.own.store().drop_parts(own, surplus).await.map_or(0, |()| dropped);
+                bytes -= self
+                    .replicator
+                    .store()
+                    .drop_parts(replica, surplus)
+                    .await
+                    .map_or(0, |()| dropped);
             }
-            needed =
-                needed.max(Some(bytes.min(placement.stems.get(stem).map_or(0, |it| it.bytes))));
+            needed = needed
+                .max(Some(bytes.min(placement.stems.get(stem).map_or(0, |placed| placed.bytes))));
         }
         needed
     }
 
     async fn flushed(&self) -> &[u64] {
-        self.flushed.get_or_init(|| self.own.flush(self.others)).await
+        self.flushed.get_or_init(|| self.replicator.flush(self.others)).await
     }
 
     /// Notes the shortage of a stem. Returns whether voters that answer have yet to fetch it.
     fn count(&self, stem: &str, census: &StemCensus, placement: &Placement) -> bool {
-        let (wanted, mut is_pending) = (placement.copies, false);
+        let wanted = placement.copies;
+        let mut is_pending = false;
         let shortage = census
             .fewest(FileParts::default(), |id| placement.has_voter(id))
             .filter(|(replicas, _)| *replicas < wanted)
@@ -297,11 +321,11 @@ impl PassBatch<'_> {
                 is_pending = replicas
                     < placement
                         .holders(stem, place)
-                        .filter(|own| census.0.contains_key(&own.id))
+                        .filter(|voter| census.0.contains_key(&voter.id))
                         .count();
                 ReplicaShortage { replicas, wanted, lacks_room: placement.lacks_room(stem) }
             });
-        let stems = &mut self.own.state.lock().short_stems;
+        let stems = &mut self.replicator.state.lock().short_stems;
         // Another pass may have counted later.
         if stems.get(stem).is_none_or(|(_, counted)| *counted <= self.began) {
             stems.insert(stem.to_owned(), (shortage, self.began));

@@ -63,27 +63,26 @@ pub(super) struct ReplicatorState {
 impl Replicator {
     /// Agrees on the secrets of keys with the others. `None`: the node is in no cluster.
     pub(in crate::keep) async fn start(members: &Arc<KeepMembers>) -> Option<Arc<Self>> {
-        let (state, placing) = Default::default();
         let stem_locks = (0..STEM_LOCKS).map(|_| tokio::sync::Mutex::new(None)).collect();
-        let own = Self {
+        let replicator = Self {
             cluster: members.ledger.cluster()?.clone(),
             members: members.clone(),
-            state,
-            placing,
+            state: Mutex::default(),
+            placing: RwLock::default(),
             stem_locks,
             pulls: Arc::new(Semaphore::new(PULLS_AT_ONCE)),
         };
-        let knows_none = || own.store().shared_secrets().is_empty();
-        let brings_responses =
-            knows_none() && own.disks().stats().objects > 0 || members.ledger.has_brought_keeps;
+        let knows_none = || replicator.store().shared_secrets().is_empty();
+        let brings_responses = knows_none() && replicator.disks().stats().objects > 0
+            || members.ledger.has_brought_keeps;
         let learning = async {
             while knows_none() {
-                own.exchange_offers().await;
+                replicator.exchange_offers().await;
                 // A member that is starting makes no offer, so those that start together must not all wait.
-                let members = own.cluster.members().into_iter();
-                let members = members.filter_map(|member| own.cluster.member(member));
+                let members = replicator.cluster.members().into_iter();
+                let members = members.filter_map(|member| replicator.cluster.member(member));
                 let earliest = members.min_by_key(|member| member.joined);
-                if earliest.is_some_and(|it| it.id == own.cluster.id()) {
+                if earliest.is_some_and(|member| member.id == replicator.cluster.id()) {
                     break;
                 }
                 sleep(OFFER_PAUSE).await;
@@ -93,9 +92,9 @@ impl Replicator {
             timeout(if brings_responses { OFFER_TIMEOUT } else { SECRETS_TIMEOUT }, learning).await,
         );
         if brings_responses || knows_none() {
-            own.store().share_own_secret().await;
+            replicator.store().share_own_secret().await;
         }
-        Some(Arc::new(own))
+        Some(Arc::new(replicator))
     }
 
     /// The keeps that lack replicas, by name.
@@ -112,8 +111,8 @@ impl Replicator {
         {
             return Ok(());
         }
-        let needed = after.stems.values().map(|own| own.bytes).fold(0, u64::saturating_add);
-        let limits = || after.voters.iter().map(|own| own.capacity.bytes);
+        let needed = after.stems.values().map(|placed| placed.bytes).fold(0, u64::saturating_add);
+        let limits = || after.voters.iter().map(|voter| voter.capacity.bytes);
         let each = limits()
             .max()
             .unwrap_or(0)
@@ -132,7 +131,8 @@ impl Replicator {
         spent: &mut Duration,
     ) -> Result<Arc<Placement>, KeepError> {
         self.exchange_offers().await;
-        let (_placing, began) = (self.placing.write().await, Instant::now());
+        let _placing = self.placing.write().await;
+        let began = Instant::now();
         let next = Arc::new(self.place(Vec::new()).await?);
         self.claims().write().change_placement(next.clone(), self.cluster.id());
         *spent += began.elapsed();
@@ -188,7 +188,7 @@ impl Replicator {
                 capacity: state
                     .offers
                     .get(&id)
-                    .and_then(|own| own.capacity)
+                    .and_then(|offer| offer.capacity)
                     .unwrap_or_else(|| self.capacity()),
                 presence,
             }
@@ -240,10 +240,17 @@ impl Replicator {
     /// Places the files of the ledger, and then these. If the voters differ in `--copies`, the highest counts.
     async fn place(&self, further: Vec<File>) -> Result<Placement, KeepError> {
         let voters = self.voters();
-        let own =
+        let local_copies =
             self.cluster.is_lasting(self.cluster.id()).then(|| self.cluster.replication().copies);
-        let copies =
-            self.state.lock().offers.values().map(|own| own.copies).chain(own).max().unwrap_or(1);
+        let copies = self
+            .state
+            .lock()
+            .offers
+            .values()
+            .map(|offer| offer.copies)
+            .chain(local_copies)
+            .max()
+            .unwrap_or(1);
         let ledger = self.members.ledger.clone();
         let placing = self.members.ledger.runtime.spawn_blocking(move || {
             let mut wanted = WantedStems::of(&ledger.copy.read());

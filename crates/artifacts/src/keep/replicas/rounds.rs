@@ -60,7 +60,7 @@ impl Replicator {
         if !has_files
             || self.cluster.member(member).is_none()
             || !self.cluster.answers(member)
-            || self.voters().iter().all(|own| own.id == member)
+            || self.voters().iter().all(|voter| voter.id == member)
         {
             return Ok(());
         }
@@ -70,7 +70,7 @@ impl Replicator {
         let has_room = !self.cluster.is_lasting(member) || self.placement().unplaced_bytes == 0;
         if has_room
             && self.leaving() == Some(member)
-            && of_voters.any(|(_, own)| !own.has_failed && own.at_stake == 0)
+            && of_voters.any(|(_, report)| !report.has_failed && report.at_stake == 0)
         {
             return Ok(());
         }
@@ -97,7 +97,8 @@ impl Replicator {
         names: Option<&[String]>,
         leaving: Option<u64>,
     ) -> BTreeMap<u64, PassReport> {
-        let (mut reports, mut idle) = (BTreeMap::new(), 0);
+        let mut reports = BTreeMap::new();
+        let mut idle = 0;
         for _ in 0..MAX_ROUNDS {
             let number = getrandom::u64().unwrap_or_default();
             let mut members = self.others();
@@ -121,12 +122,12 @@ impl Replicator {
                 });
                 for (id, report) in join_all(asked).await.into_iter().flatten() {
                     members.push(id);
-                    reports.extend(report.map(|own| (id, own)));
+                    reports.extend(report.map(|report| (id, report)));
                 }
             }
-            if !reports.values().any(|own| own.has_changed) {
+            if !reports.values().any(|report| report.has_changed) {
                 idle += 1;
-                if idle == MAX_IDLE_ROUNDS || !reports.values().any(|own| own.is_unsettled) {
+                if idle == MAX_IDLE_ROUNDS || !reports.values().any(|report| report.is_unsettled) {
                     break;
                 }
                 sleep(IDLE_PAUSE).await;
@@ -150,17 +151,18 @@ impl Replicator {
                 state.leaving = (id != NO_MEMBER).then(|| (id, Instant::now()));
             }
             if state.passes.len() >= MAX_PASSES && !state.passes.contains_key(&number) {
-                state.passes.retain(|_, own| own.has_changed().is_ok());
+                state.passes.retain(|_, receiver| receiver.has_changed().is_ok());
                 if state.passes.len() >= MAX_PASSES {
                     return Err(KeepError::Busy("too many keeps are being made; try again"));
                 }
             }
             let begin = || {
-                let ((sender, receiver), own) = (watch::channel(None), self.clone());
+                let (sender, receiver) = watch::channel(None);
+                let replicator = self.clone();
                 tokio::spawn(async move {
-                    own.members.ledger.catch_up().await;
+                    replicator.members.ledger.catch_up().await;
                     sender.send_replace(Some(
-                        own.pass(names.as_deref(), &mut Duration::default()).await,
+                        replicator.pass(names.as_deref(), &mut Duration::default()).await,
                     ));
                 });
                 receiver

@@ -103,17 +103,19 @@ impl KeepRecord {
     pub(super) fn is_lease(&self) -> bool {
         self.name
             .strip_prefix(LEASE_PREFIX)
-            .is_some_and(|own| own.len() == 16 && u64::from_str_radix(own, 16).is_ok())
+            .is_some_and(|suffix| suffix.len() == 16 && u64::from_str_radix(suffix, 16).is_ok())
     }
 
     /// A shelf without what has ended. `None`: nothing is left.
     fn tidied(mut self) -> Option<Self> {
         let now_ms = now_ms();
-        self.artifacts.retain(|own| own.until_ms() > now_ms);
-        let tags =
-            self.artifacts.iter().flat_map(|own| own.tags.keys().map(|tag| (&own.root, tag)));
+        self.artifacts.retain(|record| record.until_ms() > now_ms);
+        let tags = self
+            .artifacts
+            .iter()
+            .flat_map(|record| record.tags.keys().map(|tag| (&record.root, tag)));
         let tags: HashSet<_> = tags.collect();
-        self.pointers.retain(|_, own| tags.contains(&(&own.root, &own.tag)));
+        self.pointers.retain(|_, pointer| tags.contains(&(&pointer.root, &pointer.tag)));
         self.until_ms = self.artifacts.iter().map(ShelfRecord::until_ms).max()?;
         Some(self)
     }
@@ -121,8 +123,8 @@ impl KeepRecord {
     pub(super) fn is_touched_by(&self, purged: &PurgedStems) -> bool {
         let has_all = || purged.prefixes.iter().any(String::is_empty);
         self.is_shelf() && (has_all() || self.pointers.keys().any(|stem| purged.covers(stem)))
-            || self.paths.iter().any(|(stem, own)| {
-                purged.covers_path(stem, own) || own.ignores_tags() && !purged.tags.is_empty()
+            || self.paths.iter().any(|(stem, kept)| {
+                purged.covers_path(stem, kept) || kept.ignores_tags() && !purged.tags.is_empty()
             })
     }
 
@@ -130,25 +132,27 @@ impl KeepRecord {
     pub(super) fn without(&self, purged: &PurgedStems) -> Option<Self> {
         if self.is_shelf() {
             let ended = self.pointers.iter().filter(|(stem, _)| purged.covers(stem));
-            let (ended, mut rest): (HashSet<_>, _) =
-                (ended.map(|(_, own)| (&own.root, &own.tag)).collect(), self.clone());
+            let ended: HashSet<_> =
+                ended.map(|(_, pointer)| (&pointer.root, &pointer.tag)).collect();
+            let mut rest = self.clone();
             // Only `rm` gives the name of an own model back to its service.
-            rest.artifacts
-                .retain(|it| it.artifact.is_own || !purged.prefixes.iter().any(String::is_empty));
+            rest.artifacts.retain(|record| {
+                record.artifact.is_own || !purged.prefixes.iter().any(String::is_empty)
+            });
             for ShelfRecord { artifact, root, tags, .. } in &mut rest.artifacts {
                 tags.retain(|tag, _| artifact.is_own || !ended.contains(&(root, tag)));
             }
             return rest.tidied();
         }
         let version = self.name.rsplit(['@', ':']).next().filter(|_| !self.name.starts_with('/'));
-        let rank = |(stem, own): (&String, &KeptPath)| {
+        let rank = |(stem, kept): (&String, &KeptPath)| {
             let has_version = version.is_some_and(|version| stem.contains(version));
-            (redacted(&own.path) == self.name, !own.is_document, has_version)
+            (redacted(&kept.path) == self.name, !kept.is_document, has_version)
         };
         let mut rest = self.clone();
-        rest.paths.retain(|stem, own| !purged.covers_path(stem, own));
-        for own in rest.paths.values_mut().filter(|own| own.ignores_tags()) {
-            own.has_met_tag_purge = !purged.tags.is_empty();
+        rest.paths.retain(|stem, kept| !purged.covers_path(stem, kept));
+        for kept in rest.paths.values_mut().filter(|kept| kept.ignores_tags()) {
+            kept.has_met_tag_purge = !purged.tags.is_empty();
         }
         (rest.paths.iter().map(rank).max() == self.paths.iter().map(rank).max()).then_some(rest)
     }
@@ -186,11 +190,11 @@ impl PurgedStems {
         self.stems.extend(Keep::stems_of(key).map(str::to_owned));
     }
 
-    fn covers_path(&self, stem: &str, own: &KeptPath) -> bool {
+    fn covers_path(&self, stem: &str, kept: &KeptPath) -> bool {
         self.covers(stem)
-            || !self.tags.is_disjoint(&own.tags)
-            || own.blob.as_ref().is_some_and(|blob| self.covers(blob))
-            || own.path.contains('?') && self.linked.contains(stem)
+            || !self.tags.is_disjoint(&kept.tags)
+            || kept.blob.as_ref().is_some_and(|blob| self.covers(blob))
+            || kept.path.contains('?') && self.linked.contains(stem)
     }
 
     fn covers(&self, stem: &str) -> bool {
@@ -204,7 +208,8 @@ mod tests {
 
     fn image() -> KeepRecord {
         let path = |stem: &str, blob: Option<&str>| {
-            let (is_document, blob) = (blob.is_none(), blob.map(|blob| format!("o/#{blob}")));
+            let is_document = blob.is_none();
+            let blob = blob.map(|blob| format!("o/#{blob}"));
             (
                 format!("o/app/{stem}"),
                 KeptPath { blob, is_document, bytes: 1, ..KeptPath::default() },
@@ -229,7 +234,8 @@ mod tests {
 
     #[test]
     fn a_purge_drops_paths_and_ends_a_keep_without_a_file_of_its_own() {
-        let (key, prefix) = (|it: &str| Purge::Key(it.into()), |it: &str| Purge::Prefix(it.into()));
+        let key = |key: &str| Purge::Key(key.into());
+        let prefix = |prefix: &str| Purge::Prefix(prefix.into());
         for (what, left) in [
             (key("o/app/manifests/late"), Some(4)),
             (prefix("o/app/tags/list#link-"), Some(4)),
