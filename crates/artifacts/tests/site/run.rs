@@ -463,10 +463,10 @@ impl Run {
             }
             joined => {
                 joined?;
-                self.versions.extend(content);
-                self.change_models(|model| {
-                    content.into_iter().for_each(|version| model.merge(version))
-                });
+                if let Some(version) = content {
+                    self.versions.insert(version);
+                    self.change_models(|model| model.merge(version));
+                }
             }
         }
         self.note_members();
