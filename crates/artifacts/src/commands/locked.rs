@@ -16,7 +16,9 @@ pub(super) fn select<'a>(
     stored: &[Artifact],
 ) -> (Vec<Artifact>, Vec<(&'a LockedPackage, String)>) {
     let mut by_name = HashMap::<_, Vec<_>>::new();
-    for (at, artifact) in stored.iter().enumerate().filter(|(_, artifact)| artifact.is_listed) {
+    // A client with a lock file needs no page, and the other site makes one from the record.
+    let is_described = |artifact: &Artifact| artifact.is_listed || !artifact.records.is_empty();
+    for (at, artifact) in stored.iter().enumerate().filter(|(_, artifact)| is_described(artifact)) {
         let version = artifact.revision.as_deref().unwrap_or_default();
         by_name
             .entry((artifact.name.kind.about().name, &artifact.name.repository))

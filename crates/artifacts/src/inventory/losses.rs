@@ -1,6 +1,8 @@
 //! Compares the stored versions of a repository with its keeps, and adds the versions, files and tags that are lost.
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use straightway_mirrors::Subject;
+use straightway_mirrors::record::RecordReason;
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{KeyForm, StoredKey};
 
@@ -146,6 +148,21 @@ impl LossSearch<'_> {
         places.filter_map(wanted).collect()
     }
 
+    /// Whether a record or another response can answer for a kept path that has none. The rest of the inventory finds out whether one does.
+    fn may_have_stand_in(&self, keep: &RepositoryKeep, subject: &Subject) -> bool {
+        let StoredRepository { preset, records, .. } = self.repository;
+        let mut records = records.iter().filter(|record| record.artifact.version == keep.version);
+        let is_digest = subject.version.as_ref().is_some_and(|version| version.contains(':'));
+        if !preset.has_blobs() {
+            // A file of that name at another index has another URL.
+            return subject.file.is_none()
+                && records.any(|record| record.reason == RecordReason::Imported);
+        }
+        subject.file.is_some()
+            || pointer_in(*preset, subject).is_some()
+            || !is_digest && records.next().is_some()
+    }
+
     /// Notes which files of an artifact are kept and lost, and gives it the keys that its keep names.
     fn mark(&self, keep: &RepositoryKeep, artifact: &mut Artifact) {
         for place in &keep.places {
@@ -165,6 +182,7 @@ impl LossSearch<'_> {
                 let may_be_lost = is_absent || self.is_image && response.was_stored;
                 artifact.has_lost_lists |= may_be_lost && !artifact.is_listed;
             }
+            artifact.has_lost_lists |= is_absent && !self.may_have_stand_in(keep, subject);
             if artifact.has_version(pointer_in(self.repository.preset, subject)) {
                 artifact.keys.extend(self.keys_of(place).iter().map(|key| key.key.clone()));
                 artifact.absent.extend(is_absent.then(|| key.clone()));

@@ -8,6 +8,7 @@ use straightway_proxy::route::spelling;
 use super::artifact::Artifact;
 use super::batch::ProbeBatch;
 use super::files::{FileContent, WantedFile, measure};
+use super::kept::RepositoryKeep;
 use super::repository::StoredRepository;
 
 type FoundKeys<'a> = Vec<(&'a StoredKey, Probed)>;
@@ -33,6 +34,12 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
     let imported =
         repository.records.iter().filter(|record| record.reason == RecordReason::Imported);
     let imported: HashSet<_> = imported.map(|record| &record.artifact.version).collect();
+    let kept_paths: HashSet<_> = repository
+        .keeps
+        .iter()
+        .flat_map(RepositoryKeep::stored)
+        .map(|place| repository.path_of(&place.key))
+        .collect();
     let mut versions = Vec::new();
     for (version, files) in files {
         let mut artifact = repository.artifact(Some(version.clone()));
@@ -54,7 +61,9 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
         artifact.files = measure(repository, batch, wanted).await;
         let whole = artifact.files.iter().filter(|file| file.missing.is_none());
         let whole: HashSet<_> = whole.map(|file| file.name.clone()).collect();
-        artifact.files.retain(|file| file.missing.is_none() || !whole.contains(&file.name));
+        artifact.files.retain(|file| {
+            file.missing.is_none() || !whole.contains(&file.name) || kept_paths.contains(&file.path)
+        });
         versions.push(artifact);
     }
     versions

@@ -32,8 +32,10 @@ pub use member::LocalMember;
 const RUNS_AT_ONCE: usize = 2;
 /// Longest wait of an operator for earlier runs and for the own one.
 const OPERATOR_TIMEOUT: Duration = Duration::from_mins(2);
-/// Longest wait of a client, and of health.
+/// Longest wait of a client.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(4);
+/// After this many incomplete versions, the others count as such too. Health must not wait long after the loss of a disk.
+const MAX_INCOMPLETE: usize = 256;
 
 /// The models, images and packages of a node or its cluster.
 #[derive(Debug)]
@@ -103,18 +105,21 @@ impl Artifacts {
             .map_err(|_| InventoryError::Refused(late.into()))?
     }
 
-    /// Those of these versions that are [complete](crate::inventory::Artifact::is_complete). It has none that the inventory cannot judge in a moment.
+    /// Those of these versions that are known to be [complete](crate::inventory::Artifact::is_complete).
     pub(crate) async fn complete_among(&self, versions: Vec<ItemId>) -> BTreeSet<ItemId> {
         let work = |inventory: Inventory<'_>| {
             let mut complete = BTreeSet::new();
-            for id in versions {
-                if inventory.is_complete(&id)? {
+            for (judged, id) in versions.into_iter().enumerate() {
+                if judged - complete.len() == MAX_INCOMPLETE {
+                    break;
+                }
+                if inventory.is_complete(&id).unwrap_or(false) {
                     complete.insert(id);
                 }
             }
             Ok(complete)
         };
-        match timeout(CLIENT_TIMEOUT, self.run(&self.health_runs, true, work)).await {
+        match timeout(OPERATOR_TIMEOUT, self.run(&self.health_runs, true, work)).await {
             Ok(Ok((complete, _))) => complete,
             _ => BTreeSet::new(),
         }

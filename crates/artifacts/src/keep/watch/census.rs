@@ -12,9 +12,6 @@ use crate::keep::stored::{StoredStem, place_of, stored_parts};
 use crate::keep::views::HeldItem;
 use crate::ledger::{DAMAGED_LEDGER, ItemSelection, Requester};
 
-/// If more versions lack files, the inventory is not asked about the others. Health has enough to name then.
-const MAX_JUDGED_VERSIONS: usize = 256;
-
 /// Finds those of some versions that clients can pull without the service.
 pub(crate) type CompleteAmong<'a> =
     dyn Fn(Vec<ItemId>) -> BoxFuture<'a, BTreeSet<ItemId>> + Sync + 'a;
@@ -68,7 +65,7 @@ pub(super) async fn take(
     let versions = damaged
         .iter()
         .filter(|(id, damage)| id.repository().is_some() && damage.unrouted.is_empty());
-    let versions: Vec<_> = versions.map(|(id, _)| id.clone()).take(MAX_JUDGED_VERSIONS).collect();
+    let versions: Vec<_> = versions.map(|(id, _)| id.clone()).collect();
     if !versions.is_empty() {
         for id in complete_among(versions).await {
             damaged.entry(id).and_modify(|damage| damage.is_complete = true);

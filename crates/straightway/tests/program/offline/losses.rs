@@ -51,7 +51,9 @@ fn lose_each_response(source: Source) {
         let is_exported =
             site.try_run(&["export", "-o", "bundle.tar", &release.artifact()]).status.success();
         let views = [is_complete, is_exported, !names_a_keep(&site)];
-        if views != [is_served; 3] {
+        // This client asks neither for the layers of an attestation nor for the metadata of a wheel.
+        let is_optional = matches!(&lost, Purge::Key(key) | Purge::Prefix(key) if ["#sha256:", "/blobs/", ".metadata"].iter().any(|part| key.contains(part)));
+        if views != [is_served && !is_optional; 3] {
             disagreements.push(format!(
                 "{lost:?}: served {is_served}, but ls, export and health say {views:?}"
             ));
