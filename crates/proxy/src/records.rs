@@ -47,7 +47,7 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
 }
 
 /// The responses that a login may no longer read.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Hash, Serialize, Deserialize)]
 pub struct Revocation {
     /// Their keys begin with one of these.
     pub prefixes: Vec<String>,

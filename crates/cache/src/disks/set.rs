@@ -136,11 +136,11 @@ impl Disks {
 
     /// Whether the set has one disk, and knows of no other one that it has had.
     pub fn has_been_alone(&self) -> bool {
-        self.only().is_some() && !self.lacks_disk()
+        self.only().is_some() && !self.has_lost_disk()
     }
 
-    /// Whether a disk that the set has had is away, and may return.
-    pub fn lacks_disk(&self) -> bool {
+    /// Whether a disk has ever left the set, so that one may return with older objects.
+    pub fn has_lost_disk(&self) -> bool {
         !self.0.roster.try_lock().is_ok_and(|roster| roster.departed.is_empty())
     }
 

@@ -60,8 +60,10 @@ pub(super) fn retag(
     }
 }
 
-pub(super) fn revoke(catalog: &mut Catalog, revocations: Vec<Revocation>, change: ChangeId) {
+pub(super) fn revoke(catalog: &mut Catalog, mut revocations: Vec<Revocation>, change: ChangeId) {
     catalog.effects.discards.extend(revocations.iter().cloned().map(Discard::Login));
+    // A cache that has missed this change drops all other responses anyway.
+    revocations.retain(|revocation| is_touched(catalog, &Purge::Prefix(revocation.prefix.clone())));
     let known = &mut catalog.state.content.revocations;
     known.remove(|earlier| revocations.contains(earlier));
     known.add(revocations, change);

@@ -44,3 +44,11 @@ fn a_revocation_wins_a_merge_on_either_side() {
     revoking.merge(&other).expect("a merge");
     assert!(revoking.revocations_unknown_to(other.position()).eq([&guest()]));
 }
+
+#[test]
+fn a_revocation_outside_the_ledger_is_carried_out_and_displaces_no_other_one() {
+    let mut site = Site::with(1, [item("n@1", &["a"]).kept()]);
+    let before = site.position().clone();
+    assert_eq!(site.run(Command::Revoke(vec![guest()])).discards, [Discard::Login(guest())].into());
+    assert_eq!(site.revocations_unknown_to(&before).count(), 0);
+}

@@ -1,4 +1,6 @@
 //! Ends the access of a login. Its responses go on all members and disks, or an outage would restore it.
+use std::time::Duration;
+
 use futures_util::{StreamExt as _, stream};
 
 use super::service::HttpCache;
@@ -10,6 +12,8 @@ use crate::records::Revocation;
 const MAX_KEYS: usize = 16 * 1024;
 /// Keys that are purged at a time.
 const AT_ONCE: usize = 32;
+/// How often a login that is refused again and again is revoked for the caches that are away.
+const BLIND_INTERVAL: Duration = Duration::from_mins(1);
 
 impl HttpCache {
     /// Removes the stored responses with a key, which the origin no longer sends. `ends_login`: a login has lost its access.
@@ -25,13 +29,15 @@ impl HttpCache {
     pub(crate) async fn revoke(&self, keys: Revocation) {
         let has_found = self.revoke_here(&keys).await;
         let members = self.bodies.origins.members.as_ref();
-        if let Some(members) = members.filter(|_| self.bodies.store.has_keeps()) {
+        if let Some(members) = members {
             members.tell_holders(ProxyCall::Revoke(serde_json::json!(keys))).await;
         }
         let lacks_cache =
-            members.is_some_and(Peers::lacks_member) || self.bodies.store.lacks_disk();
-        if !has_found && lacks_cache {
-            self.record(&keys).await;
+            members.is_some_and(Peers::lacks_member) || self.bodies.store.may_lack_disk();
+        let is_recorded =
+            || self.blind_revocations.get(&keys).is_some_and(|((), age)| age < BLIND_INTERVAL);
+        if !has_found && lacks_cache && !is_recorded() && self.record(&keys).await {
+            self.blind_revocations.insert(&keys, ());
         }
     }
 

@@ -20,6 +20,8 @@ pub(crate) struct HttpCache {
     pub(super) checks: StripeChecks,
     /// The last 1,024 kept models, images and URLs whose withdrawal is in the log.
     pub(super) withdrawn: Mutex<BoundedTable<(), 1024>>,
+    /// The last revocations that have found no response here.
+    pub(super) blind_revocations: BoundedTable<(), 4096>,
     /// Weak, because it uses the proxy too.
     pub(crate) records: OnceLock<Weak<dyn RecordSource>>,
 }
@@ -32,6 +34,7 @@ impl HttpCache {
             checks: StripeChecks::default(),
             bodies: Arc::new(bodies),
             withdrawn: Mutex::default(),
+            blind_revocations: BoundedTable::default(),
             records: OnceLock::new(),
         }
     }

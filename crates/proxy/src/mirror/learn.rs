@@ -102,16 +102,24 @@ impl MirrorService {
         request: &ProxyRequest,
         mirrored: &Mirrored,
     ) {
-        let (reader, located) = (reader(self, request, mirrored), &mirrored.located);
-        let repository = request.preset().and_then(|preset| {
-            let hub = HubRequest::of(preset, &located.place).map(|hub| hub.repository.files_path());
-            hub.or_else(|| preset.repository(&located.place.path).map(str::to_owned))
-        });
-        let ends = reader.key_ends(&path_of(request, mirrored), MirrorStep::Name);
-        let Some(repository) = repository else { return };
-        self.cache
-            .revoke(Revocation { prefixes: vec![format!("{}{repository}", located.root)], ends })
-            .await;
+        let Some(preset) = request.preset() else { return };
+        let located = &mirrored.located;
+        let folders = match (
+            HubRequest::of(preset, &located.place),
+            preset.repository(&located.place.path),
+        ) {
+            (Some(hub), _) => vec![hub.repository.files_path()],
+            // The image `app/worker` lies in the folder of `app`, and has its own rights.
+            (None, Some(image)) if preset.has_blobs() && !preset.is_hub() => {
+                vec![format!("{image}manifests/"), format!("{image}blobs/")]
+            }
+            (None, Some(repository)) => vec![repository.to_owned()],
+            (None, None) => return,
+        };
+        let prefixes = folders.iter().map(|folder| format!("{}{folder}", located.root)).collect();
+        let ends =
+            reader(self, request, mirrored).key_ends(&path_of(request, mirrored), MirrorStep::Name);
+        self.cache.revoke(Revocation { prefixes, ends }).await;
     }
 }
 

@@ -120,9 +120,9 @@ impl ResponseStore {
         writer.finish(None).await.map(drop)
     }
 
-    /// Whether a disk is away that may return with kept responses.
-    pub(crate) fn lacks_disk(&self) -> bool {
-        self.has_keeps() && self.cache.untimed().lacks_disk()
+    /// Whether a disk may be away, and return with kept responses.
+    pub(crate) fn may_lack_disk(&self) -> bool {
+        self.has_keeps() && self.cache.untimed().has_lost_disk()
     }
 
     pub(crate) fn has_keeps(&self) -> bool {

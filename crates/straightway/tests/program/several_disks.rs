@@ -241,3 +241,50 @@ fn a_disk_that_returns_undoes_a_withdrawal_of_kept_files_but_no_invalidation() {
         assert_eq!(bodies, [b"old", b"new"]);
     }
 }
+
+#[test]
+fn a_disk_that_returns_brings_back_no_revoked_login() {
+    const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
+    const REVOKED: &str = "Bearer hf_revoked";
+    const ADMITTED: &str = "Bearer hf_admitted";
+    let site = Site::new();
+    let hub = Origin::start();
+    let admit = |logins: &'static [&str]| {
+        hub.otherwise(move |asked| match asked.field("authorization") {
+            Some(login) if logins.contains(&login) => {
+                Reply::ok("weights").with(&format!("x-repo-commit: {COMMIT}")).with("etag: \"1\"")
+            }
+            _ => Reply::status(401),
+        });
+    };
+    let settings = site.path("node.toml");
+    fs::write(
+        &settings,
+        format!("[[route]]\nmirror = 'huggingface'\norigin = '{}'\nttl = '0s'\n", hub.url()),
+    )
+    .unwrap();
+    let flags = ["--config", settings.to_str().unwrap()];
+    let paths: Vec<_> =
+        (0..16).map(|number| format!("/huggingface/org/gated/resolve/{COMMIT}/{number}")).collect();
+    let readable = |node: &Node, login: &str, paths: &[String]| {
+        let status = |path: &&String| {
+            node.client().request("GET", path, &[("authorization", login)], None).unwrap().status
+        };
+        paths.iter().filter(|path| status(path) == 200).count()
+    };
+    admit(&[REVOKED, ADMITTED]);
+    let mut node = site.start("ab", &flags);
+    assert_eq!([REVOKED, ADMITTED].map(|login| readable(&node, login, &paths)), [16, 16]);
+    let files: Vec<_> = paths.iter().map(|path| json!({ "path": path })).collect();
+    let request = json!({ "keeps": [{ "name": "all", "forever": true, "files": files }] });
+    assert_eq!(admin(&node, "POST", "/api/keeps", Some(&request.to_string())).0, 200);
+    node.child.terminate();
+
+    admit(&[ADMITTED]);
+    node = site.start("a", &flags);
+    assert_eq!(readable(&node, REVOKED, &paths[..1]), 0);
+    node.child.terminate();
+    hub.otherwise(|_| Reply::status(503));
+    node = site.start("ab", &flags);
+    assert_eq!([REVOKED, ADMITTED].map(|login| readable(&node, login, &paths)), [0, 16]);
+}
