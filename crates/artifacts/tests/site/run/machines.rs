@@ -1,0 +1,211 @@
+//! The steps that happen to members and disks.
+use std::fs;
+use std::time::Duration;
+
+use straightway_artifacts::KeepError;
+use straightway_ledger::LedgerError;
+
+use super::{Backup, Run};
+use crate::bundles;
+use crate::node::commands::Outcome;
+use crate::node::machine::replace_file;
+use crate::node::start::StartError;
+use crate::oracle::judge::Violation;
+use crate::oracle::model::Model;
+use crate::scenario::{CatchUp, Command, HoldTime, MAX_MEMBERS, Pick};
+use crate::world::catalog::Version;
+
+impl Run {
+    pub(super) fn kill(&mut self, pick: Pick) -> Result<(), Violation> {
+        let index = self.site.pick_present(pick);
+        let stays_down = self.site.can_spare_member();
+        self.site.kill(index);
+        if !stays_down {
+            self.site.start_machine(index)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn cut_off(&mut self, pick: Pick) {
+        if self.site.can_spare_member() {
+            self.site.set_cut_off(self.site.pick_present(pick), true);
+        }
+    }
+
+    pub(super) fn return_all(&mut self, catch_up: CatchUp) -> Result<(), Violation> {
+        if let Some(log) = self.site.log.as_ref().filter(|_| catch_up == CatchUp::BySnapshot) {
+            log.compact();
+        }
+        let has_absent = !self.site.absent().is_empty();
+        for index in 0..self.site.machines.len() {
+            self.site.set_cut_off(index, false);
+            if self.site.machines[index].node().is_none() {
+                self.site.start_machine(index)?;
+            }
+        }
+        if has_absent {
+            self.note_members();
+            self.change_models(Model::note_return);
+        }
+        Ok(())
+    }
+
+    pub(super) fn join(&mut self, content: Option<Version>) -> Result<(), Violation> {
+        if self.site.machines.len() == MAX_MEMBERS {
+            return Ok(());
+        }
+        if self.site.log.is_none() {
+            self.site.kill(0);
+            self.site.found_cluster();
+            let founder = self.site.machines.remove(0);
+            self.site.add(founder)?;
+            self.note_members();
+        }
+        let mut machine = self.site.new_machine();
+        if let Some(version) = content {
+            machine.start(&self.site.timeline, self.site.mirrors())?;
+            let command = Command::Import(version, Some(HoldTime::Forever));
+            let importing = machine.spawn(|node| node.run(command, bundles::for_command(command)));
+            assert!(matches!(self.site.finish(importing), Some(Outcome::Done(_))), "{command:?}");
+            machine.kill(&self.site.timeline);
+        }
+        match self.site.add(machine) {
+            Err(error) if self.has_had_new_url && is_mirror_conflict(&error) => {
+                let refused = self
+                    .site
+                    .machines
+                    .pop()
+                    .and_then(|machine| machine.cluster.clone())
+                    .expect("a member");
+                refused.log.note_killed(refused.id);
+                refused.log.remove(refused.id);
+            }
+            joined => {
+                joined?;
+                if let Some(version) = content {
+                    self.versions.insert(version);
+                    self.change_models(|model| model.merge(version));
+                }
+            }
+        }
+        self.note_members();
+        Ok(())
+    }
+
+    pub(super) fn remove_member(&mut self, pick: Pick) {
+        let index = pick % self.site.machines.len();
+        let machine = &self.site.machines[index];
+        let other = self.site.present().into_iter().find(|other| *other != index);
+        let Some((other, member)) = other.zip(machine.cluster.clone()) else { return };
+        let number = machine.number;
+        let is_present = machine.is_present();
+        let remaining = self.site.present().len() - usize::from(is_present);
+        if 2 * remaining < self.site.machines.len() {
+            return;
+        }
+        let draining =
+            self.site.machines[other].spawn(|node| async move { node.drain(member.id).await });
+        if let Some(Ok(())) = self.site.finish(draining) {
+            member.log.remove(member.id);
+            self.site.machines.remove(index);
+            if !is_present {
+                self.change_models(|model| model.note_damage(number));
+            }
+            self.note_members();
+        }
+    }
+
+    pub(super) fn rescue(&mut self, founder: Pick, first_joiner: Pick) -> Result<(), Violation> {
+        if self.site.machines.len() == 1 {
+            return Ok(());
+        }
+        let founder = self.site.pick_present(founder);
+        (0..self.site.machines.len()).for_each(|index| self.site.kill(index));
+        let mut machines = std::mem::take(&mut self.site.machines);
+        let founder = machines.remove(founder);
+        fs::remove_file(founder.cache_file()).expect("a cache file");
+        self.change_models(|model| model.note_damage(founder.number));
+        let first_joiner = first_joiner % machines.len();
+        machines.rotate_left(first_joiner);
+        self.site.found_cluster();
+        for machine in [founder].into_iter().chain(machines) {
+            machine.empty_data_dir();
+            self.site.add(machine)?;
+        }
+        self.note_members();
+        Ok(())
+    }
+
+    /// Gives the members a moment to notice each other, as an operator would who waits for readiness.
+    fn note_members(&mut self) {
+        let most = self.site.machines.len();
+        self.change_models(|model| model.note_members(most));
+        self.site.timeline.pass(Duration::from_secs(2));
+    }
+
+    /// Kills a node, and starts it with a changed cache file, or with none.
+    pub(super) fn damage(
+        &mut self,
+        index: usize,
+        change: impl FnOnce(Vec<u8>) -> Option<Vec<u8>>,
+    ) -> Result<(), Violation> {
+        self.site.kill(index);
+        let path = self.site.machines[index].cache_file();
+        match change(fs::read(&path).expect("a cache file")) {
+            Some(bytes) => replace_file(&path, &bytes),
+            None => fs::remove_file(path).expect("a cache file"),
+        }
+        let number = self.site.machines[index].number;
+        self.change_models(|model| model.note_damage(number));
+        Ok(self.site.start_machine(index)?)
+    }
+
+    pub(super) fn back_up(&mut self, pick: Pick) {
+        self.site.timeline.rest();
+        let machine = &self.site.machines[self.site.pick_present(pick)];
+        self.backup = Some(Backup {
+            machine: machine.number,
+            cache_file: fs::read(machine.cache_file()).expect("a cache file"),
+            models: self.models.clone(),
+            is_of_member: machine.cluster.is_some(),
+        });
+    }
+
+    /// A member gets what it has missed from the others, so one that is alone is left as it is.
+    pub(super) fn restore(&mut self) -> Result<(), Violation> {
+        let Some(backup) = self.backup.take() else { return Ok(()) };
+        let is_this = |index: &usize| self.site.machines[*index].number == backup.machine;
+        let Some(index) = self.site.present().into_iter().find(is_this) else { return Ok(()) };
+        if self.site.log.is_none() {
+            self.damage(index, |_| Some(backup.cache_file))?;
+            self.models = backup.models;
+        } else if backup.is_of_member && self.site.machines.len() > 1 {
+            self.damage(index, |_| Some(backup.cache_file))?;
+        }
+        Ok(())
+    }
+}
+
+fn is_mirror_conflict(error: &StartError) -> bool {
+    matches!(error.downcast_ref(), Some(KeepError::Ledger(LedgerError::MirrorConflict { .. })))
+}
+
+/// Flips a bit in each copy of the last file of a version.
+pub(super) fn flip_body(mut cache_file: Vec<u8>, version: Version) -> Vec<u8> {
+    let body = &version.files().last().expect("a file").bytes;
+    let places: Vec<_> = memchr::memmem::find_iter(&cache_file, &body[1000..1032]).collect();
+    for place in places {
+        cache_file[place] ^= 1;
+    }
+    cache_file
+}
+
+pub(super) fn flip_metadata(mut cache_file: Vec<u8>, version: Version, choice: usize) -> Vec<u8> {
+    let text =
+        if choice.is_multiple_of(2) { version.name() } else { version.revision().to_owned() };
+    let places: Vec<_> = memchr::memmem::find_iter(&cache_file, &text).collect();
+    if let Some(place) = places.get(choice / 2 % places.len().max(1)) {
+        cache_file[*place] ^= 1;
+    }
+    cache_file
+}
