@@ -252,7 +252,7 @@ fn a_disk_that_returns_brings_back_no_revoked_login() {
     let admit = |logins: &'static [&str]| {
         hub.otherwise(move |asked| match asked.field("authorization") {
             Some(login) if logins.contains(&login) => {
-                Reply::ok("weights").with(&format!("x-repo-commit: {COMMIT}")).with("etag: \"1\"")
+                Reply::ok("weights").with(format!("x-repo-commit: {COMMIT}")).with("etag: \"1\"")
             }
             _ => Reply::status(401),
         });
