@@ -290,9 +290,18 @@ impl Indexes {
             }
         }
         indexes.keys.index = key_uses.into_iter().collect();
-        for (id, history) in &state.content.tags {
-            indexes.set_tag(id, history, true);
-        }
+        let tags = state.content.tags.iter();
+        let entries =
+            tags.flat_map(|(id, history)| history.newest_first().map(move |entry| (id, entry)));
+        let entries: Vec<_> = entries.collect();
+        indexes.tags_by_version = entries
+            .iter()
+            .map(|(id, entry)| (id.0.version(entry.version.clone()), (*id).clone()))
+            .collect();
+        indexes.tags_by_key = entries
+            .iter()
+            .flat_map(|(id, entry)| entry.keys.iter().map(|key| (key.clone(), (*id).clone())))
+            .collect();
         indexes
     }
 

@@ -4,7 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::names::{ItemId, LeaseId, Text};
+use crate::parallel;
 use crate::state::{File, Purge, stems_of};
+
+/// A new index is sorted in this many runs, side by side.
+const RUNS: usize = 8;
+/// A shorter run is not worth a thread.
+const MIN_RUN_LEN: usize = 8192;
 
 /// Pairs that are found by their first half. `None` is never stored, and marks where a search begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,9 +23,13 @@ impl<K, V> Default for Index<K, V> {
 }
 
 /// Sorts once, which is several times as fast as inserting each pair.
-impl<K: Ord, V: Ord> FromIterator<(K, V)> for Index<K, V> {
+impl<K: Ord + Send, V: Ord + Send> FromIterator<(K, V)> for Index<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
-        Self(pairs.into_iter().map(|(key, value)| (key, Some(value))).collect())
+        let mut pairs: Vec<_> = pairs.into_iter().map(|(key, value)| (key, Some(value))).collect();
+        // The set then only merges the runs.
+        let run_len = (pairs.len() / RUNS + 1).max(MIN_RUN_LEN);
+        parallel::map(pairs.chunks_mut(run_len).collect(), <[_]>::sort_unstable);
+        Self(pairs.into_iter().collect())
     }
 }
 

@@ -14,7 +14,7 @@
 //! | `commands/` | what each command does |
 //! | `state/` | what is stored: items, tags, mirrors and leases |
 //! | `catalog.rs`, `index.rs` | the indexes, by which a command reads only its own items |
-//! | `stream.rs` | reads a stored ledger |
+//! | `stream.rs`, `parallel.rs` | the stored form, and the threads that read it |
 //! | `expiry.rs` | [`ExpiryWatch`]: when holds and leases end |
 mod catalog;
 mod change;
@@ -25,6 +25,7 @@ mod expiry;
 mod index;
 mod ledger;
 mod names;
+mod parallel;
 mod state;
 mod stream;
 

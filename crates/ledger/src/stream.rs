@@ -1,20 +1,64 @@
-//! The stored form of a ledger: a [`Snapshot`] and the [`Change`]s since, each as JSON.
-use serde::Deserialize as _;
+//! The stored form of a ledger: lines of JSON.
+//!
+//! ```text
+//! {"id":…}           a Snapshot
+//! [[…],[…]]          batches with further items and tags of it, which are read side by side
+//! {"stamp":…}        the Changes since
+//! ```
+use serde::Serialize;
 
 use crate::change::Change;
 use crate::effects::Effects;
 use crate::ledger::Ledger;
-use crate::state::Snapshot;
+use crate::names::{ItemId, TagId};
+use crate::parallel;
+use crate::state::{Item, Snapshot, TagHistory};
+
+/// Most items of a batch, and most tags.
+const BATCH_LEN: usize = 1024;
+
+type Batch = (Vec<(ItemId, Item)>, Vec<(TagId, TagHistory)>);
+
+impl Snapshot {
+    /// The beginning of a stream for [`Ledger::replay`]. Each change adds a line with its JSON.
+    pub fn into_stream(mut self) -> Vec<u8> {
+        let mut items = std::mem::take(&mut self.content.items).into_iter();
+        let mut tags = std::mem::take(&mut self.content.tags).into_iter();
+        let mut stream = Vec::new();
+        write_line(&mut stream, &self);
+        while items.len() + tags.len() > 0 {
+            let batch: Batch =
+                (items.by_ref().take(BATCH_LEN).collect(), tags.by_ref().take(BATCH_LEN).collect());
+            write_line(&mut stream, &batch);
+        }
+        stream
+    }
+}
 
 impl Ledger {
     /// The ledger at the end of a stream, with the effects of its last change. `None`: the stream is damaged.
+    ///
+    /// A long stream is read on several threads.
     pub fn replay(stream: &str) -> Option<(Self, Effects)> {
-        let mut json = serde_json::Deserializer::from_str(stream);
-        let mut ledger = Self::restore(Snapshot::deserialize(&mut json).ok()?);
+        let mut lines = stream.lines().peekable();
+        let mut snapshot: Snapshot = serde_json::from_str(lines.next()?).ok()?;
+        let batches = std::iter::from_fn(|| lines.next_if(|line| line.starts_with('[')));
+        let batches = parallel::map(batches.collect(), |line| serde_json::from_str(line).ok());
+        let batches: Option<Vec<Batch>> = batches.into_iter().collect();
+        let (items, tags): (Vec<_>, Vec<_>) = batches?.into_iter().unzip();
+        snapshot.content.items.append(&mut items.into_iter().flatten().collect());
+        snapshot.content.tags.append(&mut tags.into_iter().flatten().collect());
+        let mut ledger = Self::restore(snapshot);
         let mut effects = Effects::default();
-        for change in json.into_iter::<Change>() {
-            effects = ledger.apply(change.ok()?).ok()?;
+        for line in lines {
+            effects = ledger.apply(serde_json::from_str::<Change>(line).ok()?).ok()?;
         }
         Some((ledger, effects))
     }
+}
+
+fn write_line(stream: &mut Vec<u8>, value: &impl Serialize) {
+    // All maps of a ledger have texts or numbers as keys, so this cannot fail.
+    drop(serde_json::to_writer(&mut *stream, value));
+    stream.push(b'\n');
 }

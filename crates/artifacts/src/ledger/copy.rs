@@ -13,12 +13,12 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
 use super::discards::Discarder;
-use super::found::{FoundKeeps, FoundLedger, Source, has_lost_own_names};
+use super::found::{FoundKeeps, FoundLedger, Source, has_lost_own_names, replay};
 use super::ids::new_id;
 use super::legacy::LegacyNotes;
 use super::protection::Protection;
 use super::selection::ItemSelection;
-use super::store::{LedgerStore, LogPlace, Run};
+use super::store::{LedgerStore, LogPlace, Run, StoredRecords};
 use crate::error::KeepError;
 use crate::placement::MemberClaims;
 use crate::storage::KeepStorage;
@@ -76,16 +76,7 @@ impl LedgerCopy {
         storage: KeepStorage,
         is_member: bool,
     ) -> Result<(Self, Source, LegacyNotes), KeepError> {
-        let mut found = FoundKeeps::default();
-        for name in storage.disks.keep_names() {
-            if !found.records.has_twin_of(&name)
-                && let Ok(Some(keep)) = storage.disks.read_keep(&name).await
-            {
-                found.add(keep);
-            }
-        }
-        let (ledger, found) = blocking(|| (found.ledger(), found)).await?;
-        let FoundLedger { ledger, source, unfinished } = ledger.ok_or(KeepError::NewerLedger)?;
+        let (found, FoundLedger { ledger, source, unfinished }) = read_keeps(&storage).await?;
         let FoundKeeps { records, protection, legacy } = found;
         let store = LedgerStore::new(storage.clone(), &records, source == Source::Store);
         storage.responses.add_secrets([&store.head().secrets[..], legacy.secrets()].concat()).await;
@@ -194,7 +185,7 @@ impl LedgerCopy {
         let cut = turn.writer.store.cut().await?;
         let snapshot = self.read().snapshot().clone();
         drop(turn);
-        let run = Run::write(&self.storage, &blocking(move || json_line(&snapshot)).await?).await?;
+        let run = Run::write(&self.storage, &blocking(|| snapshot.into_stream()).await?).await?;
         Ok(self.turn().await.writer.store.splice(run, size, cut).await?)
     }
 }
@@ -378,7 +369,7 @@ impl Turn<'_> {
         let has_legacy_keeps = !self.writer.legacy_names.is_empty();
         self.writer
             .store
-            .replace(blocking(move || json_line(&snapshot)).await?, size, place, has_legacy_keeps)
+            .replace(blocking(|| snapshot.into_stream()).await?, size, place, has_legacy_keeps)
             .await?;
         self.writer.is_provisional = false;
         Ok(self.protect_all().await?)
@@ -386,15 +377,13 @@ impl Turn<'_> {
 
     /// Has the cache protect exactly the keys of the ledger, with the bytes that this node claims now.
     pub(crate) async fn protect_all(&mut self) -> Result<(), CacheError> {
-        let claims = {
+        {
             let ledger = self.copy.read();
             let claims = self.copy.claims.read();
-            ledger
-                .protected_keys()
-                .map(|(stem, bytes)| (stem.clone(), claims.claim(stem, bytes)))
-                .collect()
-        };
-        self.writer.protection.set_all(claims);
+            self.writer.protection.set_all(|| {
+                ledger.protected_keys().map(|(stem, bytes)| (stem, claims.claim(stem, bytes)))
+            });
+        }
         // The task that follows a change calls this, so only news is published.
         if self.protects_any() != self.copy.protects_any() {
             self.publish(false);
@@ -479,6 +468,31 @@ impl Turn<'_> {
                 .set(stem, ledger.claim(stem).map(|bytes| claims.claim(stem, bytes)));
         }
     }
+}
+
+/// The other keeps are read while the ledger is replayed.
+async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), KeepError> {
+    let (record_names, other_names): (Vec<_>, Vec<_>) =
+        storage.disks.keep_names().into_iter().partition(|name| StoredRecords::is_record(name));
+    let replaying = async {
+        let records = StoredRecords::read(storage, record_names).await;
+        blocking(|| (replay(&records), records)).await
+    };
+    let reading = async {
+        let mut found = FoundKeeps::default();
+        found.protection.reserve_for(&other_names);
+        for name in &other_names {
+            if let Ok(Some(keep)) = storage.disks.read_keep(name).await {
+                found.add(keep);
+            }
+        }
+        found
+    };
+    let (replayed, found) = tokio::join!(replaying, reading);
+    let (stored, records) = replayed?;
+    let found = FoundKeeps { records, ..found };
+    let (ledger, found) = blocking(|| (found.ledger_from(stored), found)).await?;
+    Ok((found, ledger.ok_or(KeepError::NewerLedger)?))
 }
 
 pub(super) fn note_failure(error: &impl std::fmt::Display) {

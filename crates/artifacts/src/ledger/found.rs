@@ -25,6 +25,9 @@ pub(super) struct FoundKeeps {
     pub(super) legacy: LegacyNotes,
 }
 
+/// The ledger in the records, with the discards that a crash may have interrupted. `None`: there has never been one.
+type Replayed = Result<Option<(Ledger, BTreeSet<Discard>)>, Unreadable>;
+
 #[derive(Debug)]
 pub(super) struct FoundLedger {
     pub(super) ledger: Ledger,
@@ -55,12 +58,11 @@ impl FoundKeeps {
 
     /// `None`: a later release has written it.
     pub(super) fn ledger(&self) -> Option<FoundLedger> {
-        let stored = self.records.stream().and_then(|found| {
-            let Some((head, stream)) = found else { return Ok(None) };
-            let json = simdutf8::basic::from_utf8(&stream).map_err(|_| Unreadable::Damaged)?;
-            let (ledger, effects) = Ledger::replay(json).ok_or(Unreadable::Damaged)?;
-            Ok(Some((ledger, if head.is_finished { BTreeSet::new() } else { effects.discards })))
-        });
+        self.ledger_from(replay(&self.records))
+    }
+
+    /// As [`Self::ledger`], for records that were replayed already.
+    pub(super) fn ledger_from(&self, stored: Replayed) -> Option<FoundLedger> {
         let (mut ledger, mut source, unfinished) = match stored {
             Ok(Some((ledger, unfinished))) => (ledger, Source::Store, unfinished),
             Ok(None)
@@ -112,6 +114,14 @@ impl FoundKeeps {
         );
         ledger
     }
+}
+
+/// Takes as long as the ledger is large.
+pub(super) fn replay(records: &StoredRecords) -> Replayed {
+    let Some((head, stream)) = records.stream()? else { return Ok(None) };
+    let json = simdutf8::basic::from_utf8(&stream).map_err(|_| Unreadable::Damaged)?;
+    let (ledger, effects) = Ledger::replay(json).ok_or(Unreadable::Damaged)?;
+    Ok(Some((ledger, if head.is_finished { BTreeSet::new() } else { effects.discards })))
 }
 
 /// Whether it has the keep that stands in for a damaged ledger.

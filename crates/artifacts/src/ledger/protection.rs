@@ -24,7 +24,7 @@ const ONE_DISK: u64 = 1;
 pub(super) struct Protection {
     /// By their numbers.
     segments: BTreeMap<u32, BTreeSet<Text>>,
-    /// A start hashes each stem several times.
+    /// A start hashes each stem twice.
     stems: HashMap<Text, ProtectedStem, RandomState>,
     with_room: BTreeSet<u32>,
     /// The segments that the cache has in another state.
@@ -52,6 +52,12 @@ impl Default for Protection {
 }
 
 impl Protection {
+    /// Makes room for the stems of the segments among these keeps, because a growing table hashes each stem again.
+    pub(super) fn reserve_for(&mut self, names: &[String]) {
+        let segments = names.iter().filter(|name| name.starts_with(PREFIX)).count();
+        self.stems.reserve(segments * SEGMENT_STEMS);
+    }
+
     /// Takes a keep if it is a segment, and returns any other one.
     pub(super) fn take(&mut self, keep: Keep) -> Option<Keep> {
         let Some(number) = keep.name.strip_prefix(PREFIX).and_then(|number| number.parse().ok())
@@ -115,14 +121,18 @@ impl Protection {
         self.unwritten.insert(number);
     }
 
-    /// Makes these all stems that are protected.
-    pub(super) fn set_all(&mut self, claims: Vec<(Text, Claim)>) {
-        for (stem, claim) in &claims {
-            self.set(stem, Some(*claim));
+    /// Makes these all stems that are protected. They must be distinct.
+    pub(super) fn set_all<'a, I: Iterator<Item = (&'a Text, Claim)>>(
+        &mut self,
+        claims: impl Fn() -> I,
+    ) {
+        let mut count = 0;
+        for (stem, claim) in claims() {
+            self.set(stem, Some(claim));
+            count += 1;
         }
-        if self.stems.len() > claims.len() {
-            let wanted: HashSet<_, RandomState> =
-                claims.into_iter().map(|(stem, _)| stem).collect();
+        if self.stems.len() > count {
+            let wanted: HashSet<_, RandomState> = claims().map(|(stem, _)| stem).collect();
             let surplus: Vec<_> =
                 self.stems.keys().filter(|stem| !wanted.contains(*stem)).cloned().collect();
             for stem in surplus {

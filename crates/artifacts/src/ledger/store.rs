@@ -12,7 +12,7 @@ use straightway_proxy::keep::KeySecret;
 use crate::storage::KeepStorage;
 
 /// The version of the head and of the stream.
-const FORMAT: u32 = 1;
+const FORMAT: u32 = 2;
 /// How the names of the records begin. No name that an operator could give to a keep does.
 const PREFIX: &str = "\u{1}ledger/";
 const HEAD: &str = "head";
@@ -78,7 +78,11 @@ pub(super) struct LogPlace {
 pub(super) struct Run {
     id: u64,
     pieces: u32,
+    /// Those of the stream.
     bytes: u64,
+    /// Whether each piece is a block of LZ4. Those of format 1 are not.
+    #[serde(default)]
+    is_compressed: bool,
 }
 
 /// The notes of a ledger's records that a cache has, by their names.
@@ -95,17 +99,35 @@ pub(super) enum Unreadable {
 }
 
 impl StoredRecords {
+    /// Whether the keep with this name is such a record.
+    pub(super) fn is_record(name: &str) -> bool {
+        name.starts_with(PREFIX)
+    }
+
     /// Takes a keep if it is such a record, and returns any other one.
     pub(super) fn take(&mut self, keep: Keep) -> Option<Keep> {
-        if !keep.name.starts_with(PREFIX) {
+        if !Self::is_record(&keep.name) {
             return Some(keep);
         }
         self.0.insert(keep.name, keep.note);
         None
     }
 
+    /// Leaves out the copies that are damaged.
+    pub(super) async fn read(storage: &KeepStorage, names: Vec<String>) -> Self {
+        let mut records = Self::default();
+        for name in names {
+            if !records.has_twin_of(&name)
+                && let Ok(Some(keep)) = storage.disks.read_keep(&name).await
+            {
+                records.0.insert(name, keep.note);
+            }
+        }
+        records
+    }
+
     /// Whether a record need not be read, because it is the second copy of a piece that is here.
-    pub(super) fn has_twin_of(&self, name: &str) -> bool {
+    fn has_twin_of(&self, name: &str) -> bool {
         let record = name.strip_prefix(PREFIX).and_then(|name| name.strip_suffix(COPIES[1]));
         record.is_some_and(|record| record != HEAD && self.get(record).is_some())
     }
@@ -122,11 +144,23 @@ impl StoredRecords {
         if head.format > FORMAT {
             return Err(Unreadable::Newer);
         }
-        let pieces =
-            head.runs.iter().flat_map(Run::names).map(|name| self.get(&name).map(|note| &note[..]));
-        let pieces: Option<Vec<_>> = pieces.chain([Some(&head.tail[..])]).collect();
-        let stream = pieces.ok_or(Unreadable::Damaged)?.concat();
+        let stream = self.join_pieces(&head).ok_or(Unreadable::Damaged)?;
         Ok(Some((head, stream)))
+    }
+
+    /// `None`: a piece is missing or unreadable.
+    fn join_pieces(&self, head: &Head) -> Option<Vec<u8>> {
+        let pieces_len =
+            usize::try_from(head.runs.iter().map(|run| run.bytes).sum::<u64>()).ok()?;
+        let mut stream = vec![0; pieces_len + head.tail.len()];
+        let mut end = 0;
+        for run in &head.runs {
+            for name in run.names() {
+                end += run.decode(self.get(&name)?, &mut stream[end..pieces_len])?;
+            }
+        }
+        stream[pieces_len..].copy_from_slice(&head.tail);
+        (end == pieces_len).then_some(stream)
     }
 
     /// Whether the member has followed the keeps of an earlier release, and has stored no ledger.
@@ -372,7 +406,7 @@ impl Head {
 
 impl Run {
     fn new() -> Self {
-        Self { id: getrandom::u64().unwrap_or_default(), pieces: 0, bytes: 0 }
+        Self { id: getrandom::u64().unwrap_or_default(), pieces: 0, bytes: 0, is_compressed: true }
     }
 
     /// Writes pieces that no head lists yet.
@@ -385,8 +419,7 @@ impl Run {
     async fn extend(&mut self, storage: &KeepStorage, bytes: &[u8]) -> Result<(), CacheError> {
         let earlier_pieces = self.pieces;
         for piece in bytes.chunks(PIECE_BYTES) {
-            let written =
-                put_twice(storage, &self.name(self.pieces), &Bytes::copy_from_slice(piece)).await;
+            let written = put_twice(storage, &self.name(self.pieces), &self.encode(piece)).await;
             self.pieces += 1;
             self.bytes += piece.len() as u64;
             if written.is_err() {
@@ -399,6 +432,23 @@ impl Run {
             }
         }
         Ok(())
+    }
+
+    fn encode(&self, piece: &[u8]) -> Bytes {
+        if self.is_compressed {
+            lz4_flex::compress(piece).into()
+        } else {
+            Bytes::copy_from_slice(piece)
+        }
+    }
+
+    /// Writes a piece to the beginning of `stream`, and returns its length.
+    fn decode(&self, note: &[u8], stream: &mut [u8]) -> Option<usize> {
+        if self.is_compressed {
+            return lz4_flex::decompress_into(note, stream).ok();
+        }
+        stream.get_mut(..note.len())?.copy_from_slice(note);
+        Some(note.len())
     }
 
     async fn release(storage: &KeepStorage, runs: &[Self]) -> Result<(), CacheError> {
@@ -439,4 +489,46 @@ async fn put_twice(storage: &KeepStorage, record: &str, note: &Bytes) -> Result<
 
 async fn put(storage: &KeepStorage, name: String, note: Bytes) -> Result<(), CacheError> {
     storage.amend(Keep { name, until_ms: Keep::FOREVER, stems: Vec::new(), note }).await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PIECES: [&[u8]; 2] = [b"first piece, first piece, ", b"second piece, "];
+
+    /// The records of a stream with one run, whose JSON has these further fields.
+    fn records(fields: &str, encode: fn(&[u8]) -> Vec<u8>) -> StoredRecords {
+        let bytes = PIECES.concat().len();
+        let head =
+            format!("{{\"runs\":[{{\"id\":7,\"pieces\":2,\"bytes\":{bytes}{fields}}}]}}\ntail");
+        let notes = [
+            (HEAD, head.into_bytes()),
+            ("0000000000000007/0", encode(PIECES[0])),
+            ("0000000000000007/1", encode(PIECES[1])),
+        ];
+        StoredRecords(
+            notes.map(|(record, note)| (format!("{PREFIX}{record}/b"), note.into())).into(),
+        )
+    }
+
+    #[test]
+    fn pieces_are_read_as_their_run_says() {
+        const COMPRESSED: &str = r#","is_compressed":true"#;
+        let stream = |records: StoredRecords| {
+            Ok::<_, Unreadable>(records.stream()?.map(|(_, stream)| stream))
+        };
+        let whole = Ok(Some([PIECES[0], PIECES[1], b"tail"].concat()));
+        assert_eq!(stream(records("", <[u8]>::to_vec)), whole, "format 1");
+        assert_eq!(stream(records(COMPRESSED, lz4_flex::compress)), whole);
+        let wrong: [(_, fn(&[u8]) -> Vec<u8>); 4] = [
+            (COMPRESSED, <[u8]>::to_vec),
+            (COMPRESSED, |piece| lz4_flex::compress(&piece[1..])),
+            (COMPRESSED, |piece| lz4_flex::compress(&piece.repeat(2))),
+            ("", |piece| piece.repeat(2)),
+        ];
+        for (fields, encode) in wrong {
+            assert_eq!(stream(records(fields, encode)), Err(Unreadable::Damaged));
+        }
+    }
 }

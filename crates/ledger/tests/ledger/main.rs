@@ -10,3 +10,4 @@ mod purges;
 mod random;
 mod removals;
 mod revocations;
+mod streams;

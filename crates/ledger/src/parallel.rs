@@ -1,0 +1,42 @@
+//! Spreads the work of reading a large ledger over the cores, because a node answers no client meanwhile.
+use std::num::NonZero;
+use std::{panic, thread};
+
+/// More threads would wait for memory.
+const MAX_THREADS: usize = 8;
+
+/// The results of `work` for all tasks, in their order. The calling thread does it alone if there is one task, or if no other can start.
+pub(crate) fn map<T: Send, R: Send>(tasks: Vec<T>, work: impl Fn(T) -> R + Sync) -> Vec<R> {
+    if tasks.len() <= 1 {
+        return tasks.into_iter().map(work).collect();
+    }
+    let cores = thread::available_parallelism().map_or(1, NonZero::get);
+    let threads = cores.min(MAX_THREADS).min(tasks.len());
+    let queue = std::sync::Mutex::new(tasks.into_iter().enumerate());
+    let drain = || -> Vec<_> {
+        let next_task = || queue.lock().unwrap_or_else(std::sync::PoisonError::into_inner).next();
+        std::iter::from_fn(next_task).map(|(place, task)| (place, work(task))).collect()
+    };
+    let mut results = thread::scope(|scope| {
+        let spawn = |_| thread::Builder::new().spawn_scoped(scope, drain).ok();
+        let workers: Vec<_> = (1..threads).filter_map(spawn).collect();
+        let mut results = drain();
+        for worker in workers {
+            results.extend(worker.join().unwrap_or_else(|cause| panic::resume_unwind(cause)));
+        }
+        results
+    });
+    results.sort_unstable_by_key(|(place, _)| *place);
+    results.into_iter().map(|(_, result)| result).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn results_have_the_order_of_their_tasks() {
+        for count in [0, 1, 2, 10_000] {
+            let doubles: Vec<_> = (0..count).map(|number| 2 * number).collect();
+            assert_eq!(super::map((0..count).collect(), |number| 2 * number), doubles);
+        }
+    }
+}
