@@ -234,13 +234,14 @@ pub(super) fn paths_of(
         bytes: Some(file.size),
         ..at(record.path_of(file))
     });
-    // Nothing is stored there, but a service's 404 for a kept path counts as an outage.
+    // The command stores nothing there, but a service's 404 for a kept path counts as an outage.
     let pointers = record
         .tags
         .iter()
         .chain(record.signatures.keys())
-        .flat_map(|tag| rules.pointer_paths(&record.repository, tag));
-    let files = files.chain(pointers.chain(rules.list_path(record)).map(at)).collect();
+        .flat_map(|tag| rules.pointer_paths(&record.repository, tag))
+        .map(|path| WantedFile { is_moved_tag: true, ..at(path) });
+    let files = files.chain(pointers).chain(rules.list_path(record).map(at)).collect();
     WantedPaths {
         name: spelled(record.name()),
         host: host.to_owned(),

@@ -194,7 +194,7 @@ impl Item {
                 files.push(WantedFile { path: request.path.clone(), ..WantedFile::default() });
             }
             let (path, digest) = (last.path.clone(), wanted.digest.clone());
-            files.push(WantedFile { path, digest, bytes: wanted.len });
+            files.push(WantedFile { path, digest, bytes: wanted.len, ..WantedFile::default() });
         }
         files
     }

@@ -4,7 +4,7 @@ use std::fs;
 use serde_json::{Value, json};
 use straightway_testing::wait_until;
 
-use super::{KEEP, assert_all_served, start, warm_each};
+use super::{KEEP, assert_all_served, rows, start, warm_each};
 use crate::origins::releases::{Services, Source};
 use crate::origins::site::Site;
 use crate::process::Client;
@@ -195,4 +195,22 @@ fn rm_leaves_a_leased_file_until_the_lease_ends() {
     assert_eq!(site.get(&release.path).status, 200);
     admin(&site, "DELETE", &format!("/api/leases?lease={}", lease["lease"]), &Value::Null);
     assert!(site.get(&release.path).status >= 400);
+}
+
+#[test]
+fn an_import_that_moves_a_tag_keeps_nothing_of_its_earlier_image() {
+    let (services, mut site) = start();
+    let earlier = services.publish(Source::Registry, "demo");
+    site.warm(&earlier.artifact(), &[]);
+    let digest = rows(&site, "docker:")[0]["revision"].as_str().unwrap().to_owned();
+    let later = services.publish(Source::Registry, "demo");
+    let exporter = Site::connected(&services.routes());
+    exporter.warm(&later.artifact(), &[]);
+    site.go_offline();
+    site.run(&[&["import", &exporter.export(&[&later.artifact()])], KEEP].concat());
+    let manifest = format!("/v2/{}/manifests/{digest}", earlier.name);
+    assert_eq!(site.get(&manifest).status, 200);
+    site.run(&["rm", &format!("{}@{digest}", earlier.artifact())]);
+    assert_eq!(site.get(&manifest).status, 504);
+    site.serves_as_newest(&later);
 }
