@@ -73,6 +73,23 @@ impl<'a> Inventory<'a> {
         })
     }
 
+    /// As [`Self::each`], for some repositories of a kind.
+    ///
+    /// # Errors
+    /// The same.
+    pub fn each_among(
+        &self,
+        kind: &'static dyn Preset,
+        repositories: &HashSet<String>,
+        visit: impl FnMut(Artifact),
+    ) -> Result<(), InventoryError> {
+        if repositories.is_empty() {
+            return Ok(());
+        }
+        let is_wanted = |repository: &str| repositories.contains(repository);
+        Inventory { is_wanted: &is_wanted, ..*self }.each(&ArtifactName::all(kind), visit)
+    }
+
     /// Whether a version of the ledger is stored, and complete under each of its tags.
     pub(crate) fn is_complete(&self, id: &ItemId) -> Result<bool, InventoryError> {
         let ItemId::Version(RepositoryId { mirror, name }, version) = id else { return Ok(false) };
@@ -165,8 +182,12 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    /// Those of the selected repositories that have a name which is not kept.
-    pub(super) fn with_unkept_names(
+    /// Those of the selected repositories that have a name which is not kept. Of a package, each response counts as a name. It reads
+    /// only keys.
+    ///
+    /// # Errors
+    /// A cache cannot be read, or has too many keys below the name.
+    pub fn with_unkept_names(
         &self,
         name: &ArtifactName,
     ) -> Result<HashSet<String>, InventoryError> {

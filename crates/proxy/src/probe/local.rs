@@ -92,9 +92,10 @@ impl LocalCache {
             else {
                 return;
             };
+            // The file of a package may be stored without a name.
+            let is_name = form == KeyForm::Name || !name.kind.has_blobs();
             if form == KeyForm::Blob
-                || is_for_unkept_names
-                    && (form != KeyForm::Name || self.store().is_kept_anywhere(key))
+                || is_for_unkept_names && (!is_name || self.store().is_kept_anywhere(key))
             {
                 return;
             }

@@ -1,16 +1,24 @@
 //! [`OfflineStock`]: the artifacts of the offline mirrors at one moment, by which an import finds out what it has evicted.
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use straightway_mirrors::ArtifactName;
+use straightway_artifacts::inventory::Inventory;
+use straightway_mirrors::{ArtifactName, Preset};
+use straightway_proxy::probe::InventoryError;
 
 use super::lookup::with_inventory;
 use crate::state::NodeState;
 
-/// By route and name. A version has an entry for its revision, and one for each branch and tag.
+/// It leaves out the repositories that are kept whole, because they cannot be evicted.
 pub(crate) struct OfflineStock {
-    entries: BTreeMap<(String, String), StockEntry>,
+    repositories: Repositories,
+    entries: StockEntries,
     missing_members: BTreeSet<u64>,
 }
+
+/// The names of some repositories of each kind.
+type Repositories = Vec<(&'static dyn Preset, HashSet<String>)>;
+/// By route and name. A version has an entry for its revision, and one for each branch and tag.
+type StockEntries = BTreeMap<(String, String), StockEntry>;
 
 struct StockEntry {
     versioned_name: String,
@@ -22,39 +30,51 @@ impl OfflineStock {
     /// `None`: a cache cannot be read.
     pub(crate) async fn take(node: &NodeState) -> Option<Self> {
         let listing = with_inventory(node, |inventory| {
-            let mut entries = BTreeMap::new();
-            for kind in inventory.kinds() {
-                inventory.each(&ArtifactName::all(kind), |own| {
-                    let versions = own.revision.iter().chain(&own.pointers);
-                    for version in versions.filter(|_| own.route.settings.offline) {
-                        let name =
-                            ArtifactName { version: Some(version.clone()), ..own.name.clone() };
-                        let entry = StockEntry {
-                            versioned_name: own.versioned_name().to_string(),
-                            stored_bytes: own.stored_bytes(),
-                            is_complete: own.is_complete(),
-                        };
-                        entries.insert((own.route.name().to_string(), name.to_string()), entry);
-                    }
-                })?;
-            }
-            Ok(entries)
+            let unkept = |kind| Ok((kind, inventory.with_unkept_names(&ArtifactName::all(kind))?));
+            let repositories =
+                inventory.kinds().into_iter().map(unkept).collect::<Result<_, _>>()?;
+            Ok((entries_of(inventory, &repositories)?, repositories))
         });
-        let (entries, missing) = listing.await.ok()?;
-        Some(Self { entries, missing_members: missing.iter().map(|own| own.id).collect() })
+        let ((entries, repositories), missing) = listing.await.ok()?;
+        let missing_members = missing.iter().map(|member| member.id).collect();
+        Some(Self { repositories, entries, missing_members })
     }
 
     /// The versions of which less is stored by now. `None`: that cannot be found out.
     pub(crate) async fn evicted(self, node: &NodeState) -> Option<BTreeSet<String>> {
-        let now = Self::take(node).await?;
-        let shrunk = self.entries.into_iter().filter(|(key, old)| {
-            now.entries.get(key).is_none_or(|new| {
+        let Self { repositories, entries: earlier, missing_members } = self;
+        let listing = with_inventory(node, move |inventory| entries_of(inventory, &repositories));
+        let (present, missing) = listing.await.ok()?;
+        let shrunk = earlier.into_iter().filter(|(key, old)| {
+            present.get(key).is_none_or(|new| {
                 // An import may move a branch or a tag to a smaller version.
                 new.versioned_name == old.versioned_name
                     && (new.stored_bytes < old.stored_bytes || old.is_complete && !new.is_complete)
             })
         });
         let names = shrunk.map(|(_, old)| old.versioned_name).collect();
-        now.missing_members.is_subset(&self.missing_members).then_some(names)
+        missing.iter().all(|member| missing_members.contains(&member.id)).then_some(names)
     }
+}
+
+fn entries_of(
+    inventory: Inventory<'_>,
+    repositories: &Repositories,
+) -> Result<StockEntries, InventoryError> {
+    let mut entries = StockEntries::new();
+    for (kind, names) in repositories {
+        inventory.each_among(*kind, names, |artifact| {
+            let versions = artifact.revision.iter().chain(&artifact.pointers);
+            for version in versions.filter(|_| artifact.route.settings.offline) {
+                let name = ArtifactName { version: Some(version.clone()), ..artifact.name.clone() };
+                let entry = StockEntry {
+                    versioned_name: artifact.versioned_name().to_string(),
+                    stored_bytes: artifact.stored_bytes(),
+                    is_complete: artifact.is_complete(),
+                };
+                entries.insert((artifact.route.name().to_string(), name.to_string()), entry);
+            }
+        })?;
+    }
+    Ok(entries)
 }
