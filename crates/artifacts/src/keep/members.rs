@@ -26,6 +26,8 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
 const KEYS_BYTES: usize = 24 << 10;
 /// Most stems in one call.
 const STEMS_AT_ONCE: usize = 100;
+/// Stems or files whose responses are looked up side by side, because each may wait for the disk.
+pub(super) const READS_AT_ONCE: usize = 16;
 /// The name and the stem of a keep that only finds out whether there is room.
 const PROBE: &str = "\u{1}room";
 
@@ -70,10 +72,13 @@ impl KeepMembers {
     }
 
     pub(super) async fn local_contents(&self, stems: &[String]) -> Vec<StemContent> {
+        let responses = &self.ledger.copy.storage.responses;
         let mut contents = Vec::new();
-        for stem in stems {
-            let content = self.ledger.copy.storage.responses.content_of(stem).await;
-            contents.push(content.unwrap_or_else(StemContent::unknown));
+        for stems in stems.chunks(READS_AT_ONCE) {
+            let found = join_all(stems.iter().map(|stem| responses.content_of(stem))).await;
+            contents.extend(
+                found.into_iter().map(|content| content.unwrap_or_else(StemContent::unknown)),
+            );
         }
         contents
     }

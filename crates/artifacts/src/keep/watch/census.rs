@@ -1,12 +1,13 @@
 //! Finds the kept files that this node owns and no member has.
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join_all};
 use straightway_ledger::{Action, Command, File, ItemId, Text};
 use straightway_proxy::Routes;
 use straightway_proxy::clock::now_ms;
 
 use crate::cluster::Standing;
+use crate::keep::members::READS_AT_ONCE;
 use crate::keep::service::Keeps;
 use crate::keep::stored::{StoredStem, place_of, stored_parts};
 use crate::keep::views::HeldItem;
@@ -88,9 +89,14 @@ async fn damage_of(
         });
     }
     let mut lost = Vec::new();
-    for file in &item.files {
-        for stored in stored_parts(file).filter(|stored| keeps.owns(stored.stem)) {
-            let content = keeps.storage().responses.content_of(stored.stem).await?;
+    let responses = &keeps.storage().responses;
+    for files in item.files.chunks(READS_AT_ONCE) {
+        let parts: Vec<_> =
+            files.iter().flat_map(stored_parts).filter(|stored| keeps.owns(stored.stem)).collect();
+        let contents = join_all(parts.iter().map(|stored| responses.content_of(stored.stem))).await;
+        for (stored, content) in parts.into_iter().zip(contents) {
+            let content = content?;
+            let file = stored.file;
             if !stored.is_in(&content) {
                 lost.push(stored);
             } else if !stored.is_blob
