@@ -26,6 +26,8 @@ const LAG_SECONDS: [u64; 6] = [1, 2, 4, 8, 16, 32];
 const OVERTAKING_LIMIT: Duration = Duration::from_millis(200);
 /// The time after which the work has ended that a command has left to tasks.
 const AFTERMATH: Duration = Duration::from_secs(20);
+/// A node ends a lease within this time if the command has never learned of it, because the answer was lost.
+const ABANDONED_LEASE_LIMIT: Duration = Duration::from_secs(1);
 const WRONG_CLOCK_TIME: Duration = Duration::from_mins(2);
 /// Longer than the lease of a command that was cut off.
 const LEASE_LIMIT: Duration = Duration::from_mins(7);
@@ -309,7 +311,11 @@ impl Run {
             }
         }
         network.breakpoint.release();
-        self.end([first].into_iter().chain(second).collect()).map(drop)
+        self.end([first].into_iter().chain(second).collect())?;
+        if matches!(how, Interruption::Lose(_)) {
+            self.site.timeline.pass(ABANDONED_LEASE_LIMIT);
+        }
+        Ok(())
     }
 
     fn begin(&mut self, pick: Pick, command: Command, is_watched: bool) -> Running {
