@@ -2,7 +2,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use straightway_ledger::{Addition, File, ItemId, LeaseId, LeasePhase, NewHold, Text};
+use straightway_ledger::{
+    Addition, File, FileRole, ItemId, LeaseId, LeasePhase, Ledger, NewHold, Text,
+};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{RecordKind, RecordReason};
 use straightway_proxy::clock::now_ms;
@@ -84,6 +86,13 @@ impl Artifacts {
             }
             let (additions, with_bodies) =
                 lease.during(Box::pin(self.additions_for(&operator, holds, resolved))).await;
+            if let Some(version) =
+                removed_version(&self.keeps.ledger.copy.read(), lease.id, &additions)
+            {
+                return Err(KeepError::Conflict(format!(
+                    "nothing new is kept, because {version} was removed meanwhile; import or warm it again"
+                )));
+            }
             self.commit_under(&mut lease, additions, &with_bodies).await
         };
         let kept = kept.await;
@@ -168,6 +177,24 @@ impl Artifacts {
         });
         Ok(KeepList { keeps: keeps.collect() })
     }
+}
+
+/// A version that an `rm` has taken during a lease, and that has no record now. The lease has saved its files, but an imported version is
+/// incomplete without its record.
+fn removed_version<'a>(
+    ledger: &Ledger,
+    lease: LeaseId,
+    additions: &'a Additions,
+) -> Option<&'a ItemId> {
+    let lease = ledger.leases().get(&lease)?;
+    let recorded = additions.all.iter().filter(|addition| !addition.records.is_empty());
+    let recorded: BTreeSet<_> = recorded.map(|addition| &addition.item).collect();
+    let is_removed = |file: &File| file.role == FileRole::Distinct && lease.withholds(file);
+    let mut versions = additions.all.iter().filter(|addition| addition.item.repository().is_some());
+    let removed = versions.find(|addition| {
+        !recorded.contains(&addition.item) && addition.files.iter().any(is_removed)
+    })?;
+    Some(&removed.item)
 }
 
 /// Names are listed and logged, and that of a path may hold a signature.

@@ -72,6 +72,11 @@ impl Lease {
         })
     }
 
+    /// Whether an `rm` would have freed this file without the lease.
+    pub fn withholds(&self, file: &File) -> bool {
+        self.withheld.contains(&Discard::Stem(file.key.clone()))
+    }
+
     pub(crate) fn note_purged_tag(&mut self, tag: &Text) {
         self.purged_tags.insert(tag.clone());
         if self.purged_tags.len() > MAX_PURGED_TAGS {

@@ -214,3 +214,19 @@ fn an_import_that_moves_a_tag_keeps_nothing_of_its_earlier_image() {
     assert_eq!(site.get(&manifest).status, 504);
     site.serves_as_newest(&later);
 }
+
+#[test]
+fn a_keep_is_refused_if_rm_has_taken_the_record_of_its_version_during_its_lease() {
+    let (_services, site) = start();
+    import_own_model(&site);
+    let commit = rows(&site, "huggingface:")[0]["revision"].as_str().unwrap().to_owned();
+    let files = json!([{ "path": OWN_FILE.replace("main", &commit) }]);
+    let lease = admin(&site, "POST", "/api/leases", &json!({ "files": files })).1["lease"].clone();
+    site.run(&["rm", "huggingface:org/own"]);
+    let name = format!("huggingface:org/own@{commit}");
+    let keeps = json!([{ "name": name, "forever": true, "files": files }]);
+    let (status, problem) =
+        admin(&site, "POST", "/api/keeps", &json!({ "keeps": keeps, "lease": lease }));
+    assert_eq!(status, 409, "{problem}");
+    assert_eq!(rows(&site, "huggingface:"), Vec::<Value>::new());
+}
