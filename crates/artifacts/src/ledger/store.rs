@@ -78,10 +78,10 @@ pub(super) struct LogPlace {
 pub(super) struct Run {
     id: u64,
     pieces: u32,
-    /// Those of the stream.
+    /// Their length before compression.
     bytes: u64,
     /// Whether each piece is a block of LZ4. Those of format 1 are not.
-    #[serde(default)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     is_compressed: bool,
 }
 
@@ -510,6 +510,14 @@ mod tests {
         StoredRecords(
             notes.map(|(record, note)| (format!("{PREFIX}{record}/b"), note.into())).into(),
         )
+    }
+
+    /// A start would take both copies for damaged otherwise.
+    #[test]
+    fn a_run_of_format_1_is_written_as_it_was_read() {
+        let json = r#"{"id":7,"pieces":2,"bytes":40}"#;
+        let run: Option<Run> = serde_json::from_str(json).ok();
+        assert_eq!(serde_json::to_string(&run).ok().as_deref(), Some(json));
     }
 
     #[test]
