@@ -240,7 +240,7 @@ pub(super) fn paths_of(
         .iter()
         .chain(record.signatures.keys())
         .flat_map(|tag| rules.pointer_paths(&record.repository, tag))
-        .map(|path| WantedFile { is_moved_tag: true, ..at(path) });
+        .map(|path| WantedFile { is_tag: true, ..at(path) });
     let files = files.chain(pointers).chain(rules.list_path(record).map(at)).collect();
     WantedPaths {
         name: spelled(record.name()),

@@ -85,9 +85,9 @@ pub struct WantedFile {
     /// The length of its body.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
-    /// Whether it is the path of a tag that the command moves. What is stored there may belong to another version, so it is not read.
+    /// Whether it is the path of a tag that the command sets. What is stored there may belong to another version, so it is ignored.
     #[serde(skip)]
-    pub(crate) is_moved_tag: bool,
+    pub(crate) is_tag: bool,
 }
 
 /// The answer of `/api/keeps`: to `GET` all keeps, to `POST` those that were made, to `DELETE ?name=` those that were released, which may

@@ -72,8 +72,7 @@ pub(crate) async fn resolve(
         }
         contents.learn(found.keys().map(|(_, stem)| stem.as_str()).collect()).await;
         for ((at, stem), (place, given)) in found {
-            let content =
-                if given.is_moved_tag { StemContent::default() } else { contents.of(&stem) };
+            let content = if given.is_tag { StemContent::default() } else { contents.of(&stem) };
             // Of the companions, only the pages of a list lead on.
             if step == 0 || content.link.is_some() {
                 pending.extend(

@@ -8,7 +8,7 @@ use straightway_proxy::probe::InventoryError;
 use super::lookup::with_inventory;
 use crate::state::NodeState;
 
-/// It leaves out the repositories that are kept whole, because they cannot be evicted.
+/// It leaves out the repositories whose names are all kept, because a keep also protects the bodies that it knows.
 pub(crate) struct OfflineStock {
     repositories: Repositories,
     entries: StockEntries,
