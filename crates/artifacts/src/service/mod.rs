@@ -5,7 +5,7 @@ mod revocations;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use straightway_ledger::{ItemId, Ledger, MirrorId};
@@ -108,9 +108,11 @@ impl Artifacts {
     /// Those of these versions that are known to be [complete](crate::inventory::Artifact::is_complete).
     pub(crate) async fn complete_among(&self, versions: Vec<ItemId>) -> BTreeSet<ItemId> {
         let work = |inventory: Inventory<'_>| {
+            // The verdicts so far must arrive before the timeout.
+            let deadline = Instant::now() + OPERATOR_TIMEOUT / 2;
             let mut complete = BTreeSet::new();
             for (judged, id) in versions.into_iter().enumerate() {
-                if judged - complete.len() == MAX_INCOMPLETE {
+                if judged - complete.len() == MAX_INCOMPLETE || Instant::now() > deadline {
                     break;
                 }
                 if inventory.is_complete(&id).unwrap_or(false) {
