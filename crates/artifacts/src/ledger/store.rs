@@ -495,10 +495,12 @@ async fn put(storage: &KeepStorage, name: String, note: Bytes) -> Result<(), Cac
 mod tests {
     use super::*;
 
+    type Encode = fn(&[u8]) -> Vec<u8>;
+
     const PIECES: [&[u8]; 2] = [b"first piece, first piece, ", b"second piece, "];
 
     /// The records of a stream with one run, whose JSON has these further fields.
-    fn records(fields: &str, encode: fn(&[u8]) -> Vec<u8>) -> StoredRecords {
+    fn records(fields: &str, encode: Encode) -> StoredRecords {
         let bytes = PIECES.concat().len();
         let head =
             format!("{{\"runs\":[{{\"id\":7,\"pieces\":2,\"bytes\":{bytes}{fields}}}]}}\ntail");
@@ -529,7 +531,7 @@ mod tests {
         let whole = Ok(Some([PIECES[0], PIECES[1], b"tail"].concat()));
         assert_eq!(stream(records("", <[u8]>::to_vec)), whole, "format 1");
         assert_eq!(stream(records(COMPRESSED, lz4_flex::compress)), whole);
-        let wrong: [(_, fn(&[u8]) -> Vec<u8>); 4] = [
+        let wrong: [(_, Encode); 4] = [
             (COMPRESSED, <[u8]>::to_vec),
             (COMPRESSED, |piece| lz4_flex::compress(&piece[1..])),
             (COMPRESSED, |piece| lz4_flex::compress(&piece.repeat(2))),
