@@ -30,6 +30,8 @@ struct ImageKeys<'a> {
     recorded: HashMap<&'a str, &'a ArtifactRecord>,
     /// The manifests that have a name, by their digests.
     manifests: BTreeMap<String, NamedManifest>,
+    /// The digests to which only a tag leads. Most clients go on from a tag to the URL with its digest, and fail without that.
+    unreachable: BTreeSet<String>,
 }
 
 struct NamedManifest {
@@ -91,6 +93,7 @@ impl ImageKeys<'_> {
             keys.into_iter().zip(findings).filter(|(_, probed)| probed.is_found).collect();
         // The newest word on a tag counts.
         found.sort_by_key(|(_, probed)| probed.stored_ms());
+        let answered: BTreeSet<_> = found.iter().map(|((reference, _), _)| *reference).collect();
         for ((reference, key), probed) in found {
             let content = FileContent::of(&probed);
             // A registry that states no digest has its manifests stored beside their names.
@@ -103,6 +106,12 @@ impl ImageKeys<'_> {
             if !reference.contains(':') {
                 self.sent_ms.insert(reference.clone(), probed.sent_ms());
                 self.tags.insert(reference.clone(), digest.clone());
+                let by_digest = |stated| repository.preset.lasting_path(&key.place().path, stated);
+                if !answered.contains(&digest)
+                    && content.digest.as_ref().and_then(by_digest).is_some()
+                {
+                    self.unreachable.insert(digest.clone());
+                }
             }
             let mut document = repository.document(key);
             let parsed = manifest_in(&probed);
@@ -147,7 +156,7 @@ impl ImageKeys<'_> {
         let mut pending = vec![(digest, true)];
         let mut seen = BTreeSet::new();
         let mut layers = BTreeMap::new();
-        artifact.is_listed = true;
+        artifact.is_listed = !self.unreachable.contains(digest);
         while let Some((digest, is_pulled)) = pending.pop() {
             let Some(NamedManifest { document, parsed }) = self
                 .manifests

@@ -1,5 +1,5 @@
 //! The steps that a site does not survive yet. A run leaves them out, unless `SITE_FAULTS` names them.
-use super::{Command, Scenario, Step, Target, Variety};
+use super::{Command, Scenario, Step, Variety};
 use crate::world::catalog::Repository;
 
 pub(crate) struct KnownFault {
@@ -11,18 +11,11 @@ pub(crate) struct KnownFault {
     pub(crate) is_in: fn(&Scenario) -> bool,
 }
 
-pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[
-    KnownFault {
-        name: "equal-names",
-        rule: "imports follow the placement",
-        is_in: imports_stripes_among_namesakes,
-    },
-    KnownFault {
-        name: "purged-digest",
-        rule: "an image is complete only if its digest leads to it",
-        is_in: purges_digest_of_warmed_tag,
-    },
-];
+pub(crate) const KNOWN_FAULTS: &[KnownFault] = &[KnownFault {
+    name: "equal-names",
+    rule: "imports follow the placement",
+    is_in: imports_stripes_among_namesakes,
+}];
 
 fn imports_stripes_among_namesakes(scenario: &Scenario) -> bool {
     let has_cluster = scenario.setup.members > 1
@@ -31,11 +24,4 @@ fn imports_stripes_among_namesakes(scenario: &Scenario) -> bool {
     scenario.setup.variety == Variety::EqualNames
         && has_cluster
         && scenario.steps.iter().flat_map(|step| step.commands()).any(is_striped_import)
-}
-
-fn purges_digest_of_warmed_tag(scenario: &Scenario) -> bool {
-    let commands = || scenario.steps.iter().flat_map(|step| step.commands());
-    let is_warm = |command| matches!(command, Command::Warm(Target::Tag(Repository::Image), _));
-    let is_purge = |command| matches!(command, Command::Purge(version) if version.repository == Repository::Image);
-    commands().any(is_warm) && commands().any(is_purge)
 }
