@@ -26,10 +26,11 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use run::{Failure, run};
-use scenario::Scenario;
 use scenario::generate::generate;
 use scenario::known_faults::{KNOWN_FAULTS, KnownFault};
 use scenario::shrink::shrink;
+use scenario::{Command, HoldTime, Scenario, Setup, Step, Target, Variety};
+use world::catalog::Repository;
 
 /// The seeds are dealt to this many tests, so that they use more than one core.
 const SHARDS: u64 = 2;
@@ -47,6 +48,31 @@ fn kept_content_outlasts_the_scenarios_of_even_seeds() {
 #[test]
 fn kept_content_outlasts_the_scenarios_of_odd_seeds() {
     search(1);
+}
+
+#[test]
+fn a_striped_file_is_served_by_the_members_that_are_receiving_its_slices() {
+    let import = Command::Import(Repository::Large.version(0), Some(HoldTime::Forever));
+    // The order of threads decides which copies a client meets.
+    for leaver in 0..4 {
+        passes(4, true, vec![Step::Run(0, import), Step::RemoveMember(leaver)]);
+    }
+}
+
+#[test]
+fn an_image_is_incomplete_once_its_digest_does_not_lead_to_it() {
+    let warm = Command::Warm(Target::Tag(Repository::Image), HoldTime::Minute);
+    let purges = Repository::Image.versions().map(|version| Step::Run(0, Command::Purge(version)));
+    passes(1, false, [Step::Run(0, warm)].into_iter().chain(purges).collect());
+}
+
+/// Runs a scenario that few seeds have.
+fn passes(members: usize, is_offline: bool, steps: Vec<Step>) {
+    let _alone = ONE_TEST.lock();
+    let setup = Setup { members, is_offline, network: None, variety: Variety::Uniform };
+    if let Err(Failure { violation, history }) = run(&Scenario { setup, steps }) {
+        panic!("{violation}\n{}", history.join("\n"));
+    }
 }
 
 fn search(shard: u64) {

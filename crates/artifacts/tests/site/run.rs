@@ -128,7 +128,7 @@ impl Run {
             Step::CutOff(pick) => self.cut_off(pick),
             Step::Return(catch_up) => self.return_all(catch_up)?,
             Step::Join(content) => self.join(content)?,
-            Step::RemoveMember(pick) => self.remove_member(pick),
+            Step::RemoveMember(pick) => self.remove_member(pick)?,
             Step::Rescue(founder, first) => self.rescue(founder, first)?,
             Step::LoseDisk(_) if site.machines.len() == 1 => {}
             Step::LoseDisk(pick) => self.damage(self.site.pick_present(pick), |_| None)?,
@@ -186,9 +186,7 @@ impl Run {
         let was_down = std::mem::replace(&mut self.site.service.state().is_down, true);
         let mut waits = LAG_SECONDS.into_iter().map(Duration::from_secs);
         loop {
-            self.turn += 1;
-            let seen = Observation::of(&self.site, &self.versions, self.turn)
-                .ok_or_else(|| Invariant::Sound.broken("a request does not end"))?;
+            let seen = self.observe()?;
             let verdicts = self.models.iter().map(|model| judge(model, &seen, has_healed));
             let verdicts: Vec<_> = verdicts.collect();
             if verdicts.iter().any(Result::is_ok) {
@@ -207,6 +205,12 @@ impl Run {
                 None => return Err(combined(violations)),
             }
         }
+    }
+
+    fn observe(&mut self) -> Result<Observation, Violation> {
+        self.turn += 1;
+        Observation::of(&self.site, &self.versions, self.turn)
+            .ok_or_else(|| Invariant::Sound.broken("a request does not end"))
     }
 
     fn note_mended(&mut self, seen: &Observation) {

@@ -36,7 +36,7 @@ impl ResponseStore {
     }
 
     /// Whether the index has a slice.
-    pub(super) fn has_slice(&self, body: &SlicedBody, index: u64) -> bool {
+    pub(crate) fn has_slice(&self, body: &SlicedBody, index: u64) -> bool {
         let key = body.key(index);
         self.cache.untimed().disk_of(&key).longest_body(&key).is_some()
     }

@@ -18,7 +18,7 @@ use straightway_cluster::ClusterError;
 use straightway_proxy::{MissedPurges, PeerMember};
 use straightway_testing::Random;
 use tokio::runtime::Handle;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use super::breakpoint::Breakpoint;
@@ -36,6 +36,8 @@ pub(crate) struct Network {
     pub(crate) breakpoint: Breakpoint,
     /// Whether some messages are delayed now.
     pub(crate) is_slow: AtomicBool,
+    /// While it is set, the bytes of each replica wait for its next change. Their receiver has a half-written object until then.
+    pub(crate) holds_copies: watch::Sender<bool>,
     /// What happens to the next message.
     pub(crate) next_fate: Mutex<Fate>,
     random: Mutex<Random>,
@@ -63,9 +65,14 @@ impl Network {
         Self {
             breakpoint: Breakpoint::default(),
             is_slow: AtomicBool::new(false),
+            holds_copies: watch::Sender::new(false),
             next_fate: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
         }
+    }
+
+    pub(crate) fn holds_a_copy(&self) -> bool {
+        self.holds_copies.receiver_count() > 0
     }
 
     /// Delays a message, and decides its fate.
@@ -189,7 +196,10 @@ impl SimulatedLink {
         let fate = if member == self.id { Fate::Delivered } else { self.network.send().await };
         let process = self.process_of(member).filter(|_| fate != Fate::Lost);
         let (runtime, receiver) = process.ok_or(UNREACHABLE)?;
-        let answering = runtime.spawn(async move { receiver.answer(call).await.map(sent_by_task) });
+        let network = self.network.clone();
+        let answering = runtime.spawn(async move {
+            receiver.answer(call).await.map(|answer| sent_by_task(answer, &network))
+        });
         let answer = answering.await.map_err(|_| UNREACHABLE)?;
         if fate == Fate::AnswerLost || !self.log.connects(self.id, member) {
             return Err(UNREACHABLE.into());
@@ -199,12 +209,16 @@ impl SimulatedLink {
 }
 
 /// Has the answering member read the bytes of an object, so that they end with its process.
-fn sent_by_task(answer: MemberAnswer) -> MemberAnswer {
+fn sent_by_task(answer: MemberAnswer, network: &Network) -> MemberAnswer {
     let MemberAnswer::Object(ReplicaObjectStream((header, mut bytes))) = answer else {
         return answer;
     };
     let (sender, mut receiver) = mpsc::channel(1);
+    let hold = Some(network.holds_copies.subscribe()).filter(|hold| *hold.borrow());
     tokio::spawn(async move {
+        if let Some(mut hold) = hold {
+            drop(hold.changed().await);
+        }
         while let Some(chunk) = bytes.next().await
             && sender.send(chunk).await.is_ok()
         {}

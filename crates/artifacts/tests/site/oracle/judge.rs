@@ -87,6 +87,27 @@ pub(crate) fn judge(model: &Model, seen: &Observation, has_healed: bool) -> Resu
     tags(model, seen)
 }
 
+/// For two moments between which only replicas have moved.
+pub(crate) fn stays_served(before: &Observation, now: &Observation) -> Result<(), Violation> {
+    let rows = now.operator.rows.iter().flatten();
+    for (version, _) in rows.filter(|(version, row)| row.is_kept && before.serves(**version)) {
+        for (machine, view) in now.present() {
+            let downloads = &view.downloads[version];
+            Invariant::KeptIsServed.demand(
+                view.serves(*version),
+                format_args!(
+                    "machine {machine} answers {downloads:?} for {version:?} while replicas move"
+                ),
+            )?;
+            Invariant::KeptIsServed.demand(
+                !(view.cuts_striped_file && view.tags.get(&Repository::Large) == Some(version)),
+                format_args!("machine {machine} cuts {version:?} off while replicas move"),
+            )?;
+        }
+    }
+    Ok(())
+}
+
 /// What holds at every moment, also at members that are cut off.
 fn safety(model: &Model, seen: &Observation) -> Result<(), Violation> {
     let is_own = model.has_own_name();

@@ -31,6 +31,8 @@ pub(super) struct ClientView {
     pub(super) downloads: BTreeMap<Version, Vec<Download>>,
     /// The version to which the default tag of each repository leads.
     pub(super) tags: BTreeMap<Repository, Version>,
+    /// Whether the striped file is cut off if it is asked for by its branch. Without a name there, it is read from the caches alone.
+    pub(super) cuts_striped_file: bool,
     /// Whether the own name leads to the hub's files.
     pub(super) serves_namesake: bool,
     /// The versions of the gated model that the guest can read.
@@ -129,6 +131,10 @@ async fn client_view(node: Arc<Node>, versions: BTreeSet<Version>) -> ClientView
             .contains(&Download::Whole)
             .then_some(*version)
     });
+    // First, because the other downloads may bring the slices that this member lacks.
+    let by_branch = format!("/{}/resolve/main/weights", Repository::Large.path());
+    let cuts_striped_file = repositories(&versions).contains(&Repository::Large)
+        && node.download(Repository::Large, &by_branch, None).await == Err(0);
     let (downloads, tags, guest_reads) =
         tokio::join!(join_all(downloads), join_all(tags), join_all(guest_reads));
     let tagged = |(repository, body): &(Repository, Result<Vec<u8>, u16>)| {
@@ -137,6 +143,7 @@ async fn client_view(node: Arc<Node>, versions: BTreeSet<Version>) -> ClientView
     ClientView {
         downloads: downloads.into_iter().collect(),
         tags: tags.iter().filter_map(tagged).collect(),
+        cuts_striped_file,
         serves_namesake: tags.iter().any(|(_, body)| body.as_deref() == Ok(NAMESAKE_BYTES)),
         guest_reads: guest_reads.into_iter().flatten().collect(),
     }

@@ -10,10 +10,15 @@ use crate::bundles;
 use crate::node::commands::Outcome;
 use crate::node::machine::replace_file;
 use crate::node::start::StartError;
-use crate::oracle::judge::Violation;
+use crate::oracle::judge::{Violation, stays_served};
 use crate::oracle::model::Model;
 use crate::scenario::{CatchUp, Command, HoldTime, MAX_MEMBERS, Pick};
+use crate::site::{Site, TASK_LIMIT};
 use crate::world::catalog::Version;
+use crate::world::time::Task;
+
+/// Most times that clients download while replicas move.
+const MAX_LOOKS: usize = 6;
 
 impl Run {
     pub(super) fn kill(&mut self, pick: Pick) -> Result<(), Violation> {
@@ -92,19 +97,20 @@ impl Run {
         Ok(())
     }
 
-    pub(super) fn remove_member(&mut self, pick: Pick) {
+    pub(super) fn remove_member(&mut self, pick: Pick) -> Result<(), Violation> {
         let index = pick % self.site.machines.len();
         let machine = &self.site.machines[index];
         let other = self.site.present().into_iter().find(|other| *other != index);
-        let Some((other, member)) = other.zip(machine.cluster.clone()) else { return };
+        let Some((other, member)) = other.zip(machine.cluster.clone()) else { return Ok(()) };
         let number = machine.number;
         let is_present = machine.is_present();
         let remaining = self.site.present().len() - usize::from(is_present);
         if 2 * remaining < self.site.machines.len() {
-            return;
+            return Ok(());
         }
-        let draining =
-            self.site.machines[other].spawn(|node| async move { node.drain(member.id).await });
+        let draining = self.download_during(|site| {
+            site.machines[other].spawn(|node| async move { node.drain(member.id).await })
+        })?;
         if let Some(Ok(())) = self.site.finish(draining) {
             member.log.remove(member.id);
             self.site.machines.remove(index);
@@ -113,6 +119,32 @@ impl Run {
             }
             self.note_members();
         }
+        Ok(())
+    }
+
+    /// Starts a task that moves replicas. Until it ends, clients must go on getting the kept versions that they got before.
+    fn download_during<T>(
+        &mut self,
+        start: impl FnOnce(&Site) -> Task<T>,
+    ) -> Result<Task<T>, Violation> {
+        let was_down = std::mem::replace(&mut self.site.service.state().is_down, true);
+        let before = self.observe()?;
+        let network = self.site.network.clone();
+        network.holds_copies.send_replace(true);
+        let mut task = start(&self.site);
+        for _ in 0..MAX_LOOKS {
+            self.site.timeline.run_until(TASK_LIMIT, || network.holds_a_copy() || task.has_ended());
+            if task.has_ended() {
+                break;
+            }
+            self.site.timeline.rest();
+            stays_served(&before, &self.observe()?)?;
+            network.holds_copies.send_replace(true);
+            self.site.timeline.rest();
+        }
+        network.holds_copies.send_replace(false);
+        self.site.service.state().is_down = was_down;
+        Ok(task)
     }
 
     pub(super) fn rescue(&mut self, founder: Pick, first_joiner: Pick) -> Result<(), Violation> {

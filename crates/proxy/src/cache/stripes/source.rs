@@ -132,14 +132,15 @@ impl StripeSource {
 
     async fn send(&self, request: Arc<ProxyRequest>, is_hot: bool) -> Option<ProxyResponse> {
         let origins = &self.cache.bodies.origins;
-        if self.cache.bodies.may_ask_holders(&request)
+        let may_have_holders = self.cache.bodies.may_ask_holders(&request)
             && !is_hot
-            && !request.directives().no_cache
-            && !self.is_read_here(&request, false).await
-            && let Some(held) =
-                origins.ask_holders(&request, Method::GET, request.forwarded()).await
+            && !request.directives().no_cache;
+        let has_replica = may_have_holders && self.is_read_here(&request, false).await;
+        if may_have_holders
+            && !has_replica
+            && let Some(held) = self.ask_holders(&request).await
         {
-            return Some(self.relayed(&request, held));
+            return Some(held);
         }
         if origins.has_other_owner(&request) && !self.is_read_here(&request, is_hot).await {
             let asked = origins.send_to_owner(&request, &request.as_outgoing(), false);
@@ -148,17 +149,28 @@ impl StripeSource {
             }
         }
         // This member also stands in for an owner that has failed.
-        self.cache.get(&request, Extensions::new).await.ok()
+        match self.cache.get(&request, Extensions::new).await {
+            Ok(response) => Some(response),
+            // The replica is damaged, or has moved to another member since it was looked for.
+            Err(_) if has_replica => self.ask_holders(&request).await,
+            Err(_) => None,
+        }
     }
 
-    /// Whether this member has a copy of another member's slice, or makes one. That needs a head: members that fetched theirs from each
-    /// other would wait for each other.
+    async fn ask_holders(&self, request: &Arc<ProxyRequest>) -> Option<ProxyResponse> {
+        let origins = &self.cache.bodies.origins;
+        let held = origins.ask_holders(request, Method::GET, request.forwarded()).await?;
+        Some(self.relayed(request, held))
+    }
+
+    /// Whether this member has stored a slice, or makes a copy because it is hot. That needs a head: members that fetched theirs from
+    /// each other would wait for each other. A replica that is still arriving does not count, because no reader can join it.
     async fn is_read_here(&self, request: &ProxyRequest, is_hot: bool) -> bool {
         let StripeRole::Slice { index, .. } = request.stripe else { return false };
         let store = self.cache.bodies.store.uncounted();
         let found = self.cache.look_up_in(&store, request, false).await.response;
         found.and_then(|found| found.entry()?.sliced()).is_some_and(|body| {
-            self.fallback.is_version_of(&body) && (is_hot || store.may_hold(&body.key(index)))
+            self.fallback.is_version_of(&body) && (is_hot || store.has_slice(&body, index))
         })
     }
 
