@@ -6,7 +6,6 @@
 //! | `SITE_SEED` | 0 | the first seed; each further scenario has the next |
 //! | `SITE_SEEDS` | 200 | the number of seeds |
 //! | `SITE_MINUTES` | | runs seeds for this time instead |
-//! | `SITE_FAULTS` | none | the [known faults](scenario::known_faults) to search for: their names with commas between, or `all`. Only the seeds with their steps run |
 //! | `SITE_FAILURES` | 1 | the number of failures after which a test stops |
 //! | `SITE_SHRINK` | 60 | the seconds after which a failing scenario is not reduced any further |
 #![cfg(target_os = "linux")]
@@ -27,7 +26,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use run::{Failure, run};
 use scenario::generate::generate;
-use scenario::known_faults::{KNOWN_FAULTS, KnownFault};
 use scenario::shrink::shrink;
 use scenario::{Command, HoldTime, Scenario, Setup, Step, Target, Variety};
 use world::catalog::Repository;
@@ -55,21 +53,32 @@ fn a_striped_file_is_served_by_the_members_that_are_receiving_its_slices() {
     let import = Command::Import(Repository::Large.version(0), Some(HoldTime::Forever));
     // The order of threads decides which copies a client meets.
     for leaver in 0..4 {
-        passes(4, true, vec![Step::Run(0, import), Step::RemoveMember(leaver)]);
+        passes(offline_site(4), vec![Step::Run(0, import), Step::RemoveMember(leaver)]);
     }
+}
+
+#[test]
+fn a_striped_file_is_imported_among_members_of_one_name() {
+    let import = Command::Import(Repository::Large.version(2), Some(HoldTime::Minute));
+    let setup = Setup { variety: Variety::EqualNames, ..offline_site(3) };
+    passes(setup, vec![Step::Run(1, import)]);
 }
 
 #[test]
 fn an_image_is_incomplete_once_its_digest_does_not_lead_to_it() {
     let warm = Command::Warm(Target::Tag(Repository::Image), HoldTime::Minute);
     let purges = Repository::Image.versions().map(|version| Step::Run(0, Command::Purge(version)));
-    passes(1, false, [Step::Run(0, warm)].into_iter().chain(purges).collect());
+    let setup = Setup { is_offline: false, ..offline_site(1) };
+    passes(setup, [Step::Run(0, warm)].into_iter().chain(purges).collect());
+}
+
+fn offline_site(members: usize) -> Setup {
+    Setup { members, is_offline: true, network: None, variety: Variety::Uniform }
 }
 
 /// Runs a scenario that few seeds have.
-fn passes(members: usize, is_offline: bool, steps: Vec<Step>) {
+fn passes(setup: Setup, steps: Vec<Step>) {
     let _alone = ONE_TEST.lock();
-    let setup = Setup { members, is_offline, network: None, variety: Variety::Uniform };
     if let Err(Failure { violation, history }) = run(&Scenario { setup, steps }) {
         panic!("{violation}\n{}", history.join("\n"));
     }
@@ -80,15 +89,11 @@ fn search(shard: u64) {
     let first = variable("SITE_SEED").unwrap_or(0);
     let time = variable("SITE_MINUTES").map(Duration::from_mins);
     let count = variable("SITE_SEEDS").unwrap_or(if time.is_some() { 1 << 32 } else { 200 });
-    let (wanted, avoided) = wanted_and_avoided_faults();
     let began = Instant::now();
     let mut failed = Vec::new();
     let mut seeds_run = 0;
     for seed in (first..first + count).filter(|seed| seed % SHARDS == shard) {
-        let scenario = generate(seed, &avoided);
-        if !wanted.is_empty() && !wanted.iter().any(|fault| (fault.is_in)(&scenario)) {
-            continue;
-        }
+        let scenario = generate(seed);
         seeds_run += 1;
         if let Err(failure) = run(&scenario) {
             println!("seed {seed} fails after {:.0?}", began.elapsed());
@@ -108,16 +113,6 @@ fn search(shard: u64) {
     );
 }
 
-fn wanted_and_avoided_faults() -> (Vec<&'static KnownFault>, Vec<&'static KnownFault>) {
-    let names = std::env::var("SITE_FAULTS").unwrap_or_default();
-    let taken: Vec<_> = names.split(',').filter(|name| !name.is_empty()).collect();
-    for name in taken.iter().filter(|name| **name != "all") {
-        assert!(KNOWN_FAULTS.iter().any(|fault| fault.name == *name), "no fault is called {name}");
-    }
-    let is_taken = |fault: &KnownFault| taken.contains(&"all") || taken.contains(&fault.name);
-    KNOWN_FAULTS.iter().partition(|fault| is_taken(fault))
-}
-
 /// Reduces a failing scenario, and prints its last failing run.
 fn report(scenario: Scenario, mut failure: Failure) {
     let invariant = failure.violation.invariant;
@@ -130,9 +125,6 @@ fn report(scenario: Scenario, mut failure: Failure) {
     println!("  {}\n  {:?}", failure.violation, shrunk.setup);
     for line in failure.history {
         println!("    {line}");
-    }
-    for fault in KNOWN_FAULTS.iter().filter(|fault| (fault.is_in)(&shrunk)) {
-        println!("  it has a step of the known fault {}, against {:?}", fault.name, fault.rule);
     }
 }
 

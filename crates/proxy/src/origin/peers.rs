@@ -185,6 +185,14 @@ impl Peers {
         self.cluster.keeper(key).map(|owner| owner.name)
     }
 
+    /// As [`Self::owner_name`], but two members never get the same text.
+    pub(crate) fn unique_owner_name(&self, key: &str) -> Option<String> {
+        let PeerMember { id, name, .. } = self.cluster.keeper(key)?;
+        let is_namesake = |other: &PeerMember| other.id != id && other.name == name;
+        let has_namesake = self.cluster.others().iter().any(is_namesake);
+        Some(if has_namesake { format!("{name} ({id})") } else { name })
+    }
+
     pub(crate) fn has_other_owner(&self, key: &str) -> bool {
         self.cluster.keeper(key).is_some()
     }

@@ -3,7 +3,6 @@ use std::time::Duration;
 
 use straightway_testing::Random;
 
-use super::known_faults::KnownFault;
 use super::{
     CatchUp, Command, HoldTime, Interruption, MAX_MEMBERS, Pick, Scenario, Setup, Step, Target,
     Variety,
@@ -23,20 +22,16 @@ struct Generator {
     stored: Vec<Version>,
 }
 
-/// The scenario of a seed, without the steps that have one of these faults.
-pub(crate) fn generate(seed: u64, avoided: &[&KnownFault]) -> Scenario {
+/// The scenario of a seed.
+pub(crate) fn generate(seed: u64) -> Scenario {
     let mut generator = Generator::new(seed);
     let mut scenario = Scenario { setup: generator.setup, steps: Vec::new() };
     let count = 3 + generator.below(4);
     while scenario.steps.len() < count {
         let steps = generator.steps(scenario.steps.is_empty());
-        let mut longer = scenario.clone();
-        longer.steps.extend(&steps);
-        if !avoided.iter().any(|fault| (fault.is_in)(&longer)) {
-            let commands = steps.into_iter().flat_map(Step::commands);
-            generator.stored.extend(commands.flat_map(Command::stores));
-            scenario = longer;
-        }
+        let commands = steps.iter().copied().flat_map(Step::commands);
+        generator.stored.extend(commands.flat_map(Command::stores));
+        scenario.steps.extend(steps);
     }
     scenario
 }

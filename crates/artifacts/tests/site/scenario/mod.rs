@@ -1,6 +1,5 @@
 //! What happens to a site, as a list of steps. Any part of such a list can run too, because a step that does not apply is left out.
 pub(crate) mod generate;
-pub(crate) mod known_faults;
 pub(crate) mod shrink;
 
 use std::time::Duration;

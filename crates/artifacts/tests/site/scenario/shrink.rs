@@ -58,7 +58,7 @@ fn simpler_steps(step: Step) -> Vec<Step> {
 
 #[test]
 fn only_the_steps_that_matter_are_left() {
-    let mut scenario = super::generate::generate(1, &[]);
+    let mut scenario = super::generate::generate(1);
     scenario.steps.retain(|step| ![Step::Flood, Step::NewUrl].contains(step));
     scenario.steps.insert(1, Step::Flood);
     scenario.steps.push(Step::NewUrl);

@@ -119,9 +119,9 @@ impl ResponseHolders {
         Self { mirrors: mirrors.clone(), client: std::sync::OnceLock::new() }
     }
 
-    /// The name of the member that owns a response. `None`: this node.
+    /// The name of the member that owns a response, with its number if another one has that name too. `None`: this node.
     pub fn owner_of(&self, request: &ProxyRequest) -> Option<String> {
-        self.mirrors.cache.bodies.origins.members.as_ref()?.owner_name(&request.owner_key())
+        self.mirrors.cache.bodies.origins.members.as_ref()?.unique_owner_name(&request.owner_key())
     }
 
     /// Makes the branches, tags and 404s of a service stale on all members.
