@@ -142,19 +142,22 @@ impl StripeSource {
         {
             return Some(held);
         }
-        if origins.has_other_owner(&request) && !self.is_read_here(&request, is_hot).await {
+        if !has_replica
+            && origins.has_other_owner(&request)
+            && !self.is_read_here(&request, is_hot).await
+        {
             let asked = origins.send_to_owner(&request, &request.as_outgoing(), false);
             if let Some(response) = asked.await {
                 return Some(self.relayed(&request, response));
             }
         }
         // This member also stands in for an owner that has failed.
-        match self.cache.get(&request, Extensions::new).await {
-            Ok(response) => Some(response),
+        let response = self.cache.get(&request, Extensions::new).await.ok();
+        if has_replica && response.as_ref().is_none_or(|sent| !sent.head.status().is_success()) {
             // The replica is damaged, or has moved to another member since it was looked for.
-            Err(_) if has_replica => self.ask_holders(&request).await,
-            Err(_) => None,
+            return self.ask_holders(&request).await.or(response);
         }
+        response
     }
 
     async fn ask_holders(&self, request: &Arc<ProxyRequest>) -> Option<ProxyResponse> {
