@@ -101,7 +101,7 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
             return Err(KeepError::NotFound(no_match_text(&name)));
         }
         choice.missing_members.extend(missing.iter().map(|member| member.id));
-        let incomplete = found.iter().find(|artifact| !artifact.is_complete());
+        let incomplete = found.iter().find(|artifact| !artifact.has_all_parts());
         match incomplete.map(|artifact| refusal(artifact, kind)) {
             Some(refusal) if !request.partial => return Err(refusal),
             refusal => first_refusal = first_refusal.or(refusal),
@@ -198,7 +198,7 @@ fn unanswered(MissingMember { id, name, reason }: &MissingMember, has_nothing: b
 fn can_travel(artifact: &Artifact) -> bool {
     let is_package = artifact.name.kind.has_index_pages();
     let has_file = artifact.files.iter().any(|file| file.missing.is_none());
-    artifact.is_complete() || has_file && (artifact.is_listed || is_package)
+    artifact.has_all_parts() || has_file && (artifact.is_listed || is_package)
 }
 
 fn refusal(artifact: &Artifact, kind: RecordKind) -> KeepError {

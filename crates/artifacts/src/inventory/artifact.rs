@@ -35,6 +35,8 @@ pub struct Artifact {
     pub is_listed: bool,
     /// Whether a list, a manifest, an index page, a branch or a tag is missing although it is kept.
     pub has_lost_lists: bool,
+    /// Whether only its tag leads to the manifest of an image. Docker and containerd go on to the URL with its digest, and fail there.
+    pub lacks_digest_url: bool,
     /// In the order of their names. Those of an image are its layers and configurations.
     pub files: Vec<ArtifactFile>,
     /// The stored lists, descriptions, manifests and index pages. A manifest stands before those that it refers to.
@@ -156,8 +158,13 @@ impl Artifact {
         self.name.kind.default_version().is_some_and(|default| self.has_version(Some(default)))
     }
 
-    /// Whether a client can pull it without the service. `ls`, `stat`, health, export and the answers from records all go by this.
+    /// Whether each client can pull it without the service. `ls`, `stat` and health go by this.
     pub fn is_complete(&self) -> bool {
+        self.has_all_parts() && !self.lacks_digest_url
+    }
+
+    /// Whether its lists and files are all stored. That is enough for an export, and for its tag to stay with it.
+    pub(crate) fn has_all_parts(&self) -> bool {
         self.is_listed
             && !self.has_lost_lists
             && self.files.iter().all(|file| file.fault().is_none())

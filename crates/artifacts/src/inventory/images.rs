@@ -30,7 +30,7 @@ struct ImageKeys<'a> {
     recorded: HashMap<&'a str, &'a ArtifactRecord>,
     /// The manifests that have a name, by their digests.
     manifests: BTreeMap<String, NamedManifest>,
-    /// The digests to which only a tag leads. Most clients go on from a tag to the URL with its digest, and fail without that.
+    /// The digests to which only a tag leads.
     unreachable: BTreeSet<String>,
 }
 
@@ -106,10 +106,9 @@ impl ImageKeys<'_> {
             if !reference.contains(':') {
                 self.sent_ms.insert(reference.clone(), probed.sent_ms());
                 self.tags.insert(reference.clone(), digest.clone());
-                let by_digest = |stated| repository.preset.lasting_path(&key.place().path, stated);
-                if !answered.contains(&digest)
-                    && content.digest.as_ref().and_then(by_digest).is_some()
-                {
+                // A signature is only ever asked for by its tag.
+                let is_image = subject_of_tag(reference).is_none();
+                if is_image && content.digest.is_some() && !answered.contains(&digest) {
                     self.unreachable.insert(digest.clone());
                 }
             }
@@ -156,7 +155,8 @@ impl ImageKeys<'_> {
         let mut pending = vec![(digest, true)];
         let mut seen = BTreeSet::new();
         let mut layers = BTreeMap::new();
-        artifact.is_listed = !self.unreachable.contains(digest);
+        artifact.is_listed = true;
+        artifact.lacks_digest_url = self.unreachable.contains(digest);
         while let Some((digest, is_pulled)) = pending.pop() {
             let Some(NamedManifest { document, parsed }) = self
                 .manifests
@@ -269,7 +269,7 @@ impl ImageKeys<'_> {
                     by_subject.get(subject).into_iter().flatten().filter(|at| seen.insert(**at))
                 {
                     let attached = versions[*at].clone();
-                    let is_complete = attached.is_complete();
+                    let is_complete = attached.has_all_parts();
                     let digest = attached.revision.unwrap_or_default();
                     versions[*at].is_attached = !kept.contains(&digest);
                     let image = &mut versions[image];

@@ -62,6 +62,7 @@ impl StoredRepository {
             records: Vec::new(),
             is_listed: false,
             has_lost_lists: false,
+            lacks_digest_url: false,
             files: Vec::new(),
             documents: Vec::new(),
             keys: Vec::new(),

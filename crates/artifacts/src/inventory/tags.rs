@@ -111,7 +111,7 @@ pub(super) fn settle(
         let whole = pulled
             .chain(&named)
             .copied()
-            .filter(|at| versions[*at].is_complete())
+            .filter(|at| versions[*at].has_all_parts())
             .min_by_key(|at| samples.contains(at));
         let present = places.get(tag).copied();
         let is_unknown = present.is_none()
@@ -125,7 +125,7 @@ pub(super) fn settle(
                 versions[candidate].platforms.is_empty()
                     || versions[candidate].platforms.contains(platform)
             };
-            versions[candidate].is_complete()
+            versions[candidate].has_all_parts()
                 && (candidate == at || !samples.contains(&candidate))
                 && versions[at].platforms.iter().all(has)
         };

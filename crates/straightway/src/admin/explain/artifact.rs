@@ -67,7 +67,9 @@ fn state_of(artifact: &Artifact) -> String {
     });
     let unlisted = (!artifact.is_listed).then(|| "the list of its files is not stored".to_owned());
     let lost = artifact.has_lost_lists.then(|| "a list that leads to its files is lost".to_owned());
-    let causes: Vec<_> = causes.chain(lost.or(unlisted)).collect();
+    let by_digest =
+        artifact.lacks_digest_url.then(|| "the URL with its digest is not stored".to_owned());
+    let causes: Vec<_> = causes.chain(lost.or(unlisted).or(by_digest)).collect();
     if causes.is_empty() {
         "is complete".to_owned()
     } else {
