@@ -47,6 +47,16 @@ impl<V: Clone, const MAX: usize> BoundedTable<V, MAX> {
         self.is_empty.store(false, Ordering::Relaxed);
     }
 
+    /// Stands for a key in [`Self::touch`].
+    pub(crate) fn hash_of(&self, key: impl Hash) -> u64 {
+        self.hasher.hash_one(key)
+    }
+
+    /// Counts as a use of the value, which then outlasts unused ones.
+    pub(crate) fn touch(&self, hash: u64) {
+        self.entries.lock().get(&hash);
+    }
+
     pub(crate) fn remove(&self, key: impl Hash) -> Option<V> {
         let (hash, mut entries) = (self.hash_unless_empty(key)?, self.entries.lock());
         let (_, (value, _)) = entries.remove(&hash)?;

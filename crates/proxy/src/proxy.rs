@@ -4,6 +4,7 @@
 //! XetService -> MirrorService -> HttpCache -> BodyService -> OriginService
 //! ```
 use std::io;
+use std::net::IpAddr;
 use std::ops::Range;
 use std::path::Path;
 use std::sync::{Arc, Weak};
@@ -24,6 +25,7 @@ use crate::cache::response::{ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{CheckReport, RequestExplainer, RequestFinding, check};
+use crate::mirror::hot::MirrorHit;
 use crate::mirror::lfs::{self, ReadOnlyClient};
 use crate::mirror::query::is_query;
 use crate::mirror::service::MirrorService;
@@ -107,18 +109,37 @@ impl Proxy {
 
     /// Answers a `GET` or `HEAD` without a body, if this thread remembers a fresh response to it. `None`: the request needs
     /// [`Self::get`], which finds the same response and remembers it.
-    pub fn find_hot(&self, request: &Parts, is_https: bool) -> Option<HotHit> {
-        self.cache.find_hot(&self.routes, request, is_https)
+    /// That of a mirror has a second part, for [`Self::count_pull`] and [`Self::stored_body`].
+    pub fn find_hot(
+        &self,
+        request: &Parts,
+        is_https: bool,
+    ) -> Option<(HotHit, Option<Arc<MirrorHit>>)> {
+        if let Some(hit) = self.cache.find_hot(&self.routes, request, is_https) {
+            return Some((hit, None));
+        }
+        let (hit, of_mirror) = self.mirrors.find_hot(&self.routes, request, is_https)?;
+        Some((hit, Some(of_mirror)))
     }
 
-    /// The body for a range of the object of a [`HotHit`].
+    /// To be called for each hit of a mirror that is sent, with the client's address.
+    pub fn count_pull(&self, hit: &MirrorHit, address: Option<IpAddr>) {
+        self.mirrors.count_pull(hit, address);
+    }
+
+    /// The body for a range of the object of a [`HotHit`]. `None`: that of a mirror has none, or a reload has changed its route.
     pub fn stored_body(
         &self,
         request: Arc<ProxyRequest>,
+        of_mirror: Option<&MirrorHit>,
         object: Object,
         range: Range<u64>,
-    ) -> StoredBody {
-        StoredBody { object, range, bodies: self.cache.bodies.clone(), request }
+    ) -> Option<StoredBody> {
+        let request = match of_mirror {
+            Some(hit) => self.mirrors.step_of_hit(&request, hit)?,
+            None => request,
+        };
+        Some(StoredBody { object, range, bodies: self.cache.bodies.clone(), request })
     }
 
     /// Answers `GET` or `HEAD` without a body, from the cache or the origin. To be called on the client's network thread. `extensions`
@@ -132,13 +153,10 @@ impl Proxy {
         extensions: impl FnOnce() -> Extensions,
     ) -> Result<ProxyResponse, ProxyError> {
         let answer = match request.preset() {
-            Some(preset) => {
-                let answer = match xet_request(&request.route, &request.method, &request.uri) {
-                    Some(asked) => Box::pin(self.xet.answer(request, asked)),
-                    None => self.mirrors.get(request, preset, StepSource::Cache),
-                };
-                answer.await
-            }
+            Some(preset) => match xet_request(&request.route, &request.method, &request.uri) {
+                Some(asked) => Box::pin(self.xet.answer(request, asked)).await,
+                None => self.mirrors.get_for_client(request, preset).await,
+            },
             None => self.cache.get(request, extensions).await,
         };
         match answer {

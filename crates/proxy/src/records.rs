@@ -7,12 +7,16 @@ use serde::{Deserialize, Serialize};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::StoredRecord;
 
+use crate::changes::ChangeWatch;
 use crate::route::{MirrorKeys, Route};
 
 /// The artifacts of a node or its cluster, for all logins together. The proxy decides what a client may see of them.
 pub trait RecordSource: std::fmt::Debug + Send + Sync {
     /// For each of all routes that is a mirror, how it has to make its keys.
     fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>>;
+
+    /// Watches for the next change of a record or an own name. `None`: this member lacks changes. Does not wait.
+    fn watch_changes(&self) -> Option<ChangeWatch>;
 
     /// Whether any repository may have records. Does not wait.
     fn has_records(&self) -> bool;

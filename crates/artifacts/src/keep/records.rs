@@ -42,7 +42,7 @@ impl RecentRecords {
     pub(crate) async fn get(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
         self.ledger.await_changes().await.then_some(())?;
         let key = format!("{}:{}", name.kind.about().name, name.repository);
-        let generation = self.ledger.copy.revision();
+        let generation = self.ledger.copy.revision.count();
         if let Some((known, _)) =
             self.by_name.get(&key).filter(|(known, _)| known.generation == generation)
         {
@@ -61,7 +61,7 @@ impl RecentRecords {
 
     /// As [`Self::get`], on a thread that may block. A run over all repositories does not displace those of clients.
     pub(crate) fn read(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
-        let generation = self.ledger.copy.revision();
+        let generation = self.ledger.copy.revision.count();
         Some(parse(&self.items(name)?, generation))
     }
 

@@ -1,6 +1,6 @@
 //! [`LedgerCopy`]: the ledger of this node in memory, and its way into the cache.
 use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{OnceLock, Weak};
 
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
@@ -8,7 +8,7 @@ use straightway_cache::CacheError;
 use straightway_ledger::{
     Action, Change, Command, Discard, Effects, File, LeasePhase, Ledger, LedgerId, Stamp, Text,
 };
-use straightway_proxy::Proxy;
+use straightway_proxy::{ChangeCounter, Proxy};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
@@ -32,6 +32,8 @@ pub(crate) struct LedgerCopy {
     pub(crate) claims: RwLock<MemberClaims>,
     /// Notified after each change.
     pub(crate) changed: watch::Sender<()>,
+    /// Rises with each change that may concern records, and when a member falls behind or catches up.
+    pub(crate) revision: ChangeCounter,
     pub(super) proxy: OnceLock<Weak<Proxy>>,
     ledger: RwLock<Ledger>,
     /// As [`Self::take_edited`].
@@ -44,8 +46,6 @@ pub(crate) struct LedgerCopy {
 /// What requests ask of the ledger without a lock.
 #[derive(Debug, Default)]
 struct Summary {
-    /// Rises with each change that may concern records.
-    revision: AtomicU64,
     has_versions: AtomicBool,
     may_have_own_names: AtomicBool,
     protects_any: AtomicBool,
@@ -96,6 +96,7 @@ impl LedgerCopy {
             storage,
             claims: RwLock::new(claims),
             changed: watch::Sender::default(),
+            revision: ChangeCounter::default(),
             proxy: OnceLock::new(),
             ledger: RwLock::new(ledger),
             edited: Mutex::default(),
@@ -141,11 +142,6 @@ impl LedgerCopy {
     /// The items that have changed since the last call.
     pub(crate) fn take_edited(&self) -> ItemSelection {
         std::mem::take(&mut self.edited.lock())
-    }
-
-    /// Differs after each change of a version, a tag or a hold.
-    pub(crate) fn revision(&self) -> u64 {
-        self.summary.revision.load(Ordering::Acquire)
     }
 
     pub(crate) fn has_versions(&self) -> bool {
@@ -336,7 +332,9 @@ impl Turn<'_> {
         if let Some(proxy) = self.copy.proxy.get().and_then(Weak::upgrade) {
             proxy.renew_mirror_keys();
         }
-        summary.revision.fetch_add(may_concern_records.into(), Ordering::AcqRel);
+        if may_concern_records {
+            self.copy.revision.bump();
+        }
         self.copy.changed.send_replace(());
     }
 }

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use straightway_ledger::{Change, Content, Effects, Ledger, LedgerId};
-use straightway_proxy::MissedPurges;
+use straightway_proxy::{ChangeCounter, MissedPurges};
 use tokio::sync::{oneshot, watch};
 
 use super::age::{Age, AgeFile, MemberFolder};
@@ -37,6 +37,8 @@ pub(super) struct Follower {
     pub(super) standing: watch::Sender<Standing>,
     /// As [`Self::is_behind`].
     is_behind: AtomicBool,
+    /// That of the [`LedgerCopy`].
+    revision: ChangeCounter,
     /// As [`Self::is_at_stake`].
     is_at_stake: AtomicBool,
     /// Taken before the [`Turn`].
@@ -124,6 +126,7 @@ impl Follower {
         Self {
             standing: watch::Sender::new(standing),
             is_behind: (standing == Standing::Behind).into(),
+            revision: copy.revision.clone(),
             is_at_stake: (age.has_holds && source == Source::Nothing && !folder.is_cache_given_up)
                 .into(),
             state: state.into(),
@@ -278,7 +281,10 @@ impl Follower {
     }
 
     fn set_standing(&self, standing: Standing) {
-        self.is_behind.store(standing == Standing::Behind, Ordering::Release);
+        let is_behind = standing == Standing::Behind;
+        if self.is_behind.swap(is_behind, Ordering::AcqRel) != is_behind {
+            self.revision.bump();
+        }
         self.standing.send_replace(standing);
     }
 

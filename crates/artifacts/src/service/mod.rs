@@ -14,7 +14,9 @@ use straightway_mirrors::ArtifactName;
 use straightway_proxy::keep::StoredPart;
 use straightway_proxy::probe::InventoryError;
 use straightway_proxy::route::MirrorKeys;
-use straightway_proxy::{Membership, Proxy, RecordSource, RepositoryRecords, Revocation, Route};
+use straightway_proxy::{
+    ChangeWatch, Membership, Proxy, RecordSource, RepositoryRecords, Revocation, Route,
+};
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
@@ -174,6 +176,11 @@ impl Holdings for NodeHoldings {
 impl RecordSource for Artifacts {
     fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>> {
         mirror_keys(&self.keeps.ledger.copy.read(), routes)
+    }
+
+    fn watch_changes(&self) -> Option<ChangeWatch> {
+        let watch = self.keeps.ledger.copy.revision.watch();
+        (!self.keeps.is_behind()).then_some(watch)
     }
 
     fn has_records(&self) -> bool {

@@ -16,6 +16,7 @@ mod bundles;
 mod cluster;
 mod node;
 mod oracle;
+mod repeats;
 mod run;
 mod scenario;
 mod site;

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::boxed;
 use crate::cache::fetch::{OriginFetch, OwnerRole, failure};
-use crate::cache::hot;
+use crate::cache::hot::{self, FreshSource};
 use crate::cache::lookup::LookupCandidate;
 use crate::cache::plan::FetchPlan;
 use crate::cache::respond::respond;
@@ -78,9 +78,14 @@ impl HttpCache {
             if result.served == Served::Hit {
                 hot::note(self, request, found.variants.as_ref(), grant);
             }
-            if let Ok(response) = respond(self, request, grant, *result).await {
+            if let Ok(mut response) = respond(self, request, grant, *result).await {
                 if response.head.status().as_u16() >= 400 && self.bodies.origins.members.is_some() {
                     return Box::pin(self.or_from_holders(request, Ok(response))).await;
+                }
+                if request.is_step()
+                    && let Some(source) = FreshSource::of(&found, grant)
+                {
+                    response.head.extensions_mut().insert(source);
                 }
                 return Ok(response);
             }

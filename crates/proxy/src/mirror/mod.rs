@@ -13,6 +13,8 @@
 //! says which body these credentials may read, and the *body* is shared among names. Credentials become part of the name's key
 //! (`keys.rs`). Only a response of the origin makes a name, so knowing a digest is not enough to read a body.
 //!
+//! A network thread remembers its answers ([`hot`]), so a repeated request takes none of these steps.
+//!
 //! A document is rewritten before it is stored (`document.rs`), so a hit copies nothing. `learn.rs` stores the lists and names that the
 //! next outage needs, and `visit/substitutes.rs` answers from them and from the records of artifacts (`recorded.rs`).
 //! They are read under the client's own keys (`reader.rs`), so they open
@@ -21,6 +23,7 @@ mod ask;
 mod document;
 mod fields;
 mod former;
+pub(crate) mod hot;
 mod index;
 pub(crate) mod keys;
 mod learn;

@@ -4,6 +4,7 @@ use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::net::IpAddr;
 use std::path::Path;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::header::{CACHE_CONTROL, RANGE};
@@ -41,6 +42,16 @@ pub struct PullCount {
 /// The kind of mirror, the repository and the version.
 type VersionKey = (Cow<'static, str>, String, String);
 
+/// What one response means for the pulls of a version.
+#[derive(Debug, Clone)]
+pub(super) struct Pull {
+    version: VersionKey,
+    /// A hash of the path of a model's file.
+    file: Option<u64>,
+    begins_download: bool,
+    token_name: Option<Arc<str>>,
+}
+
 /// The pulls through this node.
 #[derive(Debug)]
 pub(crate) struct PullTable {
@@ -65,36 +76,33 @@ impl Default for PullTable {
     }
 }
 
-impl PullTable {
-    /// Notes the response to a client. The requests of `warm` and `stat` are no pulls.
-    pub(super) fn note(
-        &self,
+impl Pull {
+    /// For the response to a client. The requests of `warm` and `stat` are no pulls.
+    pub(super) fn of(
         request: &ProxyRequest,
         preset: &dyn Preset,
         place: &Place,
         head: &Response<()>,
-    ) {
+    ) -> Option<Self> {
         let is_look = request
             .headers
             .get(CACHE_CONTROL)
             .is_some_and(|own| own.as_bytes().starts_with(b"only-if-cached"));
         let is_given = head.status().is_success() || head.status() == StatusCode::NOT_MODIFIED;
         if !is_given || is_look || request.is_warming() {
-            return;
+            return None;
         }
-        let Some(subject) = preset.subject(place) else { return };
+        let subject = preset.subject(place)?;
         let is_image = preset.has_blobs() && !preset.is_hub();
         let stated = match () {
             () if preset.is_hub() => HubRequest::commit_of(head.headers()).map(str::to_owned),
             () if is_image => preset.promised_digest(head.headers()).map(|own| own.to_string()),
             () => None,
         };
-        let Some(named) = subject.version.filter(|_| subject.file.is_some() != is_image) else {
-            return;
-        };
+        let named = subject.version.filter(|_| subject.file.is_some() != is_image)?;
         let version = stated.unwrap_or(named);
         if subject.repository.len() + version.len() > MAX_NAME_BYTES {
-            return;
+            return None;
         }
         let is_first = request
             .headers
@@ -103,22 +111,33 @@ impl PullTable {
         let file = preset
             .is_hub()
             .then(|| BuildHasherDefault::<DefaultHasher>::default().hash_one(&subject.file));
-        let key = (preset.about().name.into(), subject.repository, version);
+        Some(Self {
+            version: (preset.about().name.into(), subject.repository, version),
+            file,
+            begins_download: request.method == Method::GET && is_first,
+            token_name: request.client.token_name.clone(),
+        })
+    }
+}
+
+impl PullTable {
+    pub(super) fn count(&self, pull: &Pull, address: Option<IpAddr>) {
         let mut counts = self.counts.lock();
         let Ok(Some(mut pulls)) =
-            counts.get_mut_or_insert_with(&key, || Ok::<_, ()>(PullCount::default()))
+            counts.get_mut_or_insert_with(&pull.version, || Ok::<_, ()>(PullCount::default()))
         else {
             return;
         };
         // Each pull of a model fetches many files, so only the one counts that was fetched first.
-        if request.method == Method::GET
-            && is_first
-            && file.is_none_or(|file| *pulls.marker.get_or_insert(file) == file)
+        if pull.begins_download
+            && pull.file.is_none_or(|file| *pulls.marker.get_or_insert(file) == file)
         {
             pulls.count += 1;
         }
-        (pulls.last_ms, pulls.last_address) = (Some(now_ms()), request.client.address);
-        pulls.last_token = request.client.token_name.as_deref().map(str::to_owned);
+        (pulls.last_ms, pulls.last_address) = (Some(now_ms()), address);
+        if pulls.last_token.as_deref() != pull.token_name.as_deref() {
+            pulls.last_token = pull.token_name.as_deref().map(str::to_owned);
+        }
         self.is_changed.store(true, Ordering::Relaxed);
     }
 

@@ -22,8 +22,8 @@ const AT_ONCE: usize = 4;
 pub(super) struct RecentAnswers {
     pub(super) tags: RecentResults<Option<Arc<BTreeMap<String, String>>>>,
     pub(super) pages: RecentResults<Option<Response<String>>>,
-    /// The versions of pages that list all kept files.
-    pub(super) whole_pages: BoundedTable<(), 8192>,
+    /// The versions of pages to which no kept file could be added. `false`: one was not tried, because it was not stored for the client.
+    pub(super) whole_pages: BoundedTable<bool, 8192>,
 }
 
 /// The last 64 slow results.

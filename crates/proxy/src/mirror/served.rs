@@ -2,7 +2,7 @@
 //!
 //! The members of a cluster tell each other, because a client may ask one of them for an index and another one for its files.
 use std::hash::{BuildHasher as _, RandomState};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -16,6 +16,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::bounded_table::BoundedTable;
 use crate::cache::response::ProxyResponse;
+use crate::changes::{ChangeCounter, ChangeWatch};
 use crate::clock::now_ms;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
@@ -28,6 +29,8 @@ use crate::route::IndexPage;
 const MAX_FAMILIES: usize = 8192;
 const MAX_INDEXES: usize = 32;
 const MAX_VERSIONS: usize = 32 * 1024;
+/// Families share this many counters of their changes.
+const FAMILY_COUNTERS: usize = 4096;
 /// Longest path of an index in bytes.
 const MAX_TARGET_BYTES: usize = 256;
 /// How long a client may take from an index to the files that change with it.
@@ -50,12 +53,28 @@ pub(crate) struct VersionTables {
     pub(super) members: BoundedTable<Arc<[IndexMember]>, MAX_INDEXES>,
     /// The one that was served last comes first.
     families: BoundedTable<Vec<Arc<ServedIndex>>, MAX_FAMILIES>,
+    family_changes: FamilyCounters,
     /// The hash of each index's validator, with its `since_ms`.
     tags: BoundedTable<(u64, u64), MAX_VERSIONS>,
     /// The versions that this member itself has served, each since its last note to the others.
     told: BoundedTable<(), MAX_VERSIONS>,
     hasher: RandomState,
     changing: Mutex<()>,
+}
+
+#[derive(Debug)]
+struct FamilyCounters(Box<[ChangeCounter]>);
+
+/// An index that a client has just got.
+pub(super) struct NotedIndex {
+    /// Whether its version is new to the clients of this member.
+    pub(super) is_new: bool,
+    /// It is gone once the tables have forgotten it.
+    pub(super) index: Weak<ServedIndex>,
+    /// While they hold, it is the first of its families.
+    pub(super) watches: Vec<ChangeWatch>,
+    /// The time after which the other members have to be told again. `None`: there are none.
+    pub(super) next_note: Option<Duration>,
 }
 
 /// What a version of an index says about a file.
@@ -82,7 +101,10 @@ pub(super) struct ServedIndex {
     pub(super) is_stale: bool,
     /// The hash of its validator.
     tag: Option<u64>,
-    served: Instant,
+    served: Mutex<Instant>,
+    /// The hashes of its entries in the tables of tags and of families.
+    tag_entry: u64,
+    family_entries: Box<[u64]>,
 }
 
 /// Says that a client has got an index.
@@ -132,26 +154,58 @@ impl ServedIndex {
 
     /// The time since a client has got it.
     pub(super) fn age(&self) -> Duration {
-        self.served.elapsed()
+        self.served.lock().elapsed()
+    }
+
+    fn note_served(&self) {
+        *self.served.lock() = Instant::now();
+    }
+}
+
+impl Default for FamilyCounters {
+    fn default() -> Self {
+        Self((0..FAMILY_COUNTERS).map(|_| ChangeCounter::default()).collect())
     }
 }
 
 impl VersionTables {
-    /// Notes an index on all members. Returns whether its version is new to the clients of this one.
-    pub(super) async fn note(&self, note: IndexNote, members: Option<&Peers>) -> bool {
-        let Some((id, is_new)) = self.apply(&note) else { return false };
-        let Some(members) = members else { return is_new };
+    /// Notes an index on all members. `None`: its path is too long.
+    pub(super) async fn note(
+        &self,
+        note: IndexNote,
+        members: Option<&Peers>,
+    ) -> Option<NotedIndex> {
+        let (id, mut noted) = self.apply(&note)?;
+        let Some(members) = members else { return Some(noted) };
         let told = self.told.get((id, note.is_stale));
-        if told.is_none_or(|((), age)| age >= NOTE_INTERVAL) {
+        let left = told.and_then(|((), age)| NOTE_INTERVAL.checked_sub(age));
+        (noted.is_new, noted.next_note) = (false, left.or(Some(NOTE_INTERVAL)));
+        if left.is_none_or(|left| left.is_zero()) {
             let call = ProxyCall::Index(json!(note));
             let all = members.other_ids().into_iter().map(|id| members.ask(id, call.clone()));
             drop(timeout(NOTE_TIMEOUT, join_all(all)).await);
             // Only now, so that no other client gets the index before the members know of it.
-            let is_first = self.told.get((id, note.is_stale)).is_none();
+            noted.is_new = self.told.get((id, note.is_stale)).is_none();
             self.told.insert((id, note.is_stale), ());
-            return is_first;
         }
-        false
+        Some(noted)
+    }
+
+    /// Notes that a client has got an index which is still the first of its families.
+    pub(super) fn note_again(&self, index: &ServedIndex) {
+        index.note_served();
+        self.tags.touch(index.tag_entry);
+        index.family_entries.iter().for_each(|entry| self.families.touch(*entry));
+    }
+
+    /// Watches for another index, or another version of one, in a family of a reader.
+    pub(super) fn watch(&self, reader: (&str, Option<&HeaderValue>), family: &str) -> ChangeWatch {
+        self.changes_of(reader, family).watch()
+    }
+
+    fn changes_of(&self, reader: (&str, Option<&HeaderValue>), family: &str) -> &ChangeCounter {
+        let place = self.hasher.hash_one((reader, family)) % FAMILY_COUNTERS as u64;
+        &self.family_changes.0[usize::try_from(place).unwrap_or_default()]
     }
 
     /// Answers [`ProxyCall::Index`]. `None`: its argument is no [`IndexNote`].
@@ -160,8 +214,8 @@ impl VersionTables {
         Some(Value::Null)
     }
 
-    /// Returns [`ServedIndex::id`], and whether the version is new.
-    fn apply(&self, note: &IndexNote) -> Option<(u64, bool)> {
+    /// Also returns [`ServedIndex::id`].
+    fn apply(&self, note: &IndexNote) -> Option<(u64, NotedIndex)> {
         let page = Some(&note.page).filter(|page| page.target.len() <= MAX_TARGET_BYTES)?;
         let login = note.login.as_deref().map(HeaderValue::from_bytes).transpose().ok()?;
         let (reader, validator) = ((&*note.route, login.as_ref()), note.validator.as_deref());
@@ -180,16 +234,47 @@ impl VersionTables {
             self.tags.insert(key, (tag, since_ms));
         }
         let (id, is_stale) = (self.hasher.hash_one((key, tag, since_ms)), note.is_stale);
-        let (tag, served) = (validator.map(|_| tag), Instant::now());
-        let index =
-            Arc::new(ServedIndex { page: page.clone(), id, since_ms, is_stale, tag, served });
+        let first_of =
+            |family: &String| self.families.get((reader, family.as_str()))?.0.into_iter().next();
+        // The same one stays, so that it changes nothing for those who remember its files.
+        let same = note.families.first().and_then(first_of);
+        let same = same
+            .filter(|first| (first.id, first.is_stale) == (id, is_stale) && first.page == *page);
+        let index = same.inspect(|same| same.note_served()).unwrap_or_else(|| {
+            let (tag, served) = (validator.map(|_| tag), Instant::now().into());
+            let in_families = |family: &String| self.families.hash_of((reader, family.as_str()));
+            Arc::new(ServedIndex {
+                page: page.clone(),
+                id,
+                since_ms,
+                is_stale,
+                tag,
+                served,
+                tag_entry: self.tags.hash_of(key),
+                family_entries: note.families.iter().map(in_families).collect(),
+            })
+        });
         for family in &note.families {
-            let mut indexes = self.without(reader, family, page);
-            indexes.truncate(MAX_INDEXES - 1);
-            indexes.insert(0, index.clone());
-            self.families.insert((reader, family.as_str()), indexes);
+            if first_of(family).is_none_or(|first| !Arc::ptr_eq(&first, &index)) {
+                let mut indexes = self.without(reader, family, page);
+                indexes.truncate(MAX_INDEXES - 1);
+                indexes.insert(0, index.clone());
+                self.set_family(reader, family, indexes);
+            }
         }
-        Some((id, known.is_none()))
+        let watches = note.families.iter().map(|family| self.watch(reader, family)).collect();
+        let index = Arc::downgrade(&index);
+        Some((id, NotedIndex { is_new: known.is_none(), index, watches, next_note: None }))
+    }
+
+    fn set_family(
+        &self,
+        reader: (&str, Option<&HeaderValue>),
+        family: &str,
+        indexes: Vec<Arc<ServedIndex>>,
+    ) {
+        self.families.insert((reader, family), indexes);
+        self.changes_of(reader, family).bump();
     }
 
     /// Whether the validator in these fields is that of another version.
@@ -207,7 +292,7 @@ impl VersionTables {
     /// Forgets an index that cannot be read any more.
     pub(super) fn forget(&self, client: &ProxyRequest, family: &str, page: &IndexPage) {
         let _changing = self.changing.lock();
-        self.families.insert((reader(client), family), self.without(reader(client), family, page));
+        self.set_family(reader(client), family, self.without(reader(client), family, page));
     }
 
     fn without(

@@ -15,6 +15,7 @@ use straightway_mirrors::{Class, Entry, IndexMember, NodeDuty, PathTies, Preset,
 use tokio::time::timeout;
 
 use super::fields::is_outage;
+use super::hot::AnswerBasis;
 use super::keys;
 use super::served::{IndexFinding, IndexNote, ServedIndex, reader};
 use super::service::MirrorService;
@@ -60,10 +61,19 @@ impl MirrorService {
                 && located.elsewhere.is_none()
                 && located.place.query.is_none();
             let page = is_noted.then(|| page_of(client, &located));
+            let watch = |family: &String| self.versions.watch(reader(client), family);
+            let watches: Vec<_> = ties.belongs_to.iter().map(watch).collect();
             if let Some(listing) = self.listing(client, preset, &located, &ties.belongs_to).await {
                 located.set_listing(listing);
             }
-            let response = self.visit(client, preset, located, StepSource::Cache).await?;
+            let mut response = self.visit(client, preset, located, StepSource::Cache).await?;
+            // The right that a signed link gives ends by itself.
+            let may_be_signed = !watches.is_empty() && client.uri.query().is_some();
+            if ties.duty.is_some() || may_be_signed {
+                AnswerBasis::forget(&mut response);
+            } else if let Some(basis) = AnswerBasis::of(&mut response) {
+                basis.watch(watches);
+            }
             if let Some(mut page) =
                 page.filter(|_| matches!(response.head.status().as_u16(), 200 | 304))
             {
@@ -72,11 +82,21 @@ impl MirrorService {
                 }
                 let renewed = (ties.duty == Some(NodeDuty::RenewMembers)).then(|| page.clone());
                 let note = IndexNote::new(client, ties.describes, page, &response);
-                if self.versions.note(note, self.cache.bodies.origins.members.as_ref()).await
-                    && response.result.served != Served::Stale
-                    && let Some(page) = renewed
-                {
-                    self.renew_members(client, preset, page).await;
+                let members = self.cache.bodies.origins.members.as_ref();
+                if let Some(noted) = self.versions.note(note, members).await {
+                    // Of several families, the tables could forget one unnoticed.
+                    if noted.watches.len() > 1 {
+                        AnswerBasis::forget(&mut response);
+                    } else if let Some(basis) = AnswerBasis::of(&mut response) {
+                        basis.watch(noted.watches);
+                        basis.serve(noted.index, noted.next_note);
+                    }
+                    if noted.is_new
+                        && response.result.served != Served::Stale
+                        && let Some(page) = renewed
+                    {
+                        self.renew_members(client, preset, page).await;
+                    }
                 }
             }
             Ok(response)
@@ -429,7 +449,10 @@ impl MirrorService {
         let (request, mut located) = page_request(client, credentials, page)?;
         located.set_listing(FileListing { rule, ..FileListing::default() });
         let visit = self.visit(&request, client.preset()?, *located, StepSource::Cache);
-        Box::pin(visit).await.ok().filter(|response| response.head.status() == StatusCode::OK)
+        let mut index = Box::pin(visit).await.ok()?;
+        // What is made from it depends on the index that the client has got.
+        AnswerBasis::forget(&mut index);
+        (index.head.status() == StatusCode::OK).then_some(index)
     }
 }
 

@@ -6,36 +6,34 @@ mod one_body;
 mod own_models;
 mod pages;
 mod registry;
+mod response;
 pub(super) mod substitutes;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use http::header::{
-    ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, IF_MATCH, LINK, LOCATION, RANGE, VARY,
-};
+use http::header::{ACCEPT, CACHE_CONTROL, CONTENT_LENGTH, IF_MATCH, LOCATION, RANGE, VARY};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
-use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, ResponseDirectives};
-use straightway_mirrors::{Class, Client, Form, Origin, Preset, announce_xet};
+use straightway_caching::Forward;
+use straightway_mirrors::{Class, Client, Form, Origin, Preset};
 
-use super::fields::{is_multipart, is_outage, map_links, stale_seconds};
+use self::response::{as_client, finish, joined, opens, own_answer, set_body};
+use super::fields::{is_outage, stale_seconds};
 use super::former;
+use super::hot::{AnswerBasis, MirrorHit};
 use super::keys::{self, only};
+use super::pulls::Pull;
 use super::reader::OwnReader;
 use super::recorded::RecordReader;
-use super::revoked::restore_status;
 use super::steps::StepSource;
-use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{
-    BodyName, COMPARED, DIGEST, FORMER, LENGTH, MirrorStep, Mirrored, VERIFIED, WITNESS,
-};
+use crate::request::mirrored::{BodyName, COMPARED, LENGTH, MirrorStep, Mirrored, WITNESS};
 use crate::route::{Located, Routed, spelling};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{FromBackup, OriginError, StatusClass};
@@ -45,8 +43,6 @@ const SILENT_ORIGIN_TIMEOUT: Duration = Duration::from_secs(4);
 /// The fields by which a client chooses bytes. A shared body has no date that would mean anything for one of its names.
 const BY_TAG: [&str; 3] = ["range", "if-range", "if-none-match"];
 const BY_DATE: [&str; 3] = ["if-match", "if-modified-since", "if-unmodified-since"];
-/// The fields of a client's response that come from the body, and not from the name.
-const OF_BODY: [&str; 3] = ["content-encoding", "content-length", "content-range"];
 
 type Answer = Result<ProxyResponse, ProxyError>;
 
@@ -60,6 +56,38 @@ pub(super) struct Visit<'a> {
 }
 
 impl MirrorService {
+    /// As [`Self::get`], on the client's network thread, which remembers the answer for [`Self::find_hot`].
+    pub(crate) async fn get_for_client(
+        self: &Arc<Self>,
+        request: &Arc<ProxyRequest>,
+        preset: &'static dyn Preset,
+    ) -> Answer {
+        let before = self.node_counters();
+        let mut response = self.get(request, preset, StepSource::Cache).await?;
+        if let Some(before) = before {
+            self.note_hot(request, before, &mut response);
+        }
+        Ok(response)
+    }
+
+    /// The request by which the origin can be asked for the rest of the body of a [`MirrorHit`].
+    pub(crate) fn step_of_hit(
+        self: &Arc<Self>,
+        client: &ProxyRequest,
+        hit: &MirrorHit,
+    ) -> Option<Arc<ProxyRequest>> {
+        let (preset, Routed::Cached(mut located)) = (client.preset()?, locate(client)) else {
+            return None;
+        };
+        if let Some(ties) = preset.ties(&located.place.path) {
+            self.add_known_listing(client, &mut located, &ties);
+        }
+        let (step, has_login) = hit.step.clone()?;
+        let (mut visit, _) = Visit::new(self, client, preset, *located, StepSource::Cache);
+        visit.own.credentials.take_if(|_| !has_login);
+        Some(visit.request(step, None))
+    }
+
     /// Answers a client's `GET` or `HEAD` behind a mirror. Boxed, so that other requests do not carry its state.
     pub(crate) fn get<'a>(
         self: &'a Arc<Self>,
@@ -132,10 +160,10 @@ impl MirrorService {
         if visit.warms_for_any_host() {
             return Ok(finish(request, preset, Box::pin(visit.fetch_for_any_host()).await?));
         }
-        let response = finish(request, preset, visit.answer().await?);
-        if !matches!(visit.source, StepSource::DryRun(_)) {
-            self.pulls.note(request, preset, &visit.own.located.place, &response.head);
-        }
+        let mut response = finish(request, preset, visit.answer().await?);
+        let pull = Pull::of(request, preset, &visit.own.located.place, &response.head);
+        visit.count(pull.as_ref());
+        AnswerBasis::settle(&mut response, pull);
         Ok(response)
     }
 }
@@ -183,6 +211,12 @@ impl<'a> Visit<'a> {
         (Self { mirrors, client, own, source }, of_member.flatten())
     }
 
+    fn count(&self, pull: Option<&Pull>) {
+        if let Some(pull) = pull.filter(|_| !matches!(self.source, StepSource::DryRun(_))) {
+            self.mirrors.pulls.count(pull, self.client.client.address);
+        }
+    }
+
     /// Answers one step for another member, which makes the client's response itself.
     async fn for_member(&self, step: MirrorStep) -> Answer {
         let mut fields = self.selection(&step);
@@ -199,6 +233,14 @@ impl<'a> Visit<'a> {
             MirrorStep::Name => self.by_name(first).await?,
             _ => first,
         };
+        // A newer file for everybody would take the place of its name, without any change of that.
+        let resource = &self.own.located.resource;
+        if matches!((step, resource.form), (MirrorStep::Name, Form::File))
+            && resource.class == Class::Revalidate
+            && self.own.credentials.is_none()
+        {
+            AnswerBasis::forget(&mut response);
+        }
         let fields = response.head.headers_mut();
         if matches!(self.own.located.resource.form, Form::Document(_)) {
             fields.append(VARY, HeaderValue::from_static("accept, authorization"));
@@ -267,12 +309,13 @@ impl<'a> Visit<'a> {
                 if len.is_none() {
                     let body = Box::pin(self.stored_body_of(fields)).await;
                     len = body.and_then(|body| body.head.headers().get(CONTENT_LENGTH).cloned());
+                    AnswerBasis::forget(&mut named);
                 }
-                fields.extend(len.map(|len| (CONTENT_LENGTH, len)));
+                named.head.headers_mut().extend(len.map(|len| (CONTENT_LENGTH, len)));
                 return Ok(named);
             }
             let Some(name) = BodyName::of(named.head.headers()) else {
-                return Ok(self.get_in_time(MirrorStep::Whole, None).await?.1);
+                return self.without_shared_body().await;
             };
             if !self.expects(&name) {
                 *named.head.status_mut() = StatusCode::PRECONDITION_FAILED;
@@ -289,7 +332,7 @@ impl<'a> Visit<'a> {
             let body = self.get(&request).await?;
             if !opens(&named.head, &body.head) {
                 drop(body);
-                return Ok(self.get_in_time(MirrorStep::Whole, None).await?.1);
+                return self.without_shared_body().await;
             }
             if !is_outdated(&body) {
                 return Ok(joined(named, body));
@@ -300,6 +343,13 @@ impl<'a> Visit<'a> {
             }
             named = self.get(&self.request(MirrorStep::Name, Some("no-cache"))).await?;
         }
+    }
+
+    /// For a name that leads to no body which names could share.
+    async fn without_shared_body(&self) -> Answer {
+        let (_, mut whole) = self.get_in_time(MirrorStep::Whole, None).await?;
+        AnswerBasis::forget(&mut whole);
+        Ok(whole)
     }
 
     /// The name with these fields may have answered a `HEAD`, so its version counts after the branch has moved.
@@ -483,102 +533,4 @@ fn is_outdated(body: &ProxyResponse) -> bool {
     let status = body.head.status();
     status == StatusCode::CONFLICT
         || matches!(StatusClass::of(status), StatusClass::Missing | StatusClass::Denied)
-}
-
-/// Whether a name proves the right to the bytes in this response.
-fn opens(named: &Response<()>, body: &Response<()>) -> bool {
-    let [of_name, of_body] = [named, body].map(|head| head.headers().get(WITNESS));
-    of_name.is_none() || of_name == of_body || !body.status().is_success()
-}
-
-/// The body's status and bytes with the name's fields.
-fn joined(named: ProxyResponse, mut body: ProxyResponse) -> ProxyResponse {
-    let status = body.head.status();
-    if !status.is_success() && !matches!(status.as_u16(), 304 | 416) {
-        return body;
-    }
-    let mut fields = named.head.into_parts().0.headers;
-    for name in OF_BODY {
-        fields.remove(name);
-    }
-    fields.extend(only(body.head.headers(), &OF_BODY));
-    if is_multipart(status, &fields) {
-        fields.extend(only(body.head.headers(), &["content-type"]));
-    }
-    // The client may use the body for as long as the name is fresh.
-    if !named.result.served.waits_for_origin() && body.result.served == Served::Hit {
-        body.result = named.result;
-    } else {
-        fields.extend(only(body.head.headers(), &[CACHE_STATUS.as_str()]));
-    }
-    *body.head.headers_mut() = fields;
-    if named.result.served.waits_for_origin()
-        && body.result.served == Served::Hit
-        && let Some(reason) = named.result.reason
-    {
-        let lifetime = ResponseDirectives::of(body.head.headers(), &[]).max_age.unwrap_or_default();
-        body.result.status = CacheStatus::hit(lifetime.as_secs().cast_signed());
-        body.restate(Served::Revalidated, reason);
-    }
-    body
-}
-
-fn as_client<'a>(request: &'a ProxyRequest, node: &'a str) -> Client<'a> {
-    let target = &request.original.path_and_query;
-    Client {
-        method: &request.method,
-        path: target.path().strip_prefix(&request.route.settings.path).unwrap_or_default(),
-        target: target.as_str(),
-        authorization: request.headers.get(AUTHORIZATION),
-        has_node_token: request.client.token.is_some(),
-        node,
-    }
-}
-
-fn own_answer(
-    request: &ProxyRequest,
-    preset: &dyn Preset,
-    answer: Response<String>,
-    reason: Reason,
-) -> ProxyResponse {
-    let (head, text) = answer.into_parts();
-    let head = Response::from_parts(head, ());
-    let result = CacheResult::bypass(Forward::Bypass, reason);
-    let mut response = ProxyResponse::new(request, head, ProxyBody::Empty, result);
-    set_body(request, &mut response, text);
-    finish(request, preset, response)
-}
-
-/// The last changes to a response for a client.
-fn finish(
-    request: &ProxyRequest,
-    preset: &dyn Preset,
-    mut response: ProxyResponse,
-) -> ProxyResponse {
-    restore_status(&mut response.head);
-    let (fields, node) = (response.head.headers_mut(), request.node_url());
-    for name in [DIGEST, FORMER, LENGTH, VERIFIED, WITNESS] {
-        fields.remove(name);
-    }
-    // Some clients do not resolve relative links.
-    if fields.contains_key(LINK) {
-        let own = &request.route.settings.path;
-        map_links(fields, |link| link.starts_with(own).then(|| format!("{node}{link}")));
-    }
-    let client = as_client(request, &node);
-    if let Some(from) = request.route.xet_from() {
-        announce_xet(&client, &mut response.head, from);
-    }
-    let has_body = !matches!(response.body, ProxyBody::Empty);
-    if let Some(text) = preset.finish(&client, &mut response.head).filter(|_| !has_body) {
-        set_body(request, &mut response, text);
-    }
-    response
-}
-
-fn set_body(request: &ProxyRequest, response: &mut ProxyResponse, text: String) {
-    response.head.headers_mut().insert(CONTENT_LENGTH, text.len().into());
-    if request.method != Method::HEAD {
-        response.body = ProxyBody::Stream(Delivery::of(text.into()));
-    }
 }

@@ -97,12 +97,13 @@ impl Node {
         let (route, proxy) = (self.route.clone(), self.proxy.clone());
         let request =
             Arc::new(ProxyRequest::new(route, HOST, parts.method, parts.uri, parts.headers, info));
-        let Some(HotHit { status, fields, object, range, .. }) = hit else {
+        let Some((HotHit { status, fields, object, range, .. }, of_mirror)) = hit else {
             return proxy.get(&request, Extensions::new).await;
         };
         let mut head = Response::new(());
         (*head.status_mut(), *head.headers_mut()) = (status, fields);
-        let body = ProxyBody::Stored(proxy.stored_body(request, object, range));
+        let body = proxy.stored_body(request, of_mirror.as_deref(), object, range);
+        let body = ProxyBody::Stored(body.expect("the route is still there"));
         let result = CacheResult { status: CacheStatus::hit(0), served: Served::Hit, reason: None };
         Ok(ProxyResponse { head, body, result })
     }

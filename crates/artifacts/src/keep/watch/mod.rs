@@ -117,7 +117,7 @@ fn circumstances(keeps: &Keeps) -> Circumstances {
         answering,
         voters: replicas.map(|replicas| replicas.voters()).unwrap_or_default(),
     };
-    let change = (copy.read().number(), copy.revision());
+    let change = (copy.read().number(), copy.revision.count());
     Circumstances {
         surroundings,
         change,

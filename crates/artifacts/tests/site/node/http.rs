@@ -14,7 +14,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use straightway_proxy::{
-    ClientInfo, FROM_MEMBER, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
+    ClientInfo, FROM_MEMBER, HotHit, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
 };
 use tokio::net::TcpListener;
 
@@ -45,6 +45,19 @@ impl Node {
 
     pub(super) async fn get(&self, request: &Arc<ProxyRequest>) -> Response<Body> {
         respond(self.proxy.get(request, Extensions::new).await)
+    }
+
+    /// Asks as the program does: the answers that the thread remembers first. `None`: no route takes the request.
+    pub(super) async fn get_as_client(&self, parts: Parts) -> Option<Response<Body>> {
+        let hit = self.proxy.find_hot(&parts, false);
+        let request = self.proxy_request(parts)?;
+        let Some((HotHit { status, fields, object, range, .. }, of_mirror)) = hit else {
+            return Some(self.get(&request).await);
+        };
+        let body = self.proxy.stored_body(request, of_mirror.as_deref(), object, range)?.rest(0);
+        let mut response = Response::new(stream::iter(body).flatten().boxed());
+        (*response.status_mut(), *response.headers_mut()) = (status, fields);
+        Some(response)
     }
 
     /// Answers the other members until the process ends.

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
 use http::Request;
-use http::header::AUTHORIZATION;
+use http::header::{AUTHORIZATION, HOST};
+use http::request::Parts;
 
+use super::http::NODE_HOST;
 use super::start::Node;
 use crate::world::catalog::{Repository, Version};
 
@@ -33,17 +35,23 @@ impl Node {
         path: &str,
         login: Option<&str>,
     ) -> Result<Vec<u8>, u16> {
-        let mut request = Request::get(repository.at_node(path));
-        if let Some(login) = login {
-            request = request.header(AUTHORIZATION, login);
-        }
-        let (parts, ()) = request.body(()).expect("a request").into_parts();
-        let response = self.get(&self.proxy_request(parts).expect("a route")).await;
+        let parts = client_request(repository, path, login);
+        let response = self.get_as_client(parts).await.expect("a route");
         if response.status() != 200 {
             return Err(response.status().as_u16());
         }
         let pieces: Vec<Bytes> = response.into_body().try_collect().await.map_err(|_| 0_u16)?;
         Ok(pieces.concat())
+    }
+
+    /// Whether the thread would answer such a download without a lookup.
+    pub(crate) fn remembers(
+        &self,
+        repository: Repository,
+        path: &str,
+        login: Option<&str>,
+    ) -> bool {
+        self.proxy.find_hot(&client_request(repository, path, login), false).is_some()
     }
 
     /// The answer of `ls` for a repository.
@@ -87,4 +95,12 @@ impl Node {
             drop(self.disks.first().store(&format!("other-{number}"), body.clone()).await);
         }
     }
+}
+
+fn client_request(repository: Repository, path: &str, login: Option<&str>) -> Parts {
+    let mut request = Request::get(repository.at_node(path)).header(HOST, NODE_HOST);
+    if let Some(login) = login {
+        request = request.header(AUTHORIZATION, login);
+    }
+    request.body(()).expect("a request").into_parts().0
 }

@@ -3,7 +3,7 @@
 //! Most hits are for few responses. For these, a thread remembers which stored response a host and a target led to, and the fields to
 //! send with it. So such a hit makes no key and reads no attributes. Each hit still checks two things: whether the key still leads to the
 //! response, and whether that is fresh.
-mod table;
+pub(crate) mod table;
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -22,6 +22,7 @@ use straightway_caching::{
 };
 
 use self::table::HotTable;
+use crate::cache::lookup::LookupCandidate;
 use crate::cache::response::CACHE_NAME;
 use crate::cache::service::HttpCache;
 use crate::origin::peers::Peers;
@@ -33,11 +34,15 @@ use crate::store::responses::now;
 use crate::store::stored_response::StoredResponse;
 use crate::store::variants::VariantList;
 
-/// Memory for the responses that the network threads remember, in bytes. They share it equally, but each gets [`MIN_THREAD_BYTES`].
+/// Memory for the responses that the network threads remember, in bytes, and again for the answers of mirrors. They share it equally, but each gets [`MIN_THREAD_BYTES`].
 const ALL_THREADS_BYTES: usize = 24 << 20;
 const MIN_THREAD_BYTES: usize = 256 << 10;
 /// Longest head and target of a response that is remembered, in bytes.
-const MAX_TEXT_BYTES: usize = 4096;
+pub(crate) const MAX_TEXT_BYTES: usize = 4096;
+/// The memory of an entry of a `HeaderMap`.
+pub(crate) const FIELD_BYTES: usize = 112;
+/// That of the cache's description of an object, without its texts and parts.
+const DESCRIPTION_BYTES: usize = 512;
 
 thread_local! {
     static HOT: RefCell<Option<HotTable<Hot>>> = const { RefCell::new(None) };
@@ -58,6 +63,15 @@ pub struct HotHit {
     pub route: RouteId,
     /// The [`url_hash`] of the request.
     pub hash: u64,
+}
+
+/// The extension of the response to a mirror's step: the fresh stored response that the rules of sharing have granted to it.
+#[derive(Debug, Clone)]
+pub(crate) struct FreshSource {
+    pub(crate) known: Known,
+    pub(crate) head: Arc<Stored>,
+    /// An estimate of the memory that it keeps, in bytes.
+    pub(crate) weight: usize,
 }
 
 /// A request that the table can answer.
@@ -153,7 +167,7 @@ pub(crate) fn note(
         || head.headers().keys().any(|name| name == SET_COOKIE || name == LOCATION);
     let values: usize =
         varied.iter().filter_map(|(_, value)| value.as_ref()).map(HeaderValue::len).sum();
-    let text = object.attributes().len() + host.len() + target.len() + values;
+    let request_text = host.len() + target.len() + values;
     // Read before the rules, because a purge may have come since the lookup.
     let soft_purges = cache.bodies.store.soft_purges.count();
     if !is_the_only_fit
@@ -162,7 +176,7 @@ pub(crate) fn note(
         || object.is_empty()
         || head.status() != StatusCode::OK
         || head.freshness().must_validate()
-        || text > MAX_TEXT_BYTES
+        || object.attributes().len() + request_text > MAX_TEXT_BYTES
     {
         return;
     }
@@ -182,12 +196,48 @@ pub(crate) fn note(
         fields: HeaderMap::new(),
         valid_ms: 0..0,
     };
-    let share = || (ALL_THREADS_BYTES / cache.bodies.origins.threads()).max(MIN_THREAD_BYTES);
+    // The map of the fields to send doubles when `Age` is added.
+    let field_bytes = (2 * head.headers().len() + 2) * FIELD_BYTES;
+    let bytes = size_of::<Hot>() + field_bytes + request_text + weight_of(head, object);
+    let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
     HOT.with_borrow_mut(|table| {
-        let table = table.get_or_insert_with(|| HotTable::new(share()));
+        let table = table.get_or_insert_with(|| thread_table(cache));
         let fits = |hot: &Hot| hot.is_for(host, target, &request.headers, is_https);
-        table.replace(url_hash(host.as_bytes(), target), fits, weight(head, object, text), make);
+        table.replace(url_hash(host.as_bytes(), target), fits, bytes, make);
     });
+}
+
+/// A table with one thread's share of the memory.
+pub(crate) fn thread_table<T>(cache: &HttpCache) -> HotTable<T> {
+    HotTable::new((ALL_THREADS_BYTES / cache.bodies.origins.threads()).max(MIN_THREAD_BYTES))
+}
+
+/// The `Cache-Status` of a hit, and the time for which that and its `Age` stay as they are. `None`: the response is stale.
+pub(crate) fn status_at(head: &Stored, now: Timestamp) -> Option<(Range<u64>, HeaderValue)> {
+    let freshness = Some(head.freshness()).filter(|freshness| freshness.is_fresh(now))?;
+    // At a whole second of its age, a response has a second more to live than a moment later.
+    let left_ms = match freshness.age(now).subsec_millis() {
+        0 => 1,
+        over => 1000 - u64::from(over),
+    };
+    let status = CacheStatus::hit(freshness.ttl_seconds(now)).to_value(CACHE_NAME);
+    Some((now.unix_ms()..now.unix_ms() + left_ms, status))
+}
+
+impl FreshSource {
+    /// `None`: finding it again takes more than its key, or using it more than its freshness.
+    pub(crate) fn of(found: &LookupCandidate, grant: &Grant) -> Option<Self> {
+        let CachedBody::Stored(StoredResponse { object, slices: None, .. }) = grant.body() else {
+            return None;
+        };
+        let (head, freshness) = (grant.head(), grant.head().freshness());
+        let lasts = freshness.is_fresh(found.now) && !freshness.must_validate();
+        (lasts && found.variants.is_none()).then(|| Self {
+            known: object.known(),
+            head: head.clone(),
+            weight: weight_of(head, object),
+        })
+    }
 }
 
 /// The fields of a request that the `Vary` of a response names.
@@ -304,51 +354,34 @@ impl Hot {
 
     /// Makes the fields anew if they are not right for this time. `false`: the response is not fresh any more.
     fn turn_to(&mut self, now: Timestamp) -> bool {
-        let now_ms = now.unix_ms();
-        if self.valid_ms.contains(&now_ms) {
+        if self.valid_ms.contains(&now.unix_ms()) {
             return true;
         }
-        let freshness = self.head.freshness();
-        if !freshness.is_fresh(now) {
-            return false;
-        }
-        // At a whole second of its age, a response has a second more to live than a moment later.
-        let left_ms = match freshness.age(now).subsec_millis() {
-            0 => 1,
-            over => 1000 - u64::from(over),
-        };
+        let Some((valid_ms, status)) = status_at(&self.head, now) else { return false };
         self.fields = self.head.headers_at(now);
         // hyper writes the length of the body.
         self.fields.remove(CONTENT_LENGTH);
-        self.fields.append(
-            CACHE_STATUS,
-            CacheStatus::hit(freshness.ttl_seconds(now)).to_value(CACHE_NAME),
-        );
-        self.valid_ms = now_ms..now_ms + left_ms;
+        self.fields.append(CACHE_STATUS, status);
+        self.valid_ms = valid_ms;
         true
     }
 }
 
-/// An estimate of the memory that a remembered response keeps, in bytes. `text` is the length of its head and target.
-fn weight(head: &Stored, object: &Object, text: usize) -> u32 {
-    /// An entry of a `HeaderMap`.
-    const FIELD_BYTES: usize = 112;
-    /// The cache's description of an object, without its texts and parts.
-    const DESCRIPTION_BYTES: usize = 512;
-    // Those of the head, and the fields to send, whose map doubles when `Age` is added.
-    let fields = head.headers().capacity() + 2 * head.headers().len() + 2;
-    let fixed = size_of::<Hot>() + size_of::<Stored>() + DESCRIPTION_BYTES;
-    let bytes = fixed + fields * FIELD_BYTES + text + object.meta().key.len();
+/// An estimate of the memory that the head and the description of a stored response take, in bytes.
+fn weight_of(head: &Stored, object: &Object) -> usize {
+    let fixed = size_of::<Stored>() + DESCRIPTION_BYTES;
+    let texts = object.attributes().len() + object.meta().key.len();
     // The description lists the parts, with at most 64 bytes for each MiB.
-    u32::try_from(bytes as u64 + (object.len() >> 14)).unwrap_or(u32::MAX)
+    let parts = usize::try_from(object.len() >> 14).unwrap_or(usize::MAX / 2);
+    fixed + head.headers().capacity() * FIELD_BYTES + texts + parts
 }
 
 /// The hash of a host and a target. Not keyed: targets that collide only push each other out, and are then found the long way.
-pub fn url_hash(host: &[u8], target: &str) -> u64 {
+pub fn url_hash(host: &[u8], target: impl AsRef<[u8]>) -> u64 {
     let mut hash = 0_u64;
     let mut add =
         |word: u64| hash = (hash.rotate_left(5) ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-    for text in [host, target.as_bytes()] {
+    for text in [host, target.as_ref()] {
         let (words, rest) = text.as_chunks::<8>();
         for word in words {
             add(u64::from_le_bytes(*word));

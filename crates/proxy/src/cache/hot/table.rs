@@ -8,7 +8,7 @@ const BYTES_FOR_SLOT: usize = 1024;
 const ADMIT_EVERY: usize = 8;
 
 /// Values by a hash, which need not be keyed: values that collide only push each other out.
-pub(super) struct HotTable<T> {
+pub(crate) struct HotTable<T> {
     /// A power of two of sets.
     slots: Box<[Option<HotSlot<T>>]>,
     max_bytes: usize,
@@ -35,7 +35,7 @@ impl<T> HotTable<T> {
     }
 
     /// The first value with this hash that `fits`.
-    pub(super) fn find(&mut self, hash: u64, fits: impl Fn(&T) -> bool) -> Option<&mut T> {
+    pub(crate) fn find(&mut self, hash: u64, fits: impl Fn(&T) -> bool) -> Option<&mut T> {
         let at = self.position(hash, fits)?;
         let slot = self.slots[at].as_mut()?;
         slot.is_used = true;
@@ -43,7 +43,7 @@ impl<T> HotTable<T> {
     }
 
     /// Removes the value that [`Self::find`] would return, and adds the one that `make` returns if it is admitted.
-    pub(super) fn replace(
+    pub(crate) fn replace(
         &mut self,
         hash: u64,
         fits: impl Fn(&T) -> bool,

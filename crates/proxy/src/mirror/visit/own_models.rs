@@ -15,6 +15,7 @@ use tokio::time::timeout;
 use super::{Answer, Visit, as_client, finish, locate, own_answer};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::lfs::read_all;
+use crate::mirror::pulls::Pull;
 use crate::mirror::query::is_query;
 use crate::mirror::reader::OwnReader;
 use crate::mirror::recorded::RecordReader;
@@ -139,9 +140,7 @@ impl OwnModelVisit<'_> {
         };
         let (visit, _) = Visit::new(mirrors, &pinned, self.preset, *located, source.clone());
         let response = finish(client, self.preset, visit.run().await?);
-        if !matches!(source, StepSource::DryRun(_)) {
-            mirrors.pulls.note(client, self.preset, &self.place, &response.head);
-        }
+        visit.count(Pull::of(client, self.preset, &self.place, &response.head).as_ref());
         Ok(response)
     }
 

@@ -5,14 +5,17 @@
 //! | answers | its versions, and the kept ones |
 //! | fails | those of its last page, and the recorded ones |
 //! | is not asked (`--offline`) | those of both whose files are stored |
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
+use std::hash::Hash;
 use std::sync::Arc;
 
 use data_encoding::HEXLOWER;
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, DATE, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use sha2::{Digest as _, Sha256};
-use straightway_mirrors::record::{PackagePage, PageEdit, RecordReason, StoredRecord};
+use straightway_mirrors::record::{
+    PackagePage, PageEdit, RecordReason, RecordedFile, StoredRecord,
+};
 use straightway_mirrors::{Form, Resource, Rewrite};
 use tokio::task::spawn_blocking;
 
@@ -24,6 +27,7 @@ use crate::mirror::reader::NodePath;
 use crate::mirror::recorded::RecordReader;
 use crate::reason::Reason;
 use crate::reason::served::Served;
+use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, set};
 use crate::route::{Located, Routed};
 
@@ -33,6 +37,13 @@ const MAX_PAGE_BYTES: usize = 64 << 20;
 const MAX_RECENT_BYTES: usize = 256 << 10;
 
 type Page = Box<dyn PackagePage>;
+
+/// What the records have done to a page.
+struct AddedRecords {
+    is_changed: bool,
+    /// Whether it now lists all their files.
+    has_each_file: bool,
+}
 
 impl Visit<'_> {
     /// The page without the service. `None`: its last one will do, or nothing is known.
@@ -58,12 +69,8 @@ impl Visit<'_> {
         kept.first()?;
         let page = records.kind.rules().page(&records.name.repository, &path.located.place.path)?;
         let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-        let (tag, date) = (fields.get(ETAG), fields.get(DATE));
-        let version = (tag.or(date), fields.get(CONTENT_LENGTH));
-        let (whole, key) = (
-            &self.mirrors.recent.whole_pages,
-            (records.state(), request.key().to_owned(), version),
-        );
+        let (whole, tag) = (&self.mirrors.recent.whole_pages, fields.get(ETAG));
+        let key = page_version(&records, &request, fields);
         // A page may change within the second of its date.
         if tag.is_some() && whole.get(&key).is_some() {
             return None;
@@ -75,8 +82,9 @@ impl Visit<'_> {
         };
         let making = Box::pin(async {
             let mut page = self.read_into(page, bytes_of(sent, MAX_PAGE_BYTES).await.ok()?).await?;
-            if !self.add_records(&mut page, &records, kept, PageEdit::Complete).await {
-                whole.insert(&key, ());
+            let added = self.add_records(&mut page, &records, kept, PageEdit::Complete).await;
+            if !added.is_changed {
+                whole.insert(&key, added.has_each_file);
                 return None;
             }
             self.write(page).await
@@ -86,6 +94,20 @@ impl Visit<'_> {
             self.respond_with(self.mirrors.recent.pages.get(&key, making, may_last).await?);
         response.restate(Served::Stale, Reason::OwnAnswer);
         Some(response)
+    }
+
+    /// Whether [`Self::with_kept_versions`] has found each kept file on the page with these fields.
+    pub(super) async fn lists_kept_files(&self, fields: &HeaderMap) -> bool {
+        let (reader, path) = (self.reader(), self.node_path());
+        let Some(records) = RecordReader::of(reader, &path.located.place).await else {
+            return false;
+        };
+        let request = || reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
+        let whole = &self.mirrors.recent.whole_pages;
+        records.all().iter().all(|record| !record.is_kept)
+            || whole
+                .get(page_version(&records, &request(), fields))
+                .is_some_and(|(has_each_file, _)| has_each_file)
     }
 
     async fn make_page(
@@ -110,7 +132,8 @@ impl Visit<'_> {
         if is_offline {
             is_changed |= self.drop_absent(&mut page, records).await;
         }
-        is_changed |= self.add_records(&mut page, records, visible, PageEdit::Overrule).await;
+        is_changed |=
+            self.add_records(&mut page, records, visible, PageEdit::Overrule).await.is_changed;
         self.write(Some(page).filter(|_| is_changed)?).await
     }
 
@@ -149,14 +172,14 @@ impl Visit<'_> {
         bytes_of(stored, MAX_PAGE_BYTES).await.ok()
     }
 
-    /// Adds the files that are stored for this client. Returns whether the page has changed.
+    /// Adds the files that are stored for this client.
     async fn add_records(
         &self,
         page: &mut Page,
         records: &RecordReader<'_>,
         mut added: Vec<&StoredRecord>,
         edit: PageEdit,
-    ) -> bool {
+    ) -> AddedRecords {
         added.retain(|own| page.lists(&own.artifact));
         let (base, mut candidates, mut links) = (self.link_base(), Vec::new(), Vec::new());
         for record in added {
@@ -168,6 +191,11 @@ impl Visit<'_> {
             }
         }
         let (stored, mut is_changed) = (self.are_stored(records, links).await, false);
+        let name_of = |record: &StoredRecord, file: &RecordedFile| {
+            (record.artifact.version.clone(), file.name.clone())
+        };
+        let mut left_out: HashSet<_> =
+            candidates.iter().map(|(record, file, _)| name_of(record, file)).collect();
         for (record, file, path) in candidates {
             let link = format!("{base}{path}");
             if stored.get(&link) == Some(&true) && records.may_read(&path).await {
@@ -175,9 +203,10 @@ impl Visit<'_> {
                 let tags = record.tags.keys().filter(|_| record.reason == RecordReason::Imported);
                 let tags: Vec<_> = tags.map(String::as_str).collect();
                 is_changed |= page.add(&record.artifact, file, link, &tags, edit);
+                left_out.remove(&name_of(record, file));
             }
         }
-        is_changed
+        AddedRecords { is_changed, has_each_file: left_out.is_empty() }
     }
 
     /// Leaves out the files of the mirror that are not stored. Returns whether there were any.
@@ -258,6 +287,16 @@ impl Visit<'_> {
             .extend(fields.map(|(name, value)| (name, HeaderValue::from_static(value))));
         from_list(self.client, made)
     }
+}
+
+/// Identifies the service's page with these fields, together with the records that it is compared with.
+fn page_version<'a>(
+    records: &'a RecordReader<'_>,
+    request: &ProxyRequest,
+    fields: &'a HeaderMap,
+) -> impl Hash + use<'a> {
+    let version = (fields.get(ETAG).or(fields.get(DATE)), fields.get(CONTENT_LENGTH));
+    (records.state(), request.key().to_owned(), version)
 }
 
 #[expect(clippy::ref_option, reason = "it judges any result of a table by reference")]

@@ -15,6 +15,7 @@ use super::known::FromList;
 use super::{Answer, SILENT_ORIGIN_TIMEOUT, Visit, has_failed, own_answer};
 use crate::cache::response::ProxyResponse;
 use crate::error::ProxyError;
+use crate::mirror::hot::AnswerBasis;
 use crate::mirror::recorded::RecordReader;
 use crate::mirror::steps::StepSource;
 use crate::origin::peers::Peers;
@@ -101,7 +102,7 @@ impl Visit<'_> {
             None => tokio::time::timeout(KNOWN_AFTER, running.as_mut()).await.ok(),
             early => early,
         };
-        let answer = if let Some(answer) = in_time {
+        let mut answer = if let Some(answer) = in_time {
             answer
         } else {
             tokio::select! {
@@ -116,6 +117,12 @@ impl Visit<'_> {
         for shortfall in self.shortfalls(&answer) {
             if let Some(response) = self.substitute(&shortfall).await {
                 return Ok(response);
+            }
+            // The next request may find a substitute.
+            if !matches!(&shortfall, Shortfall::Answered(fields) if self.lists_kept_files(fields).await)
+                && let Ok(response) = &mut answer
+            {
+                AnswerBasis::forget(response);
             }
         }
         answer
@@ -167,8 +174,9 @@ impl Visit<'_> {
                     Shortfall::Withdrawn(status) => self.outlasts_withdrawal(own, *status),
                     _ => true,
                 });
-                if found.is_some() {
-                    return found;
+                if let Some(mut found) = found {
+                    AnswerBasis::forget(&mut found);
+                    return Some(found);
                 }
             }
             None

@@ -6,7 +6,7 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{Request, Response};
 use straightway_cache::Object;
-use straightway_proxy::{HotHit, Proxy};
+use straightway_proxy::{HotHit, MirrorHit, Proxy};
 
 use super::reply::{stored_body, with_fallback};
 use super::request::{host_of, request, route};
@@ -21,7 +21,7 @@ pub(in crate::http) async fn answer(
     origins: &Arc<Proxy>,
     parts: &mut Parts,
 ) -> Option<Response<Body>> {
-    let HotHit { status, fields, object, range, route, hash } =
+    let (HotHit { status, fields, object, range, route, hash }, of_mirror) =
         origins.find_hot(parts, exchange.is_https())?;
     let mut body = if range.is_empty() {
         Body::Empty
@@ -33,8 +33,11 @@ pub(in crate::http) async fn answer(
         let url = || (host_of(uri, headers), uri.path_and_query().map_or("", PathAndQuery::as_str));
         exchange.count_url(sample, Some(route), hash, url);
     }
+    if let Some(hit) = &of_mirror {
+        origins.count_pull(hit, exchange.peer());
+    }
     if matches!(body, Body::Object(_)) {
-        body = with_lazy_fallback(exchange, origins, parts, object, range, body);
+        body = with_lazy_fallback(exchange, origins, parts, of_mirror, (object, range), body);
     }
     exchange.served(route, Served::Hit, None);
     let mut response = Response::new(body);
@@ -48,8 +51,8 @@ fn with_lazy_fallback(
     exchange: &Arc<Exchange>,
     origins: &Arc<Proxy>,
     parts: &mut Parts,
-    object: Object,
-    range: Range<u64>,
+    of_mirror: Option<Arc<MirrorHit>>,
+    (object, range): (Object, Range<u64>),
     body: Body,
 ) -> Body {
     let parts = std::mem::replace(parts, Request::new(()).into_parts().0);
@@ -57,6 +60,6 @@ fn with_lazy_fallback(
     with_fallback(exchange, body, move || {
         let route = route(client.node(), &proxy, &parts).ok()??;
         let request = request(&client, route, parts);
-        Some(proxy.stored_body(request, object, range))
+        proxy.stored_body(request, of_mirror.as_deref(), object, range)
     })
 }

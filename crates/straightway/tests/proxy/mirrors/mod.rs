@@ -23,6 +23,7 @@ mod presets;
 mod private;
 mod protocols;
 mod public;
+mod repeats;
 mod rights;
 mod signed_links;
 mod site;

@@ -1,0 +1,231 @@
+//! The answers that a network thread has given for mirrors, so that a repeated request is not decided again.
+//!
+//! An answer is remembered only if it was made from fresh stored responses, which the rules of sharing have granted to its request. It
+//! is repeated for requests with the same [selector](selector), and so for the same login, until a part of its [basis](basis) changes:
+//!
+//! | it ends with | seen by |
+//! |---|---|
+//! | the lifetime of its name or its body | their heads |
+//! | a purge, an eviction, a newer response, a revoked login | the cache's index |
+//! | a soft purge, a reload, a change of the ledger | their counters |
+//! | another version of an index that may list the file | the counter of its family |
+//! | a member's loss of its lease | the cluster |
+mod basis;
+mod selector;
+
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::ops::Range;
+use std::sync::{Arc, Weak};
+
+use arc_swap::ArcSwap;
+use http::header::{AGE, Entry, HeaderMap};
+use http::request::Parts;
+use http::{Method, StatusCode};
+use straightway_cache::Known;
+use straightway_caching::{CACHE_STATUS, Timestamp};
+
+pub(super) use self::basis::AnswerBasis;
+use self::selector::{OwnedSelector, RequestSelector};
+use super::pulls::Pull;
+use super::served::ServedIndex;
+use super::service::MirrorService;
+use crate::cache::hot::table::HotTable;
+use crate::cache::hot::{self, FreshSource, HotHit, MAX_TEXT_BYTES};
+use crate::cache::response::{ProxyBody, ProxyResponse};
+use crate::changes::ChangeWatch;
+use crate::origin::peers::Peers;
+use crate::reason::served::Served;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::MirrorStep;
+use crate::route::{RouteId, Routes};
+use crate::store::responses::now;
+
+thread_local! {
+    static ANSWERS: RefCell<Option<HotTable<HotAnswer>>> = const { RefCell::new(None) };
+}
+
+/// What a mirror needs for a [`HotHit`] besides sending it.
+#[derive(Debug)]
+pub struct MirrorHit {
+    /// The step that has found the body, and whether it had the client's login. `None`: there is no body.
+    pub(super) step: Option<(MirrorStep, bool)>,
+    pull: Option<Pull>,
+}
+
+/// The counters that every answer depends on, as they were before a visit.
+pub(super) struct NodeCounters {
+    soft_purges: u64,
+    records: Option<ChangeWatch>,
+}
+
+struct HotAnswer {
+    selector: OwnedSelector,
+    /// The number of the routes that lead there (`Routes::number`).
+    routes: u64,
+    route: RouteId,
+    soft_purges: u64,
+    watches: Box<[ChangeWatch]>,
+    index: Option<Weak<ServedIndex>>,
+    head: FreshSource,
+    body: Option<Known>,
+    /// The end of all lifetimes but that of `head`.
+    until_ms: u64,
+    status: StatusCode,
+    /// The fields to send at any time in `valid_ms`.
+    fields: HeaderMap,
+    valid_ms: Range<u64>,
+    range: Range<u64>,
+    hit: Arc<MirrorHit>,
+}
+
+impl MirrorService {
+    /// Answers a request without a body as this thread has answered its like before. `None`: it needs [`Self::get_for_client`].
+    pub(crate) fn find_hot(
+        &self,
+        routes: &ArcSwap<Routes>,
+        request: &Parts,
+        is_https: bool,
+    ) -> Option<(HotHit, Arc<MirrorHit>)> {
+        ANSWERS.with_borrow_mut(|table| {
+            let table = table.as_mut()?;
+            let selector = RequestSelector::of_parts(request, is_https)?;
+            let hash = selector.url_hash();
+            let fits = |answer: &HotAnswer| selector.matches(&answer.selector);
+            let answer = table.find(selector.table_hash(hash), fits)?;
+            let bodies = &self.cache.bodies;
+            // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
+            let holds = bodies.origins.members.as_ref().is_none_or(Peers::is_surely_current)
+                && answer.routes == routes.load().number
+                && answer.soft_purges == bodies.store.soft_purges.count()
+                && answer.watches.iter().all(ChangeWatch::is_unchanged)
+                && answer.index.as_ref().is_none_or(|index| index.strong_count() > 0)
+                && answer.turn_to(now(), self);
+            holds.then_some(())?;
+            let object = match &answer.body {
+                Some(body) => bodies.store.find_again(body, Some(&answer.head.known)),
+                None => bodies.store.find_again(&answer.head.known, None),
+            }?;
+            let (fields, range) = (answer.fields.clone(), answer.range.clone());
+            let hit =
+                HotHit { status: answer.status, fields, object, range, route: answer.route, hash };
+            Some((hit, answer.hit.clone()))
+        })
+    }
+
+    /// Counts a hit of [`Self::find_hot`] as a pull, if it is one.
+    pub(crate) fn count_pull(&self, hit: &MirrorHit, address: Option<IpAddr>) {
+        if let Some(pull) = &hit.pull {
+            self.pulls.count(pull, address);
+        }
+    }
+
+    /// `None`: this member lacks changes of the ledger.
+    pub(super) fn node_counters(&self) -> Option<NodeCounters> {
+        let records = match self.cache.record_source() {
+            Some(source) => Some(source.watch_changes()?),
+            None => None,
+        };
+        Some(NodeCounters { soft_purges: self.cache.bodies.store.soft_purges.count(), records })
+    }
+
+    /// Remembers the answer to a client, if it has a basis.
+    pub(super) fn note_hot(
+        &self,
+        request: &ProxyRequest,
+        before: NodeCounters,
+        answer: &mut ProxyResponse,
+    ) {
+        let Some(basis) = answer.head.extensions_mut().remove::<AnswerBasis>() else { return };
+        let Some(selector) = RequestSelector::of_request(request) else { return };
+        let (step, range) = match &answer.body {
+            ProxyBody::Stored(body) => (
+                body.request
+                    .mirrored
+                    .as_ref()
+                    .map(|asked| (asked.step.clone(), asked.credentials.is_some())),
+                body.range.clone(),
+            ),
+            ProxyBody::Empty => (None, 0..0),
+            _ => return,
+        };
+        let (status, fields) = (answer.head.status(), answer.head.headers());
+        let field_bytes: usize =
+            fields.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+        if answer.result.served != Served::Hit
+            || !matches!(status, StatusCode::OK | StatusCode::NOT_MODIFIED)
+            || request.method == Method::HEAD && !range.is_empty()
+            || selector.text_len() + field_bytes > MAX_TEXT_BYTES
+        {
+            return;
+        }
+        let sources = [Some(&basis.head), basis.body.as_ref()].into_iter().flatten();
+        let bytes = size_of::<HotAnswer>()
+            + size_of::<MirrorHit>()
+            + hot::FIELD_BYTES * fields.capacity()
+            + field_bytes
+            + 2 * selector.text_len()
+            + sources.map(|source| source.weight).sum::<usize>();
+        let make = || HotAnswer {
+            selector: selector.to_owned(),
+            routes: request.route.routes,
+            route: request.route.id(),
+            soft_purges: before.soft_purges,
+            until_ms: end_of(&basis, now()),
+            watches: basis.watches.into_iter().chain(before.records).collect(),
+            index: basis.index,
+            head: basis.head,
+            body: basis.body.map(|body| body.known),
+            status,
+            fields: fields.clone(),
+            valid_ms: 0..0,
+            range,
+            hit: Arc::new(MirrorHit { step, pull: basis.pull }),
+        };
+        ANSWERS.with_borrow_mut(|table| {
+            let table = table.get_or_insert_with(|| hot::thread_table(&self.cache));
+            let fits = |answer: &HotAnswer| selector.matches(&answer.selector);
+            let bytes = u32::try_from(bytes).unwrap_or(u32::MAX);
+            table.replace(selector.table_hash(selector.url_hash()), fits, bytes, make);
+        });
+    }
+}
+
+impl HotAnswer {
+    /// Makes the fields right for this time, and does what is due once in each second of use. `false`: a lifetime has ended.
+    fn turn_to(&mut self, now: Timestamp, mirrors: &MirrorService) -> bool {
+        if self.valid_ms.contains(&now.unix_ms()) {
+            return true;
+        }
+        let (head, store) = (&self.head.head, &mirrors.cache.bodies.store);
+        let Some((valid_ms, status)) = hot::status_at(head, now) else { return false };
+        // Opening the name counts as its use. Otherwise the cache would evict it while its body is in demand.
+        if now.unix_ms() >= self.until_ms || store.find_again(&self.head.known, None).is_none() {
+            return false;
+        }
+        if let Some(index) = self.index.as_ref().and_then(Weak::upgrade) {
+            mirrors.versions.note_again(&index);
+        }
+        if let Some(age) = head.headers_at(now).remove(AGE) {
+            self.fields.insert(AGE, age);
+        }
+        if let Entry::Occupied(mut lines) = self.fields.entry(CACHE_STATUS)
+            && let Some(last) = lines.iter_mut().last()
+        {
+            *last = status;
+        }
+        self.valid_ms = valid_ms.start..valid_ms.end.min(self.until_ms);
+        true
+    }
+}
+
+/// When an answer ends at the latest, whatever the lifetime of its head.
+fn end_of(basis: &AnswerBasis, now: Timestamp) -> u64 {
+    let of_body = basis.body.as_ref().map(|body| {
+        let freshness = body.head.freshness();
+        freshness.lifetime().saturating_sub(freshness.age(now))
+    });
+    let left = of_body.into_iter().chain(basis.lifetime).min();
+    let left_ms = left.and_then(|left| u64::try_from(left.as_millis()).ok());
+    now.unix_ms().saturating_add(left_ms.unwrap_or(u64::MAX))
+}

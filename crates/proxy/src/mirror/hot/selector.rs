@@ -1,0 +1,197 @@
+//! [`RequestSelector`]: all that a mirror reads of a request whose answer may be remembered.
+use http::header::{ACCEPT, HOST, HeaderMap};
+use http::request::Parts;
+use http::{HeaderValue, Method, Uri};
+
+use crate::cache::hot::url_hash;
+use crate::request::ProxyRequest;
+
+/// Two requests with equal selectors get the same answer from the same stored responses. `T` holds the value of a field.
+#[derive(Debug)]
+pub(super) struct RequestSelector<T> {
+    is_head: bool,
+    is_https: bool,
+    host: T,
+    target: T,
+    accept: Option<T>,
+    /// A login at the service, or a token of the node.
+    authorization: Option<T>,
+    if_none_match: Option<T>,
+    if_modified_since: Option<T>,
+}
+
+/// One that is kept after its request. It has copies, because the originals are slices of the connection's read buffer.
+pub(super) type OwnedSelector = RequestSelector<Box<[u8]>>;
+
+impl<'a> RequestSelector<&'a [u8]> {
+    /// For a request as it has arrived. `None`: the answer may depend on more.
+    pub(super) fn of_parts(request: &'a Parts, is_https: bool) -> Option<Self> {
+        let Parts { method, uri, headers, .. } = request;
+        Self::new(method, uri, headers.get(HOST)?, headers, is_https)
+    }
+
+    /// As [`Self::of_parts`], after the server has taken out a token of the node.
+    pub(super) fn of_request(request: &'a ProxyRequest) -> Option<Self> {
+        let ProxyRequest { method, uri, original, headers, client, .. } = request;
+        let selector = Self::new(method, uri, &original.host, headers, client.is_https)?;
+        let token = client.token.as_ref().map(HeaderValue::as_bytes);
+        // Each pull notes the name of its token. While no path is private, the server does not pass the token on, so it cannot be a key.
+        let is_told_apart = client.token_name.is_none() || token.is_some();
+        (is_told_apart && !client.is_member)
+            .then(|| Self { authorization: token.or(selector.authorization), ..selector })
+    }
+
+    fn new(
+        method: &Method,
+        uri: &'a Uri,
+        host: &'a HeaderValue,
+        headers: &'a HeaderMap,
+        is_https: bool,
+    ) -> Option<Self> {
+        // Of several lines of `Accept`, as Docker sends them, a mirror reads the first.
+        let repeated = headers.len() - headers.keys_len();
+        let repeats_only_accept = || repeated + 1 == headers.get_all(ACCEPT).iter().count();
+        if !matches!(*method, Method::GET | Method::HEAD)
+            || uri.authority().is_some()
+            || repeated > 0 && !repeats_only_accept()
+        {
+            return None;
+        }
+        let mut selector = Self {
+            is_head: method == Method::HEAD,
+            is_https,
+            host: host.as_bytes(),
+            target: uri.path_and_query()?.as_str().as_bytes(),
+            accept: None,
+            authorization: None,
+            if_none_match: None,
+            if_modified_since: None,
+        };
+        for (name, value) in headers {
+            let value = value.as_bytes();
+            let is = |text: &str| value.eq_ignore_ascii_case(text.as_bytes());
+            match name.as_str() {
+                "accept" => selector.accept = selector.accept.or(Some(value)),
+                "authorization" => selector.authorization = Some(value),
+                "if-none-match" => selector.if_none_match = Some(value),
+                "if-modified-since" => selector.if_modified_since = Some(value),
+                // It can name any other field, which then does not count.
+                "connection" if !is("keep-alive") && !is("close") => return None,
+                // A mirror heeds only `only-if-cached`. pip sends the first of these for each page.
+                "cache-control" if !is("max-age=0") && !is("no-cache") => return None,
+                "if-match" | "if-range" | "if-unmodified-since" | "range" => return None,
+                "transfer-encoding" | "upgrade" => return None,
+                other if other.starts_with("straightway-") => return None,
+                _ => {}
+            }
+        }
+        Some(selector)
+    }
+
+    /// The [`url_hash`] of the request.
+    pub(super) fn url_hash(&self) -> u64 {
+        url_hash(self.host, self.target)
+    }
+
+    /// Its place in a table, given its [`Self::url_hash`]. Many logins may ask for one URL.
+    pub(super) fn table_hash(&self, of_url: u64) -> u64 {
+        self.authorization.map_or(of_url, |login| url_hash(&of_url.to_le_bytes(), login))
+    }
+
+    pub(super) fn matches(&self, other: &OwnedSelector) -> bool {
+        self.target == &*other.target
+            && (self.is_head, self.is_https) == (other.is_head, other.is_https)
+            && self.host == &*other.host
+            && self.accept == other.accept.as_deref()
+            && self.if_none_match == other.if_none_match.as_deref()
+            && self.if_modified_since == other.if_modified_since.as_deref()
+            && is_same_secret(self.authorization, other.authorization.as_deref())
+    }
+
+    pub(super) fn to_owned(&self) -> OwnedSelector {
+        RequestSelector {
+            is_head: self.is_head,
+            is_https: self.is_https,
+            host: self.host.into(),
+            target: self.target.into(),
+            accept: self.accept.map(Box::from),
+            authorization: self.authorization.map(Box::from),
+            if_none_match: self.if_none_match.map(Box::from),
+            if_modified_since: self.if_modified_since.map(Box::from),
+        }
+    }
+
+    /// The bytes of its texts.
+    pub(super) fn text_len(&self) -> usize {
+        let optional =
+            [self.accept, self.authorization, self.if_none_match, self.if_modified_since];
+        optional.into_iter().flatten().chain([self.host, self.target]).map(<[u8]>::len).sum()
+    }
+}
+
+/// Takes as long wherever they differ, so that the time of an answer tells nothing about another client's login.
+fn is_same_secret(one: Option<&[u8]>, other: Option<&[u8]>) -> bool {
+    let (Some(one), Some(other)) = (one, other) else { return one.is_none() && other.is_none() };
+    let difference = one.iter().zip(other).fold(0, |bits, (one, other)| bits | (one ^ other));
+    one.len() == other.len() && std::hint::black_box(difference) == 0
+}
+
+#[cfg(test)]
+mod tests {
+    use http::Request;
+
+    use super::*;
+
+    fn request(method: Method, lines: &[(&str, &str)]) -> Parts {
+        let request = Request::builder().method(method).uri("/npm/a").header(HOST, "node");
+        let request = lines.iter().fold(request, |all, (name, value)| all.header(*name, *value));
+        request.body(()).unwrap().into_parts().0
+    }
+
+    /// `None`: the request is never answered from the table.
+    fn is_like_plain_get(method: Method, lines: &[(&str, &str)]) -> Option<bool> {
+        let plain = request(Method::GET, &[("accept", "a")]);
+        let plain = RequestSelector::of_parts(&plain, false).unwrap().to_owned();
+        Some(RequestSelector::of_parts(&request(method, lines), false)?.matches(&plain))
+    }
+
+    #[test]
+    fn only_fields_that_a_mirror_ignores_may_differ() {
+        for (line, expected) in [
+            (("user-agent", "pip"), Some(true)),
+            (("cache-control", "max-age=0"), Some(true)),
+            (("accept", "b"), Some(true)),
+            (("authorization", ""), Some(false)),
+            (("if-none-match", "\"a\""), Some(false)),
+            (("if-modified-since", "x"), Some(false)),
+            (("cache-control", "only-if-cached"), None),
+            (("connection", "accept"), None),
+            (("host", "other"), None),
+            (("range", "bytes=0-"), None),
+            (("if-match", "*"), None),
+            (("straightway-warm", "1"), None),
+        ] {
+            assert_eq!(
+                is_like_plain_get(Method::GET, &[("accept", "a"), line]),
+                expected,
+                "{line:?}"
+            );
+        }
+        assert_eq!(
+            is_like_plain_get(Method::GET, &[("accept", "b"), ("accept", "a")]),
+            Some(false)
+        );
+        assert_eq!(is_like_plain_get(Method::HEAD, &[("accept", "a")]), Some(false));
+        assert_eq!(is_like_plain_get(Method::POST, &[("accept", "a")]), None);
+    }
+
+    #[test]
+    fn a_login_equals_neither_its_beginning_nor_none() {
+        assert!(is_same_secret(Some(b"secret"), Some(b"secret")) && is_same_secret(None, None));
+        for other in [Some(&b"secre"[..]), Some(b"secreT"), Some(b""), None] {
+            assert!(
+                !is_same_secret(Some(b"secret"), other) && !is_same_secret(other, Some(b"secret"))
+            );
+        }
+    }
+}

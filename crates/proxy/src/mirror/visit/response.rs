@@ -1,0 +1,118 @@
+//! Makes a client's response from those of the steps.
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, LINK};
+use http::{Method, Response};
+use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, ResponseDirectives};
+use straightway_mirrors::{Client, Preset, announce_xet};
+
+use crate::body::delivery::stream::Delivery;
+use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::mirror::fields::{is_multipart, map_links};
+use crate::mirror::hot::AnswerBasis;
+use crate::mirror::keys::only;
+use crate::mirror::revoked::restore_status;
+use crate::reason::Reason;
+use crate::reason::served::Served;
+use crate::request::ProxyRequest;
+use crate::request::mirrored::{DIGEST, FORMER, LENGTH, VERIFIED, WITNESS};
+
+/// The fields of a client's response that come from the body, and not from the name.
+const OF_BODY: [&str; 3] = ["content-encoding", "content-length", "content-range"];
+
+/// Whether a name proves the right to the bytes in this response.
+pub(super) fn opens(named: &Response<()>, body: &Response<()>) -> bool {
+    let [of_name, of_body] = [named, body].map(|head| head.headers().get(WITNESS));
+    of_name.is_none() || of_name == of_body || !body.status().is_success()
+}
+
+/// The body's status and bytes with the name's fields.
+pub(super) fn joined(mut named: ProxyResponse, mut body: ProxyResponse) -> ProxyResponse {
+    AnswerBasis::join(&mut named, &mut body);
+    let status = body.head.status();
+    if !status.is_success() && !matches!(status.as_u16(), 304 | 416) {
+        return body;
+    }
+    let mut fields = named.head.into_parts().0.headers;
+    for name in OF_BODY {
+        fields.remove(name);
+    }
+    fields.extend(only(body.head.headers(), &OF_BODY));
+    if is_multipart(status, &fields) {
+        fields.extend(only(body.head.headers(), &["content-type"]));
+    }
+    // The client may use the body for as long as the name is fresh.
+    if !named.result.served.waits_for_origin() && body.result.served == Served::Hit {
+        body.result = named.result;
+    } else {
+        fields.extend(only(body.head.headers(), &[CACHE_STATUS.as_str()]));
+    }
+    *body.head.headers_mut() = fields;
+    if named.result.served.waits_for_origin()
+        && body.result.served == Served::Hit
+        && let Some(reason) = named.result.reason
+    {
+        let lifetime = ResponseDirectives::of(body.head.headers(), &[]).max_age.unwrap_or_default();
+        body.result.status = CacheStatus::hit(lifetime.as_secs().cast_signed());
+        body.restate(Served::Revalidated, reason);
+    }
+    body
+}
+
+pub(super) fn as_client<'a>(request: &'a ProxyRequest, node: &'a str) -> Client<'a> {
+    let target = &request.original.path_and_query;
+    Client {
+        method: &request.method,
+        path: target.path().strip_prefix(&request.route.settings.path).unwrap_or_default(),
+        target: target.as_str(),
+        authorization: request.headers.get(AUTHORIZATION),
+        has_node_token: request.client.token.is_some(),
+        node,
+    }
+}
+
+pub(super) fn own_answer(
+    request: &ProxyRequest,
+    preset: &dyn Preset,
+    answer: Response<String>,
+    reason: Reason,
+) -> ProxyResponse {
+    let (head, text) = answer.into_parts();
+    let head = Response::from_parts(head, ());
+    let result = CacheResult::bypass(Forward::Bypass, reason);
+    let mut response = ProxyResponse::new(request, head, ProxyBody::Empty, result);
+    set_body(request, &mut response, text);
+    finish(request, preset, response)
+}
+
+/// The last changes to a response for a client.
+pub(super) fn finish(
+    request: &ProxyRequest,
+    preset: &dyn Preset,
+    mut response: ProxyResponse,
+) -> ProxyResponse {
+    restore_status(&mut response.head);
+    let (fields, node) = (response.head.headers_mut(), request.node_url());
+    for name in [DIGEST, FORMER, LENGTH, VERIFIED, WITNESS] {
+        fields.remove(name);
+    }
+    // Some clients do not resolve relative links.
+    if fields.contains_key(LINK) {
+        let own = &request.route.settings.path;
+        map_links(fields, |link| link.starts_with(own).then(|| format!("{node}{link}")));
+    }
+    let client = as_client(request, &node);
+    if let Some(from) = request.route.xet_from() {
+        announce_xet(&client, &mut response.head, from);
+    }
+    let has_body = !matches!(response.body, ProxyBody::Empty);
+    if let Some(text) = preset.finish(&client, &mut response.head).filter(|_| !has_body) {
+        set_body(request, &mut response, text);
+    }
+    response
+}
+
+pub(super) fn set_body(request: &ProxyRequest, response: &mut ProxyResponse, text: String) {
+    response.head.headers_mut().insert(CONTENT_LENGTH, text.len().into());
+    if request.method != Method::HEAD {
+        response.body = ProxyBody::Stream(Delivery::of(text.into()));
+    }
+}
