@@ -24,6 +24,8 @@ enum Kind {
     Hit,
     TlsHit,
     MirrorHit,
+    /// A hit that no thread remembers, as the first one of each file.
+    MirrorLookup,
     Miss,
     Put,
 }
@@ -40,6 +42,7 @@ const WITHOUT_FRAMES: &[Case] = &[
     Case { name: "miss of 1 KiB", kind: Kind::Miss, body_bytes: 1 << 10 },
     Case { name: "PUT of 1 KiB", kind: Kind::Put, body_bytes: 1 << 10 },
     Case { name: "mirror's hit of 1 KiB", kind: Kind::MirrorHit, body_bytes: 1 << 10 },
+    Case { name: "mirror's lookup of 1 KiB", kind: Kind::MirrorLookup, body_bytes: 1 << 10 },
     Case { name: "miss of 1 MiB", kind: Kind::Miss, body_bytes: 1 << 20 },
 ];
 
@@ -76,8 +79,7 @@ impl Clients {
     /// Like [`Self::ask`], after the warm-up: fails if a hit was none.
     pub(super) fn ask_again(&mut self, case: &Case) -> io::Result<()> {
         let status = self.ask(case)?;
-        if status.contains("hit") != matches!(case.kind, Kind::Hit | Kind::TlsHit | Kind::MirrorHit)
-        {
+        if status.contains("hit") == matches!(case.kind, Kind::Miss | Kind::Put) {
             return Err(io::Error::other(format!("{}: Cache-Status is `{status}`", case.name)));
         }
         Ok(())
@@ -91,6 +93,9 @@ impl Clients {
         let line = match case.kind {
             Kind::Hit | Kind::TlsHit => format!("GET /origin/hit/{len} HTTP/1.1"),
             Kind::MirrorHit => format!("GET /huggingface/a/b/resolve/{COMMIT}/{len} HTTP/1.1"),
+            Kind::MirrorLookup => {
+                format!("GET /huggingface/a/b/resolve/{COMMIT}/{len} HTTP/1.1\r\nif-match: *")
+            }
             Kind::Miss => format!("GET /origin/{number:06}/{len} HTTP/1.1"),
             Kind::Put => format!("PUT /{number:06} HTTP/1.1\r\ncontent-length: {len}"),
         };
