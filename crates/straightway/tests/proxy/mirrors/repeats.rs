@@ -1,6 +1,9 @@
 //! A network thread repeats the answers of a mirror without deciding again. They end with whatever could change them.
+use straightway_testing::{random_bytes, wait_until};
+
 use super::node::{Mirror, login};
 use super::site::{Site, page};
+use crate::delivery::damage;
 use crate::origins::is_hit;
 use crate::origins::kinds::Kind;
 use crate::origins::service::{ANN, BOB, EVE, Service};
@@ -125,6 +128,25 @@ fn a_repeated_file_follows_each_index_that_a_client_gets() {
         client.repeat("GET", &format!("/pypi{index}"), &[]);
         assert_eq!(client.once("GET", &file, &[]).body, body.as_bytes());
         client.repeat("GET", &file, &[]);
+    }
+}
+
+#[test]
+fn a_repeated_body_that_is_damaged_goes_on_from_the_service() {
+    // A longer one would lie in slices, and not be remembered.
+    let body = random_bytes(1, 8 << 20);
+    for kind in [Kind::Docker, Kind::Npm] {
+        let service = Service::private(kind, &body);
+        let mut mirror =
+            Mirror::start(&service.route(), &["--size", "256MiB", "--verify-ahead", "0"]);
+        let (file, ann) = (service.path(0), login(ANN));
+        wait_until("a hit", || is_hit(&mirror.check(&file, &[&ann], &body)));
+        mirror.restart_after(|cache| damage(cache, &body[7 << 20..]));
+        // Each thread looks up its first one, and repeats that answer until a reader reaches the damage.
+        let readers = [(); 4].map(|()| mirror.open(&file, &[&ann]));
+        for reader in readers.into_iter().rev() {
+            assert!(reader.rest().unwrap() == body, "{kind:?}: other bytes");
+        }
     }
 }
 
