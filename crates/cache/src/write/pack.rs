@@ -295,8 +295,14 @@ mod tests {
         let (cache, device) = RawDiskCache::on_faulty_device(builder).expect("opens");
         let layout = &cache.engine().disk.layout;
         device.hold(layout.journal[0]..layout.checkpoint[0]);
-        let mut first = std::pin::pin!(cache.store("first", "1".into()));
+        let body = "the body of the first object";
+        let mut first = std::pin::pin!(cache.store("first", body.into()));
         assert!(first.as_mut().now_or_never().is_none());
+        // The committer may be busy with the start's own records before the packer has written anything.
+        wait_until("the first object is in the file", || {
+            let file = std::fs::read(dir.path().join("cache")).expect("read");
+            file.windows(body.len()).any(|bytes| bytes == body.as_bytes())
+        });
         wait_until("the committer writes", || device.is_holding());
 
         // Only the packer's write can bring this error.
