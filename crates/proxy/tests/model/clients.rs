@@ -103,7 +103,7 @@ impl Node {
         let mut head = Response::new(());
         (*head.status_mut(), *head.headers_mut()) = (status, fields);
         let body = proxy.stored_body(request, of_mirror.as_deref(), object, range);
-        let body = ProxyBody::Stored(body.expect("the route is still there"));
+        let body = body.map_or(ProxyBody::Empty, ProxyBody::Stored);
         let result = CacheResult { status: CacheStatus::hit(0), served: Served::Hit, reason: None };
         Ok(ProxyResponse { head, body, result })
     }
