@@ -12,6 +12,7 @@ const MIN_COMMIT_DIGITS: usize = 7;
 
 /// One stored version. An image with several tags is one artifact for each.
 #[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
 pub struct Artifact {
     /// Only that of an image has a version: its tag, or else its digest.
     pub name: ArtifactName,

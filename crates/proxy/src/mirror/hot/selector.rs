@@ -79,8 +79,12 @@ impl<'a> RequestSelector<&'a [u8]> {
                 "connection" if !is("keep-alive") && !is("close") => return None,
                 // A mirror heeds only `only-if-cached`. pip sends the first of these for each page.
                 "cache-control" if !is("max-age=0") && !is("no-cache") => return None,
-                "if-match" | "if-range" | "if-unmodified-since" | "range" => return None,
-                "transfer-encoding" | "upgrade" => return None,
+                "if-match"
+                | "if-range"
+                | "if-unmodified-since"
+                | "range"
+                | "transfer-encoding"
+                | "upgrade" => return None,
                 other if other.starts_with("straightway-") => return None,
                 _ => {}
             }

@@ -133,7 +133,7 @@ fn a_repeated_file_follows_each_index_that_a_client_gets() {
 
 #[test]
 fn a_repeated_body_that_is_damaged_goes_on_from_the_service() {
-    // A longer one would lie in slices, and not be remembered.
+    // A much longer one would lie in slices, and not be remembered.
     let body = random_bytes(1, 8 << 20);
     for kind in [Kind::Docker, Kind::Npm] {
         let service = Service::private(kind, &body);
