@@ -241,7 +241,8 @@ impl VersionTables {
         let same = same
             .filter(|first| (first.id, first.is_stale) == (id, is_stale) && first.page == *page);
         let index = same.inspect(|same| same.note_served()).unwrap_or_else(|| {
-            let (tag, served) = (validator.map(|_| tag), Instant::now().into());
+            let tag = validator.map(|_| tag);
+            let served = Instant::now().into();
             let in_families = |family: &String| self.families.hash_of((reader, family.as_str()));
             Arc::new(ServedIndex {
                 page: page.clone(),

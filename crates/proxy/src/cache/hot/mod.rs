@@ -230,7 +230,8 @@ impl FreshSource {
         let CachedBody::Stored(StoredResponse { object, slices: None, .. }) = grant.body() else {
             return None;
         };
-        let (head, freshness) = (grant.head(), grant.head().freshness());
+        let head = grant.head();
+        let freshness = grant.head().freshness();
         let lasts = freshness.is_fresh(found.now) && !freshness.must_validate();
         (lasts && found.variants.is_none()).then(|| Self {
             known: object.known(),

@@ -106,7 +106,8 @@ impl MirrorService {
                 Some(body) => bodies.store.find_again(body, Some(&answer.head.known)),
                 None => bodies.store.find_again(&answer.head.known, None),
             }?;
-            let (fields, range) = (answer.fields.clone(), answer.range.clone());
+            let fields = answer.fields.clone();
+            let range = answer.range.clone();
             let hit =
                 HotHit { status: answer.status, fields, object, range, route: answer.route, hash };
             Some((hit, answer.hit.clone()))
@@ -149,7 +150,8 @@ impl MirrorService {
             ProxyBody::Empty => (None, 0..0),
             _ => return,
         };
-        let (status, fields) = (answer.head.status(), answer.head.headers());
+        let status = answer.head.status();
+        let fields = answer.head.headers();
         let field_bytes: usize =
             fields.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
         if answer.result.served != Served::Hit
@@ -197,7 +199,8 @@ impl HotAnswer {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;
         }
-        let (head, store) = (&self.head.head, &mirrors.cache.bodies.store);
+        let head = &self.head.head;
+        let store = &mirrors.cache.bodies.store;
         let Some((valid_ms, status)) = hot::status_at(head, now) else { return false };
         // Opening the name counts as its use. Otherwise the cache would evict it while its body is in demand.
         if now.unix_ms() >= self.until_ms || store.find_again(&self.head.known, None).is_none() {

@@ -69,7 +69,8 @@ impl Visit<'_> {
         kept.first()?;
         let page = records.kind.rules().page(&records.name.repository, &path.located.place.path)?;
         let request = reader.request(&path, MirrorStep::Whole, Method::GET, HeaderMap::new());
-        let (whole, tag) = (&self.mirrors.recent.whole_pages, fields.get(ETAG));
+        let whole = &self.mirrors.recent.whole_pages;
+        let tag = fields.get(ETAG);
         let key = page_version(&records, &request, fields);
         // A page may change within the second of its date.
         if tag.is_some() && whole.get(&key).is_some() {
