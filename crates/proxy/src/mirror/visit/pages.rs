@@ -99,7 +99,8 @@ impl Visit<'_> {
 
     /// Whether [`Self::with_kept_versions`] has found each kept file on the page with these fields.
     pub(super) async fn lists_kept_files(&self, fields: &HeaderMap) -> bool {
-        let (reader, path) = (self.reader(), self.node_path());
+        let reader = self.reader();
+        let path = self.node_path();
         let Some(records) = RecordReader::of(reader, &path.located.place).await else {
             return false;
         };

@@ -73,7 +73,8 @@ fn an_answer_is_repeated_for_its_own_login_alone() {
     for kind in [Kind::Docker, Kind::HuggingFace, Kind::Npm, Kind::PyPiOneHost] {
         let service = Service::private(kind, b"secret");
         let mirror = Mirror::of(&service);
-        let (mut client, file) = (RepeatingClient::of(&mirror), service.path(0));
+        let mut client = RepeatingClient::of(&mirror);
+        let file = service.path(0);
         assert_eq!(client.repeat("GET", &file, &[&login(ANN)]).body, b"secret");
         for fields in [&[][..], &[login(EVE).as_str()]] {
             assert_ne!(client.once("GET", &file, fields).status, 200, "{kind:?} {fields:?}");
@@ -86,7 +87,9 @@ fn an_answer_is_repeated_for_its_own_login_alone() {
 fn a_refused_login_loses_its_repeated_answers() {
     let service = Service::private(Kind::HuggingFace, b"secret");
     let mirror = Mirror::of(&service);
-    let (mut client, file, ann) = (RepeatingClient::of(&mirror), service.path(0), login(ANN));
+    let mut client = RepeatingClient::of(&mirror);
+    let file = service.path(0);
+    let ann = login(ANN);
     client.repeat("GET", &file, &[&ann]);
     service.state().readers = Some(vec![BOB]);
     assert_ne!(client.once("GET", BRANCH, &[&ann]).status, 200);
@@ -119,8 +122,10 @@ fn a_reload_ends_a_repeated_answer() {
 
 #[test]
 fn a_repeated_file_follows_each_index_that_a_client_gets() {
-    let (site, wheel) = (Site::start(), "/a-1-py3-none-any.whl");
-    let (mirror, file) = (site.mirror("pypi", ""), format!("/pypi{wheel}"));
+    let site = Site::start();
+    let wheel = "/a-1-py3-none-any.whl";
+    let mirror = site.mirror("pypi", "");
+    let file = format!("/pypi{wheel}");
     let mut client = RepeatingClient::of(&mirror);
     for (index, body) in [("/simple/a/", "first"), ("/whl/cu128/a/", "second")] {
         site.put(wheel, body);
@@ -139,7 +144,8 @@ fn a_repeated_body_that_is_damaged_goes_on_from_the_service() {
         let service = Service::private(kind, &body);
         let mut mirror =
             Mirror::start(&service.route(), &["--size", "256MiB", "--verify-ahead", "0"]);
-        let (file, ann) = (service.path(0), login(ANN));
+        let file = service.path(0);
+        let ann = login(ANN);
         wait_until("a hit", || is_hit(&mirror.check(&file, &[&ann], &body)));
         mirror.restart_after(|cache| damage(cache, &body[7 << 20..]));
         // Each thread looks up its first one, and repeats that answer until a reader reaches the damage.
