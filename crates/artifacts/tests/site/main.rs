@@ -14,6 +14,7 @@
 
 mod bundles;
 mod cluster;
+mod exports;
 mod node;
 mod oracle;
 mod repeats;
