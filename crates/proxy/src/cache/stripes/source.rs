@@ -132,38 +132,29 @@ impl StripeSource {
 
     async fn send(&self, request: Arc<ProxyRequest>, is_hot: bool) -> Option<ProxyResponse> {
         let origins = &self.cache.bodies.origins;
-        let may_have_holders = self.cache.bodies.may_ask_holders(&request)
-            && !is_hot
-            && !request.directives().no_cache;
-        let has_replica = may_have_holders && self.is_read_here(&request, false).await;
-        if may_have_holders
-            && !has_replica
-            && let Some(held) = self.ask_holders(&request).await
+        let get_here = async || self.cache.get(&request, Extensions::new).await.ok();
+        if self.cache.bodies.may_ask_holders(&request) && !is_hot && !request.directives().no_cache
         {
-            return Some(held);
+            // A replica may move to another member after it was looked for.
+            if self.is_read_here(&request, false).await
+                && let Some(replica) = get_here().await
+                && replica.head.status().is_success()
+            {
+                return Some(replica);
+            }
+            let asked = origins.ask_holders(&request, Method::GET, request.forwarded());
+            if let Some(held) = asked.await {
+                return Some(self.relayed(&request, held));
+            }
         }
-        if !has_replica
-            && origins.has_other_owner(&request)
-            && !self.is_read_here(&request, is_hot).await
-        {
+        if origins.has_other_owner(&request) && !self.is_read_here(&request, is_hot).await {
             let asked = origins.send_to_owner(&request, &request.as_outgoing(), false);
             if let Some(response) = asked.await {
                 return Some(self.relayed(&request, response));
             }
         }
         // This member also stands in for an owner that has failed.
-        let response = self.cache.get(&request, Extensions::new).await.ok();
-        if has_replica && response.as_ref().is_none_or(|sent| !sent.head.status().is_success()) {
-            // The replica is damaged, or has moved to another member since it was looked for.
-            return self.ask_holders(&request).await.or(response);
-        }
-        response
-    }
-
-    async fn ask_holders(&self, request: &Arc<ProxyRequest>) -> Option<ProxyResponse> {
-        let origins = &self.cache.bodies.origins;
-        let held = origins.ask_holders(request, Method::GET, request.forwarded()).await?;
-        Some(self.relayed(request, held))
+        get_here().await
     }
 
     /// Whether this member has stored a slice, or makes a copy because it is hot. That needs a head: members that fetched theirs from
