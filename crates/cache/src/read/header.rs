@@ -1,11 +1,14 @@
 //! Descriptions of objects from the headers of their extents.
 
 use std::sync::Arc;
+use std::time::Instant;
+
+use straightway_buffer::PooledBuffer;
 
 use crate::error::CacheError;
 use crate::format::extent::ExtentHeader;
-
 use crate::format::units::UNIT_BYTES;
+use crate::io::stall;
 use crate::meta::Version;
 use crate::read::side::ReadSide;
 use crate::state::description::Description;
@@ -22,6 +25,28 @@ impl ReadSide {
         (inside && genuine).then(|| Arc::new(Description::from_view(&view, offset, version.unit)))
     }
 
+    /// A few bytes of the file, if they are in the page cache. That is much cheaper than waking another thread.
+    /// `None` also after an error, which the read that may wait then reports.
+    pub(super) fn read_if_in_memory(
+        &self,
+        offset: u64,
+        len: usize,
+    ) -> Result<Option<PooledBuffer>, CacheError> {
+        // Even a read that does not wait finds memory for the missing pages, which takes long while memory is short.
+        if self.pressure.is_on(|| self.up_ms(Instant::now())) {
+            return Ok(None);
+        }
+        let mut buffer = self.disk.memory.short.acquire(len)?;
+        buffer.set_len(len)?;
+        match self.disk.device.read_now(&mut buffer, offset) {
+            Ok(Some(had)) if had == len => return Ok(Some(buffer)),
+            // The call has started a read of the missing pages, but has not waited for it.
+            Ok(Some(_)) => stall::forget(),
+            Ok(None) | Err(_) => {}
+        }
+        Ok(None)
+    }
+
     /// Reads the description of an extent from the device. `None`: the place has no header of this version.
     pub(crate) async fn load(
         self: &Arc<Self>,
@@ -30,7 +55,11 @@ impl ReadSide {
         let offset = version.unit * UNIT_BYTES;
         let mut len = self.disk.header_read_len(offset);
         let buffer = loop {
-            match self.disk.io.read(self.disk.memory.short.acquire(len)?, offset, len).await {
+            let read = match self.read_if_in_memory(offset, len)? {
+                Some(buffer) => Ok(buffer),
+                None => self.disk.io.read(self.disk.memory.short.acquire(len)?, offset, len).await,
+            };
+            match read {
                 Ok(buffer) => match self.disk.longer_header(&buffer, offset) {
                     Some(longer) => len = longer,
                     None => break buffer,

@@ -52,7 +52,7 @@ impl Object {
     }
 
     pub(crate) async fn verify_inline(&self) -> Result<(), CacheError> {
-        if self.0.description.is_verified_whole() {
+        if self.0.verify_if_in_memory()? {
             return Ok(());
         }
         let pinned = self.0.clone();
@@ -76,6 +76,7 @@ impl Object {
         {
             return Ok(body);
         }
+        self.0.verify_if_in_memory()?;
         let whole = range.end - range.start == self.len();
         let mut buffer = self.buffer_for(&range)?;
         let len = buffer.len();

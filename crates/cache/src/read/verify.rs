@@ -62,6 +62,23 @@ impl Pinned {
         self.has_passed(range) && self.reads.is_sendable(self.place(range))
     }
 
+    /// Lets a short body pass on this thread, if it is in memory with its checksums. Returns whether the whole body has passed.
+    pub(super) fn verify_if_in_memory(&self) -> Result<bool, CacheError> {
+        let description = &self.description;
+        let len = description.meta.len;
+        let is_short = len <= SHORT_BODY_BYTES && description.trailer == description.body + len;
+        if description.is_verified_whole() || !is_short {
+            return Ok(description.is_verified_whole());
+        }
+        let len = usize::try_from(len).unwrap_or(CHUNK_BYTES);
+        let read = self.reads.read_if_in_memory(description.body, len + description.trailer_len());
+        let Some(bytes) = read? else { return Ok(false) };
+        self.accept_sums(&bytes[len..])?;
+        self.check_chunk(0, &bytes[..len])?;
+        description.set_verified(0);
+        Ok(true)
+    }
+
     /// Fills a buffer of the range's length with verified bytes. `false`: that needs [`Self::warm`], or a wait that is not allowed.
     pub(super) fn copy(
         &self,
@@ -227,8 +244,12 @@ impl Pinned {
         let mut trailer = vec![0; description.trailer_len()];
         let read = self.reads.disk.device.read_at(&mut trailer, description.trailer);
         read.map_err(|source| self.unreadable(source))?;
-        let sums = description.sums_in(&trailer).ok_or_else(|| self.corrupt())?;
-        Ok(description.sums.get_or_init(|| sums.into()))
+        self.accept_sums(&trailer)
+    }
+
+    fn accept_sums(&self, trailer: &[u8]) -> Result<&[[u8; 4]], CacheError> {
+        let sums = self.description.sums_in(trailer).ok_or_else(|| self.corrupt())?;
+        Ok(self.description.sums.get_or_init(|| sums.into()))
     }
 
     fn corrupt(&self) -> CacheError {

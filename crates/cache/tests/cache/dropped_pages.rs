@@ -4,6 +4,7 @@ use std::io::IoSlice;
 use std::os::fd::AsFd;
 use std::time::Instant;
 
+use futures_util::FutureExt as _;
 use straightway_buffer::Reason;
 use straightway_cache::{IoMode, ReadPath, Sending, ZeroCopyManager};
 use straightway_testing::{drop_pages, flip_on_disk};
@@ -131,4 +132,29 @@ async fn sends_that_wait_for_the_disk_are_counted() {
         drop(writer);
         assert!(to_the_end(reader) == bytes[..sent]);
     }
+}
+
+/// With more objects than descriptions fit into memory, this is the way of most lookups.
+#[tokio::test]
+async fn a_short_object_in_the_page_cache_is_found_and_verified_without_another_thread() {
+    let scratch = Scratch::new();
+    let cache = scratch.cache(32 * MIB).await;
+    for (seed, key) in [(1, "opened"), (2, "damaged")] {
+        cache.store(key, body(seed, 10 * KIB)).await.expect("stored");
+    }
+    cache.close().await.expect("closed");
+    drop(cache);
+    let file = std::fs::read(scratch.path()).expect("the cache file");
+    let start = body(2, 10 * KIB).slice(..64);
+    let place = file.windows(start.len()).position(|bytes| bytes == start).expect("the body");
+    drop(flip_on_disk(&scratch.path(), place as u64 + 1000));
+    let cache = scratch.reopened(32 * MIB).await;
+    std::fs::read(scratch.path()).expect("the pages are in memory");
+
+    let object = cache.open("opened").now_or_never().expect("no wait").expect("opened");
+    let object = object.expect("a hit");
+    let read = object.read(0..object.len(), Reason::SmallRead).now_or_never().expect("no wait");
+    assert!(read.expect("read") == body(1, 10 * KIB));
+    assert!(cache.open("damaged").now_or_never().expect("no wait").expect("opened").is_none());
+    assert_eq!(cache.zero_copy_stats().await.cold_reads, 0);
 }
