@@ -39,6 +39,8 @@ pub(super) struct SourceFile {
     len: Option<u64>,
     /// The one that its service states.
     digest: Option<Digest>,
+    /// Where the inventory has found its body.
+    key: Option<String>,
 }
 
 impl ArtifactReader {
@@ -225,7 +227,7 @@ impl ArtifactReader {
         for document in &stored.documents {
             let digest =
                 ResponseKey::parse(&document.key).digest.and_then(|digest| digest.parse().ok());
-            let source = SourceFile { path: document.path.clone(), len: None, digest };
+            let source = SourceFile { path: document.path.clone(), len: None, digest, key: None };
             let found = self.open(site, &source).await?;
             let bytes = collect(Some(found), MAX_DOCUMENT_BYTES)
                 .await
@@ -267,8 +269,11 @@ impl ArtifactReader {
         let as_blob =
             as_blob.map(|digest| ResponseForm::Bytes(digest, file.len.unwrap_or_default()));
         for form in as_blob.into_iter().chain([ResponseForm::Any]) {
-            let wanted =
-                WantedFile { digest: file.digest.as_ref().map(ToString::to_string), len: file.len };
+            let wanted = WantedFile {
+                digest: file.digest.as_ref().map(ToString::to_string),
+                len: file.len,
+                seen_at: file.key.clone(),
+            };
             let call = HolderCall::ReadAny { file: Some(wanted), skip: 0 };
             if let Some(found) = self.holders.ask(&site.request(&file.path, &form)?, call).await? {
                 return Ok(found);
@@ -280,7 +285,12 @@ impl ArtifactReader {
 
 impl SourceFile {
     fn of(file: &ArtifactFile) -> Self {
-        Self { path: file.path.clone(), len: file.len, digest: file.digest.clone() }
+        Self {
+            path: file.path.clone(),
+            len: file.len,
+            digest: file.digest.clone(),
+            key: file.body_key.clone(),
+        }
     }
 }
 

@@ -407,9 +407,11 @@ impl Import {
 
     async fn holds(&self, placement: &Placement, is_use: bool) -> Result<bool, TransferError> {
         let file = match &placement.form {
-            ResponseForm::Bytes(digest, len) => {
-                Some(WantedFile { digest: Some(digest.to_string()), len: Some(*len) })
-            }
+            ResponseForm::Bytes(digest, len) => Some(WantedFile {
+                digest: Some(digest.to_string()),
+                len: Some(*len),
+                seen_at: None,
+            }),
             _ => None,
         };
         let call = HolderCall::Check { file, is_use };

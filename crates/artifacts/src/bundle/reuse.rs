@@ -113,6 +113,6 @@ impl ReuseSource {
     }
 
     fn wanted(&self) -> WantedFile {
-        WantedFile { digest: Some(self.digest.to_string()), len: Some(self.len) }
+        WantedFile { digest: Some(self.digest.to_string()), len: Some(self.len), seen_at: None }
     }
 }

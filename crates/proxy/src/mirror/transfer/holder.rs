@@ -101,6 +101,9 @@ pub struct WantedFile {
     pub digest: Option<String>,
     /// `None`: any length will do.
     pub len: Option<u64>,
+    /// The key under which its body was last seen. If that is still right, no keys are searched.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seen_at: Option<String>,
 }
 
 /// The length of a body, and its bytes. They end early if they cannot be read.
@@ -439,7 +442,14 @@ async fn any_form(
         let parsed = ResponseKey::parse(key);
         parsed.form != KeyForm::Name && !parsed.is_slice() && key != request.key()
     };
-    let mut others = store.sorted_keys(&format!("{url}#"), MAX_FORMS).await;
+    let prefix = format!("{url}#");
+    let seen_at = file.and_then(|file| file.seen_at.as_ref());
+    if let Some(key) = seen_at.filter(|key| key.starts_with(&prefix) && is_other_body(key))
+        && let Some(entry) = whole_response(key).await
+    {
+        return Some(entry);
+    }
+    let mut others = store.sorted_keys(&prefix, MAX_FORMS).await;
     others.push(url.clone());
     others.retain(is_other_body);
     for key in others {
