@@ -31,6 +31,6 @@ mod verdict;
 mod walk;
 
 pub use policy::DiskPolicy;
-pub use set::{Disks, MAX_DISKS, Rank};
+pub use set::{Disks, MAX_DISKS, Rank, Revision};
 pub use sums::DiskReport;
 pub use walk::DiskWalk;

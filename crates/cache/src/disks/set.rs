@@ -56,6 +56,14 @@ pub(super) struct Shared {
     pub(super) memory: Mutex<Option<u64>>,
 }
 
+/// Stands for the objects of [`Disks`] at one moment. It does not tell when one expires, or when an upload begins.
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Revision {
+    arrangement: u64,
+    changes: u64,
+}
+
 /// An open disk.
 #[derive(Debug)]
 pub(super) struct Slot {
@@ -132,6 +140,14 @@ impl Disks {
     /// A number that changes when a disk joins or leaves. It is 1 for a set that has only ever had one disk.
     pub fn arrangement(&self) -> u64 {
         self.0.active.load(Ordering::SeqCst)
+    }
+
+    /// Differs after each store, removal, eviction and purge. It has to be taken before the objects are read. Takes no lock.
+    pub fn revision(&self) -> Revision {
+        let arrangement = self.arrangement();
+        let catalogs = self.active().map(Slot::catalog);
+        let changes = catalogs.map(|catalog| catalog.index.changes() + catalog.rules.changes());
+        Revision { arrangement, changes: changes.sum() }
     }
 
     /// Whether the set has one disk, and knows of no other one that it has had.

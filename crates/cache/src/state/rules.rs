@@ -26,6 +26,7 @@ pub(crate) struct Rules {
     /// An object that was judged in this generation needs no other check. [`u64::MAX`] while purges are overdue. Only changed while
     /// `overdue` is locked.
     to_judge: AtomicU64,
+    changes: AtomicU64,
     overdue: RwLock<Overdue>,
     live: RwLock<Vec<Arc<Live>>>,
     /// Bytes that the rules may take in a checkpoint.
@@ -134,6 +135,7 @@ impl Rules {
         Arc::new(Self {
             generation: AtomicU64::new(generation),
             to_judge: AtomicU64::new(generation),
+            changes: AtomicU64::new(0),
             overdue: RwLock::default(),
             live: RwLock::new(
                 rules.into_iter().map(|rule| Live::new(rule, Arc::default())).collect(),
@@ -144,6 +146,11 @@ impl Rules {
             changed: Condvar::new(),
             room: tokio::sync::Notify::new(),
         })
+    }
+
+    /// Rises after each change of what purges hide.
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Acquire)
     }
 
     pub(crate) fn generation(&self) -> u64 {
@@ -250,6 +257,7 @@ impl Rules {
         change(&mut overdue);
         let to_judge = if overdue.len() > 0 { u64::MAX } else { self.generation() };
         self.to_judge.store(to_judge, Ordering::Release);
+        self.changes.fetch_add(1, Ordering::Release);
     }
 
     pub(crate) fn covering(&self, description: &Description) -> Option<Arc<Live>> {

@@ -67,6 +67,8 @@ pub(crate) struct Table {
     writing: Mutex<Search>,
     len: AtomicU64,
     client_objects: AtomicU64,
+    /// Counts insertions and removals. It orders nothing within the table, so loom need not model it.
+    changes: std::sync::atomic::AtomicU64,
     /// Whether marks of use have changed. It orders nothing, so loom need not model it.
     marks_changed: AtomicBool,
 }
@@ -100,6 +102,7 @@ impl Table {
             writing: Mutex::new(Search::default()),
             len: AtomicU64::new(0),
             client_objects: AtomicU64::new(0),
+            changes: 0.into(),
             marks_changed: AtomicBool::new(false),
         }
     }
@@ -184,6 +187,11 @@ impl Table {
         self.client_objects.load(Ordering::Relaxed)
     }
 
+    /// Rises after each insertion and removal.
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Acquire)
+    }
+
     /// Memory in use, which grows with the entries.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.shape().buckets() * BUCKET_BYTES + size_of::<Self>() as u64
@@ -242,6 +250,7 @@ impl Table {
         change(&self.len, was.is_some(), now.is_some());
         let is_client = |location: Option<Location>| location.is_some_and(|it| !it.is_internal());
         change(&self.client_objects, is_client(was), is_client(now));
+        self.changes.fetch_add(1, Ordering::Release);
     }
 
     fn shape(&self) -> Shape {

@@ -10,6 +10,7 @@ use straightway_mirrors::record::{RecordKind, RecordReason, StoredRecord, TagTar
 use straightway_mirrors::{ArtifactName, Form, HubRepository, Place};
 
 use super::reader::{NodePath, OwnReader};
+use super::recent::Reuse;
 use crate::cache::response::ProxyResponse;
 use crate::records::{RecordSource, RepositoryRecords};
 use crate::request::mirrored::MirrorStep;
@@ -17,8 +18,6 @@ use crate::route::spelling;
 
 /// Most files of an imported artifact that are tried as a proof of access.
 const MAX_WITNESSES: usize = 256;
-/// Most tags of a repository that are remembered.
-const MAX_RECENT_TAGS: usize = 16 * 1024;
 
 pub(super) struct RecordReader<'a> {
     pub(super) reader: OwnReader<'a>,
@@ -57,9 +56,11 @@ impl<'a> RecordReader<'a> {
         self.records.at(&self.root).collect()
     }
 
-    /// Changes with each import, keep and purge.
-    pub(super) fn state(&self) -> (&str, u64, u64) {
-        (&self.root, self.records.generation, self.reader.mirrors.cache.bodies.in_flight.purges())
+    /// Changes with each import, keep, purge and reload.
+    pub(super) fn state(&self) -> (&str, [u64; 3]) {
+        let OwnReader { mirrors, client, .. } = self.reader;
+        let purges = mirrors.cache.bodies.in_flight.purges();
+        (&self.root, [self.records.generation, purges, client.route.routes])
     }
 
     /// The record of a version, if the client may see it.
@@ -168,10 +169,8 @@ impl<'a> RecordReader<'a> {
                 .await
                 .map(Arc::new)
         };
-        let (recent, key) =
-            (&self.reader.mirrors.recent.tags, (self.state(), &self.name.repository));
-        recent
-            .get(key, asking, |tags| tags.as_ref().is_some_and(|own| own.len() <= MAX_RECENT_TAGS))
-            .await
+        let mirrors = self.reader.mirrors;
+        let reuse = Reuse { revision: mirrors.stored_revision(), may_lag: true };
+        mirrors.recent.tags.get((self.state(), &self.name.repository), reuse, asking).await
     }
 }

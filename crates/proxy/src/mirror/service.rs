@@ -1,6 +1,8 @@
 //! [`MirrorService`]: the top layer of the proxy, which turns a client's request into requests of the cache.
 use std::sync::Arc;
 
+use straightway_cache::Revision;
+
 use super::lessons::Lessons;
 use super::lfs_links::RecentLinks;
 use super::pulls::PullTable;
@@ -38,6 +40,12 @@ impl MirrorService {
             lfs_links: RecentLinks::default(),
             versions: VersionTables::default(),
         }
+    }
+
+    /// Stands for all responses that an answer can be made from. `None`: other members have some of them, or a disk does not answer.
+    pub(super) fn stored_revision(&self) -> Option<Revision> {
+        let bodies = &self.cache.bodies;
+        bodies.origins.members.is_none().then(|| bodies.store.revision())?
     }
 
     /// The tasks that no client waits for, with those of the cache.

@@ -9,7 +9,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use http::header::{ACCEPT_LANGUAGE, CONTENT_LANGUAGE, CONTENT_TYPE, HeaderMap, VARY};
-use straightway_cache::{CacheError, DiskWatch, Disks, Known, Object, ObjectMeta, StoreOptions};
+use straightway_cache::{
+    CacheError, DiskWatch, Disks, Known, Object, ObjectMeta, Revision, StoreOptions,
+};
 use straightway_caching::{Stored, Timestamp};
 use tokio::sync::Mutex;
 
@@ -475,6 +477,11 @@ impl ResponseStore {
     /// Whether a response with this key may be stored, or may be soon. Does not wait for the disk.
     pub fn may_hold(&self, key: &str) -> bool {
         self.cache.may_hold(key)
+    }
+
+    /// `None`: a disk does not answer, so that a lookup may miss what is stored.
+    pub(crate) fn revision(&self) -> Option<Revision> {
+        (!self.is_stalled()).then(|| self.cache.untimed().revision())
     }
 
     /// Whether the disk has stopped answering, so that nothing can be stored now.

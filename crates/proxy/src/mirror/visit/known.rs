@@ -4,6 +4,7 @@
 //! to all clients. That takes a name, for the same file in any revision.
 use std::collections::BTreeSet;
 
+use bytes::Bytes;
 use http::header::{AGE, CACHE_CONTROL, ETAG};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::CacheStatus;
@@ -281,9 +282,9 @@ impl Visit<'_> {
 /// The client's response for an answer of the list.
 pub(in crate::mirror) fn from_list(
     request: &ProxyRequest,
-    answer: Response<String>,
+    answer: Response<impl Into<Bytes>>,
 ) -> ProxyResponse {
-    let (head, text) = answer.into_parts();
+    let (head, text) = answer.map(Into::into).into_parts();
     let result = CacheResult::new(CacheStatus::hit(0), Served::Stale, Reason::OriginError);
     let mut response =
         ProxyResponse::new(request, Response::from_parts(head, ()), ProxyBody::Empty, result);

@@ -9,6 +9,7 @@ use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use data_encoding::HEXLOWER;
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, DATE, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
@@ -24,6 +25,7 @@ use super::known::from_list;
 use crate::cache::response::ProxyResponse;
 use crate::mirror::lists::bytes_of;
 use crate::mirror::reader::NodePath;
+use crate::mirror::recent::Reuse;
 use crate::mirror::recorded::RecordReader;
 use crate::reason::Reason;
 use crate::reason::served::Served;
@@ -33,8 +35,6 @@ use crate::route::{Located, Routed};
 
 /// Longest page that is read into memory. The records take the place of a longer one.
 const MAX_PAGE_BYTES: usize = 64 << 20;
-/// Longest page that is remembered.
-const MAX_RECENT_BYTES: usize = 256 << 10;
 
 type Page = Box<dyn PackagePage>;
 
@@ -52,10 +52,10 @@ impl Visit<'_> {
         let page = records.kind.rules().page(&records.name.repository, &located.place.path)?;
         let making = Box::pin(self.make_page(page, records));
         // While the service is asked, a login may lose its access at any time.
-        let may_last: fn(&_) -> bool =
-            if client.route.settings.offline { is_small } else { |_| false };
+        let may_lag = client.route.settings.offline;
+        let reuse = Reuse { revision: self.mirrors.stored_revision(), may_lag };
         let key = (records.state(), self.request(MirrorStep::Whole, None).key().to_owned());
-        let made = self.mirrors.recent.pages.get(key, making, may_last).await;
+        let made = self.mirrors.recent.pages.get(key, reuse, making).await;
         Some(self.respond_with(made?))
     }
 
@@ -76,6 +76,7 @@ impl Visit<'_> {
         if tag.is_some() && whole.get(&key).is_some() {
             return None;
         }
+        let reuse = Reuse { revision: self.mirrors.stored_revision(), may_lag: tag.is_some() };
         // The client's own response may be a 304, or have no body.
         let sent = match reader.stored(&path, MirrorStep::Whole).await {
             None => reader.send(request).await?,
@@ -90,9 +91,8 @@ impl Visit<'_> {
             }
             self.write(page).await
         });
-        let may_last: fn(&_) -> bool = if tag.is_some() { is_small } else { |_| false };
         let mut response =
-            self.respond_with(self.mirrors.recent.pages.get(&key, making, may_last).await?);
+            self.respond_with(self.mirrors.recent.pages.get(&key, reuse, making).await?);
         response.restate(Served::Stale, Reason::OwnAnswer);
         Some(response)
     }
@@ -116,7 +116,7 @@ impl Visit<'_> {
         &self,
         mut page: Page,
         records: &RecordReader<'_>,
-    ) -> Option<Response<String>> {
+    ) -> Option<Response<Bytes>> {
         let (is_offline, imported) =
             (self.client.route.settings.offline, self.imported_document().await);
         let mut is_changed = imported.is_some();
@@ -269,20 +269,20 @@ impl Visit<'_> {
         spawn_blocking(move || page.read(&bytes, &base).then_some(page)).await.ok()?
     }
 
-    async fn write(&self, page: Page) -> Option<Response<String>> {
+    async fn write(&self, page: Page) -> Option<Response<Bytes>> {
         let accept = self.own.located.resource.accept;
         let writing = spawn_blocking(move || {
             let mut made = page.write(accept)?;
             let tag = HEXLOWER.encode(&Sha256::digest(made.body())[..16]);
             set(made.headers_mut(), ETAG, format!("\"{tag}\""));
-            Some(made)
+            Some(made.map(|text| text.into_bytes().into_boxed_slice().into()))
         });
         writing.await.ok()?
     }
 
-    fn respond_with(&self, mut made: Response<String>) -> ProxyResponse {
+    fn respond_with(&self, mut made: Response<Bytes>) -> ProxyResponse {
         if self.client.headers.get(IF_NONE_MATCH) == made.headers().get(ETAG) {
-            (*made.status_mut(), *made.body_mut()) = (StatusCode::NOT_MODIFIED, String::new());
+            (*made.status_mut(), *made.body_mut()) = (StatusCode::NOT_MODIFIED, Bytes::new());
         }
         let fields = [(VARY, "accept, authorization"), (CACHE_CONTROL, "private, no-cache")];
         made.headers_mut()
@@ -299,9 +299,4 @@ fn page_version<'a>(
 ) -> impl Hash + use<'a> {
     let version = (fields.get(ETAG).or(fields.get(DATE)), fields.get(CONTENT_LENGTH));
     (records.state(), request.key().to_owned(), version)
-}
-
-#[expect(clippy::ref_option, reason = "it judges any result of a table by reference")]
-fn is_small(made: &Option<Response<String>>) -> bool {
-    made.as_ref().is_none_or(|own| own.body().len() <= MAX_RECENT_BYTES)
 }

@@ -1,10 +1,10 @@
 //! Makes a client's response from those of the steps.
+use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, LINK};
 use http::{Method, Response};
 use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, ResponseDirectives};
 use straightway_mirrors::{Client, Preset, announce_xet};
 
-use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::mirror::fields::{is_multipart, map_links};
 use crate::mirror::hot::AnswerBasis;
@@ -110,9 +110,14 @@ pub(super) fn finish(
     response
 }
 
-pub(super) fn set_body(request: &ProxyRequest, response: &mut ProxyResponse, text: String) {
+pub(super) fn set_body(
+    request: &ProxyRequest,
+    response: &mut ProxyResponse,
+    text: impl Into<Bytes>,
+) {
+    let text = text.into();
     response.head.headers_mut().insert(CONTENT_LENGTH, text.len().into());
     if request.method != Method::HEAD {
-        response.body = ProxyBody::Stream(Delivery::of(text.into()));
+        response.body = ProxyBody::Bytes(text);
     }
 }
