@@ -38,7 +38,7 @@ pub mod usage;
 
 pub use body::delivery::stream::Delivery;
 pub use bump::bump;
-pub use cache::hot::{HotHit, url_hash};
+pub use cache::hot::{HotBody, HotHit, url_hash};
 pub use cache::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
 pub use changes::{ChangeCounter, ChangeWatch};
 pub use error::ProxyError;

@@ -1,14 +1,19 @@
 //! The clients of a site get answers that a thread remembers, so that its invariants hold for those too.
 use std::time::Duration;
 
+use bytes::Bytes;
 use straightway_artifacts::warm::KeepTime;
 
+use crate::node::commands::Outcome;
 use crate::node::start::NAME_LIFETIME;
-use crate::scenario::{Setup, Target};
+use crate::scenario::{Command, HoldTime, Setup, Target};
 use crate::site::Site;
 use crate::world::catalog::Repository;
 use crate::world::service::OPERATOR_LOGIN;
-use crate::{ONE_TEST, offline_site};
+use crate::{ONE_TEST, bundles, offline_site};
+
+/// After this time a node has stored all that a command has left to its tasks.
+const SETTLING_TIME: Duration = Duration::from_secs(10);
 
 /// For the tag of a repository and for each file of its first version, whether its answer is remembered after `downloads` of each.
 fn remembered(site: &Site, repository: Repository, downloads: usize) -> Vec<bool> {
@@ -25,6 +30,26 @@ fn remembered(site: &Site, repository: Repository, downloads: usize) -> Vec<bool
         paths.iter().map(|path| node.remembers(repository, path, login)).collect()
     });
     site.finish(looking).expect("an end")
+}
+
+fn run(site: &Site, command: Command) {
+    let running = site.machines[0].spawn(|node| node.run(command, bundles::for_command(command)));
+    let outcome = site.finish(running).expect("an end");
+    assert!(matches!(outcome, Outcome::Done(_)), "{command:?}: {outcome:?}");
+    site.timeline.pass(SETTLING_TIME);
+}
+
+/// The buffer with the document of the package.
+fn page(site: &Site) -> Bytes {
+    let download = site.machines[0].spawn(|node| async move {
+        node.pieces(Repository::Package, &Repository::Package.tag_path(), None).await
+    });
+    site.finish(download).expect("an end").expect("a page").remove(0)
+}
+
+fn lists(page: &Bytes, number: u8) -> bool {
+    let document: serde_json::Value = serde_json::from_slice(page).expect("JSON");
+    document["versions"][Repository::Package.version(number).revision()].is_object()
 }
 
 #[test]
@@ -47,4 +72,69 @@ fn answers_are_remembered_until_the_ledger_changes_or_their_lifetime_ends() {
         site.timeline.pass(NAME_LIFETIME + Duration::from_millis(1));
         assert!(!remembered(&site, repository, 0)[0], "the tag of {repository:?} is stale");
     }
+}
+
+#[test]
+fn answers_without_a_service_are_remembered_for_a_second_or_until_the_cache_changes() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    for repository in [Repository::Model, Repository::Image, Repository::Package, Repository::Own] {
+        let is_offline = repository != Repository::Own;
+        let site = Site::start(Setup { is_offline, ..offline_site(1) }).expect("a node");
+        run(&site, Command::Import(repository.version(0), Some(HoldTime::Forever)));
+        site.timeline.pass(2 * NAME_LIFETIME);
+        let all = vec![true; 1 + repository.version(0).files().len()];
+        assert_eq!(remembered(&site, repository, 2), all, "{repository:?}");
+        site.timeline.pass(Duration::from_secs(1));
+        assert!(!remembered(&site, repository, 0)[0], "the age of {repository:?} has changed");
+
+        assert!(remembered(&site, repository, 1)[0], "{repository:?}");
+        let storing = site.machines[0].spawn(|node| async move { node.store_other().await });
+        site.finish(storing).expect("an end");
+        assert!(!remembered(&site, repository, 0)[0], "{repository:?} after a store");
+    }
+}
+
+#[test]
+fn a_member_does_not_remember_what_depends_on_the_caches_of_others() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let site = Site::start(offline_site(3)).expect("a cluster");
+    run(&site, Command::Import(Repository::Package.version(0), Some(HoldTime::Forever)));
+    assert_eq!(remembered(&site, Repository::Package, 2), [false, true]);
+}
+
+#[test]
+fn a_page_is_made_from_records_once_until_a_file_is_gone() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let site = Site::start(offline_site(1)).expect("a node");
+    run(&site, Command::Import(Repository::Package.version(0), Some(HoldTime::Forever)));
+    run(&site, Command::Import(Repository::Package.version(1), None));
+    let first = page(&site);
+    assert!(lists(&first, 0) && lists(&first, 1));
+    site.timeline.pass(Duration::from_secs(5));
+    assert_eq!(page(&site).as_ptr(), first.as_ptr(), "it was made again");
+
+    let losing = site.machines[0]
+        .spawn(|node| async move { node.lose(Repository::Package.version(1)).await });
+    site.finish(losing).expect("an end");
+    let later = page(&site);
+    assert_eq!([lists(&later, 0), lists(&later, 1)], [true, false]);
+}
+
+#[test]
+fn a_page_with_a_withdrawn_version_is_remembered_while_that_of_the_service_is_fresh() {
+    let _alone = ONE_TEST.lock();
+    let site = Site::start(Setup { is_offline: false, ..offline_site(1) }).expect("a node");
+    let withdrawn = Repository::Package.version(1);
+    run(&site, Command::Warm(Target::Exact(withdrawn), HoldTime::Forever));
+    site.service.state().withdrawn.insert(withdrawn);
+    site.timeline.pass(2 * NAME_LIFETIME);
+    page(&site);
+    site.timeline.rest();
+    site.timeline.pass(NAME_LIFETIME.saturating_sub(Duration::from_millis(300)));
+    assert!(lists(&page(&site), 1) && remembered(&site, Repository::Package, 0)[0]);
+    site.timeline.pass(Duration::from_millis(301));
+    assert!(!remembered(&site, Repository::Package, 0)[0]);
 }

@@ -163,6 +163,9 @@ impl MirrorService {
         let mut response = finish(request, preset, visit.answer().await?);
         let pull = Pull::of(request, preset, &visit.own.located.place, &response.head);
         visit.count(pull.as_ref());
+        if request.route.settings.offline {
+            AnswerBasis::derive(&mut response);
+        }
         AnswerBasis::settle(&mut response, pull);
         Ok(response)
     }

@@ -7,8 +7,8 @@ use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, Uri};
 use straightway_cache::{Purge, RawDiskCache};
 use straightway_caching::CacheStatus;
 use straightway_proxy::{
-    CacheResult, ClientInfo, HotHit, Proxy, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
-    ResponseStore, Route, Served,
+    CacheResult, ClientInfo, HotBody, HotHit, Proxy, ProxyBody, ProxyError, ProxyRequest,
+    ProxyResponse, ResponseStore, Route, Served,
 };
 use tokio::sync::watch;
 
@@ -97,13 +97,17 @@ impl Node {
         let (route, proxy) = (self.route.clone(), self.proxy.clone());
         let request =
             Arc::new(ProxyRequest::new(route, HOST, parts.method, parts.uri, parts.headers, info));
-        let Some((HotHit { status, fields, object, range, .. }, of_mirror)) = hit else {
+        let Some((HotHit { status, fields, body, .. }, of_mirror)) = hit else {
             return proxy.get(&request, Extensions::new).await;
         };
         let mut head = Response::new(());
         (*head.status_mut(), *head.headers_mut()) = (status, fields);
-        let body = proxy.stored_body(request, of_mirror.as_deref(), object, range);
-        let body = body.map_or(ProxyBody::Empty, ProxyBody::Stored);
+        let body = match body {
+            HotBody::Stored(object, range) => proxy
+                .stored_body(request, of_mirror.as_deref(), object, range)
+                .map_or(ProxyBody::Empty, ProxyBody::Stored),
+            HotBody::Made(bytes) => ProxyBody::Bytes(bytes),
+        };
         let result = CacheResult { status: CacheStatus::hit(0), served: Served::Hit, reason: None };
         Ok(ProxyResponse { head, body, result })
     }

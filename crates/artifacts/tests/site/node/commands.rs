@@ -192,6 +192,11 @@ impl Node {
         Ok(())
     }
 
+    /// Takes the first file of a version from the cache without a word to the proxy or the ledger, as an eviction does.
+    pub(crate) async fn lose(&self, version: Version) {
+        self.disks.first().purge(self.prefix_of(version)).await.expect("a purge");
+    }
+
     fn prefix_of(&self, version: Version) -> Purge {
         let path = version.repository.at_node(&version.files()[0].path);
         let (parts, ()) = Request::get(path).body(()).expect("a request").into_parts();

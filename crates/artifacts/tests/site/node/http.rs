@@ -13,8 +13,9 @@ use hyper::body::{Frame, Incoming};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use straightway_buffer::Reason;
 use straightway_proxy::{
-    ClientInfo, FROM_MEMBER, HotHit, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
+    ClientInfo, FROM_MEMBER, HotBody, HotHit, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
 };
 use tokio::net::TcpListener;
 
@@ -51,11 +52,29 @@ impl Node {
     pub(super) async fn get_as_client(&self, parts: Parts) -> Option<Response<Body>> {
         let hit = self.proxy.find_hot(&parts, false);
         let request = self.proxy_request(parts)?;
-        let Some((HotHit { status, fields, object, range, .. }, of_mirror)) = hit else {
+        let Some((HotHit { status, fields, body, .. }, of_mirror)) = hit else {
             return Some(self.get(&request).await);
         };
-        let body = self.proxy.stored_body(request, of_mirror.as_deref(), object, range)?.rest(0);
-        let mut response = Response::new(stream::iter(body).flatten().boxed());
+        let body = match body {
+            HotBody::Made(bytes) => stream::iter([Ok(bytes)]).boxed(),
+            HotBody::Stored(object, range) => {
+                let stored = self.proxy.stored_body(
+                    request,
+                    of_mirror.as_deref(),
+                    object.clone(),
+                    range.clone(),
+                );
+                match stored {
+                    Some(stored) => stream::iter(stored.rest(0)).flatten().boxed(),
+                    None => {
+                        stream::once(async move { object.read(range, Reason::SmallRead).await })
+                            .map_err(|_| ProxyError::NotStored)
+                            .boxed()
+                    }
+                }
+            }
+        };
+        let mut response = Response::new(body);
         (*response.status_mut(), *response.headers_mut()) = (status, fields);
         Some(response)
     }

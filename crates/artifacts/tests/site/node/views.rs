@@ -35,13 +35,22 @@ impl Node {
         path: &str,
         login: Option<&str>,
     ) -> Result<Vec<u8>, u16> {
+        Ok(self.pieces(repository, path, login).await?.concat())
+    }
+
+    /// As [`Self::download`], with the very buffers that the node sends.
+    pub(crate) async fn pieces(
+        &self,
+        repository: Repository,
+        path: &str,
+        login: Option<&str>,
+    ) -> Result<Vec<Bytes>, u16> {
         let parts = client_request(repository, path, login);
         let response = self.get_as_client(parts).await.expect("a route");
         if response.status() != 200 {
             return Err(response.status().as_u16());
         }
-        let pieces: Vec<Bytes> = response.into_body().try_collect().await.map_err(|_| 0_u16)?;
-        Ok(pieces.concat())
+        response.into_body().try_collect().await.map_err(|_| 0)
     }
 
     /// Whether the thread would answer such a download without a lookup.
@@ -86,6 +95,11 @@ impl Node {
     /// The bytes that are safe from eviction, as `stat` shows them.
     pub(crate) fn kept_bytes(&self) -> u64 {
         self.disks.protected_bytes()
+    }
+
+    /// Has a client store an object that has nothing to do with a mirror.
+    pub(crate) async fn store_other(&self) {
+        self.disks.first().store("other", Bytes::new()).await.expect("room");
     }
 
     /// Has clients store other objects, until twice the cache's size has passed through.

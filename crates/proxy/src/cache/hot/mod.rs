@@ -8,8 +8,10 @@ pub(crate) mod table;
 use std::cell::RefCell;
 use std::ops::Range;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use http::header::{
     CONTENT_LENGTH, CONTENT_RANGE, FORWARDED, HOST, HeaderMap, LOCATION, SET_COOKIE, VARY,
 };
@@ -55,14 +57,21 @@ pub struct HotHit {
     pub status: StatusCode,
     /// The fields to send.
     pub fields: HeaderMap,
-    /// The whole body.
-    pub object: Object,
-    /// The bytes to send. Empty for `HEAD` and 304.
-    pub range: Range<u64>,
+    /// The bytes to send. There are none for `HEAD` and 304.
+    pub body: HotBody,
     /// The route that leads to it.
     pub route: RouteId,
     /// The [`url_hash`] of the request.
     pub hash: u64,
+}
+
+/// The bytes of a [`HotHit`].
+#[derive(Debug)]
+pub enum HotBody {
+    /// A range of a stored body.
+    Stored(Object, Range<u64>),
+    /// Those that a mirror has made.
+    Made(Bytes),
 }
 
 /// The extension of the response to a mirror's step: the fresh stored response that the rules of sharing have granted to it.
@@ -225,6 +234,12 @@ pub(crate) fn status_at(head: &Stored, now: Timestamp) -> Option<(Range<u64>, He
 }
 
 impl FreshSource {
+    /// The time for which it stays fresh.
+    pub(crate) fn time_to_live(&self, now: Timestamp) -> Duration {
+        let freshness = self.head.freshness();
+        freshness.lifetime().saturating_sub(freshness.age(now))
+    }
+
     /// `None`: finding it again takes more than its key, or using it more than its freshness.
     pub(crate) fn of(found: &LookupCandidate, grant: &Grant) -> Option<Self> {
         let CachedBody::Stored(StoredResponse { object, slices: None, .. }) = grant.body() else {
@@ -321,7 +336,13 @@ impl Hot {
             }
             Answer::Parts(_) | Answer::Unsatisfiable | Answer::Forward => return None,
         };
-        Some(HotHit { status, fields, object, range, route: self.route_id, hash })
+        Some(HotHit {
+            status,
+            fields,
+            body: HotBody::Stored(object, range),
+            route: self.route_id,
+            hash,
+        })
     }
 
     /// Whether the client's directives let it have the response without a validation.

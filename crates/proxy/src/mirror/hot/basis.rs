@@ -7,18 +7,22 @@ use crate::cache::response::ProxyResponse;
 use crate::changes::ChangeWatch;
 use crate::mirror::pulls::Pull;
 use crate::mirror::served::ServedIndex;
+use crate::store::responses::now;
+
+/// How long an answer that was made from all that is stored is repeated. That is the unit of its `Age`.
+const DERIVED_LIFETIME: Duration = Duration::from_secs(1);
 
 /// An answer that has one would be the same for as long as all of this holds.
 #[derive(Debug, Clone)]
 pub(in crate::mirror) struct AnswerBasis {
-    /// The response whose fields the client gets.
-    pub(super) head: FreshSource,
+    /// The response whose fields the client gets. `None`: the answer is *derived*, which means that any stored response may count.
+    pub(super) head: Option<FreshSource>,
     /// The response whose bytes it gets, if that is another one.
     pub(super) body: Option<FreshSource>,
     pub(super) watches: Vec<ChangeWatch>,
     /// Set if the answer is an index, which has to stay noted as served.
     pub(super) index: Option<Weak<ServedIndex>>,
-    /// After this time the answer has to be made again for its side effects.
+    /// After this time the answer has to be made again.
     pub(super) lifetime: Option<Duration>,
     pub(super) pull: Option<Pull>,
 }
@@ -27,23 +31,35 @@ pub(in crate::mirror) struct AnswerBasis {
 #[derive(Debug, Clone)]
 struct NameSource(FreshSource);
 
+/// Marks a response for which no origin would be asked during this time.
+#[derive(Debug, Clone)]
+struct DerivedFor(Duration);
+
 impl AnswerBasis {
-    /// Gives one to the final response of a visit, if its steps were fresh hits and nothing else has decided.
+    /// Gives one to the final response of a visit, if its steps were fresh hits and nothing else has decided, or if it is derived.
     pub(in crate::mirror) fn settle(response: &mut ProxyResponse, pull: Option<Pull>) {
         let extensions = response.head.extensions_mut();
-        let Some(source) = extensions.remove::<FreshSource>() else { return };
-        let (head, body) = match extensions.remove::<NameSource>() {
-            Some(NameSource(name)) => (name, Some(source)),
-            None => (source, None),
-        };
-        extensions.insert(Self {
-            head,
-            body,
-            watches: Vec::new(),
-            index: None,
-            lifetime: None,
-            pull,
-        });
+        let (head, body, lifetime) =
+            match (extensions.remove::<FreshSource>(), extensions.remove(), extensions.remove()) {
+                (Some(source), Some(NameSource(name)), _) => (Some(name), Some(source), None),
+                (Some(source), None, _) => (Some(source), None, None),
+                (None, _, Some(DerivedFor(lifetime))) => (None, None, Some(lifetime)),
+                (None, _, None) => return,
+            };
+        extensions.insert(Self { head, body, watches: Vec::new(), index: None, lifetime, pull });
+    }
+
+    /// For a response to a request for which no origin is ever asked.
+    pub(in crate::mirror) fn derive(response: &mut ProxyResponse) {
+        response.head.extensions_mut().insert(DerivedFor(DERIVED_LIFETIME));
+    }
+
+    /// For a response that takes the place of `replaced`. No origin is asked while that is a fresh hit.
+    pub(in crate::mirror) fn derive_from(replaced: &ProxyResponse, response: &mut ProxyResponse) {
+        if let Some(source) = replaced.head.extensions().get::<FreshSource>() {
+            let lifetime = DERIVED_LIFETIME.min(source.time_to_live(now()));
+            response.head.extensions_mut().insert(DerivedFor(lifetime));
+        }
     }
 
     /// Notes that a name has led to a body.
@@ -75,6 +91,7 @@ impl AnswerBasis {
         index: Weak<ServedIndex>,
         lifetime: Option<Duration>,
     ) {
-        (self.index, self.lifetime) = (Some(index), lifetime);
+        self.index = Some(index);
+        self.lifetime = self.lifetime.into_iter().chain(lifetime).min();
     }
 }

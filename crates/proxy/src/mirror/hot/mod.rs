@@ -1,7 +1,7 @@
 //! The answers that a network thread has given for mirrors, so that a repeated request is not decided again.
 //!
-//! An answer is remembered only if it was made from fresh stored responses, which the rules of sharing have granted to its request. It
-//! is repeated for requests with the same [selector](selector), and so for the same login, until a part of its [basis](basis) changes:
+//! An answer is repeated for requests with the same [selector](selector), and so for the same login, until a part of its
+//! [basis](basis) changes. Most are made from one or two fresh stored responses, which the rules of sharing have granted to the request:
 //!
 //! | it ends with | seen by |
 //! |---|---|
@@ -10,6 +10,9 @@
 //! | a soft purge, a reload, a change of the ledger | their counters |
 //! | another version of an index that may list the file | the counter of its family |
 //! | a member's loss of its lease | the cluster |
+//!
+//! Others are *derived* from the records and from any number of stored responses: those of an offline mirror, those about an own model,
+//! and a page to which kept versions were added. Only a single node repeats them, for a second. They also end with any change of its cache.
 mod basis;
 mod selector;
 
@@ -19,10 +22,11 @@ use std::ops::Range;
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use http::header::{AGE, Entry, HeaderMap};
 use http::request::Parts;
 use http::{Method, StatusCode};
-use straightway_cache::Known;
+use straightway_cache::{Known, Revision};
 use straightway_caching::{CACHE_STATUS, Timestamp};
 
 pub(super) use self::basis::AnswerBasis;
@@ -31,8 +35,8 @@ use super::pulls::Pull;
 use super::served::ServedIndex;
 use super::service::MirrorService;
 use crate::cache::hot::table::HotTable;
-use crate::cache::hot::{self, FreshSource, HotHit, MAX_TEXT_BYTES};
-use crate::cache::response::{ProxyBody, ProxyResponse};
+use crate::cache::hot::{self, FreshSource, HotBody, HotHit, MAX_TEXT_BYTES};
+use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::changes::ChangeWatch;
 use crate::origin::peers::Peers;
 use crate::reason::served::Served;
@@ -41,6 +45,9 @@ use crate::request::mirrored::MirrorStep;
 use crate::route::{RouteId, Routes};
 use crate::store::responses::now;
 
+/// A longer page would push many answers out of a thread's table, and sending it costs more than finding it.
+const MAX_MADE_BYTES: usize = 256 << 10;
+
 thread_local! {
     static ANSWERS: RefCell<Option<HotTable<HotAnswer>>> = const { RefCell::new(None) };
 }
@@ -48,7 +55,9 @@ thread_local! {
 /// What a mirror needs for a [`HotHit`] besides sending it.
 #[derive(Debug)]
 pub struct MirrorHit {
-    /// The step that has found the body, and whether it had the client's login. `None`: there is no body.
+    /// How the answer came about.
+    pub result: CacheResult,
+    /// The step that has found the body, and whether it had the client's login. `None`: only the cache has the body, if there is one.
     pub(super) step: Option<(MirrorStep, bool)>,
     pull: Option<Pull>,
 }
@@ -57,6 +66,7 @@ pub struct MirrorHit {
 pub(super) struct NodeCounters {
     soft_purges: u64,
     records: Option<ChangeWatch>,
+    revision: Option<Revision>,
 }
 
 struct HotAnswer {
@@ -67,16 +77,29 @@ struct HotAnswer {
     soft_purges: u64,
     watches: Box<[ChangeWatch]>,
     index: Option<Weak<ServedIndex>>,
-    head: FreshSource,
-    body: Option<Known>,
-    /// The end of all lifetimes but that of `head`.
+    source: AnswerSource,
+    body: KnownBody,
+    /// The end of all lifetimes but that of the head in `source`.
     until_ms: u64,
     status: StatusCode,
     /// The fields to send at any time in `valid_ms`.
     fields: HeaderMap,
     valid_ms: Range<u64>,
-    range: Range<u64>,
     hit: Arc<MirrorHit>,
+}
+
+enum AnswerSource {
+    /// The response whose fields the client gets, and whether another one has the body.
+    Fresh {
+        head: FreshSource,
+        is_name: bool,
+    },
+    Derived(Revision),
+}
+
+enum KnownBody {
+    Stored(Known, Range<u64>),
+    Made(Bytes),
 }
 
 impl MirrorService {
@@ -102,14 +125,19 @@ impl MirrorService {
                 && answer.index.as_ref().is_none_or(|index| index.strong_count() > 0)
                 && answer.turn_to(now(), self);
             holds.then_some(())?;
-            let object = match &answer.body {
-                Some(body) => bodies.store.find_again(body, Some(&answer.head.known)),
-                None => bodies.store.find_again(&answer.head.known, None),
-            }?;
+            let name = match &answer.source {
+                AnswerSource::Fresh { head, is_name } => is_name.then_some(&head.known),
+                AnswerSource::Derived(revision) if self.stored_revision()? == *revision => None,
+                AnswerSource::Derived(_) => return None,
+            };
+            let body = match &answer.body {
+                KnownBody::Stored(known, range) => {
+                    HotBody::Stored(bodies.store.find_again(known, name)?, range.clone())
+                }
+                KnownBody::Made(bytes) => HotBody::Made(bytes.clone()),
+            };
             let fields = answer.fields.clone();
-            let range = answer.range.clone();
-            let hit =
-                HotHit { status: answer.status, fields, object, range, route: answer.route, hash };
+            let hit = HotHit { status: answer.status, fields, body, route: answer.route, hash };
             Some((hit, answer.hit.clone()))
         })
     }
@@ -127,7 +155,8 @@ impl MirrorService {
             Some(source) => Some(source.watch_changes()?),
             None => None,
         };
-        Some(NodeCounters { soft_purges: self.cache.bodies.store.soft_purges.count(), records })
+        let soft_purges = self.cache.bodies.store.soft_purges.count();
+        Some(NodeCounters { soft_purges, records, revision: self.stored_revision() })
     }
 
     /// Remembers the answer to a client, if it has a basis.
@@ -139,50 +168,50 @@ impl MirrorService {
     ) {
         let Some(basis) = answer.head.extensions_mut().remove::<AnswerBasis>() else { return };
         let Some(selector) = RequestSelector::of_request(request) else { return };
-        let (step, range) = match &answer.body {
-            ProxyBody::Stored(body) => (
-                body.request
-                    .mirrored
-                    .as_ref()
-                    .map(|asked| (asked.step.clone(), asked.credentials.is_some())),
-                body.range.clone(),
-            ),
-            ProxyBody::Empty => (None, 0..0),
-            _ => return,
+        let Some((source, body)) = source_and_body(&basis, before.revision, answer) else { return };
+        let step = match (&source, &answer.body) {
+            (AnswerSource::Fresh { .. }, ProxyBody::Stored(body)) => body.request.mirrored.as_ref(),
+            _ => None,
+        };
+        let step = step.map(|asked| (asked.step.clone(), asked.credentials.is_some()));
+        let (body_len, made_bytes) = match &body {
+            KnownBody::Stored(_, range) => (range.end - range.start, 0),
+            KnownBody::Made(bytes) => (bytes.len() as u64, bytes.len()),
         };
         let status = answer.head.status();
         let fields = answer.head.headers();
         let field_bytes: usize =
             fields.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-        if answer.result.served != Served::Hit
-            || !matches!(status, StatusCode::OK | StatusCode::NOT_MODIFIED)
-            || request.method == Method::HEAD && !range.is_empty()
+        if !matches!(status, StatusCode::OK | StatusCode::NOT_MODIFIED)
+            || request.method == Method::HEAD && body_len > 0
+            || made_bytes > MAX_MADE_BYTES
             || selector.text_len() + field_bytes > MAX_TEXT_BYTES
         {
             return;
         }
-        let sources = [Some(&basis.head), basis.body.as_ref()].into_iter().flatten();
+        let sources = basis.head.iter().chain(&basis.body);
         let bytes = size_of::<HotAnswer>()
             + size_of::<MirrorHit>()
             + hot::FIELD_BYTES * fields.capacity()
             + field_bytes
+            + made_bytes
             + 2 * selector.text_len()
             + sources.map(|source| source.weight).sum::<usize>();
+        let now = now();
         let make = || HotAnswer {
             selector: selector.to_owned(),
             routes: request.route.routes,
             route: request.route.id(),
             soft_purges: before.soft_purges,
-            until_ms: end_of(&basis, now()),
+            until_ms: end_of(&basis, now),
             watches: basis.watches.into_iter().chain(before.records).collect(),
             index: basis.index,
-            head: basis.head,
-            body: basis.body.map(|body| body.known),
+            source,
+            body,
             status,
             fields: fields.clone(),
-            valid_ms: 0..0,
-            range,
-            hit: Arc::new(MirrorHit { step, pull: basis.pull }),
+            valid_ms: now.unix_ms()..now.unix_ms(),
+            hit: Arc::new(MirrorHit { result: answer.result, step, pull: basis.pull }),
         };
         ANSWERS.with_borrow_mut(|table| {
             let table = table.get_or_insert_with(|| hot::thread_table(&self.cache));
@@ -199,11 +228,13 @@ impl HotAnswer {
         if self.valid_ms.contains(&now.unix_ms()) {
             return true;
         }
-        let head = &self.head.head;
+        let AnswerSource::Fresh { head: FreshSource { head, known, .. }, .. } = &self.source else {
+            return self.valid_ms.start <= now.unix_ms() && now.unix_ms() < self.until_ms;
+        };
         let store = &mirrors.cache.bodies.store;
         let Some((valid_ms, status)) = hot::status_at(head, now) else { return false };
         // Opening the name counts as its use. Otherwise the cache would evict it while its body is in demand.
-        if now.unix_ms() >= self.until_ms || store.find_again(&self.head.known, None).is_none() {
+        if now.unix_ms() >= self.until_ms || store.find_again(known, None).is_none() {
             return false;
         }
         if let Some(index) = self.index.as_ref().and_then(Weak::upgrade) {
@@ -222,12 +253,35 @@ impl HotAnswer {
     }
 }
 
+/// `revision` is that from before the answer was made. `None`: the answer cannot be repeated.
+fn source_and_body(
+    basis: &AnswerBasis,
+    revision: Option<Revision>,
+    answer: &ProxyResponse,
+) -> Option<(AnswerSource, KnownBody)> {
+    let Some(head) = &basis.head else {
+        let body = match &answer.body {
+            ProxyBody::Stored(body) => KnownBody::Stored(body.object.known(), body.range.clone()),
+            ProxyBody::Bytes(bytes) => KnownBody::Made(bytes.clone()),
+            ProxyBody::Empty => KnownBody::Made(Bytes::new()),
+            _ => return None,
+        };
+        return Some((AnswerSource::Derived(revision?), body));
+    };
+    let range = match &answer.body {
+        _ if answer.result.served != Served::Hit => return None,
+        ProxyBody::Stored(body) => body.range.clone(),
+        ProxyBody::Empty => 0..0,
+        _ => return None,
+    };
+    let known = basis.body.as_ref().unwrap_or(head).known.clone();
+    let source = AnswerSource::Fresh { head: head.clone(), is_name: basis.body.is_some() };
+    Some((source, KnownBody::Stored(known, range)))
+}
+
 /// When an answer ends at the latest, whatever the lifetime of its head.
 fn end_of(basis: &AnswerBasis, now: Timestamp) -> u64 {
-    let of_body = basis.body.as_ref().map(|body| {
-        let freshness = body.head.freshness();
-        freshness.lifetime().saturating_sub(freshness.age(now))
-    });
+    let of_body = basis.body.as_ref().map(|body| body.time_to_live(now));
     let left = of_body.into_iter().chain(basis.lifetime).min();
     let left_ms = left.and_then(|left| u64::try_from(left.as_millis()).ok());
     now.unix_ms().saturating_add(left_ms.unwrap_or(u64::MAX))

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use super::{Answer, Visit, as_client, finish, locate, own_answer};
 use crate::cache::response::ProxyResponse;
+use crate::mirror::hot::AnswerBasis;
 use crate::mirror::lfs::read_all;
 use crate::mirror::pulls::Pull;
 use crate::mirror::query::is_query;
@@ -140,14 +141,23 @@ impl OwnModelVisit<'_> {
         };
         let (visit, _) = Visit::new(mirrors, &pinned, self.preset, *located, source.clone());
         let response = finish(client, self.preset, visit.run().await?);
-        visit.count(Pull::of(client, self.preset, &self.place, &response.head).as_ref());
-        Ok(response)
+        let pull = Pull::of(client, self.preset, &self.place, &response.head);
+        visit.count(pull.as_ref());
+        Ok(derived(response, pull))
     }
 
     fn respond(&self, mut answer: Response<String>) -> ProxyResponse {
         answer.headers_mut().insert(CACHE_CONTROL, CHANGING);
-        own_answer(self.reader.client, self.preset, answer, Reason::OwnAnswer)
+        derived(own_answer(self.reader.client, self.preset, answer, Reason::OwnAnswer), None)
     }
+}
+
+/// Lets a thread repeat a response. Also a stored file counts as derived, so that nothing asks the origin for the rest of its body.
+fn derived(mut response: ProxyResponse, pull: Option<Pull>) -> ProxyResponse {
+    AnswerBasis::forget(&mut response);
+    AnswerBasis::derive(&mut response);
+    AnswerBasis::settle(&mut response, pull);
+    response
 }
 
 /// The own version with this commit, or the one that this branch has named last.

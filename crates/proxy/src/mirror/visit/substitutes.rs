@@ -115,7 +115,10 @@ impl Visit<'_> {
             }
         };
         for shortfall in self.shortfalls(&answer) {
-            if let Some(response) = self.substitute(&shortfall).await {
+            if let Some(mut response) = self.substitute(&shortfall).await {
+                if let (Shortfall::Answered(_), Ok(page)) = (&shortfall, &answer) {
+                    AnswerBasis::derive_from(page, &mut response);
+                }
                 return Ok(response);
             }
             // The next request may find a substitute.

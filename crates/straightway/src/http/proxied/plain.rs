@@ -6,9 +6,9 @@ use http::request::Parts;
 use http::uri::PathAndQuery;
 use http::{Request, Response};
 use straightway_cache::Object;
-use straightway_proxy::{HotHit, MirrorHit, Proxy};
+use straightway_proxy::{HotBody, HotHit, MirrorHit, Proxy};
 
-use super::reply::{stored_body, with_fallback};
+use super::reply::{body_in_memory, stored_body, with_fallback};
 use super::request::{host_of, request, route};
 use crate::http::body::Body;
 use crate::http::exchange::Exchange;
@@ -21,14 +21,21 @@ pub(in crate::http) async fn answer(
     origins: &Arc<Proxy>,
     parts: &mut Parts,
 ) -> Option<Response<Body>> {
-    let (HotHit { status, fields, object, range, route, hash }, of_mirror) =
+    let (HotHit { status, fields, body, route, hash }, of_mirror) =
         origins.find_hot(parts, exchange.is_https())?;
-    let mut body = if range.is_empty() {
-        Body::Empty
-    } else {
-        stored_body(exchange, &object, range.clone()).await.ok()?
+    let (mut body, len, stored) = match body {
+        HotBody::Stored(_, range) if range.is_empty() => (Body::Empty, 0, None),
+        HotBody::Stored(object, range) => {
+            let body = stored_body(exchange, &object, range.clone()).await.ok()?;
+            (body, range.end - range.start, Some((object, range)))
+        }
+        HotBody::Made(bytes) => {
+            let len = bytes.len() as u64;
+            (body_in_memory(exchange, bytes), len, None)
+        }
     };
-    if let Some(sample) = exchange.sample(Some(range.end - range.start), false) {
+    let result = of_mirror.as_ref().map(|hit| hit.result);
+    if let Some(sample) = exchange.sample(Some(len), false) {
         let Parts { uri, headers, .. } = &*parts;
         let url = || (host_of(uri, headers), uri.path_and_query().map_or("", PathAndQuery::as_str));
         exchange.count_url(sample, Some(route), hash, url);
@@ -36,10 +43,13 @@ pub(in crate::http) async fn answer(
     if let Some(hit) = &of_mirror {
         origins.count_pull(hit, exchange.peer());
     }
-    if matches!(body, Body::Object(_)) {
-        body = with_lazy_fallback(exchange, origins, parts, of_mirror, (object, range), body);
+    if let (Body::Object(_), Some(stored)) = (&body, stored) {
+        body = with_lazy_fallback(exchange, origins, parts, of_mirror, stored, body);
     }
-    exchange.served(route, Served::Hit, None);
+    match result {
+        Some(result) => exchange.served(route, result.served, result.reason),
+        None => exchange.served(route, Served::Hit, None),
+    }
     let mut response = Response::new(body);
     *response.status_mut() = status;
     *response.headers_mut() = fields;

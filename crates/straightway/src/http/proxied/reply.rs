@@ -3,6 +3,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use bytes::Bytes;
 use futures_util::StreamExt as _;
 use http::{Response, StatusCode};
 use http_body::Body as _;
@@ -48,10 +49,7 @@ pub(super) async fn respond(
                 }
             }
         }
-        ProxyBody::Bytes(bytes) => {
-            exchange.start_body(ReadPath::Pread, bytes.len() as u64, None);
-            head.map(|()| Body::from(bytes))
-        }
+        ProxyBody::Bytes(bytes) => head.map(|()| body_in_memory(exchange, bytes)),
         ProxyBody::Stream(delivery) => {
             let len = delivery.content_length();
             exchange.start_body(ReadPath::Pread, len.unwrap_or_default(), None);
@@ -62,6 +60,13 @@ pub(super) async fn respond(
     exchange.served(request.route().id(), result.served, result.reason);
     count_url(exchange, request, result.served, response.body().size_hint().exact());
     Ok(Some(response))
+}
+
+pub(super) fn body_in_memory(exchange: &Exchange, bytes: Bytes) -> Body {
+    if !bytes.is_empty() {
+        exchange.start_body(ReadPath::Pread, bytes.len() as u64, None);
+    }
+    Body::from(bytes)
 }
 
 /// The body for a range of a stored response. Fails if the disk does not answer, so that the origin can.
