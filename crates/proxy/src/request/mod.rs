@@ -102,6 +102,8 @@ pub struct ClientInfo {
     pub names_listener: bool,
     /// The node's token, if reading needed one. Another member asks for it too.
     pub token: Option<HeaderValue>,
+    /// The node's token, whether reading needed it or not, if it was the only line of `Authorization`.
+    pub shown_token: Option<HeaderValue>,
     /// The name of the token that a client of a mirror has shown.
     pub token_name: Option<Arc<str>>,
     /// The number of the network thread that serves the client.

@@ -34,8 +34,8 @@ impl<'a> RequestSelector<&'a [u8]> {
     pub(super) fn of_request(request: &'a ProxyRequest) -> Option<Self> {
         let ProxyRequest { method, uri, original, headers, client, .. } = request;
         let selector = Self::new(method, uri, &original.host, headers, client.is_https)?;
-        let token = client.token.as_ref().map(HeaderValue::as_bytes);
-        // Each pull notes the name of its token. While no path is private, the server does not pass the token on, so it cannot be a key.
+        let token = client.shown_token.as_ref().map(HeaderValue::as_bytes);
+        // Each pull notes the name of its token.
         let is_told_apart = client.token_name.is_none() || token.is_some();
         (is_told_apart && !client.is_member)
             .then(|| Self { authorization: token.or(selector.authorization), ..selector })

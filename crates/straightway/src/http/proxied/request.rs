@@ -58,10 +58,10 @@ pub(in crate::http) fn request(
     headers.remove(FROM_MEMBER);
     // A token of this node is for the node and the other members; all other credentials are the origin's.
     let tokens = &exchange.node().tokens;
-    let is_for_members =
-        tokens.guard_reads() && headers.get_all(AUTHORIZATION).iter().nth(1).is_none();
+    let has_one_line = headers.get_all(AUTHORIZATION).iter().nth(1).is_none();
     let token_name = route.preset().and_then(|_| tokens.name_in(&headers));
     let token = tokens.are_shown(&headers).then(|| headers.remove(AUTHORIZATION)).flatten();
+    let shown_token = token.filter(|_| has_one_line);
     let host = host_of(&uri, &headers).to_owned();
     let Listeners { data, plain, .. } = &exchange.node().listeners;
     let is_listener = |address| data.contains(&address) || plain.contains(&address);
@@ -70,7 +70,8 @@ pub(in crate::http) fn request(
         address: exchange.peer(),
         is_https: exchange.is_https(),
         is_member: exchange.client.is_member(),
-        token: token.filter(|_| is_for_members),
+        token: shown_token.clone().filter(|_| tokens.guard_reads()),
+        shown_token,
         token_name,
         worker: exchange.worker(),
         takes_mapped: !exchange.copies(),
