@@ -483,6 +483,7 @@ fn assemble(
     let pins = pin_words(&recovered.map, layout.regions);
     let counters = Arc::new(Counters::default());
     let disk = Arc::new(Disk {
+        pack_tail: Arc::default(),
         path: builder.path,
         layout,
         align: layout.align(),

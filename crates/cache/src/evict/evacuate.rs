@@ -36,7 +36,7 @@ struct Copied {
 
 impl<'a> Evacuation<'a> {
     pub(crate) fn new(eviction: &'a Arc<Eviction>) -> io::Result<Self> {
-        Ok(Self { eviction, pack: Pack::new(&eviction.disk)? })
+        Ok(Self { eviction, pack: Pack::new(&eviction.disk, std::sync::Arc::default())? })
     }
 
     /// Makes the copies of a turn. Kept objects go to segments of their own. Others go to a segment of the same kind if this is a

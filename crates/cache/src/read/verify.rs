@@ -7,6 +7,7 @@
 //!
 //! Other readers of the file need no care, because the pages that they bring into memory do not count as verified.
 use std::io;
+use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
@@ -71,6 +72,7 @@ impl Pinned {
             return Ok(description.is_verified_whole());
         }
         let len = usize::try_from(len).unwrap_or(CHUNK_BYTES);
+        self.note_pack_tail();
         let read = self.reads.read_if_in_memory(description.body, len + description.trailer_len());
         let Some(bytes) = read? else { return Ok(false) };
         self.accept_sums(&bytes[len..])?;
@@ -184,6 +186,7 @@ impl Pinned {
             if self.has_passed(&bytes) && file.is_some_and(|file| !file.is_resident(place)) {
                 self.note_dropped();
             }
+            self.note_pack_tail();
             self.reads.zero_copy.count_cold();
             if self.description.meta.len < CHUNK {
                 self.reads.disk.memory.frames.budget.note_small_miss(place.len + BLOCK_BYTES);
@@ -197,8 +200,19 @@ impl Pinned {
         Ok(())
     }
 
+    /// To be called before the body is read and verified.
+    fn note_pack_tail(&self) {
+        let description = &self.description;
+        let mark = self.reads.disk.pack_tail.mark(description.body + description.meta.len);
+        description.tail_mark.store(mark.map_or(0, NonZeroU64::get), Ordering::Relaxed);
+    }
+
+    /// Takes a missing page for a sign that memory is short, unless the packer has dropped it.
     fn note_dropped(&self) {
-        self.reads.pressure.note_dropped(self.reads.up_ms(Instant::now()));
+        let mark = NonZeroU64::new(self.description.tail_mark.load(Ordering::Relaxed));
+        if mark.is_none_or(|mark| !self.reads.disk.pack_tail.is_written_since(mark)) {
+            self.reads.pressure.note_dropped(self.reads.up_ms(Instant::now()));
+        }
     }
 
     /// Starts to read this window and the next one while the first is verified.

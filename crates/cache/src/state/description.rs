@@ -42,6 +42,8 @@ pub(crate) struct Description {
     verified: Box<[AtomicU64]>,
     /// Number of windows that are not verified yet, so that the whole body can be checked in one step.
     unverified: AtomicU64,
+    /// The [mark](super::pack_tail::PackTail::mark) from before it was last verified. 0: it had none.
+    pub(crate) tail_mark: AtomicU64,
     /// The last known locations of the parts of a divided body.
     pub(crate) places: Mutex<Option<Arc<Places>>>,
     /// How often the whole body was copied to be encrypted.
@@ -81,6 +83,7 @@ impl Description {
             checking: Mutex::default(),
             verified,
             unverified: AtomicU64::new(windows),
+            tail_mark: AtomicU64::new(0),
             places: Mutex::default(),
             copied: TickCount::default(),
         }

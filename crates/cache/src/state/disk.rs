@@ -16,6 +16,7 @@ use crate::frames::buffer::BodyBuffer;
 use crate::frames::pools::{KEPT_LONG_BUFFERS, MemoryPools};
 use crate::io::IoEngine;
 use crate::io::pool::BlockingPool;
+use crate::state::pack_tail::PackTail;
 use crate::stats::Counters;
 
 /// The cache file. It knows nothing of objects.
@@ -31,6 +32,7 @@ pub(crate) struct Disk {
     pub(crate) blocking: Arc<BlockingPool>,
     pub(crate) memory: MemoryPools,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) pack_tail: Arc<PackTail>,
     /// Locked during a flush.
     pub(crate) failed_flushes: Mutex<u64>,
 }

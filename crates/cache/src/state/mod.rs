@@ -8,6 +8,7 @@ pub(crate) mod ghosts;
 pub(crate) mod keeps;
 pub(crate) mod orphans;
 pub(crate) mod overdue;
+pub(crate) mod pack_tail;
 pub(crate) mod places;
 pub(crate) mod progress;
 pub(crate) mod rules;

@@ -21,6 +21,7 @@ use crate::segment::reserve::Held;
 use crate::segment::space::Kind;
 use crate::state::description::{Description, Parts};
 use crate::state::disk::Disk;
+use crate::state::pack_tail::PackTail;
 use crate::write::pending;
 use crate::write::queue::{Content, Needle};
 use crate::write::side::WriteSide;
@@ -35,7 +36,7 @@ const PACK_BYTES: usize = 256 * 1024;
 
 /// The packer's thread: returns when [`PackQueue::stop`](super::queue::PackQueue::stop) was called and all objects are committed.
 pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<Needle>) {
-    let mut pack = match Pack::new(&writes.disk) {
+    let mut pack = match Pack::new(&writes.disk, writes.disk.pack_tail.clone()) {
         Ok(pack) => pack,
         Err(error) => {
             return tracing::error!(%error, "the packer stops, because its buffer cannot be allocated");
@@ -164,10 +165,11 @@ pub(crate) struct Pack {
     dirty: bool,
     /// Whether one of the extents will replace a kept object.
     replaces_kept: bool,
+    tail: Arc<PackTail>,
 }
 
 impl Pack {
-    pub(crate) fn new(disk: &Disk) -> io::Result<Self> {
+    pub(crate) fn new(disk: &Disk, tail: Arc<PackTail>) -> io::Result<Self> {
         Ok(Self {
             buffer: disk.aligned(PACK_BYTES + 2 * (64 * 1024 + MAX_HEADER_BYTES))?,
             base: 0,
@@ -175,6 +177,7 @@ impl Pack {
             written: 0,
             dirty: false,
             replaces_kept: false,
+            tail,
         })
     }
 
@@ -207,7 +210,8 @@ impl Pack {
         }
         let buffer = self.buffer.as_mut_capacity();
         buffer[self.len..end].fill(0);
-        device.write_at(&buffer[self.written..end], self.base + self.written as u64)?;
+        let write = || device.write_at(&buffer[self.written..end], self.base + self.written as u64);
+        self.tail.write(self.base + self.len as u64, write)?;
         self.written = self.len / BLOCK * BLOCK;
         self.dirty = false;
         Ok(())
@@ -357,7 +361,7 @@ mod tests {
             permit,
         };
         std::thread::spawn(move || {
-            let mut pack = Pack::new(&writes.disk).expect("a buffer");
+            let mut pack = Pack::new(&writes.disk, Arc::default()).expect("a buffer");
             store_batch(&writes, &mut pack, vec![late]);
         });
         let answer = tokio::time::timeout(PATIENCE, answer).await.expect("it waits no longer");

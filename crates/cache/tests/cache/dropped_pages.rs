@@ -158,3 +158,24 @@ async fn a_short_object_in_the_page_cache_is_found_and_verified_without_another_
     assert!(cache.open("damaged").now_or_never().expect("no wait").expect("opened").is_none());
     assert_eq!(cache.zero_copy_stats().await.cold_reads, 0);
 }
+
+/// Otherwise a cache that stores while it serves would always copy its small objects.
+#[tokio::test]
+async fn a_page_that_the_next_store_drops_is_no_sign_of_short_memory() {
+    let scratch = Scratch::new();
+    let cache = scratch.cache(32 * MIB).await;
+    let read = async |key| {
+        let object = cache.open(key).await.expect("opened").expect("a hit");
+        object.prepare(0..object.len()).await.expect("sound");
+        object.read(0..object.len(), Reason::SmallRead).await.expect("read");
+        object
+    };
+    for key in ["first", "second", "third"] {
+        cache.store(key, body(1, 3000)).await.expect("stored");
+        assert!(!read("first").await.is_better_copied() && !read(key).await.is_better_copied());
+    }
+    if cache.info().mapped {
+        drop_pages(&scratch.path());
+        assert!(read("third").await.is_better_copied());
+    }
+}
