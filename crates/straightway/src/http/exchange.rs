@@ -39,6 +39,8 @@ use crate::top::Transfer;
 const ALWAYS_MEASURED_BYTES: u64 = 16 * 1024;
 /// One in this many small transfers is measured, unless the way of sending changes.
 const SAMPLE_EVERY: u64 = 8;
+/// A copy into a socket costs a nanosecond more for this many bytes after its call: its pages are freed, and it has emptied the CPU's caches.
+const COPIED_BYTES_FOR_NS: u64 = 5;
 /// How long the rest of a refused body is read and discarded before the connection is closed.
 pub(crate) const LINGER: Duration = Duration::from_secs(2);
 /// Bytes that an HTTP/2 connection may send at once without any part of an answer.
@@ -452,7 +454,8 @@ impl Exchange {
         let cost_ns = self.cost_ns.load(Ordering::Relaxed);
         // The cost of a part from the disk arose on another thread.
         if cost_ns > 0 && sent >= len && !self.is_cold() {
-            manager.observe(way, len, cost_ns);
+            let later_ns = if way == ReadPath::Sendfile { 0 } else { len / COPIED_BYTES_FOR_NS };
+            manager.observe(way, len, cost_ns + later_ns);
         }
     }
 
