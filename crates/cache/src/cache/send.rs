@@ -78,7 +78,7 @@ impl RawDiskCache {
         } else {
             FileRange { len: whole.len.min(PART_BYTES as u64), ..whole }
         };
-        if !reads.joined.resolve(part).is_some_and(|part| reads.is_sendable(part)) {
+        if !reads.joined.resolve(part).is_some_and(|part| reads.may_send(part)) {
             let sending = self.send_later(object.cloned(), socket, slices, way);
             return Ok(Sending::FromDisk(Box::pin(sending)));
         }

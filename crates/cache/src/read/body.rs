@@ -71,7 +71,11 @@ impl Object {
         self.check(&range).is_ok()
             && match self.divided() {
                 Some(divided) => self.are_parts_ready(divided, &range),
-                None => self.0.is_ready(&range),
+                None if self.0.is_ready(&range) => {
+                    self.0.reads.note_sendable(self.0.place(&range));
+                    true
+                }
+                None => false,
             }
     }
 

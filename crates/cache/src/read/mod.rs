@@ -26,6 +26,7 @@ mod inline;
 pub(crate) mod joined;
 pub(crate) mod kept;
 mod known;
+mod last_check;
 mod lent;
 pub(crate) mod object;
 mod parts;
