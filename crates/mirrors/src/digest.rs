@@ -3,7 +3,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use data_encoding::{BASE64, HEXLOWER, HEXLOWER_PERMISSIVE};
-use sha2::Digest as _;
+use ring::digest::{Context, SHA256, SHA512};
+use sha1::Digest as _;
 
 /// A hash function.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -80,8 +81,8 @@ impl Digest {
     /// Begins to check a body of `len` bytes. `None`: the algorithm needs the length, which is not known.
     pub fn hasher(&self, len: Option<u64>) -> Option<Hasher> {
         let state = match self.algorithm {
-            Algorithm::Sha256 => State::Sha256(sha2::Sha256::new()),
-            Algorithm::Sha512 => State::Sha512(sha2::Sha512::new()),
+            Algorithm::Sha256 => State::Sha2(Sha2(Context::new(&SHA256))),
+            Algorithm::Sha512 => State::Sha2(Sha2(Context::new(&SHA512))),
             Algorithm::Sha1 | Algorithm::UploadedSha1 => State::Sha1(sha1::Sha1::new()),
             Algorithm::GitSha1 => {
                 State::Sha1(sha1::Sha1::new_with_prefix(format!("blob {}\0", len?)))
@@ -119,10 +120,19 @@ pub struct Hasher {
 
 #[derive(Debug, Clone)]
 enum State {
-    Sha256(sha2::Sha256),
-    Sha512(sha2::Sha512),
+    Sha2(Sha2),
     Sha1(sha1::Sha1),
     Blake2b256(blake2::Blake2b256),
+}
+
+/// That of `ring`, which is much faster than that of `sha2` wherever the processor has no instructions for the algorithm.
+#[derive(Clone)]
+struct Sha2(Context);
+
+impl fmt::Debug for Sha2 {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.algorithm().fmt(f)
+    }
 }
 
 impl Hasher {
@@ -130,8 +140,7 @@ impl Hasher {
     pub fn update(&mut self, bytes: &[u8]) {
         self.hashed_bytes += bytes.len() as u64;
         match &mut self.state {
-            State::Sha256(state) => state.update(bytes),
-            State::Sha512(state) => state.update(bytes),
+            State::Sha2(Sha2(state)) => state.update(bytes),
             State::Sha1(state) => state.update(bytes),
             State::Blake2b256(state) => state.update(bytes),
         }
@@ -155,8 +164,7 @@ impl Hasher {
     /// The digest of the bytes so far.
     pub fn actual(&self) -> Digest {
         let bytes = match self.state.clone() {
-            State::Sha256(state) => state.finalize()[..].into(),
-            State::Sha512(state) => state.finalize()[..].into(),
+            State::Sha2(Sha2(state)) => state.finish().as_ref().into(),
             State::Sha1(state) => state.finalize()[..].into(),
             State::Blake2b256(state) => state.finalize()[..].into(),
         };
