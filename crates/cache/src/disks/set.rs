@@ -145,8 +145,11 @@ impl Disks {
     /// Differs after each store, removal, eviction and purge. It has to be taken before the objects are read. Takes no lock.
     pub fn revision(&self) -> Revision {
         let arrangement = self.arrangement();
-        let catalogs = self.active().map(Slot::catalog);
-        let changes = catalogs.map(|catalog| catalog.index.changes() + catalog.rules.changes());
+        let changes = self.active().map(|slot| {
+            let catalog = slot.catalog();
+            let of_keys = slot.cache.engine().listing.keys.changes();
+            catalog.index.changes() + catalog.rules.changes() + of_keys
+        });
         Revision { arrangement, changes: changes.sum() }
     }
 

@@ -70,6 +70,7 @@ impl<'a> Collection<'a> {
             state.set_newest_aside();
         }
         drop(state);
+        self.keys.count_change();
         self.keys.changed.notify_all();
         true
     }

@@ -1,6 +1,7 @@
 //! [`KeyIndex`], and its operations for stores and checkpoints.
 use std::hash::{BuildHasher, RandomState};
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
@@ -24,6 +25,7 @@ pub(crate) struct KeyIndex {
     pub(super) stored_at_start: u64,
     /// Names of a full set.
     max_fresh_names: usize,
+    changes: AtomicU64,
 }
 
 impl KeyIndex {
@@ -39,7 +41,13 @@ impl KeyIndex {
 
     pub(super) fn with_full_sets_of(max_fresh_names: usize, stored: u64) -> Self {
         let state = Mutex::new(State::new(stored));
-        Self { state, changed: Condvar::new(), stored_at_start: stored, max_fresh_names }
+        Self {
+            state,
+            changed: Condvar::new(),
+            stored_at_start: stored,
+            max_fresh_names,
+            changes: AtomicU64::new(0),
+        }
     }
 
     /// Adds a stored object. Call it after the object is in the index, and before observers are notified. Does no I/O.
@@ -51,6 +59,16 @@ impl KeyIndex {
         let since = Since::Stored(state.stored);
         state.stored += 1;
         self.add_names(&mut state, key, tags, hash, since);
+        self.count_change();
+    }
+
+    /// Rises after each change of what a scan finds, and of whether one is possible.
+    pub(crate) fn changes(&self) -> u64 {
+        self.changes.load(Ordering::Acquire)
+    }
+
+    pub(super) fn count_change(&self) {
+        self.changes.fetch_add(1, Ordering::Release);
     }
 
     pub(super) fn add_names<'t>(
@@ -134,6 +152,7 @@ impl KeyIndex {
     /// Changes the state and wakes all waiting threads.
     pub(super) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let result = change(&mut self.state.lock());
+        self.count_change();
         self.changed.notify_all();
         result
     }

@@ -13,6 +13,7 @@ use straightway_cache::Revision;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use crate::DISK_TIMEOUT;
 use crate::bounded_table::BoundedTable;
 
 /// A result that has taken less is never used after a store or an eviction.
@@ -32,7 +33,8 @@ const RESULT_BYTES: usize = 1024;
 #[derive(Debug, Default)]
 pub(super) struct RecentAnswers {
     pub(super) tags: RecentResults<Arc<BTreeMap<String, String>>>,
-    pub(super) pages: RecentResults<Response<Bytes>>,
+    /// `None`: the service's last page will do, or nothing is known.
+    pub(super) pages: RecentResults<Option<Response<Bytes>>>,
     /// The versions of pages to which no kept file could be added. `false`: one was not tried, because it was not stored for the client.
     pub(super) whole_pages: BoundedTable<bool, 8192>,
 }
@@ -62,7 +64,7 @@ pub(super) struct RecentResults<V> {
 
 #[derive(Debug)]
 struct RecentResult<V> {
-    value: Option<V>,
+    value: V,
     revision: Option<Revision>,
     made: Instant,
     lag: Duration,
@@ -83,6 +85,7 @@ impl<V: Weighed> Default for RecentResults<V> {
 
 impl<V: Weighed> RecentResults<V> {
     /// The result of `make`, or of an earlier call with this key. The key has to change with each import, purge and reload.
+    /// `None` is not remembered.
     pub(super) async fn get(
         &self,
         key: impl Hash,
@@ -95,21 +98,24 @@ impl<V: Weighed> RecentResults<V> {
             results.get(&key).filter(|known| known.holds(revision)).map(|known| known.value.clone())
         };
         if let Some(value) = known() {
-            return value;
+            return Some(value);
         }
         let _turn = self.turns.acquire().await;
         if let Some(value) = known() {
-            return value;
+            return Some(value);
         }
         let began = Instant::now();
-        let value = make.await;
-        let spent = Some(began.elapsed()).filter(|spent| may_lag && *spent >= SLOW);
-        let lag = MAX_LAG.min(spent.unwrap_or_default() * LAG_FACTOR);
+        let value = make.await?;
+        let spent = began.elapsed();
+        let lag =
+            if may_lag && spent >= SLOW { MAX_LAG.min(spent * LAG_FACTOR) } else { Duration::ZERO };
+        // After that time, a lookup may have been given up.
+        let revision = revision.filter(|_| spent < DISK_TIMEOUT);
         if revision.is_some() || !lag.is_zero() {
             let result = RecentResult { value: value.clone(), revision, made: Instant::now(), lag };
             self.results.lock().insert(key, result);
         }
-        value
+        Some(value)
     }
 }
 
@@ -122,18 +128,46 @@ impl<V> RecentResult<V> {
 
 impl<V: Weighed> Weighter<u64, RecentResult<V>> for ByBytes {
     fn weight(&self, _key: &u64, result: &RecentResult<V>) -> u64 {
-        (RESULT_BYTES + result.value.as_ref().map_or(0, Weighed::text_bytes)) as u64
+        (RESULT_BYTES + result.value.text_bytes()) as u64
     }
 }
 
-impl Weighed for Response<Bytes> {
+impl Weighed for Option<Response<Bytes>> {
     fn text_bytes(&self) -> usize {
-        self.body().len()
+        self.as_ref().map_or(0, |page| page.body().len())
     }
 }
 
 impl Weighed for Arc<BTreeMap<String, String>> {
     fn text_bytes(&self) -> usize {
         self.iter().map(|(tag, version)| 4 * size_of::<String>() + tag.len() + version.len()).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn neither_a_failure_nor_a_result_with_a_timeout_outlasts_its_cause() {
+        let folder = tempfile::tempdir().unwrap();
+        let opening = straightway_cache::RawDiskCache::builder(folder.path().join("cache"));
+        let disks = straightway_cache::Disks::from(opening.size(16 << 20).open().await.unwrap());
+        let reuse = Reuse { revision: Some(disks.revision()), may_lag: false };
+        let pages = RecentAnswers::default().pages;
+        let is_made = async |spent, has_failed: bool| {
+            let mut is_made = false;
+            let making = async {
+                tokio::time::advance(spent).await;
+                is_made = true;
+                (!has_failed).then_some(None)
+            };
+            pages.get("page", reuse, making).await;
+            is_made
+        };
+        assert!(is_made(Duration::ZERO, true).await && is_made(DISK_TIMEOUT, false).await);
+        assert!(is_made(SLOW, false).await && !is_made(SLOW, false).await);
+        tokio::time::advance(MAX_AGE).await;
+        assert!(is_made(SLOW, false).await);
     }
 }

@@ -74,6 +74,7 @@ impl AnswerBasis {
     pub(in crate::mirror) fn forget(response: &mut ProxyResponse) {
         let extensions = response.head.extensions_mut();
         extensions.remove::<FreshSource>();
+        extensions.remove::<DerivedFor>();
         extensions.remove::<Self>();
     }
 

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
+use futures_util::FutureExt as _;
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, DATE, ETAG, IF_NONE_MATCH, VARY};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use sha2::{Digest as _, Sha256};
@@ -50,13 +51,13 @@ impl Visit<'_> {
     pub(super) async fn recorded_page(&self, records: &RecordReader<'_>) -> Option<ProxyResponse> {
         let (client, located) = (self.client, &self.own.located);
         let page = records.kind.rules().page(&records.name.repository, &located.place.path)?;
-        let making = Box::pin(self.make_page(page, records));
+        let making = Box::pin(self.make_page(page, records).map(Some));
         // While the service is asked, a login may lose its access at any time.
         let may_lag = client.route.settings.offline;
         let reuse = Reuse { revision: self.mirrors.stored_revision(), may_lag };
         let key = (records.state(), self.request(MirrorStep::Whole, None).key().to_owned());
         let made = self.mirrors.recent.pages.get(key, reuse, making).await;
-        Some(self.respond_with(made?))
+        Some(self.respond_with(made??))
     }
 
     /// The page that the service has sent with these fields, if it lacks a kept file.
@@ -76,7 +77,8 @@ impl Visit<'_> {
         if tag.is_some() && whole.get(&key).is_some() {
             return None;
         }
-        let reuse = Reuse { revision: self.mirrors.stored_revision(), may_lag: tag.is_some() };
+        let reuse =
+            Reuse { revision: tag.and(self.mirrors.stored_revision()), may_lag: tag.is_some() };
         // The client's own response may be a 304, or have no body.
         let sent = match reader.stored(&path, MirrorStep::Whole).await {
             None => reader.send(request).await?,
@@ -89,10 +91,10 @@ impl Visit<'_> {
                 whole.insert(&key, added.has_each_file);
                 return None;
             }
-            self.write(page).await
+            self.write(page).await.map(Some)
         });
         let mut response =
-            self.respond_with(self.mirrors.recent.pages.get(&key, reuse, making).await?);
+            self.respond_with(self.mirrors.recent.pages.get(&key, reuse, making).await??);
         response.restate(Served::Stale, Reason::OwnAnswer);
         Some(response)
     }
