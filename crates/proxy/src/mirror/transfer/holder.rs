@@ -432,6 +432,7 @@ async fn any_form(
         let entry = store.reopen(key).await.ok()??;
         (is_like(&entry, file) && is_complete(mirrors, request, &entry).await).then_some(entry)
     };
+    let seen_at = file.and_then(|file| file.seen_at.as_ref()).filter(|_| skip == 0);
     let mut is_next = || skip.checked_sub(1).map(|fewer| skip = fewer).is_none();
     let exact = whole_response(request.key()).await.filter(|_| is_next());
     // A blob has one key.
@@ -443,7 +444,6 @@ async fn any_form(
         parsed.form != KeyForm::Name && !parsed.is_slice() && key != request.key()
     };
     let prefix = format!("{url}#");
-    let seen_at = file.and_then(|file| file.seen_at.as_ref());
     if let Some(key) = seen_at.filter(|key| key.starts_with(&prefix) && is_other_body(key))
         && let Some(entry) = whole_response(key).await
     {
