@@ -29,7 +29,7 @@ use parking_lot::Mutex;
 use run::{Failure, run};
 use scenario::generate::generate;
 use scenario::shrink::shrink;
-use scenario::{Command, HoldTime, Scenario, Setup, Step, Target, Variety};
+use scenario::{Command, HoldTime, Interruption, Scenario, Setup, Step, Target, Variety};
 use world::catalog::Repository;
 
 /// The seeds are dealt to this many tests, so that they use more than one core.
@@ -64,6 +64,16 @@ fn a_striped_file_is_imported_among_members_of_one_name() {
     let import = Command::Import(Repository::Large.version(2), Some(HoldTime::Minute));
     let setup = Setup { variety: Variety::EqualNames, ..offline_site(3) };
     passes(setup, vec![Step::Run(1, import)]);
+}
+
+#[test]
+fn a_striped_file_outlasts_the_import_that_another_one_has_overtaken() {
+    let import = Command::Import(Repository::Large.version(1), Some(HoldTime::Forever));
+    // Around these, the first import stands between its last slice and its heads.
+    for events in [40, 46, 52, 58] {
+        let overtaking = Interruption::Run(0, import);
+        passes(offline_site(3), vec![Step::Interrupt(1, import, events, overtaking)]);
+    }
 }
 
 #[test]

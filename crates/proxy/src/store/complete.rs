@@ -127,6 +127,10 @@ impl<'a> ResponseUpload<'a> {
             }
             return writer.finish(None).await.map(drop);
         };
+        if body.slices.is_striped && self.store.adopt_slices(body).await? {
+            self.sliced = None;
+            return Ok(());
+        }
         let (head, mut fields) = (&self.head, self.head.headers().clone());
         fields.insert(VERIFIED, now_ms().into());
         let (policy, selecting) = (self.request.policy(), HeaderMap::new());

@@ -1,5 +1,6 @@
 //! Responses of origins in the cache.
 mod admission;
+mod adopt;
 pub(crate) mod attributes;
 pub(crate) mod complete;
 pub(crate) mod find;

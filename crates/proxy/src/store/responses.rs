@@ -257,7 +257,11 @@ impl ResponseStore {
         if is_outdated() {
             return Ok(None);
         }
-        self.before_removal(&own_key).await;
+        // A replica may have brought a head for these very slices meanwhile.
+        let former = self.reopen(&own_key).await.ok().flatten().and_then(|former| former.slices);
+        if former.is_some_and(|former| former.number != slices.number) {
+            self.before_removal(&own_key).await;
+        }
         writer.set_attributes(attributes::of_response(head, Some(slices)))?;
         writer.finish(None).await?;
         Box::pin(self.add_spares(request.key(), &own_key)).await;
