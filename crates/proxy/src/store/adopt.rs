@@ -7,28 +7,30 @@ use straightway_cache::CacheError;
 use straightway_caching::Policy;
 
 use super::attributes::Slices;
+use super::complete::SLOW_DISK_TIMEOUT;
 use super::held::HeldSlices;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
-use super::verified::{SummedObject, stored_sum};
-use crate::request::mirrored::VERIFIED;
+use super::verified::{SummedObject, covers, stored_sum};
 
 impl ResponseStore {
-    /// Moves the verified slices of `imported` under the stored head. `false`: there is no verified head of that body, and nothing was done.
+    /// Moves the verified slices of `imported` under the stored head, whose lock the caller holds. `false`: there is no head of that
+    /// body, and nothing was done. After an error, the imported slices are gone.
     pub(super) async fn adopt_slices(&self, imported: &SlicedBody) -> Result<bool, CacheError> {
         let version_of = |body: &SlicedBody| HeldSlices::none(&body.head, body.stripes());
+        let is_same = |stored: &SlicedBody| version_of(stored).is_version_of(&version_of(imported));
         let Some(entry) = self.reopen(&imported.head_key).await? else { return Ok(false) };
-        let Some(stored) = entry.sliced().filter(|stored| {
-            stored.head.headers().contains_key(VERIFIED)
-                && version_of(stored).is_version_of(&version_of(imported))
-        }) else {
-            return Ok(false);
-        };
+        let Some(stored) = entry.sliced().filter(is_same) else { return Ok(false) };
+        // A replica may have brought a head for these very slices.
         if stored.slices.number != imported.slices.number {
-            for index in 0..imported.count() {
-                self.copy_slice(imported, &stored, index).await?;
+            let mut outcome = Ok(());
+            for index in (0..imported.count()).filter(|index| self.has_slice(imported, *index)) {
+                if outcome.is_ok() && !self.has_sound_slice(&stored, index).await {
+                    outcome = self.copy_slice(imported, &stored, index).await;
+                }
+                self.discard_slices(imported, [index]).await;
             }
-            self.discard_slices(imported, 0..imported.count()).await;
+            outcome?;
         }
         if !stored.slices.is_striped && !self.has_each_slice(&stored) {
             let slices = Some(Slices { is_striped: true, ..stored.slices });
@@ -37,19 +39,24 @@ impl ResponseStore {
         Ok(true)
     }
 
-    /// Does nothing unless only `from` has the slice.
+    /// Whether a slice is known to be right, and passes its checksums now.
+    async fn has_sound_slice(&self, body: &SlicedBody, index: u64) -> bool {
+        let Some(slice) = self.open_slice(body, index).await else { return false };
+        let verify = || slice.prepare(0..slice.len());
+        covers(body, &slice) && self.disk_watch().limit(SLOW_DISK_TIMEOUT, verify).await.is_ok()
+    }
+
     async fn copy_slice(
         &self,
         from: &SlicedBody,
         to: &SlicedBody,
         index: u64,
     ) -> Result<(), CacheError> {
-        let Some(slice) = self.open_slice(from, index).await else { return Ok(()) };
-        if self.open_slice(to, index).await.is_some() {
-            return Ok(());
-        }
+        let unreadable = || CacheError::Corrupt { key: from.key(index) };
+        let slice = self.open_slice(from, index).await.ok_or_else(unreadable)?;
         let sum = stored_sum(&slice);
-        let mut writer = self.begin_slice(&to.key(index), &to.head, slice.len()).await?;
+        let writer = self.begin_slice(&to.key(index), &to.head, slice.len()).await?;
+        let mut writer = writer.with_timeout(SLOW_DISK_TIMEOUT);
         let whole = StoredResponse { object: slice, head: to.head.clone(), slices: None };
         let mut bytes = self.bytes_of(whole).boxed();
         while let Some(piece) = bytes.next().await {

@@ -20,7 +20,7 @@ use crate::request::ProxyRequest;
 use crate::request::mirrored::VERIFIED;
 
 /// How long the disk may take. No client waits, and there is no origin to turn to.
-const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
+pub(super) const SLOW_DISK_TIMEOUT: Duration = Duration::from_mins(1);
 /// Bytes that are read at a time.
 const READ_BYTES: u64 = 1 << 20;
 
@@ -127,6 +127,7 @@ impl<'a> ResponseUpload<'a> {
             }
             return writer.finish(None).await.map(drop);
         };
+        let _turn = self.store.head_locks.lock(&body.head_key).await;
         if body.slices.is_striped && self.store.adopt_slices(body).await? {
             self.sliced = None;
             return Ok(());

@@ -8,6 +8,7 @@ pub(crate) mod held;
 pub(crate) mod in_cache;
 pub(crate) mod inspect;
 pub(crate) mod kept;
+mod key_locks;
 pub(crate) mod key_secret;
 mod marker;
 pub(crate) mod missed;

@@ -202,6 +202,7 @@ impl ReplicaCopy<'_> {
         writer.set_attributes(attributes::of_response(&head, slices))?;
         writer.keep_when_expired();
         let (writer, _) = receive(writer, &header, bytes).await?;
+        let _turn = store.head_locks.lock(&key).await;
         let former = store.reopen(&key).await?;
         if former.as_ref().and_then(version_of) != self.own.map(|own| own.version) {
             return Err(ReplicaError::Outdated);

@@ -4,7 +4,6 @@
 //! Each variant then has a key of its own: the key, `#`, the list's number and a digest of the fields that select the variant.
 //! No request target contains `#`. The number is drawn when the list is made, so once a purge has removed the list, no
 //! request finds its variants any more.
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -19,6 +18,7 @@ use crate::bounded_table::BoundedTable;
 use crate::key::ResponseKey;
 use crate::request::ProxyRequest;
 use crate::store::attributes::{self, ALIAS, DecodedAttributes, Slices, describe};
+use crate::store::key_locks::KeyLocks;
 use crate::store::key_secret::SharedSecrets;
 use crate::store::marker::{PurgeDoubt, PurgeMarker};
 use crate::store::soft_purges::SoftPurges;
@@ -30,8 +30,6 @@ use crate::upstream::fields::X_FORWARDED_PROTO;
 
 /// Different `Vary` fields that a list keeps; the oldest one is dropped.
 const MAX_SETS: usize = 8;
-/// Lists of variants that can be changed at a time.
-const LIST_LOCKS: usize = 256;
 /// Most slices that are looked for to remove them. An origin may state any length.
 const MAX_DISCARDED: usize = 64 * 1024;
 /// Longest media type that the cache keeps; it is only for lists, as the head has it too.
@@ -57,14 +55,15 @@ pub struct ResponseStore {
     limit: Option<u64>,
     /// Whether the limit is the cache's default, and no setting.
     has_default_limit: bool,
-    /// One of them, chosen by the key, is held while a list of variants is read and changed.
-    list_locks: Arc<[Mutex<()>]>,
+    /// Held while a list of variants is read and changed.
+    list_locks: Arc<KeyLocks>,
+    /// Held while an import or the copy of a replica looks at the stored head, and then stores its own.
+    pub(super) head_locks: Arc<KeyLocks>,
 }
 
 impl ResponseStore {
     /// The responses in `cache`. All users of one cache share one store, by cloning it.
     pub fn new(cache: impl Into<Disks>) -> Self {
-        let list_locks = (0..LIST_LOCKS).map(|_| Mutex::new(())).collect();
         let cache = TimedCache::new(cache.into());
         let (soft_purges, oversized) = (Arc::default(), Arc::default());
         Self {
@@ -78,7 +77,8 @@ impl ResponseStore {
             last_flush: Arc::default(),
             limit: None,
             has_default_limit: false,
-            list_locks,
+            list_locks: Arc::default(),
+            head_locks: Arc::default(),
         }
     }
 
@@ -257,11 +257,7 @@ impl ResponseStore {
         if is_outdated() {
             return Ok(None);
         }
-        // A replica may have brought a head for these very slices meanwhile.
-        let former = self.reopen(&own_key).await.ok().flatten().and_then(|former| former.slices);
-        if former.is_some_and(|former| former.number != slices.number) {
-            self.before_removal(&own_key).await;
-        }
+        self.before_removal(&own_key).await;
         writer.set_attributes(attributes::of_response(head, Some(slices)))?;
         writer.finish(None).await?;
         Box::pin(self.add_spares(request.key(), &own_key)).await;
@@ -384,9 +380,7 @@ impl ResponseStore {
         vary: &HeaderMap,
     ) -> Result<Arc<VariantList>, CacheError> {
         // Two first variants would otherwise each make a list, and no request would find the variant of the replaced one.
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
-        let lock = usize::try_from(hash % LIST_LOCKS as u64).unwrap_or_default();
-        let _changing = self.list_locks[lock].lock().await;
+        let _changing = self.list_locks.lock(key).await;
         let object = self.cache.open_expired(key).await?;
         let known = object.as_ref().and_then(describe);
         if let (Some(DecodedAttributes::Variants(known)), Some(object)) = (known, &object) {
