@@ -1,7 +1,7 @@
 //! A network thread repeats the answers of a mirror without deciding again. They end with whatever could change them.
 use straightway_testing::{random_bytes, wait_until};
 
-use super::node::{Mirror, login};
+use super::node::{ALWAYS_ASKS, Mirror, login};
 use super::site::{Site, page};
 use crate::delivery::damage;
 use crate::origins::is_hit;
@@ -167,4 +167,52 @@ fn each_repeated_download_counts_as_a_pull() {
     }
     let listed = Client::connect(mirror.node.admin).unwrap().get("/api/artifacts?name=npm:demo");
     assert_eq!(listed.unwrap().json()["artifacts"][0]["pulls"], 6);
+}
+
+/// A repeated answer opens its body alone, and any other one its name too.
+fn lookups_of(client: &mut RepeatingClient<'_>, target: &str, fields: &[&str]) -> u64 {
+    let mirror = client.0;
+    let hits = || mirror.node.stats()["cache"]["hits"].as_u64().unwrap();
+    // The fewest of several, because the name is also opened once in each second.
+    let lookups = [(); 5].map(|()| {
+        let before = hits();
+        assert_eq!(client.once("GET", target, fields).status, 200);
+        hits() - before
+    });
+    lookups.into_iter().min().unwrap()
+}
+
+#[test]
+fn an_answer_is_repeated_for_a_token_of_the_node_that_no_path_needs() {
+    let service = Service::start(Kind::HuggingFace, b"file");
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "node-0123456789abcdef").unwrap();
+    let settings = format!("[[token]]\nfile = '{}'\n{}", file.path().display(), service.route());
+    let mirror = Mirror::start(&settings, &["--size", "64MiB"]);
+    let mut client = RepeatingClient::of(&mirror);
+    let token = ["authorization: Bearer node-0123456789abcdef"];
+    client.repeat("GET", BRANCH, &token);
+    assert_eq!(lookups_of(&mut client, BRANCH, &token), 1);
+}
+
+#[test]
+fn an_offline_mirror_repeats_its_stale_answers_and_its_own_pages() {
+    for kind in [Kind::Docker, Kind::HuggingFace, Kind::Npm, Kind::PyPi] {
+        let service = Service::start(kind, b"file");
+        let mut mirror = Mirror::with(&service, ALWAYS_ASKS);
+        // A page has to leave this one out.
+        service.publish(b"not stored");
+        let index = service.index();
+        for target in [&index, &service.path(0)] {
+            mirror.get(target, &[]);
+        }
+        mirror.reload(&format!("offline = true\n{}{ALWAYS_ASKS}", service.route()));
+        mirror.restart();
+        let mut client = RepeatingClient::of(&mirror);
+        for method in ["GET", "HEAD"] {
+            assert_eq!(client.repeat(method, &index, &[]).status, 200, "{kind:?} {method}");
+        }
+        assert_eq!(client.once("PURGE", &index, &[]).status, 200, "{kind:?}");
+        assert_ne!(client.once("GET", &index, &[]).status, 200, "{kind:?}");
+    }
 }
