@@ -28,6 +28,15 @@ pub struct Requests<'a> {
     pub objects: u64,
     pub kind: Kind,
     pub bodies: Bodies,
+    /// A further line of a request of the kind [`Kind::Path`], or empty.
+    pub field: &'a str,
+}
+
+/// A request for an object at any path.
+#[derive(Clone)]
+pub struct Download {
+    pub path: String,
+    pub object: Object,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -51,7 +60,7 @@ pub enum Bodies {
 
 impl<'a> Requests<'a> {
     pub fn get(prefix: &'a str, size: u64, objects: u64) -> Self {
-        Self { prefix, size, objects, kind: Kind::Get, bodies: Bodies::Discard }
+        Self { prefix, size, objects, kind: Kind::Get, bodies: Bodies::Discard, field: "" }
     }
 
     pub fn compared(self) -> Self {
@@ -105,10 +114,11 @@ impl<'a> Client<'a> {
     }
 
     /// Asks for the objects in their order, each on the next free connection.
-    pub fn replay(&mut self, prefix: &str, trace: &[Object], bodies: Bodies) -> io::Result<Done> {
+    pub fn replay(&mut self, trace: &[Download], bodies: Bodies) -> io::Result<Done> {
         self.drive(Until::Count(trace.len() as u64), |turn| {
-            let Object { number, size } = trace[turn as usize];
-            (Requests { bodies, ..Requests::get(prefix, size, 1) }, number)
+            let Download { path, object } = &trace[turn as usize];
+            let whole = Requests::get(&path[1..], object.size, 1);
+            (Requests { kind: Kind::Path, bodies, ..whole }, object.number)
         })
     }
 
@@ -197,7 +207,8 @@ impl Connection {
             }
         };
         let head = if kind == Kind::Path {
-            format!("GET /{prefix} HTTP/1.1\r\nHost: bench\r\n\r\n")
+            let line_end = if requests.field.is_empty() { "" } else { "\r\n" };
+            format!("GET /{prefix} HTTP/1.1\r\nHost: bench\r\n{}{line_end}\r\n", requests.field)
         } else {
             format!("{method} /{prefix}/{size}/{object} HTTP/1.1\r\nHost: bench\r\n{field}\r\n")
         };

@@ -8,6 +8,7 @@ use crate::network::Peer;
 use crate::report::Role;
 use crate::rig::{Listener, ORIGIN_PORT, Rig};
 use crate::server::{Home, Server};
+use crate::services::Services;
 
 /// A server at one setting.
 #[derive(Clone)]
@@ -54,9 +55,19 @@ pub fn cache_bytes(rig: &Rig) -> u64 {
 pub fn node(rig: &Rig, home: Home, workers: usize, has_origin: bool) -> io::Result<Contestant> {
     let origin =
         if has_origin { format!("--origin http://127.0.0.1:{ORIGIN_PORT}") } else { String::new() };
+    start_node(rig, home, workers, &origin)
+}
+
+/// With one worker, and these tables of routes.
+pub fn node_as_mirror(rig: &Rig, home: Home, routes: &str) -> io::Result<Contestant> {
+    fs::write(home.folder.path().join("routes.toml"), routes)?;
+    start_node(rig, home, 1, "--config routes.toml")
+}
+
+fn start_node(rig: &Rig, home: Home, workers: usize, flags: &str) -> io::Result<Contestant> {
     let arguments = format!(
         "serve --cache cache --size {} --workers {workers} --listen-plain 0.0.0.0:8100 --listen 0.0.0.0:8101 --admin 127.0.0.1:8102 \
-         --tls-cert ../cert.pem --tls-key ../key.pem --insecure {origin}",
+         --tls-cert ../cert.pem --tls-key ../key.pem --insecure {flags}",
         cache_bytes(rig)
     );
     let binary = rig.options.binary.to_string_lossy();
@@ -80,6 +91,14 @@ pub fn nginx(home: Home, workers: usize) -> io::Result<Contestant> {
     )?;
     let server = start_nginx(home, &settings, 8110, workers)?;
     Ok(Contestant::new("nginx, sendfile", Role::Rival, server))
+}
+
+/// Follows the redirects of the services. Its variants [`nginx_corked`] and [`nginx_copying`] stand in front of the node instead.
+pub fn nginx_as_mirror(home: Home, services: &Services) -> io::Result<Contestant> {
+    let settings = include_str!("../../../engines/nginx/mirror.conf")
+        .replace("SERVICES", &services.port().to_string())
+        .replace("STORAGE", &ORIGIN_PORT.to_string());
+    Ok(Contestant::new("nginx", Role::Rival, start_nginx(home, &settings, 8110, 1)?))
 }
 
 /// Sends the data file as any layer of an image, or relays the layer from `upstream`.
@@ -126,8 +145,39 @@ pub fn varnish(rig: &Rig, workers: usize) -> io::Result<Contestant> {
     Ok(Contestant::new("Varnish", Role::Rival, Server::start(home, &words, 8120, workers, "")?))
 }
 
-/// In a group, its own buffers are made to fit into 1 GiB.
 pub fn traffic_server(rig: &Rig, home: Home, workers: usize) -> io::Result<Contestant> {
+    let origin = format!("http://127.0.0.1:{ORIGIN_PORT}");
+    let remap = format!(
+        "map http://bench/range/ {origin}/range/ @plugin=cache_range_requests.so\nmap http://bench/ {origin}/\nmap https://bench/ {origin}/\n"
+    );
+    start_traffic_server(rig, home, workers, &remap, "")
+}
+
+/// Follows a redirect of the services, and stores the file under the URL that the client has named.
+pub fn traffic_server_as_mirror(
+    rig: &Rig,
+    home: Home,
+    services: &Services,
+) -> io::Result<Contestant> {
+    let remap = format!(
+        "map http://bench/ready/ http://127.0.0.1:{ORIGIN_PORT}/ready/\nmap http://bench/ http://127.0.0.1:{}/\n",
+        services.port()
+    );
+    // It stores nothing once it has followed as many redirects as it may.
+    let records = "CONFIG proxy.config.http.number_of_redirections INT 2\n\
+        CONFIG proxy.config.http.redirect_use_orig_cache_key INT 1\n\
+        CONFIG proxy.config.http.redirect.actions STRING default:follow,self:follow,loopback:follow\n";
+    start_traffic_server(rig, home, 1, &remap, records)
+}
+
+/// In a group, its own buffers are made to fit into 1 GiB.
+fn start_traffic_server(
+    rig: &Rig,
+    home: Home,
+    workers: usize,
+    remap: &str,
+    more_records: &str,
+) -> io::Result<Contestant> {
     let folder = &home.folder;
     let less_memory = format!(
         "CONFIG proxy.config.cache.ram_cache.size INT {}\nCONFIG proxy.config.cache.agg_write_backlog INT {}\n",
@@ -135,17 +185,14 @@ pub fn traffic_server(rig: &Rig, home: Home, workers: usize) -> io::Result<Conte
         256 * MIB
     );
     let records = if home.group.is_some() { &*less_memory } else { "" };
+    let records = format!("{records}{more_records}");
     let (root, etc) = (folder.path().display().to_string(), folder.path().join("etc"));
-    let origin = format!("http://127.0.0.1:{ORIGIN_PORT}");
-    let remap = format!(
-        "map http://bench/range/ {origin}/range/ @plugin=cache_range_requests.so\nmap http://bench/ {origin}/\nmap https://bench/ {origin}/\n"
-    );
     bench_servers::traffic_server::configure(
         folder.path(),
         workers,
         cache_bytes(rig),
-        &remap,
-        records,
+        remap,
+        &records,
     )?;
     fs::write(
         etc.join("ssl_multicert.config"),

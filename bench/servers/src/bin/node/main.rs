@@ -16,6 +16,7 @@ mod relay;
 mod report;
 mod rig;
 mod server;
+mod services;
 mod tls;
 mod workload;
 
@@ -55,6 +56,7 @@ fn run(options: Options) -> io::Result<()> {
         ("varnishd", "varnish"),
         ("traffic_server", "trafficserver"),
         ("h2load", "nghttp2-client"),
+        ("curl", "curl"),
         ("ip", "iproute2"),
         ("openssl", "openssl"),
     ]);

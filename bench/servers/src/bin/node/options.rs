@@ -71,6 +71,10 @@ impl Options {
                 wrong(&format!("`{argument}` is unknown, or lacks a valid value"))
             })?;
         }
+        let fewest_rounds = options.rounds.min(options.throttled_rounds.unwrap_or(options.rounds));
+        if options.writes_docs && fewest_rounds < 3 {
+            return Err(wrong("the manual takes no figure from fewer than 3 rounds"));
+        }
         options.binary = fs::canonicalize(&options.binary)
             .map_err(|error| wrong(&format!("{}: {error}", options.binary.display())))?;
         Ok(options)

@@ -10,9 +10,9 @@ use crate::options::Options;
 
 const TOP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 const CHART: &str = "benchmarks.svg";
-/// The results stand between these lines of the manual.
-const BEGIN: &str = "<!-- begin: written by `cargo xtask bench node --docs` -->\n";
-const END: &str = "<!-- end: written by `cargo xtask bench node --docs` -->\n";
+/// The commands that write the two sections of the manual. Comments with them stand before and after their results.
+const FOR_MIRRORS: &str = "cargo xtask bench node mirrored requests --docs";
+const FOR_OTHERS: &str = "cargo xtask bench node --docs";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Role {
@@ -107,6 +107,7 @@ pub struct Report {
     rows: Vec<Row>,
     first_tables: Vec<String>,
     tables: Vec<String>,
+    mirror_tables: Vec<String>,
     notes: Vec<String>,
     pub has_failures: bool,
 }
@@ -136,6 +137,7 @@ impl Report {
             rows: Vec::new(),
             first_tables: Vec::new(),
             tables: Vec::new(),
+            mirror_tables: Vec::new(),
             notes: Vec::new(),
             has_failures: false,
         }
@@ -168,6 +170,11 @@ impl Report {
         self.tables.push(table);
     }
 
+    /// Adds Markdown to the section about mirrors.
+    pub fn add_mirror_table(&mut self, table: String) {
+        self.mirror_tables.push(table);
+    }
+
     /// Adds what a reader must know about missing figures.
     pub fn note(&mut self, note: String) {
         eprintln!("{note}");
@@ -180,32 +187,42 @@ impl Report {
         self.note(note);
     }
 
-    /// Prints the table, and writes it with the chart into the manual or below `bench/target`.
+    /// Prints the sections that have results, and writes them with the chart into the manual or below `bench/target`.
     pub fn write(&self, stolen_share: f64, into_manual: bool) -> io::Result<()> {
-        let text = self.markdown(stolen_share);
-        println!("\n{text}");
         let folder =
             Path::new(TOP).join(if into_manual { "docs/reference" } else { "bench/target/node" });
         fs::create_dir_all(&folder)?;
-        let page = fs::canonicalize(&folder)?.join("benchmarks.md");
-        let text =
-            if into_manual { replace_results(&fs::read_to_string(&page)?, &text)? } else { text };
-        fs::write(&page, text)?;
-        fs::write(
-            folder.join(CHART),
-            chart::svg(&self.rows.iter().filter_map(Row::bar).collect::<Vec<_>>()),
-        )?;
-        println!("wrote {}, and {CHART} beside it", page.display());
+        let path = fs::canonicalize(&folder)?.join("benchmarks.md");
+        let mut page = if into_manual { fs::read_to_string(&path)? } else { String::new() };
+        let sections =
+            [(FOR_MIRRORS, self.mirror_tables.clone()), (FOR_OTHERS, self.other_tables())];
+        for (command, tables) in sections.into_iter().filter(|(_, tables)| !tables.is_empty()) {
+            let text = self.markdown(stolen_share, tables);
+            println!("\n{text}");
+            page = if into_manual { replace_results(&page, command, &text)? } else { page + &text };
+        }
+        fs::write(&path, page)?;
+        if !self.rows.is_empty() {
+            let bars: Vec<_> = self.rows.iter().filter_map(Row::bar).collect();
+            fs::write(folder.join(CHART), chart::svg(&bars))?;
+        }
+        println!("wrote {}", path.display());
         Ok(())
     }
 
-    fn markdown(&self, stolen_share: f64) -> String {
-        let mut blocks = vec![format!(
-            "{}\nThe host took {:.1} % of the time.\n",
-            self.conditions,
-            stolen_share * 100.0
-        )];
-        blocks.extend(self.first_tables.iter().cloned());
+    fn markdown(&self, stolen_share: f64, tables: Vec<String>) -> String {
+        let percent = stolen_share * 100.0;
+        let mut blocks =
+            vec![format!("{}\nThe host took {percent:.1} % of the time.\n", self.conditions)];
+        blocks.extend(tables);
+        if !self.notes.is_empty() {
+            blocks.push(self.notes.iter().map(|note| format!("- {note}\n")).collect());
+        }
+        blocks.join("\n")
+    }
+
+    fn other_tables(&self) -> Vec<String> {
+        let mut blocks = self.first_tables.clone();
         if !self.rows.is_empty() {
             blocks.push(format!(
                 "![The node's cost in each case, as a multiple of the cheapest rival's]({CHART})\n"
@@ -220,24 +237,23 @@ impl Report {
             );
         }
         blocks.extend(self.tables.iter().cloned());
-        if !self.notes.is_empty() {
-            blocks.push(self.notes.iter().map(|note| format!("- {note}\n")).collect());
-        }
-        blocks.join("\n")
+        blocks
     }
 }
 
-fn replace_results(page: &str, results: &str) -> io::Result<String> {
+fn replace_results(page: &str, command: &str, results: &str) -> io::Result<String> {
+    let [begin, end] =
+        ["begin", "end"].map(|word| format!("<!-- {word}: written by `{command}` -->\n"));
     let around =
-        page.split_once(BEGIN).and_then(|(before, rest)| Some((before, rest.split_once(END)?.1)));
+        page.split_once(&begin).and_then(|(before, rest)| Some((before, rest.split_once(&end)?.1)));
     let (before, after) = around.ok_or_else(|| {
-        io::Error::other(format!("the manual lacks the lines {BEGIN:?} and {END:?}"))
+        io::Error::other(format!("the manual lacks the lines {begin:?} and {end:?}"))
     })?;
-    Ok(format!("{before}{BEGIN}\n{results}\n{END}{after}"))
+    Ok(format!("{before}{begin}\n{results}\n{end}{after}"))
 }
 
 /// Three digits that count, with commas between thousands.
-fn rounded(value: f64) -> String {
+pub fn rounded(value: f64) -> String {
     if value < 100.0 {
         return format!("{value:.*}", if value < 10.0 { 2 } else { 1 });
     }
@@ -264,10 +280,12 @@ mod tests {
     #[test]
     fn the_manual_has_a_place_for_results() {
         let page = fs::read_to_string(format!("{TOP}/docs/reference/benchmarks.md")).unwrap();
-        let once = replace_results(&page, "first\n").unwrap();
-        assert_eq!(
-            replace_results(&once, "second\n").unwrap(),
-            replace_results(&page, "second\n").unwrap()
-        );
+        for command in [FOR_MIRRORS, FOR_OTHERS] {
+            let once = replace_results(&page, command, "first\n").unwrap();
+            assert_eq!(
+                replace_results(&once, command, "second\n").unwrap(),
+                replace_results(&page, command, "second\n").unwrap()
+            );
+        }
     }
 }

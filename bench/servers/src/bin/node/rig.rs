@@ -31,7 +31,7 @@ pub struct Rig {
     pub options: Options,
     pub network: Network,
     pub meter: Meter,
-    data: Arc<Data>,
+    pub data: Arc<Data>,
     tls: Arc<ClientConfig>,
     origin: Arc<Served>,
     /// Has `data`, `cert.pem`, `key.pem`, and a folder for each server.

@@ -15,14 +15,14 @@ use crate::rig::Rig;
 
 /// The load of one case.
 #[derive(Clone, Copy)]
-struct Load {
-    requests: Requests<'static>,
+struct Load<'a> {
+    requests: Requests<'a>,
     peer: Peer,
     connections: usize,
     cost: Cost,
 }
 
-impl Load {
+impl Load<'_> {
     fn new(size: u64, objects: u64) -> Self {
         let connections = if size <= MIB {
             32
@@ -85,6 +85,11 @@ impl Load {
         }
         rig.meter.flush()
     }
+}
+
+/// One round of requests for a response that the contestant has stored.
+pub fn cost_of_hits(rig: &Rig, contestant: &Contestant, requests: Requests) -> io::Result<Sample> {
+    Load { requests, ..Load::new(requests.size, 1) }.measure(rig, contestant)
 }
 
 /// All caches, with nginx at each of its settings.

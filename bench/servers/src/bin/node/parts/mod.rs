@@ -1,7 +1,9 @@
 //! The parts of the benchmark. Each starts its servers, measures its cases, and removes the servers.
 mod herd;
 mod hits;
+mod mirrored;
 mod pulls;
+mod requests;
 mod rounds;
 mod stores;
 mod workloads;
@@ -13,7 +15,9 @@ use crate::rig::Rig;
 
 type Part = fn(&Rig, &mut Report) -> io::Result<()>;
 
-pub const ALL: [(&str, Part); 13] = [
+pub const ALL: [(&str, Part); 15] = [
+    ("mirrored", mirrored::workloads),
+    ("requests", requests::requests),
     ("workloads", workloads::on_the_disk),
     ("throttled", workloads::throttled),
     ("hits", hits::sizes),

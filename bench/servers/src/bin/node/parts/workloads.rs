@@ -8,7 +8,7 @@ use bench_servers::group::Group;
 use bench_servers::processes::median;
 
 use super::rounds::{Entrant, Rounds, interleave_times};
-use crate::client::Bodies;
+use crate::client::{Bodies, Download};
 use crate::data::{GIB, MIB, size_name};
 use crate::engines::{self, Contestant};
 use crate::loop_disk::LoopDisk;
@@ -20,7 +20,7 @@ use crate::server::Home;
 use crate::workload::{self, Object, Workload};
 
 /// For a server and its page cache.
-const MEMORY_BYTES: u64 = GIB;
+pub const MEMORY_BYTES: u64 = GIB;
 /// Bytes a second that the throttled disk reads, and as many that it writes.
 const THROTTLED_BPS: u64 = 250 * MIB;
 /// The node's highest wall time on the throttled disk, as a multiple of the fastest nginx's.
@@ -62,14 +62,24 @@ const TRAFFIC_SERVER: Entry = Entry {
 };
 
 /// One round of one server.
-struct Replay {
-    sample: Sample,
+pub struct Replay {
+    pub sample: Sample,
     /// By column: seconds of CPU time and of wall time, GiB from the origin and from the disk.
-    totals: [f64; 4],
+    pub totals: [f64; 4],
 }
 
-const CPU: usize = 0;
-const WALL: usize = 1;
+impl Replay {
+    pub fn print(&self, name: &str) {
+        let [cpu, wall, fetched, read] = self.totals;
+        println!(
+            "  {name:22}CPU {cpu:6.2} s, wall {wall:6.2} s; {fetched:.2} GiB from the origin, {read:.2} from the disk"
+        );
+    }
+}
+
+pub const CPU: usize = 0;
+pub const WALL: usize = 1;
+pub const FETCHED: usize = 2;
 
 pub fn on_the_disk(rig: &Rig, report: &mut Report) -> io::Result<()> {
     if let Err(reason) = new_home(rig, None) {
@@ -108,12 +118,12 @@ pub fn throttled(rig: &Rig, report: &mut Report) -> io::Result<()> {
     Ok(())
 }
 
-fn wanted(rig: &Rig) -> impl Iterator<Item = &'static Workload> {
+pub fn wanted(rig: &Rig) -> impl Iterator<Item = &'static Workload> {
     workload::ALL.iter().filter(|workload| rig.options.wants_workload(workload.name))
 }
 
 /// A home with little memory, on the disk of the repository or on a throttled one.
-fn new_home(rig: &Rig, throttled: Option<&LoopDisk>) -> io::Result<Home> {
+pub fn new_home(rig: &Rig, throttled: Option<&LoopDisk>) -> io::Result<Home> {
     let group = Group::new(MEMORY_BYTES).map_err(io::Error::other)?;
     let Some(disk) = throttled else { return Ok(Home { group: Some(group), ..rig.new_home()? }) };
     let group = group.limit_private_disk(&disk.top, THROTTLED_BPS).map_err(io::Error::other)?;
@@ -152,37 +162,41 @@ fn compare(
         gib(trace.iter().map(|object| object.size).sum()),
         gib(workload::footprint(&trace))
     );
+    let download = |object: Object| Download {
+        path: format!("/{PREFIX}/{}/{}", object.size, object.number),
+        object,
+    };
+    let trace: Vec<_> = trace.into_iter().map(download).collect();
     let rounds = throttled.and(rig.options.throttled_rounds).unwrap_or(rig.options.rounds);
     interleave_times(rig, report, title, entries, rounds, |entry, _| {
         let home = new_home(rig, throttled)?;
         let folder = File::open(&home.folder)?;
-        let replay = replay(rig, &(entry.start)(rig, home)?, &folder, workload.clients, &trace)?;
-        let [cpu, wall, fetched, read] = replay.totals;
-        println!(
-            "  {:20}CPU {cpu:6.2} s, wall {wall:6.2} s; {fetched:.2} GiB from the origin, {read:.2} from the disk",
-            entry.name
-        );
+        let contestant = (entry.start)(rig, home)?;
+        let replay =
+            replay(rig, &contestant, &folder, workload.clients, &trace, || rig.origin_bytes())?;
+        replay.print(entry.name);
         Ok(replay)
     })
 }
 
 /// Measures the trace, and then compares the bytes of its first objects. `folder` is on the file system of the cache.
-fn replay(
+pub fn replay(
     rig: &Rig,
     contestant: &Contestant,
     folder: &File,
     clients: usize,
-    trace: &[Object],
+    trace: &[Download],
+    origin_bytes: impl Fn() -> u64,
 ) -> io::Result<Replay> {
     let _awake = contestant.server.wake();
     let pids = contestant.server.pids();
     rustix::fs::syncfs(folder)?;
-    let (fetched, read) = (rig.origin_bytes(), meter::read_bytes(&pids));
+    let (fetched, read) = (origin_bytes(), meter::read_bytes(&pids));
     // The client outlives the wait for writes, so that no server takes its reset for a reason to give up a store.
     let mut client = None;
     let sample = rig.meter.measure(&pids, Cost::Disk, || {
         let client = client.insert(rig.connect(Peer::Remote, contestant.listener, clients)?);
-        let mut done = client.replay(PREFIX, trace, Bodies::Discard)?;
+        let mut done = client.replay(trace, Bodies::Discard)?;
         let answered = Instant::now();
         rustix::fs::syncfs(folder)?;
         done.seconds += answered.elapsed().as_secs_f64();
@@ -192,15 +206,11 @@ fn replay(
     let totals = [
         sample.cost_us * requests / 1e6,
         requests / sample.rate,
-        gib(rig.origin_bytes() - fetched),
+        gib(origin_bytes() - fetched),
         gib(meter::read_bytes(&pids).saturating_sub(read)),
     ];
     let compared = &trace[..trace.len().div_ceil(50)];
-    rig.connect(Peer::Remote, contestant.listener, clients)?.replay(
-        PREFIX,
-        compared,
-        Bodies::Compare,
-    )?;
+    rig.connect(Peer::Remote, contestant.listener, clients)?.replay(compared, Bodies::Compare)?;
     Ok(Replay { sample, totals })
 }
 
