@@ -204,7 +204,7 @@ fn an_offline_mirror_repeats_its_stale_answers_and_its_own_pages() {
         service.publish(b"not stored");
         let index = service.index();
         for target in [&index, &service.path(0)] {
-            mirror.get(target, &[]);
+            RepeatingClient::of(&mirror).once("GET", target, &[]);
         }
         mirror.reload(&format!("offline = true\n{}{ALWAYS_ASKS}", service.route()));
         mirror.restart();
