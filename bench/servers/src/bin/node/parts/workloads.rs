@@ -191,7 +191,8 @@ pub fn replay(
     let _awake = contestant.server.wake();
     let pids = contestant.server.pids();
     rustix::fs::syncfs(folder)?;
-    let (fetched, read) = (origin_bytes(), meter::read_bytes(&pids));
+    let fetched = origin_bytes();
+    let read = meter::read_bytes(&pids);
     // The client outlives the wait for writes, so that no server takes its reset for a reason to give up a store.
     let mut client = None;
     let sample = rig.meter.measure(&pids, Cost::Disk, || {
