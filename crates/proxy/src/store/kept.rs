@@ -163,8 +163,11 @@ impl ResponseStore {
         join_all(purges.iter().map(|what| self.purge(what))).await;
     }
 
-    /// Removes the slices under a stem whose head was replaced while their disk was away. Their keep would protect them for good.
-    pub async fn drop_replaced_slices(&self, stem: &str) {
+    /// Removes the slices under a stem that belong to no head: theirs was replaced while their disk was away, or never came. Their keep
+    /// would protect them for good.
+    ///
+    /// They stay unless the stored head has its whole body, or is striped and `has_share` says that no further slices are on their way.
+    pub async fn drop_replaced_slices(&self, stem: &str, has_share: impl Fn() -> bool) {
         let (store, most) = (self.uncounted(), usize::try_from(MAX_SLICES).unwrap_or(usize::MAX));
         let mut keys =
             store.cache.try_sorted_keys(&format!("{stem}#"), most).await.unwrap_or_default();
@@ -178,8 +181,11 @@ impl ResponseStore {
             let Ok(Some(head)) = store.reopen(slice.head).await else { continue };
             let is_own =
                 head.sliced().is_some_and(|body| Some(body.slices.number) == slice.sliced_body);
-            if !is_own && self.content_in(&head).part == StoredPart::Body {
-                // Otherwise the next start tries again.
+            let is_complete = || {
+                self.content_in(&head).part == StoredPart::Body || head.is_striped() && has_share()
+            };
+            if !is_own && is_complete() {
+                // Otherwise the next call tries again.
                 drop(store.cache.discard(slices).await);
             }
         }

@@ -179,11 +179,14 @@ impl PassBatch<'_> {
                 }
             }
         }
+        // The slices of a running import wait for their head, and a copy that has failed goes on with its own.
+        let ledger = &replicator.members.ledger.copy;
+        let has_share = || !report.is_unsettled && ledger.read().leases().is_empty();
+        if census.current().iter().any(|sources| sources[0].1.parts().end > 1) && has_share() {
+            replicator.store().drop_replaced_slices(stem, has_share).await;
+        }
         if report.has_changed {
             *last_change = Some(Instant::now());
-            if census.current().iter().any(|sources| sources[0].1.parts().end > 1) {
-                replicator.store().drop_replaced_slices(stem).await;
-            }
             census.0.insert(me, replicator.holding(stem).await?);
         }
         let _placing = replicator.placing.read().await;

@@ -141,7 +141,7 @@ pub(super) async fn drop_replaced_slices(keeps: &Keeps) {
     while let Some(item) = next {
         let bodies = item.files.iter().flat_map(File::keys).filter(|(_, bytes)| *bytes > 0);
         for stem in bodies.map(|(stem, _)| stem).collect::<BTreeSet<_>>() {
-            keeps.storage().responses.drop_replaced_slices(stem).await;
+            keeps.storage().responses.drop_replaced_slices(stem, || false).await;
         }
         next = keeps.held_after(&ItemSelection::All, Some(&item.id));
     }
