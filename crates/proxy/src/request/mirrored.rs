@@ -18,7 +18,7 @@ pub(crate) const LENGTH: HeaderName = HeaderName::from_static("straightway-lengt
 /// field because earlier versions remove it, and would pass any other one on to clients.
 pub(crate) const VERIFIED: HeaderName = HeaderName::from_static("straightway-verified");
 /// What the origin's message called the bytes. A name has it if that message lacked the digest, and then opens only a body with the same
-/// value. A status of 200 alone proves nothing, because login pages have it too.
+/// value, or an imported one. A status of 200 alone proves nothing, because login pages have it too.
 pub(crate) const WITNESS: HeaderName = HeaderName::from_static("straightway-witness");
 /// On a name whose body was not stored when it was made: each field of the last name whose body was, as `NAME:VALUE`.
 pub(crate) const FORMER: HeaderName = HeaderName::from_static("straightway-former");

@@ -1,7 +1,7 @@
 //! Makes a client's response from those of the steps.
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, LINK};
-use http::{Method, Response};
+use http::{HeaderMap, Method, Response};
 use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, ResponseDirectives};
 use straightway_mirrors::{Client, Preset, announce_xet};
 
@@ -20,8 +20,12 @@ const OF_BODY: [&str; 3] = ["content-encoding", "content-length", "content-range
 
 /// Whether a name proves the right to the bytes in this response.
 pub(super) fn opens(named: &Response<()>, body: &Response<()>) -> bool {
-    let [of_name, of_body] = [named, body].map(|head| head.headers().get(WITNESS));
-    of_name.is_none() || of_name == of_body || !body.status().is_success()
+    witnesses_agree(named.headers(), body.headers()) || !body.status().is_success()
+}
+
+/// A name without a witness has the digest from its origin. A body without one was imported, which opens it to all clients.
+pub(super) fn witnesses_agree(named: &HeaderMap, body: &HeaderMap) -> bool {
+    named.get(WITNESS).zip(body.get(WITNESS)).is_none_or(|(of_name, of_body)| of_name == of_body)
 }
 
 /// The body's status and bytes with the name's fields.
