@@ -14,7 +14,7 @@ use super::stored_response::{SlicedBody, StoredResponse};
 use super::verified::{SummedObject, covers, stored_sum};
 
 impl ResponseStore {
-    /// Moves the verified slices of `imported` under the stored head, whose lock the caller holds. `false`: there is no head of that
+    /// Moves the verified slices of `imported` under the stored head, at which the caller has its turn. `false`: there is no head of that
     /// body, and nothing was done. After an error, the imported slices are gone.
     pub(super) async fn adopt_slices(&self, imported: &SlicedBody) -> Result<bool, CacheError> {
         let version_of = |body: &SlicedBody| HeldSlices::none(&body.head, body.stripes());

@@ -118,16 +118,15 @@ impl<'a> ResponseUpload<'a> {
 
     /// To be called once the body is known to be right. When this returns, the response survives a crash of the process.
     pub(crate) async fn finish(mut self) -> Result<(), CacheError> {
+        let _turn = self.store.turn_at(self.request.key()).await;
         let Some(body) = &self.sliced else {
-            self.store.before_removal(self.request.key()).await;
             let mut writer = self.writer.take().ok_or(CacheError::Closed)?;
             if self.request.is_for_shared_body() {
                 let (policy, sum) = (self.request.policy(), self.sum.take());
                 SummedObject::Whole.store_sum(&mut writer, policy, &self.head, sum);
             }
-            return writer.finish(None).await.map(drop);
+            return self.store.finish_successor(writer, self.request.key(), None).await;
         };
-        let _turn = self.store.head_locks.lock(&body.head_key).await;
         if body.slices.is_striped && self.store.adopt_slices(body).await? {
             self.sliced = None;
             return Ok(());

@@ -1,24 +1,51 @@
 //! [`KeyLocks`]: lets the tasks that read and then replace the object of a key take turns.
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
 
-use tokio::sync::{Mutex, MutexGuard};
+use tokio::sync::{Mutex, OwnedMutexGuard};
 
-/// Keys that can be changed at a time.
-const LOCKS: usize = 256;
+/// The turn of a task, until it is dropped.
+pub(crate) type KeyTurn = OwnedMutexGuard<()>;
 
-/// Keys share locks, so a task must hold only one of them.
-#[derive(Debug)]
-pub(super) struct KeyLocks(Box<[Mutex<()>]>);
+/// Each key has its own lock, because a turn may last as long as the copy of a large body.
+#[derive(Debug, Default)]
+pub(super) struct KeyLocks(parking_lot::Mutex<HashMap<String, Weak<Mutex<()>>>>);
 
-impl Default for KeyLocks {
-    fn default() -> Self {
-        Self((0..LOCKS).map(|_| Mutex::new(())).collect())
+impl KeyLocks {
+    pub(super) async fn lock(&self, key: &str) -> KeyTurn {
+        self.lock_of(key).lock_owned().await
+    }
+
+    fn lock_of(&self, key: &str) -> Arc<Mutex<()>> {
+        let mut locks = self.0.lock();
+        if let Some(lock) = locks.get(key).and_then(Weak::upgrade) {
+            return lock;
+        }
+        if locks.len() == locks.capacity() {
+            locks.retain(|_, lock| lock.strong_count() > 0);
+        }
+        let lock = Arc::default();
+        locks.insert(key.to_owned(), Arc::downgrade(&lock));
+        lock
     }
 }
 
-impl KeyLocks {
-    pub(super) async fn lock(&self, key: &str) -> MutexGuard<'_, ()> {
-        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(key);
-        self.0[usize::try_from(hash % LOCKS as u64).unwrap_or_default()].lock().await
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_turn_holds_up_only_its_own_key_and_ended_ones_take_no_memory() {
+        let locks = KeyLocks::default();
+        let turn = locks.lock("held").await;
+        for number in 0..10_000 {
+            drop(locks.lock(&number.to_string()).await);
+        }
+        assert!(locks.0.lock().capacity() < 100);
+        assert!(locks.lock("held").now_or_never().is_none());
+        drop(turn);
+        drop(locks.lock("held").await);
     }
 }

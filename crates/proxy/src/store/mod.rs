@@ -8,7 +8,7 @@ pub(crate) mod held;
 pub(crate) mod in_cache;
 pub(crate) mod inspect;
 pub(crate) mod kept;
-mod key_locks;
+pub(crate) mod key_locks;
 pub(crate) mod key_secret;
 mod marker;
 pub(crate) mod missed;
@@ -21,6 +21,7 @@ mod secrets;
 pub(crate) mod soft_purges;
 mod soft_rules;
 pub(crate) mod stored_response;
+mod successor;
 pub(crate) mod tags;
 #[cfg(test)]
 mod tests;

@@ -202,20 +202,15 @@ impl ReplicaCopy<'_> {
         writer.set_attributes(attributes::of_response(&head, slices))?;
         writer.keep_when_expired();
         let (writer, _) = receive(writer, &header, bytes).await?;
-        let _turn = store.head_locks.lock(&key).await;
+        let request_key = as_variant(&key).map_or(&*key, |(list, ..)| list);
+        let _turn = store.turn_at(request_key).await;
         let former = store.reopen(&key).await?;
         if former.as_ref().and_then(version_of) != self.own.map(|own| own.version) {
             return Err(ReplicaError::Outdated);
         }
-        writer.finish(None).await?;
+        store.finish_successor(writer, &key, slices).await?;
         if slices.is_some() {
-            store.add_spares(as_variant(&key).map_or(&key, |(list, ..)| list), &key).await;
-        }
-        let former = former.and_then(|own| own.sliced());
-        if let Some(body) =
-            former.filter(|own| Some(own.slices.number) != slices.map(|new| new.number))
-        {
-            store.discard_slices(&body, 0..body.count()).await;
+            store.add_spares(request_key, &key).await;
         }
         Ok(())
     }

@@ -57,7 +57,7 @@ pub struct ResponseStore {
     has_default_limit: bool,
     /// Held while a list of variants is read and changed.
     list_locks: Arc<KeyLocks>,
-    /// Held while an import or the copy of a replica looks at the stored head, and then stores its own.
+    /// See [`Self::turn_at`].
     pub(super) head_locks: Arc<KeyLocks>,
 }
 
@@ -257,9 +257,8 @@ impl ResponseStore {
         if is_outdated() {
             return Ok(None);
         }
-        self.before_removal(&own_key).await;
         writer.set_attributes(attributes::of_response(head, Some(slices)))?;
-        writer.finish(None).await?;
+        self.finish_successor(writer, &own_key, Some(slices)).await?;
         Box::pin(self.add_spares(request.key(), &own_key)).await;
         // Another response may have taken the key meanwhile, and the caller's bytes must not become a slice of that one.
         Ok(self.reopen(&own_key).await?.filter(|entry| entry.slices == Some(slices)))
@@ -338,7 +337,7 @@ impl ResponseStore {
 
     /// The head of a sliced body as it is stored now. `None`: it was removed or replaced.
     pub(crate) async fn head_of(&self, body: &SlicedBody) -> Option<StoredResponse> {
-        self.reopen(&body.head_key).await.ok()?.filter(|entry| entry.slices == Some(body.slices))
+        self.reopen(&body.head_key).await.ok()?.filter(|entry| entry.is_head_of(body))
     }
 
     pub(crate) async fn has_head_of(&self, body: &SlicedBody) -> bool {
@@ -348,7 +347,7 @@ impl ResponseStore {
     /// Whether the slices of a body have lost their head for good. That of a kept one may be on a disk that is away.
     pub(crate) async fn is_orphan(&self, body: &SlicedBody) -> bool {
         match self.reopen(&body.head_key).await {
-            Ok(Some(entry)) => entry.slices != Some(body.slices),
+            Ok(Some(entry)) => !entry.is_head_of(body),
             _ => !self.is_kept(&body.head_key),
         }
     }
@@ -437,18 +436,22 @@ impl ResponseStore {
         Ok(self.cache.open_expired(own_key).await?.and_then(StoredResponse::of))
     }
 
-    /// To be called before a key is purged or replaced. Has its slices removed, which no walk over the keys finds, and returns whether it
+    /// To be called before a key is purged. Has its slices removed, which no walk over the keys finds, and returns whether it
     /// is known to lead to variants.
     pub(crate) async fn before_removal(&self, key: &str) -> bool {
         let object = self.cache.open_expired(key).await.unwrap_or_default();
         let varies =
             matches!(object.as_ref().and_then(describe), Some(DecodedAttributes::Variants(_)));
         if let Some(body) = object.and_then(StoredResponse::of).and_then(|entry| entry.sliced()) {
-            // Readers have pinned theirs, and a purge does not wait for thousands of removals.
-            let store = self.clone();
-            tokio::spawn(async move { store.discard_slices(&body, 0..body.count()).await });
+            self.discard_in_background(body);
         }
         varies
+    }
+
+    /// Readers have pinned their slices, and the caller does not wait for thousands of removals.
+    pub(super) fn discard_in_background(&self, body: SlicedBody) {
+        let store = self.clone();
+        tokio::spawn(async move { store.discard_slices(&body, 0..body.count()).await });
     }
 
     /// Frees the space of slices. Those beyond [`MAX_DISCARDED`] stay until they are evicted.

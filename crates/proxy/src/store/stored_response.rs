@@ -57,6 +57,11 @@ impl StoredResponse {
         self.slices.is_some() && !self.head.is_never_fresh()
     }
 
+    /// Whether these are its slices. It may have become striped since the body was read from it.
+    pub(super) fn is_head_of(&self, body: &SlicedBody) -> bool {
+        self.slices.is_some_and(|slices| slices.number == body.slices.number)
+    }
+
     /// The body, if it lies in slices.
     pub(crate) fn sliced(&self) -> Option<SlicedBody> {
         let (slices, head) = (self.slices?, self.head.clone());

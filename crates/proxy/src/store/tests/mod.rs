@@ -1,5 +1,7 @@
 //! The check of the fuzz target `stored`, on its corpus and on seeded mutations of it.
 mod checks;
+#[cfg(target_os = "linux")]
+mod slices;
 
 use std::path::Path;
 

@@ -1,0 +1,32 @@
+//! Stores a response in place of another one, whose slices no walk over the keys finds.
+use straightway_cache::CacheError;
+
+use super::attributes::Slices;
+use super::key_locks::KeyTurn;
+use super::responses::ResponseStore;
+use super::timed::TimedWriter;
+
+impl ResponseStore {
+    /// Waits until no other task decides by the response of a request's key whether to replace it.
+    pub(crate) async fn turn_at(&self, key: &str) -> KeyTurn {
+        self.head_locks.lock(key).await
+    }
+
+    /// Finishes the object of a response, which is only a head if it has `slices`. The slices of the former response are freed afterwards,
+    /// so a store that fails costs nothing.
+    pub(crate) async fn finish_successor(
+        &self,
+        writer: TimedWriter,
+        own_key: &str,
+        slices: Option<Slices>,
+    ) -> Result<(), CacheError> {
+        let former = self.uncounted().reopen(own_key).await.unwrap_or_default();
+        let former = former.and_then(|entry| entry.sliced());
+        writer.finish(None).await?;
+        let number = slices.map(|slices| slices.number);
+        if let Some(body) = former.filter(|body| Some(body.slices.number) != number) {
+            self.discard_in_background(body);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,188 @@
+//! What becomes of stored slices when an import brings those of the same body.
+use std::ops::Range;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::header::{CONTENT_LENGTH, ETAG};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
+use straightway_cache::{CacheError, IoMode, Purge, RawDiskCache};
+use straightway_caching::{Stored, Times};
+use straightway_testing::{flip_on_disk, offset_of, random_bytes};
+use tempfile::TempDir;
+
+use crate::request::{ClientInfo, ProxyRequest};
+use crate::route::{Route, RouteSettings};
+use crate::store::attributes::Slices;
+use crate::store::complete::ResponseUpload;
+use crate::store::responses::{ResponseStore, now};
+use crate::store::stored_response::SlicedBody;
+use crate::store::verified::covers;
+
+const SLICE_BYTES: usize = 128 << 10;
+const SLICES: u64 = 4;
+const LEN: u64 = SLICES * SLICE_BYTES as u64;
+
+/// The cache of one member, and the request for a file.
+struct Member {
+    store: ResponseStore,
+    request: ProxyRequest,
+    folder: TempDir,
+}
+
+/// Each upload has other bytes, so that a test can tell whose slice is stored.
+fn bytes(upload: u64, index: u64) -> Bytes {
+    random_bytes(upload * SLICES + index, SLICE_BYTES).into()
+}
+
+fn slices(upload: u64) -> Slices {
+    Slices { number: upload, len: SLICE_BYTES as u64, is_striped: true }
+}
+
+impl Member {
+    async fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let builder = RawDiskCache::builder(folder.path().join("cache")).size(16 << 20);
+        let cache = builder.verify_ahead(0).io(IoMode::Portable).open().await.unwrap();
+        cache.set_memory(0);
+        let route = Arc::new(Route::new(RouteSettings::new(vec!["http://app".parse().unwrap()])));
+        let uri = "/file".parse().unwrap();
+        let request = ProxyRequest::new(
+            route,
+            "a",
+            Method::GET,
+            uri,
+            HeaderMap::new(),
+            ClientInfo::default(),
+        );
+        Self { store: ResponseStore::new(cache), request, folder }
+    }
+
+    fn cache_file(&self) -> PathBuf {
+        self.folder.path().join("cache")
+    }
+
+    fn head(&self) -> Stored {
+        let fields = [(CONTENT_LENGTH, LEN.into()), (ETAG, HeaderValue::from_static("\"1\""))];
+        let fields = HeaderMap::from_iter(fields);
+        let times = Times { requested: now(), received: now(), validated: Some(now()) };
+        Stored::restore(self.request.policy(), StatusCode::OK, fields, &HeaderMap::new(), times)
+    }
+
+    fn upload(&self, upload: u64) -> ResponseUpload<'_> {
+        ResponseUpload::striped(&self.store, &self.request, self.head(), (slices(upload), LEN))
+    }
+
+    async fn send(&self, upload: u64, indices: Range<u64>) {
+        for index in indices {
+            let body = stream::iter([bytes(upload, index)]);
+            self.upload(upload).store_slice(index, body).await.unwrap();
+        }
+    }
+
+    async fn import(&self, upload: u64, indices: Range<u64>) -> Result<(), CacheError> {
+        self.send(upload, indices).await;
+        self.upload(upload).finish().await
+    }
+
+    /// As a fetch stores it: no slice is verified.
+    async fn store_head(&self, slices: Slices) -> SlicedBody {
+        let head = self.head();
+        let entry = self.store.store_head(&self.request, &head, slices, || false).await;
+        entry.unwrap().unwrap().sliced().unwrap()
+    }
+
+    async fn damage(&self, upload: u64, index: u64) -> std::fs::File {
+        assert!(self.store.flush().await);
+        let offset = offset_of(&self.cache_file(), &bytes(upload, index)[5000..5032]);
+        flip_on_disk(&self.cache_file(), offset)
+    }
+
+    /// For each slice under the head, the upload whose bytes it has. 0: it is missing, unreadable or not verified.
+    async fn sources(&self) -> Vec<u64> {
+        let body = self.store.reopen(self.request.key()).await.unwrap().unwrap().sliced().unwrap();
+        let mut sources = Vec::new();
+        for index in 0..SLICES {
+            let slice = self.store.reopen(&body.key(index)).await.unwrap_or_default();
+            let stored = match slice.filter(|slice| covers(&body, &slice.object)) {
+                Some(slice) => self.store.bytes_of(slice).collect::<Vec<_>>().await.concat(),
+                None => Vec::new(),
+            };
+            sources.push((1..=2).find(|upload| bytes(*upload, index) == stored).unwrap_or(0));
+        }
+        sources
+    }
+
+    async fn has_slices_of(&self, upload: u64) -> bool {
+        let prefix = format!("{}#{upload:016x}", self.request.key());
+        !self.store.sorted_keys(&prefix, 1).await.is_empty()
+    }
+}
+
+#[tokio::test]
+async fn an_import_adds_the_slices_that_are_missing_or_damaged() {
+    let member = Member::new().await;
+    member.import(1, 0..3).await.unwrap();
+    let _writer = member.damage(1, 2).await;
+    member.import(2, 1..4).await.unwrap();
+    assert_eq!(member.sources().await, [1, 1, 2, 2]);
+    assert!(!member.has_slices_of(2).await);
+}
+
+#[tokio::test]
+async fn an_import_replaces_the_slices_that_nobody_has_verified() {
+    let member = Member::new().await;
+    let fetched = member.store_head(Slices { is_striped: false, ..slices(1) }).await;
+    member.send(1, 0..2).await;
+    member.import(2, 1..3).await.unwrap();
+    assert_eq!(member.sources().await, [0, 2, 2, 0]);
+    assert!(member.store.reopen(member.request.key()).await.unwrap().unwrap().is_striped());
+    assert!(!member.store.is_orphan(&fetched).await, "its fill would discard all slices");
+}
+
+#[tokio::test]
+async fn an_import_that_fails_leaves_the_stored_slices_and_none_of_its_own() {
+    let member = Member::new().await;
+    member.import(1, 0..1).await.unwrap();
+    member.send(2, 0..4).await;
+    let _writer = member.damage(2, 1).await;
+    member.upload(2).finish().await.unwrap_err();
+    assert_eq!(member.sources().await, [1, 0, 0, 0]);
+    assert!(!member.has_slices_of(2).await);
+}
+
+#[tokio::test]
+async fn imports_that_end_together_keep_the_slices_of_both() {
+    let member = Member::new().await;
+    member.send(1, 0..2).await;
+    member.send(2, 2..4).await;
+    tokio::try_join!(member.upload(1).finish(), member.upload(2).finish()).unwrap();
+    assert_eq!(member.sources().await, [1, 1, 2, 2]);
+}
+
+#[tokio::test]
+async fn a_successor_that_is_not_stored_costs_no_slice() {
+    let member = Member::new().await;
+    member.import(1, 0..4).await.unwrap();
+    let mut upload =
+        ResponseUpload::begin(&member.store, &member.request, member.head(), 2).await.unwrap();
+    upload.write(b"1").await.unwrap();
+    upload.finish().await.unwrap_err();
+    // A discard that has begun is done after the next change.
+    tokio::task::yield_now().await;
+    member.store.cache.start_purge(Purge::Key("other".into())).await.unwrap();
+    assert_eq!(member.sources().await, [1; 4]);
+}
+
+#[tokio::test]
+async fn slices_without_a_head_go_once_a_striped_one_has_its_share() {
+    let member = Member::new().await;
+    member.import(1, 0..2).await.unwrap();
+    member.send(2, 1..3).await;
+    for has_share in [false, true] {
+        member.store.drop_replaced_slices(member.request.key(), || has_share).await;
+        assert_eq!(member.has_slices_of(2).await, !has_share);
+    }
+    assert_eq!(member.sources().await, [1, 1, 0, 0]);
+}
