@@ -17,6 +17,7 @@ mod cluster;
 mod exports;
 mod node;
 mod oracle;
+mod overtaken;
 mod repeats;
 mod run;
 mod scenario;

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::join_all;
+
 use self::machines::{flip_body, flip_metadata};
 use crate::bundles;
 use crate::cluster::link::{COPIES, Fate};
@@ -13,10 +15,10 @@ use crate::node::start::{NAME_LIFETIME, StartError};
 use crate::oracle::judge::{Invariant, Violation, judge};
 use crate::oracle::model::{EndedCommand, Model};
 use crate::oracle::observe::Observation;
-use crate::scenario::{CatchUp, Command, Interruption, Pick, Scenario, Step};
+use crate::scenario::{CatchUp, Command, HoldTime, Interruption, Pick, Scenario, Step};
 use crate::site::{Site, TASK_LIMIT};
-use crate::world::catalog::{Repository, Version};
-use crate::world::service::GUEST_LOGIN;
+use crate::world::catalog::{File, Repository, Version};
+use crate::world::service::{GUEST_LOGIN, LateAnswer};
 use crate::world::time::Task;
 use crate::world::wall_clock::now_ms;
 
@@ -123,6 +125,9 @@ impl Run {
                 self.interrupt(pick, command, events, how)?;
             }
             Step::Pull(pick, version) => self.pull(pick, version),
+            Step::Overtake(client, operator, version, answer) => {
+                self.overtake(client, operator, version, answer)?;
+            }
             Step::Wait(time) => site.timeline.pass(time),
             Step::Kill(pick) => self.kill(pick)?,
             Step::CutOff(pick) => self.cut_off(pick),
@@ -229,6 +234,7 @@ impl Run {
             self.take(Step::Return(CatchUp::ByLog))?;
         }
         self.site.setup.network = None;
+        self.await_one_body_per_head()?;
         let repositories: BTreeSet<_> =
             self.versions.iter().map(|version| version.repository).collect();
         for repository in repositories {
@@ -244,6 +250,20 @@ impl Run {
             return Ok(());
         }
         let detail = format!("all is removed, but the members protect {:?} bytes", kept_bytes());
+        Err(Invariant::ReplicasConverge.broken(detail))
+    }
+
+    /// The slices of a command or a copy that was cut off must not stay protected beside those that requests find.
+    fn await_one_body_per_head(&self) -> Result<(), Violation> {
+        let nodes = || self.site.machines.iter().filter_map(|machine| machine.node());
+        let strays = || {
+            let bodies = nodes().flat_map(|node| node.kept_sliced_bodies());
+            bodies.filter(|(_, numbers)| numbers.len() > 1).collect::<Vec<_>>()
+        };
+        if self.site.timeline.run_until(LEASE_LIMIT, || strays().is_empty()) {
+            return Ok(());
+        }
+        let detail = format!("slices of several bodies are protected under {:?}", strays());
         Err(Invariant::ReplicasConverge.broken(detail))
     }
 
@@ -384,6 +404,31 @@ impl Run {
         if !self.site.setup.is_offline {
             self.change_models(|model| model.note_pull(version));
         }
+    }
+
+    fn overtake(
+        &mut self,
+        client: Pick,
+        operator: Pick,
+        version: Version,
+        answer: LateAnswer,
+    ) -> Result<(), Violation> {
+        self.site.service.state().late_answer = Some(answer);
+        let pulling = self.site.machines[self.site.pick_present(client)].spawn(|node| async move {
+            let download =
+                |file: &'static File| node.download(version.repository, &file.path, None);
+            join_all(version.files().iter().map(download)).await;
+        });
+        self.site.timeline.pass(OVERTAKING_LIMIT);
+        self.change_models(|model| model.note_pull(version));
+        let imported =
+            self.run_command(operator, Command::Import(version, Some(HoldTime::Forever)));
+        let was_down = std::mem::replace(&mut self.site.service.state().is_down, true);
+        self.site.service.state().end_delay();
+        self.site.finish(pulling);
+        self.site.timeline.pass(AFTERMATH);
+        self.site.service.state().is_down = was_down;
+        imported
     }
 
     fn revoke(&mut self, pick: Pick) {

@@ -6,19 +6,23 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use straightway_cache::Purge;
 use straightway_mirrors::Hasher;
+use tokio::time::timeout;
 
 use crate::bounded_table::BoundedTable;
 use crate::origin::service::OriginService;
 use crate::reason::refusals::Refusals;
 use crate::reason::too_large::TooLarge;
 use crate::request::ProxyRequest;
+use crate::request::listed::IndexStanding;
 use crate::route::Route;
 use crate::shared::background::BackgroundTasks;
 use crate::shared::collapse::budget::MemoryBudget;
 use crate::shared::collapse::hints::{UrlHint, UrlHints};
 use crate::shared::collapse::in_flight::InFlightTable;
 use crate::shared::transfer::fill_table::FillTable;
+use crate::store::key_locks::KeyTurn;
 use crate::store::responses::ResponseStore;
+use crate::store::timed::DISK_TIMEOUT;
 use crate::upstream::OriginError;
 
 /// Most bodies with a wrong uploaded checksum that are remembered.
@@ -166,6 +170,19 @@ impl BodyService {
                 store.remove(&key).await;
             });
         }
+    }
+
+    /// The turn to store less than a whole response under a kept key, for a fetch that has found no success there. `None`: one has come
+    /// since, or that cannot be told now.
+    pub(crate) async fn turn_unless_overtaken(&self, request: &ProxyRequest) -> Option<KeyTurn> {
+        let turn = timeout(DISK_TIMEOUT, self.store.turn_at(request.key())).await.ok()?;
+        let found = self.store.uncounted().find(request).await.ok()?.entry;
+        let is_overtaken = found.is_some_and(|entry| {
+            entry.head.status().as_u16() < 400
+                && request.standing_of(&entry.head) != Some(IndexStanding::Replaced)
+                && !self.fills.is_useless_to(request, entry.slices)
+        });
+        (!is_overtaken).then_some(turn)
     }
 
     /// The bytes that [`Self::verify`] has judged.

@@ -73,6 +73,7 @@ pub(crate) struct BodyWriter {
     fallback: Fallback,
     /// Held until the body is stored.
     memory: OwnedSemaphorePermit,
+    yields_to_kept: bool,
 }
 
 impl BodyWriter {
@@ -99,7 +100,21 @@ impl BodyWriter {
             store,
             own_key,
         ));
-        Self { shared, publisher, following, writer, guard, fallback, memory }
+        Self {
+            shared,
+            publisher,
+            following,
+            writer,
+            guard,
+            fallback,
+            memory,
+            yields_to_kept: false,
+        }
+    }
+
+    /// Says whether the response is not stored if a kept one has taken its key by the time that its body ends.
+    pub(crate) fn yielding_to_kept(self, yields_to_kept: bool) -> Self {
+        Self { yields_to_kept, ..self }
     }
 
     pub(crate) fn shared(&self) -> &Arc<SharedBody> {
@@ -136,7 +151,16 @@ impl BodyWriter {
 
     /// Stores at most `left` bytes.
     async fn run(self, mut upstream: Transfer, left: u64, is_for_client: bool) {
-        let Self { shared, publisher, following, writer, guard, fallback, mut memory } = self;
+        let Self {
+            shared,
+            publisher,
+            following,
+            writer,
+            guard,
+            fallback,
+            mut memory,
+            yields_to_kept,
+        } = self;
         let Fallback { bodies, request, .. } = &fallback;
         let (len, is_whole) = (shared.len, upstream.rest.is_none());
         let is_summed = (!is_whole || len.is_none_or(|len| len > MAX_UNSUMMED_BYTES))
@@ -148,6 +172,8 @@ impl BodyWriter {
             left,
             guard: &guard,
             fallback: &fallback,
+            own_key: shared.own_key(),
+            yields_to_kept,
             first_memory: shared.len.is_none().then_some(&mut memory),
             last: Bytes::new(),
         };
@@ -328,6 +354,8 @@ struct Storing<'a> {
     left: u64,
     guard: &'a LeaderGuard,
     fallback: &'a Fallback,
+    own_key: &'a str,
+    yields_to_kept: bool,
     /// Only for a body with a digest.
     sum: Option<SliceSum>,
     kind: SummedObject,
@@ -346,6 +374,8 @@ enum NotStored {
     NoMemory,
     #[error("it was purged meanwhile")]
     Purged,
+    #[error("a kept response was stored meanwhile")]
+    Overtaken,
     #[error(transparent)]
     Cache(#[from] CacheError),
 }
@@ -354,7 +384,7 @@ impl NotStored {
     fn reason(&self) -> Reason {
         match self {
             Self::TooLong => Reason::TooLarge,
-            Self::Purged => Reason::Superseded,
+            Self::Purged | Self::Overtaken => Reason::Superseded,
             Self::NoMemory | Self::Cache(_) => Reason::CannotStore,
         }
     }
@@ -403,11 +433,30 @@ impl Sink<Received> for Storing<'_> {
             writer.finish_unstored().await?;
             return Err(NotStored::Purged);
         }
+        let Fallback { bodies, request, head, .. } = self.fallback;
         if let Some(mut sum) = self.sum {
-            let Fallback { request, head, .. } = self.fallback;
             self.kind.store_sum(&mut writer, request.policy(), head, sum.take());
+        }
+        if matches!(self.kind, SummedObject::Whole) && bodies.store.is_kept(request.key()) {
+            let finishing = finish_kept(writer, self.own_key, self.fallback, self.yields_to_kept);
+            return Box::pin(finishing).await;
         }
         writer.finish(None).await?;
         Ok(())
     }
+}
+
+/// Under a kept key, no eviction would free the slices of the former response.
+async fn finish_kept(
+    writer: TimedWriter,
+    own_key: &str,
+    Fallback { bodies, request, .. }: &Fallback,
+    yields_to_kept: bool,
+) -> Result<(), NotStored> {
+    let turn = if yields_to_kept { bodies.turn_unless_overtaken(request).await } else { None };
+    if yields_to_kept && turn.is_none() {
+        writer.finish_unstored().await?;
+        return Err(NotStored::Overtaken);
+    }
+    Ok(bodies.store.finish_successor(writer, own_key, None).await?)
 }

@@ -3,6 +3,7 @@
 //! [`OriginFetch::run`] sends the request as its [`FetchPlan`] says. The response confirms the stale one, is stored whole or begins a fill, or
 //! is passed on. If a change to the request has made it useless for the client, the request is repeated as the client sent it.
 mod excess;
+mod overtaken;
 mod refused;
 mod send;
 mod sliced;
@@ -126,6 +127,11 @@ impl OriginFetch {
             let answer = self.send().await;
             let head = answer.as_ref().map(|own| (own.head.status, &own.head.extensions));
             self.verdict = AnswerVerdict::of(&self.request, head);
+            if self.may_be_overtaken()
+                && let Some(obtained) = Box::pin(self.catch_up()).await
+            {
+                return Ok(obtained);
+            }
             if let (Ok(OriginResponse { head, .. }), Some(stale)) = (&answer, &self.stale)
                 && self.cache.withdraws_kept(&self.request, stale, (head.status, &head.headers))
             {
@@ -438,9 +444,11 @@ impl OriginFetch {
         let begun =
             self.cache.bodies.store.begin(&self.request, &head, len.filter(|_| is_kept)).await;
         let (writer, own_key) = begun.inspect_err(|error| dropped(error)).ok()?;
+        let yields_to_kept = head.status().as_u16() >= 400 && !self.has_seen_success();
         self.replace_stale(&own_key).await;
         let fallback = Fallback::new(&self.cache.bodies, &self.request, Arc::new(head), len);
-        Some(BodyWriter::new(self.guard.take()?, fallback, len, (writer, own_key), memory))
+        let writer = BodyWriter::new(self.guard.take()?, fallback, len, (writer, own_key), memory);
+        Some(writer.yielding_to_kept(yields_to_kept))
     }
 
     /// The right to store a response. `None`: a purge may cover it, or another client stores the same one.

@@ -64,9 +64,7 @@ impl HttpCache {
         };
         let purges = self.bodies.in_flight.purges();
         let mut found = find_stored(store, request).await;
-        found.entry.take_if(|entry| {
-            entry.slices.is_some_and(|it| self.bodies.fills.is_useless_to(request, it.number))
-        });
+        found.entry.take_if(|entry| self.bodies.fills.is_useless_to(request, entry.slices));
         let mut response = found.entry.take().map(CachedResponse::from);
         self.outdate(request, &mut response);
         let is_fresh = |response: &CachedResponse| {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use serde_json::{Value, json};
 use straightway_artifacts::commands::{ExportRequest, ImportRequest};
@@ -67,7 +67,7 @@ impl Node {
         let nothing_kept = |()| Vec::new();
         let result = match command {
             Command::Import(_, time) | Command::Update(_, time) => {
-                self.import(bundle.expect("a bundle"), time).await
+                self.import(chunks(&bundle.expect("a bundle")), time).await
             }
             Command::Warm(target, time) => self.warm(target, Some(keep_time(time))).await,
             Command::Release(target) => self.warm(target, Some(KeepTime::Release)).await,
@@ -100,14 +100,18 @@ impl Node {
         Ok(self.artifacts.keeps.drain(member).await?)
     }
 
+    /// An `import --keep` whose client sends half of the bundle, and then nothing.
+    pub(crate) async fn import_half(&self, bundle: Bytes) {
+        let half = chunks(&bundle.slice(..bundle.len() / 2));
+        drop(self.import(half.chain(stream::pending()), Some(HoldTime::Forever)).await);
+    }
+
     async fn import(
         &self,
-        bundle: Bytes,
+        chunks: impl Stream<Item = Bytes> + Send,
         time: Option<HoldTime>,
     ) -> CommandResult<Vec<KeepSummary>> {
-        let chunks: Vec<_> =
-            bundle.chunks(CHUNK_BYTES).map(|chunk| bundle.slice_ref(chunk)).collect();
-        let arriving = stream::iter(chunks).then(|chunk| async {
+        let arriving = chunks.then(|chunk| async {
             tokio::task::yield_now().await;
             Ok(chunk)
         });
@@ -223,6 +227,11 @@ impl Node {
 
 fn operator() -> BundleOperator {
     BundleOperator { host: NODE_HOST.to_owned(), ..BundleOperator::default() }
+}
+
+fn chunks(bundle: &Bytes) -> impl Stream<Item = Bytes> + use<> {
+    let chunks = bundle.chunks(CHUNK_BYTES).map(|chunk| bundle.slice_ref(chunk));
+    stream::iter(chunks.collect::<Vec<_>>())
 }
 
 fn keep_time(time: HoldTime) -> KeepTime {

@@ -6,6 +6,7 @@ use futures_util::TryStreamExt as _;
 use http::Request;
 use http::header::{AUTHORIZATION, HOST};
 use http::request::Parts;
+use straightway_proxy::key::ResponseKey;
 
 use super::http::NODE_HOST;
 use super::start::Node;
@@ -95,6 +96,17 @@ impl Node {
     /// The bytes that are safe from eviction, as `stat` shows them.
     pub(crate) fn kept_bytes(&self) -> u64 {
         self.disks.protected_bytes()
+    }
+
+    /// For each kept key with slices, the numbers of the bodies to which they belong.
+    pub(crate) fn kept_sliced_bodies(&self) -> BTreeMap<String, BTreeSet<u64>> {
+        let mut bodies = BTreeMap::<String, BTreeSet<u64>>::new();
+        self.disks.each_key(&[String::new()], |key| {
+            let key = ResponseKey::parse(key);
+            bodies.entry(key.head.to_owned()).or_default().extend(key.sliced_body);
+        });
+        bodies.retain(|head, numbers| !numbers.is_empty() && self.disks.is_kept(head));
+        bodies
     }
 
     /// Has a client store an object that has nothing to do with a mirror.

@@ -9,6 +9,7 @@ use super::{
 };
 use crate::cluster::link::Fate;
 use crate::world::catalog::{Repository, VERSIONS, Version};
+use crate::world::service::LateAnswer;
 
 const YEAR_SECONDS: i64 = 365 * 24 * 3600;
 /// Few are large, because a step takes about the square of the size.
@@ -75,6 +76,7 @@ impl Generator {
             0..30 => vec![Step::Run(pick, self.command())],
             30..38 if !self.stored.is_empty() => self.race(pick),
             38..42 => self.overlapping_holds(pick),
+            42..46 if !self.setup.is_offline => self.overtaken_download(pick),
             30..55 => {
                 // Most commands take tens of events, and some take hundreds.
                 let most = self.random.one_of(&[10, 30, 60, 120, 300]);
@@ -106,6 +108,16 @@ impl Generator {
             Step::Run(self.pick(), short),
             Step::Wait(Duration::from_secs(100)),
         ]
+    }
+
+    fn overtaken_download(&mut self, pick: Pick) -> Vec<Step> {
+        let version = self.version();
+        let step = Step::Overtake(pick, self.pick(), version, self.random.one_of(&LateAnswer::ALL));
+        if is_public(version) && version.repository != Repository::Own {
+            vec![step]
+        } else {
+            vec![]
+        }
     }
 
     fn trouble_of_members(&mut self, pick: Pick) -> Vec<Step> {

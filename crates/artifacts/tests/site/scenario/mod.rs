@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use crate::cluster::link::Fate;
 use crate::world::catalog::{Repository, Version};
+use crate::world::service::LateAnswer;
 
 /// The most members of a site.
 pub(crate) const MAX_MEMBERS: usize = 5;
@@ -44,6 +45,8 @@ pub(crate) enum Step {
     Interrupt(Pick, Command, u32, Interruption),
     /// A client downloads a version.
     Pull(Pick, Version),
+    /// The same, but the service answers only after a second member has imported the version and kept it.
+    Overtake(Pick, Pick, Version, LateAnswer),
     Wait(Duration),
 
     /// The member stays down if the others are a majority, and otherwise starts again at once.
@@ -179,6 +182,9 @@ impl Step {
             Self::Run(_, command)
             | Self::Interrupt(_, command, ..)
             | Self::WrongClock(_, _, Some(command)) => vec![command],
+            Self::Overtake(_, _, version, _) => {
+                vec![Command::Import(version, Some(HoldTime::Forever))]
+            }
             _ => Vec::new(),
         }
     }

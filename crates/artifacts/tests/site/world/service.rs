@@ -6,7 +6,7 @@ use data_encoding::BASE64;
 use parking_lot::{Mutex, MutexGuard};
 use serde_json::{Value, json};
 use sha2::{Digest as _, Sha512};
-use straightway_testing::origin::{Asked, Origin, Reply};
+use straightway_testing::origin::{Asked, Hold, Origin, Reply};
 
 use super::catalog::{File, MANIFEST_TYPE, Repository, Version};
 
@@ -25,8 +25,36 @@ pub(crate) struct Service {
     state: Arc<Mutex<ServiceState>>,
 }
 
+/// What the service makes of a download that it holds back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LateAnswer {
+    /// An error in place of the file.
+    Status(u16),
+    /// The file, which breaks off.
+    BrokenFile,
+    /// The file, whose head is on time.
+    SlowFile,
+}
+
+impl LateAnswer {
+    pub(crate) const ALL: [Self; 4] =
+        [Self::Status(403), Self::Status(404), Self::BrokenFile, Self::SlowFile];
+
+    fn of(self, file: Reply) -> (Reply, Hold) {
+        let half = file.body_len() / 2;
+        match self {
+            Self::Status(status) => Reply::status(status).held(),
+            Self::BrokenFile => file.with("accept-ranges: bytes").cut_at(half).held(),
+            Self::SlowFile => file.with("accept-ranges: bytes").held_at(half),
+        }
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct ServiceState {
+    /// How it answers the downloads of files for now.
+    pub(crate) late_answer: Option<LateAnswer>,
+    holds: Vec<Hold>,
     /// Whether it answers with 503, except for the versions that it has withdrawn.
     pub(crate) is_down: bool,
     /// Whether the nodes know it by its second address.
@@ -59,6 +87,12 @@ impl Service {
 }
 
 impl ServiceState {
+    /// Lets the late answers go on, and holds no further ones back.
+    pub(crate) fn end_delay(&mut self) {
+        self.late_answer = None;
+        self.holds.clear();
+    }
+
     pub(crate) fn tagged(&self, repository: Repository) -> Version {
         repository.version(self.tags.get(&repository).copied().unwrap_or_default())
     }
@@ -78,7 +112,16 @@ impl ServiceState {
             Some((Repository::Package, rest)) => self.npm(asked, rest),
             Some((model, rest)) => self.hub(asked, model, rest),
         };
-        reply.unwrap_or_else(|| Reply::status(404))
+        let reply = reply.unwrap_or_else(|| Reply::status(404));
+        let is_file = |(repository, rest)| self.file(repository, rest).is_some();
+        match self.late_answer.filter(|_| asked.method == "GET" && reply.body_len() > 0) {
+            Some(late) if found.filter(|(_, rest)| !rest.is_empty()).is_some_and(is_file) => {
+                let (reply, hold) = late.of(reply);
+                self.holds.push(hold);
+                reply
+            }
+            _ => reply,
+        }
     }
 
     fn published(&self, repository: Repository) -> impl Iterator<Item = Version> {

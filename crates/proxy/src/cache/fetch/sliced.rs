@@ -13,7 +13,7 @@ use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::mirrored::parsed;
 use crate::shared::collapse::hints::UrlHint;
-use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
+use crate::shared::collapse::in_flight::FetchState;
 use crate::shared::sharing::Grant;
 use crate::store::stored_response::StoredResponse;
 
@@ -76,19 +76,14 @@ impl OriginFetch {
         excess: Option<Reason>,
     ) -> Result<FetchStep, Box<OriginResponse>> {
         let cache = &self.cache.clone();
-        let slices = cache.bodies.store.new_slices(self.request.stripe.is_slice());
-        let Some((mark, slices)) = self.claim(&head).map(LeaderGuard::mark).zip(slices) else {
+        let Some(slices) = cache.bodies.store.new_slices(self.request.stripe.is_slice()) else {
             return Err(Box::new(response));
         };
         let _announced = cache.bodies.fills.announce(slices.number);
-        let stored =
-            cache.bodies.store.store_head(&self.request, &head, slices, || mark.is_purged()).await;
-        let Some((body, entry)) =
-            stored.ok().flatten().and_then(|entry| Some((entry.sliced()?, entry)))
-        else {
+        let stored = self.store_head(&head, slices).await;
+        let Some((body, entry)) = stored.and_then(|entry| Some((entry.sliced()?, entry))) else {
             return Err(Box::new(response));
         };
-        self.replace_stale(&body.head_key).await;
         let (request, fields) = (&self.request, response.head.headers.clone());
         if request.is_warming() {
             cache.bodies.store.favor(&body.head_key);

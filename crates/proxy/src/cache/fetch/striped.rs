@@ -18,7 +18,7 @@ use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::stripe::Stripes;
 use crate::shared::collapse::hints::UrlHint;
-use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
+use crate::shared::collapse::in_flight::FetchState;
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::attributes::Slices;
 use crate::store::stored_response::StoredResponse;
@@ -125,11 +125,8 @@ impl OriginFetch {
         stripes: Stripes,
     ) -> Option<StoredResponse> {
         let bodies = self.cache.bodies.clone();
-        let mark = self.claim(head).map(LeaderGuard::mark)?;
         let slices = Slices { len: stripes.slice_len, ..bodies.store.new_slices(true)? };
-        let stored = bodies.store.store_head(&self.request, head, slices, || mark.is_purged());
-        let entry = stored.await.ok()??;
-        self.replace_stale(&entry.object.meta().key).await;
+        let entry = self.store_head(head, slices).await?;
         bodies.refusals.forget(&self.request);
         Some(entry)
     }

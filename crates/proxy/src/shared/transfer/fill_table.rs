@@ -15,6 +15,7 @@ use super::schedule::{SliceSchedule, SliceState};
 use super::shared_body::SharedBody;
 use crate::bounded_table::BoundedTable;
 use crate::request::ProxyRequest;
+use crate::store::attributes::Slices;
 use crate::store::stored_response::SlicedBody;
 
 /// Most requests of the node for slices at which no client waits.
@@ -161,9 +162,9 @@ impl FillTable {
     }
 
     /// Whether a request should not join the fill of a body that is not kept: it has no reader left, or the request may store the body.
-    pub(crate) fn is_useless_to(&self, request: &ProxyRequest, number: u64) -> bool {
-        let fill = self.fills.lock().get(&number).filter(|fill| fill.is_transient).cloned();
-        fill.is_some_and(|fill| {
+    pub(crate) fn is_useless_to(&self, request: &ProxyRequest, slices: Option<Slices>) -> bool {
+        let fill = slices.and_then(|slices| self.fills.lock().get(&slices.number).cloned());
+        fill.filter(|fill| fill.is_transient).is_some_and(|fill| {
             request.is_warming() || fill.state.lock().schedule.interests.is_empty()
         })
     }

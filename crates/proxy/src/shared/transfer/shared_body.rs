@@ -41,6 +41,10 @@ impl SharedBody {
         Self { head, len, arrival, mark, store, own_key, is_refused: AtomicBool::new(false) }
     }
 
+    pub(crate) fn own_key(&self) -> &str {
+        &self.own_key
+    }
+
     /// A reader of this range of the body; the end is left out if it is not known yet.
     pub(crate) fn reader(&self, start: u64, end: Option<u64>) -> Reader {
         self.arrival.reader(start, end)

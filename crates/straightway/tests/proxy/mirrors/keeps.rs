@@ -8,6 +8,7 @@ use crate::origins::kinds::{Item, Kind};
 use crate::origins::service::{ANN, BOB, EVE, Service};
 use crate::origins::{Origin, Reply};
 use crate::process::{Answer, Client};
+use crate::ranges::File;
 
 const MIB: usize = 1 << 20;
 
@@ -280,4 +281,48 @@ fn a_lost_file_whose_route_has_changed_is_in_the_log() {
     mirror.restart();
     wait_until("the loss is logged", || mirror.log().contains("no route leads to their origin"));
     assert!(other.asked("/kept").is_empty());
+}
+
+#[test]
+fn the_slices_of_a_kept_file_are_freed_once_its_next_version_is_stored() {
+    let origin = Origin::start();
+    let version = |tag| File::new(1, 17 * MIB, &["cache-control: max-age=600", tag]);
+    version("etag: \"1\"").serve(&origin, "/large");
+    let mirror = Mirror::start(&plain_route(&origin), &["--size", "128MiB"]);
+    let keep = json!({ "keeps": [wanted("a", &["/large".to_owned()])] });
+    assert_eq!(api(&mirror, "POST", "/api/keeps", &keep).status, 200);
+    let is_stored = |tag| {
+        let answer = mirror.try_get("/large", &["cache-control: only-if-cached"]);
+        answer.is_ok_and(|answer| answer.header("etag") == Some(tag))
+    };
+    let objects = || mirror.node.stats()["cache"]["objects"].as_u64().unwrap();
+    mirror.get("/large", &[]);
+    wait_until("the first version is stored", || is_stored("\"1\""));
+    let with_slices = objects();
+
+    version("etag: \"2\"").serve(&origin, "/large");
+    purge(&mirror, &json!({ "all": true, "soft": true }));
+    mirror.get("/large", &[]);
+    wait_until("the second version is stored", || is_stored("\"2\""));
+    wait_until("the slices are gone", || objects() < with_slices);
+}
+
+#[test]
+fn a_slow_error_does_not_replace_the_kept_response_that_has_overtaken_it() {
+    let origin = Origin::start();
+    // It is stale, so the next client does not join it.
+    let error = Reply::ok("gone").with("cache-control: max-age=0").with("etag: \"0\"");
+    let (error, hold) = error.with_status(404).held_at(1);
+    origin.answers("/kept", [error, Reply::ok("kept").with("cache-control: max-age=600")]);
+    let mut mirror = Mirror::start(&plain_route(&origin), &["--size", "32MiB"]);
+    let slow = mirror.open("/kept", &[]);
+    let keep = json!({ "keeps": [wanted("a", &["/kept".to_owned()])] });
+    assert_eq!(api(&mirror, "POST", "/api/keeps", &keep).status, 200);
+    mirror.check("/kept", &[], b"kept");
+    mirror.wait_for_keys("/kept", 1);
+
+    hold.release();
+    assert_eq!(slow.whole().unwrap().status, 404);
+    mirror.restart();
+    mirror.check("/kept", &["cache-control: only-if-cached"], b"kept");
 }

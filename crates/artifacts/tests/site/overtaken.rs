@@ -1,0 +1,74 @@
+//! Imports that overlap with a client's download or another import of the same files.
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::node::commands::Outcome;
+use crate::scenario::{Command, HoldTime, Setup, Step};
+use crate::site::{Site, TASK_LIMIT};
+use crate::world::catalog::Repository;
+use crate::world::service::LateAnswer;
+use crate::{ONE_TEST, bundles, offline_site, passes};
+
+fn online_site(members: usize) -> Setup {
+    Setup { is_offline: false, ..offline_site(members) }
+}
+
+fn run(site: &Site, command: Command) {
+    let running = site.machines[0].spawn(|node| node.run(command, bundles::for_command(command)));
+    let outcome = site.finish(running).expect("an end");
+    assert!(matches!(outcome, Outcome::Done(_)), "{command:?}: {outcome:?}");
+}
+
+fn sliced_bodies(site: &Site) -> Vec<BTreeMap<String, BTreeSet<u64>>> {
+    let nodes = site.machines.iter().filter_map(|machine| machine.node());
+    nodes.map(|node| node.kept_sliced_bodies()).collect()
+}
+
+#[test]
+fn an_import_outlasts_the_download_that_it_has_overtaken() {
+    for members in [1, 3] {
+        for repository in [Repository::Large, Repository::Image, Repository::Package] {
+            for answer in [LateAnswer::Status(403), LateAnswer::BrokenFile] {
+                let step = Step::Overtake(0, 1, repository.version(0), answer);
+                passes(online_site(members), vec![step]);
+            }
+        }
+    }
+}
+
+#[test]
+fn a_download_that_is_overtaken_while_it_probes_for_ranges_replaces_no_head() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let site = Site::start(online_site(3)).expect("a cluster");
+    let version = Repository::Large.version(0);
+    site.service.state().late_answer = Some(LateAnswer::SlowFile);
+    let pulling = site.machines[0].spawn(|node| async move {
+        node.download(version.repository, &version.files()[1].path, None).await
+    });
+    site.timeline.pass(Duration::from_millis(200));
+
+    run(&site, Command::Import(version, Some(HoldTime::Forever)));
+    let imported = sliced_bodies(&site);
+    site.service.state().end_delay();
+    assert!(site.finish(pulling).expect("an end").expect("a file") == version.files()[1].bytes);
+    site.timeline.rest();
+    assert_eq!(sliced_bodies(&site), imported);
+}
+
+#[test]
+fn no_slices_stay_of_an_import_that_is_overtaken_and_then_cut_off() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let site = Site::start(offline_site(3)).expect("a cluster");
+    let import = Command::Import(Repository::Large.version(0), Some(HoldTime::Forever));
+    let bundle = bundles::for_command(import).expect("a bundle");
+    let first = site.machines[1].spawn(|node| async move { node.import_half(bundle).await });
+    site.timeline.pass(Duration::from_secs(1));
+    run(&site, import);
+    let has_strays = || sliced_bodies(&site).iter().flatten().any(|(_, numbers)| numbers.len() > 1);
+    assert!(has_strays(), "the first import has sent no slice");
+
+    first.abort();
+    assert!(site.timeline.run_until(TASK_LIMIT, || !has_strays()));
+}

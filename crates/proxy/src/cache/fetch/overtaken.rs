@@ -1,0 +1,64 @@
+//! A fetch may be overtaken: while it waits for the origin, an import or the copy of a replica stores a kept response under its key.
+//!
+//! That may be the only copy, and the fetch has not seen it. So it must not be removed, nor give way to an error or to a head whose
+//! slices have yet to come.
+use straightway_caching::Stored;
+
+use super::OriginFetch;
+use super::step::ObtainedResponse;
+use crate::cache::get::LookupDecision;
+use crate::origin::verdict::AnswerVerdict;
+use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
+use crate::store::attributes::Slices;
+use crate::store::stored_response::StoredResponse;
+
+impl OriginFetch {
+    /// Whether the rules have judged the origin's answer against a successful response.
+    pub(super) fn has_seen_success(&self) -> bool {
+        self.stale.as_ref().is_some_and(|stale| stale.head.status().as_u16() < 400)
+    }
+
+    /// Whether a kept response may have come since the lookup. The refusal of a client's own login ends its access in any case.
+    pub(super) fn may_be_overtaken(&self) -> bool {
+        self.cache.bodies.store.is_kept(self.request.key())
+            && !self.has_seen_success()
+            && !(self.verdict == AnswerVerdict::Refusal && self.request.is_personal())
+    }
+
+    /// Goes on as if the lookup had been made now: a fresh response answers the client, and a stale one is judged with the answer.
+    pub(super) async fn catch_up(&mut self) -> Option<ObtainedResponse> {
+        let store = self.cache.bodies.store.uncounted();
+        let found = self.cache.look_up_in(&store, &self.request, false).await;
+        found.response.as_ref()?.entry().filter(|entry| entry.head.status().as_u16() < 400)?;
+        match LookupDecision::of(&self.request, &found, |_| ()) {
+            LookupDecision::Serve(grant, result) => {
+                self.publish(FetchState::Retry);
+                Some(ObtainedResponse::Cached(grant, result, None))
+            }
+            LookupDecision::Fetch(..) | LookupDecision::Unavailable => {
+                self.stale = found.response;
+                None
+            }
+        }
+    }
+
+    /// Stores the head of a response whose body will come in slices. `None`: it is purged or overtaken, or the cache fails.
+    pub(super) async fn store_head(
+        &mut self,
+        head: &Stored,
+        slices: Slices,
+    ) -> Option<StoredResponse> {
+        let mark = self.claim(head).map(LeaderGuard::mark)?;
+        let bodies = &self.cache.bodies;
+        let mut turn = None;
+        if bodies.store.is_kept(self.request.key()) && !self.has_seen_success() {
+            turn = Some(bodies.turn_unless_overtaken(&self.request).await?);
+        }
+        let stored =
+            bodies.store.store_head(&self.request, head, slices, || mark.is_purged()).await;
+        drop(turn);
+        let entry = stored.ok()??;
+        self.replace_stale(&entry.object.meta().key).await;
+        Some(entry)
+    }
+}
