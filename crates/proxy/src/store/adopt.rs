@@ -15,11 +15,11 @@ use super::verified::{SummedObject, covers, stored_sum};
 
 impl ResponseStore {
     /// Moves the verified slices of `imported` under the stored head, at which the caller has its turn. `false`: there is no head of that
-    /// body, and nothing was done. After an error, the imported slices are gone.
+    /// body, and nothing was done. If a slice cannot be moved, all imported ones are gone.
     pub(super) async fn adopt_slices(&self, imported: &SlicedBody) -> Result<bool, CacheError> {
         let version_of = |body: &SlicedBody| HeldSlices::none(&body.head, body.stripes());
         let is_same = |stored: &SlicedBody| version_of(stored).is_version_of(&version_of(imported));
-        let Some(entry) = self.reopen(&imported.head_key).await? else { return Ok(false) };
+        let Some(entry) = self.reopen_lasting(&imported.head_key).await? else { return Ok(false) };
         let Some(stored) = entry.sliced().filter(is_same) else { return Ok(false) };
         // A replica may have brought a head for these very slices.
         if stored.slices.number != imported.slices.number {
@@ -35,6 +35,9 @@ impl ResponseStore {
         if !stored.slices.is_striped && !self.has_each_slice(&stored) {
             let slices = Some(Slices { is_striped: true, ..stored.slices });
             self.renew(&StoredResponse { slices, ..entry }, &stored.head).await;
+            if !self.head_of(&stored).await.is_some_and(|entry| entry.is_striped()) {
+                return Err(CacheError::PreconditionFailed { key: stored.head_key.to_string() });
+            }
         }
         Ok(true)
     }

@@ -163,7 +163,7 @@ impl ResponseStore {
         join_all(purges.iter().map(|what| self.purge(what))).await;
     }
 
-    /// Removes the slices under a stem that belong to no head: theirs was replaced while their disk was away, or never came. Their keep
+    /// Removes the slices under a stem beside the head of another body: theirs was replaced while their disk was away, or never came. Their keep
     /// would protect them for good.
     ///
     /// They stay unless the stored head has its whole body, or is striped and `has_share` says that no further slices are on their way.

@@ -26,6 +26,7 @@ pub(crate) mod tags;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timed;
+pub(crate) mod transient;
 pub(crate) mod variants;
 pub(crate) mod verified;
 mod warmed;

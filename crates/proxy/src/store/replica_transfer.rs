@@ -204,7 +204,7 @@ impl ReplicaCopy<'_> {
         let (writer, _) = receive(writer, &header, bytes).await?;
         let request_key = as_variant(&key).map_or(&*key, |(list, ..)| list);
         let _turn = store.turn_at(request_key).await;
-        let former = store.reopen(&key).await?;
+        let former = store.reopen_lasting(&key).await?;
         if former.as_ref().and_then(version_of) != self.own.map(|own| own.version) {
             return Err(ReplicaError::Outdated);
         }

@@ -2,7 +2,6 @@
 use straightway_testing::wait_until;
 
 use crate::origins::{Front, Origin, Reply, is_hit};
-use crate::process::Client;
 use crate::ranges::{FRESH, File, MIB, TAG};
 
 const NO_ROOM: &str = "straightway; fwd=uri-miss; detail=no-room";
@@ -112,23 +111,4 @@ fn the_missing_slices_of_a_large_body_need_room_too() {
     hit_small(&node);
     assert!(node.get("/large", &[]).body == file.body, "other bytes");
     wait_until_gone(&node);
-}
-
-#[test]
-fn a_large_body_stays_if_a_keep_begins_during_its_transfer() {
-    let origin = Origin::start();
-    let file = File::new(1, LARGE_BYTES, &[FRESH, TAG]);
-    let node = start(&origin, SMALL_MIB);
-    hit_small(&node);
-    let (first, hold) = file.whole().held_at(1000);
-    serve(&origin, &file, first);
-    let client = node.open("GET", "/large", &[]);
-    assert_eq!(client.head.header("cache-status"), Some(NO_ROOM));
-
-    let keep = br#"{"keeps": [{"name": "a", "forever": true, "files": [{"path": "/large"}]}]}"#;
-    let mut admin = Client::connect(node.node().ready().admin).unwrap();
-    assert_eq!(admin.request("POST", "/api/keeps", &[], Some(keep)).unwrap().status, 200);
-    hold.release();
-    assert!(client.whole().unwrap().body == file.body, "other bytes");
-    assert!(node.hit("/large", &["cache-control: only-if-cached"]).body == file.body);
 }

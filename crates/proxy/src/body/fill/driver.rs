@@ -23,8 +23,6 @@ struct Driver {
     /// The requests that the table counts for this fill.
     counted: usize,
     has_fetched: bool,
-    /// Whether a keep covered the body when the fill began.
-    was_kept: bool,
 }
 
 /// Runs a fill until it has no reader and no request.
@@ -33,13 +31,11 @@ pub(super) async fn drive(
     cause: Arc<ProxyRequest>,
     fill: Arc<SliceFill>,
 ) {
-    let was_kept = bodies.store.is_kept(&fill.body.head_key);
-    let mut driver =
-        Driver { bodies, cause, fill: fill.clone(), counted: 0, has_fetched: false, was_kept };
+    let mut driver = Driver { bodies, cause, fill: fill.clone(), counted: 0, has_fetched: false };
     loop {
         let changed = fill.changed.notified();
         let passed = driver.step(&mut fill.state.lock());
-        if !passed.is_empty() && driver.discards().await {
+        if fill.transient.is_some() && !passed.is_empty() {
             driver.bodies.store.discard_slices(&fill.body, passed.iter().copied()).await;
             fill.change(|state| {
                 for index in passed {
@@ -53,7 +49,7 @@ pub(super) async fn drive(
         drop(timeout(TICK, changed).await);
     }
     let store = &driver.bodies.store;
-    if driver.discards().await {
+    if fill.transient.is_some() {
         store.remove_sliced(&fill.body).await;
     } else if driver.has_fetched && store.is_orphan(&fill.body).await {
         // No request finds the slices that were stored after a purge.
@@ -62,14 +58,6 @@ pub(super) async fn drive(
 }
 
 impl Driver {
-    /// Whether the slices go once they are read. Not if a keep has begun meanwhile, whose import or replica has added its slices to them.
-    async fn discards(&self) -> bool {
-        let store = &self.bodies.store;
-        let body = &self.fill.body;
-        self.fill.is_transient
-            && (self.was_kept || !store.is_kept(&body.head_key) || store.is_orphan(body).await)
-    }
-
     /// Returns the slices that were released.
     fn step(&mut self, state: &mut FillState) -> BTreeSet<u64> {
         let (now, body) = (Instant::now(), &self.fill.body);

@@ -15,6 +15,7 @@ use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
 use crate::shared::transfer::schedule::{ReaderInterest, SliceSchedule};
 use crate::store::responses::ResponseStore;
 use crate::store::stored_response::SlicedBody;
+use crate::store::transient::TransientBody;
 
 /// Most slices that are fetched ahead of a reader.
 const WINDOW: u64 = 32;
@@ -36,14 +37,14 @@ pub(crate) struct Enrolment {
 
 /// Begins a fill with the response that has brought its head. That has the body from `start` up to `end`, or further.
 ///
-/// The result keeps the first slices for the client until it has a reader. `is_transient`: the body is not kept.
+/// The result keeps the first slices for the client until it has a reader. `transient`: the body is not kept.
 pub(crate) fn begin(
     bodies: &Arc<BodyService>,
     request: &Arc<ProxyRequest>,
     body: &SlicedBody,
     bytes: Range<u64>,
     response: Option<OriginResponse>,
-    is_transient: bool,
+    transient: Option<TransientBody>,
 ) -> Enrolment {
     let slices = body.indices(&bytes);
     let is_whole = slices == (0..body.count()) && bytes.end - bytes.start == body.len;
@@ -54,7 +55,7 @@ pub(crate) fn begin(
         body,
         slices.clone(),
         is_whole,
-        || is_transient,
+        || transient,
         |state| match &response {
             Some(_) if is_whole && !state.schedule.has_stream() => {
                 state.schedule.begin_stream();
@@ -98,7 +99,8 @@ impl Enrolment {
                 && (body.len > bodies.max_object(request, Some(body.len))
                     || is_whole && !has_room_for_rest(&bodies.store, request, body))
         };
-        Self::with(bodies, request, body, slices, is_whole, is_transient, |_| ()).0
+        let transient = || is_transient().then(|| bodies.store.mark_transient(body.slices.number));
+        Self::with(bodies, request, body, slices, is_whole, transient, |_| ()).0
     }
 
     fn with<T>(
@@ -107,12 +109,12 @@ impl Enrolment {
         body: &SlicedBody,
         slices: Range<u64>,
         is_whole: bool,
-        is_transient: impl FnOnce() -> bool,
+        transient: impl FnOnce() -> Option<TransientBody>,
         prepare: impl FnOnce(&mut FillState) -> T,
     ) -> (Self, T) {
         let mut fills = bodies.fills.fills.lock();
         let fill = fills.entry(body.slices.number).or_insert_with(|| {
-            let fill = Arc::new(new_fill(bodies, request, body, is_transient()));
+            let fill = Arc::new(new_fill(bodies, request, body, transient()));
             tokio::spawn(Box::pin(driver::drive(bodies.clone(), request.clone(), fill.clone())));
             fill
         });
@@ -144,7 +146,7 @@ impl Enrolment {
 
 impl Drop for Enrolment {
     fn drop(&mut self) {
-        let goes_on = self.outlives_reader && !self.fill.is_transient;
+        let goes_on = self.outlives_reader && self.fill.transient.is_none();
         self.fill.change(|state| {
             let interests = &mut state.schedule.interests;
             let Some(own) = interests.remove(&self.number) else { return };
@@ -177,9 +179,9 @@ fn new_fill(
     bodies: &BodyService,
     request: &ProxyRequest,
     body: &SlicedBody,
-    is_transient: bool,
+    transient: Option<TransientBody>,
 ) -> SliceFill {
-    let window = if is_transient {
+    let window = if transient.is_some() {
         (bodies.store.capacity() / TRANSIENT_PART / body.slices.len).clamp(2, WINDOW)
     } else {
         WINDOW
@@ -193,10 +195,10 @@ fn new_fill(
         check: DigestCheck::NotBegun,
         has_unhashed_slice: false,
     };
-    let reach = if is_transient { 2 * window + 1 } else { MAX_PINNED };
+    let reach = if transient.is_some() { 2 * window + 1 } else { MAX_PINNED };
     SliceFill {
         body: body.clone(),
-        is_transient,
+        transient,
         window,
         reach,
         state: Mutex::new(state),

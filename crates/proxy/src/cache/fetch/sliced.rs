@@ -80,6 +80,7 @@ impl OriginFetch {
             return Err(Box::new(response));
         };
         let _announced = cache.bodies.fills.announce(slices.number);
+        let transient = excess.map(|_| cache.bodies.store.mark_transient(slices.number));
         let stored = self.store_head(&head, slices).await;
         let Some((body, entry)) = stored.and_then(|entry| Some((entry.sliced()?, entry))) else {
             return Err(Box::new(response));
@@ -112,7 +113,7 @@ impl OriginFetch {
             (None, Some(response))
         };
         // In this order, so that the followers find the fill.
-        let enrolment = fill::begin(&cache.bodies, request, &body, bytes, first, excess.is_some());
+        let enrolment = fill::begin(&cache.bodies, request, &body, bytes, first, transient);
         self.publish(FetchState::Stored(entry.clone().into(), status));
         Ok(match unused {
             Some(range) if self.plan.suits(request, range.head.status) => {

@@ -17,6 +17,7 @@ use crate::bounded_table::BoundedTable;
 use crate::request::ProxyRequest;
 use crate::store::attributes::Slices;
 use crate::store::stored_response::SlicedBody;
+use crate::store::transient::TransientBody;
 
 /// Most requests of the node for slices at which no client waits.
 const MAX_AHEAD: usize = 64;
@@ -29,8 +30,8 @@ const MAX_THROTTLED: usize = 1024;
 #[derive(Debug)]
 pub(crate) struct SliceFill {
     pub(crate) body: SlicedBody,
-    /// Whether the body is not kept, so that each slice is removed once the readers have passed it.
-    pub(crate) is_transient: bool,
+    /// Set if the body is not kept, so that each slice is removed once the readers have passed it.
+    pub(crate) transient: Option<TransientBody>,
     /// Most slices that are fetched ahead of a reader, and by which a reader may be ahead of the check of the digest.
     pub(crate) window: u64,
     /// Most slices that stay pinned ahead of a reader. A faster reader may have had more fetched.
@@ -164,7 +165,7 @@ impl FillTable {
     /// Whether a request should not join the fill of a body that is not kept: it has no reader left, or the request may store the body.
     pub(crate) fn is_useless_to(&self, request: &ProxyRequest, slices: Option<Slices>) -> bool {
         let fill = slices.and_then(|slices| self.fills.lock().get(&slices.number).cloned());
-        fill.filter(|fill| fill.is_transient).is_some_and(|fill| {
+        fill.filter(|fill| fill.transient.is_some()).is_some_and(|fill| {
             request.is_warming() || fill.state.lock().schedule.interests.is_empty()
         })
     }

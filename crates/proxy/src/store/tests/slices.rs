@@ -186,3 +186,16 @@ async fn slices_without_a_head_go_once_a_striped_one_has_its_share() {
     }
     assert_eq!(member.sources().await, [1, 1, 0, 0]);
 }
+
+#[tokio::test]
+async fn neither_an_import_nor_a_census_relies_on_slices_that_a_fill_is_about_to_discard() {
+    let member = Member::new().await;
+    let _transient = member.store.mark_transient(1);
+    let shared = member.store_head(Slices { is_striped: false, ..slices(1) }).await;
+    let stems = [member.request.key().to_owned()];
+    assert_eq!(member.store.replicas(&stems).await, Some(vec![Vec::new()]));
+
+    member.import(2, 0..2).await.unwrap();
+    member.store.remove_sliced(&shared).await;
+    assert_eq!(member.sources().await, [2, 2, 0, 0]);
+}
