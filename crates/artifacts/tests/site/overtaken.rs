@@ -3,6 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::node::commands::Outcome;
+use crate::node::machine::Machine;
 use crate::scenario::{Command, HoldTime, Setup, Step};
 use crate::site::{Site, TASK_LIMIT};
 use crate::world::catalog::Repository;
@@ -71,4 +72,30 @@ fn no_slices_stay_of_an_import_that_is_overtaken_and_then_cut_off() {
 
     first.abort();
     assert!(site.timeline.run_until(TASK_LIMIT, || !has_strays()));
+}
+
+#[test]
+fn the_slices_of_an_import_complete_those_under_the_head_of_a_broken_download() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let site = Site::start(online_site(3)).expect("a cluster");
+    let version = Repository::Large.version(0);
+    let weights = &version.files()[1];
+    let download = |machine: &Machine| {
+        machine.spawn(
+            |node| async move { node.download(version.repository, &weights.path, None).await },
+        )
+    };
+    site.service.state().late_answer = Some(LateAnswer::BrokenFile);
+    let broken = download(&site.machines[0]);
+    site.timeline.pass(Duration::from_millis(200));
+    site.service.state().is_down = true;
+    site.service.state().end_delay();
+    assert!(site.finish(broken).expect("an end").is_err());
+
+    // Without a keep, no member has the whole file.
+    run(&site, Command::Import(version, None));
+    for machine in &site.machines {
+        assert!(site.finish(download(machine)).expect("an end").expect("a file") == weights.bytes);
+    }
 }

@@ -17,7 +17,7 @@ use crate::extent::part_of;
 use crate::origin::response::OriginResponse;
 use crate::origin::service::Via;
 use crate::ranges::range_field;
-use crate::request::mirrored::{DIGEST, WITNESS};
+use crate::request::mirrored::{DIGEST, witnesses_agree};
 use crate::request::{CONDITIONS, ProxyRequest};
 use crate::shared::collapse::hints::UrlHint;
 use crate::store::stored_response::SlicedBody;
@@ -290,9 +290,9 @@ impl Fallback {
     }
 
     /// Whether bytes that another member has stored may continue this body. A name without proof of its digest opens only a head with
-    /// its own [`WITNESS`], and must not reach the slices behind another head through that one.
+    /// its own witness, and must not reach the slices behind another head through that one.
     pub(crate) fn has_witness_in(&self, fields: &HeaderMap) -> bool {
-        self.head.headers().get(WITNESS) == fields.get(WITNESS)
+        witnesses_agree(self.head.headers(), fields)
     }
 
     /// Whether stored slices are of this version.

@@ -56,6 +56,12 @@ pub(crate) enum MirrorStep {
     Body(BodyName),
 }
 
+/// Whether the [`WITNESS`] of one head lets it lead to the bytes of another. A name without one has the digest from its origin. A body
+/// without one was imported, which opens it to all clients.
+pub(crate) fn witnesses_agree(one: &HeaderMap, other: &HeaderMap) -> bool {
+    one.get(WITNESS).zip(other.get(WITNESS)).is_none_or(|(one, other)| one == other)
+}
+
 /// Identifies a body. Only the origin's answer to a client's own credentials makes one, so a digest is no password.
 #[derive(Debug, Clone)]
 pub(crate) struct BodyName {

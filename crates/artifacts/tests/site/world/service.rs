@@ -44,8 +44,8 @@ impl LateAnswer {
         let half = file.body_len() / 2;
         match self {
             Self::Status(status) => Reply::status(status).held(),
-            Self::BrokenFile => file.with("accept-ranges: bytes").cut_at(half).held(),
-            Self::SlowFile => file.with("accept-ranges: bytes").held_at(half),
+            Self::BrokenFile => file.cut_at(half).held(),
+            Self::SlowFile => file.held_at(half),
         }
     }
 }
@@ -222,5 +222,6 @@ fn document(value: &Value) -> Reply {
 
 fn download(asked: &Asked, file: &File) -> Reply {
     Reply::ranged(asked.field("range"), file.bytes.len(), |part| file.bytes.slice(part))
+        .with("accept-ranges: bytes")
         .with(format!("etag: \"{}\"", file.digest))
 }

@@ -1,7 +1,7 @@
 //! Makes a client's response from those of the steps.
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, LINK};
-use http::{HeaderMap, Method, Response};
+use http::{Method, Response};
 use straightway_caching::{CACHE_STATUS, CacheStatus, Forward, ResponseDirectives};
 use straightway_mirrors::{Client, Preset, announce_xet};
 
@@ -13,7 +13,7 @@ use crate::mirror::revoked::restore_status;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{DIGEST, FORMER, LENGTH, VERIFIED, WITNESS};
+use crate::request::mirrored::{DIGEST, FORMER, LENGTH, VERIFIED, WITNESS, witnesses_agree};
 
 /// The fields of a client's response that come from the body, and not from the name.
 const OF_BODY: [&str; 3] = ["content-encoding", "content-length", "content-range"];
@@ -21,11 +21,6 @@ const OF_BODY: [&str; 3] = ["content-encoding", "content-length", "content-range
 /// Whether a name proves the right to the bytes in this response.
 pub(super) fn opens(named: &Response<()>, body: &Response<()>) -> bool {
     witnesses_agree(named.headers(), body.headers()) || !body.status().is_success()
-}
-
-/// A name without a witness has the digest from its origin. A body without one was imported, which opens it to all clients.
-pub(super) fn witnesses_agree(named: &HeaderMap, body: &HeaderMap) -> bool {
-    named.get(WITNESS).zip(body.get(WITNESS)).is_none_or(|(of_name, of_body)| of_name == of_body)
 }
 
 /// The body's status and bytes with the name's fields.
