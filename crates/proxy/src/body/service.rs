@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 use straightway_cache::Purge;
+use straightway_caching::Timestamp;
 use straightway_mirrors::Hasher;
 use tokio::time::timeout;
 
@@ -172,13 +173,17 @@ impl BodyService {
         }
     }
 
-    /// The turn to store less than a whole response under a kept key, for a fetch that has found no success there. `None`: one has come
-    /// since, or that cannot be told now.
-    pub(crate) async fn turn_unless_overtaken(&self, request: &ProxyRequest) -> Option<KeyTurn> {
+    /// The turn to store less than a whole response under a kept key, for a fetch that has `seen` a response there or none. `None`: a
+    /// success has come since, or that cannot be told now.
+    pub(crate) async fn turn_unless_overtaken(
+        &self,
+        request: &ProxyRequest,
+        seen: Option<Timestamp>,
+    ) -> Option<KeyTurn> {
         let turn = timeout(DISK_TIMEOUT, self.store.turn_at(request.key())).await.ok()?;
         let found = self.store.uncounted().find(request).await.ok()?.entry;
         let is_overtaken = found.is_some_and(|entry| {
-            entry.head.status().as_u16() < 400
+            entry.has_overtaken(seen)
                 && request.standing_of(&entry.head) != Some(IndexStanding::Replaced)
                 && !self.fills.is_useless_to(request, entry.slices)
         });

@@ -9,6 +9,7 @@ use bytes::{Buf as _, Bytes};
 use futures_util::FutureExt as _;
 use straightway_arrival::{Arrival, Publisher, Sink, Unfilled, Upstream, fill};
 use straightway_cache::{BodyBuffer, BodyBuffers, CacheError, Following};
+use straightway_caching::Timestamp;
 use thiserror::Error;
 use tokio::sync::{OwnedSemaphorePermit, oneshot};
 use tokio::task::JoinHandle;
@@ -73,7 +74,7 @@ pub(crate) struct BodyWriter {
     fallback: Fallback,
     /// Held until the body is stored.
     memory: OwnedSemaphorePermit,
-    yields_to_kept: bool,
+    seen: Option<Timestamp>,
 }
 
 impl BodyWriter {
@@ -100,21 +101,12 @@ impl BodyWriter {
             store,
             own_key,
         ));
-        Self {
-            shared,
-            publisher,
-            following,
-            writer,
-            guard,
-            fallback,
-            memory,
-            yields_to_kept: false,
-        }
+        Self { shared, publisher, following, writer, guard, fallback, memory, seen: None }
     }
 
-    /// Says whether the response is not stored if a kept one has taken its key by the time that its body ends.
-    pub(crate) fn yielding_to_kept(self, yields_to_kept: bool) -> Self {
-        Self { yields_to_kept, ..self }
+    /// Says when the response was received that the fetch has seen under the key. An error replaces no other one that is kept.
+    pub(crate) fn replacing(self, seen: Option<Timestamp>) -> Self {
+        Self { seen, ..self }
     }
 
     pub(crate) fn shared(&self) -> &Arc<SharedBody> {
@@ -151,16 +143,7 @@ impl BodyWriter {
 
     /// Stores at most `left` bytes.
     async fn run(self, mut upstream: Transfer, left: u64, is_for_client: bool) {
-        let Self {
-            shared,
-            publisher,
-            following,
-            writer,
-            guard,
-            fallback,
-            mut memory,
-            yields_to_kept,
-        } = self;
+        let Self { shared, publisher, following, writer, guard, fallback, mut memory, seen } = self;
         let Fallback { bodies, request, .. } = &fallback;
         let (len, is_whole) = (shared.len, upstream.rest.is_none());
         let is_summed = (!is_whole || len.is_none_or(|len| len > MAX_UNSUMMED_BYTES))
@@ -173,7 +156,7 @@ impl BodyWriter {
             guard: &guard,
             fallback: &fallback,
             own_key: shared.own_key(),
-            yields_to_kept,
+            seen,
             first_memory: shared.len.is_none().then_some(&mut memory),
             last: Bytes::new(),
         };
@@ -355,7 +338,7 @@ struct Storing<'a> {
     guard: &'a LeaderGuard,
     fallback: &'a Fallback,
     own_key: &'a str,
-    yields_to_kept: bool,
+    seen: Option<Timestamp>,
     /// Only for a body with a digest.
     sum: Option<SliceSum>,
     kind: SummedObject,
@@ -438,7 +421,7 @@ impl Sink<Received> for Storing<'_> {
             self.kind.store_sum(&mut writer, request.policy(), head, sum.take());
         }
         if matches!(self.kind, SummedObject::Whole) && bodies.store.is_kept(request.key()) {
-            let finishing = finish_kept(writer, self.own_key, self.fallback, self.yields_to_kept);
+            let finishing = finish_kept(writer, self.own_key, self.fallback, self.seen);
             return Box::pin(finishing).await;
         }
         writer.finish(None).await?;
@@ -450,11 +433,12 @@ impl Sink<Received> for Storing<'_> {
 async fn finish_kept(
     writer: TimedWriter,
     own_key: &str,
-    Fallback { bodies, request, .. }: &Fallback,
-    yields_to_kept: bool,
+    Fallback { bodies, request, head, .. }: &Fallback,
+    seen: Option<Timestamp>,
 ) -> Result<(), NotStored> {
-    let turn = if yields_to_kept { bodies.turn_unless_overtaken(request).await } else { None };
-    if yields_to_kept && turn.is_none() {
+    let is_error = head.status().as_u16() >= 400;
+    let turn = if is_error { bodies.turn_unless_overtaken(request, seen).await } else { None };
+    if is_error && turn.is_none() {
         writer.finish_unstored().await?;
         return Err(NotStored::Overtaken);
     }

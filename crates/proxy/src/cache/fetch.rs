@@ -14,7 +14,9 @@ use std::sync::Arc;
 
 use http::header::HeaderMap;
 use http::{Extensions, Method, StatusCode};
-use straightway_caching::{CacheStatus, Failure, Forward, NotStored, Outcome, Storable, Stored};
+use straightway_caching::{
+    CacheStatus, Failure, Forward, NotStored, Outcome, Storable, Stored, Timestamp,
+};
 
 use self::refused::StoreObstacle;
 use self::step::{FetchStep, FirstBytes, ObtainedResponse};
@@ -45,6 +47,8 @@ pub(crate) struct OriginFetch {
     plan: FetchPlan,
     /// The response that the node has for the request, and may not use without the origin.
     stale: Option<CachedResponse>,
+    /// When the response that the lookup has found was received. That identifies it, also after a renewal.
+    seen: Option<Timestamp>,
     why: Forward,
     /// The place in the in-flight table. A fetch that no client may join takes one only if it has something to store.
     guard: Option<LeaderGuard>,
@@ -89,6 +93,7 @@ impl OriginFetch {
             cache: cache.clone(),
             request: request.clone(),
             plan,
+            seen: stale.as_ref().map(|stale| stale.head.times().received),
             stale,
             why,
             guard: None,
@@ -427,7 +432,7 @@ impl OriginFetch {
         &mut self,
         head: Stored,
         len: Option<u64>,
-        is_kept: bool,
+        is_admitted: bool,
     ) -> Option<BodyWriter> {
         self.claim(&head)?;
         let dropped = |why: &dyn std::fmt::Display| {
@@ -442,13 +447,12 @@ impl OriginFetch {
             return None;
         };
         let begun =
-            self.cache.bodies.store.begin(&self.request, &head, len.filter(|_| is_kept)).await;
+            self.cache.bodies.store.begin(&self.request, &head, len.filter(|_| is_admitted)).await;
         let (writer, own_key) = begun.inspect_err(|error| dropped(error)).ok()?;
-        let yields_to_kept = head.status().as_u16() >= 400 && !self.has_seen_success();
         self.replace_stale(&own_key).await;
         let fallback = Fallback::new(&self.cache.bodies, &self.request, Arc::new(head), len);
         let writer = BodyWriter::new(self.guard.take()?, fallback, len, (writer, own_key), memory);
-        Some(writer.yielding_to_kept(yields_to_kept))
+        Some(writer.replacing(self.seen))
     }
 
     /// The right to store a response. `None`: a purge may cover it, or another client stores the same one.
@@ -497,6 +501,7 @@ impl OriginFetch {
         };
         if self.verdict == AnswerVerdict::Successor
             && is_comparable
+            && (self.request.is_personal() || !self.may_be_overtaken())
             && let Some(stale) = self.stale.take_if(|stale| !stays(stale))
         {
             let ends_login = self.request.is_personal() && stale.head.status().is_success();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use http::header::CONTENT_LENGTH;
 use straightway_cache::Object;
-use straightway_caching::Stored;
+use straightway_caching::{Stored, Timestamp};
 
 use crate::extent::is_part;
 use crate::request::stripe::Stripes;
@@ -60,6 +60,11 @@ impl StoredResponse {
     /// Whether these are its slices. It may have become striped since the body was read from it.
     pub(super) fn is_head_of(&self, body: &SlicedBody) -> bool {
         self.slices.is_some_and(|slices| slices.number == body.slices.number)
+    }
+
+    /// Whether it is a success, and not the response that was received at `seen`.
+    pub(crate) fn has_overtaken(&self, seen: Option<Timestamp>) -> bool {
+        self.head.status().as_u16() < 400 && seen != Some(self.head.times().received)
     }
 
     /// The body, if it lies in slices.

@@ -9,19 +9,17 @@ use super::step::ObtainedResponse;
 use crate::cache::get::LookupDecision;
 use crate::origin::verdict::AnswerVerdict;
 use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
+use crate::shared::sharing::CachedResponse;
 use crate::store::attributes::Slices;
 use crate::store::stored_response::StoredResponse;
 
 impl OriginFetch {
-    /// Whether the rules have judged the origin's answer against a successful response.
-    pub(super) fn has_seen_success(&self) -> bool {
-        self.stale.as_ref().is_some_and(|stale| stale.head.status().as_u16() < 400)
-    }
-
     /// Whether a kept response may have come since the lookup. The refusal of a client's own login ends its access in any case.
     pub(super) fn may_be_overtaken(&self) -> bool {
-        self.cache.bodies.store.is_kept(self.request.key())
-            && !self.has_seen_success()
+        let store = &self.cache.bodies.store;
+        let stale = self.stale.as_ref().and_then(CachedResponse::entry);
+        store.is_kept(self.request.key())
+            && stale.is_none_or(|entry| store.has_replaced(entry))
             && !(self.verdict == AnswerVerdict::Refusal && self.request.is_personal())
     }
 
@@ -29,7 +27,7 @@ impl OriginFetch {
     pub(super) async fn catch_up(&mut self) -> Option<ObtainedResponse> {
         let store = self.cache.bodies.store.uncounted();
         let found = self.cache.look_up_in(&store, &self.request, false).await;
-        found.response.as_ref()?.entry().filter(|entry| entry.head.status().as_u16() < 400)?;
+        found.response.as_ref()?.entry().filter(|entry| entry.has_overtaken(self.seen))?;
         match LookupDecision::of(&self.request, &found, |_| ()) {
             LookupDecision::Serve(grant, result) => {
                 self.publish(FetchState::Retry);
@@ -51,8 +49,8 @@ impl OriginFetch {
         let mark = self.claim(head).map(LeaderGuard::mark)?;
         let bodies = &self.cache.bodies;
         let mut turn = None;
-        if bodies.store.is_kept(self.request.key()) && !self.has_seen_success() {
-            turn = Some(bodies.turn_unless_overtaken(&self.request).await?);
+        if bodies.store.is_kept(self.request.key()) {
+            turn = Some(bodies.turn_unless_overtaken(&self.request, self.seen).await?);
         }
         let stored =
             bodies.store.store_head(&self.request, head, slices, || mark.is_purged()).await;

@@ -11,6 +11,7 @@ use crate::process::{Answer, Client};
 use crate::ranges::File;
 
 const MIB: usize = 1 << 20;
+const STORED_ONLY: &str = "cache-control: only-if-cached";
 
 fn api(mirror: &Mirror, method: &str, target: &str, body: &Value) -> Answer {
     let body = body.to_string();
@@ -292,7 +293,7 @@ fn the_slices_of_a_kept_file_are_freed_once_its_next_version_is_stored() {
     let keep = json!({ "keeps": [wanted("a", &["/large".to_owned()])] });
     assert_eq!(api(&mirror, "POST", "/api/keeps", &keep).status, 200);
     let is_stored = |tag| {
-        let answer = mirror.try_get("/large", &["cache-control: only-if-cached"]);
+        let answer = mirror.try_get("/large", &[STORED_ONLY]);
         answer.is_ok_and(|answer| answer.header("etag") == Some(tag))
     };
     let objects = || mirror.node.stats()["cache"]["objects"].as_u64().unwrap();
@@ -324,5 +325,33 @@ fn a_slow_error_does_not_replace_the_kept_response_that_has_overtaken_it() {
     hold.release();
     assert_eq!(slow.whole().unwrap().status, 404);
     mirror.restart();
-    mirror.check("/kept", &["cache-control: only-if-cached"], b"kept");
+    mirror.check("/kept", &[STORED_ONLY], b"kept");
+}
+
+#[test]
+fn a_late_answer_leaves_the_kept_response_that_has_replaced_its_stale_one() {
+    let fresh = "cache-control: max-age=600";
+    let part = Reply::part("l").with("content-range: bytes 0-0/4").with("etag: \"late\"");
+    let unstorable = Reply::ok("late").with("cache-control: no-store");
+    for (stale_status, late) in [(200, part.with(fresh)), (404, unstorable)] {
+        let origin = Origin::start();
+        let stale = Reply::ok("past").with_status(stale_status).with(fresh);
+        let (late, hold) = late.held();
+        origin.answers("/kept", [stale, late, Reply::ok("kept").with(fresh)]);
+        let mirror = Mirror::start(&plain_route(&origin), &["--size", "32MiB"]);
+        mirror.get("/kept", &[]);
+        mirror.wait_for_keys("/kept", 1);
+        purge(&mirror, &json!({ "all": true, "soft": true }));
+        let keep = json!({ "keeps": [wanted("a", &["/kept".to_owned()])] });
+        assert_eq!(api(&mirror, "POST", "/api/keeps", &keep).status, 200);
+
+        std::thread::scope(|scope| {
+            scope.spawn(|| mirror.get("/kept", &["range: bytes=0-0"]));
+            origin.wait_for("/kept", |asked| asked.len() == 2);
+            mirror.check("/kept", &[], b"kept");
+            wait_until("it is stored", || mirror.get("/kept", &[STORED_ONLY]).body == b"kept");
+            hold.release();
+        });
+        mirror.check("/kept", &[STORED_ONLY], b"kept");
+    }
 }
