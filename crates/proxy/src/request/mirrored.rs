@@ -20,6 +20,9 @@ pub(crate) const VERIFIED: HeaderName = HeaderName::from_static("straightway-ver
 /// What the origin's message called the bytes. A name has it if that message lacked the digest, and then opens only a body with the same
 /// value, or an imported one. A status of 200 alone proves nothing, because login pages have it too.
 pub(crate) const WITNESS: HeaderName = HeaderName::from_static("straightway-witness");
+/// On a shared body from a bundle or a folder, which is open to all clients. The lack of a witness does not prove that: the first release
+/// with mirrors has stored none.
+pub(crate) const IMPORTED: HeaderName = HeaderName::from_static("straightway-imported");
 /// On a name whose body was not stored when it was made: each field of the last name whose body was, as `NAME:VALUE`.
 pub(crate) const FORMER: HeaderName = HeaderName::from_static("straightway-former");
 /// In a request for a range: its bytes are compared with those of a verified download, or are a slice for a member that checks its own
@@ -56,10 +59,11 @@ pub(crate) enum MirrorStep {
     Body(BodyName),
 }
 
-/// Whether the [`WITNESS`] of one head lets it lead to the bytes of another. A name without one has the digest from its origin. A body
-/// without one was imported, which opens it to all clients.
+/// Whether two heads with one digest may lead to each other's bytes.
 pub(crate) fn witnesses_agree(one: &HeaderMap, other: &HeaderMap) -> bool {
-    one.get(WITNESS).zip(other.get(WITNESS)).is_none_or(|(one, other)| one == other)
+    one.get(WITNESS) == other.get(WITNESS)
+        || one.contains_key(IMPORTED)
+        || other.contains_key(IMPORTED)
 }
 
 /// Identifies a body. Only the origin's answer to a client's own credentials makes one, so a digest is no password.
@@ -175,4 +179,19 @@ pub(crate) fn set(fields: &mut HeaderMap, name: HeaderName, text: String) {
 /// The value of a field.
 pub(crate) fn parsed<T: std::str::FromStr>(fields: &HeaderMap, name: &HeaderName) -> Option<T> {
     fields.get(name)?.to_str().ok()?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_witness_leads_only_to_its_own_bytes_and_to_imported_ones() {
+        let head = |name, value| HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
+        let witnessed = head(WITNESS, "a");
+        assert!(witnesses_agree(&witnessed, &witnessed));
+        assert!(witnesses_agree(&witnessed, &head(IMPORTED, "1")));
+        assert!(!witnesses_agree(&witnessed, &head(WITNESS, "b")));
+        assert!(!witnesses_agree(&witnessed, &HeaderMap::new()));
+    }
 }

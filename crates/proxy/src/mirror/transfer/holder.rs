@@ -27,7 +27,7 @@ use crate::mirror::{fields, keys};
 use crate::reason::Reason;
 use crate::reason::too_large::size_to_hold;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, DIGEST, LENGTH, MirrorStep, Mirrored, parsed};
+use crate::request::mirrored::{BodyName, DIGEST, IMPORTED, LENGTH, MirrorStep, Mirrored, parsed};
 use crate::route::{Route, Routed};
 use crate::store::attributes::Slices;
 use crate::store::complete::ResponseUpload;
@@ -489,6 +489,9 @@ fn head_of(
     let field = |(name, value): &(String, String)| Some((name.parse().ok()?, value.parse().ok()?));
     let mut fields: HeaderMap = lines.iter().filter_map(field).collect();
     fields.insert(CONTENT_LENGTH, len.into());
+    if request.is_for_shared_body() {
+        fields.insert(IMPORTED, HeaderValue::from_static("1"));
+    }
     let (policy, status) = (request.policy(), StatusCode::OK);
     let is_final =
         request.is_for_shared_body() || mirrored.located.resource.class == Class::Immutable;

@@ -13,14 +13,18 @@ use crate::mirror::revoked::restore_status;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{DIGEST, FORMER, LENGTH, VERIFIED, WITNESS, witnesses_agree};
+use crate::request::mirrored::{
+    DIGEST, FORMER, IMPORTED, LENGTH, VERIFIED, WITNESS, witnesses_agree,
+};
 
 /// The fields of a client's response that come from the body, and not from the name.
 const OF_BODY: [&str; 3] = ["content-encoding", "content-length", "content-range"];
 
 /// Whether a name proves the right to the bytes in this response.
 pub(super) fn opens(named: &Response<()>, body: &Response<()>) -> bool {
-    witnesses_agree(named.headers(), body.headers()) || !body.status().is_success()
+    !named.headers().contains_key(WITNESS)
+        || witnesses_agree(named.headers(), body.headers())
+        || !body.status().is_success()
 }
 
 /// The body's status and bytes with the name's fields.
@@ -90,7 +94,7 @@ pub(super) fn finish(
 ) -> ProxyResponse {
     restore_status(&mut response.head);
     let (fields, node) = (response.head.headers_mut(), request.node_url());
-    for name in [DIGEST, FORMER, LENGTH, VERIFIED, WITNESS] {
+    for name in [DIGEST, FORMER, IMPORTED, LENGTH, VERIFIED, WITNESS] {
         fields.remove(name);
     }
     // Some clients do not resolve relative links.
