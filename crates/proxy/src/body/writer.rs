@@ -429,7 +429,7 @@ impl Sink<Received> for Storing<'_> {
     }
 }
 
-/// Under a kept key, no eviction would free the slices of the former response.
+/// Under a kept key, an error yields to a success that has come since, and no eviction would free the slices of the former response.
 async fn finish_kept(
     writer: TimedWriter,
     own_key: &str,

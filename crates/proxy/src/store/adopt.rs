@@ -42,6 +42,12 @@ impl ResponseStore {
         Ok(true)
     }
 
+    /// Whether others have completed a body since it was read from its head, or have made it a part of a striped one.
+    pub(crate) async fn is_adopted(&self, body: &SlicedBody) -> bool {
+        let is_changed = |entry: StoredResponse| entry.slices != Some(body.slices);
+        self.has_each_slice(body) || self.head_of(body).await.is_some_and(is_changed)
+    }
+
     /// Whether a slice is known to be right, and passes its checksums now.
     async fn has_sound_slice(&self, body: &SlicedBody, index: u64) -> bool {
         let Some(slice) = self.open_slice(body, index).await else { return false };

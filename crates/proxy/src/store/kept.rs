@@ -166,8 +166,8 @@ impl ResponseStore {
     /// Removes the slices under a stem beside the head of another body: theirs was replaced while their disk was away, or never came. Their keep
     /// would protect them for good.
     ///
-    /// They stay unless the stored head has its whole body, or is striped and `has_share` says that no further slices are on their way.
-    pub async fn drop_replaced_slices(&self, stem: &str, has_share: impl Fn() -> bool) {
+    /// They stay unless the stored head has its whole body, or is striped and `is_settled` says that no further slices are on their way.
+    pub async fn drop_replaced_slices(&self, stem: &str, is_settled: impl Fn() -> bool) {
         let (store, most) = (self.uncounted(), usize::try_from(MAX_SLICES).unwrap_or(usize::MAX));
         let mut keys =
             store.cache.try_sorted_keys(&format!("{stem}#"), most).await.unwrap_or_default();
@@ -182,7 +182,7 @@ impl ResponseStore {
             let is_own =
                 head.sliced().is_some_and(|body| Some(body.slices.number) == slice.sliced_body);
             let is_complete = || {
-                self.content_in(&head).part == StoredPart::Body || head.is_striped() && has_share()
+                self.content_in(&head).part == StoredPart::Body || head.is_striped() && is_settled()
             };
             if !is_own && is_complete() {
                 // Otherwise the next call tries again.

@@ -12,6 +12,7 @@ use tokio::time::timeout;
 
 use super::marker::{PurgeDoubt, PurgeMarker};
 use super::missed::MissedPurges;
+use super::replica::as_variant;
 use super::responses::ResponseStore;
 use super::soft_purges::SoftPurges;
 use super::stored_response::SlicedBody;
@@ -171,6 +172,8 @@ impl ResponseStore {
 
     /// Removes the head of a sliced body, unless another response has taken its key.
     pub(crate) async fn remove_head_of(&self, body: &SlicedBody) {
+        let key = as_variant(&body.head_key).map_or(&*body.head_key, |(list, ..)| list);
+        let _turn = self.turn_at(key).await;
         if self.has_head_of(body).await {
             self.remove(&body.head_key).await;
         }

@@ -181,9 +181,9 @@ impl PassBatch<'_> {
         }
         // The slices of a running import wait for their head, and a copy that has failed goes on with its own.
         let ledger = &replicator.members.ledger.copy;
-        let has_share = || !report.is_unsettled && ledger.read().leases().is_empty();
-        if census.current().iter().any(|sources| sources[0].1.parts().end > 1) && has_share() {
-            replicator.store().drop_replaced_slices(stem, has_share).await;
+        let is_settled = || !report.is_unsettled && ledger.read().leases().is_empty();
+        if census.current().iter().any(|sources| sources[0].1.parts().end > 1) && is_settled() {
+            replicator.store().drop_replaced_slices(stem, is_settled).await;
         }
         if report.has_changed {
             *last_change = Some(Instant::now());

@@ -23,7 +23,8 @@ impl OriginFetch {
             && !(self.verdict == AnswerVerdict::Refusal && self.request.is_personal())
     }
 
-    /// Goes on as if the lookup had been made now: a fresh response answers the client, and a stale one is judged with the answer.
+    /// Goes on as if the lookup had been made now: a fresh response answers the client, and a stale one is judged with the answer. It
+    /// does not count as seen, so only a whole body can replace it.
     pub(super) async fn catch_up(&mut self) -> Option<ObtainedResponse> {
         let store = self.cache.bodies.store.uncounted();
         let found = self.cache.look_up_in(&store, &self.request, false).await;
@@ -50,7 +51,12 @@ impl OriginFetch {
         let bodies = &self.cache.bodies;
         let mut turn = None;
         if bodies.store.is_kept(self.request.key()) {
-            turn = Some(bodies.turn_unless_overtaken(&self.request, self.seen).await?);
+            turn = bodies.turn_unless_overtaken(&self.request, self.seen).await;
+            if turn.is_none() {
+                // As after a purge, the followers look again, and the URL is not blamed.
+                mark.purge();
+                return None;
+            }
         }
         let stored =
             bodies.store.store_head(&self.request, head, slices, || mark.is_purged()).await;

@@ -135,7 +135,9 @@ async fn an_import_replaces_the_slices_that_nobody_has_verified() {
     let member = Member::new().await;
     let fetched = member.store_head(Slices { is_striped: false, ..slices(1) }).await;
     member.send(1, 0..2).await;
+    assert!(!member.store.is_adopted(&fetched).await);
     member.import(2, 1..3).await.unwrap();
+    assert!(member.store.is_adopted(&fetched).await);
     assert_eq!(member.sources().await, [0, 2, 2, 0]);
     assert!(member.store.reopen(member.request.key()).await.unwrap().unwrap().is_striped());
     assert!(!member.store.is_orphan(&fetched).await, "its fill would discard all slices");
@@ -180,9 +182,9 @@ async fn slices_without_a_head_go_once_a_striped_one_has_its_share() {
     let member = Member::new().await;
     member.import(1, 0..2).await.unwrap();
     member.send(2, 1..3).await;
-    for has_share in [false, true] {
-        member.store.drop_replaced_slices(member.request.key(), || has_share).await;
-        assert_eq!(member.has_slices_of(2).await, !has_share);
+    for is_settled in [false, true] {
+        member.store.drop_replaced_slices(member.request.key(), || is_settled).await;
+        assert_eq!(member.has_slices_of(2).await, !is_settled);
     }
     assert_eq!(member.sources().await, [1, 1, 0, 0]);
 }
@@ -195,7 +197,9 @@ async fn neither_an_import_nor_a_census_relies_on_slices_that_a_fill_is_about_to
     let stems = [member.request.key().to_owned()];
     assert_eq!(member.store.replicas(&stems).await, Some(vec![Vec::new()]));
 
-    member.import(2, 0..2).await.unwrap();
-    member.store.remove_sliced(&shared).await;
+    member.send(2, 0..2).await;
+    let (imported, ()) =
+        tokio::join!(member.upload(2).finish(), member.store.remove_sliced(&shared));
+    imported.unwrap();
     assert_eq!(member.sources().await, [2, 2, 0, 0]);
 }
