@@ -78,6 +78,15 @@ fn a_striped_file_outlasts_the_import_that_another_one_has_overtaken() {
 }
 
 #[test]
+fn an_import_mends_a_kept_file_in_a_cache_without_room_for_a_second_copy() {
+    let import = |number| {
+        Step::Run(0, Command::Import(Repository::Large.version(number), Some(HoldTime::Forever)))
+    };
+    let damage = Step::FlipBody(0, Repository::Large.version(0));
+    passes(offline_site(1), vec![import(0), import(2), damage, import(0)]);
+}
+
+#[test]
 fn an_image_is_incomplete_once_its_digest_does_not_lead_to_it() {
     let warm = Command::Warm(Target::Tag(Repository::Image), HoldTime::Minute);
     let purges = Repository::Image.versions().map(|version| Step::Run(0, Command::Purge(version)));

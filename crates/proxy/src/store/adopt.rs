@@ -1,7 +1,7 @@
-//! Adds the imported slices of a striped body to those that this member has of the same body.
+//! Adds the imported slices of a body to those that this member has of the same body.
 //!
 //! A new head would discard the stored slices. They may be replicas that a keep counts on, while the import brings only this member's
-//! share, and may stop before the other members have theirs.
+//! share, and may stop before the other members have theirs. And an import that mends a kept body needs room only for what is missing.
 use futures_util::StreamExt as _;
 use straightway_cache::CacheError;
 use straightway_caching::Policy;
@@ -17,10 +17,7 @@ impl ResponseStore {
     /// Moves the verified slices of `imported` under the stored head, at which the caller has its turn. `false`: there is no head of that
     /// body, and nothing was done. If a slice cannot be moved, all imported ones are gone.
     pub(super) async fn adopt_slices(&self, imported: &SlicedBody) -> Result<bool, CacheError> {
-        let version_of = |body: &SlicedBody| HeldSlices::none(&body.head, body.stripes());
-        let is_same = |stored: &SlicedBody| version_of(stored).is_version_of(&version_of(imported));
-        let Some(entry) = self.reopen_lasting(&imported.head_key).await? else { return Ok(false) };
-        let Some(stored) = entry.sliced().filter(is_same) else { return Ok(false) };
+        let Some((entry, stored)) = self.same_body(imported).await? else { return Ok(false) };
         // A replica may have brought a head for these very slices.
         if stored.slices.number != imported.slices.number {
             let mut outcome = Ok(());
@@ -32,7 +29,8 @@ impl ResponseStore {
             }
             outcome?;
         }
-        if !stored.slices.is_striped && !self.has_each_slice(&stored) {
+        if imported.slices.is_striped && !stored.slices.is_striped && !self.has_each_slice(&stored)
+        {
             let slices = Some(Slices { is_striped: true, ..stored.slices });
             self.renew(&StoredResponse { slices, ..entry }, &stored.head).await;
             if !self.head_of(&stored).await.is_some_and(|entry| entry.is_striped()) {
@@ -40,6 +38,22 @@ impl ResponseStore {
             }
         }
         Ok(true)
+    }
+
+    /// Whether an import can leave out a slice. Under a keep, there may be no room for a second copy.
+    pub(super) async fn has_same_slice(&self, imported: &SlicedBody, index: u64) -> bool {
+        let Ok(Some((_, stored))) = self.same_body(imported).await else { return false };
+        self.has_sound_slice(&stored, index).await
+    }
+
+    async fn same_body(
+        &self,
+        imported: &SlicedBody,
+    ) -> Result<Option<(StoredResponse, SlicedBody)>, CacheError> {
+        let version_of = |body: &SlicedBody| HeldSlices::none(&body.head, body.stripes());
+        let is_same = |stored: &SlicedBody| version_of(stored).is_version_of(&version_of(imported));
+        let Some(entry) = self.reopen_lasting(&imported.head_key).await? else { return Ok(None) };
+        Ok(entry.sliced().filter(is_same).map(|stored| (entry, stored)))
     }
 
     /// Whether others have completed a body since it was read from its head, or have made it a part of a striped one.

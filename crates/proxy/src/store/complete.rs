@@ -31,11 +31,13 @@ pub(crate) struct ResponseUpload<'a> {
     head: Arc<Stored>,
     /// Set for a long body. Its slices are discarded unless they get their head.
     sliced: Option<SlicedBody>,
-    /// For the body, or for the current slice.
+    /// For the body, or for the current slice unless that is stored already.
     writer: Option<TimedWriter>,
     /// Of the bytes in `writer`.
     sum: SliceSum,
     written: u64,
+    /// Whether a slice was left out, so that the others are of use only under the stored head.
+    has_gaps: bool,
 }
 
 impl<'a> ResponseUpload<'a> {
@@ -55,7 +57,16 @@ impl<'a> ResponseUpload<'a> {
             let (writer, _) = store.begin(request, &head, Some(len)).await?;
             (None, Some(writer.with_timeout(SLOW_DISK_TIMEOUT)))
         };
-        Ok(Self { store, request, head, sliced, writer, sum: SliceSum::new(), written: 0 })
+        Ok(Self {
+            store,
+            request,
+            head,
+            sliced,
+            writer,
+            sum: SliceSum::new(),
+            written: 0,
+            has_gaps: false,
+        })
     }
 
     /// For one slice of a striped body of `len` bytes, or for its head.
@@ -68,7 +79,16 @@ impl<'a> ResponseUpload<'a> {
         let head = Arc::new(head);
         let sliced =
             Some(SlicedBody { head_key: request.key().into(), head: head.clone(), slices, len });
-        Self { store, request, head, sliced, writer: None, sum: SliceSum::new(), written: 0 }
+        Self {
+            store,
+            request,
+            head,
+            sliced,
+            writer: None,
+            sum: SliceSum::new(),
+            written: 0,
+            has_gaps: false,
+        }
     }
 
     /// Stores one slice, which waits for its head. If bytes are missing, so is the slice.
@@ -94,23 +114,26 @@ impl<'a> ResponseUpload<'a> {
         while !bytes.is_empty() && self.written < body.len {
             let index = self.written / body.slices.len;
             let slice = body.bytes(index);
-            let mut writer = if let Some(writer) = self.writer.take() {
-                writer
-            } else {
-                let (key, len) = (body.key(index), slice.end - slice.start);
-                self.store.begin_slice(&key, &self.head, len).await?.with_timeout(SLOW_DISK_TIMEOUT)
-            };
+            if self.written == slice.start {
+                if self.store.has_same_slice(body, index).await {
+                    self.has_gaps = true;
+                } else {
+                    let key = body.key(index);
+                    let writer = self.store.begin_slice(&key, &self.head, slice.end - slice.start);
+                    self.writer = Some(writer.await?.with_timeout(SLOW_DISK_TIMEOUT));
+                }
+            }
             let room = usize::try_from(slice.end - self.written).unwrap_or(usize::MAX);
             let (own, rest) = bytes.split_at(room.min(bytes.len()));
-            writer.write(own).await?;
-            self.sum.update(own);
+            if let Some(writer) = &mut self.writer {
+                writer.write(own).await?;
+                self.sum.update(own);
+            }
             (self.written, bytes) = (self.written + own.len() as u64, rest);
-            if self.written == slice.end {
+            if let Some(mut writer) = self.writer.take_if(|_| self.written == slice.end) {
                 let (policy, sum) = (self.request.policy(), self.sum.take());
                 SummedObject::Slice.store_sum(&mut writer, policy, &self.head, sum);
                 writer.finish(None).await?;
-            } else {
-                self.writer = Some(writer);
             }
         }
         Ok(())
@@ -127,9 +150,12 @@ impl<'a> ResponseUpload<'a> {
             }
             return self.store.finish_successor(writer, self.request.key(), None).await;
         };
-        if body.slices.is_striped && self.store.adopt_slices(body).await? {
+        if (body.slices.is_striped || self.has_gaps) && self.store.adopt_slices(body).await? {
             self.sliced = None;
             return Ok(());
+        }
+        if self.has_gaps {
+            return Err(CacheError::PreconditionFailed { key: body.head_key.to_string() });
         }
         let (head, mut fields) = (&self.head, self.head.headers().clone());
         fields.insert(VERIFIED, now_ms().into());
