@@ -50,6 +50,14 @@ impl Object {
         self.lend_frame(&window, &window.part_of(&self.frames().peek(window.key)?, range)?)
     }
 
+    /// As [`Self::next_bytes_now`], for a check of new bytes. It is no use of them, so they displace no frames that clients have read.
+    #[doc(hidden)]
+    pub fn peek_bytes(&self, range: &Range<u64>) -> Option<Bytes> {
+        self.check(range).ok().filter(|()| !range.is_empty())?;
+        let window = self.window(self.framed()?, range.start);
+        self.frames().lend(&window.part_of(&self.frames().peek(window.key)?, range)?)
+    }
+
     /// The first bytes of a range, verified. They lie in a frame, which user code may read and which pins no space on the disk. Where
     /// none can be lent, they are a short copy.
     ///

@@ -174,7 +174,10 @@ async fn add_stored(bodies: &BodyService, sums: &mut Hashing<Sums>, slice: &Obje
     let (mut at, mut ahead) = (0, 0);
     while at < slice.len() {
         let read = || slice.read(at..slice.len().min(at + STEP_BYTES), Reason::SmallRead);
-        let bytes = bodies.store.disk_watch().limit(DISK_TIMEOUT, read).await.ok()?;
+        let bytes = match slice.peek_bytes(&(at..slice.len())) {
+            Some(bytes) => bytes,
+            None => bodies.store.disk_watch().limit(DISK_TIMEOUT, read).await.ok()?,
+        };
         at += bytes.len() as u64;
         ahead = slice.read_ahead(&(at..slice.len()), ahead, true);
         sums.update(bytes).await.ok()?;

@@ -109,3 +109,18 @@ fn a_purge_during_a_fill_costs_no_second_download() {
     };
     assert_eq!(hub.asked("/signed/0/0").iter().filter(|asked| is_whole(asked)).count(), 1);
 }
+
+#[test]
+fn the_check_of_a_digest_copies_no_slice_and_is_no_use_of_it() {
+    let file = Bytes::from(random_bytes(1, 3 * SLICE));
+    let (hub, _) = hub(&file);
+    let mirror = Mirror::start(&route(&hub), &["--size", "256MiB", "--memory", "256MiB"]);
+    let count = |group: &str, name: &str| mirror.node.stats()[group][name].as_u64().unwrap();
+    check_slice(&mirror, &file, 0);
+    check_slice(&mirror, &file, 1);
+    let used = count("memory", "hit_bytes");
+    check_slice(&mirror, &file, 2);
+    wait_until("it is hashed", || count("routes", "hashed_bytes") == file.len() as u64);
+    assert!(count("copies", "small_read") < SLICE as u64);
+    assert!(count("memory", "hit_bytes") - used <= SLICE as u64, "more than the client has read");
+}
