@@ -154,7 +154,7 @@ impl OriginStream {
             if owner.is_none() {
                 return stream;
             }
-            stream.progress.keep_checksum();
+            stream.progress.keep_checksum(new_checksum());
         }
         let len = part.map_or(own_len, |part| Some(part.complete_len()));
         Self { fallback: Some(Fallback::new(bodies, request, Arc::new(version), len)), ..stream }
@@ -335,7 +335,9 @@ impl OriginStream {
             }
             let mut body =
                 if self.is_shared { BodyReader::new(body) } else { BodyReader::framed(body) };
-            let (mut hasher, mut repeated) = (hasher.as_deref().map(hashing), new_checksum());
+            let mut hasher = hasher.as_deref().map(hashing);
+            let mut repeated = checksum.as_deref().copied().unwrap_or_else(new_checksum);
+            repeated.reset();
             let compare = |bytes: &[u8]| repeated.update(bytes);
             if !consume(&mut body, from - start, |_| {}, None).await
                 || !consume(&mut body, rest.start - from, compare, hasher.as_deref_mut()).await

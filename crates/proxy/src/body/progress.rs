@@ -8,6 +8,12 @@ pub(crate) fn new_checksum() -> Digest {
     Digest::new(CrcAlgorithm::Crc64Nvme)
 }
 
+/// The same for a body with a digest. It has one right version, so this only has to find damage, as the checksums of slices do. Each
+/// client of a download pays for it, and it takes less than half the time.
+pub(crate) fn new_damage_checksum() -> Digest {
+    Digest::new(CrcAlgorithm::Crc32Iscsi)
+}
+
 /// A reader's place in a range of a body. All offsets count from the start of the whole body.
 #[derive(Clone)]
 pub(crate) struct BodyProgress {
@@ -25,8 +31,8 @@ impl BodyProgress {
     }
 
     /// To be called before the first byte.
-    pub(crate) fn keep_checksum(&mut self) {
-        self.checksum = Some(Box::new(new_checksum()));
+    pub(crate) fn keep_checksum(&mut self, checksum: Digest) {
+        self.checksum = Some(Box::new(checksum));
     }
 
     /// Notes that the reader has got these bytes.

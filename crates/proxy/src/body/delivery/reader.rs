@@ -16,7 +16,7 @@ use super::way::BodyWay;
 use crate::body::fallback::{Fallback, OnOutage};
 use crate::body::fill::reader::{OpenSlice, SliceReader, SliceSource};
 use crate::body::origin_stream::OriginStream;
-use crate::body::progress::{BodyProgress, new_checksum};
+use crate::body::progress::{BodyProgress, new_checksum, new_damage_checksum};
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;
 use crate::shared::sharing::CachedBody;
@@ -146,9 +146,10 @@ impl DeliveryReader {
         // A validator does not tell whether the bytes that a transfer has not verified yet are right.
         if self.has_digest && matches!(self.cached, Some(CachedBody::Arriving(_)))
             || self.slices.as_ref().is_some_and(|slices| slices.awaits_digest())
-            || !self.fallback.head.has_safe_validator()
         {
-            self.progress.keep_checksum();
+            self.progress.keep_checksum(new_damage_checksum());
+        } else if !self.fallback.head.has_safe_validator() {
+            self.progress.keep_checksum(new_checksum());
         }
     }
 

@@ -10,7 +10,7 @@ use straightway_buffer::Reason;
 use straightway_cache::Object;
 use straightway_mirrors::Hasher;
 
-use crate::body::progress::new_checksum;
+use crate::body::progress::new_damage_checksum;
 use crate::body::service::BodyService;
 use crate::request::ProxyRequest;
 use crate::shared::transfer::fill_table::{DigestCheck, FillState, SliceFill};
@@ -107,7 +107,7 @@ fn hashing(hasher: Option<Box<Hasher>>) -> Hashing<Sums> {
         }
         sums.1.update(bytes);
     };
-    Hashing::new(Box::new((hasher, new_checksum())), add).in_long_batches()
+    Hashing::new(Box::new((hasher, new_damage_checksum())), add).in_long_batches()
 }
 
 /// Waits for a slice. One that was evicted meanwhile is fetched once more, if a reader has yet to read it.
