@@ -72,7 +72,7 @@ impl Replay {
     pub fn print(&self, name: &str) {
         let [cpu, wall, fetched, read] = self.totals;
         println!(
-            "  {name:22}CPU {cpu:6.2} s, wall {wall:6.2} s; {fetched:.2} GiB from the origin, {read:.2} from the disk"
+            "  {name:26}CPU {cpu:6.2} s, wall {wall:6.2} s; {fetched:.2} GiB from the origin, {read:.2} from the disk"
         );
     }
 }
