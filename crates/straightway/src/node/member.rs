@@ -35,6 +35,9 @@ pub struct Membership {
 /// How long a starting member waits for the cluster. After that it reports that it is ready, but answers 503 to requests that
 /// need a majority.
 const FIRST_WORD: Duration = Duration::from_secs(5);
+/// How long it then waits for the first heartbeats of the others, of which one may be down.
+const FIRST_HEARTBEATS: Duration = Duration::from_secs(2);
+const HEARTBEAT_CHECK: Duration = Duration::from_millis(10);
 /// The lifetime of the first ticket.
 const TICKET_LIFETIME: Duration = Duration::from_hours(1);
 /// The number of the member that has founded its cluster.
@@ -195,6 +198,9 @@ async fn member(
     if let Some(discovery) = discovery {
         discovery.admit_peers().await;
     }
+    if ready {
+        drop(tokio::time::timeout(FIRST_HEARTBEATS, hear_all(&cluster)).await);
+    }
     let mut ticket = None;
     if ready && prints_ticket {
         let issued = cluster.ticket(TICKET_LIFETIME, JoinRole::Voter).await;
@@ -202,6 +208,13 @@ async fn member(
     }
     let membership = Membership { id: cluster.id(), address: cluster.local_addr(), ticket };
     Ok((cluster, membership))
+}
+
+/// A member asks only those that it hears for the kept files that it lacks, and the leader's first word may come before any heartbeat.
+async fn hear_all(cluster: &Cluster) {
+    while !cluster.catalogue().members().iter().all(|member| cluster.answers(member.id)) {
+        tokio::time::sleep(HEARTBEAT_CHECK).await;
+    }
 }
 
 /// Limits the catalogue. Called after the import, so that the default has room for the imported objects too.

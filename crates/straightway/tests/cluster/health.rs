@@ -64,3 +64,17 @@ fn a_member_counts_the_space_of_all_and_misses_those_that_are_gone() {
     nodes.kill(leader);
     wait_for_verdict(&nodes, second, "failing", &["leader", "lease", "member", "member"]);
 }
+
+#[test]
+fn a_member_hears_others_before_it_serves() {
+    let mut nodes = Nodes::start(3);
+    for _ in 0..5 {
+        nodes.wait_for("there is a leader", |nodes| nodes.leader().is_some());
+        let follower = (nodes.leader().unwrap_or_default() + 1) % 3;
+        nodes.kill(follower);
+        nodes.restart(follower);
+        let status = nodes.status(follower).expect("a status");
+        let members = status["members"].as_array().expect("members");
+        assert!(members.iter().filter(|member| member["healthy"] == true).count() > 1, "{status}");
+    }
+}
