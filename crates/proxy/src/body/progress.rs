@@ -21,7 +21,7 @@ pub(crate) struct BodyProgress {
     pub(crate) start: u64,
     /// The bytes that are still to be read. Ends with [`u64::MAX`] if the length is unknown.
     pub(crate) rest: Range<u64>,
-    /// Of all bytes so far, if no validator can tell whether another response of the origin continues them.
+    /// Of all bytes so far, if they are not verified yet, or no validator can tell whether another response continues them.
     pub(crate) checksum: Option<Box<Digest>>,
 }
 

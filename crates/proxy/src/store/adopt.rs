@@ -11,12 +11,17 @@ use super::complete::SLOW_DISK_TIMEOUT;
 use super::held::HeldSlices;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
-use super::verified::{SummedObject, covers, stored_sum};
+use super::verified::{SummedObject, covers, stored_sum, with};
+use crate::request::mirrored::IMPORTED;
 
 impl ResponseStore {
     /// Moves the verified slices of `imported` under the stored head, at which the caller has its turn. `false`: there is no head of that
     /// body, and nothing was done. If a slice cannot be moved, all imported ones are gone.
-    pub(super) async fn adopt_slices(&self, imported: &SlicedBody) -> Result<bool, CacheError> {
+    pub(super) async fn adopt_slices(
+        &self,
+        policy: &Policy,
+        imported: &SlicedBody,
+    ) -> Result<bool, CacheError> {
         let Some((entry, stored)) = self.same_body(imported).await? else { return Ok(false) };
         // A replica may have brought a head for these very slices.
         if stored.slices.number != imported.slices.number {
@@ -29,21 +34,25 @@ impl ResponseStore {
             }
             outcome?;
         }
-        if imported.slices.is_striped && !stored.slices.is_striped && !self.has_each_slice(&stored)
-        {
-            let slices = Some(Slices { is_striped: true, ..stored.slices });
-            self.renew(&StoredResponse { slices, ..entry }, &stored.head).await;
-            if !self.head_of(&stored).await.is_some_and(|entry| entry.is_striped()) {
+        let is_striped =
+            stored.slices.is_striped || imported.slices.is_striped && !self.has_each_slice(&stored);
+        let slices = Some(Slices { is_striped, ..stored.slices });
+        let mark = imported.head.headers().get(IMPORTED);
+        if slices != entry.slices || mark != stored.head.headers().get(IMPORTED) {
+            let head = with(policy, &stored.head, mark.map(|mark| (IMPORTED, mark.clone())));
+            self.renew(&StoredResponse { slices, ..entry }, &head).await;
+            if self.head_of(&stored).await.is_none_or(|entry| entry.slices != slices) {
                 return Err(CacheError::PreconditionFailed { key: stored.head_key.to_string() });
             }
         }
         Ok(true)
     }
 
-    /// Whether an import can leave out a slice. Under a keep, there may be no room for a second copy.
+    /// Whether an import can leave out a slice. Under a keep, there may be no room for a second copy, and elsewhere the stored one may be
+    /// evicted.
     pub(super) async fn has_same_slice(&self, imported: &SlicedBody, index: u64) -> bool {
         let Ok(Some((_, stored))) = self.same_body(imported).await else { return false };
-        self.has_sound_slice(&stored, index).await
+        self.is_kept(&stored.head_key) && self.has_sound_slice(&stored, index).await
     }
 
     async fn same_body(
@@ -57,7 +66,7 @@ impl ResponseStore {
     }
 
     /// Whether others have completed a body since it was read from its head, or have made it a part of a striped one.
-    pub(crate) async fn is_adopted(&self, body: &SlicedBody) -> bool {
+    pub(super) async fn is_adopted(&self, body: &SlicedBody) -> bool {
         let is_changed = |entry: StoredResponse| entry.slices != Some(body.slices);
         self.has_each_slice(body) || self.head_of(body).await.is_some_and(is_changed)
     }

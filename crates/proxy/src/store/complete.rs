@@ -150,7 +150,9 @@ impl<'a> ResponseUpload<'a> {
             }
             return self.store.finish_successor(writer, self.request.key(), None).await;
         };
-        if (body.slices.is_striped || self.has_gaps) && self.store.adopt_slices(body).await? {
+        if (body.slices.is_striped || self.has_gaps)
+            && self.store.adopt_slices(self.request.policy(), body).await?
+        {
             self.sliced = None;
             return Ok(());
         }

@@ -10,6 +10,7 @@ use futures_util::future::join_all;
 use straightway_cache::{CacheError, Purge};
 use tokio::time::timeout;
 
+use super::key_locks::KeyTurn;
 use super::marker::{PurgeDoubt, PurgeMarker};
 use super::missed::MissedPurges;
 use super::replica::as_variant;
@@ -164,19 +165,28 @@ impl ResponseStore {
         removed.inspect_err(hidden).is_ok()
     }
 
-    /// Removes a response and its slices.
+    /// Removes a response and its slices, unless another response has taken its key.
     pub(crate) async fn remove_sliced(&self, body: &SlicedBody) {
-        self.remove_head_of(body).await;
-        self.discard_slices(body, 0..body.count()).await;
-    }
-
-    /// Removes the head of a sliced body, unless another response has taken its key.
-    pub(crate) async fn remove_head_of(&self, body: &SlicedBody) {
-        let key = as_variant(&body.head_key).map_or(&*body.head_key, |(list, ..)| list);
-        let _turn = self.turn_at(key).await;
+        let turn = self.turn_at_head(body).await;
         if self.has_head_of(body).await {
             self.remove(&body.head_key).await;
         }
+        drop(turn);
+        self.discard_slices(body, 0..body.count()).await;
+    }
+
+    /// Removes the head of a body whose origin sends no further slices, unless a keep counts on those that others have added.
+    pub(crate) async fn give_up_body(&self, body: &SlicedBody) {
+        let _turn = self.turn_at_head(body).await;
+        if self.has_head_of(body).await
+            && !(self.is_kept(&body.head_key) && self.is_adopted(body).await)
+        {
+            self.remove(&body.head_key).await;
+        }
+    }
+
+    async fn turn_at_head(&self, body: &SlicedBody) -> KeyTurn {
+        self.turn_at(as_variant(&body.head_key).map_or(&body.head_key, |(list, ..)| list)).await
     }
 
     /// Removes the variants of a key that no request finds any more, and counts them. Those that stay are evicted in time.

@@ -128,7 +128,11 @@ impl ResponseStore {
 }
 
 /// The head of a mirror's response with another field.
-fn with(policy: &Policy, head: &Stored, field: Option<(HeaderName, HeaderValue)>) -> Stored {
+pub(super) fn with(
+    policy: &Policy,
+    head: &Stored,
+    field: Option<(HeaderName, HeaderValue)>,
+) -> Stored {
     let mut fields = head.headers().clone();
     // A checksum holds only for the object that it was made for.
     fields.remove(CHECKSUM);

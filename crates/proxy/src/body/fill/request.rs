@@ -173,11 +173,8 @@ impl SliceJob {
         let is_sent_whole = status == StatusCode::OK
             && bytes.is_some()
             && response.may_extend(&self.request, &body.head);
-        let store = &self.bodies.store;
-        if !has_stream
-            && (!store.is_kept(&body.head_key) || is_sent_whole && !store.is_adopted(body).await)
-        {
-            store.remove_head_of(body).await;
+        if !has_stream && (is_sent_whole || !self.bodies.store.is_kept(&body.head_key)) {
+            self.bodies.store.give_up_body(body).await;
         }
         Err(SliceFailure::OtherVersion)
     }

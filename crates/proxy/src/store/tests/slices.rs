@@ -7,18 +7,19 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::header::{CONTENT_LENGTH, ETAG};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
-use straightway_cache::{CacheError, IoMode, Purge, RawDiskCache};
+use straightway_cache::{CacheError, IoMode, Keep, KeepStem, Purge, RawDiskCache};
 use straightway_caching::{Stored, Times};
 use straightway_testing::{flip_on_disk, offset_of, random_bytes};
 use tempfile::TempDir;
 
+use crate::request::mirrored::IMPORTED;
 use crate::request::{ClientInfo, ProxyRequest};
 use crate::route::{Route, RouteSettings};
 use crate::store::attributes::Slices;
 use crate::store::complete::ResponseUpload;
 use crate::store::responses::{ResponseStore, now};
 use crate::store::stored_response::SlicedBody;
-use crate::store::verified::covers;
+use crate::store::verified::{covers, with};
 
 const SLICE_BYTES: usize = 128 << 10;
 const SLICES: u64 = 4;
@@ -71,7 +72,9 @@ impl Member {
     }
 
     fn upload(&self, upload: u64) -> ResponseUpload<'_> {
-        ResponseUpload::striped(&self.store, &self.request, self.head(), (slices(upload), LEN))
+        let mark = (IMPORTED, HeaderValue::from_static("1"));
+        let head = with(self.request.policy(), &self.head(), Some(mark));
+        ResponseUpload::striped(&self.store, &self.request, head, (slices(upload), LEN))
     }
 
     async fn send(&self, upload: u64, indices: Range<u64>) {
@@ -135,9 +138,7 @@ async fn an_import_replaces_the_slices_that_nobody_has_verified() {
     let member = Member::new().await;
     let fetched = member.store_head(Slices { is_striped: false, ..slices(1) }).await;
     member.send(1, 0..2).await;
-    assert!(!member.store.is_adopted(&fetched).await);
     member.import(2, 1..3).await.unwrap();
-    assert!(member.store.is_adopted(&fetched).await);
     assert_eq!(member.sources().await, [0, 2, 2, 0]);
     assert!(member.store.reopen(member.request.key()).await.unwrap().unwrap().is_striped());
     assert!(!member.store.is_orphan(&fetched).await, "its fill would discard all slices");
@@ -202,4 +203,19 @@ async fn neither_an_import_nor_a_census_relies_on_slices_that_a_fill_is_about_to
         tokio::join!(member.upload(2).finish(), member.store.remove_sliced(&shared));
     imported.unwrap();
     assert_eq!(member.sources().await, [2, 2, 0, 0]);
+}
+
+#[tokio::test]
+async fn a_fill_that_gives_up_leaves_the_kept_body_that_an_import_is_adding_to() {
+    let member = Member::new().await;
+    let stems = vec![KeepStem { stem: member.request.key().into(), bytes: LEN }];
+    let keep = Keep { name: "a".into(), until_ms: Keep::FOREVER, stems, note: "".into() };
+    member.store.cache.untimed().keep(keep).await.unwrap();
+    let fetched = member.store_head(Slices { is_striped: false, ..slices(1) }).await;
+    member.send(2, 0..2).await;
+    let (imported, ()) =
+        tokio::join!(member.upload(2).finish(), member.store.give_up_body(&fetched));
+    imported.unwrap();
+    assert_eq!(member.sources().await, [2, 2, 0, 0]);
+    assert!(member.store.head_of(&fetched).await.unwrap().head.headers().contains_key(IMPORTED));
 }
