@@ -154,7 +154,7 @@ impl OriginStream {
             if owner.is_none() {
                 return stream;
             }
-            stream.progress.keep_checksum(new_checksum());
+            stream.progress.keep_checksum(new_checksum);
         }
         let len = part.map_or(own_len, |part| Some(part.complete_len()));
         Self { fallback: Some(Fallback::new(bodies, request, Arc::new(version), len)), ..stream }

@@ -31,8 +31,8 @@ impl BodyProgress {
     }
 
     /// To be called before the first byte.
-    pub(crate) fn keep_checksum(&mut self, checksum: Digest) {
-        self.checksum = Some(Box::new(checksum));
+    pub(crate) fn keep_checksum(&mut self, new: fn() -> Digest) {
+        self.checksum = Some(Box::new(new()));
     }
 
     /// Notes that the reader has got these bytes.

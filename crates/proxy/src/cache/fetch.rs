@@ -7,6 +7,7 @@ mod overtaken;
 mod refused;
 mod send;
 mod sliced;
+mod stale;
 mod step;
 mod striped;
 
@@ -477,36 +478,6 @@ impl OriginFetch {
             .as_ref()
             .inspect(|guard| guard.learn_tags(head))
             .filter(|guard| !guard.is_outdated())
-    }
-
-    /// Removes the stale response if its successor has another key, because lookups might find the stale one first.
-    async fn replace_stale(&mut self, own_key: &str) {
-        let stale = self.stale.take();
-        // A response that was only offered for further codings is still right for its own clients.
-        let is_replaced = |stale: &&CachedResponse| stale.head.times().validated.is_some();
-        if let Some(entry) = stale.as_ref().filter(is_replaced).and_then(CachedResponse::entry)
-            && entry.object.meta().key != own_key
-            && entry.object.meta().key != self.request.key()
-        {
-            Box::pin(self.cache.bodies.store.discard(entry)).await;
-        }
-    }
-
-    /// Removes the stale response if the origin no longer sends it.
-    async fn remove_stale(&mut self, status: StatusCode, is_forbidden: bool) {
-        let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
-        let stays = |stale: &CachedResponse| {
-            status.as_u16() < 400
-                && self.cache.outlasts_unstored(&self.request, stale, is_forbidden)
-        };
-        if self.verdict == AnswerVerdict::Successor
-            && is_comparable
-            && (self.request.is_personal() || !self.may_be_overtaken())
-            && let Some(stale) = self.stale.take_if(|stale| !stays(stale))
-        {
-            let ends_login = self.request.is_personal() && stale.head.status().is_success();
-            self.cache.invalidate_stale(self.request.key(), ends_login).await;
-        }
     }
 
     /// Gives a response to this client alone, or repeats the request if the client would have got another one.

@@ -1,4 +1,5 @@
 //! The HTTP cache: looks up, collapses, fetches and responds. [`get`] has the steps of a request in their order.
+pub(crate) mod decision;
 mod fetch;
 mod forward;
 pub(crate) mod get;

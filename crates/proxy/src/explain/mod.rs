@@ -16,7 +16,7 @@ pub use self::check::{CHECK, CacheRoom, CheckReport, CheckedResponse};
 pub use self::finding::{OwnerFacts, RequestFinding, SliceCount, StoredFacts};
 pub use self::owner::QUESTION;
 use crate::body::service::BodyService;
-use crate::cache::get::LookupDecision;
+use crate::cache::decision::LookupDecision;
 use crate::cache::lookup::LookupCandidate;
 use crate::mirror::service::MirrorService;
 use crate::origin::outages::are_all_failing;

@@ -137,7 +137,7 @@ impl ResponseStore {
     }
 
     fn replica_of(&self, entry: &StoredResponse) -> Option<Replica> {
-        (!self.is_transient(entry)).then_some(())?;
+        (!self.transient.contains(entry.slices)).then_some(())?;
         let times = entry.head.times();
         let age = entry.head.freshness().age(times.received);
         let sent = Duration::from_millis(times.received.unix_ms()).saturating_sub(age);

@@ -25,7 +25,7 @@ use crate::store::soft_purges::SoftPurges;
 use crate::store::stored_response::{SlicedBody, StoredResponse, slice_len};
 use crate::store::tags::{OversizeWarnings, tags};
 use crate::store::timed::{DISK_TIMEOUT, TimedCache, TimedWriter};
-use crate::store::transient::TransientNumbers;
+use crate::store::transient::TransientBodies;
 use crate::store::variants::{VariantList, joined, name_by_coding};
 use crate::upstream::fields::X_FORWARDED_PROTO;
 
@@ -60,7 +60,7 @@ pub struct ResponseStore {
     list_locks: Arc<KeyLocks>,
     /// See [`Self::turn_at`].
     pub(super) head_locks: Arc<KeyLocks>,
-    pub(super) transient: TransientNumbers,
+    pub(crate) transient: TransientBodies,
 }
 
 impl ResponseStore {
@@ -81,7 +81,7 @@ impl ResponseStore {
             has_default_limit: false,
             list_locks: Arc::default(),
             head_locks: Arc::default(),
-            transient: Arc::default(),
+            transient: TransientBodies::default(),
         }
     }
 

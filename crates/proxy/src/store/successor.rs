@@ -4,12 +4,21 @@ use straightway_cache::CacheError;
 use super::attributes::Slices;
 use super::key_locks::KeyTurn;
 use super::responses::ResponseStore;
+use super::stored_response::StoredResponse;
 use super::timed::TimedWriter;
 
 impl ResponseStore {
     /// Waits until no other task decides by the response of a request's key whether to replace it.
     pub(crate) async fn turn_at(&self, key: &str) -> KeyTurn {
         self.head_locks.lock(key).await
+    }
+
+    /// As [`Self::reopen`], unless a fill is about to discard the response.
+    pub(super) async fn reopen_lasting(
+        &self,
+        own_key: &str,
+    ) -> Result<Option<StoredResponse>, CacheError> {
+        Ok(self.reopen(own_key).await?.filter(|entry| !self.transient.contains(entry.slices)))
     }
 
     /// Finishes the object of a response, which is only a head if it has `slices`. The slices of the former response are freed afterwards,

@@ -1,46 +1,37 @@
-//! [`TransientBody`]: marks slices that their readers only share. Their fill discards all that lies under their number.
+//! [`TransientBodies`]: the sliced bodies that their readers only share. Their fills discard all that lies under their numbers.
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use straightway_cache::CacheError;
 
-use super::responses::ResponseStore;
-use super::stored_response::StoredResponse;
+use super::attributes::Slices;
 
 /// The number of the slices of each [`TransientBody`].
-pub(super) type TransientNumbers = Arc<Mutex<Vec<u64>>>;
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TransientBodies(Arc<Mutex<Vec<u64>>>);
 
 /// Until it is dropped, no import or replica adds its slices to the body, or counts on it.
 #[derive(Debug)]
 pub(crate) struct TransientBody {
-    numbers: TransientNumbers,
+    all: TransientBodies,
     number: u64,
+}
+
+impl TransientBodies {
+    pub(crate) fn add(&self, slices: Slices) -> TransientBody {
+        self.0.lock().push(slices.number);
+        TransientBody { all: self.clone(), number: slices.number }
+    }
+
+    pub(super) fn contains(&self, slices: Option<Slices>) -> bool {
+        slices.is_some_and(|slices| self.0.lock().contains(&slices.number))
+    }
 }
 
 impl Drop for TransientBody {
     fn drop(&mut self) {
-        let mut numbers = self.numbers.lock();
+        let mut numbers = self.all.0.lock();
         if let Some(place) = numbers.iter().position(|number| *number == self.number) {
             numbers.swap_remove(place);
         }
-    }
-}
-
-impl ResponseStore {
-    pub(crate) fn mark_transient(&self, number: u64) -> TransientBody {
-        self.transient.lock().push(number);
-        TransientBody { numbers: self.transient.clone(), number }
-    }
-
-    pub(super) fn is_transient(&self, entry: &StoredResponse) -> bool {
-        entry.slices.is_some_and(|slices| self.transient.lock().contains(&slices.number))
-    }
-
-    /// As [`Self::reopen`], unless the response is about to be discarded.
-    pub(super) async fn reopen_lasting(
-        &self,
-        own_key: &str,
-    ) -> Result<Option<StoredResponse>, CacheError> {
-        Ok(self.reopen(own_key).await?.filter(|entry| !self.is_transient(entry)))
     }
 }

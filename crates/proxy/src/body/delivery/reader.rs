@@ -147,9 +147,9 @@ impl DeliveryReader {
         if self.has_digest && matches!(self.cached, Some(CachedBody::Arriving(_)))
             || self.slices.as_ref().is_some_and(|slices| slices.awaits_digest())
         {
-            self.progress.keep_checksum(new_damage_checksum());
+            self.progress.keep_checksum(new_damage_checksum);
         } else if !self.fallback.head.has_safe_validator() {
-            self.progress.keep_checksum(new_checksum());
+            self.progress.keep_checksum(new_checksum);
         }
     }
 

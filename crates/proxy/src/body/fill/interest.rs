@@ -99,7 +99,7 @@ impl Enrolment {
                 && (body.len > bodies.max_object(request, Some(body.len))
                     || is_whole && !has_room_for_rest(&bodies.store, request, body))
         };
-        let transient = || is_transient().then(|| bodies.store.mark_transient(body.slices.number));
+        let transient = || is_transient().then(|| bodies.store.transient.add(body.slices));
         Self::with(bodies, request, body, slices, is_whole, transient, |_| ()).0
     }
 

@@ -6,7 +6,7 @@ use straightway_caching::Stored;
 
 use super::OriginFetch;
 use super::step::ObtainedResponse;
-use crate::cache::get::LookupDecision;
+use crate::cache::decision::LookupDecision;
 use crate::origin::verdict::AnswerVerdict;
 use crate::shared::collapse::in_flight::{FetchState, LeaderGuard};
 use crate::shared::sharing::CachedResponse;

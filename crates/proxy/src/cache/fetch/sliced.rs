@@ -80,7 +80,7 @@ impl OriginFetch {
             return Err(Box::new(response));
         };
         let _announced = cache.bodies.fills.announce(slices.number);
-        let transient = excess.map(|_| cache.bodies.store.mark_transient(slices.number));
+        let transient = excess.map(|_| cache.bodies.store.transient.add(slices));
         let stored = self.store_head(&head, slices).await;
         let Some((body, entry)) = stored.and_then(|entry| Some((entry.sliced()?, entry))) else {
             return Err(Box::new(response));

@@ -193,7 +193,7 @@ async fn slices_without_a_head_go_once_a_striped_one_has_its_share() {
 #[tokio::test]
 async fn neither_an_import_nor_a_census_relies_on_slices_that_a_fill_is_about_to_discard() {
     let member = Member::new().await;
-    let _transient = member.store.mark_transient(1);
+    let _transient = member.store.transient.add(slices(1));
     let shared = member.store_head(Slices { is_striped: false, ..slices(1) }).await;
     let stems = [member.request.key().to_owned()];
     assert_eq!(member.store.replicas(&stems).await, Some(vec![Vec::new()]));

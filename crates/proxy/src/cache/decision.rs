@@ -1,0 +1,71 @@
+//! [`LookupDecision`]: whether a request is answered by what a lookup has found.
+use straightway_caching::{CacheStatus, Forward, Lookup, Occasion};
+
+use crate::cache::lookup::LookupCandidate;
+use crate::cache::response::CacheResult;
+use crate::reason::Reason;
+use crate::reason::served::Served;
+use crate::request::ProxyRequest;
+use crate::request::listed::IndexStanding;
+use crate::shared::sharing::{CachedResponse, Grant};
+
+/// What a lookup means for a request.
+pub(crate) enum LookupDecision {
+    Serve(Grant, CacheResult),
+    /// Ask the origin, about this stale response if there is one.
+    Fetch(Option<CachedResponse>, Forward),
+    /// The client wants a stored response or none.
+    Unavailable,
+}
+
+impl LookupDecision {
+    /// `revalidate` is called with a stale response that is served meanwhile.
+    pub(crate) fn of(
+        request: &ProxyRequest,
+        found: &LookupCandidate,
+        revalidate: impl FnOnce(&CachedResponse),
+    ) -> Self {
+        let now = found.now;
+        let head = found
+            .response
+            .as_ref()
+            .map_or_else(|| request.client_head(), |response| request.head_for(&response.head));
+        let (response, served) =
+            match request.policy().look_up(&head, found.response.as_slice(), now) {
+                Lookup::Serve(response) => (response, Served::Hit),
+                Lookup::ServeAndValidate(response) => (response, Served::Stale),
+                Lookup::Validate(response, Forward::Stale)
+                    if request.standing_of(&response.head) == Some(IndexStanding::Bound) =>
+                {
+                    (response, Served::Hit)
+                }
+                Lookup::Validate(response, why) => {
+                    return Self::Fetch(Some(response.clone()), why);
+                }
+                Lookup::Forward(_) if found.variants.is_some() => {
+                    return Self::Fetch(None, Forward::VaryMiss);
+                }
+                Lookup::Forward(why) => return Self::Fetch(None, why),
+                Lookup::Unavailable => return Self::Unavailable,
+            };
+        let only_if_cached = || request.directives().only_if_cached;
+        match Grant::shared(response, request, Occasion::Later, now) {
+            Some(_) if response.is_arriving() && only_if_cached() => Self::Unavailable,
+            Some(grant) if response.is_arriving() => Self::Serve(
+                grant,
+                CacheResult::joined(
+                    CacheStatus::forwarded(Forward::UriMiss),
+                    Reason::of_fetched(request, Forward::UriMiss, &response.head),
+                ),
+            ),
+            Some(grant) => {
+                if served == Served::Stale {
+                    revalidate(response);
+                }
+                Self::Serve(grant, CacheResult::hit(&response.head, served, now))
+            }
+            None if only_if_cached() => Self::Unavailable,
+            None => Self::Fetch(Some(response.clone()), Forward::Stale),
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Removes the stale response of a fetch once the origin's answer has made it useless.
+use http::StatusCode;
+
+use super::OriginFetch;
+use crate::origin::verdict::AnswerVerdict;
+use crate::shared::sharing::CachedResponse;
+
+impl OriginFetch {
+    /// Removes the stale response if its successor has another key, because lookups might find the stale one first.
+    pub(super) async fn replace_stale(&mut self, own_key: &str) {
+        let stale = self.stale.take();
+        // A response that was only offered for further codings is still right for its own clients.
+        let is_replaced = |stale: &&CachedResponse| stale.head.times().validated.is_some();
+        if let Some(entry) = stale.as_ref().filter(is_replaced).and_then(CachedResponse::entry)
+            && entry.object.meta().key != own_key
+            && entry.object.meta().key != self.request.key()
+        {
+            Box::pin(self.cache.bodies.store.discard(entry)).await;
+        }
+    }
+
+    /// Removes the stale response if the origin no longer sends it.
+    pub(super) async fn remove_stale(&mut self, status: StatusCode, is_forbidden: bool) {
+        let is_comparable = self.plan.revalidates() || status != StatusCode::PARTIAL_CONTENT;
+        let stays = |stale: &CachedResponse| {
+            status.as_u16() < 400
+                && self.cache.outlasts_unstored(&self.request, stale, is_forbidden)
+        };
+        if self.verdict == AnswerVerdict::Successor
+            && is_comparable
+            && (self.request.is_personal() || !self.may_be_overtaken())
+            && let Some(stale) = self.stale.take_if(|stale| !stays(stale))
+        {
+            let ends_login = self.request.is_personal() && stale.head.status().is_success();
+            self.cache.invalidate_stale(self.request.key(), ends_login).await;
+        }
+    }
+}
