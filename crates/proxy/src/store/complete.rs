@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
-use http::HeaderMap;
 use straightway_buffer::Reason;
 use straightway_cache::{CacheError, Object};
 use straightway_caching::Stored;
@@ -13,7 +12,7 @@ use super::attributes::Slices;
 use super::responses::ResponseStore;
 use super::stored_response::{SlicedBody, StoredResponse};
 use super::timed::TimedWriter;
-use super::verified::SummedObject;
+use super::verified::{SummedObject, with};
 use crate::checksums::SliceSum;
 use crate::clock::now_ms;
 use crate::request::ProxyRequest;
@@ -159,10 +158,14 @@ impl<'a> ResponseUpload<'a> {
         if self.has_gaps {
             return Err(CacheError::PreconditionFailed { key: body.head_key.to_string() });
         }
-        let (head, mut fields) = (&self.head, self.head.headers().clone());
-        fields.insert(VERIFIED, now_ms().into());
-        let (policy, selecting) = (self.request.policy(), HeaderMap::new());
-        let head = Stored::restore(policy, head.status(), fields, &selecting, head.times());
+        // A keep protects a second copy only as far as its limit has room, and the new head would free the first one.
+        if !body.slices.is_striped
+            && self.store.may_hold(&body.head_key)
+            && !self.store.has_each_slice(body)
+        {
+            return Err(CacheError::NoSpace { len: body.len });
+        }
+        let head = with(self.request.policy(), &self.head, Some((VERIFIED, now_ms().into())));
         self.store.store_head(self.request, &head, body.slices, || false).await?;
         self.sliced = None;
         Ok(())

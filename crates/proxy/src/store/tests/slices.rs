@@ -89,6 +89,23 @@ impl Member {
         self.upload(upload).finish().await
     }
 
+    /// An upload of the whole body that lacks only its head.
+    async fn send_whole(&self, upload: u64) -> ResponseUpload<'_> {
+        let slices = Slices { is_striped: false, ..slices(upload) };
+        let mut whole =
+            ResponseUpload::striped(&self.store, &self.request, self.head(), (slices, LEN));
+        for index in 0..SLICES {
+            whole.write(&bytes(upload, index)).await.unwrap();
+        }
+        whole
+    }
+
+    async fn keep(&self) {
+        let stems = vec![KeepStem { stem: self.request.key().into(), bytes: LEN }];
+        let keep = Keep { name: "a".into(), until_ms: Keep::FOREVER, stems, note: "".into() };
+        self.store.cache.untimed().keep(keep).await.unwrap();
+    }
+
     /// As a fetch stores it: no slice is verified.
     async fn store_head(&self, slices: Slices) -> SlicedBody {
         let head = self.head();
@@ -179,6 +196,30 @@ async fn a_successor_that_is_not_stored_costs_no_slice() {
 }
 
 #[tokio::test]
+async fn an_import_that_has_lost_a_slice_replaces_nothing() {
+    let member = Member::new().await;
+    member.import(1, 0..3).await.unwrap();
+    let upload = member.send_whole(2).await;
+    let evicted = format!("{}#{:016x}", member.request.key(), 2);
+    let evicted = member.store.sorted_keys(&evicted, 1).await.remove(0);
+    assert!(member.store.remove(&evicted).await);
+    assert!(matches!(upload.finish().await, Err(CacheError::NoSpace { .. })));
+    assert_eq!(member.sources().await, [1, 1, 1, 0]);
+}
+
+#[tokio::test]
+async fn an_import_leaves_out_stored_slices_only_under_a_keep() {
+    let member = Member::new().await;
+    member.import(1, 0..3).await.unwrap();
+    member.send_whole(2).await.finish().await.unwrap();
+    assert_eq!(member.sources().await, [2; 4]);
+
+    member.keep().await;
+    member.send_whole(1).await.finish().await.unwrap();
+    assert_eq!(member.sources().await, [2; 4]);
+}
+
+#[tokio::test]
 async fn slices_without_a_head_go_once_a_striped_one_has_its_share() {
     let member = Member::new().await;
     member.import(1, 0..2).await.unwrap();
@@ -208,9 +249,7 @@ async fn neither_an_import_nor_a_census_relies_on_slices_that_a_fill_is_about_to
 #[tokio::test]
 async fn a_fill_that_gives_up_leaves_the_kept_body_that_an_import_is_adding_to() {
     let member = Member::new().await;
-    let stems = vec![KeepStem { stem: member.request.key().into(), bytes: LEN }];
-    let keep = Keep { name: "a".into(), until_ms: Keep::FOREVER, stems, note: "".into() };
-    member.store.cache.untimed().keep(keep).await.unwrap();
+    member.keep().await;
     let fetched = member.store_head(Slices { is_striped: false, ..slices(1) }).await;
     member.send(2, 0..2).await;
     let (imported, ()) =
