@@ -8,7 +8,7 @@ use straightway_mirrors::Algorithm;
 use super::keys;
 use super::service::MirrorService;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, IMPORTED, MirrorStep, Mirrored, WITNESS};
+use crate::request::mirrored::{BodyName, MirrorStep, Mirrored, seems_imported};
 use crate::upstream::OriginBody;
 
 /// Turns the redirect that answers the probe for a name into the head of the file, if it states the digest and the length of an imported one.
@@ -54,8 +54,6 @@ async fn imported_len(
         return None;
     }
     let head = mirrors.cache.get(&request, Extensions::new).await.ok()?.head;
-    // The imports of earlier releases have no mark, but each body that an origin has sent has a witness.
-    let is_imported = head.status() == StatusCode::OK
-        && (head.headers().contains_key(IMPORTED) || !head.headers().contains_key(WITNESS));
+    let is_imported = head.status() == StatusCode::OK && seems_imported(head.headers());
     (is_imported && head.headers().get(CONTENT_LENGTH) == Some(len)).then(|| len.clone())
 }

@@ -33,9 +33,7 @@ use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{
-    BodyName, COMPARED, LENGTH, MirrorStep, Mirrored, WITNESS, witnesses_agree,
-};
+use crate::request::mirrored::{BodyName, COMPARED, LENGTH, MirrorStep, Mirrored, name_opens};
 use crate::route::{Located, Routed, spelling};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{FromBackup, OriginError, StatusClass};
@@ -437,8 +435,7 @@ impl<'a> Visit<'a> {
     async fn stored_body_of(&self, named: &HeaderMap) -> Option<ProxyResponse> {
         let step = MirrorStep::Body(BodyName::of(named)?);
         let body = self.stored(Mirrored { step, ..self.own.clone() }, false).await?;
-        (!named.contains_key(WITNESS) || witnesses_agree(named, body.head.headers()))
-            .then_some(body)
+        name_opens(named, body.head.headers()).then_some(body)
     }
 
     /// In an outage, a name without its body gives way to the last one that has its body, for `HEAD` and `GET` alike.

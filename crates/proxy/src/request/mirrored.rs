@@ -66,6 +66,17 @@ pub(crate) fn witnesses_agree(one: &HeaderMap, other: &HeaderMap) -> bool {
         || other.contains_key(IMPORTED)
 }
 
+/// Whether a name proves the right to the bytes of a body with its digest.
+pub(crate) fn name_opens(named: &HeaderMap, body: &HeaderMap) -> bool {
+    !named.contains_key(WITNESS) || witnesses_agree(named, body)
+}
+
+/// Whether a shared body has come from an import, at least in part. The imports of earlier releases have no mark, but each body that an
+/// origin has sent has a witness.
+pub(crate) fn seems_imported(body: &HeaderMap) -> bool {
+    body.contains_key(IMPORTED) || !body.contains_key(WITNESS)
+}
+
 /// Identifies a body. Only the origin's answer to a client's own credentials makes one, so a digest is no password.
 #[derive(Debug, Clone)]
 pub(crate) struct BodyName {
@@ -185,9 +196,21 @@ pub(crate) fn parsed<T: std::str::FromStr>(fields: &HeaderMap, name: &HeaderName
 mod tests {
     use super::*;
 
+    fn head(name: HeaderName, value: &'static str) -> HeaderMap {
+        HeaderMap::from_iter([(name, HeaderValue::from_static(value))])
+    }
+
+    #[test]
+    fn a_download_seems_imported_once_an_import_has_mended_it() {
+        let mut body = head(WITNESS, "a");
+        assert!(!seems_imported(&body));
+        body.extend(head(IMPORTED, "1"));
+        assert!(seems_imported(&body));
+        assert!(seems_imported(&HeaderMap::new()));
+    }
+
     #[test]
     fn a_witness_leads_only_to_its_own_bytes_and_to_imported_ones() {
-        let head = |name, value| HeaderMap::from_iter([(name, HeaderValue::from_static(value))]);
         let witnessed = head(WITNESS, "a");
         assert!(witnesses_agree(&witnessed, &witnessed));
         assert!(witnesses_agree(&witnessed, &head(IMPORTED, "1")));

@@ -13,18 +13,14 @@ use crate::mirror::revoked::restore_status;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{
-    DIGEST, FORMER, IMPORTED, LENGTH, VERIFIED, WITNESS, witnesses_agree,
-};
+use crate::request::mirrored::{DIGEST, FORMER, IMPORTED, LENGTH, VERIFIED, WITNESS, name_opens};
 
 /// The fields of a client's response that come from the body, and not from the name.
 const OF_BODY: [&str; 3] = ["content-encoding", "content-length", "content-range"];
 
 /// Whether a name proves the right to the bytes in this response.
 pub(super) fn opens(named: &Response<()>, body: &Response<()>) -> bool {
-    !named.headers().contains_key(WITNESS)
-        || witnesses_agree(named.headers(), body.headers())
-        || !body.status().is_success()
+    name_opens(named.headers(), body.headers()) || !body.status().is_success()
 }
 
 /// The body's status and bytes with the name's fields.
