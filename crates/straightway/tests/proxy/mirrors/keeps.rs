@@ -355,3 +355,32 @@ fn a_late_answer_leaves_the_kept_response_that_has_replaced_its_stale_one() {
         mirror.check("/kept", &[STORED_ONLY], b"kept");
     }
 }
+
+#[test]
+fn a_late_answer_whose_stale_response_is_gone_does_not_stop_the_kept_one_that_is_arriving() {
+    let origin = Origin::start();
+    let fresh = "cache-control: max-age=600";
+    let (late, late_hold) = Reply::ok("late").with("cache-control: no-store").held();
+    let (kept, kept_hold) = Reply::ok("kept").with(fresh).held_at(1);
+    let stale = Reply::ok("past").with_status(404).with(fresh);
+    origin.answers("/kept", [stale, late, kept, Reply::status(503)]);
+    let mirror = Mirror::start(&plain_route(&origin), &["--size", "32MiB"]);
+    mirror.get("/kept", &[]);
+    mirror.wait_for_keys("/kept", 1);
+    purge(&mirror, &json!({ "all": true, "soft": true }));
+
+    let arriving = std::thread::scope(|scope| {
+        scope.spawn(|| mirror.get("/kept", &[]));
+        origin.wait_for("/kept", |asked| asked.len() == 2);
+        purge(&mirror, &json!({ "all": true }));
+        let arriving = mirror.open("/kept", &[]);
+        let keep = json!({ "keeps": [wanted("a", &["/kept".to_owned()])] });
+        assert_eq!(api(&mirror, "POST", "/api/keeps", &keep).status, 200);
+        late_hold.release();
+        arriving
+    });
+    kept_hold.release();
+    assert_eq!(arriving.whole().unwrap().body, b"kept");
+    mirror.wait_for_keys("/kept", 1);
+    mirror.check("/kept", &[STORED_ONLY], b"kept");
+}
