@@ -96,12 +96,20 @@ fn answers_without_a_service_are_remembered_for_a_second_or_until_the_cache_chan
 }
 
 #[test]
-fn a_member_does_not_remember_what_depends_on_the_caches_of_others() {
+fn a_member_remembers_a_page_until_it_hears_of_a_purge_and_for_two_seconds_at_most() {
     let _alone = ONE_TEST.lock();
     bundles::prepare();
     let site = Site::start(offline_site(3)).expect("a cluster");
     run(&site, Command::Import(Repository::Package.version(0), Some(HoldTime::Forever)));
-    assert_eq!(remembered(&site, Repository::Package, 2), [false, true]);
+    let first = page(&site);
+    assert_eq!(page(&site).as_ptr(), first.as_ptr(), "it was made again");
+    site.timeline.pass(Duration::from_secs(2));
+    assert_ne!(page(&site).as_ptr(), first.as_ptr(), "other caches may have changed");
+
+    assert_eq!(remembered(&site, Repository::Package, 2), [true, true]);
+    let purging = site.machines[0].spawn(|node| async move { node.hear_of_other_purge() });
+    site.finish(purging).expect("an end");
+    assert!(!remembered(&site, Repository::Package, 0)[0]);
 }
 
 #[test]

@@ -16,13 +16,15 @@ use tokio::time::Instant;
 use crate::DISK_TIMEOUT;
 use crate::bounded_table::BoundedTable;
 
-/// A result that has taken less is never used after a store or an eviction.
+/// A result that has taken less is never used after a store or an eviction on this node.
 const SLOW: Duration = Duration::from_millis(50);
 /// A slow result may lag for this many times as long as it has taken, up to [`MAX_LAG`].
 const LAG_FACTOR: u32 = 10;
 const MAX_LAG: Duration = Duration::from_secs(10);
 /// No result lasts longer, because a response may become too old to stand in for its service.
 const MAX_AGE: Duration = Duration::from_mins(1);
+/// A member does not see the stores and evictions of the others.
+const MAX_AGE_ON_MEMBER: Duration = Duration::from_secs(1);
 /// Results of one kind that are made at a time. Each may hold a long page in memory.
 const AT_ONCE: usize = 4;
 /// The memory for the results of one kind.
@@ -45,13 +47,35 @@ pub(super) trait Weighed: Clone {
     fn text_bytes(&self) -> usize;
 }
 
-/// When a result may be used again.
-#[derive(Clone, Copy)]
+/// Stands for the responses on this node at one moment. A member also learns of each purge, but not of the stores and evictions of others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct StoredRevision {
+    pub(super) cache: Revision,
+    pub(super) purges: u64,
+}
+
+/// When a result may be used again. By default, never.
+#[derive(Clone, Copy, Default)]
 pub(super) struct Reuse {
-    /// That of the stored responses, from before any of them was read.
-    pub(super) revision: Option<Revision>,
+    /// From before any stored response was read.
+    revision: Option<StoredRevision>,
+    /// How long the result lasts while that stays the same.
+    max_age: Duration,
     /// Whether a slow result may miss a store or an eviction for a few seconds.
-    pub(super) may_lag: bool,
+    may_lag: bool,
+}
+
+impl Reuse {
+    /// `may_lag`: the result may miss a store or an eviction for a moment. Only such a result lasts on a member.
+    pub(super) fn new(revision: Option<StoredRevision>, is_member: bool, may_lag: bool) -> Self {
+        let max_age = if is_member { MAX_AGE_ON_MEMBER } else { MAX_AGE };
+        Self { revision: revision.filter(|_| may_lag || !is_member), max_age, may_lag }
+    }
+
+    /// The same, but a slow result may lag in any case.
+    pub(super) fn lagging_if_slow(self) -> Self {
+        Self { may_lag: true, ..self }
+    }
 }
 
 /// The results that were used last.
@@ -65,7 +89,7 @@ pub(super) struct RecentResults<V> {
 #[derive(Debug)]
 struct RecentResult<V> {
     value: V,
-    revision: Option<Revision>,
+    revision: Option<StoredRevision>,
     made: Instant,
     lag: Duration,
 }
@@ -89,13 +113,13 @@ impl<V: Weighed> RecentResults<V> {
     pub(super) async fn get(
         &self,
         key: impl Hash,
-        Reuse { revision, may_lag }: Reuse,
+        reuse: Reuse,
         make: impl Future<Output = Option<V>>,
     ) -> Option<V> {
         let key = self.hasher.hash_one(key);
         let known = || {
             let results = self.results.lock();
-            results.get(&key).filter(|known| known.holds(revision)).map(|known| known.value.clone())
+            results.get(&key).filter(|known| known.holds(reuse)).map(|known| known.value.clone())
         };
         if let Some(value) = known() {
             return Some(value);
@@ -107,10 +131,13 @@ impl<V: Weighed> RecentResults<V> {
         let began = Instant::now();
         let value = make.await?;
         let spent = began.elapsed();
-        let lag =
-            if may_lag && spent >= SLOW { MAX_LAG.min(spent * LAG_FACTOR) } else { Duration::ZERO };
+        let lag = if reuse.may_lag && spent >= SLOW {
+            MAX_LAG.min(spent * LAG_FACTOR)
+        } else {
+            Duration::ZERO
+        };
         // After that time, a lookup may have been given up.
-        let revision = revision.filter(|_| spent < DISK_TIMEOUT);
+        let revision = reuse.revision.filter(|_| spent < DISK_TIMEOUT);
         if revision.is_some() || !lag.is_zero() {
             let result = RecentResult { value: value.clone(), revision, made: Instant::now(), lag };
             self.results.lock().insert(key, result);
@@ -120,9 +147,9 @@ impl<V: Weighed> RecentResults<V> {
 }
 
 impl<V> RecentResult<V> {
-    fn holds(&self, revision: Option<Revision>) -> bool {
-        let is_current = revision.is_some() && revision == self.revision;
-        self.made.elapsed() < if is_current { MAX_AGE } else { self.lag }
+    fn holds(&self, reuse: Reuse) -> bool {
+        let is_current = reuse.revision.is_some() && reuse.revision == self.revision;
+        self.made.elapsed() < if is_current { reuse.max_age.max(self.lag) } else { self.lag }
     }
 }
 
@@ -153,7 +180,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let opening = straightway_cache::RawDiskCache::builder(folder.path().join("cache"));
         let disks = straightway_cache::Disks::from(opening.size(16 << 20).open().await.unwrap());
-        let reuse = Reuse { revision: Some(disks.revision()), may_lag: false };
+        let revision = StoredRevision { cache: disks.revision(), purges: 0 };
+        let reuse = Reuse::new(Some(revision), false, false);
         let pages = RecentAnswers::default().pages;
         let is_made = async |spent, has_failed: bool| {
             let mut is_made = false;

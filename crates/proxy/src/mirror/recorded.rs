@@ -10,7 +10,6 @@ use straightway_mirrors::record::{RecordKind, RecordReason, StoredRecord, TagTar
 use straightway_mirrors::{ArtifactName, Form, HubRepository, Place};
 
 use super::reader::{NodePath, OwnReader};
-use super::recent::Reuse;
 use crate::cache::response::ProxyResponse;
 use crate::records::{RecordSource, RepositoryRecords};
 use crate::request::mirrored::MirrorStep;
@@ -170,7 +169,8 @@ impl<'a> RecordReader<'a> {
                 .map(Arc::new)
         };
         let mirrors = self.reader.mirrors;
-        let reuse = Reuse { revision: mirrors.stored_revision(), may_lag: true };
+        // Between two outages, a client of another member may have moved a tag.
+        let reuse = mirrors.reuse(self.reader.client.route.settings.offline).lagging_if_slow();
         mirrors.recent.tags.get((self.state(), &self.name.repository), reuse, asking).await
     }
 }

@@ -1,12 +1,10 @@
 //! [`MirrorService`]: the top layer of the proxy, which turns a client's request into requests of the cache.
 use std::sync::Arc;
 
-use straightway_cache::Revision;
-
 use super::lessons::Lessons;
 use super::lfs_links::RecentLinks;
 use super::pulls::PullTable;
-use super::recent::RecentAnswers;
+use super::recent::{RecentAnswers, Reuse, StoredRevision};
 use super::redirects::BodyRedirects;
 use super::revoked::DeniedLogins;
 use super::served::VersionTables;
@@ -42,10 +40,15 @@ impl MirrorService {
         }
     }
 
-    /// Stands for all responses that an answer can be made from. `None`: other members have some of them, or a disk does not answer.
-    pub(super) fn stored_revision(&self) -> Option<Revision> {
+    /// `None`: a disk does not answer.
+    pub(super) fn stored_revision(&self) -> Option<StoredRevision> {
         let bodies = &self.cache.bodies;
-        bodies.origins.members.is_none().then(|| bodies.store.revision())?
+        Some(StoredRevision { cache: bodies.store.revision()?, purges: bodies.in_flight.purges() })
+    }
+
+    /// To be called before any stored response is read for a result.
+    pub(super) fn reuse(&self, may_lag: bool) -> Reuse {
+        Reuse::new(self.stored_revision(), self.cache.bodies.origins.members.is_some(), may_lag)
     }
 
     /// The tasks that no client waits for, with those of the cache.

@@ -201,6 +201,11 @@ impl Node {
         self.disks.first().purge(self.prefix_of(version)).await.expect("a purge");
     }
 
+    /// As if it had applied the purge of a key that it does not have.
+    pub(crate) fn hear_of_other_purge(&self) {
+        self.proxy.note_purge(0, &Purge::Key("http://other/file".to_owned()));
+    }
+
     fn prefix_of(&self, version: Version) -> Purge {
         let path = version.repository.at_node(&version.files()[0].path);
         let (parts, ()) = Request::get(path).body(()).expect("a request").into_parts();

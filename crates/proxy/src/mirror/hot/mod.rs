@@ -12,7 +12,7 @@
 //! | a member's loss of its lease | the cluster |
 //!
 //! Others are *derived* from the records and from any number of stored responses: those of an offline mirror, those about an own model,
-//! and a page to which kept versions were added. Only a single node repeats them, for a second. They also end with any change of its cache.
+//! and a page to which kept versions were added. They are repeated for a second, and also end with any purge or change of this node's cache.
 mod basis;
 mod selector;
 
@@ -26,12 +26,13 @@ use bytes::Bytes;
 use http::header::{AGE, Entry, HeaderMap};
 use http::request::Parts;
 use http::{Method, StatusCode};
-use straightway_cache::{Known, Revision};
+use straightway_cache::Known;
 use straightway_caching::{CACHE_STATUS, Timestamp};
 
 pub(super) use self::basis::AnswerBasis;
 use self::selector::{OwnedSelector, RequestSelector};
 use super::pulls::Pull;
+use super::recent::StoredRevision;
 use super::served::ServedIndex;
 use super::service::MirrorService;
 use crate::cache::hot::table::HotTable;
@@ -66,7 +67,7 @@ pub struct MirrorHit {
 pub(super) struct NodeCounters {
     soft_purges: u64,
     records: Option<ChangeWatch>,
-    revision: Option<Revision>,
+    revision: Option<StoredRevision>,
 }
 
 struct HotAnswer {
@@ -94,7 +95,7 @@ enum AnswerSource {
         head: FreshSource,
         is_name: bool,
     },
-    Derived(Revision),
+    Derived(StoredRevision),
 }
 
 enum KnownBody {
@@ -256,7 +257,7 @@ impl HotAnswer {
 /// `revision` is that from before the answer was made. `None`: the answer cannot be repeated.
 fn source_and_body(
     basis: &AnswerBasis,
-    revision: Option<Revision>,
+    revision: Option<StoredRevision>,
     answer: &ProxyResponse,
 ) -> Option<(AnswerSource, KnownBody)> {
     let Some(head) = &basis.head else {

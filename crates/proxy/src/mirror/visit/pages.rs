@@ -53,8 +53,7 @@ impl Visit<'_> {
         let page = records.kind.rules().page(&records.name.repository, &located.place.path)?;
         let making = Box::pin(self.make_page(page, records).map(Some));
         // While the service is asked, a login may lose its access at any time.
-        let may_lag = client.route.settings.offline;
-        let reuse = Reuse { revision: self.mirrors.stored_revision(), may_lag };
+        let reuse = self.mirrors.reuse(client.route.settings.offline);
         let key = (records.state(), self.request(MirrorStep::Whole, None).key().to_owned());
         let made = self.mirrors.recent.pages.get(key, reuse, making).await;
         Some(self.respond_with(made??))
@@ -77,8 +76,7 @@ impl Visit<'_> {
         if tag.is_some() && whole.get(&key).is_some() {
             return None;
         }
-        let reuse =
-            Reuse { revision: tag.and(self.mirrors.stored_revision()), may_lag: tag.is_some() };
+        let reuse = if tag.is_some() { self.mirrors.reuse(true) } else { Reuse::default() };
         // The client's own response may be a 304, or have no body.
         let sent = match reader.stored(&path, MirrorStep::Whole).await {
             None => reader.send(request).await?,
