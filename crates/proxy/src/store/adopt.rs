@@ -34,6 +34,10 @@ impl ResponseStore {
             }
             outcome?;
         }
+        // The cache may have evicted an imported slice that lay beside a stored one.
+        if !imported.slices.is_striped && !self.has_each_slice(&stored) {
+            return Err(CacheError::NoSpace { len: imported.len });
+        }
         let is_striped =
             stored.slices.is_striped || imported.slices.is_striped && !self.has_each_slice(&stored);
         let slices = Some(Slices { is_striped, ..stored.slices });

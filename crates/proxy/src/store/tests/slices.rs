@@ -196,15 +196,20 @@ async fn a_successor_that_is_not_stored_costs_no_slice() {
 }
 
 #[tokio::test]
-async fn an_import_that_has_lost_a_slice_replaces_nothing() {
-    let member = Member::new().await;
-    member.import(1, 0..3).await.unwrap();
-    let upload = member.send_whole(2).await;
-    let evicted = format!("{}#{:016x}", member.request.key(), 2);
-    let evicted = member.store.sorted_keys(&evicted, 1).await.remove(0);
-    assert!(member.store.remove(&evicted).await);
-    assert!(matches!(upload.finish().await, Err(CacheError::NoSpace { .. })));
-    assert_eq!(member.sources().await, [1, 1, 1, 0]);
+async fn an_import_that_has_lost_a_slice_fails_and_replaces_nothing() {
+    for is_kept in [false, true] {
+        let member = Member::new().await;
+        member.import(1, 0..3).await.unwrap();
+        if is_kept {
+            member.keep().await;
+        }
+        let upload = member.send_whole(2).await;
+        let prefix = format!("{}#{:016x}", member.request.key(), 2);
+        let evicted = member.store.sorted_keys(&prefix, 1).await.remove(0);
+        assert!(member.store.remove(&evicted).await);
+        assert!(matches!(upload.finish().await, Err(CacheError::NoSpace { .. })));
+        assert_eq!(member.sources().await, [1, 1, 1, 0]);
+    }
 }
 
 #[tokio::test]
