@@ -110,6 +110,9 @@ fn a_member_remembers_a_page_until_it_hears_of_a_purge_and_for_two_seconds_at_mo
     let purging = site.machines[0].spawn(|node| async move { node.hear_of_other_purge() });
     site.finish(purging).expect("an end");
     assert!(!remembered(&site, Repository::Package, 0)[0]);
+    assert!(!remembered(&site, Repository::Package, 2)[0], "others may apply it later");
+    site.timeline.pass(Duration::from_secs(3));
+    assert!(remembered(&site, Repository::Package, 2)[0]);
 }
 
 #[test]

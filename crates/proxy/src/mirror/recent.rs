@@ -57,7 +57,7 @@ pub(super) struct StoredRevision {
 /// When a result may be used again. By default, never.
 #[derive(Clone, Copy, Default)]
 pub(super) struct Reuse {
-    /// From before any stored response was read.
+    /// From before any stored response was read. `None`: the result is not remembered.
     revision: Option<StoredRevision>,
     /// How long the result lasts while that stays the same.
     max_age: Duration,
@@ -66,10 +66,14 @@ pub(super) struct Reuse {
 }
 
 impl Reuse {
-    /// `may_lag`: the result may miss a store or an eviction for a moment. Only such a result lasts on a member.
+    /// `may_lag`: the result may miss a store or an eviction for a moment, as each one does that a member remembers.
     pub(super) fn new(revision: Option<StoredRevision>, is_member: bool, may_lag: bool) -> Self {
-        let max_age = if is_member { MAX_AGE_ON_MEMBER } else { MAX_AGE };
-        Self { revision: revision.filter(|_| may_lag || !is_member), max_age, may_lag }
+        let max_age = match (is_member, may_lag) {
+            (false, _) => MAX_AGE,
+            (true, true) => MAX_AGE_ON_MEMBER,
+            (true, false) => Duration::ZERO,
+        };
+        Self { revision, max_age, may_lag }
     }
 
     /// The same, but a slow result may lag in any case.
@@ -89,8 +93,9 @@ pub(super) struct RecentResults<V> {
 #[derive(Debug)]
 struct RecentResult<V> {
     value: V,
-    revision: Option<StoredRevision>,
+    revision: StoredRevision,
     made: Instant,
+    max_age: Duration,
     lag: Duration,
 }
 
@@ -113,13 +118,13 @@ impl<V: Weighed> RecentResults<V> {
     pub(super) async fn get(
         &self,
         key: impl Hash,
-        reuse: Reuse,
+        Reuse { revision, max_age, may_lag }: Reuse,
         make: impl Future<Output = Option<V>>,
     ) -> Option<V> {
         let key = self.hasher.hash_one(key);
         let known = || {
             let results = self.results.lock();
-            results.get(&key).filter(|known| known.holds(reuse)).map(|known| known.value.clone())
+            results.get(&key).filter(|known| known.holds(revision)).map(|known| known.value.clone())
         };
         if let Some(value) = known() {
             return Some(value);
@@ -131,15 +136,13 @@ impl<V: Weighed> RecentResults<V> {
         let began = Instant::now();
         let value = make.await?;
         let spent = began.elapsed();
-        let lag = if reuse.may_lag && spent >= SLOW {
-            MAX_LAG.min(spent * LAG_FACTOR)
-        } else {
-            Duration::ZERO
-        };
+        let lag =
+            if may_lag && spent >= SLOW { MAX_LAG.min(spent * LAG_FACTOR) } else { Duration::ZERO };
         // After that time, a lookup may have been given up.
-        let revision = reuse.revision.filter(|_| spent < DISK_TIMEOUT);
-        if revision.is_some() || !lag.is_zero() {
-            let result = RecentResult { value: value.clone(), revision, made: Instant::now(), lag };
+        let max_age = if spent < DISK_TIMEOUT { max_age.max(lag) } else { lag };
+        if let Some(revision) = revision.filter(|_| !max_age.is_zero()) {
+            let made = Instant::now();
+            let result = RecentResult { value: value.clone(), revision, made, max_age, lag };
             self.results.lock().insert(key, result);
         }
         Some(value)
@@ -147,9 +150,8 @@ impl<V: Weighed> RecentResults<V> {
 }
 
 impl<V> RecentResult<V> {
-    fn holds(&self, reuse: Reuse) -> bool {
-        let is_current = reuse.revision.is_some() && reuse.revision == self.revision;
-        self.made.elapsed() < if is_current { reuse.max_age.max(self.lag) } else { self.lag }
+    fn holds(&self, revision: Option<StoredRevision>) -> bool {
+        self.made.elapsed() < if revision == Some(self.revision) { self.max_age } else { self.lag }
     }
 }
 

@@ -9,6 +9,7 @@ use super::redirects::BodyRedirects;
 use super::revoked::DeniedLogins;
 use super::served::VersionTables;
 use crate::cache::service::HttpCache;
+use crate::origin::peers::Peers;
 use crate::upstream::Tokens;
 
 /// The mirrors of a node.
@@ -46,9 +47,16 @@ impl MirrorService {
         Some(StoredRevision { cache: bodies.store.revision()?, purges: bodies.in_flight.purges() })
     }
 
+    /// The revision under which a result that begins now may be remembered. `None`: it may show what a purge is removing.
+    pub(super) fn settled_revision(&self) -> Option<StoredRevision> {
+        let revision = self.stored_revision();
+        let members = self.cache.bodies.origins.members.as_ref();
+        revision.filter(|_| !members.is_some_and(Peers::is_purge_spreading))
+    }
+
     /// To be called before any stored response is read for a result.
     pub(super) fn reuse(&self, may_lag: bool) -> Reuse {
-        Reuse::new(self.stored_revision(), self.cache.bodies.origins.members.is_some(), may_lag)
+        Reuse::new(self.settled_revision(), self.cache.bodies.origins.members.is_some(), may_lag)
     }
 
     /// The tasks that no client waits for, with those of the cache.

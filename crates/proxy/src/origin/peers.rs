@@ -18,6 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use super::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 use crate::bounded_table::BoundedTable;
+use crate::clock::now_ms;
 use crate::redact::redacted;
 use crate::request::stripe::OPTIONAL;
 use crate::route::{OriginAddress, Route, RouteSettings};
@@ -77,6 +78,8 @@ pub(crate) struct Peers {
     cluster: Arc<dyn Membership>,
     /// The last purge that was applied here.
     purged: AtomicU64,
+    /// When that was, in milliseconds since the Unix epoch.
+    purged_at_ms: AtomicU64,
     removals: Arc<Semaphore>,
     /// Misses since a former owner last had a response.
     misses_in_vain: AtomicU64,
@@ -88,8 +91,14 @@ impl Peers {
     pub(crate) fn new(cluster: Arc<dyn Membership>) -> Self {
         let purged = AtomicU64::new(cluster.applied());
         let removals = Arc::new(Semaphore::new(MAX_REMOVALS));
-        let (misses_in_vain, met) = Default::default();
-        Self { cluster, purged, removals, misses_in_vain, met }
+        Self {
+            cluster,
+            purged,
+            purged_at_ms: AtomicU64::default(),
+            removals,
+            misses_in_vain: AtomicU64::default(),
+            met: BoundedTable::default(),
+        }
     }
 
     /// Whether this member has applied all purges that were answered. If not, a stored response must be validated.
@@ -245,7 +254,15 @@ impl Peers {
 
     /// Notes that this member has applied a purge.
     pub(crate) fn note_purge(&self, index: u64) {
-        self.purged.fetch_max(index, Ordering::AcqRel);
+        if self.purged.fetch_max(index, Ordering::AcqRel) < index {
+            self.purged_at_ms.store(now_ms(), Ordering::Release);
+        }
+    }
+
+    /// Whether another member may not have applied the last purge yet. Unlike its responses, its lists do not tell.
+    pub(crate) fn is_purge_spreading(&self) -> bool {
+        let elapsed_ms = now_ms().abs_diff(self.purged_at_ms.load(Ordering::Acquire));
+        Duration::from_millis(elapsed_ms) < REMOVAL_TIMEOUT
     }
 
     /// Removes the responses with a key that other members keep, by a purge of the cluster. If they keep none, that is one

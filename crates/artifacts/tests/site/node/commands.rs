@@ -203,7 +203,8 @@ impl Node {
 
     /// As if it had applied the purge of a key that it does not have.
     pub(crate) fn hear_of_other_purge(&self) {
-        self.proxy.note_purge(0, &Purge::Key("http://other/file".to_owned()));
+        let index = self.proxy.last_purge() + 1;
+        self.proxy.note_purge(index, &Purge::Key("http://other/file".to_owned()));
     }
 
     fn prefix_of(&self, version: Version) -> Purge {

@@ -157,7 +157,7 @@ impl MirrorService {
             None => None,
         };
         let soft_purges = self.cache.bodies.store.soft_purges.count();
-        Some(NodeCounters { soft_purges, records, revision: self.stored_revision() })
+        Some(NodeCounters { soft_purges, records, revision: self.settled_revision() })
     }
 
     /// Remembers the answer to a client, if it has a basis.
