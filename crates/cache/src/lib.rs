@@ -67,6 +67,8 @@ pub use cache::retain::SpareTest;
 pub use cache::send::Sending;
 pub use check::fsck::{FsckDamage, FsckProgress, FsckReport, fsck};
 pub use check::presence::Presence;
+#[doc(hidden)]
+pub use check::read_back::ReadBack;
 pub use clock::{Clock, ManualClock, SystemClock};
 pub use config::CacheBuilder;
 pub use device::watch::{DiskWait, DiskWatch};

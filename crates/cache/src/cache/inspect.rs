@@ -2,6 +2,7 @@
 use bytes::Bytes;
 
 use crate::cache::RawDiskCache;
+use crate::check::read_back::ReadBack;
 use crate::format::location::Role;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::list::measure::each_key;
@@ -23,6 +24,12 @@ impl RawDiskCache {
         let location = catalog.index.find(catalog.hash(key))?;
         let is_divided = location.role() == Role::Divided;
         Some(if is_divided { u64::MAX } else { location.size_units() * UNIT_BYTES })
+    }
+
+    /// Begins to check the object of a key on the disk, also if it has expired. Does no I/O. `None`: the index has none.
+    #[doc(hidden)]
+    pub fn read_back(&self, key: &str) -> Option<ReadBack> {
+        ReadBack::of(&self.engine().reads, key)
     }
 
     /// Whether the object of a key was evicted lately. A restart forgets that.

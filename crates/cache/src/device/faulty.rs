@@ -1,4 +1,4 @@
-//! A device for tests, which refuses or holds up writes where a test asks for it.
+//! A device for tests, which refuses reads, and refuses or holds up writes, where a test asks for it.
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -11,6 +11,7 @@ use crate::device::file::{CacheFile, Device};
 pub(crate) struct Faulty {
     inner: Arc<dyn Device>,
     refused: Mutex<Range<u64>>,
+    unreadable: Mutex<Range<u64>>,
     /// The range in which writes wait, and whether one does.
     held: Mutex<(Range<u64>, bool)>,
     released: Condvar,
@@ -22,6 +23,7 @@ impl Faulty {
         Arc::new(Self {
             inner,
             refused: Mutex::default(),
+            unreadable: Mutex::default(),
             held: Mutex::default(),
             released: Condvar::new(),
         })
@@ -30,6 +32,11 @@ impl Faulty {
     /// Fails writes that begin in this range, and no others.
     pub(crate) fn refuse(&self, range: Range<u64>) {
         *self.refused.lock() = range;
+    }
+
+    /// Fails reads that touch this range, and no others.
+    pub(crate) fn refuse_reads(&self, range: Range<u64>) {
+        *self.unreadable.lock() = range;
     }
 
     /// Holds up writes that begin in this range, and lets all others go on.
@@ -49,6 +56,10 @@ impl Device for Faulty {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
+        let unreadable = self.unreadable.lock().clone();
+        if offset < unreadable.end && unreadable.start < offset + buffer.len() as u64 {
+            return Err(io::Error::other("refused by the test"));
+        }
         self.inner.read_at(buffer, offset)
     }
 

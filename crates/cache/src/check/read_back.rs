@@ -1,0 +1,362 @@
+//! [`ReadBack`]: reads one object from the disk itself, in steps, and compares it with its checksums.
+//!
+//! It uses neither the page cache nor frames nor known descriptions. Those would hide damage on the disk, and give way to bytes that no
+//! client wants. Nothing is pinned between two steps, so the caller may rest as long as it likes.
+use std::io::{self, IoSliceMut};
+use std::ops::Range;
+use std::sync::Arc;
+
+use straightway_buffer::PooledBuffer;
+
+use crate::error::CacheError;
+use crate::format::crc32c;
+use crate::format::extent::ExtentHeader;
+use crate::format::location::Location;
+use crate::format::part::Divided;
+use crate::format::units::{BLOCK, BLOCK_BYTES, CHUNK_BYTES, LONG_BUFFER_BYTES, UNIT_BYTES};
+use crate::meta::Version;
+use crate::observe::Removal;
+use crate::read::ReadSide;
+use crate::read::pin::Unpin;
+use crate::state::description::Description;
+
+const CHUNK: u64 = CHUNK_BYTES as u64;
+/// Most bytes of a body in one extent that a step reads. Only earlier formats have longer ones.
+const STEP_BYTES: u64 = 32 * CHUNK;
+
+/// The check of one stored copy of an object. It does not count as a use.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct ReadBack {
+    reads: Arc<ReadSide>,
+    key: Arc<str>,
+    hash: u64,
+    location: Location,
+    /// From the header, once a step has read that.
+    description: Option<Arc<Description>>,
+    position: Option<u64>,
+    drops_unreadable: bool,
+}
+
+/// Why a step has failed.
+enum StepFailure {
+    /// The object was removed, replaced or moved.
+    Gone,
+    Damaged,
+    Unreadable(io::Error),
+    /// The disk is not to blame.
+    Other(CacheError),
+}
+
+/// A pinned extent, with the blocks of it that were read last.
+struct ExtentReader<'a> {
+    reads: &'a ReadSide,
+    version: Version,
+    blocks: PooledBuffer,
+    /// The file offset of `blocks`.
+    start: u64,
+    _pin: Unpin<'a>,
+}
+
+impl ReadBack {
+    /// `None`: the index has no object for the key.
+    pub(crate) fn of(reads: &Arc<ReadSide>, key: &str) -> Option<Self> {
+        let hash = reads.catalog.hash(key);
+        let location = reads.catalog.index.find(hash)?;
+        Some(Self {
+            reads: reads.clone(),
+            key: key.into(),
+            hash,
+            location,
+            description: None,
+            position: Some(0),
+            drops_unreadable: false,
+        })
+    }
+
+    /// From now on, bytes that the disk fails to read count as damaged, if it reads the start of the file before and after.
+    pub fn drop_if_unreadable(&mut self) {
+        self.drops_unreadable = true;
+    }
+
+    /// That of the object.
+    pub fn key(&self) -> &str {
+        &self.key
+    }
+
+    /// Stays the same after a restart, and differs once the object is written again, also to another disk.
+    pub fn copy_id(&self) -> u64 {
+        self.hash ^ self.location.unit() ^ self.location.seq_bits().reverse_bits()
+    }
+
+    /// The offset in the body at which the next step begins. `None`: the whole object is sound.
+    pub fn position(&self) -> Option<u64> {
+        self.position
+    }
+
+    /// Goes on at the [position](Self::position) of an earlier check of the same copy.
+    pub fn seek(&mut self, position: u64) {
+        self.position = Some(position);
+    }
+
+    /// Checks about the next MiB, and returns how many bytes of the body that were. Cancel-safe.
+    ///
+    /// # Errors
+    /// | error | meaning |
+    /// |---|---|
+    /// | [`CacheError::Corrupt`] | the object is damaged, and was dropped |
+    /// | [`CacheError::PreconditionFailed`] | the key has no object any more, or another copy |
+    /// | any other | nothing is known about the object, which stays |
+    pub async fn step(&mut self) -> Result<u64, CacheError> {
+        let mut check = self.clone();
+        let job = move || check.step_blocking().map(|bytes| (check, bytes));
+        let (check, bytes) =
+            self.reads.disk.blocking.run(job).await.ok_or(CacheError::Closed)??;
+        *self = check;
+        Ok(bytes)
+    }
+
+    fn step_blocking(&mut self) -> Result<u64, CacheError> {
+        let trusts_disk = self.drops_unreadable && self.reads_superblock();
+        let outcome = self.try_step();
+        let key = || self.key.to_string();
+        match outcome {
+            Ok(bytes) => Ok(bytes),
+            Err(StepFailure::Gone) => Err(CacheError::PreconditionFailed { key: key() }),
+            Err(StepFailure::Other(error)) => Err(error),
+            Err(StepFailure::Unreadable(source))
+                if !(trusts_disk && may_be_bad_sector(&source) && self.reads_superblock()) =>
+            {
+                Err(self.reads.disk.io_error("checking an object", source))
+            }
+            Err(StepFailure::Damaged | StepFailure::Unreadable(_)) => {
+                let catalog = &self.reads.catalog;
+                match &self.description {
+                    Some(known) => drop(catalog.drop_found(known, self.location, Removal::Corrupt)),
+                    None => catalog.forget_unreadable(self.hash, self.location),
+                }
+                Err(CacheError::Corrupt { key: key() })
+            }
+        }
+    }
+
+    /// Tells a bad sector from a disk that fails as a whole.
+    fn reads_superblock(&self) -> bool {
+        let disk = &self.reads.disk;
+        disk.aligned(BLOCK).is_ok_and(|mut block| {
+            block.set_len(BLOCK).is_ok()
+                && disk.device.read_direct(&mut [IoSliceMut::new(&mut block)], 0).is_ok()
+        })
+    }
+
+    fn try_step(&mut self) -> Result<u64, StepFailure> {
+        let Some(position) = self.position else { return Ok(0) };
+        let reads = self.reads.clone();
+        let pinned = reads.catalog.pin_now(self.hash).ok_or(StepFailure::Gone)?;
+        let mut extent = ExtentReader::new(&reads, pinned)?;
+        if !pinned.0.same_place(self.location) {
+            return Err(StepFailure::Gone);
+        }
+        let object = match self.description.clone() {
+            Some(known) => known,
+            None => self.description.insert(extent.header(self.hash)?).clone(),
+        };
+        let len = object.meta.len;
+        let checked = match object.annex.divided {
+            _ if position >= len => len..len,
+            Some(divided) => self.check_part(divided, divided.part_at(position, len), len)?,
+            None => {
+                let start = position / STEP_BYTES * STEP_BYTES;
+                extent.check_body(&object, start..len.min(start + STEP_BYTES))?
+            }
+        };
+        self.position = Some(checked.end).filter(|end| *end < len);
+        reads.catalog.counters.scrubbed_bytes.add(checked.end - checked.start);
+        Ok(checked.end - checked.start)
+    }
+
+    /// Returns the range of the body, which has `len` bytes, that the part holds.
+    fn check_part(&self, divided: Divided, part: u64, len: u64) -> Result<Range<u64>, StepFailure> {
+        let catalog = &self.reads.catalog;
+        let hash = catalog.part_hash(divided.body, part);
+        let Some(pinned) = catalog.pin_now(hash) else {
+            // Eviction takes the parts of other bodies one by one.
+            let is_kept = catalog.kept_until(&self.key).is_some()
+                && catalog.index.find(self.hash).is_some_and(|now| now.same_place(self.location));
+            return Err(if is_kept { StepFailure::Damaged } else { StepFailure::Gone });
+        };
+        let mut extent = ExtentReader::new(&self.reads, pinned)?;
+        let description = extent.header(hash)?;
+        let range = divided.range(part, len);
+        if description.meta.len != range.end - range.start {
+            return Err(StepFailure::Damaged);
+        }
+        extent.check_body(&description, 0..description.meta.len)?;
+        Ok(range)
+    }
+}
+
+impl<'a> ExtentReader<'a> {
+    /// Takes over the pin on the segment of a location.
+    fn new(
+        reads: &'a Arc<ReadSide>,
+        (location, (leader, seq)): (Location, (u32, u64)),
+    ) -> Result<Self, StepFailure> {
+        let pin = Unpin::new(reads, leader);
+        let blocks = reads.disk.memory.spare.acquire(LONG_BUFFER_BYTES);
+        let blocks = blocks.map_err(|error| StepFailure::Other(error.into()))?;
+        let version = Version { unit: location.unit(), seq };
+        Ok(Self { reads, version, blocks, start: u64::MAX, _pin: pin })
+    }
+
+    /// The description in the header, if that is sound and has this hash of a key.
+    fn header(&mut self, hash: u64) -> Result<Arc<Description>, StepFailure> {
+        let (reads, version) = (self.reads, self.version);
+        let offset = version.unit * UNIT_BYTES;
+        let beginning = self.bytes(offset..offset + UNIT_BYTES, 0)?;
+        let len = ExtentHeader::len_of(beginning).ok_or(StepFailure::Damaged)?;
+        let header = self.bytes(offset..offset + len as u64, 0)?;
+        let description = reads.parse_header(header, version);
+        description.filter(|description| description.hash == hash).ok_or(StepFailure::Damaged)
+    }
+
+    /// Compares whole chunks of the body with their checksums, and returns their range.
+    fn check_body(
+        &mut self,
+        extent: &Description,
+        range: Range<u64>,
+    ) -> Result<Range<u64>, StepFailure> {
+        let is_whole = range == (0..extent.meta.len);
+        let end_of_trailer = extent.trailer + extent.trailer_len() as u64;
+        let ahead = if is_whole { end_of_trailer } else { extent.body + range.end };
+        let mut sums = Vec::new();
+        for start in range.clone().step_by(CHUNK_BYTES) {
+            let chunk = extent.body + start..extent.body + range.end.min(start + CHUNK);
+            sums.extend(crc32c(self.bytes(chunk, ahead)?).to_le_bytes());
+        }
+        let is_sound = if is_whole {
+            let stored = extent.sums_in(self.bytes(extent.trailer..end_of_trailer, 0)?);
+            stored.is_some_and(|stored| stored.as_flattened() == sums)
+        } else {
+            let first = extent.trailer + range.start / CHUNK * 4;
+            self.bytes(first..first + sums.len() as u64, 0)? == sums
+        };
+        if is_sound { Ok(range) } else { Err(StepFailure::Damaged) }
+    }
+
+    /// Up to a chunk of the file. It reads on to the offset `ahead`, but never beyond: a bad sector of a neighbour is no damage of this one.
+    fn bytes(&mut self, range: Range<u64>, ahead: u64) -> Result<&[u8], StepFailure> {
+        let index = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
+        if range.start < self.start || range.end - self.start > self.blocks.len() as u64 {
+            self.start = range.start / BLOCK_BYTES * BLOCK_BYTES;
+            let len = range.end.max(ahead).next_multiple_of(BLOCK_BYTES) - self.start;
+            let resized = self.blocks.set_len(index(len).min(LONG_BUFFER_BYTES));
+            resized.map_err(|error| StepFailure::Other(error.into()))?;
+            let buffers = &mut [IoSliceMut::new(&mut self.blocks)];
+            let read = self.reads.disk.device.read_direct(buffers, self.start);
+            read.map_err(StepFailure::Unreadable)?;
+        }
+        let wanted = index(range.start - self.start)..index(range.end - self.start);
+        self.blocks.get(wanted).ok_or(StepFailure::Damaged)
+    }
+}
+
+fn may_be_bad_sector(error: &io::Error) -> bool {
+    use io::ErrorKind::{Interrupted, InvalidInput, OutOfMemory, TimedOut, WouldBlock};
+    !matches!(error.kind(), Interrupted | InvalidInput | OutOfMemory | TimedOut | WouldBlock)
+}
+
+#[cfg(test)]
+mod tests {
+    use straightway_testing::{flip_on_disk, offset_of, random_bytes};
+
+    use super::*;
+    use crate::RawDiskCache;
+
+    const LENGTHS: [usize; 5] = [40, 5000, 65_536, 300_001, 3_000_000];
+
+    /// The bytes that were found sound.
+    async fn read_back(cache: &RawDiskCache, key: &str) -> Result<u64, CacheError> {
+        let mut check = cache.read_back(key).expect("an object");
+        let mut bytes = 0;
+        while check.position().is_some() {
+            bytes += check.step().await?;
+        }
+        Ok(bytes)
+    }
+
+    #[tokio::test]
+    async fn damage_on_the_disk_is_found_although_memory_has_the_sound_object() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("cache");
+        let cache = RawDiskCache::builder(&path).size(64 << 20).open().await.expect("opens");
+        cache.store("empty", Vec::new().into()).await.expect("stored");
+        assert_eq!(read_back(&cache, "empty").await.expect("sound"), 0);
+        let places = ["key", "first byte", "last byte", "checksum"];
+        let cases = LENGTHS.into_iter().flat_map(|len| places.map(|place| (len, place)));
+        for (seed, (len, place)) in (1..).zip(cases) {
+            let key = format!("the {place} of {len} bytes");
+            let body = random_bytes(seed, len);
+            cache.store(&key, body.clone().into()).await.expect("stored");
+            assert!(cache.lookup(&key).await.expect("read").is_some());
+            assert_eq!(read_back(&cache, &key).await.expect("sound"), len as u64);
+
+            let end = offset_of(&path, &body[len - 32..]) + 32;
+            let offset = match place {
+                "key" => offset_of(&path, key.as_bytes()),
+                "first byte" => offset_of(&path, &body[..32]),
+                "last byte" => end - 1,
+                _ => end,
+            };
+            let _writer = flip_on_disk(&path, offset);
+            let found = read_back(&cache, &key).await;
+            assert!(matches!(found, Err(CacheError::Corrupt { .. })), "{key}: {found:?}");
+            assert!(cache.read_back(&key).is_none(), "{key} stays");
+            assert_eq!(cache.stats().checksum_failures, seed, "{key}");
+        }
+    }
+
+    #[tokio::test]
+    async fn a_bad_sector_costs_its_object_on_request_and_a_failing_disk_costs_none() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("cache");
+        let builder = RawDiskCache::builder(&path).size(16 << 20);
+        let (cache, device) = RawDiskCache::on_faulty_device(builder).expect("opens");
+        let body = random_bytes(1, 300_000);
+        cache.store("key", body.clone().into()).await.expect("stored");
+
+        let sector = offset_of(&path, &body[20_000..20_032]);
+        device.refuse_reads(sector..sector + 1);
+        let mut check = cache.read_back("key").expect("an object");
+        assert!(matches!(check.step().await, Err(CacheError::Io { .. })));
+
+        check.drop_if_unreadable();
+        device.refuse_reads(0..u64::MAX);
+        assert!(matches!(check.step().await, Err(CacheError::Io { .. })));
+        device.refuse_reads(0..0);
+        assert_eq!(read_back(&cache, "key").await.expect("sound"), 300_000);
+
+        device.refuse_reads(sector..sector + 1);
+        assert!(matches!(check.step().await, Err(CacheError::Corrupt { .. })));
+        assert!(cache.read_back("key").is_none());
+    }
+
+    #[tokio::test]
+    async fn a_copy_has_its_id_until_it_is_written_again() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let builder = || RawDiskCache::builder(folder.path().join("cache")).size(16 << 20);
+        let cache = builder().open().await.expect("opens");
+        cache.store("key", "body".into()).await.expect("stored");
+        let id = cache.read_back("key").expect("an object").copy_id();
+        cache.close().await.expect("closed");
+        drop(cache);
+
+        let cache = builder().open().await.expect("opens");
+        assert!(cache.lookup("key").await.expect("read").is_some());
+        let mut earlier = cache.read_back("key").expect("an object");
+        assert_eq!(earlier.copy_id(), id);
+        cache.store("key", "body".into()).await.expect("stored");
+        assert_ne!(cache.read_back("key").expect("an object").copy_id(), id);
+        assert!(matches!(earlier.step().await, Err(CacheError::PreconditionFailed { .. })));
+    }
+}
