@@ -29,7 +29,7 @@ pub struct ExportRequest {
     /// The packages of lock files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub locked: Vec<LockedPackage>,
-    /// Whether incomplete artifacts are exported as far as they are stored, and whether members may be missing.
+    /// Whether incomplete artifacts are exported as far as they are stored, and those without a keep while a member is missing.
     #[serde(default)]
     pub partial: bool,
     /// The host by which clients reach the node, for routes that have one.
@@ -93,8 +93,8 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
         })?;
         let (found, missing) = selected(artifacts, typed, &name).await?;
         let has_nothing = !found.iter().any(can_travel);
-        // Whole versions may lie on such a member, so what is found can look complete.
-        if let Some(member) = missing.first().filter(|_| has_nothing || !request.partial) {
+        let is_doubtful = has_nothing || !request.partial && !found.iter().all(is_vouched_for);
+        if let Some(member) = missing.first().filter(|_| is_doubtful) {
             return Err(unanswered(member, has_nothing));
         }
         if found.is_empty() {
@@ -139,18 +139,21 @@ async fn choose_locked(
     choice: &mut ExportChoice,
 ) -> Result<(), KeepError> {
     let mut stored = Vec::new();
+    let mut missing_members = Vec::new();
     for kind in ["pypi", "npm"] {
         if request.locked.iter().any(|package| package.name.kind.about().name == kind) {
             let (found, missing) =
                 artifacts.find(&artifacts.required_name(&format!("{kind}:"), true)?).await?;
-            if let Some(member) = missing.first().filter(|_| !request.partial) {
-                return Err(unanswered(member, false));
-            }
-            choice.missing_members.extend(missing.iter().map(|member| member.id));
+            missing_members.extend(missing);
             stored.extend(found);
         }
     }
     let (mut found, lacking) = locked::select(&request.locked, &stored);
+    let is_doubtful = !lacking.is_empty() || !found.iter().all(is_vouched_for);
+    if let Some(member) = missing_members.first().filter(|_| is_doubtful && !request.partial) {
+        return Err(unanswered(member, false));
+    }
+    choice.missing_members.extend(missing_members.iter().map(|member| member.id));
     // A name takes all files of a version.
     let key = |artifact: &Artifact| {
         (artifact.route.name().to_string(), artifact.versioned_name().to_string())
@@ -179,12 +182,17 @@ async fn selected(
     if beginning.version.is_none() && found.iter().any(Artifact::is_default) {
         found.retain(Artifact::is_default);
     }
-    if found.is_empty() && beginning.is_beginning {
-        let (others, also_missing) = artifacts.find(beginning).await?;
-        found = others;
-        missing.extend(also_missing);
+    // A member that is away may have that repository.
+    if found.is_empty() && missing.is_empty() && beginning.is_beginning {
+        (found, missing) = artifacts.find(beginning).await?;
     }
     Ok((found, missing))
+}
+
+/// Whether an absent member cannot have a part that is needed. Without a keep, a version looks complete even if such a member has
+/// further platforms, signatures or wheels of it.
+fn is_vouched_for(artifact: &Artifact) -> bool {
+    artifact.files.iter().any(|file| file.is_kept) && artifact.has_all_parts()
 }
 
 fn unanswered(MissingMember { id, name, reason }: &MissingMember, has_nothing: bool) -> KeepError {

@@ -87,7 +87,7 @@ impl Export {
         }
         if number(&reply, MISSING_MEMBERS) > 0 {
             eprintln!(
-                "warning: not all members have answered, so the bundle lacks what only they have"
+                "warning: not all members have answered, so the bundle may lack what only they have"
             );
         }
         let (reused_files, reused_bytes) = listing.reused;

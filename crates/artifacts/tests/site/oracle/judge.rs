@@ -181,14 +181,11 @@ fn views_agree(seen: &Observation, version: Version) -> Result<(), Violation> {
         !(is_served && seen.operator.health.losses.contains(&version)),
         format_args!("{version:?} is served, but health names it as lost"),
     )?;
-    // An export needs all members.
     match &seen.operator.export {
-        Some((exported, outcome)) if *exported == version && seen.absent.is_empty() => {
-            Invariant::ViewsAgree.demand(
-                outcome.is_ok() == is_served,
-                format_args!("{version:?} {served}, but export gives {outcome:?}"),
-            )
-        }
+        Some((exported, outcome)) if *exported == version => Invariant::ViewsAgree.demand(
+            outcome.is_ok() == is_served,
+            format_args!("{version:?} {served}, but export gives {outcome:?}"),
+        ),
         _ => Ok(()),
     }
 }
