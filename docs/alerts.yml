@@ -42,6 +42,14 @@ groups:
         annotations:
           summary: "Kept files in the cluster of {{ $labels.instance }} have too few replicas. straightway stat says why."
 
+      - alert: StraightwayScrubOverdue
+        expr: straightway_cache_kept_check_age_seconds > 21 * 24 * 3600
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has not checked some kept files for three weeks. Its disks are too busy or fail."
+
       - alert: StraightwayOriginFailing
         expr: straightway_origin_failing == 1
         for: 5m

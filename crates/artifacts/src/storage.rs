@@ -1,8 +1,15 @@
 //! [`KeepStorage`]: the disks of a node, with a limit on each wait for them.
+use std::path::PathBuf;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use straightway_cache::{CacheError, DiskWatch, Disks, Keep, Purge, Purged};
 use straightway_proxy::ResponseStore;
+use tokio::time::{Instant, sleep};
+
+/// How long a list waits for the keys after a crash, and how often it looks.
+const COLLECTION_TIMEOUT: Duration = Duration::from_mins(1);
+const COLLECTION_CHECK: Duration = Duration::from_millis(100);
 
 /// The cache of a node.
 #[derive(Debug, Clone)]
@@ -15,6 +22,8 @@ pub struct KeepStorage {
     pub timeout: Duration,
     /// The responses on them.
     pub responses: ResponseStore,
+    /// Where the node notes when it has read each kept object back from them.
+    pub checks_file: PathBuf,
 }
 
 impl KeepStorage {
@@ -28,6 +37,24 @@ impl KeepStorage {
 
     pub(crate) async fn amend(&self, keep: Keep) -> Result<(), CacheError> {
         self.watch.limit(self.timeout, || self.disks.amend(keep)).await
+    }
+
+    /// Waits while the keys are being collected after a crash.
+    pub(crate) async fn sorted_keys(
+        &self,
+        prefix: &str,
+        after: Option<&str>,
+        at_most: usize,
+    ) -> Result<Vec<String>, CacheError> {
+        let list = || self.disks.sorted_keys(prefix, after, at_most).map(Ok);
+        let deadline = Instant::now() + COLLECTION_TIMEOUT;
+        while Instant::now() < deadline {
+            match self.watch.limit(self.timeout, list).await? {
+                Some(keys) => return Ok(keys),
+                None => sleep(COLLECTION_CHECK).await,
+            }
+        }
+        Err(CacheError::Stalled)
     }
 
     pub(crate) async fn release(&self, name: &str) -> Result<bool, CacheError> {

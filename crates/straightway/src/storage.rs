@@ -351,7 +351,13 @@ impl Storage {
     /// The disks, for the table of keeps.
     pub(crate) fn for_keeps(&self) -> KeepStorage {
         let (disks, watch) = (self.disks.clone(), self.watch.clone());
-        KeepStorage { disks, watch, timeout: STALL_TIMEOUT, responses: self.responses().clone() }
+        KeepStorage {
+            disks,
+            watch,
+            timeout: STALL_TIMEOUT,
+            responses: self.responses().clone(),
+            checks_file: self.opener.files.data_dir.join("checks"),
+        }
     }
 
     pub(crate) fn keep_names(&self) -> Vec<String> {

@@ -25,6 +25,7 @@ use straightway_proxy::{Proxy, ProxyRequest};
 use tokio::task::spawn_blocking;
 
 use super::reuse::{ReuseSource, find_sources, lack_of, site_for};
+use crate::keep::Keeps;
 
 /// Names that are stored at a time, and responses that are checked at a time.
 const AT_ONCE: usize = 16;
@@ -87,6 +88,9 @@ pub(crate) type SitedRecord = (Arc<MirrorSite>, ArtifactRecord);
 
 struct Import {
     holders: ResponseHolders,
+    keeps: Arc<Keeps>,
+    /// The keys of the bodies that were kept before it.
+    kept_keys: HashSet<String>,
     /// Whether no other route may serve it.
     is_for_one_route: bool,
     /// Where the bytes of each blob go.
@@ -119,6 +123,7 @@ impl<'a> OpenBundle<'a> {
     /// Reads a bundle up to its first file.
     pub(crate) async fn read(
         proxy: &Proxy,
+        keeps: &Arc<Keeps>,
         operator: &BundleOperator,
         mode: ImportMode,
         stream: TransferStream<'a>,
@@ -127,13 +132,16 @@ impl<'a> OpenBundle<'a> {
         let (mut reader, step) = input.advance(BundleReader::new(mode)).await?;
         let BundleContents { artifacts, documents, reused, .. } =
             reader.take_contents().ok_or(BundleError::Cut)?;
-        let import = Import {
+        let mut import = Import {
             holders: proxy.holders(),
+            keeps: keeps.clone(),
+            kept_keys: HashSet::new(),
             // Bodies without names open nothing.
             is_for_one_route: operator.route.is_some() && mode == ImportMode::Artifacts,
             bodies: BTreeMap::new(),
         };
         let artifacts = with_sites(proxy, operator, artifacts)?;
+        import.note_kept_keys(&artifacts, mode).await;
         let sources =
             Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused)).await?;
         let reused = reused.into_iter().zip(sources).collect();
@@ -230,6 +238,18 @@ fn with_sites(
 }
 
 impl Import {
+    /// To be called before the lease, which keeps all of them.
+    async fn note_kept_keys(&mut self, artifacts: &[SitedRecord], mode: ImportMode) {
+        for (_, placement, _) in artifacts.iter().flat_map(|record| body_placements(record, mode)) {
+            if let Ok(request) = self.request(&placement)
+                && self.keeps.storage().responses.is_kept_anywhere(request.key())
+            {
+                self.kept_keys.insert(request.key().to_owned());
+            }
+            tokio::task::coop::consume_budget().await;
+        }
+    }
+
     /// Finds the places of all bodies, and fails unless they fit. Returns their bytes.
     async fn plan(
         &mut self,
@@ -276,7 +296,7 @@ impl Import {
         unfinished: &Unfinished,
     ) -> Result<(), TransferError> {
         for placement in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
-            if self.holds(placement, true).await? {
+            if self.holds_sound(placement).await? {
                 continue;
             }
             let bytes = source.open(&self.holders).await?.ok_or_else(|| lack_of(files))?;
@@ -300,7 +320,7 @@ impl Import {
         let mut first = None;
         for placement in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
             let ResponseForm::Bytes(digest, _) = &placement.form else { continue };
-            if self.holds(placement, true).await? {
+            if self.holds_sound(placement).await? {
                 continue;
             }
             let request = self.request(placement)?;
@@ -403,6 +423,18 @@ impl Import {
             tokio::task::yield_now().await;
         }
         Ok(())
+    }
+
+    /// Whether a body need not be stored. The index does not know of damage, and a bundle may be the operator's way to mend that.
+    async fn holds_sound(&self, placement: &Placement) -> Result<bool, TransferError> {
+        let request = self.request(placement)?;
+        // Other members may have damaged replicas of a kept body that its owner lacks.
+        if !self.holds(placement, true).await? && !self.kept_keys.contains(request.key()) {
+            return Ok(false);
+        }
+        let checked = Box::pin(self.keeps.read_back(request.key())).await;
+        checked.map_err(|error| TransferError::Cache(placement.path.clone(), error))?;
+        self.holds(placement, false).await
     }
 
     async fn holds(&self, placement: &Placement, is_use: bool) -> Result<bool, TransferError> {

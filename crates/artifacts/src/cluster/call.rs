@@ -56,6 +56,13 @@ pub enum MemberCall {
     Holdings(Vec<String>),
     /// Asks for the bytes of one object of a replica.
     Object(ReplicaObject),
+    /// Has it read its objects under a stem back from its disks for a few seconds, and drop the damaged ones.
+    ReadBack {
+        /// The stem.
+        stem: String,
+        /// `None`, or where the last answer has ended.
+        from: Option<ReadBackCursor>,
+    },
     /// Asks what it has of models, images and packages.
     Inventory(CacheQuestion),
     /// Asks how far its copy of the ledger has come.
@@ -101,6 +108,8 @@ pub enum MemberAnswer {
     /// The object, whose bytes are not JSON.
     #[serde(skip)]
     Object(ReplicaObjectStream),
+    /// How far it has come.
+    ReadBack(ReadBackReport),
     /// Its part of the inventory.
     Inventory(CacheAnswer),
     /// How far its copy has come.
@@ -152,6 +161,24 @@ impl fmt::Debug for ReplicaObjectStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.0.fmt(f)
     }
+}
+
+/// What a node has read back under a stem.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct ReadBackReport {
+    /// Those that were sound.
+    pub(crate) bytes: u64,
+    /// `None`: it has read all.
+    pub(crate) next: Option<ReadBackCursor>,
+}
+
+/// Where a node goes on reading back.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ReadBackCursor {
+    pub(crate) key: String,
+    /// The offset holds only for the stored copy with this ID.
+    pub(crate) copy: u64,
+    pub(crate) offset: u64,
 }
 
 /// What a voter offers for the replicas of kept files.

@@ -12,7 +12,8 @@ mod link;
 
 pub use call::{
     KeepCapacity, KeepLoss, LedgerStatus, LedgerTransfer, MemberAnswer, MemberCall, MemberOffer,
-    PassReport, ReplicaObjectStream, ReplicaShortage, Standing, StemHolding,
+    PassReport, ReadBackCursor, ReadBackReport, ReplicaObjectStream, ReplicaShortage, Standing,
+    StemHolding,
 };
 pub(crate) use link::ask;
 pub use link::{

@@ -46,7 +46,8 @@ impl Artifacts {
         stream: TransferStream<'_>,
     ) -> Result<(ImportReport, KeepList), KeepError> {
         let mut bundle =
-            Box::pin(OpenBundle::read(proxy, request.operator, request.mode, stream)).await?;
+            Box::pin(OpenBundle::read(proxy, &self.keeps, request.operator, request.mode, stream))
+                .await?;
         if request.mode == ImportMode::Blobs {
             return Ok((
                 Box::pin(bundle.store(&parking_lot::Mutex::default())).await?,

@@ -53,6 +53,10 @@ impl Keeps {
                 let object = self.replicator()?.object_for_member(&wanted).await;
                 MemberAnswer::Object(ReplicaObjectStream(object.ok_or("it lacks the object")?))
             }
+            MemberCall::ReadBack { stem, from } => {
+                let report = self.scrubber.read_all(&stem, from).await;
+                MemberAnswer::ReadBack(report.map_err(|error| failed(error.into()))?)
+            }
             MemberCall::Inventory(question) => {
                 let cache = self.proxy().ok_or("it has no mirrors")?.local_cache();
                 let answer = tokio::task::spawn_blocking(move || cache.answer(&question)).await;

@@ -12,6 +12,7 @@
 //! | `answers.rs` | answers the calls of other members |
 //! | `replicas/` | moves the files to the voters that are to hold them |
 //! | `stored.rs`, `losses.rs` | what has to be stored of a kept file, and what is not |
+//! | `scrub/` | reads kept files back from the disks |
 //! | `watch/` | the loop that finds, reports and repairs losses |
 mod answers;
 mod client_leases;
@@ -23,6 +24,7 @@ mod names;
 mod records;
 mod replicas;
 mod resolve;
+mod scrub;
 mod service;
 mod stored;
 mod versions;

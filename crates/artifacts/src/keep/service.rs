@@ -1,9 +1,10 @@
 //! [`Keeps`]: leases, checks, releases and lists kept files, on one node or in its whole cluster.
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::successors;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use straightway_cache::Disks;
+use straightway_cache::{CacheError, Disks};
 use straightway_ledger::{Action, Command, File, HoldSelector, ItemId, LeaseId, LeasePhase, Text};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::{StemContent, StoredPart};
@@ -18,6 +19,7 @@ use super::messages::{KeepList, KeepLoss, KeepSummary, ReplicaShortage};
 use super::names::released_by;
 use super::records::RecentRecords;
 use super::replicas::{Replicator, StemShortages};
+use super::scrub::Scrubber;
 use super::stored::{StoredStem, stored_parts};
 use super::versions::KeptVersions;
 use super::views::{HeldItem, held_named, summaries, summary};
@@ -42,6 +44,7 @@ pub struct Keeps {
     pub(super) members: Arc<KeepMembers>,
     /// Only in a cluster.
     pub(super) replicas: Option<Arc<Replicator>>,
+    pub(super) scrubber: Scrubber,
     /// Held by a command from its check of the room until its lease claims that.
     leasing: Mutex<()>,
     leases: Arc<LocalLeases>,
@@ -58,6 +61,7 @@ impl Keeps {
         Arc::new(Self {
             records: RecentRecords::new(ledger.clone()),
             leases: LocalLeases::new(ledger.clone()),
+            scrubber: Scrubber::new(ledger.copy.storage.clone()),
             ledger,
             members,
             replicas,
@@ -80,6 +84,11 @@ impl Keeps {
             .filter(|(name, _)| self.has(name))
             .map(|(name, shortage)| (name.clone(), *shortage))
             .collect()
+    }
+
+    /// The longest time for which this node has not read one of its kept objects back from the disk.
+    pub fn oldest_check(&self) -> Duration {
+        if self.ledger.copy.protects_any() { self.scrubber.oldest_age() } else { Duration::ZERO }
     }
 
     /// Whether this member lacks changes of its cluster's ledger.
@@ -247,6 +256,21 @@ impl Keeps {
         Ok(StemShortages::default())
     }
 
+    /// Has each member that answers read its objects under a stem back from its disks, and drop the damaged ones.
+    ///
+    /// # Errors
+    /// A disk of this node does not answer.
+    pub(crate) async fn read_back(&self, stem: &str) -> Result<(), CacheError> {
+        let here = async {
+            let mut next = self.scrubber.read_all(stem, None).await?.next;
+            while next.is_some() {
+                next = self.scrubber.read_all(stem, next).await?.next;
+            }
+            Ok(())
+        };
+        tokio::join!(here, self.members.have_others_read_back(stem)).0
+    }
+
     /// Has the members count the replicas of new keeps under their names.
     pub(crate) async fn note_commit(&self) {
         if let Some(replicas) = &self.replicas {
@@ -391,6 +415,14 @@ impl Keeps {
         earlier: Option<&ItemId>,
     ) -> Option<HeldItem> {
         HeldItem::after(&self.ledger.copy.read(), items, earlier)
+    }
+
+    /// Those of all held items, of which it reads one at a time. A stem that they share is repeated.
+    pub(super) fn held_stems(&self) -> impl Iterator<Item = Text> {
+        let all = ItemSelection::All;
+        let first = self.held_after(&all, None);
+        let items = successors(first, move |item| self.held_after(&all, Some(&item.id)));
+        items.flat_map(|item| item.files).flat_map(|file| [file.blob, Some(file.key)]).flatten()
     }
 
     pub(super) fn has(&self, name: &str) -> bool {

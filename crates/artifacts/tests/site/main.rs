@@ -22,6 +22,7 @@ mod repeats;
 mod run;
 mod scenario;
 mod site;
+mod upkeep;
 mod world;
 
 use std::time::{Duration, Instant};

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use self::machines::{flip_body, flip_metadata};
+pub(crate) use self::machines::flip_body;
+use self::machines::flip_metadata;
 use crate::bundles;
 use crate::cluster::link::{COPIES, Fate};
 use crate::node::commands::Outcome;
@@ -142,6 +143,7 @@ impl Run {
             Step::FlipBody(pick, version) => {
                 self.damage(self.site.pick_present(pick), |file| Some(flip_body(file, version)))?;
             }
+            Step::Decay(version) => self.decay(version)?,
             Step::FlipMetadata(pick, version, place) => {
                 let flip = |file| Some(flip_metadata(file, version, place));
                 self.damage(self.site.pick_present(pick), flip)?;

@@ -2,20 +2,19 @@
 //!
 //! `/metrics`, `/api/stats` and the table in the documentation are generated from it, so they always agree.
 use serde_json::{Map, Value, json};
-use straightway_artifacts::keep::messages::KeepLoss;
 use straightway_buffer::{CopyStats, PoolStats};
 use straightway_cache::{CacheInfo, CacheStats, DiskReport, MemoryStats, Presence, ZeroCopyStats};
 use straightway_cluster::{Cluster, Metrics, PeerMetrics};
 use straightway_codec::optimizer::Plan;
 use straightway_codec::{SerializationOptimizer, TypeStats};
 
+use self::cache::KeepStats;
 use super::cache_watch::presence;
 use super::health::{ClusterSigns, Health, Signs};
 use crate::certificate::ServedCertificate;
 use crate::counters::HttpStats;
 use crate::feed::FeedStats;
 use crate::state::NodeState;
-use crate::storage::KeepRoom;
 
 macro_rules! stats {
     ($($kind:ident $name:ident $unit:literal $help:literal $read:expr;)*) => {
@@ -205,7 +204,7 @@ pub(crate) struct Snapshot {
     pub(crate) cache: CacheStats,
     pub(crate) cache_file: Presence,
     disks: Vec<DiskReport>,
-    pub(crate) keeps: (KeepRoom, Vec<KeepLoss>, usize),
+    pub(super) keeps: KeepStats,
     pub(crate) memory: MemoryStats,
     pub(crate) zero_copy: ZeroCopyStats,
     pub(crate) pools: Vec<(String, PoolStats)>,
@@ -233,7 +232,12 @@ impl Snapshot {
             cache: node.storage.stats(),
             cache_file: presence(&disks),
             disks,
-            keeps: (node.storage.keep_room(), node.artifacts.keeps.losses(), shortages.len()),
+            keeps: KeepStats {
+                room: node.storage.keep_room(),
+                losses: node.artifacts.keeps.losses(),
+                short_keeps: shortages.len(),
+                oldest_check: node.artifacts.keeps.oldest_check(),
+            },
             memory: node.storage.memory_stats(),
             zero_copy: node.storage.zero_copy_stats(),
             pools,
@@ -254,7 +258,7 @@ impl Snapshot {
             disks: &snapshot.disks,
             is_in_doubt: node.storage.responses().doubt().is_some()
                 || node.artifacts.keeps.is_behind(),
-            losses: &snapshot.keeps.1,
+            losses: &snapshot.keeps.losses,
             shortages: &shortages,
             troubles: node.troubles.note(&snapshot.cache, node.uptime()),
             origins: &snapshot.routes.served.origins,

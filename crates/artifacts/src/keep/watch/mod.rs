@@ -32,7 +32,7 @@ use super::service::Keeps;
 /// The pause of a member while nothing is kept.
 const IDLE_TICK: Duration = Duration::from_millis(500);
 
-/// Reports and repairs losses, and moves replicas, until it is dropped.
+/// Checks kept files, reports and repairs losses, and moves replicas, until it is dropped.
 pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
     let copy = &keeps.ledger.copy;
     let mut plan =
@@ -94,6 +94,12 @@ async fn run(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: Job) -> Out
             let losses = keeps.members.losses_of_others().await;
             *keeps.members.losses.of_others.lock() = losses;
             Outcome::AskMembers
+        }
+        Job::Scrub => {
+            let listing = keeps.scrubber.round(keeps.held_stems()).await;
+            let postponed =
+                |error: &_| tracing::debug!(%error, "some kept files are checked later");
+            Outcome::Scrub { listing: listing.inspect_err(postponed).ok(), took: began.elapsed() }
         }
         Job::DropReplacedSlices => {
             census::drop_replaced_slices(keeps).await;

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::census::Damage;
 use super::refetch::Attempts;
 use crate::cluster::PassReport;
+use crate::keep::scrub::ROUND_TIME;
 use crate::ledger::ItemSelection;
 use crate::placement::Voter;
 
@@ -29,6 +30,8 @@ const SETTLE: Duration = Duration::from_secs(3);
 /// The pause before the files of a keep are fetched once more. It doubles up to [`MAX_PAUSE`].
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
 const MAX_PAUSE: Duration = Duration::from_hours(1);
+/// The time from a start to the first round of the scrubber, and that after a round which has failed.
+const FIRST_SCRUB_PAUSE: Duration = Duration::from_secs(15);
 
 /// What the loop can see without I/O.
 #[derive(Debug, Clone, Default)]
@@ -65,6 +68,7 @@ pub(super) enum Job {
     Refetch(ItemId, Arc<Damage>, Attempts),
     Replicate,
     AskMembers,
+    Scrub,
     DropReplacedSlices,
 }
 
@@ -86,6 +90,11 @@ pub(super) enum Outcome {
         listing: Duration,
     },
     AskMembers,
+    /// `listing` is its time without the reads. `None`: a disk has failed it.
+    Scrub {
+        listing: Option<Duration>,
+        took: Duration,
+    },
     DropReplacedSlices,
 }
 
@@ -108,6 +117,9 @@ pub(super) struct Plan {
     has_reason_to_replicate: bool,
     replica_pause: Duration,
     members: Schedule,
+    scrub: Schedule,
+    /// The pause after a round that fails. It doubles up to [`ROUND_TIME`].
+    scrub_pause: Duration,
     /// The arrangement of the disks among which no replaced slices are left.
     tidied_disks: Option<u64>,
     is_tidying: bool,
@@ -133,7 +145,11 @@ struct Trouble {
 impl Plan {
     pub(super) fn new(now: Instant, seen: Circumstances, has_had_one_disk: bool) -> Self {
         let at_once = Schedule { earliest: Some(now), latest: now };
+        // Files that arrive later were just written, so reading them at once would only test the memory of the disk.
+        let first_scrub = now + if seen.protects_any { FIRST_SCRUB_PAUSE } else { ROUND_TIME };
         Self {
+            scrub: Schedule { earliest: Some(now), latest: first_scrub },
+            scrub_pause: FIRST_SCRUB_PAUSE,
             tidied_disks: has_had_one_disk.then_some(seen.surroundings.disks),
             settled: if seen.is_member { now + SETTLE } else { now },
             seen,
@@ -219,6 +235,9 @@ impl Plan {
         if is_member && protects_any && self.members.begin(now, false) {
             jobs.push(Job::AskMembers);
         }
+        if self.scrub.begin(now, false) {
+            jobs.push(Job::Scrub);
+        }
         let disks = Some(self.seen.surroundings.disks);
         let has_counted = self.census.earliest.is_some() && self.unsure.is_empty();
         if has_counted
@@ -262,6 +281,15 @@ impl Plan {
             }
             Outcome::AskMembers => {
                 self.members = Schedule { earliest: Some(now), latest: now + MEMBERS_INTERVAL }
+            }
+            Outcome::Scrub { listing: Some(listing), took } => {
+                self.scrub_pause = FIRST_SCRUB_PAUSE;
+                let rest = ROUND_TIME.max(listing * TIME_SHARE).saturating_sub(took);
+                self.scrub = Schedule { earliest: Some(now), latest: now + rest };
+            }
+            Outcome::Scrub { listing: None, .. } => {
+                self.scrub = Schedule { earliest: Some(now), latest: now + self.scrub_pause };
+                self.scrub_pause = ROUND_TIME.min(self.scrub_pause * 2);
             }
             Outcome::DropReplacedSlices => self.is_tidying = false,
         }
@@ -395,6 +423,25 @@ mod tests {
         );
         plan.observe(now + TICK, keeping(), only("a"));
         assert!(plan.cancels_refetch());
+    }
+
+    #[test]
+    fn the_scrubber_begins_soon_after_a_start_and_then_hourly_or_after_a_failure() {
+        let mut now = Instant::now();
+        let mut plan = after_census(now, &[]);
+        let minute = Duration::from_mins(1);
+        for (pause, listing, took) in [
+            (FIRST_SCRUB_PAUSE, None, minute),
+            (FIRST_SCRUB_PAUSE, None, minute),
+            (2 * FIRST_SCRUB_PAUSE, Some(TICK), minute),
+            (59 * minute, Some(minute), 61 * minute),
+            (39 * minute, None, minute),
+        ] {
+            now += pause;
+            assert!(!plan.due(now - TICK).contains(&Job::Scrub), "before {pause:?}");
+            assert!(plan.due(now).contains(&Job::Scrub), "after {pause:?}");
+            plan.finish(now, Outcome::Scrub { listing, took });
+        }
     }
 
     #[test]

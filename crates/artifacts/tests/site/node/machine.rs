@@ -60,6 +60,11 @@ impl Machine {
         fs::create_dir(self.data_dir()).expect("a folder");
     }
 
+    /// As if the last check of each kept file were two weeks old.
+    pub(crate) fn forget_checks(&self) {
+        drop(fs::remove_file(self.data_dir().join("checks")));
+    }
+
     /// `None`: it is down.
     pub(crate) fn node(&self) -> Option<&Arc<Node>> {
         self.running.as_ref().map(|(_, node)| node)

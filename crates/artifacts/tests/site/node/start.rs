@@ -123,7 +123,13 @@ async fn open_storage(settings: &NodeSettings) -> Result<KeepStorage, StartError
     let responses = responses.with_soft_purges(file("soft-purges")).await;
     let responses = responses.with_secrets(file("key-secrets")).await;
     let responses = responses.with_marker(file("overdue-purges")).await;
-    Ok(KeepStorage { watch: disks.watch().clone(), disks, timeout: TIMEOUT, responses })
+    Ok(KeepStorage {
+        watch: disks.watch().clone(),
+        disks,
+        timeout: TIMEOUT,
+        responses,
+        checks_file: file("checks"),
+    })
 }
 
 /// Follows the log. As in the program, a cache that the cluster has run without may have missed purges.

@@ -1,5 +1,6 @@
 //! What clients and operators can see of a node.
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::TryStreamExt as _;
@@ -91,6 +92,15 @@ impl Node {
                 .filter_map(|(name, shortage)| Some((Version::named(&name)?, shortage.lacks_room)))
                 .collect(),
         }
+    }
+
+    pub(crate) fn oldest_check(&self) -> Duration {
+        self.artifacts.keeps.oldest_check()
+    }
+
+    /// The damaged objects that it has found since its start.
+    pub(crate) fn checksum_failures(&self) -> u64 {
+        self.disks.stats().checksum_failures
     }
 
     /// The bytes that are safe from eviction, as `stat` shows them.

@@ -234,6 +234,12 @@ impl Model {
         })
     }
 
+    /// Whether a version is kept for the next hour, and would be served after the damage of any one replica.
+    pub(crate) fn outlasts_any_damage(&self, version: Version, now_ms: u64) -> bool {
+        matches!(self.held(version, now_ms, now_ms + 3_600_000), Held::Yes)
+            && self.has_enough_replicas(version, &[usize::MAX])
+    }
+
     fn import(&mut self, version: Version) {
         self.removed.remove(&version);
         let tag = self.tags.entry(version.repository).or_insert(version);

@@ -16,9 +16,12 @@ use crate::scenario::{CatchUp, Command, HoldTime, MAX_MEMBERS, Pick};
 use crate::site::{Site, TASK_LIMIT};
 use crate::world::catalog::Version;
 use crate::world::time::Task;
+use crate::world::wall_clock::now_ms;
 
 /// Most times that clients download while replicas move.
 const MAX_LOOKS: usize = 6;
+/// Within this time after its start, a member has found a damaged replica and has made it again.
+const MENDING_TIME: Duration = Duration::from_secs(45);
 
 impl Run {
     pub(super) fn kill(&mut self, pick: Pick) -> Result<(), Violation> {
@@ -192,6 +195,26 @@ impl Run {
         Ok(self.site.start_machine(index)?)
     }
 
+    /// The models learn of no damage, because each replica is to be mended before the next one is damaged.
+    pub(super) fn decay(&mut self, version: Version) -> Result<(), Violation> {
+        let can_spare = |model: &Model| model.outlasts_any_damage(version, now_ms());
+        if !self.site.absent().is_empty() || !self.models.iter().all(can_spare) {
+            return Ok(());
+        }
+        let was_down = std::mem::replace(&mut self.site.service.state().is_down, true);
+        for index in 0..self.site.machines.len() {
+            self.site.kill(index);
+            let machine = &self.site.machines[index];
+            let path = machine.cache_file();
+            replace_file(&path, &flip_body(fs::read(&path).expect("a cache file"), version));
+            machine.forget_checks();
+            self.site.start_machine(index)?;
+            self.site.timeline.run_until(MENDING_TIME, || false);
+        }
+        self.site.service.state().is_down = was_down;
+        Ok(())
+    }
+
     pub(super) fn back_up(&mut self, pick: Pick) {
         self.site.timeline.rest();
         let machine = &self.site.machines[self.site.pick_present(pick)];
@@ -223,7 +246,7 @@ fn is_mirror_conflict(error: &StartError) -> bool {
 }
 
 /// Flips a bit in each copy of the last file of a version.
-pub(super) fn flip_body(mut cache_file: Vec<u8>, version: Version) -> Vec<u8> {
+pub(crate) fn flip_body(mut cache_file: Vec<u8>, version: Version) -> Vec<u8> {
     let body = &version.files().last().expect("a file").bytes;
     let places: Vec<_> = memchr::memmem::find_iter(&cache_file, &body[1000..1032]).collect();
     for place in places {

@@ -138,11 +138,12 @@ impl Generator {
     }
 
     fn trouble_of_disks(&mut self, pick: Pick) -> Vec<Step> {
-        match self.random.below(7) {
+        match self.random.below(8) {
             0..2 => vec![Step::LoseDisk(pick)],
             2 => vec![Step::BackUp(pick), self.change(), Step::Restore],
             3 => vec![Step::FlipBody(pick, self.stored_version())],
             4 => vec![Step::FlipMetadata(pick, self.stored_version(), self.below(100))],
+            5 => vec![Step::Decay(self.stored_version())],
             _ => vec![Step::Flood],
         }
     }

@@ -68,6 +68,8 @@ pub(crate) enum Step {
     /// Puts the last such copy back.
     Restore,
     FlipBody(Pick, Version),
+    /// Flips a bit in the body of each member in turn, while no client reads it.
+    Decay(Version),
     /// Flips a bit at one of the places where the cache file names a version. The number chooses it.
     FlipMetadata(Pick, Version, usize),
     /// Stores other objects until each cache has turned over.

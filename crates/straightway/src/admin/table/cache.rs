@@ -1,4 +1,6 @@
 //! Statistics of the cache and of the ways out of it.
+use std::time::Duration;
+
 use straightway_artifacts::keep::messages::KeepLoss;
 use straightway_cache::{CacheStats, MemoryStats, Presence, ZeroCopyManager, ZeroCopyStats};
 
@@ -43,13 +45,24 @@ pub const CACHE_FILE: &[Stat<Presence>] = stats! {
     Gauge file_in_place "" "Whether the cache file is still at its path, with its full length; 0: it was deleted, replaced or truncated, and `/health/ready` says what to do." |found| u64::from(*found == Presence::InPlace);
 };
 
-/// The space for keeps, their losses, and how many lack replicas. These statistics also belong to the group `cache`.
-pub(in crate::admin) const KEEPS: &[Stat<(KeepRoom, Vec<KeepLoss>, usize)>] = stats! {
-    Gauge kept_bytes "bytes" "Space that is set aside for kept files, whether they are stored yet or not." |(room, ..)| room.bytes;
-    Gauge keep_limit_bytes "bytes" "The most that may be kept: about three quarters of the capacity." |(room, ..)| room.limit;
-    Gauge kept_lost_files "" "Kept files that are missing, or to which no route leads. In a cluster, those of all members. Health names their keeps." |(_, losses, _)| losses.iter().map(|loss| loss.files).fold(0, u64::saturating_add);
-    Gauge kept_lost_bytes "bytes" "The length of the kept files that are missing." |(_, losses, _)| losses.iter().map(|loss| loss.bytes).fold(0, u64::saturating_add);
-    Gauge keeps_short "" "Keeps of a cluster whose files have too few replicas on voters that answer. Health says why." |(.., short)| *short as u64;
+/// The state of the kept files.
+#[derive(Debug)]
+pub(in crate::admin) struct KeepStats {
+    pub(super) room: KeepRoom,
+    pub(super) losses: Vec<KeepLoss>,
+    /// How many keeps lack replicas.
+    pub(super) short_keeps: usize,
+    pub(super) oldest_check: Duration,
+}
+
+/// Statistics of the kept files. They also belong to the group `cache`.
+pub(in crate::admin) const KEEPS: &[Stat<KeepStats>] = stats! {
+    Gauge kept_bytes "bytes" "Space that is set aside for kept files, whether they are stored yet or not." |keeps| keeps.room.bytes;
+    Gauge keep_limit_bytes "bytes" "The most that may be kept: about three quarters of the capacity." |keeps| keeps.room.limit;
+    Gauge kept_lost_files "" "Kept files that are missing, or to which no route leads. In a cluster, those of all members. Health names their keeps." |keeps| keeps.losses.iter().map(|loss| loss.files).fold(0, u64::saturating_add);
+    Gauge kept_lost_bytes "bytes" "The length of the kept files that are missing." |keeps| keeps.losses.iter().map(|loss| loss.bytes).fold(0, u64::saturating_add);
+    Gauge keeps_short "" "Keeps of a cluster whose files have too few replicas on voters that answer. Health says why." |keeps| keeps.short_keeps as u64;
+    Gauge kept_check_age_seconds "seconds" "Age of the oldest check of this node's kept files. The scrubber reads each one back from the disk every two weeks." |keeps| keeps.oldest_check.as_secs();
 };
 
 /// Statistics of the memory for the bodies of large objects: group `memory`.

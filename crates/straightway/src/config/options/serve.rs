@@ -58,7 +58,7 @@ options! {
         /// Verify objects up to this size completely before sending their first byte [default: 64MiB]
         #[arg(env = "STRAIGHTWAY_VERIFY_AHEAD", value_name = "SIZE")]
         verify_ahead: Option<String>, Restart => node.verify_ahead = size(text)?,
-        /// Bytes per second that the scrubber verifies; 0: off [default: 0]
+        /// Bytes per second at which all objects are verified; 0: only kept files, every two weeks [default: 0]
         #[arg(env = "STRAIGHTWAY_SCRUB_RATE", value_name = "SIZE")]
         scrub_rate: Option<String>, Restart => node.scrub_rate = size(text)?,
         /// File with the token that changing requests need, as a bearer token or as the password of any user

@@ -54,7 +54,10 @@ pub(super) async fn exchange<F>(
 where
     F: Future<Output = Result<Bytes, CallError>>,
 {
-    if matches!(call, MemberCall::LedgerStatus | MemberCall::LedgerCopy) {
+    if matches!(
+        call,
+        MemberCall::LedgerStatus | MemberCall::LedgerCopy | MemberCall::ReadBack { .. }
+    ) {
         return Err(UNKNOWN_QUESTION.into());
     }
     let reply = send(encode_call(call).into()).await?;
@@ -80,6 +83,7 @@ where
         MemberCall::Proxy(_) => MemberAnswer::Proxy(decode(&reply)?),
         MemberCall::Holdings(_)
         | MemberCall::Object(_)
+        | MemberCall::ReadBack { .. }
         | MemberCall::LedgerStatus
         | MemberCall::LedgerCopy => return Err(UNKNOWN_QUESTION.into()),
     })
@@ -148,6 +152,7 @@ pub(super) async fn encode_answer(
         MemberAnswer::Proxy(answer) => encode(&answer),
         MemberAnswer::Holdings(_)
         | MemberAnswer::Object(_)
+        | MemberAnswer::ReadBack(_)
         | MemberAnswer::LedgerStatus(_)
         | MemberAnswer::LedgerCopy(_) => return Err(UNKNOWN_QUESTION.into()),
     };

@@ -1,0 +1,121 @@
+//! [`CheckLog`]: when each stored copy of a kept object was last found sound.
+//!
+//! The file is a list of records, of which the last one for a copy counts. It has no checksums and is never flushed: a lost or damaged
+//! record only makes its copy due, at once or within the usual interval.
+use std::collections::{HashMap, HashSet};
+use std::io;
+use std::path::PathBuf;
+
+use tokio::fs::{self, File};
+use tokio::io::AsyncWriteExt as _;
+
+/// The [ID of a copy](straightway_cache::ReadBack::copy_id) as a u64, and its time as a u32, both little-endian.
+const RECORD_BYTES: usize = 12;
+
+/// Times are seconds since the Unix epoch.
+#[derive(Debug)]
+pub(super) struct CheckLog {
+    path: PathBuf,
+    times: HashMap<u64, u32>,
+    /// The records that the file lacks.
+    unsaved: Vec<u8>,
+    /// The length of the file. `None`: it may end within a record, so it has to be written anew.
+    saved_bytes: Option<usize>,
+    has_warned: bool,
+}
+
+impl CheckLog {
+    /// A file that cannot be read counts as empty.
+    pub(super) async fn open(path: PathBuf) -> Self {
+        let bytes = fs::read(&path).await.unwrap_or_default();
+        let (records, rest) = bytes.as_chunks::<RECORD_BYTES>();
+        let times = records.iter().filter_map(decode).collect();
+        let saved_bytes = Some(bytes.len()).filter(|len| *len > 0 && rest.is_empty());
+        Self { path, times, unsaved: Vec::new(), saved_bytes, has_warned: false }
+    }
+
+    pub(super) fn time_of(&self, copy: u64) -> Option<u32> {
+        self.times.get(&copy).copied()
+    }
+
+    pub(super) fn oldest(&self) -> Option<u32> {
+        self.times.values().copied().min()
+    }
+
+    pub(super) fn note(&mut self, copy: u64, time: u32) {
+        self.times.insert(copy, time);
+        self.unsaved.extend(encode(copy, time));
+    }
+
+    /// Forgets all other copies.
+    pub(super) fn retain(&mut self, copies: &HashSet<u64>) {
+        self.times.retain(|copy, _| copies.contains(copy));
+    }
+
+    /// Appends the new checks, or replaces the file once most of it is outdated. Cancel-safe.
+    pub(super) async fn save(&mut self) {
+        if self.unsaved.is_empty() {
+            return;
+        }
+        let records = std::mem::take(&mut self.unsaved);
+        let needed_bytes = self.times.len() * RECORD_BYTES;
+        let longer = self.saved_bytes.take().map(|bytes| bytes + records.len());
+        let saved = match longer.filter(|bytes| *bytes <= 2 * needed_bytes) {
+            Some(bytes) => self.append(&records).await.map(|()| bytes),
+            None => self.replace().await.map(|()| needed_bytes),
+        };
+        match saved {
+            Ok(bytes) => self.saved_bytes = Some(bytes),
+            Err(_) if self.has_warned => {}
+            Err(error) => {
+                self.has_warned = true;
+                let path = self.path.display();
+                tracing::warn!(%path, %error, "a file cannot be written, so each start checks all kept files again; check --data-dir");
+            }
+        }
+    }
+
+    async fn append(&self, records: &[u8]) -> io::Result<()> {
+        let mut file = File::options().append(true).open(&self.path).await?;
+        file.write_all(records).await?;
+        file.flush().await
+    }
+
+    async fn replace(&self) -> io::Result<()> {
+        let records = self.times.iter().flat_map(|(copy, time)| encode(*copy, *time));
+        let temporary = self.path.with_extension("new");
+        fs::write(&temporary, records.collect::<Vec<u8>>()).await?;
+        fs::rename(temporary, &self.path).await
+    }
+}
+
+fn encode(copy: u64, time: u32) -> impl Iterator<Item = u8> {
+    copy.to_le_bytes().into_iter().chain(time.to_le_bytes())
+}
+
+fn decode(record: &[u8; RECORD_BYTES]) -> Option<(u64, u32)> {
+    Some((u64::from_le_bytes(*record.first_chunk()?), u32::from_le_bytes(*record.last_chunk()?)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn checks_outlast_a_restart_and_a_cut_off_file_that_does_not_grow() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("checks");
+        for time in 1..20 {
+            let mut log = CheckLog::open(path.clone()).await;
+            assert_eq!(log.time_of(7), Some(time - 1).filter(|time| *time > 0));
+            log.note(7, time);
+            log.note(time.into(), time);
+            log.retain(&[7, time.into()].into());
+            log.save().await;
+            let mut bytes = std::fs::read(&path).expect("a file");
+            assert!(bytes.len() <= 4 * RECORD_BYTES);
+            bytes.extend(vec![0xff; time as usize % 3]);
+            std::fs::write(&path, bytes).expect("written");
+        }
+    }
+}

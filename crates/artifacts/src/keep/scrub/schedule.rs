@@ -1,0 +1,69 @@
+//! When an object is due, and how fast it is read. Times are seconds since the Unix epoch.
+use std::time::Duration;
+
+/// How long a check counts.
+const CHECK_INTERVAL: Duration = Duration::from_hours(14 * 24);
+/// A round begins no further file after this time, so that new files need not wait for a long backlog.
+pub(in crate::keep) const ROUND_TIME: Duration = Duration::from_hours(1);
+/// Bytes per second while clients ask, unless the kept files need more. Then less than a hundredth of their requests meets a read.
+const BUSY_RATE: u64 = 8 << 20;
+/// While clients ask, the scrubber takes at most this part of each disk's time.
+const BUSY_SHARE: u32 = 10;
+/// A read of a small object costs as much as one of this length.
+const MIN_STEP_BYTES: u64 = 64 << 10;
+
+/// A check in the future was dated by a wrong clock.
+pub(super) fn is_due(checked: Option<u32>, now: u32) -> bool {
+    let age = checked.and_then(|checked| now.checked_sub(checked));
+    age.is_none_or(|age| u64::from(age) >= CHECK_INTERVAL.as_secs())
+}
+
+/// What decides how fast a round reads.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pace {
+    pub(super) kept_bytes: u64,
+    pub(super) disks: u32,
+}
+
+impl Pace {
+    /// The rest after a step. A busy disk makes the step longer, and so the rest too.
+    pub(super) fn rest(self, took: Duration, bytes: u64, has_clients: bool) -> Duration {
+        if !has_clients {
+            return took;
+        }
+        // Twice what the interval needs, because the node may be down, and the disk may be slower.
+        let rate = BUSY_RATE.max(self.kept_bytes / (CHECK_INTERVAL.as_secs() / 2));
+        let for_rate = Duration::from_micros(bytes.max(MIN_STEP_BYTES) * 1_000_000 / rate);
+        (took * BUSY_SHARE / self.disks.max(1)).max(for_rate).saturating_sub(took)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_object_is_due_without_a_check_in_the_last_two_weeks() {
+        const DAY: u32 = 24 * 3600;
+        let now = 100 * DAY;
+        let checks = [None, Some(now - 14 * DAY), Some(now - 13 * DAY), Some(now), Some(now + DAY)];
+        assert_eq!(checks.map(|checked| is_due(checked, now)), [true, true, false, false, true]);
+    }
+
+    #[test]
+    fn clients_and_a_slow_disk_make_the_rest_longer_and_much_kept_content_shorter() {
+        let ms = Duration::from_millis;
+        let few = Pace { kept_bytes: 1 << 30, disks: 1 };
+        let many = Pace { kept_bytes: 7 * 24 * 3600 * (50 << 20), disks: 1 };
+        for (pace, took, has_clients, rest) in [
+            (few, ms(1), false, ms(1)),
+            (few, ms(1), true, ms(124)),
+            (few, ms(50), true, ms(450)),
+            (many, ms(1), true, ms(19)),
+            (many, ms(10), true, ms(90)),
+            (Pace { disks: 4, ..many }, ms(10), true, ms(15)),
+        ] {
+            assert_eq!(pace.rest(took, 1 << 20, has_clients), rest, "{pace:?} after {took:?}");
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! [`Scrubber`]: reads the objects under kept stems back from this node's disks.
+use std::collections::HashSet;
+use std::iter::repeat_with;
+use std::time::Duration;
+
+use straightway_cache::{CacheError, ReadBack};
+use straightway_ledger::Text;
+use straightway_proxy::clock::now_ms;
+use tokio::sync::{Mutex, MutexGuard, OnceCell};
+use tokio::time::{Instant, sleep};
+
+use super::checks::CheckLog;
+use super::schedule::{Pace, ROUND_TIME, is_due};
+use crate::cluster::{ReadBackCursor, ReadBackReport};
+use crate::storage::KeepStorage;
+
+/// Keys that are listed at a time.
+const KEYS_AT_ONCE: usize = 1024;
+/// A restart repeats at most this much of a round.
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+/// How often a round looks whether clients have asked for anything.
+const LOAD_INTERVAL: Duration = Duration::from_millis(100);
+/// Clients count as present for this time after a request.
+const CLIENT_TIME: Duration = Duration::from_secs(2);
+/// After this time a check for a command reports how far it has come, so that a member answers in time.
+const REPORT_TIME: Duration = Duration::from_secs(3);
+/// A round drops up to this many objects that it cannot read. With more it drops none, because a part of the disk may only be away.
+const MAX_BAD_SECTORS: usize = 16;
+/// How often a check for a command begins with one key, whose object may be moved meanwhile or give way to a spare.
+const MAX_COPIES: usize = 4;
+
+#[derive(Debug)]
+pub(in crate::keep) struct Scrubber {
+    storage: KeepStorage,
+    /// Read when it is first needed, so that a start does not wait for it.
+    log: OnceCell<Mutex<CheckLog>>,
+    /// The time of the oldest check, in seconds since the Unix epoch.
+    oldest: parking_lot::Mutex<OldestCheck>,
+}
+
+#[derive(Debug, Default)]
+struct OldestCheck {
+    checked: Option<u32>,
+    /// Since then, each round has left objects that were never read back.
+    unchecked_since: Option<u32>,
+}
+
+/// A stem, after the oldest check of its objects that are due.
+type DueStem = (Option<u32>, Text);
+
+/// The state of one round.
+struct Round {
+    pace: Pace,
+    lookups: u64,
+    counted: Instant,
+    clients_until: Instant,
+    saved: Instant,
+    /// The checks that a failed read has stopped, up to one more than [`MAX_BAD_SECTORS`].
+    unreadable: Vec<ReadBack>,
+}
+
+impl Scrubber {
+    pub(in crate::keep) fn new(storage: KeepStorage) -> Self {
+        Self { storage, log: OnceCell::new(), oldest: parking_lot::Mutex::default() }
+    }
+
+    /// The age of the oldest check of a kept object. One that has none counts from the round that has first found such objects.
+    pub(in crate::keep) fn oldest_age(&self) -> Duration {
+        let oldest = self.oldest.lock();
+        let time = oldest.checked.into_iter().chain(oldest.unchecked_since).min();
+        Duration::from_secs(time.map_or(0, |time| now().saturating_sub(time)).into())
+    }
+
+    /// Reads the objects that are due under these stems, the most urgent first. Returns how long it took to find them. Cancel-safe.
+    ///
+    /// # Errors
+    /// A disk does not answer.
+    pub(in crate::keep) async fn round(
+        &self,
+        stems: impl Iterator<Item = Text>,
+    ) -> Result<Duration, CacheError> {
+        let began = Instant::now();
+        let surveyed = self.survey(stems).await;
+        let listing = began.elapsed();
+        let is_unchecked = |stem: Option<&DueStem>| stem.is_some_and(|stem| stem.0.is_none());
+        self.note_oldest(surveyed.as_ref().map_or(true, |due| is_unchecked(due.first()))).await;
+        let mut due = surveyed?.into_iter();
+        let mut round = Round::new(&self.storage);
+        while began.elapsed() < listing + ROUND_TIME
+            && let Some((_, stem)) = due.next()
+        {
+            self.read_due(&stem, &mut round).await?;
+        }
+        if round.unreadable.len() <= MAX_BAD_SECTORS {
+            for mut object in std::mem::take(&mut round.unreadable) {
+                object.drop_if_unreadable();
+                self.read_slowly(object, &mut round).await?;
+            }
+        }
+        self.log().await.save().await;
+        self.note_oldest(is_unchecked(due.as_slice().first()) || !round.unreadable.is_empty())
+            .await;
+        Ok(listing)
+    }
+
+    /// Reads all objects under a stem without a rest, for a few seconds. Cancel-safe.
+    ///
+    /// # Errors
+    /// A disk fails, or does not answer.
+    pub(in crate::keep) async fn read_all(
+        &self,
+        stem: &str,
+        from: Option<ReadBackCursor>,
+    ) -> Result<ReadBackReport, CacheError> {
+        let began = Instant::now();
+        let mut report = ReadBackReport::default();
+        let mut keys = StemKeys::new(stem, from.as_ref().map(|from| from.key.clone()));
+        while let Some(key) = keys.next(&self.storage).await? {
+            for mut object in repeat_with(|| self.object(&key)).take(MAX_COPIES).flatten() {
+                object.drop_if_unreadable();
+                let copy = object.copy_id();
+                if let Some(from) = from.as_ref().filter(|from| from.copy == copy) {
+                    object.seek(from.offset);
+                }
+                while let Some(offset) = object.position() {
+                    if began.elapsed() >= REPORT_TIME && report.bytes > 0 {
+                        report.next = Some(ReadBackCursor { key: key.clone(), copy, offset });
+                        return Ok(report);
+                    }
+                    let Some(bytes) = self.step(&mut object).await? else { break };
+                    report.bytes += bytes;
+                }
+                if object.position().is_none() {
+                    break;
+                }
+            }
+        }
+        Ok(report)
+    }
+
+    /// The most urgent stem comes first.
+    async fn survey(&self, stems: impl Iterator<Item = Text>) -> Result<Vec<DueStem>, CacheError> {
+        let mut copies = HashSet::new();
+        let mut due = Vec::new();
+        for stem in stems {
+            let mut keys = StemKeys::new(&stem, None);
+            let mut oldest = None;
+            while let Some(key) = keys.next(&self.storage).await? {
+                let Some(copy) = self.kept_object(&key).map(|kept| kept.copy_id()) else {
+                    continue;
+                };
+                let checked = self.log().await.time_of(copy);
+                if copies.insert(copy) && is_due(checked, now()) {
+                    oldest = oldest.into_iter().chain([checked]).min();
+                }
+            }
+            due.extend(oldest.map(|checked| (checked, stem)));
+            tokio::task::consume_budget().await;
+        }
+        self.log().await.retain(&copies);
+        due.sort_by_key(|(checked, _)| *checked);
+        Ok(due)
+    }
+
+    async fn read_due(&self, stem: &str, round: &mut Round) -> Result<(), CacheError> {
+        let mut keys = StemKeys::new(stem, None);
+        while let Some(key) = keys.next(&self.storage).await? {
+            let Some(object) = self.kept_object(&key) else { continue };
+            let checked = self.log().await.time_of(object.copy_id());
+            if is_due(checked, now()) {
+                self.read_slowly(object, round).await?;
+            }
+            if round.saved.elapsed() >= SAVE_INTERVAL {
+                round.saved = Instant::now();
+                self.log().await.save().await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_slowly(&self, mut object: ReadBack, round: &mut Round) -> Result<(), CacheError> {
+        while object.position().is_some() {
+            let began = Instant::now();
+            let outcome = self.step(&mut object).await;
+            let bytes = outcome.as_ref().ok().copied().flatten().unwrap_or(0);
+            let rest = round.pace.rest(began.elapsed(), bytes, round.has_clients(&self.storage));
+            if !rest.is_zero() {
+                sleep(rest).await;
+            }
+            match outcome {
+                Ok(Some(_)) => {}
+                Ok(None) => break,
+                // The next objects may lie on another disk.
+                Err(CacheError::Io { .. }) => {
+                    round.unreadable.truncate(MAX_BAD_SECTORS);
+                    round.unreadable.push(object);
+                    break;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the bytes that it has read. `None`: the copy was damaged or is gone.
+    async fn step(&self, object: &mut ReadBack) -> Result<Option<u64>, CacheError> {
+        match self.storage.watch.limit(self.storage.timeout, || object.step()).await {
+            Ok(bytes) => {
+                if object.position().is_none() && self.storage.disks.is_kept(object.key()) {
+                    self.log().await.note(object.copy_id(), now());
+                }
+                Ok(Some(bytes))
+            }
+            Err(CacheError::Corrupt { .. } | CacheError::PreconditionFailed { .. }) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    fn object(&self, key: &str) -> Option<ReadBack> {
+        self.storage.disks.disk_of(key).read_back(key)
+    }
+
+    /// A member may also have a mere copy of what others keep.
+    fn kept_object(&self, key: &str) -> Option<ReadBack> {
+        self.object(key).filter(|_| self.storage.disks.is_kept(key))
+    }
+
+    async fn note_oldest(&self, has_unchecked: bool) {
+        let checked = self.log().await.oldest();
+        let mut oldest = self.oldest.lock();
+        let unchecked_since = has_unchecked.then(|| oldest.unchecked_since.unwrap_or_else(now));
+        *oldest = OldestCheck { checked, unchecked_since };
+    }
+
+    async fn log(&self) -> MutexGuard<'_, CheckLog> {
+        let open = || async { Mutex::new(CheckLog::open(self.storage.checks_file.clone()).await) };
+        self.log.get_or_init(open).await.lock().await
+    }
+}
+
+impl Round {
+    fn new(storage: &KeepStorage) -> Self {
+        let disks = u32::try_from(storage.disks.each().count()).unwrap_or(u32::MAX);
+        let pace = Pace { kept_bytes: storage.disks.kept_bytes(), disks };
+        let now = Instant::now();
+        Self {
+            pace,
+            lookups: lookups(storage),
+            counted: now,
+            clients_until: now,
+            saved: now,
+            unreadable: Vec::new(),
+        }
+    }
+
+    fn has_clients(&mut self, storage: &KeepStorage) -> bool {
+        let now = Instant::now();
+        if now >= self.counted + LOAD_INTERVAL {
+            self.counted = now;
+            if std::mem::replace(&mut self.lookups, lookups(storage)) != self.lookups {
+                self.clients_until = now + CLIENT_TIME;
+            }
+        }
+        now < self.clients_until
+    }
+}
+
+/// The keys that a stem covers, in their order: the stem itself, and those that begin with it and `#`.
+struct StemKeys {
+    prefix: String,
+    listed: std::vec::IntoIter<String>,
+    /// The key after which further ones have to be listed. `None`: there are no more.
+    last: Option<String>,
+}
+
+impl StemKeys {
+    /// Begins with `first`, if that is given.
+    fn new(stem: &str, first: Option<String>) -> Self {
+        let first = first.unwrap_or_else(|| stem.to_owned());
+        Self {
+            prefix: format!("{stem}#"),
+            listed: vec![first.clone()].into_iter(),
+            last: Some(first),
+        }
+    }
+
+    async fn next(&mut self, storage: &KeepStorage) -> Result<Option<String>, CacheError> {
+        if let Some(last) = self.last.take_if(|_| self.listed.len() == 0) {
+            let after = Some(&*last).filter(|last| last.starts_with(&self.prefix));
+            let keys = storage.sorted_keys(&self.prefix, after, KEYS_AT_ONCE).await?;
+            self.last = keys.last().filter(|_| keys.len() == KEYS_AT_ONCE).cloned();
+            self.listed = keys.into_iter();
+        }
+        Ok(self.listed.next())
+    }
+}
+
+fn lookups(storage: &KeepStorage) -> u64 {
+    let stats = storage.disks.stats();
+    stats.hits + stats.misses
+}
+
+/// Seconds since the Unix epoch.
+fn now() -> u32 {
+    u32::try_from(now_ms() / 1000).unwrap_or(u32::MAX)
+}
