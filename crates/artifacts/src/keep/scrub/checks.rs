@@ -76,7 +76,7 @@ impl CheckLog {
     }
 
     async fn append(&self, records: &[u8]) -> io::Result<()> {
-        let mut file = File::options().append(true).open(&self.path).await?;
+        let mut file = File::options().append(true).create(true).open(&self.path).await?;
         file.write_all(records).await?;
         file.flush().await
     }

@@ -114,10 +114,10 @@ impl Scrubber {
     ) -> Result<ReadBackReport, CacheError> {
         let began = Instant::now();
         let mut report = ReadBackReport::default();
+        let mut retries = 0;
         let mut keys = StemKeys::new(stem, from.as_ref().map(|from| from.key.clone()));
         while let Some(key) = keys.next(&self.storage).await? {
             for mut object in repeat_with(|| self.object(&key)).take(MAX_COPIES).flatten() {
-                object.drop_if_unreadable();
                 let copy = object.copy_id();
                 if let Some(from) = from.as_ref().filter(|from| from.copy == copy) {
                     object.seek(from.offset);
@@ -127,7 +127,13 @@ impl Scrubber {
                         report.next = Some(ReadBackCursor { key: key.clone(), copy, offset });
                         return Ok(report);
                     }
-                    let Some(bytes) = self.step(&mut object).await? else { break };
+                    let mut outcome = self.step(&mut object).await;
+                    if matches!(outcome, Err(CacheError::Io { .. })) && retries < MAX_BAD_SECTORS {
+                        retries += 1;
+                        object.drop_if_unreadable();
+                        outcome = self.step(&mut object).await;
+                    }
+                    let Some(bytes) = outcome? else { break };
                     report.bytes += bytes;
                 }
                 if object.position().is_none() {
