@@ -20,6 +20,8 @@ pub(crate) enum Benchmark {
     Ledger,
     /// A model of 4 GiB behind a mirror: eight clients at once, a second pull, the cost of verification, and a cold pull from a slow origin
     Mirror,
+    /// Latency of hits while the scrubber reads kept files
+    Scrub,
     /// Acquiring and releasing buffers, beside malloc, mimalloc and other pools
     Pool,
     /// Serialising, building and parsing packets, and their checksums, beside etherparse, smoltcp and pnet
@@ -44,7 +46,7 @@ impl Benchmark {
     /// The arguments by which cargo finds the benchmark's package, and builds no other one.
     fn package(self) -> [&'static str; 2] {
         let manifest = match self {
-            Self::Node | Self::Cold | Self::Keys | Self::Ledger | Self::Mirror => {
+            Self::Node | Self::Cold | Self::Keys | Self::Ledger | Self::Mirror | Self::Scrub => {
                 "bench/servers/Cargo.toml"
             }
             Self::Lookup => "bench/cache/Cargo.toml",
@@ -64,7 +66,13 @@ impl Benchmark {
     fn starts_nodes(self) -> bool {
         matches!(
             self,
-            Self::Node | Self::Cold | Self::Keys | Self::Ledger | Self::Mirror | Self::Cluster
+            Self::Node
+                | Self::Cold
+                | Self::Keys
+                | Self::Ledger
+                | Self::Mirror
+                | Self::Scrub
+                | Self::Cluster
         )
     }
 }

@@ -1,6 +1,7 @@
 //! Installs, starts and measures the servers of the benchmarks in `bin/`.
 pub mod group;
 pub mod install;
+pub mod load;
 pub mod processes;
 mod scratch;
 pub mod sys;

@@ -5,7 +5,6 @@
 //! hot object every 2 ms each. They do so first alone, then beside sixteen clients that ask for the other objects without a pause, with
 //! popularities after Zipf's law (0.9). Rounds are interleaved. It needs root. Options: `--memory-mib N`, `--disk-mib N` per second,
 //! `--seconds N` per cell, `--rounds N`, `--only NAME` (may be repeated). `STRAIGHTWAY` names another binary.
-mod load;
 mod servers;
 
 use std::collections::BTreeMap;
@@ -15,7 +14,7 @@ use std::process::{Command, Stdio};
 
 use bench_servers::group::Group;
 use bench_servers::install;
-use load::{Objects, Seen};
+use bench_servers::load::{self, Objects, Seen};
 use servers::{NAMES, OURS, Server, names};
 
 const HOT: u64 = 100;

@@ -6,9 +6,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use bench_servers::group::Group;
+use bench_servers::load::{Connection, Objects};
 use bench_servers::processes;
-
-use crate::load::{Connection, Objects};
 
 pub const OURS: &str = "straightway";
 pub const NAMES: [&str; 4] = [

@@ -5,9 +5,9 @@ use std::time::Duration;
 const CHECK_INTERVAL: Duration = Duration::from_hours(14 * 24);
 /// A round begins no further file after this time, so that new files need not wait for a long backlog.
 pub(in crate::keep) const ROUND_TIME: Duration = Duration::from_hours(1);
-/// Bytes per second while clients ask, unless the kept files need more. Then less than a hundredth of their requests meets a read.
-const BUSY_RATE: u64 = 8 << 20;
-/// While clients ask, the scrubber takes at most this part of each disk's time.
+/// Bytes per second while clients ask, unless the kept files need more. Twice as many raise the 99th percentile of hits by a tenth.
+const BUSY_RATE: u64 = 4 << 20;
+/// While clients ask, the scrubber takes at most this part of the time of all disks together.
 const BUSY_SHARE: u32 = 10;
 /// A read of a small object costs as much as one of this length.
 const MIN_STEP_BYTES: u64 = 64 << 10;
@@ -57,7 +57,7 @@ mod tests {
         let many = Pace { kept_bytes: 7 * 24 * 3600 * (50 << 20), disks: 1 };
         for (pace, took, has_clients, rest) in [
             (few, ms(1), false, ms(1)),
-            (few, ms(1), true, ms(124)),
+            (few, ms(1), true, ms(249)),
             (few, ms(50), true, ms(450)),
             (many, ms(1), true, ms(19)),
             (many, ms(10), true, ms(90)),
