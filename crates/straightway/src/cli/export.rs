@@ -41,7 +41,7 @@ pub(super) struct Export {
     /// File to write; - for standard output
     #[arg(long, short, value_name = "FILE", value_parser = typed_path())]
     output: PathBuf,
-    /// Also export incomplete artifacts, as far as they are stored, and go on without members that do not answer
+    /// Also export incomplete artifacts, as far as they are stored, and those without a keep while a member does not answer
     #[arg(long)]
     partial: bool,
     /// Leave out the files of an earlier bundle, which the other site has imported; may be repeated

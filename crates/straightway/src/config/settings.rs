@@ -61,7 +61,7 @@ pub struct NodeSettings {
     pub zero_copy: ZeroCopyConfig,
     /// Objects up to this many bytes are verified whole before their first byte is served.
     pub verify_ahead: u64,
-    /// Bytes per second that the scrubber verifies; 0: off.
+    /// Bytes per second at which all objects are verified; 0: only kept files are.
     pub scrub_rate: u64,
     /// Network threads; 0: one a core.
     pub workers: usize,

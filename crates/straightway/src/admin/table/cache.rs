@@ -26,7 +26,7 @@ pub const CACHE: &[Stat<CacheStats>] = stats! {
     Counter no_space "" "Stores that found no space." |s| s.no_space;
     Counter checkpoints "" "Index checkpoints written." |s| s.checkpoints;
     Counter journal_flushes "" "Times that journaled changes were flushed to the medium." |s| s.journal_flushes;
-    Counter scrubbed_bytes "bytes" "Bytes verified by the background scrubber." |s| s.scrubbed_bytes;
+    Counter scrubbed_bytes "bytes" "Bytes that were read only to verify them: by the scrubber of kept files, for `--scrub-rate`, and for imports." |s| s.scrubbed_bytes;
 };
 
 /// Evictions by reason: group `cache`, then `evicted`, then the reason.
