@@ -22,7 +22,7 @@ pub trait RaftSink: Send + Sync {
     fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError>;
 
     /// As [`RaftSink::deliver`], for sinks that slow the peer down instead of dropping messages. Without room, the message
-    /// is returned, and the handler reports [`Event::Busy`].
+    /// is returned, and the handler reports `Event::Busy`.
     ///
     /// # Errors
     /// As [`RaftSink::deliver`].

@@ -1,7 +1,7 @@
 //! Second forms of the API, under names that the design documents use. [`crate::compat`] has those whose shapes differ.
 //!
 //! Programs written to these names keep working. The cache itself does not need them: [`RawDiskCache::open`] returns an
-//! [`Object`], which does all of this and more.
+//! [`Object`](crate::Object), which does all of this and more.
 use bytes::Bytes;
 use rustix::fd::AsFd;
 use straightway_buffer::Reason;
@@ -14,7 +14,7 @@ use crate::stats::ZeroCopyStats;
 impl RawDiskCache {
     /// The object's bytes as a slice of the mapping, pinned until the last clone of it is dropped. An object below
     /// [`mmap_threshold`](crate::ZeroCopyConfig::mmap_threshold), or any object where there is no mapping, is read into
-    /// a buffer instead. So is a long body whose parts cannot be [mapped side by side](Object::bytes).
+    /// a buffer instead. So is a long body whose parts cannot be [mapped side by side](crate::Object::bytes).
     ///
     /// The bytes are verified and in memory when they are returned. If the system drops their pages later, reading the slice gets what
     /// the disk has then.

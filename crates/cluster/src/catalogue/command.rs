@@ -6,7 +6,7 @@
 //! Validating an archive does not check its type: the same bytes can be valid archives of two types. So version and fingerprint (a checksum
 //! of all limits and of one archived example of each operation) precede the archive, and `kind` names its operation once more.
 //!
-//! A command that purges or does nothing may have an *attachment* for the program, between header and archive: [`ATTACHED`], a length
+//! A command that purges or does nothing may have an *attachment* for the program, between header and archive: `ATTACHED`, a length
 //! u32, and its bytes. An archive is read from its end, so a release that knows no attachments passes over them.
 use std::cell::RefCell;
 use std::sync::LazyLock;

@@ -1,7 +1,7 @@
 //! Merges the ledger of a joining node.
 //!
 //! One rule covers a later copy of the same ledger, an earlier one, an unrelated ledger, and two copies that have gone separate ways: see
-//! [`Facts`](crate::state::Facts).
+//! [`Facts`].
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::{Catalog, Scope};

@@ -1,5 +1,5 @@
 //! Reads kept files back from the disks, so that damage is found while a sound replica exists. The cache drops a damaged object, and the
-//! [watch](super::watch) then reports and mends that like any other loss.
+//! [watch](mod@super::watch) then reports and mends that like any other loss.
 //!
 //! | file | job |
 //! |---|---|

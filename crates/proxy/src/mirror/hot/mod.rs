@@ -1,7 +1,7 @@
 //! The answers that a network thread has given for mirrors, so that a repeated request is not decided again.
 //!
-//! An answer is repeated for requests with the same [selector](selector), and so for the same login, until a part of its
-//! [basis](basis) changes. Most are made from one or two fresh stored responses, which the rules of sharing have granted to the request:
+//! An answer is repeated for requests with the same [selector], and so for the same login, until a part of its
+//! [basis] changes. Most are made from one or two fresh stored responses, which the rules of sharing have granted to the request:
 //!
 //! | it ends with | seen by |
 //! |---|---|

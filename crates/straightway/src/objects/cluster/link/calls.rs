@@ -1,6 +1,6 @@
 //! The encoding of [`MemberCall`] and [`MemberAnswer`].
 //!
-//! A call is [`CALL_PREFIX`] and its JSON, and the answer is JSON in [parts](super::parts). The lists and bytes of replicas take the lane
+//! A call is [`CALL_PREFIX`] and its JSON, and the answer is JSON in [parts]. The lists and bytes of replicas take the lane
 //! for the copies of objects instead, so that they delay no other call. There, a call is its JSON alone. The answer is a line of JSON,
 //! which the bytes of an object may follow.
 use std::sync::Arc;

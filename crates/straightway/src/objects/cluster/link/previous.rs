@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | about keeps | `keep ` and its JSON | a [`KeepReply`] |
 //! | about replicas | the same | the content of the answer, in JSON |
-//! | the inventory | its JSON | the content of the answer, in [parts](super::parts) |
+//! | the inventory | its JSON | the content of the answer, in [parts] |
 //! | of the proxy | a word, and the JSON of its argument | JSON, DER for the certificate, or nothing |
 //!
 //! Only the inventory has more than one part, so long lists are cut off. The lane for copies has not changed.
