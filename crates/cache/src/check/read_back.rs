@@ -211,7 +211,8 @@ impl<'a> ExtentReader<'a> {
 
     /// The description in the header, if that is sound and has this hash of a key.
     fn header(&mut self, hash: u64) -> Result<Arc<Description>, StepFailure> {
-        let (reads, version) = (self.reads, self.version);
+        let reads = self.reads;
+        let version = self.version;
         let offset = version.unit * UNIT_BYTES;
         let beginning = self.bytes(offset..offset + UNIT_BYTES, 0)?;
         let len = ExtentHeader::len_of(beginning).ok_or(StepFailure::Damaged)?;
