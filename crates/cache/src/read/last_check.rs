@@ -38,3 +38,72 @@ impl ReadSide {
         LAST.take().is_some_and(is_this) && !self.is_memory_short() || self.is_sendable(range)
     }
 }
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::io::IoSlice;
+    use std::os::fd::AsFd as _;
+    use std::os::unix::net::UnixStream;
+
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::{RawDiskCache, ReadPath};
+
+    /// `None`: the test is skipped.
+    async fn tracking_cache(folder: &TempDir) -> Option<RawDiskCache> {
+        let builder = RawDiskCache::builder(folder.path().join("cache")).size(32 << 20);
+        let cache = builder.open().await.unwrap();
+        if !cache.engine().reads.tracks_pages() {
+            println!("SKIP the system does not tell which pages it has dropped");
+            return None;
+        }
+        Some(cache)
+    }
+
+    #[tokio::test]
+    async fn a_send_takes_the_check_that_was_made_before_the_head() {
+        let folder = tempfile::tempdir().unwrap();
+        let Some(cache) = tracking_cache(&folder).await else { return };
+        cache.store("object", vec![1_u8; 20_000].into()).await.unwrap();
+        let object = cache.open("object").await.unwrap().unwrap();
+        let body = object.slice(0..object.len()).unwrap();
+        // A write of the packer may drop the last page again.
+        while !object.is_ready(0..object.len()) {
+            object.prepare(0..object.len()).await.unwrap();
+        }
+        let slices = [IoSlice::new(&body)];
+        assert_eq!(LAST.get().unwrap().range, cache.next_part(&slices).unwrap());
+
+        let (_reader, writer) = UnixStream::pair().unwrap();
+        cache.send_verified(Some(&object), writer.as_fd(), &slices, ReadPath::Mapped).unwrap();
+        assert!(LAST.get().is_none());
+    }
+
+    #[tokio::test]
+    async fn a_recent_check_serves_one_send_of_its_range_unless_memory_is_short() {
+        let folder = tempfile::tempdir().unwrap();
+        let Some(cache) = tracking_cache(&folder).await else { return };
+        let reads = &cache.engine().reads;
+        // No object lies there, so a second check would refuse it.
+        let range = FileRange { offset: 24 << 20, len: 4096 };
+        let may_send_after = |check: PassedCheck| {
+            LAST.set(Some(check));
+            reads.may_send(range)
+        };
+        reads.note_sendable(range);
+        let noted = LAST.get().unwrap();
+        // A check that ends in the future stays recent on a busy machine.
+        let recent = PassedCheck { ended: noted.ended + Duration::from_hours(1), ..noted };
+        assert!(may_send_after(recent));
+        assert!(!reads.may_send(range), "the check has served twice");
+
+        let ended = noted.ended.checked_sub(MAX_AGE).unwrap();
+        assert!(!may_send_after(PassedCheck { ended, ..recent }));
+        assert!(!may_send_after(PassedCheck { cache: 0, ..recent }));
+        assert!(!may_send_after(PassedCheck { range: FileRange { len: 1, ..range }, ..recent }));
+        reads.pressure.note_dropped(reads.up_ms(Instant::now()));
+        assert!(!may_send_after(recent));
+    }
+}

@@ -195,7 +195,17 @@ mod tests {
             pages.get("page", reuse, making).await;
             is_made
         };
-        assert!(is_made(Duration::ZERO, true).await && is_made(DISK_TIMEOUT, false).await);
+        let mut remembered = Vec::new();
+        for (fault, spent, has_failed) in
+            [("failure", Duration::ZERO, true), ("timeout", DISK_TIMEOUT, false)]
+        {
+            assert!(is_made(spent, has_failed).await);
+            if !is_made(SLOW, false).await {
+                remembered.push(fault);
+            }
+            tokio::time::advance(MAX_AGE).await;
+        }
+        assert!(remembered.is_empty(), "{remembered:?}");
         assert!(is_made(SLOW, false).await && !is_made(SLOW, false).await);
         tokio::time::advance(MAX_AGE).await;
         assert!(is_made(SLOW, false).await);

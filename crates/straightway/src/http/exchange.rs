@@ -454,8 +454,7 @@ impl Exchange {
         let cost_ns = self.cost_ns.load(Ordering::Relaxed);
         // The cost of a part from the disk arose on another thread.
         if cost_ns > 0 && sent >= len && !self.is_cold() {
-            let later_ns = if way == ReadPath::Sendfile { 0 } else { len / COPIED_BYTES_FOR_NS };
-            manager.observe(way, len, cost_ns + later_ns);
+            manager.observe(way, len, whole_cost_ns(way, len, cost_ns));
         }
     }
 
@@ -559,5 +558,26 @@ impl Drop for Exchange {
         }
         self.finish_record(false);
         self.settle();
+    }
+}
+
+/// The cost of sending `len` bytes with system calls that have taken `calls_ns`.
+fn whole_cost_ns(way: ReadPath, len: u64, calls_ns: u64) -> u64 {
+    let later_ns = if way == ReadPath::Sendfile { 0 } else { len / COPIED_BYTES_FOR_NS };
+    calls_ns + later_ns
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_whose_call_is_a_little_faster_beats_sendfile_only_for_a_short_body() {
+        let is_copy_cheaper = |len| {
+            whole_cost_ns(ReadPath::Mapped, len, 9_000)
+                < whole_cost_ns(ReadPath::Sendfile, len, 10_000)
+        };
+        assert!(is_copy_cheaper(1_000));
+        assert!(!is_copy_cheaper(40_000));
     }
 }

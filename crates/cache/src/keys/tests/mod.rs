@@ -454,3 +454,40 @@ fn searches_for_neighbouring_keys_read_each_run_about_once() {
     let read_bytes = *disk.blobs.read_bytes.lock();
     assert!(read_bytes <= 4 * stored_bytes, "{read_bytes} of {stored_bytes} bytes");
 }
+
+#[test]
+fn an_added_key_counts_as_a_change_of_the_keys() {
+    let keys = KeyIndex::new(None);
+    let before = keys.changes();
+    keys.add("a", std::iter::empty(), 1);
+    assert!(keys.changes() > before);
+}
+
+#[test]
+fn a_loss_of_names_counts_as_a_change_of_the_keys() {
+    let keys = KeyIndex::new(None);
+    let before = keys.changes();
+    keys.lose_for_good();
+    assert!(keys.changes() > before);
+}
+
+#[test]
+fn the_end_of_a_collection_counts_as_a_change_of_the_keys() {
+    let disk = Disk::default();
+    let keys = KeyIndex::new(None);
+    let _worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+    let collection = keys.wait_until_missing().expect("a new cache");
+    let before = keys.changes();
+    assert!(collection.finish());
+    assert!(keys.changes() > before);
+}
+
+#[tokio::test]
+async fn the_revision_of_disks_differs_after_a_change_of_the_keys() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let builder = crate::RawDiskCache::builder(folder.path().join("cache")).size(16 << 20);
+    let disks = crate::Disks::from(builder.open().await.expect("opened"));
+    let before = disks.revision();
+    disks.first().engine().listing.keys.count_change();
+    assert_ne!(disks.revision(), before);
+}

@@ -96,3 +96,29 @@ impl AnswerBasis {
         self.lifetime = self.lifetime.into_iter().chain(lifetime).min();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use http::Response;
+    use straightway_caching::CacheStatus;
+
+    use super::*;
+    use crate::cache::response::{CacheResult, ProxyBody};
+    use crate::reason::served::Served;
+
+    #[test]
+    fn a_derived_answer_gets_no_basis_once_it_is_forgotten() {
+        for is_forgotten in [false, true] {
+            let result =
+                CacheResult { status: CacheStatus::hit(0), served: Served::Hit, reason: None };
+            let mut response =
+                ProxyResponse { head: Response::new(()), body: ProxyBody::Empty, result };
+            AnswerBasis::derive(&mut response);
+            if is_forgotten {
+                AnswerBasis::forget(&mut response);
+            }
+            AnswerBasis::settle(&mut response, None);
+            assert_eq!(AnswerBasis::of(&mut response).is_none(), is_forgotten);
+        }
+    }
+}

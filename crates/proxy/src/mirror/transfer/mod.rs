@@ -6,6 +6,8 @@ mod hashing;
 mod holder;
 mod site;
 mod striped;
+#[cfg(test)]
+mod tests;
 
 pub use error::{TransferError, TransferStream};
 pub use hashing::BodyHasher;

@@ -180,6 +180,31 @@ fn a_kept_version_stays_on_its_page_when_the_service_drops_it() {
 }
 
 #[test]
+fn a_page_without_an_etag_gets_its_kept_version_anew_for_each_request() {
+    let (services, first) = start();
+    let kept = services.publish(PyPi, "demo");
+    first.warm(&kept.versioned(), KEEP);
+    let index = Origin::start();
+    let site = Site::connected(&format!(
+        "[[route]]\nmirror = 'pypi'\norigin = '{}'\nttl = '0s'\nmax_object = '16KiB'",
+        index.url()
+    ));
+    site.run(&["import", &first.export(&[&kept.versioned()]), "--keep", "forever"]);
+    // The pages have one length and are too long to be stored, so nothing on the node shows that they differ.
+    for major in 2..=9 {
+        let link = |minor: u32| {
+            let file = format!("demo-{major}.{minor}-py3-none-any.whl");
+            format!("<a href=\"/files/{file}\">{file}</a>")
+        };
+        let links = (0..400).map(link).collect::<Vec<_>>().join("\n");
+        index.otherwise(move |_| Reply::ok(links.clone()).with("content-type: text/html"));
+        let page = site.get(&kept.pointer());
+        assert!(page.text().contains("demo-1.0.0-"), "page {major} lacks the kept version");
+        assert!(page.text().contains(&format!("demo-{major}.0-")), "page {major} is outdated");
+    }
+}
+
+#[test]
 fn explain_and_stat_agree_with_a_get() {
     let (services, mut first) = start();
     let releases = publish_each(&services);

@@ -384,3 +384,34 @@ fn a_late_answer_whose_stale_response_is_gone_does_not_stop_the_kept_one_that_is
     mirror.wait_for_keys("/kept", 1);
     mirror.check("/kept", &[STORED_ONLY], b"kept");
 }
+
+#[test]
+fn a_url_is_still_fetched_in_slices_after_a_kept_response_has_overtaken_one() {
+    let origin = Origin::start();
+    let part = || {
+        let part = Reply::part("l").with("content-range: bytes 0-0/4");
+        part.with("etag: \"late\"").with("cache-control: max-age=600")
+    };
+    let (late, hold) = part().held();
+    // It is stale, so the late fetch cannot answer with it, and tries to store its head.
+    let kept = Reply::ok("kept").with("etag: \"kept\"").with("cache-control: max-age=0");
+    origin.answers("/kept", [late, kept, part(), Reply::status(304).with("etag: \"kept\"")]);
+    let mirror = Mirror::start(&plain_route(&origin), &["--size", "32MiB"]);
+    let keep = json!({ "keeps": [wanted("a", &["/kept".to_owned()])] });
+    assert_eq!(api(&mirror, "POST", "/api/keeps", &keep).status, 200);
+
+    std::thread::scope(|scope| {
+        scope.spawn(|| mirror.get("/kept", &["range: bytes=0-0"]));
+        origin.wait_for("/kept", |asked| asked.len() == 1);
+        mirror.check("/kept", &[], b"kept");
+        mirror.wait_for_keys("/kept", 1);
+        hold.release();
+    });
+    assert_eq!(mirror.get("/kept", &["range: bytes=0-0"]).body, b"k");
+
+    let asked = origin.asked("/kept");
+    let ranges: Vec<_> = asked.iter().map(|request| request.field("range")).collect();
+    let first_slice = ranges[0];
+    assert_ne!(first_slice, Some("bytes=0-0"));
+    assert_eq!(ranges, [first_slice, None, Some("bytes=0-0"), first_slice]);
+}

@@ -212,6 +212,9 @@ fn an_offline_mirror_repeats_its_stale_answers_and_its_own_pages() {
         for method in ["GET", "HEAD"] {
             assert_eq!(client.repeat(method, &index, &[]).status, 200, "{kind:?} {method}");
         }
+        if kind == Kind::PyPi {
+            assert_eq!(lookups_of(&mut client, &index, &[]), 0, "the thread has the whole page");
+        }
         assert_eq!(client.once("PURGE", &index, &[]).status, 200, "{kind:?}");
         assert_ne!(client.once("GET", &index, &[]).status, 200, "{kind:?}");
     }
