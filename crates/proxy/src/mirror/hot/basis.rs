@@ -39,13 +39,15 @@ impl AnswerBasis {
     /// Gives one to the final response of a visit, if its steps were fresh hits and nothing else has decided, or if it is derived.
     pub(in crate::mirror) fn settle(response: &mut ProxyResponse, pull: Option<Pull>) {
         let extensions = response.head.extensions_mut();
-        let (head, body, lifetime) =
-            match (extensions.remove::<FreshSource>(), extensions.remove(), extensions.remove()) {
-                (Some(source), Some(NameSource(name)), _) => (Some(name), Some(source), None),
-                (Some(source), None, _) => (Some(source), None, None),
-                (None, _, Some(DerivedFor(lifetime))) => (None, None, Some(lifetime)),
-                (None, _, None) => return,
-            };
+        let (head, body, lifetime) = match (extensions.remove::<FreshSource>(), extensions.remove())
+        {
+            (Some(source), Some(NameSource(name))) => (Some(name), Some(source), None),
+            (Some(source), None) => (Some(source), None, None),
+            (None, _) => {
+                let Some(DerivedFor(lifetime)) = extensions.remove() else { return };
+                (None, None, Some(lifetime))
+            }
+        };
         extensions.insert(Self { head, body, watches: Vec::new(), index: None, lifetime, pull });
     }
 

@@ -58,10 +58,13 @@ pub(in crate::http) fn request(
     headers.remove(FROM_MEMBER);
     // A token of this node is for the node and the other members; all other credentials are the origin's.
     let tokens = &exchange.node().tokens;
-    let has_one_line = headers.get_all(AUTHORIZATION).iter().nth(1).is_none();
     let token_name = route.preset().and_then(|_| tokens.name_in(&headers));
-    let token = tokens.are_shown(&headers).then(|| headers.remove(AUTHORIZATION)).flatten();
-    let shown_token = token.filter(|_| has_one_line);
+    let shown_token = if tokens.are_shown(&headers) {
+        let has_one_line = headers.get_all(AUTHORIZATION).iter().nth(1).is_none();
+        headers.remove(AUTHORIZATION).filter(|_| has_one_line)
+    } else {
+        None
+    };
     let host = host_of(&uri, &headers).to_owned();
     let Listeners { data, plain, .. } = &exchange.node().listeners;
     let is_listener = |address| data.contains(&address) || plain.contains(&address);
