@@ -18,13 +18,18 @@ pub enum ProxyError {
     /// The client wants a stored response, and there is none.
     #[error("nothing is stored, and the request has Cache-Control: only-if-cached")]
     NotStored,
+    /// No origin answered, and this member may have missed the purge of what it has stored.
+    #[error(
+        "this member may have missed a purge, because it cannot reach a majority of its cluster or is still catching up; ask another member, or start the others"
+    )]
+    NoMajority,
 }
 
 impl ProxyError {
     /// Why the request was not a hit.
     pub fn reason(&self) -> Reason {
         match self {
-            Self::Origin(_) | Self::Unconfirmed(_) => Reason::OriginError,
+            Self::Origin(_) | Self::Unconfirmed(_) | Self::NoMajority => Reason::OriginError,
             Self::NotStored => Reason::NotYetStored,
         }
     }

@@ -165,8 +165,25 @@ impl Proxy {
             {
                 Ok(ProxyResponse::without_content(request))
             }
+            Err(error) => Err(self.explained(request, error)),
             answer => answer,
         }
+    }
+
+    /// Names the lack of a majority, where the stored responses would otherwise stand in for an origin that does not answer.
+    fn explained(&self, request: &ProxyRequest, error: ProxyError) -> ProxyError {
+        use OriginError::{Broken, Offline, OwnModel, TimedOut, Unreachable};
+        let bodies = self.bodies();
+        if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error
+            && matches!(**cause, Offline | OwnModel | Unreachable(_) | TimedOut | Broken(_))
+            && !bodies.origins.members.as_ref().is_none_or(Peers::is_surely_current)
+            && (request.preset().is_some()
+                || request.route.settings.offline
+                || bodies.store.is_kept_anywhere(request.key()))
+        {
+            return ProxyError::NoMajority;
+        }
+        error
     }
 
     /// The target and the fields whose rights count for a request that shows a token of Xet in place of one of the node.
@@ -204,7 +221,9 @@ impl Proxy {
             return Ok(response);
         }
         if self.mirrors.is_about_own_model(request).await {
-            return self.mirrors.answer_own_model(request, Some(body), StepSource::Cache).await;
+            let answer =
+                self.mirrors.answer_own_model(request, Some(body), StepSource::Cache).await;
+            return answer.map_err(|error| self.explained(request, error));
         }
         let path = request.original.path_and_query.path();
         if let Some(GitPost::Batch(repository)) = request.route.git_post(&request.method, path) {
@@ -218,7 +237,8 @@ impl Proxy {
             }
         }
         if is_query(request) {
-            return self.mirrors.query_or_known(request, body).await;
+            let answer = self.mirrors.query_or_known(request, body).await;
+            return answer.map_err(|error| self.explained(request, error));
         }
         self.cache.forward(self.routes.load_full(), request, body, extensions).await
     }

@@ -137,6 +137,7 @@ impl NodeState {
         node.set_protocols(&live.routing);
         node.client_lists.replace(&live.routing);
         node.set_routes(live.routing.routes, &tls);
+        node.artifacts.set_serve_without_majority(live.serve_without_majority);
         node
     }
 

@@ -4,11 +4,13 @@
 //! |---|---|
 //! | `link.rs` | [`ClusterLink`]: who the members are, the log that they agree on, and the way to call one |
 //! | `call.rs` | [`MemberCall`] and [`MemberAnswer`]: all that one member asks of another |
+//! | `majority.rs` | notices that this member cannot reach a majority |
 //!
 //! The program implements the link with Raft and QUIC, and the simulator in `tests/site` with a list and a seed. In the other direction,
 //! both deliver the log's entries and the members' calls to a [`LocalMember`](crate::LocalMember).
 mod call;
 mod link;
+mod majority;
 
 pub use call::{
     KeepCapacity, KeepLoss, LedgerStatus, LedgerTransfer, MemberAnswer, MemberCall, MemberOffer,
@@ -19,3 +21,4 @@ pub(crate) use link::ask;
 pub use link::{
     CallError, ClusterLink, KeeperChoice, LogError, NewLogRecord, RecordEntry, ReplicationSettings,
 };
+pub(crate) use majority::MajorityWatch;

@@ -1,5 +1,6 @@
 //! [`SiteLedger`]: the ledger of a node or its cluster, as commands change it.
 use std::net::IpAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use super::follower::Follower;
 use super::found::{Source, has_lost_own_names};
 use super::legacy;
 use super::spared;
-use crate::cluster::{CallError, ClusterLink, MemberAnswer, Standing};
+use crate::cluster::{CallError, ClusterLink, MajorityWatch, MemberAnswer, Standing};
 use crate::error::KeepError;
 use crate::storage::KeepStorage;
 
@@ -41,6 +42,9 @@ const UNSWITCHED: KeepError = KeepError::Busy(
 const BEHIND: KeepError = KeepError::Busy(
     "this member has missed changes of the ledger, and no other one has sent them yet; start the other members, or remove those that are gone for good",
 );
+const NO_MAJORITY: KeepError = KeepError::Busy(
+    "this member cannot reach a majority of its cluster; ask another member, or start the others",
+);
 
 /// The ledger of a node, or of the cluster that it is a member of.
 #[derive(Debug)]
@@ -50,6 +54,9 @@ pub struct SiteLedger {
     follower: Option<Follower>,
     /// Set once the node has joined.
     cluster: OnceLock<Arc<dyn ClusterLink>>,
+    majority: MajorityWatch,
+    /// `--serve-without-majority`.
+    may_serve_without_majority: AtomicBool,
     /// Whether the node has started with files in a ledger that was not its cluster's.
     pub(crate) has_brought_keeps: bool,
     /// That of the node. A network thread has no threads of its own for blocking work.
@@ -101,6 +108,8 @@ impl SiteLedger {
             copy,
             follower,
             cluster: OnceLock::new(),
+            majority: MajorityWatch::default(),
+            may_serve_without_majority: AtomicBool::new(false),
             has_brought_keeps,
             runtime: Handle::current(),
         }))
@@ -176,7 +185,12 @@ impl SiteLedger {
                 }
             }
         };
-        tokio::join!(following, storing);
+        let watching = async {
+            if let Some(cluster) = self.cluster() {
+                self.majority.run(&**cluster).await;
+            }
+        };
+        tokio::join!(following, storing, watching);
     }
 
     async fn upkeep(&self) -> Result<(), KeepError> {
@@ -307,6 +321,7 @@ impl SiteLedger {
     /// It cannot take part in changes now.
     pub(crate) async fn require_current(&self) -> Result<(), KeepError> {
         let Some(member) = self.member() else { return Ok(()) };
+        self.require_majority()?;
         let mut standing = member.follower.standing.subscribe();
         drop(
             timeout(COMMAND_TIMEOUT, standing.wait_for(|standing| *standing == Standing::Current))
@@ -327,6 +342,7 @@ impl SiteLedger {
     /// Waits a moment until the member knows whether its cluster has a ledger, and returns that.
     pub(crate) async fn has_switched(&self) -> Result<bool, KeepError> {
         let Some(follower) = &self.follower else { return Ok(true) };
+        self.require_majority()?;
         let is_known =
             |standing: &Standing| matches!(standing, Standing::Current | Standing::Unswitched);
         drop(timeout(COMMAND_TIMEOUT, follower.standing.subscribe().wait_for(is_known)).await);
@@ -376,9 +392,32 @@ impl SiteLedger {
         self.follower.as_ref().is_some_and(Follower::is_behind)
     }
 
+    /// Whether this member is known to be cut off from the majority. Does not wait.
+    pub(crate) fn lacks_majority(&self) -> bool {
+        self.cluster().is_some_and(|cluster| self.majority.is_lost(&**cluster))
+    }
+
+    fn require_majority(&self) -> Result<(), KeepError> {
+        if self.lacks_majority() { Err(NO_MAJORITY) } else { Ok(()) }
+    }
+
+    pub(crate) fn set_serve_without_majority(&self, is_allowed: bool) {
+        self.may_serve_without_majority.store(is_allowed, Ordering::Relaxed);
+    }
+
+    /// Whether this member is cut off, and serves its kept files all the same. It never does if it knows that it has missed changes.
+    pub(crate) fn serves_without_majority(&self) -> bool {
+        self.may_serve_without_majority.load(Ordering::Relaxed)
+            && self.lacks_majority()
+            && !self.is_behind()
+            && self.copy.storage.responses.doubt().is_none()
+    }
+
     /// Waits a moment for a member that is behind. `false`: it still is.
     pub(crate) async fn await_changes(&self) -> bool {
-        if let Some(follower) = self.follower.as_ref().filter(|follower| follower.is_behind()) {
+        if let Some(follower) = self.follower.as_ref().filter(|follower| follower.is_behind())
+            && !self.lacks_majority()
+        {
             drop(
                 timeout(
                     REQUEST_TIMEOUT,

@@ -80,8 +80,17 @@ impl Artifacts {
 
     /// The cluster, for the node's proxy. `None`: the node is in none.
     pub fn membership(&self) -> Option<Arc<dyn Membership>> {
-        let responses = self.keeps.storage().responses.clone();
-        Some(Arc::new(ProxyView::new(self.keeps.cluster()?.clone(), responses)))
+        Some(Arc::new(ProxyView::new(self.keeps.cluster()?.clone(), self.keeps.ledger.clone())))
+    }
+
+    /// Applies `--serve-without-majority`.
+    pub fn set_serve_without_majority(&self, is_allowed: bool) {
+        self.keeps.ledger.set_serve_without_majority(is_allowed);
+    }
+
+    /// Whether this member cannot reach a majority, and serves its kept files all the same.
+    pub fn serves_without_majority(&self) -> bool {
+        self.keeps.ledger.serves_without_majority()
     }
 
     /// Called before the proxy gets its routes.

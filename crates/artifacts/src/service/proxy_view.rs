@@ -9,6 +9,7 @@ use straightway_cluster::ClusterError;
 use straightway_proxy::{Membership, PeerMember, ProxyCall, PurgeScope, ResponseStore, redacted};
 
 use crate::cluster::{ClusterLink, KeeperChoice, MemberAnswer, MemberCall};
+use crate::ledger::SiteLedger;
 
 /// How often a request looks whether the responses are still in doubt.
 const DOUBT_CHECK: Duration = Duration::from_millis(20);
@@ -18,11 +19,12 @@ const DOUBT_CHECK: Duration = Duration::from_millis(20);
 pub(super) struct ProxyView {
     cluster: Arc<dyn ClusterLink>,
     responses: ResponseStore,
+    ledger: Arc<SiteLedger>,
 }
 
 impl ProxyView {
-    pub(super) fn new(cluster: Arc<dyn ClusterLink>, responses: ResponseStore) -> Self {
-        Self { cluster, responses }
+    pub(super) fn new(cluster: Arc<dyn ClusterLink>, ledger: Arc<SiteLedger>) -> Self {
+        Self { cluster, responses: ledger.copy.storage.responses.clone(), ledger }
     }
 }
 
@@ -36,6 +38,9 @@ impl Membership for ProxyView {
     }
 
     fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool> {
+        if self.ledger.lacks_majority() {
+            return Box::pin(std::future::ready(false));
+        }
         let sorted_out = async {
             while self.responses.doubt().is_some() {
                 tokio::time::sleep(DOUBT_CHECK).await;
@@ -43,6 +48,10 @@ impl Membership for ProxyView {
         };
         let sorted_out = tokio::time::timeout(timeout, sorted_out);
         Box::pin(async move { self.cluster.ready(timeout).await && sorted_out.await.is_ok() })
+    }
+
+    fn serves_without_majority(&self) -> bool {
+        self.ledger.serves_without_majority()
     }
 
     fn keeper(&self, key: &str) -> Option<PeerMember> {

@@ -71,7 +71,7 @@ impl HttpCache {
             Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
                 AnswerVerdict::of(request, Err(error)) != AnswerVerdict::Refusal
             }
-            Err(ProxyError::NotStored) => true,
+            Err(ProxyError::NotStored | ProxyError::NoMajority) => true,
         };
         if !is_failure
             || request.client.is_member

@@ -6,6 +6,7 @@ use straightway_cache::Known;
 use straightway_caching::Timestamp;
 
 use crate::cache::service::HttpCache;
+use crate::origin::peers::Peers;
 use crate::request::ProxyRequest;
 use crate::request::listed::IndexStanding;
 use crate::shared::collapse::in_flight::InFlight;
@@ -94,13 +95,18 @@ impl HttpCache {
                 self.outdate(request, &mut response);
             }
         }
-        if unsure_until.is_some() {
+        if unsure_until.is_some() && !self.serves_without_majority(request) {
             response = response.map(|response| {
                 let head = response.head.invalidated();
                 response.with_head(head)
             });
         }
         LookupCandidate { response, variants: found.variants, purges, now: now(), unsure_until }
+    }
+
+    fn serves_without_majority(&self, request: &ProxyRequest) -> bool {
+        self.bodies.origins.members.as_ref().is_some_and(Peers::serves_without_majority)
+            && self.bodies.store.is_kept_anywhere(request.key())
     }
 
     /// Makes a stored response stale if a soft purge covers it or its index has changed, and hides one that its index has replaced. A

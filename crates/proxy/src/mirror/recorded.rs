@@ -38,8 +38,10 @@ impl<'a> RecordReader<'a> {
         // A member that has just returned may not know yet that an import has moved a branch.
         if let Some(members) = &reader.mirrors.cache.bodies.origins.members
             && source.has_records()
+            && !Box::pin(members.is_current()).await
+            && !members.serves_without_majority()
         {
-            Box::pin(members.is_current()).await.then_some(())?;
+            return None;
         }
         let records = source.records(&name).await.unwrap_or_default();
         Some(Self { reader, kind, name, source, root: reader.client.route.root()?, records })

@@ -52,8 +52,12 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn applied(&self) -> u64;
     /// Whether this member holds a serve lease, and so has applied every purge that was answered.
     fn may_serve(&self) -> bool;
-    /// Waits until [`Self::may_serve`] holds. `false`: the timeout has passed.
+    /// Waits until [`Self::may_serve`] holds. `false`: the timeout has passed, or the member is known to be cut off.
     fn ready(&self, timeout: Duration) -> BoxFuture<'_, bool>;
+    /// Whether this member is cut off, and its operator has it serve kept responses although it may miss their purges.
+    fn serves_without_majority(&self) -> bool {
+        false
+    }
     /// The member that owns the responses with this key. `None`: this one does.
     fn keeper(&self, key: &str) -> Option<PeerMember>;
     /// The other members that answer.

@@ -111,6 +111,11 @@ impl Peers {
         self.cluster.may_serve()
     }
 
+    /// See [`Membership::serves_without_majority`].
+    pub(crate) fn serves_without_majority(&self) -> bool {
+        self.cluster.serves_without_majority()
+    }
+
     /// The member that owns the responses with this key, and the way to it; `None`: this one does.
     pub(crate) fn owner(&self, key: &str, route: &RouteSettings) -> Option<(u64, Route)> {
         way_to(&self.cluster.keeper(key)?, route)

@@ -178,7 +178,9 @@ fn ready(node: &NodeState) -> Result<Response<Answer>, Problem> {
     if node.storage.is_stalled() {
         return Err(Problem::busy(cache_watch::STALLED));
     }
-    if node.cluster().is_some_and(|cluster| !cluster.may_serve()) {
+    if node.cluster().is_some_and(|cluster| !cluster.may_serve())
+        && !node.artifacts.serves_without_majority()
+    {
         let reason = "the node holds no serve lease: it must ask a majority for each request";
         return Err(Problem::busy(reason));
     }

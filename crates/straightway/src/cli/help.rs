@@ -33,7 +33,7 @@ const GROUPS: &[(&str, &str)] = &[
     (
         "Cluster",
         "cluster join cluster-peers cluster-secret-file data-dir cluster-listen cluster-advertise cluster-discover copies repair-after \
-         cluster-compress log-entries catalogue-memory",
+         serve-without-majority cluster-compress log-entries catalogue-memory",
     ),
     ("Configuration file", "config print-config"),
 ];

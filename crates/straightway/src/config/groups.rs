@@ -99,6 +99,7 @@ pub(crate) struct Live {
     pub(crate) zero_copy: ZeroCopyConfig,
     pub(crate) memory: Option<u64>,
     pub(crate) access_log: AccessLog,
+    pub(crate) serve_without_majority: bool,
 }
 
 /// Which clients may read and change what.
@@ -214,6 +215,7 @@ impl Settings {
             index_memory,
             catalogue_memory,
             peers,
+            serve_without_majority,
             routes,
             offline,
             web,
@@ -289,6 +291,7 @@ impl Settings {
                 zero_copy,
                 memory,
                 access_log,
+                serve_without_majority,
             },
         }
     }

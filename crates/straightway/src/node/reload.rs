@@ -157,8 +157,17 @@ impl Reloader {
             changed.into_iter().partition(|name| self.needs_restart(name, node, &checked));
         let Checked { live, files: _, text, renewed, tls } = checked;
         // No `..` here: a new live setting must not compile until it is applied. The certificate was read into `renewed`.
-        let Live { access, pages, routing, limits, certificate: _, zero_copy, memory, access_log } =
-            live;
+        let Live {
+            access,
+            pages,
+            routing,
+            limits,
+            certificate: _,
+            zero_copy,
+            memory,
+            access_log,
+            serve_without_majority,
+        } = live;
         let format = node.access.set_format(access_log);
         format.map_err(|error| ReloadError::Refused(error.into()))?;
 
@@ -176,6 +185,7 @@ impl Reloader {
         node.set_pages(pages);
         node.storage.set_zero_copy(zero_copy);
         node.storage.set_memory(memory);
+        node.artifacts.set_serve_without_majority(serve_without_majority);
         for name in &applied {
             match text.get(name) {
                 Some(value) => drop(self.text.insert(name.clone(), value.clone())),

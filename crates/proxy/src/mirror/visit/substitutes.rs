@@ -259,7 +259,9 @@ impl Visit<'_> {
             matches!(located.resource.form, Form::Document(_)) && !may_be_away
         };
         // A member without a lease, or with a stalled disk, cannot tell what is stored.
-        let is_sure = !bodies.store.is_stalled() && members.is_none_or(Peers::is_surely_current);
+        let may_serve =
+            |members: &Peers| members.is_surely_current() || members.serves_without_majority();
+        let is_sure = !bodies.store.is_stalled() && members.is_none_or(may_serve);
         let answer = preset.absence(&located.place.path, why);
         (is_probe && is_sure && !bodies.store.is_kept_anywhere(&located.target.key))
             .then(|| own_answer(self.client, preset, answer, Reason::OwnAnswer))
@@ -339,6 +341,6 @@ fn is_refusal(answer: &Answer) -> bool {
         Err(ProxyError::Origin(error) | ProxyError::Unconfirmed(error)) => {
             matches!(**error, OriginError::NotLinked(_) | OriginError::Forbidden(_))
         }
-        Err(ProxyError::NotStored) => false,
+        Err(ProxyError::NotStored | ProxyError::NoMajority) => false,
     }
 }

@@ -75,6 +75,9 @@ options! {
         /// File with the secret that all nodes of --cluster-peers share, of at least 32 characters
         #[arg(env = "STRAIGHTWAY_CLUSTER_SECRET_FILE", value_name = "FILE")]
         cluster_secret_file: Option<String>, Restart => more.peers.secret = Some(cluster_secret(text)?),
+        /// Serve kept files while this member cannot reach a majority; purges and removals at the other members may not hold here then
+        #[arg(env = "STRAIGHTWAY_SERVE_WITHOUT_MAJORITY", value_name = "BOOL", num_args = 0..=1, default_missing_value = "yes")]
+        serve_without_majority: Option<String>, Live => more.serve_without_majority = yes_or_no(text)?,
         /// Memory limit of a cluster's catalogue; above it, a PUT evicts the oldest objects from all members [default: a sixteenth of the cache, from 16MiB to 1GiB, and what an existing catalogue needs]
         #[arg(env = "STRAIGHTWAY_CATALOGUE_MEMORY", value_name = "SIZE")]
         catalogue_memory: Option<String>, Restart => more.catalogue_memory = Some(size(text)?),

@@ -41,6 +41,8 @@ pub struct MoreSettings {
     pub catalogue_memory: Option<u64>,
     /// How the nodes of a cluster find each other without tickets.
     pub(crate) peers: PeerSettings,
+    /// Whether a member that cannot reach a majority serves its kept files.
+    pub(crate) serve_without_majority: bool,
     /// Requests that go to origins, or to the node's own objects with answers of their own; the first route that fits counts.
     pub routes: Vec<RouteSettings>,
     /// Whether no origin is asked. Stale responses are then served without a limit, unless their origin forbade that.

@@ -122,6 +122,7 @@ pub(crate) fn problem(error: &ProxyError) -> Problem {
             OriginError::Crowded => return Problem::busy(error.to_string()),
             _ => StatusCode::BAD_GATEWAY,
         },
+        ProxyError::NoMajority => return Problem::busy(error.to_string()),
         ProxyError::Unconfirmed(_) | ProxyError::NotStored => StatusCode::GATEWAY_TIMEOUT,
     };
     let problem = Problem::new(status, error.to_string());

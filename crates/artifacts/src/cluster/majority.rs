@@ -1,0 +1,41 @@
+//! [`MajorityWatch`]: knows that a member is cut off, so that requests and commands do not each wait to find that out.
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::link::ClusterLink;
+
+const TICK: Duration = Duration::from_millis(250);
+/// A member that was suspended has no lease and no heartbeats either, but reaches the leader within this time.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Default)]
+pub(crate) struct MajorityWatch {
+    has_probe_failed: AtomicBool,
+}
+
+impl MajorityWatch {
+    /// Probes the cluster whenever the member seems cut off, until it is dropped.
+    pub(crate) async fn run(&self, cluster: &dyn ClusterLink) {
+        loop {
+            let has_failed = seems_cut_off(cluster) && !cluster.ready(PROBE_TIMEOUT).await;
+            self.has_probe_failed.store(has_failed, Ordering::Relaxed);
+            sleep(TICK).await;
+        }
+    }
+
+    /// Whether a wait for the majority would be in vain. It is `false` during an election among members that hear each other.
+    pub(crate) fn is_lost(&self, cluster: &dyn ClusterLink) -> bool {
+        self.has_probe_failed.load(Ordering::Relaxed) && seems_cut_off(cluster)
+    }
+}
+
+fn seems_cut_off(cluster: &dyn ClusterLink) -> bool {
+    if cluster.may_serve() {
+        return false;
+    }
+    let mut voters = cluster.members();
+    voters.retain(|member| cluster.is_lasting(*member));
+    2 * voters.iter().filter(|voter| cluster.answers(**voter)).count() <= voters.len()
+}
