@@ -18,19 +18,18 @@ use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest, Preset};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::{
-    BodyHasher, BundleOperator, FileShare, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
+    BodyHasher, BundleOperator, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
     TransferError, TransferStream, WantedFile, file_fields,
 };
 use straightway_proxy::{Proxy, ProxyRequest};
 use tokio::task::spawn_blocking;
 
+use super::destination::{Destination, place};
 use super::reuse::{ReuseSource, find_sources, lack_of, site_for};
 use crate::keep::Keeps;
 
 /// Names that are stored at a time, and responses that are checked at a time.
 const AT_ONCE: usize = 16;
-/// What a file takes in the cache besides its bytes, with its name.
-const OVERHEAD_BYTES: u64 = 8 * 1024;
 /// A document that is longer is parsed on another thread.
 const SHORT_BYTES: usize = 64 * 1024;
 
@@ -75,14 +74,6 @@ pub struct ImportedArtifact {
     pub mirror: Option<String>,
 }
 
-/// A response that an import stores.
-#[derive(Debug, Clone)]
-struct Placement {
-    site: Arc<MirrorSite>,
-    path: String,
-    form: ResponseForm,
-}
-
 /// An artifact and its mirror.
 pub(crate) type SitedRecord = (Arc<MirrorSite>, ArtifactRecord);
 
@@ -94,7 +85,7 @@ struct Import {
     /// Whether no other route may serve it.
     is_for_one_route: bool,
     /// Where the bytes of each blob go.
-    bodies: BTreeMap<String, Vec<Placement>>,
+    bodies: BTreeMap<String, Vec<Destination>>,
 }
 
 /// A bundle whose artifacts are known, and whose files are yet to be stored.
@@ -188,7 +179,7 @@ impl<'a> OpenBundle<'a> {
             import.store_blob(&blob, input.next_bytes(blob.len), unfinished).await?;
             self.reader = Some(input.advance(reader).await?);
         }
-        let mut placements: Vec<_> = import.bodies.values().flatten().cloned().collect();
+        let mut destinations: Vec<_> = import.bodies.values().flatten().cloned().collect();
         let mut report = ImportReport {
             artifacts: Vec::new(),
             files: import.bodies.len(),
@@ -196,10 +187,10 @@ impl<'a> OpenBundle<'a> {
             reused_files: reused.len(),
             reused_bytes: reused.iter().map(|(reused, _)| reused.blob.len).sum(),
         };
-        import.confirm(&placements).await?;
+        import.confirm(&destinations).await?;
         if *mode == ImportMode::Artifacts {
-            placements.extend(import.name(artifacts).await?);
-            import.confirm(&placements).await?;
+            destinations.extend(import.name(artifacts).await?);
+            import.confirm(&destinations).await?;
             for (site, record) in artifacts {
                 report.artifacts.push(ImportedArtifact::of(record));
                 // Other tools name the registry too, or leave out `library/`.
@@ -240,8 +231,10 @@ fn with_sites(
 impl Import {
     /// To be called before the lease, which keeps all of them.
     async fn note_kept_keys(&mut self, artifacts: &[SitedRecord], mode: ImportMode) {
-        for (_, placement, _) in artifacts.iter().flat_map(|record| body_placements(record, mode)) {
-            if let Ok(request) = self.request(&placement)
+        for (_, destination, _) in
+            artifacts.iter().flat_map(|record| body_destinations(record, mode))
+        {
+            if let Ok(request) = self.request(&destination)
                 && self.keeps.storage().responses.is_kept_anywhere(request.key())
             {
                 self.kept_keys.insert(request.key().to_owned());
@@ -258,33 +251,21 @@ impl Import {
     ) -> Result<u64, TransferError> {
         let mut keys = HashSet::new();
         let mut total = 0;
-        let mut shares = BTreeMap::new();
         for artifact in artifacts {
-            for (hex, placement, len) in body_placements(artifact, mode) {
-                let request = self.request(&placement)?;
+            for (hex, destination, len) in body_destinations(artifact, mode) {
+                let request = self.request(&destination)?;
                 // Two paths of one key need the same bytes.
                 if !keys.insert((request.key().to_owned(), hex.clone())) {
                     continue;
                 }
-                // A kept file has its space already.
-                let is_kept = self.holders.ask(&request, HolderCall::IsKept).await?.is_some();
-                for (member, mut share) in self.holders.shares(&request, len) {
-                    share.bytes = if is_kept { 0 } else { share.bytes + OVERHEAD_BYTES };
-                    let both = [Some(share), shares.remove(&member)];
-                    let bytes =
-                        both.iter().flatten().map(|share| share.bytes).fold(0, u64::saturating_add);
-                    let longest = both.into_iter().flatten().max_by_key(|share| share.object_len);
-                    shares.extend(longest.map(|share| (member, FileShare { bytes, ..share })));
-                }
                 let places = self.bodies.entry(hex).or_default();
                 total += if places.is_empty() { len } else { 0 };
-                places.push(placement);
+                places.push(destination);
                 tokio::task::coop::consume_budget().await;
             }
         }
-        for FileShare { request, bytes, object_len: longest } in shares.into_values() {
-            self.holders.ask(&request, HolderCall::Room { bytes, longest }).await?;
-        }
+        let bodies: Vec<_> = self.bodies.values().flatten().collect();
+        place(&mut self.holders, &self.keeps, &bodies, mode).await?;
         Ok(total)
     }
 
@@ -295,8 +276,8 @@ impl Import {
         source: &ReuseSource,
         unfinished: &Unfinished,
     ) -> Result<(), TransferError> {
-        for placement in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
-            if self.holds_sound(placement).await? {
+        for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
+            if self.holds_sound(destination).await? {
                 continue;
             }
             let bytes = source.open(&self.holders).await?.ok_or_else(|| lack_of(files))?;
@@ -318,17 +299,18 @@ impl Import {
         let sha256 = Digest::from_hex(Algorithm::Sha256, &blob.hex).ok_or(BundleError::Cut)?;
         let mut unread = Some(bytes);
         let mut first = None;
-        for placement in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
-            let ResponseForm::Bytes(digest, _) = &placement.form else { continue };
-            if self.holds_sound(placement).await? {
+        for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
+            let ResponseForm::Bytes(digest, _) = &destination.form else { continue };
+            if self.holds_sound(destination).await? {
                 continue;
             }
-            let request = self.request(placement)?;
+            let request = self.request(destination)?;
             let bytes = match (unread.take(), &first) {
                 (Some(bytes), _) => bytes,
                 (None, Some(first)) => {
-                    let found = self.holders.ask(first, HolderCall::Read).await?;
-                    found.ok_or_else(|| TransferError::Lost(placement.path.clone()))?.1
+                    let holder = self.holders.head_holder(first, blob.len);
+                    let found = self.holders.send(holder, first, &HolderCall::Read, None).await?;
+                    found.ok_or_else(|| TransferError::Lost(destination.path.clone()))?.1
                 }
                 (None, None) => return Err(TransferError::Interrupted),
             };
@@ -356,47 +338,47 @@ impl Import {
     }
 
     /// Stores the names. Returns where they are.
-    async fn name(&self, artifacts: &[SitedRecord]) -> Result<Vec<Placement>, TransferError> {
+    async fn name(&self, artifacts: &[SitedRecord]) -> Result<Vec<Destination>, TransferError> {
         // Otherwise a branch or a 404 that is still fresh would hide the import, as would another member's copy.
         let mut roots = BTreeSet::new();
-        for placement in self.bodies.values().flatten() {
-            roots.extend(MirrorSite::root_of(&self.request(placement)?));
+        for destination in self.bodies.values().flatten() {
+            roots.extend(MirrorSite::root_of(&self.request(destination)?));
             tokio::task::coop::consume_budget().await;
         }
         for root in roots {
             self.holders.outdate_pointers(&root).await;
         }
         let mut running = FuturesUnordered::new();
-        let mut placements = Vec::new();
+        let mut destinations = Vec::new();
         for (site, record) in artifacts {
             for file in &record.files {
                 if running.len() == AT_ONCE {
-                    placements.extend(running.try_next().await?);
+                    destinations.extend(running.try_next().await?);
                 }
                 if let Some(lines) =
                     record.kind.rules().name_fields(record, file).filter(|_| file.blob.is_some())
                 {
-                    let placement = Placement {
+                    let destination = Destination {
                         site: site.clone(),
                         path: record.path_of(file),
                         form: ResponseForm::Name,
                     };
-                    running.push(self.store_name(placement, file, lines));
+                    running.push(self.store_name(destination, file, lines));
                 }
             }
         }
-        while let Some(placement) = running.try_next().await? {
-            placements.push(placement);
+        while let Some(destination) = running.try_next().await? {
+            destinations.push(destination);
         }
-        Ok(placements)
+        Ok(destinations)
     }
 
     async fn store_name(
         &self,
-        placement: Placement,
+        destination: Destination,
         file: &RecordedFile,
         lines: Vec<(&'static str, String)>,
-    ) -> Result<Placement, TransferError> {
+    ) -> Result<Destination, TransferError> {
         let mut fields = file_fields(&file.digest, file.size);
         fields.insert(
             CONTENT_TYPE,
@@ -406,16 +388,16 @@ impl Import {
             fields.extend(value.try_into().map(|value| (HeaderName::from_static(name), value)));
         }
         self.holders
-            .store(&self.request(&placement)?, (&fields, &[]), in_memory(Bytes::new()))
+            .store(&self.request(&destination)?, (&fields, &[]), in_memory(Bytes::new()))
             .await?;
-        Ok(placement)
+        Ok(destination)
     }
 
     /// Fails unless all of these are still stored.
-    async fn confirm(&self, placements: &[Placement]) -> Result<(), TransferError> {
-        for some in placements.chunks(AT_ONCE) {
+    async fn confirm(&self, destinations: &[Destination]) -> Result<(), TransferError> {
+        for some in destinations.chunks(AT_ONCE) {
             let checks: Vec<_> =
-                some.iter().map(|placement| self.holds(placement, false)).collect();
+                some.iter().map(|destination| self.holds(destination, false)).collect();
             let held = futures_util::future::try_join_all(checks).await?;
             if let Some(at) = held.iter().position(|is_held| !is_held) {
                 return Err(TransferError::Lost(some[at].path.clone()));
@@ -426,19 +408,19 @@ impl Import {
     }
 
     /// Whether a body need not be stored. The index does not know of damage, and a bundle may be the operator's way to mend that.
-    async fn holds_sound(&self, placement: &Placement) -> Result<bool, TransferError> {
-        let request = self.request(placement)?;
+    async fn holds_sound(&self, destination: &Destination) -> Result<bool, TransferError> {
+        let request = self.request(destination)?;
         // Other members may have damaged replicas of a kept body that its owner lacks.
-        if !self.holds(placement, true).await? && !self.kept_keys.contains(request.key()) {
+        if !self.holds(destination, true).await? && !self.kept_keys.contains(request.key()) {
             return Ok(false);
         }
         let checked = Box::pin(self.keeps.read_back(request.key())).await;
-        checked.map_err(|error| TransferError::Cache(placement.path.clone(), error))?;
-        self.holds(placement, false).await
+        checked.map_err(|error| TransferError::Cache(destination.path.clone(), error))?;
+        self.holds(destination, false).await
     }
 
-    async fn holds(&self, placement: &Placement, is_use: bool) -> Result<bool, TransferError> {
-        let file = match &placement.form {
+    async fn holds(&self, destination: &Destination, is_use: bool) -> Result<bool, TransferError> {
+        let file = match &destination.form {
             ResponseForm::Bytes(digest, len) => Some(WantedFile {
                 digest: Some(digest.to_string()),
                 len: Some(*len),
@@ -447,24 +429,25 @@ impl Import {
             _ => None,
         };
         let call = HolderCall::Check { file, is_use };
-        Ok(self.holders.ask(&self.request(placement)?, call).await?.is_some())
+        let request = self.request(destination)?;
+        let holder = self.holders.head_holder(&request, destination.len());
+        Ok(self.holders.send(holder, &request, &call, None).await?.is_some())
     }
 
-    fn request(&self, placement: &Placement) -> Result<ProxyRequest, TransferError> {
-        let site = &placement.site;
-        let request = site.request(&placement.path, &placement.form)?;
+    fn request(&self, destination: &Destination) -> Result<ProxyRequest, TransferError> {
+        let request = destination.request()?;
         if self.is_for_one_route {
-            site.require_own(&request)?;
+            destination.site.require_own(&request)?;
         }
         Ok(request)
     }
 }
 
 /// The blob, the place and the length of each body of an artifact.
-fn body_placements(
+fn body_destinations(
     (site, artifact): &SitedRecord,
     mode: ImportMode,
-) -> Vec<(String, Placement, u64)> {
+) -> Vec<(String, Destination, u64)> {
     let kind = artifact.kind;
     let mut all = Vec::new();
     for file in &artifact.files {
@@ -485,8 +468,9 @@ fn body_placements(
             }
             _ => {}
         }
-        let placement = |path| Placement { site: site.clone(), path, form: ResponseForm::of(file) };
-        all.extend(paths.into_iter().map(|path| (hex.clone(), placement(path), file.size)));
+        let destination =
+            |path| Destination { site: site.clone(), path, form: ResponseForm::of(file) };
+        all.extend(paths.into_iter().map(|path| (hex.clone(), destination(path), file.size)));
     }
     all
 }

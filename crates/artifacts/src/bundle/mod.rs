@@ -1,5 +1,6 @@
 //! Imports and exports of bundles. Neither asks an origin.
 mod describe;
+mod destination;
 mod export;
 mod import;
 mod reuse;

@@ -186,6 +186,9 @@ pub struct ReadBackCursor {
 pub struct MemberOffer {
     /// `None`: it has no routes yet.
     pub(crate) capacity: Option<KeepCapacity>,
+    /// The bytes that it can store beside its kept files. `None`: a member of the previous release does not tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unkept_capacity: Option<u64>,
     pub(crate) copies: usize,
     pub(crate) secrets: Vec<KeySecret>,
 }

@@ -4,6 +4,7 @@
 //! Each file gets its first replica before any gets its second, on the voter that ranks highest for it and has room. So a cluster keeps as
 //! much as with one replica, and gives up further ones as it fills.
 use std::collections::HashMap;
+use std::ops::Range;
 
 use straightway_cache::Disks;
 use straightway_cluster::node::weighted_rank;
@@ -150,6 +151,17 @@ impl Placement {
             .enumerate()
             .filter(move |(at, _)| bits >> at & 1 == 1)
             .map(|(_, voter)| voter)
+    }
+
+    /// The IDs of the voters that are to hold all of these bytes. `None`: it has no such stem.
+    pub(crate) fn holders_of_all(&self, stem: &str, bytes: &Range<u64>) -> Option<Vec<u64>> {
+        let extents = &self.stems.get(stem)?.extents;
+        let indices =
+            (bytes.start / EXTENT_BYTES..bytes.end.div_ceil(EXTENT_BYTES)).take(extents.len());
+        let each = indices.filter_map(|index| at_offset(extents, index * EXTENT_BYTES));
+        let bits = each.fold(u64::MAX, |all, holders| all & holders);
+        let ids = self.voters.iter().map(|voter| voter.id);
+        Some(ids.filter(|id| bits & self.bit_of(*id) != 0).collect())
     }
 
     /// For each extent of a stem, whether a member is to hold it.

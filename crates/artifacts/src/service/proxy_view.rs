@@ -67,6 +67,10 @@ impl Membership for ProxyView {
         self.cluster.is_lasting(member)
     }
 
+    fn is_in_ledger(&self, key: &str) -> bool {
+        self.ledger.copy.read().uses(key)
+    }
+
     fn lacks_member(&self) -> bool {
         self.cluster.members().into_iter().any(|member| !self.cluster.answers(member))
     }

@@ -53,8 +53,10 @@ impl BodyService {
     /// Whether another member may have the only copy of a response, so that a request asks them before it fails. Their own questions
     /// have `only-if-cached`, and go no further.
     pub(crate) fn may_ask_holders(&self, request: &ProxyRequest) -> bool {
-        self.origins.members.is_some()
-            && (request.route.settings.offline || self.store.is_kept_anywhere(request.key()))
+        let Some(members) = &self.origins.members else { return false };
+        (request.route.settings.offline
+            || self.store.is_kept_anywhere(request.key())
+            || members.is_in_ledger(request.key()))
             && !request.signs_in()
             && !(request.client.is_member && request.directives().only_if_cached)
     }

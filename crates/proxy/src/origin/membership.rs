@@ -68,6 +68,10 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn is_lasting(&self, _member: u64) -> bool {
         true
     }
+    /// Whether a key belongs to a kept or imported artifact, whose files may lie on other members than their owners.
+    fn is_in_ledger(&self, _key: &str) -> bool {
+        false
+    }
     /// Whether a member does not answer.
     fn lacks_member(&self) -> bool {
         false

@@ -199,12 +199,21 @@ impl Peers {
         self.cluster.keeper(key).map(|owner| owner.name)
     }
 
-    /// As [`Self::owner_name`], but two members never get the same text.
-    pub(crate) fn unique_owner_name(&self, key: &str) -> Option<String> {
-        let PeerMember { id, name, .. } = self.cluster.keeper(key)?;
-        let is_namesake = |other: &PeerMember| other.id != id && other.name == name;
-        let has_namesake = self.cluster.others().iter().any(is_namesake);
-        Some(if has_namesake { format!("{name} ({id})") } else { name })
+    /// As [`Self::owner_name`], for its ID.
+    pub(crate) fn owner_id(&self, key: &str) -> Option<u64> {
+        self.cluster.keeper(key).map(|owner| owner.id)
+    }
+
+    /// The name of another member that answers, and the way to it.
+    pub(crate) fn name_and_way(&self, id: u64, route: &RouteSettings) -> Option<(String, Route)> {
+        let member = self.cluster.others().into_iter().find(|member| member.id == id)?;
+        let (_, way) = way_to(&member, route)?;
+        Some((member.name, way))
+    }
+
+    /// See [`Membership::is_in_ledger`].
+    pub(crate) fn is_in_ledger(&self, key: &str) -> bool {
+        self.cluster.is_in_ledger(key)
     }
 
     pub(crate) fn has_other_owner(&self, key: &str) -> bool {

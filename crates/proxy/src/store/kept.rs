@@ -125,6 +125,11 @@ impl ResponseStore {
         self.has_keeps() && self.cache.untimed().has_lost_disk()
     }
 
+    /// The most bytes that an import can store beside the kept ones.
+    pub fn unkept_capacity(&self) -> u64 {
+        self.largest_possible().saturating_sub(self.kept_bytes())
+    }
+
     pub(crate) fn has_keeps(&self) -> bool {
         self.cache.kept_bytes() > 0
     }

@@ -11,9 +11,11 @@
 //! | `pass.rs` | one pass, and the task that repeats it |
 //! | `rounds.rs` | has all members make passes while an operator waits |
 //! | `confirm.rs` | counts the durable replicas of a command's files before its commit |
+//! | `imports.rs` | tells an import on which members its files have room |
 mod census;
 mod confirm;
 mod exchange;
+mod imports;
 mod pass;
 mod replicator;
 mod rounds;

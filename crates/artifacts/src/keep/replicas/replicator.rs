@@ -160,9 +160,18 @@ impl Replicator {
     pub(in crate::keep) fn offer(&self) -> MemberOffer {
         MemberOffer {
             capacity: self.members.proxy.get().map(|_| self.capacity()),
+            unkept_capacity: Some(self.store().unkept_capacity()),
             copies: self.cluster.replication().copies,
             secrets: self.store().shared_secrets(),
         }
+    }
+
+    /// The bytes that a voter can store beside its kept files, by its last offer.
+    pub(super) fn unkept_capacity(&self, voter: u64) -> u64 {
+        if voter == self.cluster.id() {
+            return self.store().unkept_capacity();
+        }
+        self.state.lock().offers.get(&voter).and_then(|offer| offer.unkept_capacity).unwrap_or(0)
     }
 
     /// One that has never made an offer counts as large as this member.

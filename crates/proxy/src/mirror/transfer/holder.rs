@@ -1,6 +1,7 @@
 //! Stores, checks and reads one response for an import or an export, here or at the member that owns it.
 //!
 //! The owner makes the key itself, because only it knows under which secret it has stored a response.
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -18,6 +19,7 @@ use tokio::sync::mpsc;
 
 use super::error::{TransferError, TransferStream};
 use super::hashing::BodyHasher;
+use super::placement::{Holder, ImportPlacement};
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
@@ -28,7 +30,7 @@ use crate::reason::Reason;
 use crate::reason::too_large::size_to_hold;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{BodyName, DIGEST, IMPORTED, LENGTH, MirrorStep, Mirrored, parsed};
-use crate::route::{Route, Routed};
+use crate::route::Routed;
 use crate::store::attributes::Slices;
 use crate::store::complete::ResponseUpload;
 use crate::store::responses::now;
@@ -83,7 +85,7 @@ pub enum HolderCall {
         /// The documents that were read already.
         skip: usize,
     },
-    /// Look whether a keep covers it.
+    /// Look whether a keep covers it. Only a member of the previous release asks that.
     IsKept,
     /// Look whether the cache has room for these bytes beside the kept ones, and for the longest file among them.
     Room {
@@ -113,18 +115,32 @@ pub type FoundBody = (u64, TransferStream<'static>);
 #[derive(Debug)]
 pub struct ResponseHolders {
     pub(super) mirrors: Arc<MirrorService>,
+    /// `None`: all responses go to their owners.
+    pub placement: Option<Box<dyn ImportPlacement>>,
     /// Connections live on the event loop that has opened them, and this is no network thread.
     client: std::sync::OnceLock<OriginClient>,
 }
 
 impl ResponseHolders {
     pub(crate) fn new(mirrors: &Arc<MirrorService>) -> Self {
-        Self { mirrors: mirrors.clone(), client: std::sync::OnceLock::new() }
+        Self { mirrors: mirrors.clone(), placement: None, client: std::sync::OnceLock::new() }
     }
 
-    /// The name of the member that owns a response, with its number if another one has that name too. `None`: this node.
-    pub fn owner_of(&self, request: &ProxyRequest) -> Option<String> {
-        self.mirrors.cache.bodies.origins.members.as_ref()?.unique_owner_name(&request.owner_key())
+    /// The member that gets these bytes of a body. The owner goes first, because requests ask it first.
+    pub(super) fn holder_of(&self, request: &ProxyRequest, bytes: Range<u64>) -> Holder {
+        let owner = self.owner_of(request);
+        let placed = self.placed(request, bytes).unwrap_or_default();
+        placed.first().copied().filter(|_| !placed.contains(&owner)).unwrap_or(owner)
+    }
+
+    pub(super) fn placed(&self, request: &ProxyRequest, bytes: Range<u64>) -> Option<Vec<Holder>> {
+        self.placement.as_ref().filter(|_| !bytes.is_empty())?.holders(request.placement(), bytes)
+    }
+
+    pub(super) fn owner_of(&self, request: &ProxyRequest) -> Holder {
+        let members = self.mirrors.cache.bodies.origins.members.as_ref();
+        let owner = members.and_then(|members| members.owner_id(&request.owner_key()));
+        owner.map_or(Holder::Here, Holder::Member)
     }
 
     /// Makes the branches, tags and 404s of a service stale on all members.
@@ -132,7 +148,7 @@ impl ResponseHolders {
         self.mirrors.cache.outdate_pointers(root).await;
     }
 
-    /// A call without a body. `None`: the response is not stored.
+    /// Makes a call of the owner. `None`: the response is not stored.
     pub async fn ask(
         &self,
         request: &ProxyRequest,
@@ -144,18 +160,15 @@ impl ResponseHolders {
         {
             return Ok(Some(found));
         }
-        let found = self.send(request, &call, None).await;
+        let found = self.send(self.owner_of(request), request, &call, None).await;
         let members = self.mirrors.cache.bodies.origins.members.as_ref();
         // A new owner may not have its replica yet.
         if let Some(members) = members
             && matches!(call, HolderCall::ReadAny { skip: 0, .. })
             && !matches!(found, Ok(Some(_)))
         {
-            for holder in members.holders(request.placement(), &request.route.settings) {
-                if let Ok(Some(held)) = self
-                    .ask_member(holder.0.to_string(), Some(holder), request, &call, no_body())
-                    .await
-                {
+            for (holder, _) in members.holders(request.placement(), &request.route.settings) {
+                if let Ok(Some(held)) = self.ask_member(holder, request, &call, no_body()).await {
                     return Ok(Some(held));
                 }
             }
@@ -174,24 +187,23 @@ impl ResponseHolders {
             Some((name.to_string(), value.to_str().ok()?.to_owned()))
         };
         let fields = fields.iter().filter_map(text).collect();
-        if self.is_striped(len) {
+        if self.is_striped(request, len) {
             return self.store_striped(request, (fields, digests), (len, body)).await;
         }
         let digests = digests.iter().map(ToString::to_string).collect();
         let call = HolderCall::Store { fields, len, digests };
-        self.send(request, &call, Some(body)).await.map(drop)
+        self.send(self.holder_of(request, 0..len), request, &call, Some(body)).await.map(drop)
     }
 
-    /// Makes a call of the owner.
-    pub(super) async fn send(
+    /// Makes a call of one node. `None`: the response is not stored there.
+    pub async fn send(
         &self,
+        holder: Holder,
         request: &ProxyRequest,
         call: &HolderCall,
         body: Option<TransferStream<'_>>,
     ) -> Result<Option<FoundBody>, TransferError> {
-        let Some((members, owner)) =
-            self.mirrors.cache.bodies.origins.members.as_ref().zip(self.owner_of(request))
-        else {
+        let Holder::Member(member) = holder else {
             return run(
                 &self.mirrors,
                 request,
@@ -200,9 +212,8 @@ impl ResponseHolders {
             )
             .await;
         };
-        let way = members.owner(&request.owner_key(), &request.route.settings);
         let Some(mut body) = body else {
-            return self.ask_member(owner, way, request, call, no_body()).await;
+            return self.ask_member(member, request, call, no_body()).await;
         };
         let (sender, mut receiver) = mpsc::channel(4);
         let frames = stream::poll_fn(move |cx| receiver.poll_recv(cx));
@@ -214,23 +225,24 @@ impl ResponseHolders {
             {}
             Ok(())
         };
-        Ok(future::try_join(feeding, self.ask_member(owner, way, request, call, upload)).await?.1)
+        Ok(future::try_join(feeding, self.ask_member(member, request, call, upload)).await?.1)
     }
 
     async fn ask_member(
         &self,
-        name: String,
-        way: Option<(u64, Route)>,
+        member: u64,
         request: &ProxyRequest,
         call: &HolderCall,
         body: RequestBody,
     ) -> Result<Option<FoundBody>, TransferError> {
         let origins = &self.mirrors.cache.bodies.origins;
+        let members = origins.members.as_ref().ok_or(TransferError::Interrupted)?;
+        let found = members.name_and_way(member, &request.route.settings);
+        let name =
+            found.as_ref().map_or(member.to_string(), |(name, _)| format!("{member} ({name})"));
         let failed =
             |why: String| TransferError::Member(name.clone(), StatusCode::BAD_GATEWAY, why);
-        let members = origins.members.as_ref().ok_or(TransferError::Interrupted)?;
-
-        let (owner, way) = way.ok_or_else(|| failed("it cannot be reached".into()))?;
+        let (_, way) = found.ok_or_else(|| failed("it cannot be reached".into()))?;
         let call = serde_json::to_vec(call).ok().and_then(|own| HeaderValue::from_bytes(&own).ok());
         let mut outgoing =
             request.to_member(&request.to_origin(Method::PUT, request.forwarded(), no_body()));
@@ -239,7 +251,7 @@ impl ResponseHolders {
         sent.insert(BUNDLE_CALL, call.ok_or(TransferError::Interrupted)?);
         sent.insert(OWN_COMMAND.0, HeaderValue::from_static(OWN_COMMAND.1));
         let client = self.client.get_or_init(|| origins.client_for(request).another());
-        let client = members.mark(client, owner, sent);
+        let client = members.mark(client, member, sent);
         let response =
             client.send(&way, outgoing).await.map_err(|error| failed(error.to_string()))?;
         let (head, body) = response.into_parts();
@@ -514,7 +526,7 @@ fn check_room(
 ) -> Result<(), TransferError> {
     let bodies = &mirrors.cache.bodies;
     let (kept, limit) = (bodies.store.kept_bytes(), bodies.max_object(request, Some(longest)));
-    let room = bodies.store.largest_possible().saturating_sub(kept);
+    let room = bodies.store.unkept_capacity();
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
     let why = if bytes > room {
         // Twice the length leaves room for other objects.

@@ -104,6 +104,11 @@ impl MirrorSite {
         request.mirrored.as_ref()?.located.resource.digest.clone()
     }
 
+    /// The stem by which the response to one of its requests is placed.
+    pub fn stem_of(request: &ProxyRequest) -> &str {
+        request.placement()
+    }
+
     /// How the URLs of the service begin that one of its requests is for.
     pub fn root_of(request: &ProxyRequest) -> Option<String> {
         Some(request.mirrored.as_ref()?.located.root.clone())

@@ -1,5 +1,5 @@
 //! Spreads the slices of a large imported file over the members, so that it may be larger than any of them.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -10,57 +10,68 @@ use straightway_mirrors::bundle::BundleError;
 use super::error::{TransferError, TransferStream};
 use super::hashing::BodyHasher;
 use super::holder::{HolderCall, ResponseHolders};
+use super::placement::Holder;
 use crate::request::ProxyRequest;
 use crate::request::stripe::StripeRole;
 
-/// A file is striped if it would take more than this part of a cache.
+/// A file is striped if it would take more than this part of a cache, or if no member is to hold all of it.
 const CACHE_PART: u64 = 4;
 /// Most slices by which the shares of the members are estimated. A bundle may state any length.
 const MAX_SAMPLES: u64 = 4096;
 
-/// What one member gets of a file.
-#[derive(Debug)]
+/// What one member gets of one or more files.
+#[derive(Debug, Clone, Copy, Default)]
 pub struct FileShare {
-    /// Calls with it go to that member.
-    pub request: ProxyRequest,
-    /// Those of its slices, or of the whole file.
+    /// The bytes of its slices and whole files.
     pub bytes: u64,
     /// The length that has to be within its limit on objects.
     pub object_len: u64,
 }
 
 impl ResponseHolders {
-    /// Where [`Self::store`] would put a file, by the names of the members.
-    pub fn shares(&self, request: &ProxyRequest, len: u64) -> BTreeMap<Option<String>, FileShare> {
-        let (bodies, is_striped) = (&self.mirrors.cache.bodies, self.is_striped(len));
-        let object_len =
-            if is_striped && bodies.own_limit(&request.route).is_none_or(|limit| len <= limit) {
-                0
-            } else {
-                len
-            };
-        let head = FileShare {
-            request: part(request, None),
-            bytes: if is_striped { 0 } else { len },
-            object_len,
-        };
-        let mut shares = BTreeMap::from([(self.owner_of(request), head)]);
-        let count =
-            if is_striped { len.div_ceil(bodies.store.slice_len()).min(MAX_SAMPLES) } else { 0 };
-        for request in (0..count).map(|index| part(request, Some(index))) {
-            shares
-                .entry(self.owner_of(&request))
-                .or_insert(FileShare { request, bytes: 0, object_len })
-                .bytes += len / count;
+    /// Where [`Self::store`] would put a file.
+    pub fn shares(&self, request: &ProxyRequest, len: u64) -> BTreeMap<Holder, FileShare> {
+        let head_holder = self.head_holder(request, len);
+        if !self.is_striped(request, len) {
+            return [(head_holder, FileShare { bytes: len, object_len: len })].into();
+        }
+        let bodies = &self.mirrors.cache.bodies;
+        let is_allowed = bodies.own_limit(&request.route).is_none_or(|limit| len <= limit);
+        let empty = FileShare { bytes: 0, object_len: if is_allowed { 0 } else { len } };
+        let mut shares = BTreeMap::from([(head_holder, empty)]);
+        let slice_len = bodies.store.slice_len();
+        let stride = len.div_ceil(slice_len).div_ceil(MAX_SAMPLES);
+        for sample in 0..len.div_ceil(stride * slice_len) {
+            let index = sample * stride;
+            let holder = self.slice_holder(request, index, slice_len);
+            let bytes = (stride * slice_len).min(len - index * slice_len);
+            shares.entry(holder).or_insert(empty).bytes += bytes;
         }
         shares
     }
 
-    pub(super) fn is_striped(&self, len: u64) -> bool {
+    /// The node that can check and read a file after [`Self::store`].
+    pub fn head_holder(&self, request: &ProxyRequest, len: u64) -> Holder {
+        if self.is_striped(request, len) {
+            self.owner_of(request)
+        } else {
+            self.holder_of(request, 0..len)
+        }
+    }
+
+    fn slice_holder(&self, request: &ProxyRequest, index: u64, slice_len: u64) -> Holder {
+        let mut slice = request.derived(Method::GET, request.headers.clone());
+        slice.stripe = StripeRole::Slice { index, is_use: false };
+        let start = index * slice_len;
+        self.holder_of(&slice, start..start + 1)
+    }
+
+    pub(super) fn is_striped(&self, request: &ProxyRequest, len: u64) -> bool {
         let bodies = &self.mirrors.cache.bodies;
+        let is_spread = || self.placed(request, 0..len).is_some_and(|holders| holders.is_empty());
         bodies.origins.members.is_some()
-            && len
-                > (bodies.store.largest_possible() / CACHE_PART).max(4 * bodies.store.slice_len())
+            && len > 4 * bodies.store.slice_len()
+            && (len > bodies.store.largest_possible() / CACHE_PART || is_spread())
     }
 
     /// The heads go last, so no client finds a slice before the whole body has passed its digests.
@@ -79,7 +90,7 @@ impl ResponseHolders {
             index,
         };
         let (mut hasher, mut held) = (BodyHasher::new(digests, len), Bytes::new());
-        let mut owners = BTreeMap::from([(self.owner_of(request), part(request, None))]);
+        let mut holders = BTreeSet::from([self.owner_of(request)]);
         for index in 0..len.div_ceil(slices.len) {
             let (mut rest, mut pieces) = (slices.range(index, len), Vec::new());
             while !rest.is_empty() {
@@ -93,21 +104,15 @@ impl ResponseHolders {
                 hasher.update(piece.clone()).await?;
                 pieces.push(Ok(piece));
             }
-            let slice = part(request, Some(index));
-            self.send(&slice, &call(Some(index)), Some(stream::iter(pieces).boxed())).await?;
-            owners.insert(self.owner_of(&slice), slice);
+            let holder = self.slice_holder(request, index, slices.len);
+            self.send(holder, request, &call(Some(index)), Some(stream::iter(pieces).boxed()))
+                .await?;
+            holders.insert(holder);
         }
         hasher.verify(request.original.path_and_query.path()).await?;
-        for owner in owners.into_values() {
-            self.send(&owner, &call(None), None).await?;
+        for holder in holders {
+            self.send(holder, request, &call(None), None).await?;
         }
         Ok(())
     }
-}
-
-/// The request that goes to the owner of a slice, or of the head.
-fn part(request: &ProxyRequest, index: Option<u64>) -> ProxyRequest {
-    let mut own = request.derived(Method::GET, request.headers.clone());
-    own.stripe = index.map_or(StripeRole::None, |index| StripeRole::Slice { index, is_use: false });
-    own
 }

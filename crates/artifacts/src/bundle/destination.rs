@@ -1,0 +1,102 @@
+//! [`Destination`]: the responses that an import stores, and whether the members have room for them.
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use http::StatusCode;
+use straightway_ledger::File;
+use straightway_mirrors::bundle::ImportMode;
+use straightway_proxy::ProxyRequest;
+use straightway_proxy::transfer::{
+    FileShare, HolderCall, MirrorSite, ResponseForm, ResponseHolders, TransferError,
+};
+
+use crate::keep::Keeps;
+
+/// What a file takes in the cache besides its bytes, with its name.
+const OVERHEAD_BYTES: u64 = 8 * 1024;
+
+/// A response that an import stores.
+#[derive(Debug, Clone)]
+pub(super) struct Destination {
+    pub(super) site: Arc<MirrorSite>,
+    pub(super) path: String,
+    pub(super) form: ResponseForm,
+}
+
+impl Destination {
+    pub(super) fn request(&self) -> Result<ProxyRequest, TransferError> {
+        self.site.request(&self.path, &self.form)
+    }
+
+    /// The length of its body.
+    pub(super) fn len(&self) -> u64 {
+        if let ResponseForm::Bytes(_, len) = self.form { len } else { 0 }
+    }
+}
+
+/// Gives `holders` a placement with which all bodies fit.
+///
+/// # Errors
+/// There is none, or a member does not answer.
+pub(super) async fn place(
+    holders: &mut ResponseHolders,
+    keeps: &Keeps,
+    bodies: &[&Destination],
+    mode: ImportMode,
+) -> Result<(), TransferError> {
+    holders.placement = keeps.import_placement(Vec::new()).await?;
+    let Err(error) = check_room(holders, keeps, bodies).await else { return Ok(()) };
+    // Requests look for a body without a record only at its owner.
+    if error.status() != StatusCode::INSUFFICIENT_STORAGE || mode == ImportMode::Blobs {
+        return Err(error);
+    }
+    let mut unkept = Vec::new();
+    for body in bodies {
+        let request = body.request()?;
+        if !is_kept(keeps, &request) {
+            let key = MirrorSite::stem_of(&request).into();
+            unkept.push(File {
+                key,
+                bytes: body.len().saturating_add(OVERHEAD_BYTES),
+                ..File::default()
+            });
+        }
+        tokio::task::consume_budget().await;
+    }
+    holders.placement = Some(keeps.import_placement(unkept).await?.ok_or(error)?);
+    check_room(holders, keeps, bodies).await
+}
+
+async fn check_room(
+    holders: &ResponseHolders,
+    keeps: &Keeps,
+    bodies: &[&Destination],
+) -> Result<(), TransferError> {
+    // Each with its longest body, whose route may limit the length.
+    let mut totals = BTreeMap::new();
+    for body in bodies {
+        let request = body.request()?;
+        for (holder, share) in holders.shares(&request, body.len()) {
+            let (total, longest) = totals.entry(holder).or_insert((FileShare::default(), body));
+            // A kept file has its space already.
+            if !is_kept(keeps, &request) {
+                total.bytes =
+                    total.bytes.saturating_add(share.bytes).saturating_add(OVERHEAD_BYTES);
+            }
+            if share.object_len > total.object_len {
+                total.object_len = share.object_len;
+                *longest = body;
+            }
+        }
+        tokio::task::consume_budget().await;
+    }
+    for (holder, (total, longest)) in totals {
+        let call = HolderCall::Room { bytes: total.bytes, longest: total.object_len };
+        holders.send(holder, &longest.request()?, &call, None).await?;
+    }
+    Ok(())
+}
+
+fn is_kept(keeps: &Keeps, request: &ProxyRequest) -> bool {
+    keeps.storage().responses.is_kept_anywhere(request.key())
+}
