@@ -39,5 +39,5 @@ pub use ledger::Ledger;
 pub use names::{ItemId, LeaseId, LedgerId, MirrorId, Owner, RepositoryId, Text};
 pub use state::{
     Address, Content, Discard, File, FileParts, FileRole, Hold, HoldEnd, Item, Lease, LeasePhase,
-    Position, Purge, Record, Revocation, RouteEnds, RouteKeys, Snapshot, TagEntry,
+    NamedDiscard, Position, Purge, Record, Revocation, RouteEnds, RouteKeys, Snapshot, TagEntry,
 };

@@ -1,5 +1,5 @@
 //! The changes that a node makes by itself: it ends holds and leases, notes where its mirrors are, gives a record to each kept version that lacks one, and forgets the
-//! versions of which nothing is left. In a cluster, one member makes them.
+//! versions of which nothing is left. In a cluster, one member makes them. Each member also frees the blobs that an `rm` had to leave.
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,8 @@ const CHORE: &str = "records";
 const TIDY_INTERVAL: Duration = Duration::from_hours(1);
 /// How often a member looks whether the chores have become its own.
 const CHORE_TICK: Duration = Duration::from_secs(5);
+/// How often it looks whether all members are back, so that it can free blobs.
+const REMOVAL_TICK: Duration = Duration::from_secs(1);
 /// How often it looks for holds and leases that are over.
 const EXPIRY_TICK: Duration = Duration::from_millis(250);
 
@@ -36,6 +38,7 @@ impl Artifacts {
             keep::watch(&self.keeps, &complete_among),
             Box::pin(self.expire()),
             Box::pin(self.tidy()),
+            Box::pin(self.finish_removals()),
             Box::pin(self.note_addresses())
         );
     }
@@ -92,6 +95,28 @@ impl Artifacts {
             }
         }
         Ok(())
+    }
+
+    async fn finish_removals(&self) {
+        let Some(cluster) = self.keeps.cluster() else { return };
+        let unnamed_blobs = &self.keeps.ledger.copy.unnamed_blobs;
+        let mut pause = REMOVAL_TICK;
+        loop {
+            sleep(pause).await;
+            if !cluster.members().into_iter().all(|member| cluster.answers(member)) {
+                continue;
+            }
+            let blobs = unnamed_blobs.take();
+            if !blobs.is_empty()
+                && let Err(error) = self.free_unnamed(&blobs).await
+            {
+                tracing::debug!(%error, "the files of removed artifacts are not freed yet");
+                unnamed_blobs.add(blobs);
+                pause = TIDY_INTERVAL.min(2 * pause);
+            } else {
+                pause = REMOVAL_TICK;
+            }
+        }
     }
 
     async fn note_addresses(&self) {

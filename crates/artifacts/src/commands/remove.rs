@@ -1,9 +1,11 @@
 //! Removes artifacts by name.
+use std::collections::BTreeSet;
+
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
 use straightway_ledger::{
-    self as ledger, Action, Command, Discard, File, Item, ItemId, Ledger, Removal,
+    self as ledger, Action, Command, Discard, File, Item, ItemId, Ledger, NamedDiscard, Removal,
 };
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::clock::now_ms;
@@ -25,7 +27,7 @@ pub struct ArtifactRemoval {
     pub removed: Vec<String>,
     /// The objects: names, documents and bodies.
     pub purged: usize,
-    /// The members that may still have some of it.
+    /// The members for which the removal has to be repeated. Other absent ones follow it when they return.
     pub missing_members: Vec<MissingMember>,
     /// Whether a running command uses some of the files. They go when it ends, unless it keeps them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -52,10 +54,15 @@ impl Artifacts {
         let has_ledger = is_soft || ledger.has_switched().await?;
         let as_of = ledger.copy.read().position().clone();
         let selected = name.clone();
-        let (plan, mut missing_members) = self
+        let (mut plan, mut missing_members) = self
             .with_inventory(move |inventory| inventory.plan_removal(&selected, is_soft))
             .await?;
-        missing_members.retain(|_| plan.is_partial);
+        // A member that is away may have other names for the blobs.
+        let unnamed_blobs = if missing_members.is_empty() {
+            BTreeSet::new()
+        } else {
+            std::mem::take(&mut plan.blobs)
+        };
         let has_found = !plan.names.is_empty()
             || !plan.artifacts.is_empty()
             || !is_soft && !plan.records.is_empty();
@@ -65,7 +72,7 @@ impl Artifacts {
                 "{name} is not removed, because that branch or tag is lost or has moved; name a version that was kept by it: {versions}"
             )));
         }
-        let removal = if is_soft {
+        let mut removal = if is_soft {
             Removal::default()
         } else {
             Removal { as_of, ..removal_of(&ledger.copy.read(), name, &plan) }
@@ -76,16 +83,24 @@ impl Artifacts {
         } else {
             item_names(&ledger.copy.read(), &removal)
         };
-        if !has_found && removed.is_empty() {
-            let nothing = ArtifactRemoval { removed, purged: 0, missing_members, is_leased: false };
-            return if nothing.missing_members.is_empty() {
-                Err(KeepError::NotFound(no_match_text(name)))
-            } else {
-                Ok(nothing)
-            };
-        }
         let has_items =
             !removal.items.is_empty() || !removal.holds.is_empty() || !removal.tags.is_empty();
+        if missing_members.is_empty() {
+            if !has_found && removed.is_empty() {
+                return Err(KeepError::NotFound(no_match_text(name)));
+            }
+        } else if has_ledger && !is_soft {
+            if !has_items && !plan.resolves(name) {
+                return Ok(ArtifactRemoval {
+                    removed: Vec::new(),
+                    purged: 0,
+                    missing_members,
+                    is_leased: false,
+                });
+            }
+            let members = missing_members.drain(..).map(|member| member.id).collect();
+            removal.discards.push(self.named_discard(name, &plan, members));
+        }
         let mut purged = plan.objects;
         let mut is_leased = false;
         if is_soft {
@@ -104,7 +119,41 @@ impl Artifacts {
         } else {
             self.purge_unused(&removal.discards).await?;
         }
+        ledger.copy.unnamed_blobs.add(unnamed_blobs);
         Ok(ArtifactRemoval { removed, purged, missing_members, is_leased })
+    }
+
+    /// Has `members` remove the responses of which only they know.
+    fn named_discard(&self, name: &ArtifactName, plan: &RemovalPlan, members: Vec<u64>) -> Discard {
+        let routes = self.keeps.routes();
+        let roots = routes
+            .iter()
+            .filter_map(|route| Some((route.root()?, route.preset() == Some(name.kind))));
+        let references = |version| plan.references.iter().cloned().chain([version]).collect();
+        Discard::Named(Box::new(NamedDiscard {
+            members,
+            kind: name.kind.about().name.to_owned(),
+            repository: name.repository.clone(),
+            is_beginning: name.is_beginning,
+            references: name.version.clone().map(references),
+            roots: roots.collect(),
+        }))
+    }
+
+    /// Frees those of these blobs for which no member has a name.
+    ///
+    /// # Errors
+    /// A member does not answer.
+    pub(super) async fn free_unnamed(&self, blobs: &BTreeSet<String>) -> Result<(), KeepError> {
+        let (named, missing) = self.with_inventory(|inventory| inventory.named_blobs()).await?;
+        if let Some(member) = missing.into_iter().next() {
+            return Err(KeepError::MemberAway(member.reason));
+        }
+        let unnamed = blobs.iter().filter(|blob| !named.contains(*blob));
+        let discards = unnamed.map(|blob| Discard::Stem(blob.as_str().into())).collect();
+        let command = Command::Remove(Removal { discards, ..Removal::default() });
+        let stamp = Requester::default().stamp(now_ms());
+        self.keeps.ledger.commit(stamp, Action::Commit(None, command)).await.map(drop)
     }
 
     /// For a cluster that has no ledger yet.

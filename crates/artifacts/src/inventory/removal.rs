@@ -11,7 +11,7 @@ use straightway_proxy::probe::{InventoryError, KeyForm, StoredKey};
 
 use super::artifact::{Artifact, ArtifactFile};
 use super::files::FileContent;
-use super::kept::pointer_in;
+use super::kept::{is_commit, pointer_in};
 use super::repository::StoredRepository;
 use super::service::Inventory;
 
@@ -32,8 +32,8 @@ pub struct RemovalPlan {
     pub(crate) pointers: HashSet<String>,
     /// The stems of the selected repositories that stay, and the blobs that other names have.
     pub(crate) spared_stems: HashSet<String>,
-    /// Whether it has to be repeated when all members answer. The documents stay by which it then finds the blobs.
-    pub(crate) is_partial: bool,
+    /// If the name has a version: the revisions, tags and digests that go, by which a member that is away finds its responses.
+    pub(crate) references: BTreeSet<String>,
     /// What goes from the ledger.
     pub records: Vec<RecordRemoval>,
 }
@@ -77,7 +77,7 @@ impl RecordRemoval {
 
 struct RemovalPlanner<'a> {
     name: &'a ArtifactName,
-    /// A member that is away may have other versions, and other names for the blobs. So the blobs of artifacts without a record stay.
+    /// A member that is away may have other versions.
     lacks_member: bool,
     plan: RemovalPlan,
     /// The blobs that other names have.
@@ -126,38 +126,47 @@ impl Inventory<'_> {
         let is_wanted = |repository: &str| name.selects(repository) || sharers.contains(repository);
         let mut inventory = *self;
         inventory.is_wanted = &is_wanted;
-        let plan_with = |lacks_member, is_partial| {
+        let plan_with = |lacks_member| {
             let shared = HashSet::new();
             let folders = BTreeMap::new();
-            let plan = RemovalPlan { is_partial, ..RemovalPlan::default() };
+            let plan = RemovalPlan::default();
             let mut planner = RemovalPlanner { name, lacks_member, plan, shared, folders };
             inventory
                 .each_repository(scope, |repository, versions| planner.add(repository, versions))?;
             let RemovalPlanner { mut plan, shared, mut folders, .. } = planner;
             folders.retain(|_, keys| !keys.is_empty());
             plan.names.extend(folders.into_keys().map(Purge::Prefix));
-            plan.blobs.retain(|key| !is_soft && !lacks_member && !shared.contains(key));
+            plan.blobs.retain(|key| !is_soft && !shared.contains(key));
             plan.spared_stems.extend(shared);
             Ok(plan)
         };
         // A member can fail at any question, so only the end shows whether the plan holds.
-        let plan = plan_with(false, false)?;
-        if self.caches.missing().is_empty() {
-            return Ok(plan);
+        let plan = plan_with(false)?;
+        if is_soft || self.caches.missing().is_empty() { Ok(plan) } else { plan_with(true) }
+    }
+
+    /// The keys of the blobs that have a name which is not kept, and perhaps others. The ledger knows those of the kept names.
+    pub(crate) fn named_blobs(&self) -> Result<HashSet<String>, InventoryError> {
+        let mut named = HashSet::new();
+        for kind in self.kinds().into_iter().filter(|kind| kind.has_blobs()) {
+            let nothing = ArtifactName { is_beginning: false, ..ArtifactName::all(kind) };
+            named.extend(self.plan_removal(&nothing, false)?.spared_stems);
         }
-        // The ledger frees the files of its versions on each member, also on one that returns.
-        let versions: HashSet<_> =
-            plan.records.iter().flat_map(|removal| &removal.versions).collect();
-        let is_in_ledger = |artifact: &Artifact| {
-            !artifact.records.is_empty()
-                || artifact.revision.as_ref().is_some_and(|version| versions.contains(version))
+        Ok(named)
+    }
+}
+
+impl RemovalPlan {
+    /// Whether the members that have answered know which responses belong to a name. Otherwise only one that is away may know where its
+    /// branch or tag leads, or which layers its manifest has.
+    pub(crate) fn resolves(&self, name: &ArtifactName) -> bool {
+        let Some(version) = name.version.as_ref().filter(|_| name.kind.has_blobs()) else {
+            return true;
         };
-        let is_recorded = !plan.records.is_empty() && plan.artifacts.iter().all(is_in_ledger);
-        if is_soft {
-            Ok(RemovalPlan { is_partial: true, ..plan })
-        } else {
-            plan_with(true, !is_recorded)
+        if name.kind.is_hub() {
+            return is_commit(version) || !self.artifacts.is_empty();
         }
+        !self.artifacts.is_empty() && self.artifacts.iter().all(|image| image.is_listed)
     }
 }
 
@@ -219,8 +228,8 @@ impl RemovalPlanner<'_> {
                 self.shared.extend(blob);
                 self.spare(key);
                 self.plan.spared_stems.extend(is_selected.then(|| key.url().to_owned()));
-            } else if let Some(purges) = self.purges_for(repository, key, is_whole) {
-                purges.push(Purge::Key(key.key.clone()));
+            } else {
+                self.purges_for(repository, key, is_whole).push(Purge::Key(key.key.clone()));
                 self.plan.blobs.extend(blob);
                 let subject = repository.preset.subject(&key.place());
                 let is_pointer = subject
@@ -233,15 +242,15 @@ impl RemovalPlanner<'_> {
         let needed: HashSet<_> =
             staying.iter().flat_map(|artifact| &artifact.files).map(|file| &file.path).collect();
         absent.retain(|_, key| !needed.contains(&repository.path_of(key)));
-        // All names of a listed version may lie on the absent member. One of them brings the purge of their folder.
-        let samples = going.iter().filter(|_| is_whole && self.lacks_member);
-        let samples: Vec<_> =
-            samples.filter_map(|artifact| url_of_a_file(repository, artifact)).collect();
-        for key in absent.into_values().chain(&samples) {
-            if let Some(purges) = self.purges_for(repository, key, is_whole) {
-                purges
-                    .extend([Purge::Key(key.key.clone()), Purge::Prefix(format!("{}#", key.key))]);
-            }
+        for key in absent.into_values() {
+            self.purges_for(repository, key, is_whole)
+                .extend([Purge::Key(key.key.clone()), Purge::Prefix(format!("{}#", key.key))]);
+        }
+        if is_selected && version.is_some() {
+            let needed: HashSet<_> = staying.iter().flat_map(references_of).collect();
+            let references =
+                going.iter().flat_map(references_of).filter(|text| !needed.contains(text));
+            self.plan.references.extend(references.map(str::to_owned));
         }
         // A branch that has moved leaves blobs behind, to which only the list of their commit leads.
         let freed = going
@@ -305,32 +314,28 @@ impl RemovalPlanner<'_> {
         }
     }
 
-    /// Where the purge of a key belongs. `None`: the key stays until the removal is repeated.
+    /// Where the purge of a key belongs.
     fn purges_for(
         &mut self,
         repository: &StoredRepository,
         key: &StoredKey,
         is_whole: bool,
-    ) -> Option<&mut Vec<Purge>> {
-        let preset = repository.preset;
-        if self.plan.is_partial
-            && preset.has_blobs()
-            && let Some(document) =
-                preset.subject(&key.place()).filter(|subject| subject.file.is_none())
-        {
-            let is_needless = is_whole && pointer_in(preset, &document).is_some();
-            return is_needless.then_some(&mut self.plan.names);
-        }
-        Some(match folder_of(repository, key).filter(|_| is_whole) {
+    ) -> &mut Vec<Purge> {
+        match folder_of(repository, key).filter(|_| is_whole) {
             Some(folder) => self.folders.entry(folder).or_default(),
             None => &mut self.plan.names,
-        })
+        }
     }
 }
 
-fn url_of_a_file(repository: &StoredRepository, artifact: &Artifact) -> Option<StoredKey> {
-    let sample = repository.keys.iter().find(|key| !key.is_elsewhere)?;
-    Some(StoredKey { key: format!("{}{}", sample.root(), artifact.files.first()?.path), ..*sample })
+/// The revision and the tags of a version, and for an image the digests of its manifests and layers.
+fn references_of(artifact: &Artifact) -> impl Iterator<Item = &str> {
+    let bodies = artifact.files.iter().filter_map(|file| file.body_key.as_ref());
+    let keys = bodies.chain(artifact.documents.iter().map(|document| &document.key));
+    let digests = keys
+        .filter(|_| !artifact.name.kind.is_hub())
+        .filter_map(|key| ResponseKey::parse(key).digest);
+    artifact.revision.iter().chain(&artifact.pointers).map(String::as_str).chain(digests)
 }
 
 /// The keys of the blobs of an artifact's manifests and keep, and of those of its files that count.

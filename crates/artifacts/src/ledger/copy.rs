@@ -12,6 +12,7 @@ use straightway_proxy::{ChangeCounter, Proxy};
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 
+use super::by_name::UnnamedBlobs;
 use super::discards::Discarder;
 use super::found::{FoundKeeps, FoundLedger, Source, has_lost_own_names, replay};
 use super::ids::new_id;
@@ -34,7 +35,10 @@ pub(crate) struct LedgerCopy {
     pub(crate) changed: watch::Sender<()>,
     /// Rises with each change that may concern records, and when a member falls behind or catches up.
     pub(crate) revision: ChangeCounter,
+    pub(crate) unnamed_blobs: UnnamedBlobs,
     pub(super) proxy: OnceLock<Weak<Proxy>>,
+    /// The ID of this member, once it has joined.
+    pub(super) member: OnceLock<u64>,
     ledger: RwLock<Ledger>,
     /// As [`Self::take_edited`].
     edited: Mutex<ItemSelection>,
@@ -97,7 +101,9 @@ impl LedgerCopy {
             claims: RwLock::new(claims),
             changed: watch::Sender::default(),
             revision: ChangeCounter::default(),
+            unnamed_blobs: UnnamedBlobs::default(),
             proxy: OnceLock::new(),
+            member: OnceLock::new(),
             ledger: RwLock::new(ledger),
             edited: Mutex::default(),
             writer: tokio::sync::RwLock::new(writer),
@@ -310,6 +316,8 @@ impl Turn<'_> {
             storage: &self.copy.storage,
             ledger: &self.copy.ledger,
             proxy: proxy.as_deref(),
+            member: self.copy.member.get().copied(),
+            unnamed_blobs: &self.copy.unnamed_blobs,
             index,
         };
         discarder.discard_all(discards).await;

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use futures_util::{StreamExt as _, stream};
 use parking_lot::RwLock;
 use straightway_cache::Purge;
-use straightway_ledger::{self as ledger, Discard, Ledger};
-use straightway_proxy::{Proxy, may_cover_responses};
+use straightway_ledger::{self as ledger, Discard, Ledger, NamedDiscard};
+use straightway_proxy::{MissedPurges, Proxy, may_cover_responses};
 
+use super::by_name::{UnnamedBlobs, covered_stems};
 use crate::storage::KeepStorage;
 
 /// Removals that are under way at a time, so that they share their flushes.
@@ -18,6 +19,9 @@ pub(super) struct Discarder<'a> {
     pub(super) ledger: &'a RwLock<Ledger>,
     /// Set once the node has routes.
     pub(super) proxy: Option<&'a Proxy>,
+    /// The ID of this member. `None`: it is starting, or is in no cluster.
+    pub(super) member: Option<u64>,
+    pub(super) unnamed_blobs: &'a UnnamedBlobs,
     /// That of the change in the cluster's log.
     pub(super) index: u64,
 }
@@ -25,8 +29,29 @@ pub(super) struct Discarder<'a> {
 impl Discarder<'_> {
     /// When this returns, the responses are not served any more, not even after a restart.
     pub(super) async fn discard_all(&self, discards: &BTreeSet<Discard>) {
-        let work: Vec<_> = discards.iter().map(|discard| self.discard(discard)).collect();
+        // First, because only the names tell which blobs they have had.
+        let mut named = Vec::new();
+        for discard in discards {
+            if let Discard::Named(discard) = discard
+                && self.member.is_none_or(|member| discard.members.contains(&member))
+            {
+                named.extend(self.resolve(discard).await);
+            }
+        }
+        let work: Vec<_> =
+            discards.iter().chain(&named).map(|discard| self.discard(discard)).collect();
         stream::iter(work).for_each_concurrent(AT_ONCE, |work| work).await;
+    }
+
+    async fn resolve(&self, discard: &NamedDiscard) -> Vec<Discard> {
+        let responses = &self.storage.responses;
+        let Some(mut covered) = covered_stems(responses, discard).await else {
+            responses.skip_purges(MissedPurges::Overdue).await;
+            return Vec::new();
+        };
+        covered.retain(|(stem, _)| !self.ledger.read().uses(stem));
+        self.unnamed_blobs.add(covered.iter().filter_map(|(_, blob)| blob.clone()));
+        covered.into_iter().map(|(stem, _)| Discard::Stem(stem.into())).collect()
     }
 
     async fn discard(&self, discard: &Discard) {
@@ -41,6 +66,8 @@ impl Discarder<'_> {
                 self.outdate(&[Purge::Key(revocation.prefix.to_string())]);
                 self.purge_below(&revocation.prefix, |key| revocation.covers(key)).await;
             }
+            // No answer of a member that has yet to apply it may be used.
+            Discard::Named(named) => self.outdate(&[Purge::Key(named.repository.clone())]),
             Discard::Stem(stem) => {
                 self.outdating(&cache_purges(discard), self.storage.responses.purge_stem(stem))
                     .await;
@@ -84,7 +111,7 @@ impl Discarder<'_> {
     }
 }
 
-/// The purges that cover the same responses, if nothing uses them. No purge stands for those of a login.
+/// The purges that cover the same responses, if nothing uses them. No purge stands for those of a login or of a name.
 pub(crate) fn cache_purges(discard: &Discard) -> Vec<Purge> {
     match discard {
         Discard::Key(key) | Discard::Purge(ledger::Purge::Key(key)) => {
@@ -98,7 +125,7 @@ pub(crate) fn cache_purges(discard: &Discard) -> Vec<Purge> {
             vec![Purge::Prefix(prefix.to_string())]
         }
         Discard::Purge(ledger::Purge::Tag(tag)) => vec![Purge::Tag(tag.to_string())],
-        Discard::Login(_) => Vec::new(),
+        Discard::Login(_) | Discard::Named(_) => Vec::new(),
     }
 }
 

@@ -10,7 +10,7 @@
 //! | `service.rs` | [`SiteLedger`]: commits changes. Begin here |
 //! | `copy.rs` | this node's copy, which applies a change and has the cache follow it |
 //! | `store.rs`, `found.rs`, `ids.rs` | how the copy lies in the cache, and what a start makes of that |
-//! | `protection.rs`, `discards.rs` | the keys that the cache must not evict, and those that it must drop |
+//! | `protection.rs`, `discards.rs`, `by_name.rs` | the keys that the cache must not evict, and those that it must drop |
 //! | `entry.rs`, `follower.rs` | changes in the cluster's log |
 //! | `age.rs`, `catch_up.rs`, `spared.rs` | how a copy notices that it has missed changes, gets them, and which responses stay then |
 //! | `files.rs` | what commands and the migration both make of a path |
@@ -18,6 +18,7 @@
 //! | `selection.rs` | the items that have changed |
 //! | `legacy/` | the keeps and shelves of earlier releases |
 mod age;
+mod by_name;
 mod catch_up;
 mod copy;
 mod discards;

@@ -120,6 +120,7 @@ impl SiteLedger {
     /// # Errors
     /// The member must not go on: its ledger conflicts with the cluster's, or its cache is empty and may replace the only copy.
     pub(crate) async fn join(&self, cluster: Arc<dyn ClusterLink>) -> Result<(), KeepError> {
+        self.copy.member.get_or_init(|| cluster.id());
         self.cluster.get_or_init(|| cluster);
         let Some(member) = self.member() else { return Ok(()) };
         let began = Instant::now();

@@ -1,4 +1,6 @@
 //! [`Discard`]: responses that a change removes from the caches.
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::file::File;
@@ -21,6 +23,25 @@ pub enum Discard {
     Purge(Purge),
     /// Those of a login.
     Login(Revocation),
+    /// Those of the artifacts with a name, unless the ledger uses them.
+    Named(Box<NamedDiscard>),
+}
+
+/// What `rm` removes on the members that it could not ask for their keys. They may apply it before they have routes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct NamedDiscard {
+    /// The IDs of those members.
+    pub members: Vec<u64>,
+    /// The name of the mirrors' preset.
+    pub kind: String,
+    /// The name of the repository.
+    pub repository: String,
+    /// Whether that is only the beginning of names.
+    pub is_beginning: bool,
+    /// The versions, commits, tags and digests that go. `None`: all do.
+    pub references: Option<BTreeSet<String>>,
+    /// How the keys of each route begin, and whether the route is a mirror of that kind.
+    pub roots: BTreeSet<(String, bool)>,
 }
 
 /// What a purge covers. A file leaves the ledger even if that is only one of its responses.

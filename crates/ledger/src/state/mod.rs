@@ -11,7 +11,7 @@ mod tag;
 
 pub use content::{Content, Snapshot};
 pub(crate) use discard::stems_of;
-pub use discard::{Discard, Purge, Revocation};
+pub use discard::{Discard, NamedDiscard, Purge, Revocation};
 pub(crate) use facts::{Facts, Sides};
 pub use file::{File, FileParts, FileRole};
 pub use item::{Hold, HoldEnd, Item, Record};

@@ -11,7 +11,7 @@ pub(super) const MAX_SLICES: u64 = 1 << 20;
 
 impl ResponseStore {
     /// Visits the keys with these beginnings. `false`: the disk has failed. Blocks.
-    pub(crate) fn each_key(&self, prefixes: &[String], visit: impl FnMut(&str)) -> bool {
+    pub fn each_key(&self, prefixes: &[String], visit: impl FnMut(&str)) -> bool {
         self.cache.untimed().each_key(prefixes, visit)
     }
 

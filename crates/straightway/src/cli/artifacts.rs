@@ -237,6 +237,11 @@ pub(super) async fn remove(
         };
     Missing::of(removal.missing_members.clone())
         .warn("all removed, so repeat the command when it is back");
+    if removal.removed.is_empty() && removal.purged == 0 && removal.missing_members.is_empty() {
+        eprintln!(
+            "warning: no member that answers has {name}; the others remove it when they return"
+        );
+    }
     if removal.is_leased {
         eprintln!(
             "warning: a running command uses files of {name}; they go when it ends, unless it keeps them"

@@ -1,0 +1,128 @@
+//! Finds the responses that a [`NamedDiscard`] covers. It needs no routes, because a returning member applies the log before it has any.
+use std::collections::{BTreeMap, BTreeSet};
+
+use parking_lot::Mutex;
+use straightway_ledger::NamedDiscard;
+use straightway_mirrors::{ArtifactName, Subject};
+use straightway_proxy::ResponseStore;
+use straightway_proxy::key::{KeyForm, ResponseKey};
+use straightway_proxy::route::place_of;
+
+/// Most blobs that wait to be freed. Further ones are left to eviction.
+const MAX_UNNAMED_BLOBS: usize = 200_000;
+
+/// The keys of the blobs whose names were removed while a member was away, which may have other names for them. A restart leaves them
+/// to eviction, and no client can read them meanwhile.
+#[derive(Debug, Default)]
+pub(crate) struct UnnamedBlobs(Mutex<BTreeSet<String>>);
+
+impl UnnamedBlobs {
+    pub(crate) fn add(&self, keys: impl IntoIterator<Item = String>) {
+        let mut all = self.0.lock();
+        let room = MAX_UNNAMED_BLOBS.saturating_sub(all.len());
+        all.extend(keys.into_iter().take(room));
+    }
+
+    pub(crate) fn take(&self) -> BTreeSet<String> {
+        std::mem::take(&mut *self.0.lock())
+    }
+}
+
+/// The covered stems, each with the key of the blob that it names. `None`: the cache cannot tell now.
+pub(super) async fn covered_stems(
+    responses: &ResponseStore,
+    discard: &NamedDiscard,
+) -> Option<Vec<(String, Option<String>)>> {
+    let kind = straightway_mirrors::named(&discard.kind)?;
+    let name = ArtifactName {
+        kind,
+        repository: discard.repository.clone(),
+        version: None,
+        is_beginning: discard.is_beginning,
+    };
+    let store = responses.clone();
+    let roots = discard.roots.clone();
+    let listing = tokio::task::spawn_blocking(move || {
+        let mut found = BTreeMap::new();
+        let is_whole = store.each_key(&[String::new()], |key| {
+            if let Some(key) = ResponseKey::of_response(key)
+                && let Some((root, subject)) = subject_of(&key, &name, &roots)
+            {
+                found.insert(key.stem.to_owned(), (root.to_owned(), subject.version));
+            }
+        });
+        is_whole.then_some(found)
+    });
+    let mut covered = Vec::new();
+    for (stem, (root, version)) in listing.await.ok()?? {
+        // A head that cannot be read now may be of a version that goes.
+        let Some(content) = responses.content_of(&stem).await else {
+            covered.push((stem, None));
+            continue;
+        };
+        let references = [&version, &content.commit, &content.digest];
+        let is_among = |going: &BTreeSet<String>| {
+            references.into_iter().flatten().any(|reference| going.contains(reference))
+        };
+        if discard.references.as_ref().is_none_or(is_among) {
+            let digest =
+                content.digest.filter(|digest| kind.has_blobs() && digest.starts_with("sha256:"));
+            covered.push((stem, digest.map(|digest| format!("{root}#{digest}"))));
+        }
+    }
+    Some(covered)
+}
+
+/// The root of a key's service and what the key is about, if that is a repository which `name` selects.
+fn subject_of<'a>(
+    key: &ResponseKey<'a>,
+    name: &ArtifactName,
+    roots: &BTreeSet<(String, bool)>,
+) -> Option<(&'a str, Subject)> {
+    let url = key.url;
+    // The longest root that fits is the last in their order.
+    let (root_len, is_elsewhere) = match roots.iter().rfind(|(root, _)| url.starts_with(root)) {
+        _ if key.form == KeyForm::Blob => return None,
+        Some((root, true)) => (root.len(), false),
+        // A mirror's keys for other servers always go on behind their URL.
+        None if !name.kind.is_hub() && key.head != url => {
+            let (path_start, _) = url.match_indices('/').nth(2)?;
+            let rest = url[path_start..].strip_prefix(name.kind.base_of_others())?;
+            (url.len() - rest.len(), true)
+        }
+        _ => return None,
+    };
+    let subject = name.kind.subject(&place_of(url, root_len, is_elsewhere))?;
+    // Almost any path could be the index page of a package.
+    let is_certain = !is_elsewhere || name.kind.has_blobs() || subject.version.is_some();
+    (is_certain && name.selects(&subject.repository)).then(|| (&url[..root_len], subject))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_covers_only_the_keys_of_its_own_repository_and_kind() {
+        let roots = [("http://a/".to_owned(), true), ("http://a/other/".to_owned(), false)].into();
+        for (name, key, root) in [
+            ("huggingface:Org/M", "http://a/org/m/resolve/main/w#name", Some("http://a/")),
+            ("huggingface:org/m", "http://a/api/models/ORG/m/tree/main", Some("http://a/")),
+            ("huggingface:org/m", "http://a/org/m2/resolve/main/w#name", None),
+            ("huggingface:org/m", "http://b/org/m/resolve/main/w#name", None),
+            ("huggingface:other/m", "http://a/other/m/resolve/main/w#name", None),
+            ("docker:app", "http://a/app/blobs/manifests/1#name", None),
+            (
+                "docker:b.example/app",
+                "https://b.example/v2/app/manifests/1#name",
+                Some("https://b.example/v2/"),
+            ),
+            ("pypi:demo", "https://b/1f/demo-1.0-py3-none-any.whl#name", Some("https://b/")),
+            ("pypi:demo", "https://b/1f/demo-1.0-py3-none-any.whl", None),
+            ("npm:v2", "https://b/v2/app/manifests/1#name", None),
+        ] {
+            let found = subject_of(&ResponseKey::parse(key), &name.parse().unwrap(), &roots);
+            assert_eq!(found.map(|(root, _)| root), root, "{name} {key}");
+        }
+    }
+}
