@@ -112,6 +112,11 @@ impl<'a> ResponseKey<'a> {
         hash_start.and_then(|start| with_form.get(..start)).unwrap_or(with_form)
     }
 
+    /// The stem by which a keep covers it, which for a blob has the digest.
+    pub fn kept_stem(&self) -> &'a str {
+        if self.form == KeyForm::Blob { self.head } else { self.stem }
+    }
+
     /// Whether it is a slice of a body.
     pub fn is_slice(&self) -> bool {
         self.sliced_body.is_some()

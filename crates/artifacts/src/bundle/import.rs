@@ -414,8 +414,11 @@ impl Import {
         if !self.holds(destination, true).await? && !self.kept_keys.contains(request.key()) {
             return Ok(false);
         }
-        let checked = Box::pin(self.keeps.read_back(request.key())).await;
-        checked.map_err(|error| TransferError::Cache(destination.path.clone(), error))?;
+        let check = Box::pin(self.keeps.read_back(request.key(), &|_| ())).await;
+        // A member that cannot read its replica stops no import, as one that is away does not.
+        if let Some(why) = check.failures.get(&self.keeps.local_id()) {
+            return Err(TransferError::Unchecked(destination.path.clone(), why.to_string()));
+        }
         self.holds(destination, false).await
     }
 

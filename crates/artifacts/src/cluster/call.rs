@@ -63,6 +63,12 @@ pub enum MemberCall {
         /// `None`, or where the last answer has ended.
         from: Option<ReadBackCursor>,
     },
+    /// Asks when it has last read the files under some stems back.
+    LastChecks(Vec<String>),
+    /// Has it hash one object of a replica.
+    Fingerprint(ReplicaObject),
+    /// Has it remove these parts of a replica, which have wrong bytes.
+    DropWrong(Box<Replica>, Vec<u64>),
     /// Asks what it has of models, images and packages.
     Inventory(CacheQuestion),
     /// Asks how far its copy of the ledger has come.
@@ -110,6 +116,12 @@ pub enum MemberAnswer {
     Object(ReplicaObjectStream),
     /// How far it has come.
     ReadBack(ReadBackReport),
+    /// For each stem, the oldest check of its copy.
+    LastChecks(Vec<LastCheck>),
+    /// The hash of the bytes that it could read. `None`: it lacks the object.
+    Fingerprint(Option<Fingerprint>),
+    /// It has tried to remove them.
+    DropWrong,
     /// Its part of the inventory.
     Inventory(CacheAnswer),
     /// How far its copy has come.
@@ -168,8 +180,30 @@ impl fmt::Debug for ReplicaObjectStream {
 pub struct ReadBackReport {
     /// Those that were sound.
     pub(crate) bytes: u64,
+    /// The number of objects that it has dropped.
+    #[serde(default)]
+    pub(crate) damaged: u64,
     /// `None`: it has read all.
     pub(crate) next: Option<ReadBackCursor>,
+}
+
+/// When a node has last read a file back from its disks. The least one stands for several copies.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LastCheck {
+    /// It has not read all of its copy yet.
+    Never,
+    /// In seconds since the Unix epoch.
+    At(u32),
+    /// It has no copy.
+    Absent,
+}
+
+/// Tells whether two members have the same bytes, without sending them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fingerprint {
+    pub(crate) len: u64,
+    pub(crate) blake3: [u8; 32],
 }
 
 /// Where a node goes on reading back.

@@ -11,7 +11,7 @@ use thiserror::Error;
 use super::call::{MemberAnswer, MemberCall};
 
 /// How long a member may take to answer about keeps.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// All that the artifacts and the proxy of a member need of its cluster. Members are named by their numbers, which are never reused.
 ///

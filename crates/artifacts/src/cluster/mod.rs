@@ -13,11 +13,11 @@ mod link;
 mod majority;
 
 pub use call::{
-    KeepCapacity, KeepLoss, LedgerStatus, LedgerTransfer, MemberAnswer, MemberCall, MemberOffer,
-    PassReport, ReadBackCursor, ReadBackReport, ReplicaObjectStream, ReplicaShortage, Standing,
-    StemHolding,
+    Fingerprint, KeepCapacity, KeepLoss, LastCheck, LedgerStatus, LedgerTransfer, MemberAnswer,
+    MemberCall, MemberOffer, PassReport, ReadBackCursor, ReadBackReport, ReplicaObjectStream,
+    ReplicaShortage, Standing, StemHolding,
 };
-pub(crate) use link::ask;
+pub(crate) use link::{ANSWER_TIMEOUT, ask};
 pub use link::{
     CallError, ClusterLink, KeeperChoice, LogError, NewLogRecord, RecordEntry, ReplicationSettings,
 };

@@ -91,7 +91,7 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
             let detail = "only huggingface:, docker:, ollama:, pypi: and npm: can be exported";
             KeepError::Invalid(detail.to_owned())
         })?;
-        let (found, missing) = selected(artifacts, typed, &name).await?;
+        let (found, missing) = artifacts.select(typed, Artifact::is_default).await?;
         let has_nothing = !found.iter().any(can_travel);
         let is_doubtful = has_nothing || !request.partial && !found.iter().all(is_vouched_for);
         if let Some(member) = missing.first().filter(|_| is_doubtful) {
@@ -166,27 +166,6 @@ async fn choose_locked(
     }
     choice.left_out.extend(lacking.iter().map(|(package, _)| package.name.to_string()));
     Ok(())
-}
-
-/// A text is only read as a beginning if no repository has that name, so `org/model` does not bring `org/model-large` along.
-async fn selected(
-    artifacts: &Artifacts,
-    typed: &str,
-    beginning: &ArtifactName,
-) -> Result<(Vec<Artifact>, Vec<MissingMember>), KeepError> {
-    let whole = typed.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
-    let (mut found, mut missing) = match &whole {
-        Some(name) => artifacts.find(name).await?,
-        None => Default::default(),
-    };
-    if beginning.version.is_none() && found.iter().any(Artifact::is_default) {
-        found.retain(Artifact::is_default);
-    }
-    // A member that is away may have that repository.
-    if found.is_empty() && missing.is_empty() && beginning.is_beginning {
-        (found, missing) = artifacts.find(beginning).await?;
-    }
-    Ok((found, missing))
 }
 
 /// Whether an absent member cannot have a part that is needed. Without a keep, a version looks complete even if such a member has

@@ -10,6 +10,7 @@
 //! | `purge.rs` | purges |
 //! | `remove.rs` | `rm` |
 //! | `export.rs`, `locked.rs` | `export`, by names and by lock files |
+//! | `verify.rs`, `verify_report.rs` | `verify` |
 //! | `names.rs` | the names that commands take |
 mod chores;
 mod export;
@@ -20,8 +21,12 @@ mod names;
 mod purge;
 mod records;
 mod remove;
+mod verify;
+mod verify_report;
 
 pub use export::{ExportRequest, PreparedExport};
 pub use import::ImportRequest;
 pub use names::no_match_text;
 pub use remove::ArtifactRemoval;
+pub use verify::{Verification, VerifyProgress};
+pub use verify_report::{CheckState, VerifiedArtifact, VerifiedFile, VerifyReport};

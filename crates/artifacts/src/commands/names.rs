@@ -58,6 +58,29 @@ impl Artifacts {
         });
         Ok(finding.await?)
     }
+
+    /// As [`Self::find`]. A text is only read as a beginning if no repository has that name, so `org/model` does not bring
+    /// `org/model-large` along. Of a repository without a version, it takes only the preferred versions, if there are any.
+    pub(super) async fn select(
+        &self,
+        typed: &str,
+        is_preferred: fn(&Artifact) -> bool,
+    ) -> Result<(Vec<Artifact>, Vec<MissingMember>), KeepError> {
+        let beginning = self.required_name(typed, true)?;
+        let whole = typed.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
+        let (mut found, mut missing) = match &whole {
+            Some(name) => self.find(name).await?,
+            None => Default::default(),
+        };
+        if beginning.version.is_none() && found.iter().any(is_preferred) {
+            found.retain(is_preferred);
+        }
+        // A member that is away may have that repository.
+        if found.is_empty() && missing.is_empty() && beginning.is_beginning {
+            (found, missing) = self.find(&beginning).await?;
+        }
+        Ok((found, missing))
+    }
 }
 
 /// The message for a name that selects nothing.

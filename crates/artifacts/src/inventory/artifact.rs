@@ -4,6 +4,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::{ArtifactName, Digest};
+use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{PullCount, StoredKey};
 use straightway_proxy::route::Route;
 
@@ -127,6 +128,11 @@ impl MissingReason {
 }
 
 impl ArtifactFile {
+    /// The stem under which its body lies.
+    pub fn stem(&self) -> Option<&str> {
+        Some(ResponseKey::parse(self.body_key.as_ref()?).kept_stem())
+    }
+
     /// Why it keeps its artifact from being complete.
     pub fn fault(&self) -> Option<MissingReason> {
         self.missing.filter(|why| *why != MissingReason::NotChosen)

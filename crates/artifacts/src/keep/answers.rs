@@ -1,14 +1,40 @@
-//! Answers the calls of other members.
+//! Answers the calls of other members, and lets a command call this node as it calls them.
 use std::sync::Arc;
+use std::time::Duration;
 
 use straightway_proxy::Proxy;
 
+use super::fingerprint::PartHasher;
 use super::replicas::Replicator;
 use super::service::Keeps;
 use crate::cluster::{CallError, MemberAnswer, MemberCall, ReplicaObjectStream};
 use crate::error::KeepError;
 
 impl Keeps {
+    /// The ID of this member, or 0 for a single node.
+    pub(crate) fn local_id(&self) -> u64 {
+        self.ledger.member_id().unwrap_or_default()
+    }
+
+    /// The IDs of this node and of the other members that answer.
+    pub(super) fn answering(&self) -> Vec<u64> {
+        let Some(cluster) = self.cluster() else { return vec![self.local_id()] };
+        cluster.members().into_iter().filter(|member| cluster.answers(*member)).collect()
+    }
+
+    /// Calls one of them. `timeout` holds only for the others, because each wait of this node has its own limit.
+    pub(super) async fn call(
+        &self,
+        member: u64,
+        call: MemberCall,
+        timeout: Duration,
+    ) -> Result<MemberAnswer, CallError> {
+        match self.cluster().filter(|cluster| cluster.id() != member) {
+            Some(cluster) => cluster.call(member, call, timeout).await,
+            None => Box::pin(self.answer(call)).await,
+        }
+    }
+
     /// Carries out a call.
     pub(crate) async fn answer(&self, call: MemberCall) -> Result<MemberAnswer, CallError> {
         let members = &self.members;
@@ -56,6 +82,28 @@ impl Keeps {
             MemberCall::ReadBack { stem, from } => {
                 let report = self.scrubber.read_all(&stem, from).await;
                 MemberAnswer::ReadBack(report.map_err(|error| failed(error.into()))?)
+            }
+            MemberCall::LastChecks(stems) => {
+                let mut checks = Vec::new();
+                for stem in stems {
+                    checks.push(
+                        self.scrubber
+                            .last_check(&stem)
+                            .await
+                            .map_err(|error| failed(error.into()))?,
+                    );
+                }
+                MemberAnswer::LastChecks(checks)
+            }
+            MemberCall::Fingerprint(wanted) => MemberAnswer::Fingerprint(
+                match self.storage().responses.send_replica(&wanted, 0).await {
+                    Some((_, bytes)) => PartHasher::default().read(bytes).await,
+                    None => None,
+                },
+            ),
+            MemberCall::DropWrong(replica, parts) => {
+                self.storage().responses.drop_wrong_parts(&replica, parts).await;
+                MemberAnswer::DropWrong
             }
             MemberCall::Inventory(question) => {
                 let cache = self.proxy().ok_or("it has no mirrors")?.local_cache();

@@ -83,22 +83,6 @@ impl KeepMembers {
         contents
     }
 
-    /// Returns once each has read its objects under a stem back from its disks, or has stopped answering.
-    pub(super) async fn have_others_read_back(&self, stem: &str) {
-        let Some(cluster) = self.ledger.cluster().map(Arc::as_ref) else { return };
-        let at_member = |member| async move {
-            let mut call = Some(MemberCall::ReadBack { stem: stem.to_owned(), from: None });
-            while let Some(next_call) = call
-                && let Some(MemberAnswer::ReadBack(report)) = ask(cluster, member, next_call).await
-            {
-                let go_on = |next| MemberCall::ReadBack { stem: stem.to_owned(), from: Some(next) };
-                call = report.next.map(go_on);
-            }
-        };
-        let answering = self.others().into_iter().filter(|member| cluster.answers(*member));
-        join_all(answering.map(at_member).collect::<Vec<_>>()).await;
-    }
-
     /// The losses of the other members.
     pub(super) async fn losses_of_others(&self) -> Vec<KeepLoss> {
         let answers = self.ask_others(|| MemberCall::Losses).await.into_iter();

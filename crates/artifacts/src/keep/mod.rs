@@ -13,9 +13,11 @@
 //! | `replicas/` | moves the files to the voters that are to hold them |
 //! | `stored.rs`, `losses.rs` | what has to be stored of a kept file, and what is not |
 //! | `scrub/` | reads kept files back from the disks |
+//! | `verify/`, `fingerprint.rs` | checks and mends all replicas of some files while an operator waits |
 //! | `watch/` | the loop that finds, reports and repairs losses |
 mod answers;
 mod client_leases;
+mod fingerprint;
 mod lease;
 mod losses;
 mod members;
@@ -27,6 +29,7 @@ mod resolve;
 mod scrub;
 mod service;
 mod stored;
+mod verify;
 mod versions;
 mod views;
 mod watch;
@@ -35,6 +38,7 @@ pub(crate) use lease::{CommandLease, RENEWAL_INTERVAL};
 pub(crate) use names::{add_removed, owner_of};
 pub(crate) use resolve::{ResolvedPaths, WantedPaths, resolve};
 pub use service::Keeps;
+pub(crate) use verify::StemCheck;
 pub use versions::KeptVersions;
 pub(crate) use views::versions_of;
 pub(crate) use watch::watch;

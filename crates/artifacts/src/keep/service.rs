@@ -4,7 +4,7 @@ use std::iter::successors;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use straightway_cache::{CacheError, Disks};
+use straightway_cache::Disks;
 use straightway_ledger::{Action, Command, File, HoldSelector, ItemId, LeaseId, LeasePhase, Text};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::{StemContent, StoredPart};
@@ -255,21 +255,6 @@ impl Keeps {
             }
         }
         Ok(StemShortages::default())
-    }
-
-    /// Has each member that answers read its objects under a stem back from its disks, and drop the damaged ones.
-    ///
-    /// # Errors
-    /// A disk of this node does not answer.
-    pub(crate) async fn read_back(&self, stem: &str) -> Result<(), CacheError> {
-        let here = async {
-            let mut next = self.scrubber.read_all(stem, None).await?.next;
-            while next.is_some() {
-                next = self.scrubber.read_all(stem, next).await?.next;
-            }
-            Ok(())
-        };
-        tokio::join!(here, self.members.have_others_read_back(stem)).0
     }
 
     /// Where an import stores the files that are kept or leased, and these `unkept` ones. `None`: the node is in no cluster.

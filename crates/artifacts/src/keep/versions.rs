@@ -59,6 +59,14 @@ impl KeptVersions {
             .copied()
     }
 
+    /// The name and the files of each of its keeps.
+    pub(crate) fn files(&self, artifact: &Artifact) -> Vec<(String, Vec<File>)> {
+        let ledger = self.ledger.copy.read();
+        let keep =
+            |item: &Item| Some((keep_name(item)?.to_string(), item.files().cloned().collect()));
+        self.of(&ledger, artifact).into_iter().filter_map(keep).collect()
+    }
+
     /// The keeps that a name may select, for the inventory.
     pub(crate) fn near(&self, name: &ArtifactName) -> Vec<KeptVersion> {
         let ledger = self.ledger.copy.read();

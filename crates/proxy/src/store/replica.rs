@@ -3,18 +3,19 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use http::StatusCode;
 use http::header::{ETAG, LAST_MODIFIED, LOCATION};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
-use straightway_mirrors::HubRequest;
+use straightway_mirrors::{Digest, Hasher, HubRequest};
 
 use super::attributes::{DecodedAttributes, Slices, describe};
 use super::held::HeldSlices;
 use super::inspect::MAX_SLICES;
 use super::responses::ResponseStore;
 use super::stored_response::StoredResponse;
-use crate::key::ResponseKey;
-use crate::request::mirrored::DIGEST;
+use crate::key::{KeyForm, ResponseKey};
+use crate::request::mirrored::{DIGEST, parsed};
 
 /// Most responses under one stem that get replicas. Each login may have one.
 const MAX_RESPONSES: usize = 1024;
@@ -34,6 +35,9 @@ pub struct Replica {
     /// Whether a member can do with some of its parts.
     pub is_divisible: bool,
     pub(super) slices: Option<ReplicaSlices>,
+    /// The digest that the service has promised for its body.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    digest: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +56,12 @@ impl Replica {
     /// As [`StemContent::opens_path`](super::kept::StemContent::opens_path).
     pub fn opens_path(&self) -> bool {
         ResponseKey::parse(&self.key).opens_path()
+    }
+
+    /// Checks its body. `None`: it need not have any digest.
+    pub fn hasher(&self) -> Option<Hasher> {
+        let digest: Digest = self.digest.as_ref()?.parse().ok()?;
+        digest.hasher(Some(self.len)).filter(Hasher::is_binding)
     }
 
     /// The indices of all parts, also of missing ones.
@@ -128,6 +138,25 @@ impl ResponseStore {
         Some(())
     }
 
+    /// Removes parts that have wrong bytes, so that they are made again.
+    pub async fn drop_wrong_parts(&self, replica: &Replica, parts: Vec<u64>) {
+        let store = self.uncounted();
+        let _turn = store.turn_at(replica.name().0).await;
+        let Some(entry) = store.open_replica(replica).await else { return };
+        let sliced = entry.sliced();
+        // An import or a download may have brought other bytes of the same version since.
+        let is_same = match sliced.as_ref().zip(replica.slices.as_ref()) {
+            Some((body, slices)) => body.slices.number == slices.number,
+            None => entry.head.times().requested.unix_ms() == replica.time.1,
+        };
+        match sliced {
+            _ if !is_same => return,
+            Some(body) => store.discard_slices(&body, parts).await,
+            None => drop(store.remove(&replica.key).await),
+        }
+        store.flush().await;
+    }
+
     /// `None`: it is gone or was replaced.
     pub(super) async fn open_replica(&self, replica: &Replica) -> Option<StoredResponse> {
         self.reopen(&replica.key)
@@ -141,6 +170,9 @@ impl ResponseStore {
         let times = entry.head.times();
         let age = entry.head.freshness().age(times.received);
         let sent = Duration::from_millis(times.received.unix_ms()).saturating_sub(age);
+        // The digest in a name is that of another response's body.
+        let has_file = entry.head.status() == StatusCode::OK
+            && ResponseKey::parse(&entry.object.meta().key).form != KeyForm::Name;
         Some(Replica {
             key: entry.object.meta().key.clone(),
             version: version_of(entry)?,
@@ -152,6 +184,7 @@ impl ResponseStore {
                 len: body.slices.len,
                 held: self.held_slices(&body),
             }),
+            digest: parsed(entry.head.headers(), &DIGEST).filter(|_| has_file),
         })
     }
 }

@@ -70,6 +70,23 @@ pub enum ReplicaError {
     Cache(#[from] CacheError),
 }
 
+impl Replica {
+    /// The object that has the bytes of a part.
+    pub fn object(&self, part: u64) -> ReplicaObject {
+        ReplicaObject {
+            key: self.key.clone(),
+            version: self.version,
+            slice: self.slices.is_some().then_some(part),
+        }
+    }
+
+    /// The length of a part in bytes.
+    pub fn part_len(&self, part: u64) -> u64 {
+        let Some(slices) = &self.slices else { return self.len };
+        slices.len.min(self.len.saturating_sub(slices.len.saturating_mul(part)))
+    }
+}
+
 impl ResponseStore {
     /// Opens an object for another member. `applied` must have been read before.
     pub async fn send_replica(

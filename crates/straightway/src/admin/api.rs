@@ -16,7 +16,7 @@ use super::messages::{Answer, full, json, live, text};
 use super::table::Snapshot;
 use super::{
     artifacts, bundles, cache_watch, cluster, dashboard, du, events, explain, metrics, objects,
-    origin, purge, regions, resolve, settings, ticker, top, warm,
+    origin, purge, regions, resolve, settings, ticker, top, verify, warm,
 };
 use crate::clock::now_ms;
 use crate::http::authorize::requester;
@@ -46,6 +46,7 @@ straightway admin listener
 /api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale
 /api/import           POST a bundle: ?host=, ?route=, ?keep=, and ?blobs=true to make no names
 /api/export           POST a JSON object with names: the answer is a bundle of these artifacts
+/api/verify           POST a JSON object with names: checks and mends their replicas; the answer is lines of JSON
 /api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
 /api/choices          POST says that models are complete with the files that they have
 /api/keeps            what is kept: GET; POST keeps paths; DELETE with ?name= releases, and with ?lock= only for that lock file
@@ -126,7 +127,10 @@ async fn route(
         "/api/export" if request.method() == Method::POST => {
             Box::pin(bundles::export(node, request)).await
         }
-        "/api/purge" | "/api/import" | "/api/export" | "/api/choices" => {
+        "/api/verify" if request.method() == Method::POST => {
+            Box::pin(verify::answer(node, request)).await
+        }
+        "/api/purge" | "/api/import" | "/api/verify" | "/api/export" | "/api/choices" => {
             Err(Problem::method("POST"))
         }
         "/api/warm" => warm::answer(node, request, requester).await,

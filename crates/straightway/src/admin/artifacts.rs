@@ -86,6 +86,13 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     for row in list.artifacts.iter_mut().filter(|_| !shows_clients) {
         (row.last_client, row.last_token) = (None, None);
     }
+    let files = list.artifacts.iter_mut().flat_map(|row| row.files.iter_mut().flatten());
+    let (stems, stored): (Vec<_>, Vec<_>) =
+        files.filter_map(|file| Some((file.stem.take()?, file))).unzip();
+    let checks = Box::pin(node.artifacts.keeps.last_checks(&stems)).await;
+    for (file, checked_ms) in stored.into_iter().zip(checks) {
+        file.checked_ms = checked_ms;
+    }
     Ok(ArtifactList { missing_members, ..list })
 }
 

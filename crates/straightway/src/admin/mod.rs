@@ -30,6 +30,7 @@ mod starting;
 pub mod table;
 mod ticker;
 mod top;
+mod verify;
 mod warm;
 
 use std::convert::Infallible;

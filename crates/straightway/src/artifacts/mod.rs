@@ -5,3 +5,4 @@ pub(crate) mod lookup;
 pub(crate) mod pulls;
 pub(crate) mod row;
 pub(crate) mod stock;
+pub(crate) mod verify_messages;

@@ -81,6 +81,13 @@ pub(crate) struct FileRow {
     pub(crate) missing: Option<MissingReason>,
     #[serde(default)]
     pub(crate) kept: bool,
+    /// The digest that its service states.
+    pub(crate) digest: Option<String>,
+    /// The oldest check of its replicas. `None`: one has not been read back from its disk yet.
+    pub(crate) checked_ms: Option<u64>,
+    /// The stem of its body, if that is stored whole.
+    #[serde(skip)]
+    pub(crate) stem: Option<String>,
 }
 
 impl KeptState {
@@ -123,6 +130,9 @@ impl ArtifactRow {
             stored_bytes: file.stored_bytes,
             missing: file.missing,
             kept: file.is_kept,
+            digest: file.digest.as_ref().map(ToString::to_string),
+            checked_ms: None,
+            stem: file.stem().filter(|_| file.missing.is_none()).map(str::to_owned),
         };
         Self {
             name: artifact.name.to_string(),

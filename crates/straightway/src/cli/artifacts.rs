@@ -289,11 +289,15 @@ fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
         };
         vec![file.name.clone(), file.bytes.map_or("-".to_owned(), human_bytes), state.into_owned()]
     };
+    let check_cells = |file: &FileRow| {
+        let checked = file.checked_ms.map_or("-".to_owned(), time_ago);
+        vec![file.name.clone(), checked, file.digest.clone().unwrap_or("-".to_owned())]
+    };
+    let files = || row.files.iter().flatten();
     print_line("")?;
-    print_table(
-        &["FILE", "SIZE", "STATE"],
-        &row.files.iter().flatten().map(cells).collect::<Vec<_>>(),
-    )
+    print_table(&["FILE", "SIZE", "STATE"], &files().map(cells).collect::<Vec<_>>())?;
+    print_line("")?;
+    print_table(&["FILE", "CHECKED", "DIGEST"], &files().map(check_cells).collect::<Vec<_>>())
 }
 
 /// With the branches that lead to it. The tag of an image is part of its name.
@@ -343,8 +347,11 @@ fn is_partly_kept(row: &ArtifactRow) -> bool {
 }
 
 fn last_pull(row: &ArtifactRow) -> String {
-    row.last_pulled_ms
-        .map_or("-".to_owned(), |then| format!("{} ago", time_between(then, now_ms())))
+    row.last_pulled_ms.map_or("-".to_owned(), time_ago)
+}
+
+fn time_ago(then_ms: u64) -> String {
+    format!("{} ago", time_between(then_ms, now_ms()))
 }
 
 fn time_between(from_ms: u64, to_ms: u64) -> String {

@@ -38,6 +38,7 @@ mod sync;
 mod top;
 mod typed_path;
 mod variables;
+mod verify;
 mod warm;
 mod watch;
 mod watch_filter;
@@ -81,6 +82,8 @@ enum Command {
     Export(export::Export),
     /// Verify and store a bundle that `export` has written, or the blobs of a folder
     Import(import::Import),
+    /// Check each replica of stored models, images and packages against its digest, and mend the damaged ones
+    Verify(verify::Verify),
     /// List objects, or models, images and packages
     Ls(objects::Ls),
     /// Show what takes the space: bytes and objects by route and next path segment
@@ -151,6 +154,7 @@ pub fn main() -> ExitCode {
         Command::Warm(warm) => talk(warm.run(&global)),
         Command::Export(export) => talk(export.run(&global)),
         Command::Import(import) => talk(import.run(&global)),
+        Command::Verify(verify) => talk(verify.run(&global)),
         Command::Ls(ls) => talk(ls.run(&global)),
         Command::Du(du) => talk(du.run(&global)),
         Command::Stat(stat) => talk(stat.run(&global)),

@@ -6,18 +6,18 @@ use straightway_ledger::FileParts;
 use straightway_proxy::keep::Replica;
 
 use crate::cluster::StemHolding;
-use crate::placement::at_offset;
+use crate::placement::{Placement, at_offset};
 
 /// By member.
 #[derive(Debug, Default)]
-pub(super) struct StemCensus(pub(super) BTreeMap<u64, StemHolding>);
+pub(in crate::keep) struct StemCensus(pub(in crate::keep) BTreeMap<u64, StemHolding>);
 
 /// The members that have one version of a response, the newest head first. Never empty.
-pub(super) type Sources<'a> = Vec<(u64, &'a Replica)>;
+pub(in crate::keep) type Sources<'a> = Vec<(u64, &'a Replica)>;
 
 impl StemCensus {
-    /// The version of each response that all holders should have: the newest whole one, or else the newest.
-    pub(super) fn current(&self) -> Vec<Sources<'_>> {
+    /// Each version of each response.
+    pub(in crate::keep) fn versions(&self) -> Vec<Sources<'_>> {
         let mut versions = BTreeMap::<_, Sources<'_>>::new();
         for (member, holding) in &self.0 {
             for replica in &holding.replicas {
@@ -31,6 +31,12 @@ impl StemCensus {
         for sources in &mut versions {
             sources.sort_by_key(|(_, replica)| Reverse(replica.time));
         }
+        versions
+    }
+
+    /// The version of each response that all holders should have: the newest whole one, or else the newest.
+    pub(super) fn current(&self) -> Vec<Sources<'_>> {
+        let mut versions = self.versions();
         versions.sort_by_cached_key(|sources| Reverse((is_whole(sources), sources[0].1.time)));
         // A key leads either to a response or to variants.
         let mut varies = BTreeMap::new();
@@ -57,6 +63,17 @@ impl StemCensus {
     /// Whether the members together have all of a body.
     pub(super) fn has_body(&self) -> bool {
         self.current().iter().any(|sources| sources[0].1.len > 0 && is_whole(sources))
+    }
+
+    /// Whether voters that have answered have yet to fetch their replicas of its stem.
+    pub(in crate::keep) fn lacks_replicas(&self, stem: &str, placement: &Placement) -> bool {
+        self.fewest(FileParts::default(), |id| placement.has_voter(id)).is_some_and(
+            |(replicas, place)| {
+                let holders =
+                    placement.holders(stem, place).filter(|voter| self.0.contains_key(&voter.id));
+                replicas < holders.count().min(placement.copies)
+            },
+        )
     }
 
     /// Whether any part of a response would go with this member.
@@ -115,6 +132,6 @@ impl StemCensus {
     }
 }
 
-pub(super) fn is_whole(sources: &Sources<'_>) -> bool {
+pub(in crate::keep) fn is_whole(sources: &Sources<'_>) -> bool {
     sources[0].1.parts().all(|part| sources.iter().any(|(_, replica)| replica.has(part)))
 }

@@ -40,7 +40,11 @@ impl Replicator {
     }
 
     /// What this member and `others` hold under each stem of a batch. Those that do not answer are taken out of `others`.
-    pub(super) async fn census(&self, others: &mut Vec<u64>, stems: &[String]) -> Vec<StemCensus> {
+    pub(in crate::keep) async fn census(
+        &self,
+        others: &mut Vec<u64>,
+        stems: &[String],
+    ) -> Vec<StemCensus> {
         let asked = others.drain(..).map(|id| async move {
             match ask(&*self.cluster, id, MemberCall::Holdings(stems.to_vec())).await? {
                 MemberAnswer::Holdings(holdings) => Some((id, holdings)),

@@ -20,5 +20,6 @@ mod pass;
 mod replicator;
 mod rounds;
 
+pub(super) use census::{Sources, StemCensus, is_whole};
 pub(crate) use confirm::StemShortages;
 pub(super) use replicator::Replicator;

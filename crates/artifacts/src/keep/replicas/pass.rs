@@ -316,23 +316,19 @@ impl PassBatch<'_> {
     /// Notes the shortage of a stem. Returns whether voters that answer have yet to fetch it.
     fn count(&self, stem: &str, census: &StemCensus, placement: &Placement) -> bool {
         let wanted = placement.copies;
-        let mut is_pending = false;
         let shortage = census
             .fewest(FileParts::default(), |id| placement.has_voter(id))
             .filter(|(replicas, _)| *replicas < wanted)
-            .map(|(replicas, place)| {
-                is_pending = replicas
-                    < placement
-                        .holders(stem, place)
-                        .filter(|voter| census.0.contains_key(&voter.id))
-                        .count();
-                ReplicaShortage { replicas, wanted, lacks_room: placement.lacks_room(stem) }
+            .map(|(replicas, _)| ReplicaShortage {
+                replicas,
+                wanted,
+                lacks_room: placement.lacks_room(stem),
             });
         let stems = &mut self.replicator.state.lock().short_stems;
         // Another pass may have counted later.
         if stems.get(stem).is_none_or(|(_, counted)| *counted <= self.began) {
             stems.insert(stem.to_owned(), (shortage, self.began));
         }
-        is_pending
+        shortage.is_some() && census.lacks_replicas(stem, placement)
     }
 }

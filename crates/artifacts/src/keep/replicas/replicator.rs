@@ -220,7 +220,7 @@ impl Replicator {
     }
 
     /// The other members that answer.
-    pub(super) fn others(&self) -> Vec<u64> {
+    pub(in crate::keep) fn others(&self) -> Vec<u64> {
         let all = self.cluster.members().into_iter();
         all.filter(|id| *id != self.cluster.id() && self.cluster.answers(*id)).collect()
     }
@@ -229,7 +229,7 @@ impl Replicator {
         &self.members.ledger.copy.claims
     }
 
-    pub(super) fn placement(&self) -> Arc<Placement> {
+    pub(in crate::keep) fn placement(&self) -> Arc<Placement> {
         self.claims().read().placement.clone()
     }
 

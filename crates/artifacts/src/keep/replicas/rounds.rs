@@ -92,7 +92,7 @@ impl Replicator {
     }
 
     /// The reports of the last round, by member.
-    pub(super) async fn rounds(
+    pub(in crate::keep) async fn rounds(
         self: &Arc<Self>,
         names: Option<&[String]>,
         leaving: Option<u64>,

@@ -3,15 +3,17 @@ use std::collections::HashSet;
 use std::iter::repeat_with;
 use std::time::Duration;
 
+use quick_cache::sync::Cache;
 use straightway_cache::{CacheError, ReadBack};
 use straightway_ledger::Text;
 use straightway_proxy::clock::now_ms;
+use straightway_proxy::key::{KeyForm, ResponseKey};
 use tokio::sync::{Mutex, MutexGuard, OnceCell};
 use tokio::time::{Instant, sleep};
 
 use super::checks::CheckLog;
 use super::schedule::{Pace, ROUND_TIME, is_due};
-use crate::cluster::{ReadBackCursor, ReadBackReport};
+use crate::cluster::{LastCheck, ReadBackCursor, ReadBackReport};
 use crate::storage::KeepStorage;
 
 /// Keys that are listed at a time.
@@ -28,12 +30,16 @@ const REPORT_TIME: Duration = Duration::from_secs(3);
 const MAX_BAD_SECTORS: usize = 16;
 /// How often a check for a command begins with one key, whose object may be moved meanwhile or give way to a spare.
 const MAX_COPIES: usize = 4;
+/// Most checks of objects without a keep that are remembered.
+const MAX_UNKEPT_CHECKS: usize = 65_536;
 
 #[derive(Debug)]
 pub(in crate::keep) struct Scrubber {
     storage: KeepStorage,
     /// Read when it is first needed, so that a start does not wait for it.
     log: OnceCell<Mutex<CheckLog>>,
+    /// The times of the copies that only a command has checked, because they are not kept.
+    unkept_checks: Cache<u64, u32>,
     /// The time of the oldest check, in seconds since the Unix epoch.
     oldest: parking_lot::Mutex<OldestCheck>,
 }
@@ -48,6 +54,16 @@ struct OldestCheck {
 /// A stem, after the oldest check of its objects that are due.
 type DueStem = (Option<u32>, Text);
 
+/// What one step of a check has found.
+enum StepOutcome {
+    /// This many bytes are sound.
+    Sound(u64),
+    /// The cache has dropped the copy.
+    Damaged,
+    /// The copy was removed or moved.
+    Gone,
+}
+
 /// The state of one round.
 struct Round {
     pace: Pace,
@@ -61,7 +77,12 @@ struct Round {
 
 impl Scrubber {
     pub(in crate::keep) fn new(storage: KeepStorage) -> Self {
-        Self { storage, log: OnceCell::new(), oldest: parking_lot::Mutex::default() }
+        Self {
+            storage,
+            log: OnceCell::new(),
+            unkept_checks: Cache::new(MAX_UNKEPT_CHECKS),
+            oldest: parking_lot::Mutex::default(),
+        }
     }
 
     /// The age of the oldest check of a kept object. One that has none counts from the round that has first found such objects.
@@ -133,7 +154,9 @@ impl Scrubber {
                         object.drop_if_unreadable();
                         outcome = self.step(&mut object).await;
                     }
-                    let Some(bytes) = outcome? else { break };
+                    let outcome = outcome?;
+                    report.damaged += u64::from(matches!(outcome, StepOutcome::Damaged));
+                    let StepOutcome::Sound(bytes) = outcome else { break };
                     report.bytes += bytes;
                 }
                 if object.position().is_none() {
@@ -141,7 +164,33 @@ impl Scrubber {
                 }
             }
         }
+        self.log().await.save().await;
         Ok(report)
+    }
+
+    /// The oldest check of the bytes under a stem. Names and heads do not count, because each revalidation writes them again.
+    ///
+    /// # Errors
+    /// A disk does not answer.
+    pub(in crate::keep) async fn last_check(&self, stem: &str) -> Result<LastCheck, CacheError> {
+        let responses = &self.storage.responses;
+        if responses.is_kept_anywhere(stem) && !responses.is_kept(stem) {
+            return Ok(LastCheck::Absent);
+        }
+        let mut of_slices = LastCheck::Absent;
+        let mut of_responses = LastCheck::Absent;
+        let mut keys = StemKeys::new(stem, None);
+        while let Some(key) = keys.next(&self.storage).await? {
+            let parsed = ResponseKey::parse(&key);
+            let Some(object) = self.object(&key).filter(|_| parsed.form != KeyForm::Name) else {
+                continue;
+            };
+            let copy = object.copy_id();
+            let time = self.log().await.time_of(copy).max(self.unkept_checks.get(&copy));
+            let oldest = if parsed.is_slice() { &mut of_slices } else { &mut of_responses };
+            *oldest = time.map_or(LastCheck::Never, LastCheck::At).min(*oldest);
+        }
+        Ok(if of_slices == LastCheck::Absent { of_responses } else { of_slices })
     }
 
     /// The most urgent stem comes first.
@@ -188,14 +237,14 @@ impl Scrubber {
         while object.position().is_some() {
             let began = Instant::now();
             let outcome = self.step(&mut object).await;
-            let bytes = outcome.as_ref().ok().copied().flatten().unwrap_or(0);
+            let bytes = if let Ok(StepOutcome::Sound(bytes)) = outcome { bytes } else { 0 };
             let rest = round.pace.rest(began.elapsed(), bytes, round.has_clients(&self.storage));
             if !rest.is_zero() {
                 sleep(rest).await;
             }
             match outcome {
-                Ok(Some(_)) => {}
-                Ok(None) => break,
+                Ok(StepOutcome::Sound(_)) => {}
+                Ok(StepOutcome::Damaged | StepOutcome::Gone) => break,
                 // The next objects may lie on another disk.
                 Err(CacheError::Io { .. }) => {
                     round.unreadable.truncate(MAX_BAD_SECTORS);
@@ -208,16 +257,18 @@ impl Scrubber {
         Ok(())
     }
 
-    /// Returns the bytes that it has read. `None`: the copy was damaged or is gone.
-    async fn step(&self, object: &mut ReadBack) -> Result<Option<u64>, CacheError> {
+    async fn step(&self, object: &mut ReadBack) -> Result<StepOutcome, CacheError> {
         match self.storage.watch.limit(self.storage.timeout, || object.step()).await {
             Ok(bytes) => {
                 if object.position().is_none() && self.storage.disks.is_kept(object.key()) {
                     self.log().await.note(object.copy_id(), now());
+                } else if object.position().is_none() {
+                    self.unkept_checks.insert(object.copy_id(), now());
                 }
-                Ok(Some(bytes))
+                Ok(StepOutcome::Sound(bytes))
             }
-            Err(CacheError::Corrupt { .. } | CacheError::PreconditionFailed { .. }) => Ok(None),
+            Err(CacheError::Corrupt { .. }) => Ok(StepOutcome::Damaged),
+            Err(CacheError::PreconditionFailed { .. }) => Ok(StepOutcome::Gone),
             Err(error) => Err(error),
         }
     }

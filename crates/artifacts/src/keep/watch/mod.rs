@@ -27,6 +27,7 @@ use tokio::time::{Instant, sleep};
 
 use self::census::CompleteAmong;
 use self::plan::{Circumstances, Job, Outcome, Plan, Surroundings, TICK};
+pub(super) use self::refetch::refetch;
 use super::service::Keeps;
 
 /// The pause of a member while nothing is kept.

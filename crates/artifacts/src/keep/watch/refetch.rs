@@ -22,7 +22,7 @@ pub(super) struct Attempts {
 }
 
 /// How an attempt has ended.
-enum RefetchOutcome {
+pub(in crate::keep) enum RefetchOutcome {
     /// No file was at stake. A branch or a tag may have moved on, which is no loss.
     Needless,
     Fetched,
@@ -34,7 +34,8 @@ enum RefetchOutcome {
 pub(super) async fn attempt(keeps: &Keeps, damage: &Damage, earlier: Attempts) -> Attempts {
     let name = &*damage.name;
     let attempts = Attempts { count: earlier.count + 1, has_failed: false, ..earlier };
-    let reason = match refetch(keeps, damage).await {
+    let reason = match refetch(keeps, damage.lost_stems().collect(), |stem| keeps.owns(stem)).await
+    {
         RefetchOutcome::Failed(reason) => reason,
         RefetchOutcome::Fetched if attempts.count >= MAX_SILENT_ATTEMPTS => {
             "they are not stored".to_owned()
@@ -57,13 +58,17 @@ pub(super) async fn attempt(keeps: &Keeps, damage: &Damage, earlier: Attempts) -
     Attempts { has_failed: true, has_warned: true, ..attempts }
 }
 
-async fn refetch(keeps: &Keeps, damage: &Damage) -> RefetchOutcome {
+/// Fetches those of some stems that no member has, if `is_duty` says that this node is the one to do that.
+pub(in crate::keep) async fn refetch(
+    keeps: &Keeps,
+    mut stems: Vec<StoredStem<'_>>,
+    is_duty: impl Fn(&str) -> bool,
+) -> RefetchOutcome {
     let mut outcome = RefetchOutcome::Needless;
     let Some(proxy) = keeps.proxy().filter(|_| !keeps.is_behind()) else { return outcome };
     // The census may be older than a purge, or than the return of a member.
-    let kept =
-        damage.lost_stems().filter(|stored| keeps.ledger.copy.read().claim(stored.stem).is_some());
-    let lost = keeps.lost_everywhere(kept.collect()).await;
+    stems.retain(|stored| keeps.ledger.copy.read().claim(stored.stem).is_some());
+    let lost = keeps.lost_everywhere(stems).await;
     let routes = keeps.routes();
     let mut places: Vec<_> =
         lost.iter().filter_map(|stored| Some((place_of(&routes, stored.file)?, stored))).collect();
@@ -76,7 +81,7 @@ async fn refetch(keeps: &Keeps, damage: &Damage) -> RefetchOutcome {
     }
     let mut failures = 0;
     for (place, stored) in places {
-        if failures == MAX_FAILURES || !lacks(keeps, stored).await {
+        if failures == MAX_FAILURES || !is_duty(stored.stem) || !lacks(keeps, stored).await {
             continue;
         }
         let is_pointer = !stored.is_blob && place.is_pointer();
@@ -96,7 +101,6 @@ async fn refetch(keeps: &Keeps, damage: &Damage) -> RefetchOutcome {
 
 async fn lacks(keeps: &Keeps, stored: &StoredStem<'_>) -> bool {
     let responses = &keeps.storage().responses;
-    keeps.owns(stored.stem)
-        && responses.is_kept_anywhere(stored.stem)
+    responses.is_kept_anywhere(stored.stem)
         && responses.content_of(stored.stem).await.is_some_and(|content| !stored.is_in(&content))
 }

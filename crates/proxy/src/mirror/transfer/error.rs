@@ -51,6 +51,9 @@ pub enum TransferError {
     /// The cache refuses a response.
     #[error("the cache cannot store {0:?}: {1}")]
     Cache(String, CacheError),
+    /// A stored file cannot be read back, for this reason.
+    #[error("the stored copy of {0:?} cannot be checked: {1}")]
+    Unchecked(String, String),
     /// An imported response is gone.
     #[error("{0:?} was evicted or purged during the import; import again, or raise --size")]
     Lost(String),
@@ -84,7 +87,9 @@ impl TransferError {
             | Self::NoEarlierFiles(_)
             | Self::Unreadable(_) => StatusCode::CONFLICT,
             Self::NoRoom(_) | Self::Lost(_) => StatusCode::INSUFFICIENT_STORAGE,
-            Self::Cache(..) | Self::Interrupted => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Cache(..) | Self::Unchecked(..) | Self::Interrupted => {
+                StatusCode::SERVICE_UNAVAILABLE
+            }
             Self::Member(_, status, _) => *status,
         }
     }

@@ -56,7 +56,12 @@ where
 {
     if matches!(
         call,
-        MemberCall::LedgerStatus | MemberCall::LedgerCopy | MemberCall::ReadBack { .. }
+        MemberCall::LedgerStatus
+            | MemberCall::LedgerCopy
+            | MemberCall::ReadBack { .. }
+            | MemberCall::LastChecks(_)
+            | MemberCall::Fingerprint(_)
+            | MemberCall::DropWrong(..)
     ) {
         return Err(UNKNOWN_QUESTION.into());
     }
@@ -84,6 +89,9 @@ where
         MemberCall::Holdings(_)
         | MemberCall::Object(_)
         | MemberCall::ReadBack { .. }
+        | MemberCall::LastChecks(_)
+        | MemberCall::Fingerprint(_)
+        | MemberCall::DropWrong(..)
         | MemberCall::LedgerStatus
         | MemberCall::LedgerCopy => return Err(UNKNOWN_QUESTION.into()),
     })
@@ -153,6 +161,9 @@ pub(super) async fn encode_answer(
         MemberAnswer::Holdings(_)
         | MemberAnswer::Object(_)
         | MemberAnswer::ReadBack(_)
+        | MemberAnswer::LastChecks(_)
+        | MemberAnswer::Fingerprint(_)
+        | MemberAnswer::DropWrong
         | MemberAnswer::LedgerStatus(_)
         | MemberAnswer::LedgerCopy(_) => return Err(UNKNOWN_QUESTION.into()),
     };

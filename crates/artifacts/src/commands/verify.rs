@@ -1,0 +1,268 @@
+//! `verify`: checks each replica of some artifacts, mends what it can, and checks that again. It does not change the ledger.
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use futures_util::{StreamExt as _, stream};
+use straightway_ledger::File;
+use straightway_proxy::keep::{KeepablePath, StoredPart};
+use straightway_proxy::key::ResponseKey;
+
+use super::names::no_match_text;
+use super::verify_report::{CheckState, StemHistory, VerifiedArtifact, VerifiedFile, VerifyReport};
+use crate::error::KeepError;
+use crate::inventory::{Artifact, ArtifactFile, MissingMember, MissingReason};
+use crate::keep::KeptVersions;
+use crate::service::Artifacts;
+
+/// Stems that are checked at a time, so that the disks read while others are hashed.
+const AT_ONCE: usize = 4;
+
+/// The bytes of one replica of each file. The total rises if files have to be checked again.
+#[derive(Debug, Default)]
+pub struct VerifyProgress {
+    /// Those that are checked.
+    pub done_bytes: AtomicU64,
+    /// All of them.
+    pub total_bytes: AtomicU64,
+}
+
+/// A run of `verify` whose artifacts are chosen.
+#[derive(Debug)]
+pub struct Verification {
+    artifacts: Arc<Artifacts>,
+    names: Vec<String>,
+    kept: KeptVersions,
+    /// As they were before the checks.
+    chosen: Versions,
+    histories: HashMap<String, StemHistory>,
+}
+
+/// By the name of each version and of its mirror.
+type Versions = BTreeMap<(String, Arc<str>), Artifact>;
+
+impl Artifacts {
+    /// Chooses all stored versions that these names or beginnings of names select.
+    ///
+    /// # Errors
+    /// A name is malformed or matches nothing, or this member is not in touch with a majority.
+    pub async fn verification(
+        self: &Arc<Self>,
+        names: Vec<String>,
+    ) -> Result<Verification, KeepError> {
+        if names.is_empty() {
+            return Err(KeepError::Invalid("names is empty; give at least one".to_owned()));
+        }
+        self.keeps.ledger.require_current().await?;
+        self.keeps.wait_for_stores().await;
+        let mut chosen = Versions::new();
+        for typed in &names {
+            let name = self.required_name(typed, true)?;
+            let (found, missing) = self.select(typed, |_| true).await?;
+            if found.is_empty() && !name.repository.is_empty() {
+                return Err(match missing.first() {
+                    Some(MissingMember { id, .. }) => KeepError::MemberAway(format!(
+                        "no member that answers has {name}; try again when member {id} is back"
+                    )),
+                    None => KeepError::NotFound(no_match_text(&name)),
+                });
+            }
+            add_versions(&mut chosen, found);
+        }
+        Ok(Verification {
+            artifacts: self.clone(),
+            names,
+            kept: self.keeps.versions(),
+            chosen,
+            histories: HashMap::new(),
+        })
+    }
+}
+
+impl Verification {
+    /// Takes as long as the disks need to read all replicas twice.
+    ///
+    /// # Errors
+    /// The caches cannot be listed after the checks.
+    ///
+    /// # Cancel safety
+    /// The node mends the kept files by itself that were dropped until then.
+    pub async fn run(mut self, progress: &VerifyProgress) -> Result<VerifyReport, KeepError> {
+        self.check(self.due_stems(&self.chosen), progress).await;
+        Box::pin(self.mend()).await;
+        // A mended list may name further files.
+        let (mut present, mut missing_members) = self.list().await?;
+        let due = self.due_stems(&present);
+        if !due.is_empty() {
+            self.check(due, progress).await;
+            (present, missing_members) = self.list().await?;
+        }
+        let judge = |(id, before)| self.judge(before, present.get(id));
+        let artifacts: Vec<_> = self.chosen.iter().map(judge).collect();
+        let sound = artifacts.iter().all(|artifact| artifact.state.is_sound());
+        Ok(VerifyReport { sound, artifacts, missing_members })
+    }
+
+    /// The chosen versions as they are now.
+    async fn list(&self) -> Result<(Versions, Vec<MissingMember>), KeepError> {
+        let mut present = Versions::new();
+        let mut missing_members = BTreeMap::new();
+        for typed in &self.names {
+            let (found, missing) = self.artifacts.select(typed, |_| true).await?;
+            add_versions(&mut present, found);
+            missing_members.extend(missing.into_iter().map(|member| (member.id, member)));
+        }
+        present.retain(|id, _| self.chosen.contains_key(id));
+        Ok((present, missing_members.into_values().collect()))
+    }
+
+    /// The stems of some versions that have had no clean check yet, with their bytes.
+    fn due_stems(&self, versions: &Versions) -> BTreeMap<String, u64> {
+        let stems = versions.values().flat_map(|artifact| self.stems_of(artifact));
+        stems.filter(|(stem, _)| !self.is_clean(stem)).collect()
+    }
+
+    fn is_clean(&self, stem: &str) -> bool {
+        self.histories.get(stem).is_some_and(|history| history.last.is_clean())
+    }
+
+    /// The stems of a version's stored responses and of those that its keeps have had, with their bytes.
+    fn stems_of(&self, artifact: &Artifact) -> BTreeMap<String, u64> {
+        let mut stems = BTreeMap::new();
+        for File { key, blob, stored, .. } in
+            self.kept.files(artifact).into_iter().flat_map(|(_, files)| files)
+        {
+            let both = [blob.filter(|_| stored.blob), (stored.name || stored.body).then_some(key)];
+            stems.extend(both.into_iter().flatten().map(|stem| (stem.to_string(), 0)));
+        }
+        for (key, bytes) in artifact.objects() {
+            let most = stems.entry(ResponseKey::parse(key).kept_stem().to_owned()).or_default();
+            *most = bytes.max(*most);
+        }
+        stems
+    }
+
+    async fn check(&mut self, stems: BTreeMap<String, u64>, progress: &VerifyProgress) {
+        let keeps = &self.artifacts.keeps;
+        progress.total_bytes.fetch_add(stems.values().sum(), Ordering::Relaxed);
+        let checks = stream::iter(stems).map(|(stem, len)| async move {
+            let counted = AtomicU64::new(0);
+            let reach = |bytes: u64| {
+                let earlier = counted.fetch_max(bytes.min(len), Ordering::Relaxed);
+                progress
+                    .done_bytes
+                    .fetch_add(bytes.min(len).saturating_sub(earlier), Ordering::Relaxed);
+            };
+            let check = Box::pin(keeps.verify(&stem, len, &reach)).await;
+            reach(len);
+            (stem, check)
+        });
+        let mut checks = checks.buffer_unordered(AT_ONCE);
+        while let Some((stem, last)) = checks.next().await {
+            let first =
+                self.histories.remove(&stem).map_or_else(|| last.clone(), |history| history.first);
+            self.histories.insert(stem, StemHistory { first, last });
+        }
+    }
+
+    async fn mend(&self) {
+        let mut keeps = BTreeMap::<_, Vec<_>>::new();
+        let mut has_flaws = false;
+        for artifact in self.chosen.values() {
+            if !self.stems_of(artifact).keys().all(|stem| self.is_clean(stem)) {
+                has_flaws = true;
+                self.refetch_unkept(artifact).await;
+                for (name, files) in self.kept.files(artifact) {
+                    keeps.entry(name).or_default().extend(files);
+                }
+            }
+        }
+        if has_flaws {
+            self.artifacts.keeps.mend(&keeps).await;
+        }
+    }
+
+    /// Fetches only the damaged files, because no client may ever have wanted the missing ones.
+    async fn refetch_unkept(&self, artifact: &Artifact) {
+        let Some(proxy) = self.artifacts.keeps.proxy() else { return };
+        for file in &artifact.files {
+            if !file.is_kept
+                && self.history_of(file).is_some_and(|history| !history.first.damaged.is_empty())
+                && let Some(place) = KeepablePath::below(&artifact.route, &file.path)
+                && let Err(error) = place.refetch(proxy, StoredPart::Body, None).await
+            {
+                tracing::debug!(%error, "a damaged file cannot be fetched again");
+            }
+        }
+    }
+
+    fn history_of(&self, file: &ArtifactFile) -> Option<&StemHistory> {
+        self.histories.get(file.stem()?)
+    }
+
+    /// `after` is `None` if nothing of the version is left.
+    fn judge(&self, before: &Artifact, after: Option<&Artifact>) -> VerifiedArtifact {
+        let stems = self.stems_of(after.unwrap_or(before));
+        let histories = || stems.keys().filter_map(|stem| self.histories.get(stem));
+        let files = self.judge_files(before, after);
+        let presence =
+            CheckState::of_presence(before.is_complete(), after.is_some_and(Artifact::is_complete));
+        let states = histories().map(StemHistory::state).chain(files.iter().map(|file| file.state));
+        let state = states.fold(presence, Ord::max);
+        let name = before.versioned_name().to_string();
+        let advice = match state {
+            CheckState::Sound | CheckState::Mended => None,
+            CheckState::Unchecked => Some(match histories().find_map(|history| history.last.failures.first_key_value()) {
+                Some((0, why)) => format!("the node has not checked all of it: {why}"),
+                Some((member, why)) => format!("member {member} has not checked all of it: {why}"),
+                None => "it has changed during the check; repeat the command".to_owned(),
+            }),
+            CheckState::Degraded => Some("a replica could not be made again; check the disks with straightway stat, and repeat the command".to_owned()),
+            CheckState::Missing if before.route.settings.offline || before.is_own_model() => {
+                Some("a part of it has no sound copy; import it again".to_owned())
+            }
+            CheckState::Missing => Some(format!("a part of it has no sound copy; run: straightway warm {name}")),
+        };
+        VerifiedArtifact { name, state, advice, files }
+    }
+
+    fn judge_files(&self, before: &Artifact, after: Option<&Artifact>) -> Vec<VerifiedFile> {
+        let earlier: HashMap<_, _> = before.files.iter().map(|file| (&file.name, file)).collect();
+        let present = after.map(|after| &after.files[..]).unwrap_or_default();
+        let listed: HashSet<_> = present.iter().map(|file| &file.name).collect();
+        // The file of a package that is not kept leaves no trace.
+        let vanished = before.files.iter().filter(|file| !listed.contains(&file.name));
+        let chosen = present
+            .iter()
+            .chain(vanished)
+            .filter(|file| file.missing != Some(MissingReason::NotChosen));
+        let judge = |file: &ArtifactFile| {
+            let earlier = earlier.get(&file.name).copied().unwrap_or(file);
+            let is_whole = file.missing.is_none() && listed.contains(&file.name);
+            let history = self.history_of(file).or(self.history_of(earlier));
+            let unread =
+                if file.stored_bytes == 0 { CheckState::Sound } else { CheckState::Unchecked };
+            VerifiedFile {
+                name: file.name.clone(),
+                bytes: file.len,
+                digest: file.digest.as_ref().or(earlier.digest.as_ref()).map(ToString::to_string),
+                state: CheckState::of_presence(earlier.missing.is_none(), is_whole)
+                    .max(history.map_or(unread, StemHistory::state)),
+                damaged_on: history
+                    .map(|history| &history.first.damaged | &history.last.damaged)
+                    .unwrap_or_default(),
+            }
+        };
+        chosen.map(judge).collect()
+    }
+}
+
+/// An image with several tags counts once, by its worst row.
+fn add_versions(versions: &mut Versions, found: Vec<Artifact>) {
+    for artifact in found {
+        let id = (artifact.versioned_name().to_string(), artifact.route.name().clone());
+        if versions.get(&id).is_none_or(Artifact::is_complete) {
+            versions.insert(id, artifact);
+        }
+    }
+}

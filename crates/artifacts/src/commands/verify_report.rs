@@ -1,0 +1,134 @@
+//! [`VerifyReport`]: what `verify` has found. It does no I/O.
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use crate::inventory::MissingMember;
+use crate::keep::StemCheck;
+
+/// The result of `verify`.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct VerifyReport {
+    /// Whether all artifacts are sound now.
+    pub sound: bool,
+    /// In the order of their names.
+    pub artifacts: Vec<VerifiedArtifact>,
+    /// The members that do not answer. Their replicas are not checked.
+    pub missing_members: Vec<MissingMember>,
+}
+
+/// One version.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct VerifiedArtifact {
+    /// With its commit, digest or version.
+    pub name: String,
+    /// The worst state of its files, lists and manifests.
+    pub state: CheckState,
+    /// What is wrong, and what to do. `None`: it is sound now.
+    pub advice: Option<String>,
+    /// Its chosen files.
+    pub files: Vec<VerifiedFile>,
+}
+
+/// One file of a version.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct VerifiedFile {
+    /// Its path in the repository, or the digest of a layer.
+    pub name: String,
+    /// Its length.
+    pub bytes: Option<u64>,
+    /// `None`: its service states none, so only its checksums were compared.
+    pub digest: Option<String>,
+    /// Its state after the command.
+    pub state: CheckState,
+    /// The IDs of the members whose replicas were damaged. A single node has the ID 0.
+    pub damaged_on: BTreeSet<u64>,
+}
+
+/// From the best to the worst.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum CheckState {
+    /// All replicas were sound.
+    Sound,
+    /// Some were damaged or missing, and all are sound now.
+    Mended,
+    /// A replica could not be read.
+    Unchecked,
+    /// A replica could not be made again.
+    Degraded,
+    /// No member that answers has all of it.
+    Missing,
+}
+
+/// The checks of one stem.
+#[derive(Debug, Clone)]
+pub(super) struct StemHistory {
+    pub(super) first: StemCheck,
+    /// The check after the mending, or else the first one.
+    pub(super) last: StemCheck,
+}
+
+impl CheckState {
+    /// Whether nothing is wrong any more.
+    pub fn is_sound(self) -> bool {
+        self <= Self::Mended
+    }
+
+    /// Its word in the JSON.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Sound => "sound",
+            Self::Mended => "mended",
+            Self::Unchecked => "unchecked",
+            Self::Degraded => "degraded",
+            Self::Missing => "missing",
+        }
+    }
+
+    /// The state of a file or a version, by whether the inventory has found all of it before and after the checks.
+    pub(super) fn of_presence(was_whole: bool, is_whole: bool) -> Self {
+        match (was_whole, is_whole) {
+            (_, false) => Self::Missing,
+            (false, true) => Self::Mended,
+            (true, true) => Self::Sound,
+        }
+    }
+}
+
+impl StemHistory {
+    /// A gap is left to the inventory, because another response may stand in.
+    pub(super) fn state(&self) -> CheckState {
+        let is_flawed = |check: &StemCheck| !check.damaged.is_empty() || check.lacks_replicas;
+        match () {
+            () if is_flawed(&self.last) => CheckState::Degraded,
+            () if !self.last.failures.is_empty() => CheckState::Unchecked,
+            () if is_flawed(&self.first) => CheckState::Mended,
+            () => CheckState::Sound,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_clean_last_check_is_sound() {
+        let clean = StemCheck::default();
+        let damaged = StemCheck { damaged: [1].into(), ..clean.clone() };
+        let short = StemCheck { lacks_replicas: true, ..clean.clone() };
+        let failed = StemCheck { failures: [(1, "its disk fails".into())].into(), ..clean.clone() };
+        for (first, last, state) in [
+            (&failed, &clean, CheckState::Sound),
+            (&damaged, &clean, CheckState::Mended),
+            (&short, &clean, CheckState::Mended),
+            (&damaged, &failed, CheckState::Unchecked),
+            (&damaged, &short, CheckState::Degraded),
+            (&damaged, &damaged, CheckState::Degraded),
+        ] {
+            let history = StemHistory { first: first.clone(), last: last.clone() };
+            assert_eq!(history.state(), state, "{history:?}");
+        }
+    }
+}

@@ -1,0 +1,37 @@
+//! [`PartHasher`]: computes the fingerprint of each part of a body, and the digest of all of them, in one read.
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _};
+use straightway_mirrors::Hasher;
+use straightway_proxy::Hashing;
+
+use crate::cluster::Fingerprint;
+
+#[derive(Debug, Default)]
+pub(super) struct PartHasher {
+    /// Has had all parts so far. `None`: no digest is wanted.
+    pub(super) body: Option<Hasher>,
+}
+
+impl PartHasher {
+    /// Takes the next part. `None`: the node is stopping.
+    pub(super) async fn read(
+        &mut self,
+        mut bytes: impl Stream<Item = Bytes> + Unpin,
+    ) -> Option<Fingerprint> {
+        let hashers = Box::new((blake3::Hasher::new(), self.body.take()));
+        let hashing = Hashing::new(hashers, |hashers, bytes| {
+            let (part, body) = &mut **hashers;
+            part.update(bytes);
+            if let Some(body) = body {
+                body.update(bytes);
+            }
+        });
+        let mut hashing = hashing.in_long_batches();
+        while let Some(piece) = bytes.next().await {
+            hashing.update(piece).await.ok()?;
+        }
+        let (part, body) = *hashing.finish().await.ok()?;
+        self.body = body;
+        Some(Fingerprint { len: part.count(), blake3: part.finalize().into() })
+    }
+}

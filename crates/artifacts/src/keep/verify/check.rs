@@ -1,0 +1,170 @@
+//! [`StemCheck`]: what a check of all replicas under one stem has found.
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures_util::future::join_all;
+use straightway_proxy::redacted;
+
+use super::digests::{self, PartReader, Progress};
+use crate::cluster::{ANSWER_TIMEOUT, CallError, LastCheck, MemberAnswer, MemberCall, StemHolding};
+use crate::keep::members::batches;
+use crate::keep::replicas::{Sources, StemCensus, is_whole};
+use crate::keep::service::Keeps;
+
+/// Most parts in one call, which has 64 KiB.
+const PARTS_AT_ONCE: usize = 1024;
+
+/// Members are named by their IDs.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct StemCheck {
+    /// The members whose replicas were damaged.
+    pub(crate) damaged: BTreeSet<u64>,
+    /// The members that answer, and whose replicas could not be checked.
+    pub(crate) failures: BTreeMap<u64, CallError>,
+    /// Whether no member has a response, or all together lack a part of one.
+    pub(crate) has_gaps: bool,
+    /// Whether a voter that answers lacks its replica.
+    pub(crate) lacks_replicas: bool,
+}
+
+impl StemCheck {
+    /// Whether there is nothing to mend or to try again.
+    pub(crate) fn is_clean(&self) -> bool {
+        self.damaged.is_empty()
+            && self.failures.is_empty()
+            && !self.has_gaps
+            && !self.lacks_replicas
+    }
+}
+
+impl Keeps {
+    /// Has each member that answers read its objects under a stem back from its disks, and drop those that lack their checksums.
+    pub(crate) async fn read_back(&self, stem: &str, progress: &Progress<'_>) -> StemCheck {
+        let members = self.answering();
+        let outcomes =
+            join_all(members.iter().map(|member| self.read_back_at(*member, stem, progress))).await;
+        let mut check = StemCheck::default();
+        for (member, outcome) in members.into_iter().zip(outcomes) {
+            match outcome {
+                Ok(damaged) => check.damaged.extend((damaged > 0).then_some(member)),
+                Err(error) => drop(check.failures.insert(member, error)),
+            }
+        }
+        check
+    }
+
+    /// As [`Self::read_back`], and also drops the replicas that lack their digest. `progress` rises to about `len`, the bytes under
+    /// the stem. Cancel-safe.
+    pub(crate) async fn verify(&self, stem: &str, len: u64, progress: &Progress<'_>) -> StemCheck {
+        let mut check = self.read_back(stem, &|bytes| progress(bytes / 2)).await;
+        let census = self.census(stem).await;
+        let versions = census.versions();
+        check.has_gaps = versions.is_empty() || !versions.iter().all(is_whole);
+        check.lacks_replicas = self
+            .replicas
+            .as_ref()
+            .is_some_and(|replicas| census.lacks_replicas(stem, &replicas.placement()));
+        for mut sources in versions {
+            sources.sort_by_key(|(member, _)| *member != self.local_id());
+            let reader =
+                PartReader { keeps: self, progress: &|bytes| progress(len.midpoint(bytes)) };
+            let findings = digests::compare(&reader, &sources).await;
+            self.drop_wrong(&sources, &findings.wrong_parts).await;
+            check.damaged.extend(findings.wrong_parts.keys());
+            for member in findings.unreadable {
+                check.failures.entry(member).or_insert("its copy cannot be read".into());
+            }
+        }
+        let answering = self.answering();
+        for member in answering.iter().filter(|member| !census.0.contains_key(member)) {
+            check.failures.entry(*member).or_insert("it cannot tell what it holds now".into());
+        }
+        check
+    }
+
+    /// For each stem, the oldest check of its file on the members that answer, in milliseconds since the Unix epoch. `None`: a replica
+    /// has not been read back yet, or there is none.
+    pub async fn last_checks(&self, stems: &[String]) -> Vec<Option<u64>> {
+        let mut members = self.answering();
+        let mut all = Vec::new();
+        for stems in batches(stems) {
+            let ask = |member| async move {
+                (
+                    member,
+                    self.call(member, MemberCall::LastChecks(stems.to_vec()), ANSWER_TIMEOUT).await,
+                )
+            };
+            let mut oldest = vec![LastCheck::Absent; stems.len()];
+            for (member, answer) in
+                join_all(std::mem::take(&mut members).into_iter().map(ask)).await
+            {
+                let Ok(MemberAnswer::LastChecks(checks)) = answer else { continue };
+                members.push(member);
+                for (oldest, check) in oldest.iter_mut().zip(checks) {
+                    *oldest = check.min(*oldest);
+                }
+            }
+            all.extend(oldest.into_iter().map(|check| match check {
+                LastCheck::At(seconds) => Some(u64::from(seconds) * 1000),
+                LastCheck::Never | LastCheck::Absent => None,
+            }));
+        }
+        all
+    }
+
+    /// Returns the number of damaged objects.
+    async fn read_back_at(
+        &self,
+        member: u64,
+        stem: &str,
+        progress: &Progress<'_>,
+    ) -> Result<u64, CallError> {
+        let mut from = None;
+        let mut bytes = 0;
+        let mut damaged = 0;
+        loop {
+            let call = MemberCall::ReadBack { stem: stem.to_owned(), from };
+            let MemberAnswer::ReadBack(report) = self.call(member, call, ANSWER_TIMEOUT).await?
+            else {
+                return Err("it has answered another call".into());
+            };
+            bytes += report.bytes;
+            damaged += report.damaged;
+            progress(bytes);
+            from = report.next;
+            if from.is_none() {
+                return Ok(damaged);
+            }
+        }
+    }
+
+    async fn census(&self, stem: &str) -> StemCensus {
+        let stems = [stem.to_owned()];
+        if let Some(replicas) = &self.replicas {
+            return replicas.census(&mut replicas.others(), &stems).await.pop().unwrap_or_default();
+        }
+        let responses = &self.storage().responses;
+        let holding = |replicas| {
+            (
+                self.local_id(),
+                StemHolding { duties: Vec::new(), is_kept: responses.is_kept(stem), replicas },
+            )
+        };
+        StemCensus(responses.replicas(&stems).await.into_iter().flatten().map(holding).collect())
+    }
+
+    /// The next check finds the parts that a member has failed to drop.
+    async fn drop_wrong(&self, sources: &Sources<'_>, wrong_parts: &BTreeMap<u64, Vec<u64>>) {
+        for &(member, replica) in sources {
+            let Some(parts) = wrong_parts.get(&member) else { continue };
+            tracing::error!(
+                key = &*redacted(replica.name().0),
+                member,
+                "a stored file has its checksums but not its digest, and is dropped; check the memory of that machine"
+            );
+            for parts in parts.chunks(PARTS_AT_ONCE) {
+                let call = MemberCall::DropWrong(Box::new(replica.clone()), parts.to_vec());
+                drop(self.call(member, call, ANSWER_TIMEOUT).await);
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! Compares the replicas of one response with the digest that its service has promised.
+//!
+//! No member need have all parts of a body. So this node hashes one copy of each part in their order, and the other holders compare
+//! theirs with it by a fingerprint. Only the parts that this node lacks cross the network.
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::StreamExt as _;
+use futures_util::future::join_all;
+use straightway_mirrors::Hasher;
+use straightway_proxy::keep::{Replica, ReplicaSource as _};
+
+use crate::cluster::{ANSWER_TIMEOUT, Fingerprint, MemberAnswer, MemberCall};
+use crate::keep::fingerprint::PartHasher;
+use crate::keep::replicas::{Sources, is_whole};
+use crate::keep::service::Keeps;
+
+/// A member has to hash at least this many bytes a second.
+const MIN_RATE: u64 = 4 << 20;
+
+/// Is told how many bytes of a file have been read. The number may fall, because several copies are read.
+pub(crate) type Progress<'a> = dyn Fn(u64) + Sync + 'a;
+
+pub(super) struct PartReader<'a> {
+    pub(super) keeps: &'a Keeps,
+    pub(super) progress: &'a Progress<'a>,
+}
+
+/// Members are named by their IDs.
+#[derive(Debug, Default)]
+pub(super) struct DigestFindings {
+    pub(super) wrong_parts: BTreeMap<u64, Vec<u64>>,
+    pub(super) unreadable: BTreeSet<u64>,
+}
+
+/// One read of a whole body.
+#[derive(PartialEq)]
+struct BodyReading {
+    /// For each part, the member that has sent it and its fingerprint.
+    parts: Vec<(u64, Fingerprint)>,
+    has_digest: bool,
+}
+
+/// Prefers each source in turn, until the body has its digest. A body that lacks a part or needs no digest is not read.
+pub(super) async fn compare(reader: &PartReader<'_>, sources: &Sources<'_>) -> DigestFindings {
+    let mut findings = DigestFindings::default();
+    let Some(hasher) = sources[0].1.hasher().filter(|_| is_whole(sources)) else { return findings };
+    let mut order = sources.clone();
+    let mut wrong_readings = Vec::new();
+    for _ in sources {
+        match reader.read_body(&order, hasher.clone()).await {
+            Ok(reading) if reading.has_digest => {
+                return reader.compare_parts(sources, &reading).await;
+            }
+            Ok(reading) => wrong_readings.push(reading),
+            Err(member) => drop(findings.unreadable.insert(member)),
+        }
+        order.rotate_left(1);
+    }
+    if !findings.unreadable.is_empty() {
+        return findings;
+    }
+    // These may be the only copies, so a fault of one read must not cost them.
+    if reader.read_body(sources, hasher).await.ok().as_ref() != wrong_readings.first() {
+        findings.unreadable.insert(sources[0].0);
+        return findings;
+    }
+    for (member, replica) in sources {
+        findings
+            .wrong_parts
+            .insert(*member, replica.parts().filter(|part| replica.has(*part)).collect());
+    }
+    findings
+}
+
+impl PartReader<'_> {
+    /// Takes each part from the first source that has it. The error is a member that has not sent all of its part.
+    async fn read_body(&self, sources: &Sources<'_>, hasher: Hasher) -> Result<BodyReading, u64> {
+        let (first, model) = sources[0];
+        let mut hasher = PartHasher { body: Some(hasher) };
+        let mut parts = Vec::new();
+        let mut read_bytes = 0;
+        for part in model.parts() {
+            let &(member, replica) =
+                sources.iter().find(|(_, replica)| replica.has(part)).ok_or(first)?;
+            let opened =
+                match self.keeps.replicas.as_ref().filter(|_| member != self.keeps.local_id()) {
+                    Some(replicas) => replicas.pull(member, replica.object(part)).await,
+                    None => {
+                        self.keeps.storage().responses.send_replica(&replica.object(part), 0).await
+                    }
+                };
+            let bytes = opened.ok_or(member)?.1.map(|piece| {
+                read_bytes += piece.len() as u64;
+                (self.progress)(read_bytes);
+                piece
+            });
+            let fingerprint = hasher
+                .read(bytes.boxed())
+                .await
+                .filter(|found| found.len == replica.part_len(part));
+            parts.push((member, fingerprint.ok_or(member)?));
+        }
+        Ok(BodyReading { parts, has_digest: hasher.body.ok_or(first)?.matches() })
+    }
+
+    async fn compare_parts(&self, sources: &Sources<'_>, right: &BodyReading) -> DigestFindings {
+        let each =
+            sources.iter().map(|(member, replica)| self.wrong_parts(*member, replica, right));
+        let outcomes = join_all(each.collect::<Vec<_>>()).await;
+        let mut findings = DigestFindings::default();
+        for (&(member, _), parts) in sources.iter().zip(outcomes) {
+            match parts {
+                Some(parts) if parts.is_empty() => {}
+                Some(parts) => drop(findings.wrong_parts.insert(member, parts)),
+                None => drop(findings.unreadable.insert(member)),
+            }
+        }
+        findings
+    }
+
+    /// `None`: the member cannot read one of its parts.
+    async fn wrong_parts(
+        &self,
+        member: u64,
+        replica: &Replica,
+        right: &BodyReading,
+    ) -> Option<Vec<u64>> {
+        let mut wrong = Vec::new();
+        for (part, (sender, expected)) in replica.parts().zip(&right.parts) {
+            if *sender == member || !replica.has(part) {
+                continue;
+            }
+            let timeout = ANSWER_TIMEOUT + Duration::from_secs(expected.len / MIN_RATE);
+            match self
+                .keeps
+                .call(member, MemberCall::Fingerprint(replica.object(part)), timeout)
+                .await
+            {
+                Ok(MemberAnswer::Fingerprint(Some(found))) if found.len == expected.len => {
+                    wrong.extend((found != *expected).then_some(part));
+                }
+                _ => return None,
+            }
+        }
+        Some(wrong)
+    }
+}

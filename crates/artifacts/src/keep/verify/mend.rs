@@ -1,0 +1,24 @@
+//! Does at once what the [watch](mod@crate::keep::watch) would do in time.
+use std::collections::BTreeMap;
+
+use straightway_ledger::File;
+
+use crate::keep::members::batches;
+use crate::keep::service::Keeps;
+use crate::keep::stored::stored_parts;
+use crate::keep::watch::refetch;
+
+impl Keeps {
+    /// Fetches the files that no member has from their service, and has the voters copy the replicas that they lack. `keeps` has the
+    /// files by the name of their keep. Cancel-safe.
+    pub(crate) async fn mend(&self, keeps: &BTreeMap<String, Vec<File>>) {
+        let stems = keeps.values().flatten().flat_map(stored_parts).collect();
+        refetch(self, stems, |_| true).await;
+        self.wait_for_stores().await;
+        let Some(replicas) = &self.replicas else { return };
+        let names: Vec<_> = keeps.keys().cloned().collect();
+        for names in batches(&names) {
+            replicas.rounds(Some(names), None).await;
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! `POST /api/verify`: checks and mends artifacts, and answers with lines of JSON meanwhile. The work ends when the client leaves.
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
+use http::{Request, Response, StatusCode};
+use http_body_util::{BodyExt as _, StreamBody};
+use hyper::body::{Frame, Incoming};
+use straightway_artifacts::commands::{Verification, VerifyProgress};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::sleep;
+
+use super::messages::{Answer, read_json, text};
+use super::pulse::{Pulse, with_pulse};
+use crate::artifacts::verify_messages::{VerifyLine, VerifyRequest};
+use crate::auth::Act;
+use crate::http::authorize::authorize;
+use crate::http::problem::Problem;
+use crate::state::NodeState;
+
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs at a time. Each reads as fast as the disks allow.
+static RUNS: Semaphore = Semaphore::const_new(4);
+
+pub(super) async fn answer(
+    node: &NodeState,
+    request: Request<Incoming>,
+) -> Result<Response<Answer>, Problem> {
+    authorize(node, request.headers(), Act::Manage)?;
+    let extensions = request.extensions().clone();
+    let VerifyRequest { names } = read_json(request).await?;
+    let busy = |_| Problem::busy("too many artifacts are being verified; try again later");
+    let permit = RUNS.try_acquire().map_err(busy)?;
+    let verification = with_pulse(&extensions, node.artifacts.verification(names)).await?;
+    let (sender, mut receiver) = mpsc::channel(1);
+    tokio::spawn(async move {
+        run(verification, &sender).await;
+        drop(permit);
+    });
+    let pulse = extensions.get::<Arc<Pulse>>().cloned().unwrap_or_default();
+    let frames = stream::poll_fn(move |cx| receiver.poll_recv(cx)).map(move |line| {
+        pulse.beat();
+        let json = serde_json::to_string(&line).unwrap_or_default();
+        Ok(Frame::data(Bytes::from(json + "\n")))
+    });
+    let response = text(StatusCode::OK, "application/x-ndjson", Bytes::new());
+    Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
+}
+
+async fn run(verification: Verification, lines: &mpsc::Sender<VerifyLine>) {
+    let progress = VerifyProgress::default();
+    let progress_line = || VerifyLine::Progress {
+        done_bytes: progress.done_bytes.load(Ordering::Relaxed),
+        total_bytes: progress.total_bytes.load(Ordering::Relaxed),
+    };
+    let until_client_leaves = async {
+        while lines.send(progress_line()).await.is_ok() {
+            sleep(PROGRESS_INTERVAL).await;
+        }
+    };
+    let outcome = tokio::select! {
+        biased;
+        outcome = Box::pin(verification.run(&progress)) => outcome,
+        () = until_client_leaves => return,
+    };
+    let last = match outcome {
+        Ok(report) => {
+            tracing::info!(artifacts = report.artifacts.len(), sound = report.sound, "verify");
+            VerifyLine::Report(report)
+        }
+        Err(error) => VerifyLine::Error(error.to_string()),
+    };
+    drop(lines.send(last).await);
+}

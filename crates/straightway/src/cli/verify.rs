@@ -1,0 +1,114 @@
+//! `verify`: has a node check and mend each replica of some artifacts.
+use std::path::PathBuf;
+
+use clap::Args;
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Method};
+use http_body_util::{BodyExt as _, Full};
+use straightway_artifacts::commands::{CheckState, VerifiedArtifact, VerifyReport};
+use straightway_mirrors::{ArtifactName, NameError};
+
+use super::failure::Failure;
+use super::global::Global;
+use super::listeners;
+use super::missing::Missing;
+use super::output::{Bar, harmless, print_json, print_line};
+use super::typed_path::typed_path;
+use crate::artifacts::verify_messages::{VerifyLine, VerifyRequest};
+use crate::client::Progress as _;
+use crate::config::units::{clean, human_bytes};
+use crate::shown::counted;
+
+const ENDPOINT: &str = "/api/verify";
+/// Longest report. A file takes about 200 bytes of it.
+const MAX_LINE_BYTES: usize = 1 << 30;
+
+/// Arguments of `verify`.
+#[derive(Debug, Args)]
+pub(super) struct Verify {
+    /// Names such as huggingface:ORG/MODEL and docker:IMAGE:TAG, or their beginnings, such as pypi:
+    #[arg(required = true, value_name = "NAME", value_parser = name_or_beginning)]
+    names: Vec<String>,
+    /// File with the node's bearer token
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    token_file: Option<PathBuf>,
+}
+
+impl Verify {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let bar = Bar::new("verifying", global.quiet || global.json);
+        let report = self.request(global, &bar).await;
+        bar.finish();
+        let report = report?;
+        Missing::of(report.missing_members.clone()).warn("checked");
+        let printed = match () {
+            () if global.json => print_json(&report),
+            () if global.quiet => Ok(()),
+            () if report.artifacts.is_empty() => print_line("nothing of that kind is stored"),
+            () => report.artifacts.iter().try_for_each(print_artifact),
+        };
+        for VerifiedArtifact { name, advice, .. } in &report.artifacts {
+            if let Some(advice) = advice.as_ref().filter(|_| !global.json) {
+                eprintln!("error: {}", harmless(&format!("{name}: {advice}")));
+            }
+        }
+        // A closed pipe counts as a success, which must not hide damage.
+        if report.sound { Ok(printed?) } else { Err(Failure::Printed) }
+    }
+
+    async fn request(self, global: &Global, bar: &Bar) -> Result<VerifyReport, Failure> {
+        let client = listeners::admin(global, self.token_file.as_ref()).await?;
+        let request = serde_json::to_vec(&VerifyRequest { names: self.names })?;
+        let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();
+        let headers =
+            HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+        let mut reply =
+            client.expect_success(Method::POST, ENDPOINT, ENDPOINT, headers, Some(body)).await?;
+        let mut line = Vec::new();
+        while let Some(chunk) = reply.chunk().await {
+            for piece in chunk?.split_inclusive(|byte| *byte == b'\n') {
+                line.extend_from_slice(piece);
+                if line.len() > MAX_LINE_BYTES {
+                    return Err(Failure::Error(
+                        "the report is too long; verify fewer artifacts at a time".into(),
+                    ));
+                }
+                if !line.ends_with(b"\n") {
+                    continue;
+                }
+                match serde_json::from_slice(&std::mem::take(&mut line))? {
+                    VerifyLine::Progress { done_bytes, total_bytes } => {
+                        bar.total(total_bytes);
+                        bar.done(done_bytes);
+                    }
+                    VerifyLine::Report(report) => return Ok(report),
+                    VerifyLine::Error(why) => return Err(Failure::Error(why.into())),
+                }
+            }
+        }
+        Err(Failure::Error(
+            "the node has stopped before the end of the check; repeat the command".into(),
+        ))
+    }
+}
+
+fn name_or_beginning(typed: &str) -> Result<String, NameError> {
+    ArtifactName::beginning(clean(typed)).map(|_| clean(typed).to_owned())
+}
+
+fn print_artifact(artifact: &VerifiedArtifact) -> std::io::Result<()> {
+    let VerifiedArtifact { name, state, files, .. } = artifact;
+    let state = if *state == CheckState::Missing { "incomplete" } else { state.name() };
+    let size = human_bytes(files.iter().filter_map(|file| file.bytes).fold(0, u64::saturating_add));
+    print_line(&harmless(&format!("{name}: {state}, {}, {size}", counted(files.len(), "file"))))?;
+    for file in files.iter().filter(|file| file.state != CheckState::Sound) {
+        let members: Vec<_> = file.damaged_on.iter().map(|id| format!("member {id}")).collect();
+        let damage = match file.damaged_on.first() {
+            None => String::new(),
+            Some(0) => " (was damaged)".to_owned(),
+            Some(_) => format!(" (was damaged on {})", members.join(", ")),
+        };
+        print_line(&format!("  {}: {}{damage}", harmless(&file.name), file.state.name()))?;
+    }
+    Ok(())
+}
