@@ -7,7 +7,7 @@ use straightway_ledger::File;
 use straightway_mirrors::bundle::ImportMode;
 use straightway_proxy::ProxyRequest;
 use straightway_proxy::transfer::{
-    FileShare, HolderCall, MirrorSite, ResponseForm, ResponseHolders, TransferError,
+    FileShare, HolderCall, MirrorSite, ResponseForm, ResponseHolders, TransferError, WantedFile,
 };
 
 use crate::keep::Keeps;
@@ -26,6 +26,19 @@ pub(super) struct Destination {
 impl Destination {
     pub(super) fn request(&self) -> Result<ProxyRequest, TransferError> {
         self.site.request(&self.path, &self.form)
+    }
+
+    /// Asks whether it is stored. A use keeps it from being evicted next.
+    pub(super) fn check(&self, is_use: bool) -> HolderCall {
+        let file = match &self.form {
+            ResponseForm::Bytes(digest, len) => Some(WantedFile {
+                digest: Some(digest.to_string()),
+                len: Some(*len),
+                seen_at: None,
+            }),
+            _ => None,
+        };
+        HolderCall::Check { file, is_use }
     }
 
     /// The length of its body.

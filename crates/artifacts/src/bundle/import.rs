@@ -19,7 +19,7 @@ use straightway_mirrors::{Algorithm, Digest, Preset};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::{
     BodyHasher, BundleOperator, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
-    TransferError, TransferStream, WantedFile, file_fields,
+    TransferError, TransferStream, file_fields,
 };
 use straightway_proxy::{Proxy, ProxyRequest};
 use tokio::task::spawn_blocking;
@@ -397,7 +397,7 @@ impl Import {
     async fn confirm(&self, destinations: &[Destination]) -> Result<(), TransferError> {
         for some in destinations.chunks(AT_ONCE) {
             let checks: Vec<_> =
-                some.iter().map(|destination| self.holds(destination, false)).collect();
+                some.iter().map(|destination| self.is_stored(destination)).collect();
             let held = futures_util::future::try_join_all(checks).await?;
             if let Some(at) = held.iter().position(|is_held| !is_held) {
                 return Err(TransferError::Lost(some[at].path.clone()));
@@ -422,19 +422,26 @@ impl Import {
         self.holds(destination, false).await
     }
 
+    /// A member that has returned since it was stored may have become its holder.
+    async fn is_stored(&self, destination: &Destination) -> Result<bool, TransferError> {
+        let at_holder = self.holds(destination, false).await;
+        if !matches!(at_holder, Ok(true)) {
+            let request = self.request(destination)?;
+            for holder in self.holders.all() {
+                if let Ok(Some(_)) =
+                    self.holders.send(holder, &request, &destination.check(false), None).await
+                {
+                    return Ok(true);
+                }
+            }
+        }
+        at_holder
+    }
+
     async fn holds(&self, destination: &Destination, is_use: bool) -> Result<bool, TransferError> {
-        let file = match &destination.form {
-            ResponseForm::Bytes(digest, len) => Some(WantedFile {
-                digest: Some(digest.to_string()),
-                len: Some(*len),
-                seen_at: None,
-            }),
-            _ => None,
-        };
-        let call = HolderCall::Check { file, is_use };
         let request = self.request(destination)?;
         let holder = self.holders.head_holder(&request, destination.len());
-        Ok(self.holders.send(holder, &request, &call, None).await?.is_some())
+        Ok(self.holders.send(holder, &request, &destination.check(is_use), None).await?.is_some())
     }
 
     fn request(&self, destination: &Destination) -> Result<ProxyRequest, TransferError> {

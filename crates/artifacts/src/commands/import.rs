@@ -45,6 +45,7 @@ impl Artifacts {
         request: ImportRequest<'_>,
         stream: TransferStream<'_>,
     ) -> Result<(ImportReport, KeepList), KeepError> {
+        self.keeps.notice_absences().await;
         let mut bundle =
             Box::pin(OpenBundle::read(proxy, &self.keeps, request.operator, request.mode, stream))
                 .await?;

@@ -11,7 +11,7 @@ use straightway_cache::{CacheError, Keep, KeepStem};
 use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::StemContent;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::losses::KnownLosses;
 use super::messages::KeepLoss;
@@ -22,6 +22,9 @@ use crate::units::human_bytes;
 
 /// How long a member waits for responses that are being stored.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a command waits until a member either answers or counts as away, and how often it asks.
+const ABSENCE_TIMEOUT: Duration = Duration::from_secs(10);
+const ABSENCE_CHECK: Duration = Duration::from_millis(250);
 /// Most bytes of keys in a call, which has 64 KiB, and in a page of tagged keys.
 const KEYS_BYTES: usize = 24 << 10;
 /// Most stems in one call.
@@ -51,6 +54,19 @@ impl KeepMembers {
         if let Some(proxy) = self.proxy.get() {
             drop(timeout(SETTLE_TIMEOUT, proxy.stores_finished()).await);
         }
+    }
+
+    /// Waits until the heartbeats of the members that have just failed are missed, so that a command does not count on them.
+    pub(super) async fn notice_absences(&self) {
+        let Some(cluster) = self.ledger.cluster().map(Arc::as_ref) else { return };
+        let until_known = |member| async move {
+            let ping =
+                || cluster.call(member, MemberCall::Content { stems: Vec::new() }, SETTLE_TIMEOUT);
+            while cluster.answers(member) && ping().await.is_err() {
+                sleep(ABSENCE_CHECK).await;
+            }
+        };
+        drop(timeout(ABSENCE_TIMEOUT, join_all(self.others().into_iter().map(until_known))).await);
     }
 
     /// What any member has under each stem. The answers do not say which slices of a striped body each one has.

@@ -276,6 +276,11 @@ impl Keeps {
         }
     }
 
+    /// Returns once each other member has answered or counts as away, or after some seconds.
+    pub(crate) async fn notice_absences(&self) {
+        self.members.notice_absences().await;
+    }
+
     /// Returns once the responses that clients have received are stored, or after a moment.
     pub(crate) async fn wait_for_stores(&self) {
         self.members.wait_for_stores().await;

@@ -11,7 +11,7 @@ use crate::cluster::ClusterLink;
 use crate::placement::{Placement, Presence, WantedStems};
 use crate::units::human_bytes;
 
-/// The places of one import's files. They stay as they are while it runs, so that it finds what it has stored.
+/// The places of one import's files. Other commands do not change them while it runs.
 #[derive(Debug)]
 struct ImportPlaces {
     cluster: Arc<dyn ClusterLink>,

@@ -26,6 +26,7 @@ use crate::error::ProxyError;
 use crate::key::{KeyForm, ResponseKey};
 use crate::mirror::service::MirrorService;
 use crate::mirror::{fields, keys};
+use crate::origin::peers::Peers;
 use crate::reason::Reason;
 use crate::reason::too_large::size_to_hold;
 use crate::request::ProxyRequest;
@@ -174,6 +175,12 @@ impl ResponseHolders {
             }
         }
         found
+    }
+
+    /// This node, and the other members that answer.
+    pub fn all(&self) -> Vec<Holder> {
+        let members = self.mirrors.cache.bodies.origins.members.iter();
+        members.flat_map(Peers::other_ids).map(Holder::Member).chain([Holder::Here]).collect()
     }
 
     /// Stores a response. When this returns, it survives a crash of the process.
