@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use futures_util::{StreamExt as _, stream};
 use straightway_ledger::File;
+use straightway_mirrors::ArtifactName;
 use straightway_proxy::keep::{KeepablePath, StoredPart};
 use straightway_proxy::key::ResponseKey;
 
@@ -54,6 +55,7 @@ impl Artifacts {
             return Err(KeepError::Invalid("names is empty; give at least one".to_owned()));
         }
         self.keeps.ledger.require_current().await?;
+        self.keeps.notice_absences().await;
         self.keeps.wait_for_stores().await;
         let mut chosen = Versions::new();
         for typed in &names {
@@ -97,7 +99,7 @@ impl Verification {
             self.check(due, progress).await;
             (present, missing_members) = self.list().await?;
         }
-        let judge = |(id, before)| self.judge(before, present.get(id));
+        let judge = |(id, before)| self.judge(before, present.get(id), !missing_members.is_empty());
         let artifacts: Vec<_> = self.chosen.iter().map(judge).collect();
         let sound = artifacts.iter().all(|artifact| artifact.state.is_sound());
         Ok(VerifyReport { sound, artifacts, missing_members })
@@ -185,10 +187,15 @@ impl Verification {
     /// Fetches only the damaged files, because no client may ever have wanted the missing ones.
     async fn refetch_unkept(&self, artifact: &Artifact) {
         let Some(proxy) = self.artifacts.keeps.proxy() else { return };
-        for file in &artifact.files {
-            if !file.is_kept
-                && self.history_of(file).is_some_and(|history| !history.first.damaged.is_empty())
-                && let Some(place) = KeepablePath::below(&artifact.route, &file.path)
+        let files = artifact.files.iter().filter_map(|file| Some((file.stem()?, &file.path)));
+        let documents = artifact
+            .documents
+            .iter()
+            .map(|document| (ResponseKey::parse(&document.key).kept_stem(), &document.path));
+        for (stem, path) in documents.chain(files).collect::<Vec<_>>() {
+            if !self.artifacts.keeps.storage().responses.is_kept_anywhere(stem)
+                && self.histories.get(stem).is_some_and(|history| !history.first.damaged.is_empty())
+                && let Some(place) = KeepablePath::below(&artifact.route, path)
                 && let Err(error) = place.refetch(proxy, StoredPart::Body, None).await
             {
                 tracing::debug!(%error, "a damaged file cannot be fetched again");
@@ -200,28 +207,64 @@ impl Verification {
         self.histories.get(file.stem()?)
     }
 
+    /// Clients often pull only some files. That is no fault of a version which only the beginning of a name has selected.
+    fn must_be_complete(&self, artifact: &Artifact) -> bool {
+        let mut whole_names =
+            self.names.iter().filter_map(|typed| typed.parse::<ArtifactName>().ok());
+        artifact.is_complete()
+            || !artifact.records.is_empty()
+            || self.kept.until_ms(artifact).is_some()
+            || whole_names.any(|name| {
+                name.kind == artifact.name.kind && name.selects(&artifact.name.repository)
+            })
+    }
+
     /// `after` is `None` if nothing of the version is left.
-    fn judge(&self, before: &Artifact, after: Option<&Artifact>) -> VerifiedArtifact {
-        let stems = self.stems_of(after.unwrap_or(before));
+    fn judge(
+        &self,
+        before: &Artifact,
+        after: Option<&Artifact>,
+        lacks_member: bool,
+    ) -> VerifiedArtifact {
+        let stems: BTreeMap<_, _> = after
+            .into_iter()
+            .chain([before])
+            .flat_map(|artifact| self.stems_of(artifact))
+            .collect();
         let histories = || stems.keys().filter_map(|stem| self.histories.get(stem));
         let files = self.judge_files(before, after);
-        let presence =
-            CheckState::of_presence(before.is_complete(), after.is_some_and(Artifact::is_complete));
+        let presence = if self.must_be_complete(before) {
+            CheckState::of_presence(before.is_complete(), after.is_some_and(Artifact::is_complete))
+        } else {
+            CheckState::Sound
+        };
         let states = histories().map(StemHistory::state).chain(files.iter().map(|file| file.state));
         let state = states.fold(presence, Ord::max);
         let name = before.versioned_name().to_string();
-        let advice = match state {
-            CheckState::Sound | CheckState::Mended => None,
-            CheckState::Unchecked => Some(match histories().find_map(|history| history.last.failures.first_key_value()) {
-                Some((0, why)) => format!("the node has not checked all of it: {why}"),
-                Some((member, why)) => format!("member {member} has not checked all of it: {why}"),
-                None => "it has changed during the check; repeat the command".to_owned(),
-            }),
-            CheckState::Degraded => Some("a replica could not be made again; check the disks with straightway stat, and repeat the command".to_owned()),
-            CheckState::Missing if before.route.settings.offline || before.is_own_model() => {
-                Some("a part of it has no sound copy; import it again".to_owned())
+        let failure = histories().find_map(|history| history.last.failures.first_key_value());
+        let remedy = if before.route.settings.offline || before.is_own_model() {
+            "import it again".to_owned()
+        } else {
+            format!("run straightway warm {name}")
+        };
+        let first =
+            if lacks_member { "bring all members back and repeat the command, or " } else { "" };
+        let advice = match (state, failure) {
+            (CheckState::Sound | CheckState::Mended, _) => None,
+            (CheckState::Unchecked, Some((0, why))) => Some(format!("the check has failed: {why}")),
+            (CheckState::Unchecked, Some((id, why))) => {
+                Some(format!("the check has failed on member {id}: {why}"))
             }
-            CheckState::Missing => Some(format!("a part of it has no sound copy; run: straightway warm {name}")),
+            (CheckState::Unchecked, None) => {
+                Some("it has changed meanwhile; repeat the command".to_owned())
+            }
+            (CheckState::Degraded, _) => {
+                Some(format!("a replica could not be made again; check the disks, and {remedy}"))
+            }
+            (CheckState::Damaged, _) => {
+                Some(format!("a file has wrong bytes; {first}remove it with rm and {remedy}"))
+            }
+            (CheckState::Missing, _) => Some(format!("a part of it is missing; {first}{remedy}")),
         };
         VerifiedArtifact { name, state, advice, files }
     }
@@ -232,10 +275,13 @@ impl Verification {
         let listed: HashSet<_> = present.iter().map(|file| &file.name).collect();
         // The file of a package that is not kept leaves no trace.
         let vanished = before.files.iter().filter(|file| !listed.contains(&file.name));
-        let chosen = present
-            .iter()
-            .chain(vanished)
-            .filter(|file| file.missing != Some(MissingReason::NotChosen));
+        let must_be_complete = self.must_be_complete(before);
+        let was_stored = |file: &ArtifactFile| {
+            earlier.get(&file.name).is_some_and(|file| file.missing.is_none())
+        };
+        let chosen = present.iter().chain(vanished).filter(|file| {
+            was_stored(file) || must_be_complete && file.missing != Some(MissingReason::NotChosen)
+        });
         let judge = |file: &ArtifactFile| {
             let earlier = earlier.get(&file.name).copied().unwrap_or(file);
             let is_whole = file.missing.is_none() && listed.contains(&file.name);

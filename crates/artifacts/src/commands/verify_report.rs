@@ -37,7 +37,7 @@ pub struct VerifiedFile {
     pub name: String,
     /// Its length.
     pub bytes: Option<u64>,
-    /// `None`: its service states none, so only its checksums were compared.
+    /// The digest that its service states.
     pub digest: Option<String>,
     /// Its state after the command.
     pub state: CheckState,
@@ -57,6 +57,8 @@ pub enum CheckState {
     Unchecked,
     /// A replica could not be made again.
     Degraded,
+    /// It lacks its digest, and nothing tells which of its slices are wrong.
+    Damaged,
     /// No member that answers has all of it.
     Missing,
 }
@@ -82,6 +84,7 @@ impl CheckState {
             Self::Mended => "mended",
             Self::Unchecked => "unchecked",
             Self::Degraded => "degraded",
+            Self::Damaged => "damaged",
             Self::Missing => "missing",
         }
     }
@@ -101,6 +104,7 @@ impl StemHistory {
     pub(super) fn state(&self) -> CheckState {
         let is_flawed = |check: &StemCheck| !check.damaged.is_empty() || check.lacks_replicas;
         match () {
+            () if self.last.is_wrong => CheckState::Damaged,
             () if is_flawed(&self.last) => CheckState::Degraded,
             () if !self.last.failures.is_empty() => CheckState::Unchecked,
             () if is_flawed(&self.first) => CheckState::Mended,

@@ -20,6 +20,8 @@ pub(crate) struct StemCheck {
     pub(crate) damaged: BTreeSet<u64>,
     /// The members that answer, and whose replicas could not be checked.
     pub(crate) failures: BTreeMap<u64, CallError>,
+    /// Whether a body lacks its digest and stays, because some of its parts may be needed.
+    pub(crate) is_wrong: bool,
     /// Whether no member has a response, or all together lack a part of one.
     pub(crate) has_gaps: bool,
     /// Whether a voter that answers lacks its replica.
@@ -31,6 +33,7 @@ impl StemCheck {
     pub(crate) fn is_clean(&self) -> bool {
         self.damaged.is_empty()
             && self.failures.is_empty()
+            && !self.is_wrong
             && !self.has_gaps
             && !self.lacks_replicas
     }
@@ -63,12 +66,18 @@ impl Keeps {
             .replicas
             .as_ref()
             .is_some_and(|replicas| census.lacks_replicas(stem, &replicas.placement()));
+        let lacks_member =
+            self.cluster().is_some_and(|cluster| cluster.members().len() > census.0.len());
         for mut sources in versions {
             sources.sort_by_key(|(member, _)| *member != self.local_id());
-            let reader =
-                PartReader { keeps: self, progress: &|bytes| progress(len.midpoint(bytes)) };
+            let reader = PartReader {
+                keeps: self,
+                lacks_member,
+                progress: &|bytes| progress(len.midpoint(bytes)),
+            };
             let findings = digests::compare(&reader, &sources).await;
             self.drop_wrong(&sources, &findings.wrong_parts).await;
+            check.is_wrong |= findings.is_undecided;
             check.damaged.extend(findings.wrong_parts.keys());
             for member in findings.unreadable {
                 check.failures.entry(member).or_insert("its copy cannot be read".into());

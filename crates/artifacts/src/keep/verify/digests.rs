@@ -24,6 +24,8 @@ pub(crate) type Progress<'a> = dyn Fn(u64) + Sync + 'a;
 pub(super) struct PartReader<'a> {
     pub(super) keeps: &'a Keeps,
     pub(super) progress: &'a Progress<'a>,
+    /// Whether a member has not said what it holds.
+    pub(super) lacks_member: bool,
 }
 
 /// Members are named by their IDs.
@@ -31,6 +33,8 @@ pub(super) struct PartReader<'a> {
 pub(super) struct DigestFindings {
     pub(super) wrong_parts: BTreeMap<u64, Vec<u64>>,
     pub(super) unreadable: BTreeSet<u64>,
+    /// Whether the body lacks its digest, and nothing tells which parts are wrong.
+    pub(super) is_undecided: bool,
 }
 
 /// One read of a whole body.
@@ -57,13 +61,17 @@ pub(super) async fn compare(reader: &PartReader<'_>, sources: &Sources<'_>) -> D
         }
         order.rotate_left(1);
     }
-    if !findings.unreadable.is_empty() {
-        return findings;
-    }
+    let Some(first) = wrong_readings.first() else { return findings };
+    // Other copies of some parts may still make a sound body with the rest.
+    let has_other_parts = first.parts.len() > 1
+        && (reader.lacks_member
+            || wrong_readings.iter().any(|other| !other.fingerprints().eq(first.fingerprints())));
     // These may be the only copies, so a fault of one read must not cost them.
-    if reader.read_body(sources, hasher).await.ok().as_ref() != wrong_readings.first() {
-        findings.unreadable.insert(sources[0].0);
-        return findings;
+    if has_other_parts
+        || !findings.unreadable.is_empty()
+        || reader.read_body(sources, hasher).await.as_ref() != Ok(first)
+    {
+        return DigestFindings { is_undecided: true, ..findings };
     }
     for (member, replica) in sources {
         findings
@@ -71,6 +79,12 @@ pub(super) async fn compare(reader: &PartReader<'_>, sources: &Sources<'_>) -> D
             .insert(*member, replica.parts().filter(|part| replica.has(*part)).collect());
     }
     findings
+}
+
+impl BodyReading {
+    fn fingerprints(&self) -> impl Iterator<Item = &Fingerprint> {
+        self.parts.iter().map(|(_, fingerprint)| fingerprint)
+    }
 }
 
 impl PartReader<'_> {

@@ -12,6 +12,7 @@ impl Keeps {
     /// Fetches the files that no member has from their service, and has the voters copy the replicas that they lack. `keeps` has the
     /// files by the name of their keep. Cancel-safe.
     pub(crate) async fn mend(&self, keeps: &BTreeMap<String, Vec<File>>) {
+        self.notice_absences().await;
         let stems = keeps.values().flatten().flat_map(stored_parts).collect();
         refetch(self, stems, |_| true).await;
         self.wait_for_stores().await;
