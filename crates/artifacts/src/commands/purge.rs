@@ -142,6 +142,7 @@ impl Artifacts {
     }
 
     async fn purge_one(&self, what: &Purge) -> Result<Purged, KeepError> {
+        self.keeps.ledger.require_majority()?;
         let proxy = self.keeps.proxy();
         let has_variants = match proxy {
             Some(proxy) => proxy.before_purge(what).await,
@@ -169,6 +170,7 @@ impl Artifacts {
 
     /// One soft purge, without the other forms of a key.
     pub(super) async fn mark_stale(&self, what: &Purge) -> Result<(), KeepError> {
+        self.keeps.ledger.require_majority()?;
         let marked = match self.keeps.cluster() {
             _ if !may_cover_responses(what) => Ok(()),
             Some(cluster) => cluster.purge_softly(what).await.map_err(KeepError::from),

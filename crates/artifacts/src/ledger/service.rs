@@ -398,7 +398,7 @@ impl SiteLedger {
         self.cluster().is_some_and(|cluster| self.majority.is_lost(&**cluster))
     }
 
-    fn require_majority(&self) -> Result<(), KeepError> {
+    pub(crate) fn require_majority(&self) -> Result<(), KeepError> {
         if self.lacks_majority() { Err(NO_MAJORITY) } else { Ok(()) }
     }
 
