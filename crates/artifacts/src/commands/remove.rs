@@ -32,6 +32,9 @@ pub struct ArtifactRemoval {
     /// Whether a running command uses some of the files. They go when it ends, unless it keeps them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_leased: bool,
+    /// Whether parts may stay under their commits or digests, because only a member that is away knows that they belong to the version.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_leave_parts: bool,
 }
 
 impl Artifacts {
@@ -85,19 +88,13 @@ impl Artifacts {
         };
         let has_items =
             !removal.items.is_empty() || !removal.holds.is_empty() || !removal.tags.is_empty();
+        let mut may_leave_parts = false;
         if missing_members.is_empty() {
             if !has_found && removed.is_empty() {
                 return Err(KeepError::NotFound(no_match_text(name)));
             }
         } else if has_ledger && !is_soft {
-            if !has_items && !plan.resolves(name) {
-                return Ok(ArtifactRemoval {
-                    removed: Vec::new(),
-                    purged: 0,
-                    missing_members,
-                    is_leased: false,
-                });
-            }
+            may_leave_parts = !has_items && !plan.resolves(name);
             let members = missing_members.drain(..).map(|member| member.id).collect();
             removal.discards.push(self.named_discard(name, &plan, members));
         }
@@ -120,7 +117,7 @@ impl Artifacts {
             self.purge_unused(&removal.discards).await?;
         }
         ledger.copy.unnamed_blobs.add(unnamed_blobs);
-        Ok(ArtifactRemoval { removed, purged, missing_members, is_leased })
+        Ok(ArtifactRemoval { removed, purged, missing_members, is_leased, may_leave_parts })
     }
 
     /// Has `members` remove the responses of which only they know.

@@ -158,15 +158,12 @@ impl Inventory<'_> {
 
 impl RemovalPlan {
     /// Whether the members that have answered know which responses belong to a name. Otherwise only one that is away may know where its
-    /// branch or tag leads, or which layers its manifest has.
+    /// branch or tag leads, or which manifests and layers its image has.
     pub(crate) fn resolves(&self, name: &ArtifactName) -> bool {
         let Some(version) = name.version.as_ref().filter(|_| name.kind.has_blobs()) else {
             return true;
         };
-        if name.kind.is_hub() {
-            return is_commit(version) || !self.artifacts.is_empty();
-        }
-        !self.artifacts.is_empty() && self.artifacts.iter().all(|image| image.is_listed)
+        name.kind.is_hub() && (is_commit(version) || !self.artifacts.is_empty())
     }
 }
 

@@ -5,6 +5,7 @@ use parking_lot::Mutex;
 use straightway_ledger::NamedDiscard;
 use straightway_mirrors::{ArtifactName, Subject};
 use straightway_proxy::ResponseStore;
+use straightway_proxy::keep::StemContent;
 use straightway_proxy::key::{KeyForm, ResponseKey};
 use straightway_proxy::route::place_of;
 
@@ -28,11 +29,20 @@ impl UnnamedBlobs {
     }
 }
 
-/// The covered stems, each with the key of the blob that it names. `None`: the cache cannot tell now.
-pub(super) async fn covered_stems(
+/// A response that a [`NamedDiscard`] covers.
+pub(super) struct CoveredResponse {
+    pub(super) key: String,
+    /// The key of the blob that it names.
+    pub(super) blob: Option<String>,
+    /// Whether it leads from a branch or tag to a version that goes. A version that stays may have kept its path.
+    pub(super) is_pointer: bool,
+}
+
+/// `None`: the cache cannot tell now.
+pub(super) async fn covered_responses(
     responses: &ResponseStore,
     discard: &NamedDiscard,
-) -> Option<Vec<(String, Option<String>)>> {
+) -> Option<Vec<CoveredResponse>> {
     let kind = straightway_mirrors::named(&discard.kind)?;
     let name = ArtifactName {
         kind,
@@ -42,32 +52,47 @@ pub(super) async fn covered_stems(
     };
     let store = responses.clone();
     let roots = discard.roots.clone();
+    let of_kind = roots.iter().filter(|(_, is_of_kind)| *is_of_kind).map(|(root, _)| root.clone());
+    // Layers and packages may lie on any server.
+    let prefixes = if kind.is_hub() { of_kind.collect() } else { vec![String::new()] };
+    // Other commits may read an unchanged file from here, and a body opens nothing without a name.
+    let spares_bodies = kind.is_hub() && discard.references.is_some();
     let listing = tokio::task::spawn_blocking(move || {
         let mut found = BTreeMap::new();
-        let is_whole = store.each_key(&[String::new()], |key| {
+        let is_whole = store.each_key(&prefixes, |key| {
             if let Some(key) = ResponseKey::of_response(key)
+                && !(spares_bodies && key.form == KeyForm::Body)
                 && let Some((root, subject)) = subject_of(&key, &name, &roots)
             {
-                found.insert(key.stem.to_owned(), (root.to_owned(), subject.version));
+                found.insert(key.head.to_owned(), (root.to_owned(), subject.version));
             }
         });
         is_whole.then_some(found)
     });
     let mut covered = Vec::new();
-    for (stem, (root, version)) in listing.await.ok()?? {
-        // A head that cannot be read now may be of a version that goes.
-        let Some(content) = responses.content_of(&stem).await else {
-            covered.push((stem, None));
-            continue;
-        };
-        let references = [&version, &content.commit, &content.digest];
-        let is_among = |going: &BTreeSet<String>| {
-            references.into_iter().flatten().any(|reference| going.contains(reference))
-        };
-        if discard.references.as_ref().is_none_or(is_among) {
-            let digest =
-                content.digest.filter(|digest| kind.has_blobs() && digest.starts_with("sha256:"));
-            covered.push((stem, digest.map(|digest| format!("{root}#{digest}"))));
+    let goes = |reference: Option<&String>| {
+        reference
+            .zip(discard.references.as_ref())
+            .is_some_and(|(reference, going)| going.contains(reference))
+    };
+    for (key, (root, version)) in listing.await.ok()?? {
+        let mut content = StemContent::default();
+        if kind.has_blobs() {
+            content = responses.content_of(&key).await.unwrap_or_else(StemContent::unknown);
+        }
+        let target = if kind.is_hub() { &content.commit } else { &content.digest };
+        let is_pointer = goes(target.as_ref()) && version.is_some() && version != *target;
+        if discard.references.is_none()
+            || content.is_unknown
+            || goes(version.as_ref())
+            || goes(target.as_ref())
+        {
+            let digest = content.digest.filter(|digest| digest.starts_with("sha256:"));
+            covered.push(CoveredResponse {
+                key,
+                blob: digest.map(|digest| format!("{root}#{digest}")),
+                is_pointer,
+            });
         }
     }
     Some(covered)

@@ -7,7 +7,7 @@ use straightway_cache::Purge;
 use straightway_ledger::{self as ledger, Discard, Ledger, NamedDiscard};
 use straightway_proxy::{MissedPurges, Proxy, may_cover_responses};
 
-use super::by_name::{UnnamedBlobs, covered_stems};
+use super::by_name::{CoveredResponse, UnnamedBlobs, covered_responses};
 use crate::storage::KeepStorage;
 
 /// Removals that are under way at a time, so that they share their flushes.
@@ -45,13 +45,16 @@ impl Discarder<'_> {
 
     async fn resolve(&self, discard: &NamedDiscard) -> Vec<Discard> {
         let responses = &self.storage.responses;
-        let Some(mut covered) = covered_stems(responses, discard).await else {
+        let Some(mut covered) = covered_responses(responses, discard).await else {
             responses.skip_purges(MissedPurges::Overdue).await;
             return Vec::new();
         };
-        covered.retain(|(stem, _)| !self.ledger.read().uses(stem));
-        self.unnamed_blobs.add(covered.iter().filter_map(|(_, blob)| blob.clone()));
-        covered.into_iter().map(|(stem, _)| Discard::Stem(stem.into())).collect()
+        covered.retain(|response| response.is_pointer || !self.ledger.read().uses(&response.key));
+        self.unnamed_blobs.add(covered.iter().filter_map(|response| response.blob.clone()));
+        let discard = |CoveredResponse { key, is_pointer, .. }| {
+            if is_pointer { Discard::Key(key.into()) } else { Discard::Stem(key.into()) }
+        };
+        covered.into_iter().map(discard).collect()
     }
 
     async fn discard(&self, discard: &Discard) {

@@ -242,6 +242,12 @@ pub(super) async fn remove(
             "warning: no member that answers has {name}; the others remove it when they return"
         );
     }
+    if removal.may_leave_parts {
+        let all = ArtifactName { version: None, ..name.clone() };
+        eprintln!(
+            "warning: a member is away, so parts of {name} may stay under their commits or digests; rm {all} removes all versions"
+        );
+    }
     if removal.is_leased {
         eprintln!(
             "warning: a running command uses files of {name}; they go when it ends, unless it keeps them"
