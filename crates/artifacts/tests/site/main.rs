@@ -12,10 +12,12 @@
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 #![recursion_limit = "256"]
 
+mod absences;
 mod bundles;
 mod cluster;
 mod exports;
 mod node;
+mod operator;
 mod oracle;
 mod overtaken;
 mod repeats;
@@ -23,6 +25,7 @@ mod run;
 mod scenario;
 mod site;
 mod upkeep;
+mod verify;
 mod world;
 
 use std::time::{Duration, Instant};
@@ -69,10 +72,34 @@ fn a_striped_file_is_imported_among_members_of_one_name() {
 }
 
 #[test]
+fn imports_go_to_the_members_that_have_room_for_them() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let forever = Some(HoldTime::Forever);
+    for (importer, time) in [(0, forever), (1, forever), (0, None), (1, None)] {
+        // With five members, few files have the large one for their owner.
+        let setup =
+            Setup { variety: Variety::OneLarge, is_offline: time.is_some(), ..offline_site(5) };
+        let site = site::Site::start(setup).expect("a cluster");
+        site.service.state().is_down = true;
+        for version in Repository::Large.versions() {
+            site.succeeds(importer, Command::Import(version, time));
+            for index in 0..5 {
+                assert_eq!(
+                    site.download(index, version),
+                    Ok(()),
+                    "{version:?} {time:?} at {index}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
 fn a_striped_file_outlasts_the_import_that_another_one_has_overtaken() {
     let import = Command::Import(Repository::Large.version(1), Some(HoldTime::Forever));
     // Around these, the first import stands between its last slice and its heads.
-    for events in [40, 46, 52, 58] {
+    for events in [40, 46, 52, 58, 64] {
         let overtaking = Interruption::Run(0, import);
         passes(offline_site(3), vec![Step::Interrupt(1, import, events, overtaking)]);
     }

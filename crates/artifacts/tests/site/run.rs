@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 
-pub(crate) use self::machines::flip_body;
 use self::machines::flip_metadata;
+pub(crate) use self::machines::{falsify_body, flip_body};
 use crate::bundles;
 use crate::cluster::link::{COPIES, Fate};
 use crate::node::commands::Outcome;
@@ -132,6 +132,7 @@ impl Run {
             Step::Wait(time) => site.timeline.pass(time),
             Step::Kill(pick) => self.kill(pick)?,
             Step::CutOff(pick) => self.cut_off(pick),
+            Step::LoseMajority(serves) => self.lose_majority(serves)?,
             Step::Return(catch_up) => self.return_all(catch_up)?,
             Step::Join(content) => self.join(content)?,
             Step::RemoveMember(pick) => self.remove_member(pick)?,
@@ -143,6 +144,7 @@ impl Run {
             Step::FlipBody(pick, version) => {
                 self.damage(self.site.pick_present(pick), |file| Some(flip_body(file, version)))?;
             }
+            Step::Falsify(pick, operator, version) => self.falsify(pick, operator, version)?,
             Step::Decay(version) => self.decay(version)?,
             Step::FlipMetadata(pick, version, place) => {
                 let flip = |file| Some(flip_metadata(file, version, place));
@@ -292,7 +294,7 @@ impl Run {
         Err(Invariant::Sound.broken("a command has no effect, although nothing hinders it"))
     }
 
-    /// Whether a command may lack a member, the service, or content that it builds on.
+    /// Whether a command may lack the service, or content that it builds on.
     fn may_fail(&self, command: Command) -> bool {
         let service = self.site.service.state();
         let is_offered = |version: &Version| {
@@ -305,9 +307,14 @@ impl Run {
                     && !service.is_down
                     && target.versions().iter().all(is_offered)
             }
+            Command::Verify(version) | Command::Export(version) | Command::Remove(version) => self
+                .models
+                .iter()
+                .all(|model| model.is_safe(version, now_ms(), &self.site.absent())),
+            Command::RemoveAll(_) => !self.site.absent().is_empty(),
             _ => false,
         };
-        !has_all || !self.site.absent().is_empty()
+        !has_all
     }
 
     fn interrupt(

@@ -50,9 +50,14 @@ impl Site {
 
     /// A machine with an empty disk, which is not a part of the site yet.
     pub(crate) fn new_machine(&mut self) -> Machine {
-        let is_large = self.setup.variety == Variety::UnequalSizes && self.machines_made % 2 == 1;
+        let size = match self.setup.variety {
+            Variety::UnequalSizes if self.machines_made % 2 == 1 => 2 * CACHE_BYTES,
+            Variety::OneLarge if self.machines_made == 0 => 3 * CACHE_BYTES,
+            Variety::OneLarge => CACHE_BYTES / 4,
+            _ => CACHE_BYTES,
+        };
         self.machines_made += 1;
-        Machine::new(self.machines_made, if is_large { 2 * CACHE_BYTES } else { CACHE_BYTES })
+        Machine::new(self.machines_made, size)
     }
 
     /// Begins a new log, which has no members yet.

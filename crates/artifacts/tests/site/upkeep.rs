@@ -1,10 +1,7 @@
 //! Damage that no client has met, and commands while a member is away.
 use std::collections::BTreeSet;
-use std::fs;
 use std::time::Duration;
 
-use crate::node::commands::Outcome;
-use crate::node::machine::replace_file;
 use crate::run::flip_body;
 use crate::scenario::{Command, HoldTime, Setup, Step};
 use crate::site::Site;
@@ -13,21 +10,6 @@ use crate::{ONE_TEST, bundles, offline_site, passes};
 
 const MINUTE: Duration = Duration::from_mins(1);
 const DAY: Duration = Duration::from_hours(24);
-
-fn import(site: &Site, version: Version) {
-    let command = Command::Import(version, Some(HoldTime::Forever));
-    let running = site.machines[0].spawn(|node| node.run(command, bundles::for_command(command)));
-    let outcome = site.finish(running).expect("an end");
-    assert!(matches!(outcome, Outcome::Done(_)), "{command:?}: {outcome:?}");
-}
-
-/// Damages the last file of a version while the node is down.
-fn damage(site: &mut Site, index: usize, version: Version) {
-    site.kill(index);
-    let path = site.machines[index].cache_file();
-    replace_file(&path, &flip_body(fs::read(&path).expect("a cache file"), version));
-    site.start_machine(index).expect("a start");
-}
 
 fn losses(site: &Site) -> BTreeSet<Version> {
     site.machines[0].node().expect("a running node").health().losses
@@ -44,13 +26,13 @@ fn damage_is_named_soon_after_a_start_or_two_weeks_after_the_last_check() {
     bundles::prepare();
     let mut site = Site::start(offline_site(1)).expect("a node");
     let [model, large] = [Repository::Model, Repository::Large].map(|kind| kind.version(0));
-    import(&site, model);
-    import(&site, large);
-    damage(&mut site, 0, model);
+    site.import(model);
+    site.import(large);
+    site.damage(0, model, flip_body);
     site.timeline.pass(MINUTE);
     assert_eq!(losses(&site), [model].into());
 
-    damage(&mut site, 0, large);
+    site.damage(0, large, flip_body);
     site.timeline.pass(13 * DAY);
     assert_eq!(losses(&site), [model].into(), "the restart has forgotten the checks");
     assert_eq!(oldest_check(&site).as_secs() / DAY.as_secs(), 13);
@@ -77,10 +59,10 @@ fn an_import_mends_each_replica_of_the_files_that_it_would_skip() {
         for repository in [Repository::Model, Repository::Large, Repository::Package] {
             let mut site = Site::start(offline_site(members)).expect("a site");
             let version = repository.version(0);
-            import(&site, version);
-            (0..members).for_each(|index| damage(&mut site, index, version));
+            site.import(version);
+            (0..members).for_each(|index| site.damage(index, version, flip_body));
             site.timeline.pass(Duration::from_secs(2));
-            import(&site, version);
+            site.import(version);
 
             let file = version.files().last().expect("a file");
             for machine in &site.machines {
@@ -102,7 +84,7 @@ fn an_export_without_a_member_takes_only_what_is_kept() {
     bundles::prepare();
     let mut site = Site::start(Setup { is_offline: false, ..offline_site(3) }).expect("a cluster");
     let [kept, pulled] = [Repository::Model, Repository::Package].map(|kind| kind.version(0));
-    import(&site, kept);
+    site.import(kept);
     for machine in &site.machines {
         let pulling = machine.spawn(|node| async move {
             for path in [&pulled.repository.tag_path(), &pulled.files()[0].path] {

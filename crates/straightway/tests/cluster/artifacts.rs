@@ -2,6 +2,7 @@
 use serde_json::{Value, json};
 
 use crate::nodes::Nodes;
+use crate::replicas::site::eventually;
 use crate::scripted::publisher::Publisher;
 use crate::support::pattern;
 
@@ -52,7 +53,7 @@ fn each_member_lists_a_model_whole_and_removes_it_from_all() {
 }
 
 #[test]
-fn an_rm_that_has_missed_a_member_frees_the_files_when_it_is_repeated() {
+fn an_rm_of_pulled_versions_frees_their_files_when_the_absent_member_returns() {
     remove_without_a_member(false);
 }
 
@@ -85,18 +86,16 @@ fn remove_without_a_member(is_kept: bool) {
     });
     nodes.wait_for_leader();
     let removed = run(&nodes, 0, &["rm"]);
-    assert_eq!(removed.status.success(), is_kept, "{removed:?}");
+    assert!(removed.status.success(), "{removed:?}");
     nodes.restart(2);
     nodes.wait_until_all_hear_each_other();
     nodes.wait_for("all are ready", |nodes| (0..3).all(|at| nodes.ready(at) == Some(200)));
-    if !is_kept {
-        // It fails for the names of which the first one has found all.
-        run(&nodes, 1, &["rm"]);
-    }
-    let left = json_of(&nodes, 1, &["ls", &format!("{}/", hub.origin.url())]);
     // The answers that an image has no signatures belong to no version, and expire.
     let is_probe = |row: &serde_json::Value| {
-        is_kept && row["len"] == 0 && !row["key"].as_str().unwrap().contains("/blobs/")
+        row["len"] == 0 && !row["key"].as_str().unwrap().contains("/blobs/")
     };
-    assert!(left.as_array().unwrap().iter().all(is_probe), "{left}");
+    eventually("the files are freed", || {
+        let left = json_of(&nodes, 1, &["ls", &format!("{}/", hub.origin.url())]);
+        left.as_array().unwrap().iter().all(is_probe).then_some(()).ok_or(left.to_string())
+    });
 }

@@ -51,6 +51,7 @@ mod support;
 mod traffic;
 mod under_stress;
 mod upgrade;
+mod verify;
 mod warm;
 mod warm_keeps;
 mod warm_results;

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use serde_json::{Value, json};
-use straightway_artifacts::commands::{ExportRequest, ImportRequest};
+use straightway_artifacts::commands::{ExportRequest, ImportRequest, VerifyProgress, VerifyReport};
 use straightway_artifacts::keep::messages::{KeepRequest, KeepSummary, LeaseAnswer, LeaseRequest};
 use straightway_artifacts::lock::LockFormat;
 use straightway_artifacts::warm::{
@@ -77,6 +77,9 @@ impl Node {
             }
             Command::Purge(version) => self.purge(self.prefix_of(version)).await.map(nothing_kept),
             Command::PurgeAll => self.purge(Purge::All).await.map(nothing_kept),
+            Command::Verify(version) => self.verify(version.name()).await.and_then(|report| {
+                if report.sound { Ok(Vec::new()) } else { Err(format!("{report:?}").into()) }
+            }),
             Command::Export(version) => {
                 self.export(version.name(), BTreeSet::new()).await.map(|_| Vec::new())
             }
@@ -93,6 +96,11 @@ impl Node {
             }
             Err(error) => Outcome::Failed(error.to_string()),
         }
+    }
+
+    pub(crate) async fn verify(&self, name: String) -> CommandResult<VerifyReport> {
+        let verification = self.artifacts.verification(vec![name]).await?;
+        Ok(Box::pin(verification.run(&VerifyProgress::default())).await?)
     }
 
     /// The first half of `cluster remove`.
@@ -187,6 +195,7 @@ impl Node {
             .await?;
         match removal.missing_members.first() {
             Some(member) => Err(format!("member {} does not answer", member.id).into()),
+            None if removal.may_leave_parts => Err("parts may stay".into()),
             None => Ok(()),
         }
     }

@@ -131,6 +131,9 @@ pub(super) fn status(status: StatusCode) -> Response<Body> {
 }
 
 fn respond(answer: Result<ProxyResponse, ProxyError>) -> Response<Body> {
+    if matches!(answer, Err(ProxyError::NoMajority)) {
+        return status(StatusCode::SERVICE_UNAVAILABLE);
+    }
     let Ok(ProxyResponse { mut head, body, .. }) = answer else {
         return status(StatusCode::GATEWAY_TIMEOUT);
     };

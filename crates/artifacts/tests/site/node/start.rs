@@ -86,6 +86,10 @@ impl Node {
         Ok(Arc::new(node))
     }
 
+    pub(crate) fn set_serve_without_majority(&self, is_allowed: bool) {
+        self.artifacts.set_serve_without_majority(is_allowed);
+    }
+
     /// As `straightway reload`.
     pub(crate) fn set_mirrors(&self, mirrors: &MirrorSettings) {
         let routes = ["huggingface", "docker", "npm"].map(|kind| {

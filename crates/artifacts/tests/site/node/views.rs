@@ -119,6 +119,16 @@ impl Node {
         bodies
     }
 
+    /// The keys of all stored responses.
+    pub(crate) async fn response_keys(&self) -> Vec<String> {
+        let mut walk = self.disks.walk_prefix("http", 0).await;
+        let mut keys = Vec::new();
+        while let Some(meta) = walk.next().await {
+            keys.push(meta.expect("a sound object").key);
+        }
+        keys
+    }
+
     /// Has a client store an object that has nothing to do with a mirror.
     pub(crate) async fn store_other(&self) {
         self.disks.first().store("other", Bytes::new()).await.expect("room");

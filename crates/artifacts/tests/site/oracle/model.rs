@@ -151,7 +151,7 @@ impl Model {
                 let versions = Repository::ALL.into_iter().flat_map(Repository::versions);
                 versions.for_each(|version| model.purge(version, Removed::AllFiles));
             }
-            Command::Export(_) => {}
+            Command::Export(_) | Command::Verify(_) => {}
         }
         model
     }
@@ -234,10 +234,22 @@ impl Model {
         })
     }
 
+    /// Whether a hold or a lease may protect the files of a version.
+    pub(crate) fn may_be_held(&self, version: Version, now_ms: u64) -> bool {
+        self.held(version, now_ms, now_ms) != Held::No
+            || self.leased.contains(&version)
+            || self.leased_by_client.contains(&version)
+    }
+
+    /// Whether a version is kept for the next hour, and is served without these machines.
+    pub(crate) fn is_safe(&self, version: Version, now_ms: u64, absent: &[usize]) -> bool {
+        matches!(self.held(version, now_ms, now_ms + 3_600_000), Held::Yes)
+            && self.has_enough_replicas(version, absent)
+    }
+
     /// Whether a version is kept for the next hour, and would be served after the damage of any one replica.
     pub(crate) fn outlasts_any_damage(&self, version: Version, now_ms: u64) -> bool {
-        matches!(self.held(version, now_ms, now_ms + 3_600_000), Held::Yes)
-            && self.has_enough_replicas(version, &[usize::MAX])
+        self.is_safe(version, now_ms, &[usize::MAX])
     }
 
     fn import(&mut self, version: Version) {

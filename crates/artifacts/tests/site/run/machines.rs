@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use straightway_artifacts::KeepError;
 use straightway_ledger::LedgerError;
+use tokio::time::Instant;
 
 use super::{Backup, Run};
 use crate::bundles;
 use crate::node::commands::Outcome;
 use crate::node::machine::replace_file;
 use crate::node::start::StartError;
-use crate::oracle::judge::{Violation, stays_served};
+use crate::oracle::judge::{Invariant, Violation, stays_served};
 use crate::oracle::model::Model;
 use crate::scenario::{CatchUp, Command, HoldTime, MAX_MEMBERS, Pick};
 use crate::site::{Site, TASK_LIMIT};
-use crate::world::catalog::Version;
+use crate::world::catalog::{Repository, Version};
 use crate::world::time::Task;
 use crate::world::wall_clock::now_ms;
 
@@ -22,6 +23,8 @@ use crate::world::wall_clock::now_ms;
 const MAX_LOOKS: usize = 6;
 /// Within this time after its start, a member has found a damaged replica and has made it again.
 const MENDING_TIME: Duration = Duration::from_secs(45);
+/// Within this time, a member has noticed that it is cut off or back.
+const NOTICE_TIME: Duration = Duration::from_secs(3);
 
 impl Run {
     pub(super) fn kill(&mut self, pick: Pick) -> Result<(), Violation> {
@@ -38,6 +41,48 @@ impl Run {
         if self.site.can_spare_member() {
             self.site.set_cut_off(self.site.pick_present(pick), true);
         }
+    }
+
+    /// Each member must answer at once: with 503, or with the right bytes of a file that it may serve.
+    pub(super) fn lose_majority(&mut self, may_serve: bool) -> Result<(), Violation> {
+        if self.site.machines.len() == 1 {
+            return Ok(());
+        }
+        let was_down = std::mem::replace(&mut self.site.service.state().is_down, true);
+        let present = self.site.present();
+        let set_cut_off = |site: &mut Site, is_cut_off| {
+            for &index in &present {
+                site.set_cut_off(index, is_cut_off);
+                let node = site.machines[index].node().expect("a running node");
+                node.set_serve_without_majority(may_serve && is_cut_off);
+            }
+            site.timeline.run_until(NOTICE_TIME, || false);
+        };
+        set_cut_off(&mut self.site, true);
+        for (&index, &version) in present
+            .iter()
+            .flat_map(|index| self.versions.iter().map(move |version| (index, version)))
+        {
+            let file = &version.files()[0];
+            let download = self.site.machines[index].spawn(|node| async move {
+                let began = Instant::now();
+                let body = node.download(version.repository, &file.path, None).await;
+                (body.map(|body| body == file.bytes), began.elapsed())
+            });
+            let (answer, time) = self.site.finish(download).expect("an end");
+            let may_be_kept = self.models.iter().any(|model| model.may_be_held(version, now_ms()));
+            let is_allowed = may_serve && may_be_kept && version.repository != Repository::Gated;
+            if time >= Duration::from_secs(1)
+                || !(answer == Err(503) || answer == Ok(true) && is_allowed)
+            {
+                return Err(Invariant::Sound.broken(format_args!(
+                    "without a majority, {version:?} gets {answer:?} after {time:?}"
+                )));
+            }
+        }
+        set_cut_off(&mut self.site, false);
+        self.site.service.state().is_down = was_down;
+        Ok(())
     }
 
     pub(super) fn return_all(&mut self, catch_up: CatchUp) -> Result<(), Violation> {
@@ -215,6 +260,22 @@ impl Run {
         Ok(())
     }
 
+    /// The models learn of no damage, because `verify` is to mend it.
+    pub(super) fn falsify(
+        &mut self,
+        pick: Pick,
+        operator: Pick,
+        version: Version,
+    ) -> Result<(), Violation> {
+        let can_spare = |model: &Model| model.outlasts_any_damage(version, now_ms());
+        if !self.site.absent().is_empty() || !self.models.iter().all(can_spare) {
+            return Ok(());
+        }
+        self.site.damage(self.site.pick_present(pick), version, falsify_body);
+        self.site.timeline.pass(NOTICE_TIME);
+        self.run_command(operator, Command::Verify(version))
+    }
+
     pub(super) fn back_up(&mut self, pick: Pick) {
         self.site.timeline.rest();
         let machine = &self.site.machines[self.site.pick_present(pick)];
@@ -246,11 +307,22 @@ fn is_mirror_conflict(error: &StartError) -> bool {
 }
 
 /// Flips a bit in each copy of the last file of a version.
-pub(crate) fn flip_body(mut cache_file: Vec<u8>, version: Version) -> Vec<u8> {
+pub(crate) fn flip_body(cache_file: Vec<u8>, version: Version) -> Vec<u8> {
+    change_body(cache_file, version, &[1])
+}
+
+/// Adds the polynomial of CRC-32C to each such copy, which leaves its checksums as they are.
+pub(crate) fn falsify_body(cache_file: Vec<u8>, version: Version) -> Vec<u8> {
+    change_body(cache_file, version, &[0xf1, 0x76, 0xec, 0x05, 0x01])
+}
+
+fn change_body(mut cache_file: Vec<u8>, version: Version, mask: &[u8]) -> Vec<u8> {
     let body = &version.files().last().expect("a file").bytes;
     let places: Vec<_> = memchr::memmem::find_iter(&cache_file, &body[1000..1032]).collect();
     for place in places {
-        cache_file[place] ^= 1;
+        for (byte, bits) in cache_file[place..].iter_mut().zip(mask) {
+            *byte ^= bits;
+        }
     }
     cache_file
 }

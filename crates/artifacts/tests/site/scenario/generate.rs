@@ -123,13 +123,26 @@ impl Generator {
     fn trouble_of_members(&mut self, pick: Pick) -> Vec<Step> {
         let absence = self.random.one_of(&[Step::Kill(pick), Step::CutOff(pick)]);
         let catch_up = Step::Return(self.random.one_of(&[CatchUp::ByLog, CatchUp::BySnapshot]));
-        match self.random.below(10) {
+        match self.random.below(12) {
             0..2 => vec![absence],
             2..5 => vec![absence, Step::Run(self.pick(), self.command()), catch_up],
             5 => vec![Step::Join(None)],
             6 => vec![Step::Join(Some(self.version()).filter(|version| is_public(*version)))],
             7 => vec![Step::RemoveMember(pick)],
             8 => vec![Step::Rescue(pick, self.pick())],
+            9 => vec![Step::LoseMajority(self.random.one_in(2))],
+            10 => {
+                let version = self.version();
+                let removal = self
+                    .random
+                    .one_of(&[Command::Remove(version), Command::RemoveAll(version.repository)]);
+                vec![
+                    Step::Pull(self.pick(), version),
+                    absence,
+                    Step::Run(self.pick(), removal),
+                    catch_up,
+                ]
+            }
             _ => {
                 let rescue = Step::Rescue(self.pick(), self.pick());
                 vec![Step::Kill(pick), Step::Run(self.pick(), self.command()), rescue]
@@ -138,12 +151,13 @@ impl Generator {
     }
 
     fn trouble_of_disks(&mut self, pick: Pick) -> Vec<Step> {
-        match self.random.below(8) {
+        match self.random.below(9) {
             0..2 => vec![Step::LoseDisk(pick)],
             2 => vec![Step::BackUp(pick), self.change(), Step::Restore],
             3 => vec![Step::FlipBody(pick, self.stored_version())],
             4 => vec![Step::FlipMetadata(pick, self.stored_version(), self.below(100))],
             5 => vec![Step::Decay(self.stored_version())],
+            6 => vec![Step::Falsify(pick, self.pick(), self.stored_version())],
             _ => vec![Step::Flood],
         }
     }
@@ -196,7 +210,7 @@ impl Generator {
 
     fn command(&mut self) -> Command {
         let version = self.stored_version();
-        match self.random.below(20) {
+        match self.random.below(22) {
             0..11 => self.keeping(),
             11 if is_public(version) => Command::Import(self.version(), None),
             11..14 => match self.target(version) {
@@ -207,7 +221,8 @@ impl Generator {
             16 => Command::RemoveAll(version.repository),
             17 => Command::Purge(version),
             18 => self.random.one_of(&[Command::PurgeAll, Command::Remove(version)]),
-            _ => Command::Export(version),
+            19 => Command::Export(version),
+            _ => Command::Verify(version),
         }
     }
 

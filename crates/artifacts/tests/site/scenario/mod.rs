@@ -32,6 +32,8 @@ pub(crate) struct Setup {
 pub(crate) enum Variety {
     Uniform,
     UnequalSizes,
+    /// Only the first machine can keep the large file.
+    OneLarge,
     EqualNames,
 }
 
@@ -52,6 +54,8 @@ pub(crate) enum Step {
     /// The member stays down if the others are a majority, and otherwise starts again at once.
     Kill(Pick),
     CutOff(Pick),
+    /// All members lose each other for a while, with or without `--serve-without-majority`.
+    LoseMajority(bool),
     /// All absent members return, and get the time to mend their replicas.
     Return(CatchUp),
     /// A node joins, which may have imported and kept a version on its own.
@@ -70,6 +74,8 @@ pub(crate) enum Step {
     FlipBody(Pick, Version),
     /// Flips a bit in the body of each member in turn, while no client reads it.
     Decay(Version),
+    /// Changes the body at one member so that only its digest tells, and has a second member verify it.
+    Falsify(Pick, Pick, Version),
     /// Flips a bit at one of the places where the cache file names a version. The number chooses it.
     FlipMetadata(Pick, Version, usize),
     /// Stores other objects until each cache has turned over.
@@ -119,6 +125,7 @@ pub(crate) enum Command {
     Purge(Version),
     PurgeAll,
     Export(Version),
+    Verify(Version),
 }
 
 /// What `warm` is given.

@@ -6,7 +6,7 @@ mod operator_life;
 mod room;
 pub(crate) mod site;
 
-use self::site::{ClusterSite, WARM};
+use self::site::{ClusterSite, Shipment, WARM, eventually};
 use crate::scripted::releases::{Release, Services, Source};
 
 #[test]
@@ -34,4 +34,43 @@ fn a_member_may_die_as_soon_as_warm_returns_and_its_return_undoes_no_removal() {
     site.wait_for_all_replicas();
     site.assert_served(None, &all[0]);
     site.assert_not_served(None, &all[1]);
+}
+
+#[test]
+fn a_member_without_a_majority_says_so_until_a_reload_lets_it_serve() {
+    let services = Services::start();
+    let shipment = Shipment::publish(&services, "kept");
+    let mut site = ClusterSite::start(&services.routes(), "64MiB", &["--offline"]);
+    site.import(0, &shipment);
+    site.wait_for_all_replicas();
+    let verified = site.run(1, &[&["verify"], &Source::KINDS.map(Source::prefix)[..]].concat());
+    assert_eq!(verified.matches(": sound").count(), 4, "{verified}");
+    site.nodes.kill(1);
+    site.nodes.kill(2);
+    let assert_refused = || {
+        for release in &shipment.releases {
+            eventually(&release.path, || {
+                let answer = site.nodes.client(0).get(&release.path).unwrap();
+                let text = String::from_utf8_lossy(&answer.body).into_owned();
+                (answer.status == 503 && text.contains("majority"))
+                    .then_some(())
+                    .ok_or(answer.status.to_string())
+            });
+        }
+        assert_eq!(site.nodes.ready(0), Some(503));
+    };
+    let reload = |serves: bool| {
+        std::fs::write(
+            &site.settings,
+            format!("serve_without_majority = {serves}\n{}", services.routes()),
+        )
+        .unwrap();
+        site.run(0, &["reload"]);
+    };
+    assert_refused();
+    reload(true);
+    site.assert_served(None, &shipment.releases);
+    assert_eq!(site.nodes.ready(0), Some(200));
+    reload(false);
+    assert_refused();
 }

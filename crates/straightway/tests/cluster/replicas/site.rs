@@ -101,7 +101,7 @@ impl ClusterSite {
         self.run(at, &["import", shipment.bundle.path().to_str().unwrap(), "--keep", "forever"])
     }
 
-    /// Runs `rm` or `purge`. While a member is away, they take effect and still fail, so the list of keeps decides.
+    /// Runs `rm` or `purge`. During an election, they may take effect and still fail, so the list of keeps decides.
     pub(crate) fn discard(&self, at: usize, command: &[&str], releases: &[Release]) {
         for name in releases.iter().map(Release::artifact) {
             eventually(&format!("{command:?} {name}"), || {

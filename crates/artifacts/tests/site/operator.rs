@@ -1,0 +1,53 @@
+//! Single steps, for the tests that need more exact answers than the oracle demands.
+use std::fs;
+
+use crate::bundles;
+use crate::node::commands::Outcome;
+use crate::node::machine::replace_file;
+use crate::scenario::{Command, HoldTime};
+use crate::site::Site;
+use crate::world::catalog::Version;
+
+impl Site {
+    pub(crate) fn run(&self, index: usize, command: Command) -> Outcome {
+        let running =
+            self.machines[index].spawn(|node| node.run(command, bundles::for_command(command)));
+        self.finish(running).expect("an end")
+    }
+
+    #[track_caller]
+    pub(crate) fn succeeds(&self, index: usize, command: Command) {
+        let outcome = self.run(index, command);
+        assert!(matches!(outcome, Outcome::Done(_)), "{command:?}: {outcome:?}");
+    }
+
+    #[track_caller]
+    pub(crate) fn import(&self, version: Version) {
+        self.succeeds(0, Command::Import(version, Some(HoldTime::Forever)));
+    }
+
+    /// Downloads all files of a version. The error is the first bad status.
+    pub(crate) fn download(&self, index: usize, version: Version) -> Result<(), u16> {
+        let pulling = self.machines[index].spawn(|node| async move {
+            for file in version.files() {
+                let body = node.download(version.repository, &file.path, None).await?;
+                assert!(body == file.bytes, "the {} of {version:?} is wrong", file.name);
+            }
+            Ok(())
+        });
+        self.finish(pulling).expect("an end")
+    }
+
+    /// Changes the last file of a version while a node is down.
+    pub(crate) fn damage(
+        &mut self,
+        index: usize,
+        version: Version,
+        change: fn(Vec<u8>, Version) -> Vec<u8>,
+    ) {
+        self.kill(index);
+        let path = self.machines[index].cache_file();
+        replace_file(&path, &change(fs::read(&path).expect("a cache file"), version));
+        self.start_machine(index).expect("a start");
+    }
+}

@@ -1,0 +1,89 @@
+//! `verify`, after damage that the checksums show and after damage that only the digest shows.
+use std::time::Duration;
+
+use straightway_artifacts::commands::{CheckState, VerifyReport};
+
+use crate::run::{falsify_body, flip_body};
+use crate::scenario::Setup;
+use crate::site::Site;
+use crate::world::catalog::{Repository, Version};
+use crate::{ONE_TEST, bundles, offline_site};
+
+const KINDS: [Repository; 4] =
+    [Repository::Model, Repository::Large, Repository::Image, Repository::Package];
+const MOMENT: Duration = Duration::from_secs(2);
+
+#[track_caller]
+fn verify(site: &Site, version: Version, expected: CheckState) -> VerifyReport {
+    let running = site.machines[0].spawn(|node| async move { node.verify(version.name()).await });
+    let report = site.finish(running).expect("an end").expect("a report");
+    assert_eq!(report.artifacts[0].state, expected, "{version:?}: {report:?}");
+    assert_eq!(report.sound, expected.is_sound());
+    report
+}
+
+#[test]
+fn the_one_sound_replica_mends_the_others_wherever_it_lies() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    for version in KINDS.map(|kind| kind.version(0)) {
+        let mut site = Site::start(offline_site(3)).expect("a cluster");
+        site.import(version);
+        verify(&site, version, CheckState::Sound);
+        for [flipped, falsified] in [[1, 2], [2, 0]] {
+            site.damage(flipped, version, flip_body);
+            site.damage(falsified, version, falsify_body);
+            site.timeline.pass(MOMENT);
+            let report = verify(&site, version, CheckState::Mended);
+            let damaged = report.artifacts[0].files.iter().flat_map(|file| &file.damaged_on);
+            assert_eq!(damaged.count(), 2, "{report:?}");
+            verify(&site, version, CheckState::Sound);
+        }
+        site.kill(1);
+        site.timeline.pass(MOMENT);
+        assert_eq!(verify(&site, version, CheckState::Sound).missing_members.len(), 1);
+        assert_eq!([0, 2].map(|index| site.download(index, version)), [Ok(()); 2]);
+    }
+}
+
+#[test]
+fn without_a_sound_copy_the_service_or_an_import_mends_a_file() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    for version in KINDS.map(|kind| kind.version(0)) {
+        for (members, is_offline) in [(1, true), (1, false), (3, true), (3, false)] {
+            println!("{members} members, offline: {is_offline}");
+            let mut site =
+                Site::start(Setup { is_offline, ..offline_site(members) }).expect("a site");
+            site.import(version);
+            (0..members).for_each(|index| site.damage(index, version, falsify_body));
+            site.timeline.pass(MOMENT);
+            if is_offline {
+                verify(&site, version, CheckState::Missing);
+                assert!(site.download(0, version).is_err());
+                site.import(version);
+            } else {
+                verify(&site, version, CheckState::Mended);
+            }
+            site.service.state().is_down = true;
+            verify(&site, version, CheckState::Sound);
+            assert_eq!(site.download(0, version), Ok(()));
+        }
+    }
+}
+
+#[test]
+fn no_slice_is_dropped_while_an_absent_member_may_have_the_sound_one() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let version = Repository::Large.version(0);
+    let mut site = Site::start(offline_site(3)).expect("a cluster");
+    site.import(version);
+    (0..2).for_each(|index| site.damage(index, version, falsify_body));
+    site.timeline.pass(MOMENT);
+    site.kill(2);
+    verify(&site, version, CheckState::Damaged);
+    site.start_machine(2).expect("a start");
+    site.timeline.pass(MOMENT);
+    verify(&site, version, CheckState::Mended);
+}
