@@ -92,9 +92,17 @@ pub(crate) fn allocated_bytes(file: &Metadata) -> u64 {
 }
 
 /// The space that this user may still take on the file system of a file or folder.
+#[cfg(not(target_os = "macos"))]
 pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
     let system = rustix::fs::statvfs(path)?;
     Ok(system.f_bavail.saturating_mul(system.f_frsize))
+}
+
+/// The space that this user may still take. `statvfs` has only 32 bits for the number of blocks here.
+#[cfg(target_os = "macos")]
+pub(crate) fn free_bytes(path: &Path) -> io::Result<u64> {
+    let system = rustix::fs::statfs(path)?;
+    Ok(system.f_bavail.saturating_mul(system.f_bsize.into()))
 }
 
 /// Whether an error means that too many files are open.
