@@ -14,7 +14,7 @@ use crate::device::verified::VerifiedPages;
 use crate::device::watch::DiskWatch;
 use crate::error::CacheError;
 use crate::format::units::FOLIO_BYTES;
-use crate::sys::file::{self, FileExt, allocate, length};
+use crate::sys::file::{self, FileExt, ReadHandles, allocate, length};
 use crate::sys::identity::Identity;
 use crate::sys::joined::Joined;
 use crate::sys::mapping::{MappedSlice, Mapping};
@@ -83,6 +83,7 @@ pub(crate) struct Access {
 pub(crate) struct CacheFile {
     buffered: File,
     direct: Option<File>,
+    read_handles: ReadHandles,
     mapping: Option<Arc<Mapping>>,
     /// `None`: there is no mapping, or the system does not show when it drops a page.
     verified: Option<VerifiedPages>,
@@ -144,6 +145,7 @@ impl CacheFile {
         let file = Self {
             buffered,
             direct,
+            read_handles: ReadHandles::default(),
             mapping: None,
             verified: None,
             size: len,
@@ -377,7 +379,7 @@ impl Device for CacheFile {
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let _watched = self.watch.begin();
-        self.buffered.read_exact_at(buffer, offset)
+        self.read_handles.with(&self.buffered, |file| file.read_exact_at(buffer, offset))
     }
 
     fn read_now(&self, buffer: &mut [u8], offset: u64) -> io::Result<Option<usize>> {
@@ -388,7 +390,9 @@ impl Device for CacheFile {
         let _watched = self.watch.begin();
         let file = self.direct.as_ref().unwrap_or(&self.buffered);
         while !buffers.is_empty() {
-            let read = file::read_vectored_at(file, buffers, offset)?;
+            let read = self
+                .read_handles
+                .with(file, |file| file::read_vectored_at(file, buffers, offset))?;
             if read == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }

@@ -9,6 +9,18 @@ use rustix::io::Errno;
 
 use crate::sys::identity::Identity;
 
+/// Lets reads of one file run beside its other reads, writes and flushes. On Unix, they can all share a descriptor.
+#[derive(Debug, Default)]
+pub(crate) struct ReadHandles(());
+
+impl ReadHandles {
+    /// Calls `read` with a handle of `file`, which must be the same file in each call.
+    #[allow(clippy::unused_self, reason = "the signature is that of `windows`")]
+    pub(crate) fn with<T>(&self, file: &File, read: impl FnOnce(&File) -> T) -> T {
+        read(file)
+    }
+}
+
 /// Options that create a file for its owner alone.
 pub(crate) fn private_options() -> OpenOptions {
     let mut options = OpenOptions::new();

@@ -3,14 +3,17 @@ use std::fs::{File, Metadata, OpenOptions, TryLockError};
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::os::windows::ffi::OsStrExt;
 use std::os::windows::fs::{FileExt as _, OpenOptionsExt};
-use std::os::windows::io::AsRawHandle;
+use std::os::windows::io::{AsRawHandle, FromRawHandle};
 use std::path::Path;
 use std::ptr::null_mut;
 
-use windows_sys::Win32::Foundation::{ERROR_LOCK_VIOLATION, ERROR_TOO_MANY_OPEN_FILES};
+use parking_lot::Mutex;
+use windows_sys::Win32::Foundation::{
+    ERROR_LOCK_VIOLATION, ERROR_TOO_MANY_OPEN_FILES, GENERIC_READ, INVALID_HANDLE_VALUE,
+};
 use windows_sys::Win32::Storage::FileSystem::{
-    BY_HANDLE_FILE_INFORMATION, FILE_FLAG_BACKUP_SEMANTICS, GetDiskFreeSpaceExW,
-    GetFileInformationByHandle, LockFile,
+    BY_HANDLE_FILE_INFORMATION, FILE_FLAG_BACKUP_SEMANTICS, FILE_SHARE_DELETE, FILE_SHARE_READ,
+    FILE_SHARE_WRITE, GetDiskFreeSpaceExW, GetFileInformationByHandle, LockFile, ReOpenFile,
 };
 
 use crate::sys::identity::Identity;
@@ -34,6 +37,34 @@ impl FileExt for File {
     fn write_all_at(&self, buffer: &[u8], offset: u64) -> io::Result<()> {
         Cursor { file: self, offset }.write_all(buffer)
     }
+}
+
+/// Windows runs the calls on one handle in turn, so each read borrows a separate one. There is at most one for each reading thread.
+#[derive(Debug, Default)]
+pub(crate) struct ReadHandles {
+    idle: Mutex<Vec<File>>,
+}
+
+impl ReadHandles {
+    pub(crate) fn with<T>(&self, file: &File, read: impl FnOnce(&File) -> T) -> T {
+        let idle = self.idle.lock().pop();
+        let Some(handle) = idle.or_else(|| reopen_for_reading(file)) else { return read(file) };
+        let result = read(&handle);
+        self.idle.lock().push(handle);
+        result
+    }
+}
+
+/// A handle from `try_clone` would still take turns with the original.
+fn reopen_for_reading(file: &File) -> Option<File> {
+    let sharing = FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE;
+    // SAFETY: ReOpenFile takes an open handle and flags.
+    let handle = unsafe { ReOpenFile(file.as_raw_handle(), GENERIC_READ, sharing, 0) };
+    if handle == INVALID_HANDLE_VALUE {
+        return None;
+    }
+    // SAFETY: the handle is open, and nothing else will close it.
+    Some(unsafe { File::from_raw_handle(handle) })
 }
 
 /// A new file inherits the rights of its folder.
