@@ -12,8 +12,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use memmap2::{MmapOptions, MmapRaw};
 use parking_lot::Mutex;
+
+use super::memory::{self, Reservation};
 
 /// Bytes of a frame: a huge page, where pages have 4 KiB.
 pub(crate) const FRAME_BYTES: usize = 2 << 20;
@@ -25,7 +26,7 @@ const ALIGN: usize = 4096;
 /// Invariant: the index of a slot belongs to at most one [`Frame`], or is in one list of `free`.
 #[derive(Debug)]
 pub(crate) struct Arena {
-    map: MmapRaw,
+    map: Reservation,
     /// The offset of the first frame in the mapping.
     start: usize,
     slots: Box<[Slot]>,
@@ -83,9 +84,7 @@ impl Arena {
     /// Reserves the addresses of this many frames.
     pub(crate) fn new(frames: usize) -> io::Result<Arc<Self>> {
         let len = frames.checked_add(1).and_then(|frames| frames.checked_mul(FRAME_BYTES));
-        let mut options = MmapOptions::new();
-        let map = options.len(len.ok_or(io::ErrorKind::OutOfMemory)?).no_reserve_swap().map_anon();
-        let map = MmapRaw::from(map?);
+        let map = memory::reserve(len.ok_or(io::ErrorKind::OutOfMemory)?)?;
         super::huge_pages::advise_frames(&map, FRAME_BYTES);
         let address = map.as_ptr().addr();
         let without_pages = (0..frames).rev().collect();
@@ -133,8 +132,9 @@ impl Arena {
         if is_spliced && !self.release(index) {
             return None;
         }
-        if is_new || is_spliced {
-            self.populate(index);
+        if (is_new || is_spliced) && !self.populate(index) {
+            self.return_without_pages(index);
+            return None;
         }
         let (cut, loans) = Default::default();
         let frame = Arc::new(Frame { arena: self.clone(), index, cut, loans });
@@ -151,19 +151,22 @@ impl Arena {
             free.in_use += 1;
             drop(free);
             if self.release(index) {
-                let mut free = self.free.lock();
-                free.in_use -= 1;
-                free.without_pages.push(index);
+                self.return_without_pages(index);
             }
         }
+    }
+
+    fn return_without_pages(&self, index: usize) {
+        let mut free = self.free.lock();
+        free.in_use -= 1;
+        free.without_pages.push(index);
     }
 
     /// Parts a slot that the caller has taken from its pages, so that sockets which refer to them keep their bytes. `false`: the
     /// system refuses, and the slot must never be used again.
     fn release(&self, index: usize) -> bool {
         // SAFETY: the slot lies in the mapping and has no frame, so nothing refers to it. `take` populates it before its next use.
-        let released =
-            unsafe { super::memory::discard(&self.map, self.offset_of(index), FRAME_BYTES) };
+        let released = unsafe { memory::discard(&self.map, self.offset_of(index), FRAME_BYTES) };
         if let Err(error) = &released {
             tracing::warn!(%error, "a frame cannot get new pages, and is no longer used");
         }
@@ -172,13 +175,17 @@ impl Arena {
     }
 
     /// Gives a slot that the caller has taken its pages. Otherwise the system would show the memory of a frame that waits for its first
-    /// byte as available.
-    fn populate(&self, index: usize) {
+    /// byte as available. `false`: the system has no memory for it.
+    fn populate(&self, index: usize) -> bool {
         let start = self.offset_of(index);
+        if !memory::commit(&self.map, start, FRAME_BYTES) {
+            return false;
+        }
         for page in (start..start + FRAME_BYTES).step_by(ALIGN) {
             // SAFETY: the byte lies in the writable mapping. The slot has no frame, so nothing refers to it.
             unsafe { self.map.as_mut_ptr().wrapping_add(page).write_volatile(0) };
         }
+        true
     }
 
     fn offset_of(&self, index: usize) -> usize {

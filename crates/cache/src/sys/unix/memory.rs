@@ -1,8 +1,8 @@
-//! The size of the memory, and giving pages back.
+//! The size of the memory, and taking and returning pages.
 use std::io;
 use std::sync::OnceLock;
 
-use memmap2::{MmapRaw, UncheckedAdvice};
+use memmap2::{MmapOptions, MmapRaw, UncheckedAdvice};
 
 /// Bytes in a page of memory.
 pub(crate) fn page_bytes() -> usize {
@@ -21,11 +21,23 @@ fn configured(name: libc::c_int) -> Option<usize> {
     usize::try_from(value).ok().filter(|value| *value > 0)
 }
 
+/// A range of addresses, whose pages take memory only between [`commit`] and [`discard`].
+pub(crate) type Reservation = MmapRaw;
+
+pub(crate) fn reserve(len: usize) -> io::Result<Reservation> {
+    MmapOptions::new().len(len).no_reserve_swap().map_anon().map(MmapRaw::from)
+}
+
+/// Makes a range usable. `false`: the system has no memory for it. Unix supplies each page at its first use instead.
+pub(crate) fn commit(_: &Reservation, _offset: usize, _len: usize) -> bool {
+    true
+}
+
 /// Gives the pages of a range of an anonymous mapping back to the system.
 ///
 /// # Safety
-/// The range lies in the mapping, and nothing refers to it. Each of its pages is written before it is read again.
-pub(crate) unsafe fn discard(map: &MmapRaw, offset: usize, len: usize) -> io::Result<()> {
+/// The range lies in the mapping, and nothing refers to it. It is committed again before its next use.
+pub(crate) unsafe fn discard(map: &Reservation, offset: usize, len: usize) -> io::Result<()> {
     // SAFETY: madvise(2): the bytes of the range may become zeros, and the caller does not rely on them.
     unsafe { map.unchecked_advise_range(UncheckedAdvice::DontNeed, offset, len) }
 }

@@ -1,8 +1,10 @@
-//! The size of the memory, and giving pages back.
+//! The size of the memory, and taking and returning pages.
 use std::io;
+use std::ptr::null;
 
-use memmap2::MmapRaw;
-use windows_sys::Win32::System::Memory::{MEM_RESET, PAGE_READWRITE, VirtualAlloc};
+use windows_sys::Win32::System::Memory::{
+    MEM_COMMIT, MEM_DECOMMIT, MEM_RELEASE, MEM_RESERVE, PAGE_READWRITE, VirtualAlloc, VirtualFree,
+};
 use windows_sys::Win32::System::SystemInformation::{GlobalMemoryStatusEx, MEMORYSTATUSEX};
 
 /// The same on all processors that Windows supports.
@@ -18,11 +20,59 @@ pub(crate) fn memory_bytes() -> usize {
     usize::try_from(status.ullTotalPhys).ok().filter(|_| is_known).unwrap_or(1 << 30)
 }
 
-/// # Safety
-/// The range lies in the mapping, and nothing refers to it. Each of its pages is written before it is read again.
-pub(crate) unsafe fn discard(map: &MmapRaw, offset: usize, len: usize) -> io::Result<()> {
+/// An anonymous mapping of memmap2 would commit all of its pages at once.
+#[derive(Debug)]
+pub(crate) struct Reservation {
+    start: *mut u8,
+    len: usize,
+}
+
+// SAFETY: the addresses belong to the process, and any thread may release them.
+unsafe impl Send for Reservation {}
+// SAFETY: a shared reference gives only raw pointers.
+unsafe impl Sync for Reservation {}
+
+impl Reservation {
+    pub(crate) fn as_ptr(&self) -> *const u8 {
+        self.start
+    }
+
+    pub(crate) fn as_mut_ptr(&self) -> *mut u8 {
+        self.start
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        // SAFETY: VirtualAlloc has returned this address. With a length of zero, MEM_RELEASE frees the whole reservation.
+        unsafe { VirtualFree(self.start.cast(), 0, MEM_RELEASE) };
+    }
+}
+
+pub(crate) fn reserve(len: usize) -> io::Result<Reservation> {
+    // SAFETY: without an address, VirtualAlloc chooses an unused range.
+    let start = unsafe { VirtualAlloc(null(), len, MEM_RESERVE, PAGE_READWRITE) };
+    if start.is_null() {
+        return Err(io::Error::last_os_error());
+    }
+    Ok(Reservation { start: start.cast(), len })
+}
+
+pub(crate) fn commit(map: &Reservation, offset: usize, len: usize) -> bool {
+    if offset.saturating_add(len) > map.len {
+        return false;
+    }
     let start = map.as_ptr().wrapping_add(offset).cast();
-    // SAFETY: with MEM_RESET, the pages stay mapped, and each may lose its bytes until it is written again.
-    let reset = unsafe { VirtualAlloc(start, len, MEM_RESET, PAGE_READWRITE) };
-    if reset.is_null() { Err(io::Error::last_os_error()) } else { Ok(()) }
+    // SAFETY: the range lies in the reservation. Pages that are committed already keep their bytes.
+    let committed = unsafe { VirtualAlloc(start, len, MEM_COMMIT, PAGE_READWRITE) };
+    !committed.is_null()
+}
+
+/// # Safety
+/// The range lies in the reservation, and nothing refers to it. It is committed again before its next use.
+pub(crate) unsafe fn discard(map: &Reservation, offset: usize, len: usize) -> io::Result<()> {
+    let start = map.as_mut_ptr().wrapping_add(offset).cast();
+    // SAFETY: with MEM_DECOMMIT, the addresses stay reserved, and the caller does not use their pages.
+    let result = unsafe { VirtualFree(start, len, MEM_DECOMMIT) };
+    if result == 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
 }
