@@ -14,6 +14,8 @@ use crate::keep::Keeps;
 
 /// What a file takes in the cache besides its bytes, with its name.
 const OVERHEAD_BYTES: u64 = 8 * 1024;
+/// Files without a keep go to their owners if these have room for this many times their share.
+const OWNER_MARGIN: u64 = 2;
 
 /// A response that an import stores.
 #[derive(Debug, Clone)]
@@ -57,11 +59,14 @@ pub(super) async fn place(
     bodies: &[&Destination],
     mode: ImportMode,
 ) -> Result<(), TransferError> {
-    holders.placement = keeps.import_placement(Vec::new()).await?;
-    let Err(error) = check_room(holders, keeps, bodies).await else { return Ok(()) };
+    holders.placement = keeps.import_placement(Vec::new()).await;
     // Requests look for a body without a record only at its owner.
-    if error.status() != StatusCode::INSUFFICIENT_STORAGE || mode == ImportMode::Blobs {
-        return Err(error);
+    if holders.placement.is_none() || mode == ImportMode::Blobs {
+        return check_room(holders, keeps, bodies, 1).await;
+    }
+    match check_room(holders, keeps, bodies, OWNER_MARGIN).await {
+        Err(error) if error.status() == StatusCode::INSUFFICIENT_STORAGE => {}
+        outcome => return outcome,
     }
     let mut unkept = Vec::new();
     for body in bodies {
@@ -76,14 +81,16 @@ pub(super) async fn place(
         }
         tokio::task::consume_budget().await;
     }
-    holders.placement = Some(keeps.import_placement(unkept).await?.ok_or(error)?);
-    check_room(holders, keeps, bodies).await
+    holders.placement = keeps.import_placement(unkept).await;
+    check_room(holders, keeps, bodies, 1).await
 }
 
+/// Fails unless each member has room for `times` its share.
 async fn check_room(
     holders: &ResponseHolders,
     keeps: &Keeps,
     bodies: &[&Destination],
+    times: u64,
 ) -> Result<(), TransferError> {
     // Each with its longest body, whose route may limit the length.
     let mut totals = BTreeMap::new();
@@ -104,7 +111,10 @@ async fn check_room(
         tokio::task::consume_budget().await;
     }
     for (holder, (total, longest)) in totals {
-        let call = HolderCall::Room { bytes: total.bytes, longest: total.object_len };
+        let call = HolderCall::Room {
+            bytes: total.bytes.saturating_mul(times),
+            longest: total.object_len,
+        };
         holders.send(holder, &longest.request()?, &call, None).await?;
     }
     Ok(())

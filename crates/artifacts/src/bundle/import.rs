@@ -80,8 +80,8 @@ pub(crate) type SitedRecord = (Arc<MirrorSite>, ArtifactRecord);
 struct Import {
     holders: ResponseHolders,
     keeps: Arc<Keeps>,
-    /// The keys of the bodies that were kept before it.
-    kept_keys: HashSet<String>,
+    /// The keys of the bodies that were kept or imported before it.
+    known_keys: HashSet<String>,
     /// Whether no other route may serve it.
     is_for_one_route: bool,
     /// Where the bytes of each blob go.
@@ -126,13 +126,13 @@ impl<'a> OpenBundle<'a> {
         let mut import = Import {
             holders: proxy.holders(),
             keeps: keeps.clone(),
-            kept_keys: HashSet::new(),
+            known_keys: HashSet::new(),
             // Bodies without names open nothing.
             is_for_one_route: operator.route.is_some() && mode == ImportMode::Artifacts,
             bodies: BTreeMap::new(),
         };
         let artifacts = with_sites(proxy, operator, artifacts)?;
-        import.note_kept_keys(&artifacts, mode).await;
+        import.note_known_keys(&artifacts, mode).await;
         let sources =
             Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused)).await?;
         let reused = reused.into_iter().zip(sources).collect();
@@ -229,15 +229,15 @@ fn with_sites(
 }
 
 impl Import {
-    /// To be called before the lease, which keeps all of them.
-    async fn note_kept_keys(&mut self, artifacts: &[SitedRecord], mode: ImportMode) {
+    /// To be called before the lease, which brings all of them into the ledger.
+    async fn note_known_keys(&mut self, artifacts: &[SitedRecord], mode: ImportMode) {
         for (_, destination, _) in
             artifacts.iter().flat_map(|record| body_destinations(record, mode))
         {
             if let Ok(request) = self.request(&destination)
-                && self.keeps.storage().responses.is_kept_anywhere(request.key())
+                && self.keeps.ledger.copy.read().uses(request.key())
             {
-                self.kept_keys.insert(request.key().to_owned());
+                self.known_keys.insert(request.key().to_owned());
             }
             tokio::task::coop::consume_budget().await;
         }
@@ -410,8 +410,8 @@ impl Import {
     /// Whether a body need not be stored. The index does not know of damage, and a bundle may be the operator's way to mend that.
     async fn holds_sound(&self, destination: &Destination) -> Result<bool, TransferError> {
         let request = self.request(destination)?;
-        // Other members may have damaged replicas of a kept body that its owner lacks.
-        if !self.holds(destination, true).await? && !self.kept_keys.contains(request.key()) {
+        // Other members may have a body of the ledger that its holder lacks, sound or damaged.
+        if !self.holds(destination, true).await? && !self.known_keys.contains(request.key()) {
             return Ok(false);
         }
         let check = Box::pin(self.keeps.read_back(request.key(), &|_| ())).await;
@@ -419,10 +419,14 @@ impl Import {
         if let Some(why) = check.failures.get(&self.keeps.local_id()) {
             return Err(TransferError::Unchecked(destination.path.clone(), why.to_string()));
         }
-        self.holds(destination, false).await
+        if check.failures.is_empty() {
+            self.is_stored(destination).await
+        } else {
+            self.holds(destination, false).await
+        }
     }
 
-    /// A member that has returned since it was stored may have become its holder.
+    /// Whether any member has it. Its holder changes when a member returns, and when it gets a keep.
     async fn is_stored(&self, destination: &Destination) -> Result<bool, TransferError> {
         let at_holder = self.holds(destination, false).await;
         if !matches!(at_holder, Ok(true)) {

@@ -8,7 +8,7 @@ use straightway_cache::Disks;
 use straightway_ledger::{Action, Command, File, HoldSelector, ItemId, LeaseId, LeasePhase, Text};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::keep::{StemContent, StoredPart};
-use straightway_proxy::transfer::{ImportPlacement, TransferError};
+use straightway_proxy::transfer::ImportPlacement;
 use straightway_proxy::{Proxy, Routes, redacted};
 use tokio::sync::Mutex;
 use tokio::time::timeout;
@@ -258,15 +258,11 @@ impl Keeps {
     }
 
     /// Where an import stores the files that are kept or leased, and these `unkept` ones. `None`: the node is in no cluster.
-    ///
-    /// # Errors
-    /// [`TransferError::NoRoom`] if the `unkept` files do not fit.
     pub(crate) async fn import_placement(
         &self,
         unkept: Vec<File>,
-    ) -> Result<Option<Box<dyn ImportPlacement>>, TransferError> {
-        let Some(replicas) = &self.replicas else { return Ok(None) };
-        replicas.import_placement(unkept).await.map(Some)
+    ) -> Option<Box<dyn ImportPlacement>> {
+        Some(self.replicas.as_ref()?.import_placement(unkept).await)
     }
 
     /// Has the members count the replicas of new keeps under their names.

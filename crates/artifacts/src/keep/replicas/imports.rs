@@ -3,13 +3,12 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use straightway_ledger::File;
-use straightway_proxy::transfer::{Holder, ImportPlacement, TransferError};
+use straightway_proxy::transfer::{Holder, ImportPlacement};
 use tokio::task::spawn_blocking;
 
 use super::replicator::Replicator;
 use crate::cluster::ClusterLink;
 use crate::placement::{Placement, Presence, WantedStems};
-use crate::units::human_bytes;
 
 /// The places of one import's files. Other commands do not change them while it runs.
 #[derive(Debug)]
@@ -20,39 +19,38 @@ struct ImportPlaces {
 }
 
 impl Replicator {
-    /// Places kept and leased files as their replicas are. Each of the `unkept` ones gets one place, in the room that those leave.
+    /// Places kept and leased files as their replicas are. Each of the `unkept` ones gets one place in the room that those leave, unless
+    /// they do not all fit.
     pub(in crate::keep) async fn import_placement(
         &self,
         unkept: Vec<File>,
-    ) -> Result<Box<dyn ImportPlacement>, TransferError> {
-        let unkept = if unkept.is_empty() {
-            Placement::default()
-        } else {
-            self.place_unkept(unkept).await?
-        };
-        Ok(Box::new(ImportPlaces { cluster: self.cluster.clone(), kept: self.placement(), unkept }))
+    ) -> Box<dyn ImportPlacement> {
+        let unkept = self.place_unkept(unkept).await.unwrap_or_default();
+        Box::new(ImportPlaces { cluster: self.cluster.clone(), kept: self.placement(), unkept })
     }
 
-    async fn place_unkept(&self, files: Vec<File>) -> Result<Placement, TransferError> {
+    async fn place_unkept(&self, files: Vec<File>) -> Option<Placement> {
+        if files.is_empty() {
+            return None;
+        }
         self.exchange_offers().await;
         let mut voters = self.voters();
         voters.retain(|voter| voter.presence == Presence::Answering);
         for voter in &mut voters {
             voter.capacity.bytes = self.unkept_capacity(voter.id);
         }
-        let placing = spawn_blocking(move || {
+        let filling = move |quarters: u64| {
             let mut wanted = WantedStems::default();
             wanted.add(&files, false);
+            let mut voters = voters.clone();
+            for voter in &mut voters {
+                voter.capacity.bytes = voter.capacity.bytes / 4 * quarters;
+            }
             Placement::new(wanted, voters, 1)
-        });
-        let placement = placing.await.map_err(|_| TransferError::Interrupted)?;
-        if placement.unplaced_bytes > 0 {
-            return Err(TransferError::NoRoom(format!(
-                "the voters that answer have no room for {} of the import beside their kept files; release keeps, add voters, or raise --size",
-                human_bytes(placement.unplaced_bytes)
-            )));
-        }
-        Ok(placement)
+        };
+        // A cache evicts before it is full, so no voter is filled further than need be.
+        let placing = move || (2..=4).map(filling).find(|placement| placement.unplaced_bytes == 0);
+        spawn_blocking(placing).await.ok()?
     }
 }
 

@@ -367,9 +367,9 @@ async fn run(
                 Some(index) => upload.store_slice(*index, bytes).await,
                 None => upload.finish().await,
             };
-            return stored
-                .map(|()| None)
-                .map_err(|error| TransferError::Cache(request.uri.path().to_owned(), error));
+            return stored.map(|()| None).map_err(|error| {
+                TransferError::Cache(request.original.path_and_query.path().to_owned(), error)
+            });
         }
         HolderCall::IsKept => return Ok(store.is_kept_anywhere(request.key()).then(done)),
         HolderCall::Room { bytes, longest } => {
