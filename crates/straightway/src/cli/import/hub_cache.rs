@@ -89,7 +89,7 @@ fn large_files(
     repository: &str,
     scan: &mut FolderScan,
 ) -> Result<Vec<Snapshot>, SourceError> {
-    let (mut files, mut parts) = (scan.list(&folder.join("blobs"), &IGNORED)?, Vec::new());
+    let (mut files, mut parts) = (scan.list(&folder.join("blobs"), is_ignored)?, Vec::new());
     files.retain_mut(|file| {
         file.promised = Digest::from_hex(Algorithm::Sha256, &file.name);
         file.promised.is_some()
@@ -116,7 +116,7 @@ fn snapshots(
         }
         let mut model = ArtifactRecord::new(KIND, repository.to_owned(), commit.to_owned());
         model.tags.extend(refs.get(commit).into_iter().flatten().cloned());
-        let (listed, mut found) = (tree(folder, &snapshot), scan.list(&snapshot, &IGNORED)?);
+        let (listed, mut found) = (tree(folder, &snapshot), scan.list(&snapshot, is_ignored)?);
         found.retain_mut(|file| {
             // On a file system without links, the client puts the file itself there.
             let linked = fs::read_link(&file.path).ok().and_then(|blob| digest_in(name_of(&blob)));
@@ -136,7 +136,7 @@ fn refs(
     scan: &mut FolderScan,
 ) -> Result<BTreeMap<String, Vec<String>>, SourceError> {
     let (rules, mut all) = (KIND.rules(), BTreeMap::<_, Vec<_>>::new());
-    for FoundFile { name, path, .. } in scan.list(&folder.join("refs"), &IGNORED)? {
+    for FoundFile { name, path, .. } in scan.list(&folder.join("refs"), is_ignored)? {
         let text = document(&path).ok().flatten().unwrap_or_default();
         let commit = str::from_utf8(text.trim_ascii()).unwrap_or_default();
         if !rules.is_version(commit) {
@@ -162,6 +162,10 @@ fn tree(folder: &Path, snapshot: &Path) -> Option<BTreeMap<String, RecordedFile>
         ))
     };
     files.into_iter().map(listed).collect()
+}
+
+fn is_ignored(path: &Path) -> bool {
+    IGNORED.contains(&name_of(path))
 }
 
 fn digest_in(digits: &str) -> Option<Digest> {

@@ -4,11 +4,13 @@
 mod archive;
 mod folder;
 mod hub_cache;
+mod inspect;
 mod own_model;
 mod scan;
+mod secrets;
 mod source;
+mod weights;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -25,7 +27,7 @@ use straightway_mirrors::bundle::ImportMode;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
 
-use self::scan::FolderScan;
+use self::scan::{FolderScan, ScanReport};
 use self::source::{BundleSource, SourceError};
 use super::bundled::line_of;
 use super::failure::Failure;
@@ -68,7 +70,8 @@ impl Import {
         let mode = self.mode().map_err(|why| Failure::Error(why.into()))?;
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
         let name = self.from.display().to_string();
-        let (source, left_out) = self.open(mode, global.quiet || global.json).await?;
+        let (source, ScanReport { left_out, warnings }) =
+            self.open(mode, global.quiet || global.json).await?;
         let bar = Arc::new(Bar::new(&name, global.quiet || global.json));
         if let Some(len) = source.len() {
             bar.total(len);
@@ -97,6 +100,9 @@ impl Import {
         let mut report: Value = serde_json::from_str(&answer?.text(MAX_REPORT_BYTES).await)?;
         if let Some(fields) = report.as_object_mut().filter(|_| !left_out.is_empty()) {
             fields.insert("left_out".to_owned(), serde_json::json!(left_out));
+        }
+        if let Some(Value::Array(all)) = report.get_mut("warnings") {
+            all.extend(warnings.into_iter().map(Value::String));
         }
         if global.json {
             print_json(&report)?;
@@ -129,21 +135,20 @@ impl Import {
         }
     }
 
-    /// Also returns the bad files of a folder with their reasons.
     async fn open(
         &self,
         mode: ImportMode,
         quiet: bool,
-    ) -> Result<(BundleSource, BTreeMap<String, String>), Failure> {
+    ) -> Result<(BundleSource, ScanReport), Failure> {
         let (from, own_name) = (self.from.clone(), self.own_name.clone());
         let opening = spawn_blocking(move || -> Result<_, SourceError> {
             if !is_folder(&from) {
-                return Ok((archive::open(&from)?, BTreeMap::new()));
+                return Ok((archive::open(&from)?, ScanReport::default()));
             }
             let mut scan = FolderScan::new(Bar::new("checking", quiet));
             let source = folder::open(&from, own_name, mode, &mut scan);
-            let left_out = scan.finish();
-            Ok((source?, left_out))
+            let report = scan.finish();
+            Ok((source?, report))
         });
         Ok(opening.await??)
     }

@@ -6,14 +6,13 @@ use sha2::{Digest as _, Sha256};
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{ArtifactName, HubRequest};
 
-use super::scan::{FolderScan, document, len_of};
+use super::inspect::{FileLengths, inspect, is_hidden};
+use super::scan::{FolderScan, FoundFile, len_of, name_of};
+use super::secrets::holds_secrets;
 use super::source::{BundleSource, SourceError};
 
 /// Where git, `hf download --local-dir` and file managers have their own state.
 const IGNORED: [&str; 5] = [".git", ".cache", ".DS_Store", "Thumbs.db", "desktop.ini"];
-/// How the text begins that a clone without Git LFS has in place of a large file, and its greatest length.
-const POINTER: &[u8] = b"version https://git-lfs.github.com/spec/";
-const MAX_POINTER_BYTES: u64 = 1024;
 
 /// Reads the value of `--as`, and returns the repository.
 pub(super) fn repository_named(typed: &str) -> Result<String, &'static str> {
@@ -29,21 +28,51 @@ pub(super) fn open(
     repository: String,
     scan: &mut FolderScan,
 ) -> Result<BundleSource, SourceError> {
-    let mut found = scan.list(folder, &IGNORED)?;
-    for pointer in found.extract_if(.., |file| is_pointer(&file.path)) {
-        scan.leave_out(&pointer.path, "it is only a pointer of Git LFS; run git lfs pull");
-    }
-    scan.announce(found.iter());
-    let files = scan.check(&found);
+    let found = list_without_secrets(folder, scan)?;
+    let files = check_model(folder, &found, scan)?;
+    let hidden = files.iter().filter(|file| is_hidden(&file.name));
+    scan.warn(hidden.map(|file| {
+        format!("the hidden file {} is published to all clients of the mirror", file.name)
+    }));
     let model = ArtifactRecord::new(RecordKind::HuggingFace, repository, commit_of(&files));
     // A version that lacks a file must not replace a working one. The node gives the branch to the first version anyway.
     let tags = scan.is_flawless().then(|| HubRequest::MAIN.to_owned()).into_iter().collect();
     scan.bundle(folder, vec![ArtifactRecord { tags, files, is_own: true, ..model }])
 }
 
-fn is_pointer(path: &Path) -> bool {
-    len_of(path).is_some_and(|len| len <= MAX_POINTER_BYTES)
-        && matches!(document(path), Ok(Some(text)) if text.starts_with(POINTER))
+fn list_without_secrets(
+    folder: &Path,
+    scan: &mut FolderScan,
+) -> Result<Vec<FoundFile>, SourceError> {
+    let mut warnings = Vec::new();
+    let found = scan.list(folder, |path| {
+        let is_secret = holds_secrets(path);
+        if is_secret {
+            let name = path.strip_prefix(folder).unwrap_or(path).display();
+            warnings.push(format!("{name} is left out, because it may hold secrets; if clients need it, copy it to another name"));
+        }
+        is_secret || IGNORED.contains(&name_of(path))
+    })?;
+    warnings.sort();
+    scan.warn(warnings);
+    Ok(found)
+}
+
+/// Hashes the files, unless they are no whole model.
+fn check_model(
+    folder: &Path,
+    found: &[FoundFile],
+    scan: &mut FolderScan,
+) -> Result<Vec<RecordedFile>, SourceError> {
+    let listed: FileLengths =
+        found.iter().filter_map(|file| Some((file.name.clone(), len_of(&file.path)?))).collect();
+    let doubts = inspect(folder, &listed)?;
+    scan.announce(found.iter());
+    let files = scan.check(found);
+    // Hashing takes minutes, in which a shard may be rewritten or turn out to be unreadable.
+    let hashed: FileLengths = files.iter().map(|file| (file.name.clone(), file.size)).collect();
+    scan.warn(if hashed == listed { doubts } else { inspect(folder, &hashed)? });
+    Ok(files)
 }
 
 /// Clients pin commits, so this must never change. The files are sorted, and no name has a line break.

@@ -35,39 +35,55 @@ pub(super) struct FolderScan {
     hashed: HashMap<(PathBuf, Option<Digest>), RecordedFile>,
     /// The file of each blob.
     paths: BTreeMap<String, PathBuf>,
+    report: ScanReport,
+}
+
+/// What the operator has to know about a folder.
+#[derive(Default)]
+pub(super) struct ScanReport {
     /// The reason for each bad file.
-    left_out: BTreeMap<String, String>,
+    pub(super) left_out: BTreeMap<String, String>,
+    /// These do not fail the import.
+    pub(super) warnings: Vec<String>,
 }
 
 impl FolderScan {
     pub(super) fn new(bar: Bar) -> Self {
-        let (hashed, paths, left_out) = Default::default();
-        Self { bar, entries: 0, hashed, paths, left_out }
+        Self {
+            bar,
+            entries: 0,
+            hashed: HashMap::new(),
+            paths: BTreeMap::new(),
+            report: ScanReport::default(),
+        }
     }
 
-    /// Returns the bad files with their reasons.
-    pub(super) fn finish(self) -> BTreeMap<String, String> {
+    pub(super) fn finish(self) -> ScanReport {
         self.bar.finish();
-        self.left_out
+        self.report
+    }
+
+    pub(super) fn warn(&mut self, warnings: impl IntoIterator<Item = String>) {
+        self.report.warnings.extend(warnings);
     }
 
     pub(super) fn is_flawless(&self) -> bool {
-        self.left_out.is_empty()
+        self.report.left_out.is_empty()
     }
 
     pub(super) fn leave_out(&mut self, path: &Path, why: impl Display) {
         let path = path.display().to_string();
         let warning = harmless(&format!("{path} is left out: {why}"));
-        if self.left_out.insert(path, why.to_string()).is_none() {
+        if self.report.left_out.insert(path, why.to_string()).is_none() {
             self.bar.beside(|| eprintln!("warning: {warning}"));
         }
     }
 
-    /// The files below a folder in the order of their names, without the `ignored` files and folders. Only links to files are followed.
+    /// The files below a folder in the order of their names, without the ignored files and folders. Only links to files are followed.
     pub(super) fn list(
         &mut self,
         top: &Path,
-        ignored: &[&str],
+        mut is_ignored: impl FnMut(&Path) -> bool,
     ) -> Result<Vec<FoundFile>, SourceError> {
         let (mut files, mut pending) = (Vec::new(), vec![(top.to_owned(), String::new())]);
         while let Some((folder, prefix)) = pending.pop() {
@@ -79,7 +95,7 @@ impl FolderScan {
                 let name = format!("{prefix}{}", name_of(&path));
                 let is_usable = is_path(&name) && encoded_path(&name).len() <= MAX_ENCODED_BYTES;
                 match fs::metadata(&path) {
-                    _ if ignored.contains(&name_of(&path)) => {}
+                    _ if is_ignored(&path) => {}
                     _ if !is_usable => {
                         self.leave_out(&path, "clients cannot ask for this name; rename it");
                     }

@@ -37,6 +37,8 @@ pub(super) enum SourceError {
     PublishedLayout(PathBuf),
     #[error("{} has changed while it was read; import it again when it is complete", .0.display())]
     Changed(PathBuf),
+    #[error("{} is no whole model, so nothing is imported: {}. Complete these files, or remove them and their index, and import it again", .0.display(), .1)]
+    BrokenModel(PathBuf, String),
 }
 
 /// A bundle.

@@ -108,14 +108,13 @@ fn an_own_model_moves_with_its_folder_and_stays_own_at_another_site() {
 fn the_bad_files_of_a_model_are_named_and_left_out() {
     let (dir, origin) = (folder(), Origin::start());
     let (dir, node) = (dir.path(), start(dir.path(), "cache", "32MiB", &offline(&origin.url())));
-    let pointer = "version https://git-lfs.github.com/spec/v1\n";
-    write(dir, &[("elsewhere", "own"), ("m/pointer", pointer), ("m/line\nbreak", "")]);
+    write(dir, &[("elsewhere", "own"), ("m/line\nbreak", "")]);
     assert_refused(&run(&node, dir, &IMPORT, b""), "has no file");
     for (name, target) in [("weights", "../elsewhere"), ("dangling", "nothing"), ("loop", ".")] {
         std::os::unix::fs::symlink(target, dir.join("m").join(name)).unwrap();
     }
     let output = run(&node, dir, &IMPORT, b"");
-    for words in ["m/pointer", "m/line", "m/dangling", "m/loop", "without 4 bad files"] {
+    for words in ["m/line", "m/dangling", "m/loop", "without 3 bad files"] {
         assert_refused(&output, words);
     }
     write(dir, &[("elsewhere", "new")]);
@@ -125,6 +124,46 @@ fn the_bad_files_of_a_model_are_named_and_left_out() {
         get(&node, "api/models/Acme/m").json()["siblings"],
         json!([{ "rfilename": "weights" }])
     );
+}
+
+#[test]
+fn a_broken_folder_changes_nothing() {
+    let dir = folder();
+    let dir = dir.path();
+    let origin = Origin::start();
+    let node = start(dir, "cache", "32MiB", &offline(&origin.url()));
+    let pointer = "version https://git-lfs.github.com/spec/v1\n";
+    let index = r#"{"weight_map":{"t":"shard.bin"}}"#;
+    write(&dir.join("m"), &[("weights", pointer), ("m.bin.index.json", index)]);
+    let listing = || run(&node, dir, &["ls", "huggingface:"], b"").stdout;
+    let before = listing();
+    let output = run(&node, dir, &IMPORT, b"");
+    assert_refused(&output, "weights is only a pointer");
+    assert_refused(&output, "shard.bin is absent");
+    assert_eq!(listing(), before);
+}
+
+#[test]
+fn secrets_stay_behind_and_other_hidden_files_are_named() {
+    let dir = folder();
+    let dir = dir.path();
+    let origin = Origin::start();
+    let node = start(dir, "cache", "32MiB", &offline(&origin.url()));
+    let names = [".env", "a/.aws/credentials", ".gitattributes", "a/.tool/settings"];
+    write(&dir.join("m"), &names.map(|name| (name, "text")));
+    let output = run(&node, dir, &[&["--json"], &IMPORT[..]].concat(), b"");
+    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let report = String::from_utf8(done(output)).unwrap();
+    for words in [
+        ".env is left out",
+        ".aws is left out",
+        ".gitattributes is published",
+        "a/.tool/settings is published",
+    ] {
+        assert!(said.contains(words) && report.contains(words), "{words}: {said}");
+    }
+    let status = |name| get(&node, &format!("Acme/m/resolve/main/{name}")).status;
+    assert_eq!(names.map(status), [404, 404, 200, 200]);
 }
 
 #[test]

@@ -1,0 +1,443 @@
+//! Decides whether the files of a folder are a whole model. All of it blocks.
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
+use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
+use std::path::Path;
+
+use serde::de::IgnoredAny;
+use straightway_mirrors::bundle::MAX_DOCUMENT_BYTES;
+
+use super::source::{SourceError, read_up_to};
+use super::weights::{BYTE_ORDER_MARK, StatedLength, shards_in, stated_length};
+
+/// How the text begins that a clone without Git LFS has in place of a large file, and its greatest length.
+const POINTER: &[u8] = b"version https://git-lfs.github.com/spec/";
+const MAX_POINTER_BYTES: u64 = 1024;
+/// How a checkpoint of PyTorch begins, and how the record at its end does. A comment of 64 KiB may follow that.
+const ZIP_START: &[u8] = b"PK\x03\x04";
+const ZIP_END: &[u8] = b"PK\x05\x06";
+const MAX_ZIP_END_BYTES: u64 = 22 + 0xffff;
+/// How a checkpoint from before PyTorch 1.6 begins.
+const PICKLE_START: &[u8] = b"\x80";
+const WEIGHT_EXTENSIONS: &str =
+    "safetensors bin pt pth ckpt gguf onnx h5 msgpack npz ot pb tflite keras nemo pdparams engine";
+/// How the names begin of what a trainer saves beside the weights, in the same formats.
+const TRAINING_STATE: [&str; 5] =
+    ["training_args", "optimizer", "scheduler", "scaler", "rng_state"];
+/// Most files that a refusal names.
+const MAX_NAMED: usize = 200;
+
+/// The length of each file, by its name in the model.
+pub(super) type FileLengths = BTreeMap<String, u64>;
+
+/// What is wrong with a file. The text completes a sentence that begins with its name.
+enum Finding {
+    /// No client can load the model.
+    Fault(String),
+    /// The file does not have the form that its name promises. That is a fault only in a shard of an index.
+    Doubt(String),
+    /// A doubt that is also a fault if no sound weights lie beside the file.
+    Cut(String),
+}
+
+struct Inspection<'a> {
+    folder: &'a Path,
+    files: &'a FileLengths,
+    findings: BTreeMap<String, Finding>,
+    /// The files that an index names.
+    shards: BTreeSet<String>,
+}
+
+/// Refuses a broken model. Otherwise it returns the warnings.
+pub(super) fn inspect(folder: &Path, files: &FileLengths) -> Result<Vec<String>, SourceError> {
+    let judged = files.iter().filter_map(|(name, len)| {
+        let unread = |error: io::Error| Some(Finding::Doubt(format!("cannot be read ({error})")));
+        Some((name.clone(), judge_file(folder, name, *len).unwrap_or_else(unread)?))
+    });
+    let mut inspection =
+        Inspection { folder, files, findings: judged.collect(), shards: BTreeSet::new() };
+    for name in files.keys().filter(|name| !is_hidden(name)) {
+        inspection.read_index(name);
+    }
+    inspection.count_series();
+    inspection.check_torch_shards();
+    inspection.look_for_weights();
+    inspection.verdict()
+}
+
+pub(super) fn is_hidden(name: &str) -> bool {
+    name.split('/').any(|part| part.starts_with('.'))
+}
+
+impl Inspection<'_> {
+    /// Notes the shards of a file such as `model.safetensors.index.json` or `model.bin.index.fp16.json`.
+    fn read_index(&mut self, name: &str) {
+        let Some((stem, _)) = name.rsplit_once(".index.") else { return };
+        if extension(name) != "json" || self.findings.contains_key(name) {
+            return;
+        }
+        let file = File::open(self.folder.join(name)).map_err(serde_json::Error::io);
+        let shards: Vec<_> = match file.and_then(shards_in) {
+            Ok(shards) => shards.iter().map(|shard| beside(name, shard)).collect(),
+            Err(error) => {
+                let why = format!("is no index in JSON and UTF-8 ({error})");
+                let finding = match extension(stem) {
+                    "safetensors" | "bin" if !error.is_data() => Finding::Fault(why),
+                    "safetensors" => Finding::Doubt(why),
+                    // Datasets have indexes of other kinds.
+                    _ => return,
+                };
+                self.findings.insert(name.to_owned(), finding);
+                return;
+            }
+        };
+        if !shards.iter().any(|shard| self.files.contains_key(shard))
+            && self.has_preferred_weights(name, stem)
+        {
+            let why =
+                "has none of its shards, so clients can load only the other weights beside it";
+            self.findings.insert(name.to_owned(), Finding::Doubt(why.to_owned()));
+            return;
+        }
+        for shard in shards.iter().filter(|shard| !self.files.contains_key(*shard)) {
+            self.findings
+                .insert(shard.clone(), Finding::Fault(format!("is absent, but {name} names it")));
+        }
+        self.shards.extend(shards);
+    }
+
+    /// Whether clients pass over an index. A download of `*.json` and `*.safetensors` leaves such indexes behind.
+    fn has_preferred_weights(&self, index: &str, stem: &str) -> bool {
+        if index.ends_with(".safetensors.index.json") {
+            return self.is_sound_safetensors(stem);
+        }
+        self.files.keys().any(|name| {
+            parent(name) == parent(index)
+                && ["model", model_stem(index)].contains(&model_stem(name))
+                && self.is_sound_safetensors(name)
+        })
+    }
+
+    /// Without an index, files with these extensions may have any format.
+    fn check_torch_shards(&mut self) {
+        for name in self.shards.iter().filter(|name| self.files.contains_key(*name)) {
+            if matches!(extension(name), "bin" | "pt" | "pth")
+                && let Ok(start) = self.start_of(name, ZIP_START.len() as u64)
+                && !start.starts_with(ZIP_START)
+                && !start.starts_with(PICKLE_START)
+            {
+                let why = "is neither a zip archive nor a pickle".to_owned();
+                self.findings.entry(name.clone()).or_insert(Finding::Fault(why));
+            }
+        }
+    }
+
+    /// Notes each configuration of a model that has no weights in or below its folder.
+    fn look_for_weights(&mut self) {
+        let weights = self.files.keys().filter(|name| is_weights(name));
+        let folders: BTreeSet<_> = weights.flat_map(|name| Path::new(name).ancestors()).collect();
+        for name in self.files.keys().filter(|name| !is_hidden(name)) {
+            if !folders.contains(Path::new(parent(name))) && self.describes_model(name) {
+                let why = "describes a model, but its folder has no weights".to_owned();
+                self.findings.entry(name.clone()).or_insert(Finding::Doubt(why));
+            }
+        }
+    }
+
+    fn describes_model(&self, name: &str) -> bool {
+        match base_name(name) {
+            "adapter_config.json" => true,
+            "config.json" => self.start_of(name, MAX_DOCUMENT_BYTES).is_ok_and(|bytes| {
+                let text = String::from_utf8_lossy(&bytes);
+                text.contains("\"model_type\"") || text.contains("\"architectures\"")
+            }),
+            _ => false,
+        }
+    }
+
+    fn start_of(&self, name: &str, len: u64) -> io::Result<Vec<u8>> {
+        read_up_to(&mut File::open(self.folder.join(name))?, len)
+    }
+
+    fn is_sound_safetensors(&self, name: &str) -> bool {
+        extension(name) == "safetensors"
+            && self.files.contains_key(name)
+            && !self.findings.contains_key(name)
+    }
+
+    /// Counts the numbered shards that no index names. A copy in the order of names writes the index last.
+    fn count_series(&mut self) {
+        let mut all = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for name in
+            self.files.keys().filter(|name| !is_hidden(name) && !self.shards.contains(*name))
+        {
+            if let Some((series, number)) = Series::of(name) {
+                all.entry(series).or_default().insert(number, name);
+            }
+        }
+        for (series, present) in all {
+            let Some((lowest, first)) = present.first_key_value() else { continue };
+            // Beside other weights, they may be the remains of an earlier checkpoint.
+            let is_model = self.is_sound_safetensors(first)
+                && !self.shards.iter().any(|shard| parent(shard) == parent(first))
+                && !self.is_sound_safetensors(&format!("{}.safetensors", series.prefix));
+            // Datasets count from 0, and models from 1.
+            let numbers = (usize::from(*lowest > 0)..).take(series.total);
+            let mut absent = numbers.filter(|number| !present.contains_key(number)).peekable();
+            let why = format!(
+                "is absent, and only {} of {} shards are there",
+                present.len(),
+                series.total
+            );
+            match absent.peek().copied() {
+                Some(_) if is_model => self.findings.extend(
+                    absent
+                        .take(MAX_NAMED)
+                        .map(|number| (series.name(number), Finding::Fault(why.clone()))),
+                ),
+                Some(number) => {
+                    self.findings.entry(series.name(number)).or_insert(Finding::Doubt(why));
+                }
+                None if is_model => {
+                    let why = format!(
+                        "is a shard that no index names; most clients need {}.safetensors.index.json",
+                        series.prefix
+                    );
+                    self.findings.insert(String::clone(first), Finding::Doubt(why));
+                }
+                None => {}
+            }
+        }
+    }
+
+    fn verdict(self) -> Result<Vec<String>, SourceError> {
+        let mut faults = Vec::new();
+        let mut warnings = Vec::new();
+        let sound =
+            self.files.keys().filter(|name| is_weights(name) && !self.findings.contains_key(*name));
+        let sound_folders: BTreeSet<_> = sound.map(|name| parent(name)).collect();
+        for (name, finding) in self.findings {
+            match finding {
+                Finding::Cut(why)
+                    if is_weights(&name) && !sound_folders.contains(parent(&name)) =>
+                {
+                    faults.push(format!("{name} {why}"));
+                }
+                Finding::Doubt(why) | Finding::Cut(why) if !self.shards.contains(&name) => {
+                    warnings.push(format!("{name} {why}"));
+                }
+                Finding::Doubt(why) | Finding::Cut(why) | Finding::Fault(why) => {
+                    faults.push(format!("{name} {why}"));
+                }
+            }
+        }
+        if faults.is_empty() {
+            return Ok(warnings);
+        }
+        if faults.len() > MAX_NAMED {
+            let more = faults.split_off(MAX_NAMED).len();
+            faults.push(format!("and {more} more"));
+        }
+        Err(SourceError::BrokenModel(self.folder.to_owned(), faults.join("; ")))
+    }
+}
+
+/// The files `PREFIX-00001-of-TOTAL.SUFFIX` and so on.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Series<'a> {
+    prefix: &'a str,
+    digits: usize,
+    total: usize,
+    /// The total as it is written, with the suffix.
+    ending: &'a str,
+}
+
+impl<'a> Series<'a> {
+    /// Also returns the number of this file.
+    fn of(name: &'a str) -> Option<(Self, usize)> {
+        let (beginning, ending) = name.rsplit_once("-of-")?;
+        let (prefix, number) = beginning.rsplit_once('-')?;
+        let total = ending.split_once('.')?.0.parse().ok()?;
+        Some((Self { prefix, digits: number.len(), total, ending }, number.parse().ok()?))
+    }
+
+    fn name(&self, number: usize) -> String {
+        let Self { prefix, digits, ending, .. } = *self;
+        format!("{prefix}-{number:0digits$}-of-{ending}")
+    }
+}
+
+fn judge_file(folder: &Path, name: &str, len: u64) -> io::Result<Option<Finding>> {
+    let fault = |why: &str| Some(Finding::Fault(why.to_owned()));
+    let doubt = |why: &str| Some(Finding::Doubt(why.to_owned()));
+    let cut = |why: &str| Some(Finding::Cut(why.to_owned()));
+    let mut file = File::open(folder.join(name))?;
+    let start = read_up_to(&mut file, MAX_POINTER_BYTES)?;
+    let text = start.strip_prefix(BYTE_ORDER_MARK).unwrap_or(&start);
+    if len <= MAX_POINTER_BYTES && text.starts_with(POINTER) {
+        return Ok(fault("is only a pointer of Git LFS (run git lfs pull)"));
+    }
+    Ok(match &*extension(name).to_ascii_lowercase() {
+        "safetensors" if len == 0 => cut("is empty"),
+        "bin" | "pt" | "pth" | "ckpt" | "gguf" | "onnx" | "h5" | "msgpack" if len == 0 => {
+            doubt("is empty")
+        }
+        "safetensors" => match stated_length(start.as_slice().chain(file)) {
+            StatedLength::Bytes(stated) if stated == len => None,
+            StatedLength::Bytes(stated) => {
+                fault(&format!("has {len} bytes, but its header states {stated}"))
+            }
+            StatedLength::BeyondEnd => fault("ends within its header"),
+            StatedLength::NoHeader => doubt("has no readable safetensors header"),
+        },
+        "bin" | "pt" | "pth" | "ckpt"
+            if start.starts_with(ZIP_START) && !has_zip_end(&file, len)? =>
+        {
+            cut("is a zip archive without its end")
+        }
+        "json" if is_configuration(name) && len <= MAX_DOCUMENT_BYTES => {
+            // Other errors mean nothing, because Python also writes and reads `NaN`.
+            let parsed = serde_json::from_reader::<_, IgnoredAny>(BufReader::new(text.chain(file)));
+            parsed.err().filter(serde_json::Error::is_eof).and(doubt("ends within its JSON"))
+        }
+        "incomplete" | "part" | "partial" | "crdownload" | "aria2" => {
+            doubt("seems to belong to an unfinished download")
+        }
+        _ => None,
+    })
+}
+
+fn has_zip_end(mut file: &File, len: u64) -> io::Result<bool> {
+    file.seek(SeekFrom::Start(len.saturating_sub(MAX_ZIP_END_BYTES)))?;
+    let end = read_up_to(&mut file, MAX_ZIP_END_BYTES)?;
+    Ok(end.windows(ZIP_END.len()).any(|bytes| bytes == ZIP_END))
+}
+
+fn is_configuration(name: &str) -> bool {
+    name.ends_with("config.json") || name.ends_with("tokenizer.json")
+}
+
+fn is_weights(name: &str) -> bool {
+    WEIGHT_EXTENSIONS.split(' ').any(|known| known.eq_ignore_ascii_case(extension(name)))
+        && !is_hidden(name)
+        && !TRAINING_STATE.iter().any(|start| base_name(name).starts_with(start))
+}
+
+/// The name without its folder, its number as a shard, its variant and its extensions.
+fn model_stem(name: &str) -> &str {
+    let name = base_name(name);
+    Series::of(name).map_or(name, |(series, _)| series.prefix).split('.').next().unwrap_or_default()
+}
+
+fn base_name(name: &str) -> &str {
+    name.rsplit('/').next().unwrap_or_default()
+}
+
+fn extension(name: &str) -> &str {
+    name.rsplit_once('.').unwrap_or_default().1
+}
+
+fn parent(name: &str) -> &str {
+    name.rsplit_once('/').unwrap_or_default().0
+}
+
+/// The name in the model of a path that is relative to the file `name`.
+fn beside(name: &str, path: &str) -> String {
+    let mut parts: Vec<_> = parent(name).split_terminator('/').collect();
+    for part in path.split('/').filter(|part| *part != ".") {
+        if part != ".." || parts.pop_if(|last| *last != "..").is_none() {
+            parts.push(part);
+        }
+    }
+    parts.join("/")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    type Files<'a> = &'a [(&'a str, &'a str)];
+
+    const SOUND: &str = "\x1c\0\0\0\0\0\0\0{\"t\":{\"data_offsets\":[0,4]}}data";
+    const INDEX: (&str, &str) =
+        ("m.safetensors.index.json", r#"{"weight_map":{"t":"./a.safetensors"}}"#);
+    const BIN_INDEX: (&str, &str) = ("m.bin.index.json", r#"{"weight_map":{"t":"a.bin"}}"#);
+
+    fn verdict(files: Files<'_>) -> Result<Vec<String>, SourceError> {
+        let folder = tempfile::tempdir().unwrap();
+        fs::create_dir(folder.path().join("sub")).unwrap();
+        for (name, text) in files {
+            fs::write(folder.path().join(name), text).unwrap();
+        }
+        let lengths = files.iter().map(|&(name, text)| (name.to_owned(), text.len() as u64));
+        inspect(folder.path(), &lengths.collect())
+    }
+
+    #[test]
+    fn broken_models_are_refused() {
+        let refused = |files: Files<'_>, words: &str| {
+            let error = verdict(files).expect_err(words).to_string();
+            assert!(error.contains(words), "{error}");
+        };
+        refused(
+            &[("a", "\u{feff}version https://git-lfs.github.com/spec/v1\r\n")],
+            "a is only a pointer",
+        );
+        refused(&[("a.safetensors", &SOUND[..38])], "has 38 bytes, but its header states 40");
+        refused(&[("a.safetensors", &SOUND.repeat(2))], "has 80 bytes");
+        refused(&[("a.safetensors", &SOUND[..20])], "ends within its header");
+        refused(&[INDEX, ("b.safetensors", SOUND)], "a.safetensors is absent");
+        refused(&[INDEX, ("a.safetensors", "")], "a.safetensors is empty");
+        refused(&[INDEX, ("a.safetensors", "<html>Sign in</html>")], "no readable");
+        refused(&[(INDEX.0, &INDEX.1[..20])], "is no index");
+        refused(
+            &[("sub/m.safetensors.index.fp16.json", INDEX.1), ("a.safetensors", SOUND)],
+            "sub/a.safetensors is absent",
+        );
+        refused(&[BIN_INDEX, ("a.bin", "PK\x03\x04")], "without its end");
+        refused(&[BIN_INDEX, ("a.bin", "<html>")], "neither a zip");
+        refused(&[BIN_INDEX, ("adapter_model.safetensors", SOUND)], "a.bin is absent");
+        refused(&[("a.safetensors", ""), ("sub/a.safetensors", SOUND)], "is empty");
+        refused(&[("a.bin", "PK\x03\x04"), ("training_args.bin", "any")], "without its end");
+        refused(&[("m-01-of-03.safetensors", SOUND)], "m-03-of-03.safetensors is absent");
+    }
+
+    #[test]
+    fn other_doubts_are_warnings() {
+        let warned = |files: Files<'_>, words: &str| {
+            let warnings = verdict(files).unwrap();
+            assert!(warnings.len() == 1 && warnings[0].contains(words), "{words}: {warnings:?}");
+        };
+        warned(&[("a.safetensors", "some other bytes")], "no readable");
+        warned(&[("a.safetensors", ""), ("a.gguf", "GGUF")], "is empty");
+        warned(&[("a.bin", "PK\x03\x04"), ("a.safetensors", SOUND)], "without its end");
+        warned(&[("config.json", r#"{"model_type":"bert"}"#)], "no weights");
+        warned(&[("sub/adapter_config.json", "{}"), ("a.safetensors", SOUND)], "no weights");
+        warned(&[BIN_INDEX, ("m.fp16.safetensors", SOUND)], "none of its shards");
+        warned(&[BIN_INDEX, ("model.safetensors", SOUND)], "none of its shards");
+        warned(&[INDEX, ("m.safetensors", SOUND)], "none of its shards");
+        warned(&[INDEX, ("a.safetensors", SOUND), ("m-1-of-2.safetensors", SOUND)], "m-2-of-2");
+        warned(&[("m-1-of-1.safetensors", SOUND)], "no index");
+        warned(&[("train-00-of-09.parquet", "rows")], "train-01-of-09.parquet is absent");
+        warned(&[("config.json", "{\"a\":")], "ends within");
+        warned(&[("a.gguf.part", "GGUF")], "unfinished");
+    }
+
+    #[test]
+    fn a_whole_model_causes_no_warning() {
+        let files = [
+            INDEX,
+            BIN_INDEX,
+            ("a.safetensors", SOUND),
+            ("a.bin", "PK\x03\x04 PK\x05\x06"),
+            ("sub/m.bin.index.json", r#"{"weight_map":{"t":"../a.bin"}}"#),
+            ("._m.safetensors.index.json", "attributes of macOS"),
+            ("search.index.json", "[1]"),
+            ("config.json", r#"{"model_type":"bert","limit":Infinity}"#),
+            ("train-0-of-1.parquet", "rows"),
+        ];
+        assert_eq!(verdict(&files).unwrap(), [""; 0]);
+    }
+}

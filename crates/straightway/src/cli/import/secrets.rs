@@ -1,0 +1,93 @@
+//! Which files and folders hold secrets by convention, so that an own model must not publish them.
+use std::fs::File;
+use std::path::Path;
+
+use super::scan::name_of;
+use super::source::read_up_to;
+
+/// In lower case. Each also stands for its copies and variants, such as `.env.local` and `.netrc~`.
+const STEMS: &str = ".env .envrc .secret .secrets .token .hf_token .huggingface .kaggle .netrc _netrc .git-credentials \
+    .npmrc .pypirc .pgpass .htpasswd .vault-token .ssh .gnupg .aws .azure .boto .s3cfg .kube .docker .dockercfg \
+    .bash_history .zsh_history .python_history id_rsa id_dsa id_ecdsa id_ed25519 stored_tokens kaggle.json rclone.conf \
+    credentials.json application_default_credentials.json secrets.json secrets.toml secrets.yaml secrets.yml";
+/// Only files of exactly these names, because those of tokenizers begin alike.
+const FILE_NAMES: [&str; 4] = ["token", "credentials", "hf_token", "hf_token.txt"];
+const JSON_PREFIXES: [&str; 2] = ["client_secret", "service-account"];
+const SECRET_EXTENSIONS: [&str; 4] = ["env", "p12", "pfx", "ppk"];
+/// These variants are made to be shared.
+const PUBLIC_EXTENSIONS: [&str; 4] = ["example", "sample", "template", "pub"];
+/// Certificates and the data of some models have these too, so the content decides.
+const KEY_EXTENSIONS: [&str; 2] = ["pem", "key"];
+/// Most bytes that are searched for a private key, which may follow a chain of certificates.
+const MAX_KEY_BYTES: u64 = 64 << 10;
+
+/// A link is judged by the name of its target too.
+pub(super) fn holds_secrets(path: &Path) -> bool {
+    is_secret(path)
+        || path.is_symlink() && path.canonicalize().is_ok_and(|target| is_secret(&target))
+}
+
+fn is_secret(path: &Path) -> bool {
+    let name = name_of(path).to_ascii_lowercase();
+    let (_, extension) = name.rsplit_once('.').unwrap_or_default();
+    let mut rests = STEMS.split(' ').filter_map(|stem| name.strip_prefix(stem));
+    let has_stem = rests.any(|rest| rest.is_empty() || rest.starts_with(['.', '-', '_', '~', ' ']));
+    has_stem && !PUBLIC_EXTENSIONS.contains(&extension)
+        || FILE_NAMES.contains(&name.as_str()) && !path.is_dir()
+        || extension == "json" && JSON_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        || SECRET_EXTENSIONS.contains(&extension)
+        || KEY_EXTENSIONS.contains(&extension) && has_private_key(path)
+}
+
+fn has_private_key(path: &Path) -> bool {
+    let read = || read_up_to(&mut File::open(path)?, MAX_KEY_BYTES);
+    // Opening a pipe would block.
+    path.is_file()
+        && read().is_ok_and(|bytes| String::from_utf8_lossy(&bytes).contains("PRIVATE KEY-----"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn secrets_are_told_from_the_files_of_models() {
+        let folder = tempfile::tempdir().unwrap();
+        let judge = |name: &str, text: &str| {
+            let path = folder.path().join(name);
+            std::fs::write(&path, text).unwrap();
+            holds_secrets(&path)
+        };
+        for name in [
+            ".env",
+            ".ENV",
+            ".env.local",
+            ".env~",
+            "prod.env",
+            "_netrc",
+            "id_rsa",
+            "token",
+            "credentials",
+            "HF_TOKEN",
+            "hf_token.txt",
+            "client_secret_1.json",
+            "service-account.json",
+        ] {
+            assert!(judge(name, ""), "{name}");
+        }
+        for name in [
+            ".env.example",
+            ".dockerignore",
+            "env",
+            "tokens.txt",
+            "id_rsa.pub",
+            "a.key",
+            "tokenizer.json",
+            "token_ids.txt",
+        ] {
+            assert!(!judge(name, ""), "{name}");
+        }
+        assert!(judge("a.pem", "-----BEGIN EC PRIVATE KEY-----"));
+        assert!(!judge("a.pem", "-----BEGIN CERTIFICATE-----"));
+    }
+}
