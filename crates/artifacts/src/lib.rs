@@ -11,6 +11,7 @@ pub mod inventory;
 pub mod keep;
 mod ledger;
 pub mod lock;
+mod needs;
 mod placement;
 mod service;
 mod storage;

@@ -85,6 +85,17 @@ impl ArtifactReader {
         Ok(())
     }
 
+    /// The bytes of a file. `None`: it is unreadable, or longer than `limit`.
+    pub(crate) async fn read_file(
+        &self,
+        stored: &Artifact,
+        file: &ArtifactFile,
+        limit: u64,
+    ) -> Option<Vec<u8>> {
+        let (site, _) = self.begin(stored).ok()?;
+        collect(self.open(&site, &SourceFile::of(file)).await.ok(), limit).await
+    }
+
     /// The mirror of a version, and its record without files.
     fn begin(&self, stored: &Artifact) -> Result<(Arc<MirrorSite>, ArtifactRecord), TransferError> {
         let about = stored.name.kind.about();

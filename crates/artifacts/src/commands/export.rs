@@ -1,4 +1,6 @@
 //! Chooses the stored artifacts that an export takes.
+mod needed;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -11,7 +13,7 @@ use straightway_proxy::transfer::BundleOperator;
 
 use super::locked;
 use super::names::no_match_text;
-use crate::bundle::{self, BundleExport};
+use crate::bundle::{self, ArtifactReader, BundleExport};
 use crate::error::KeepError;
 use crate::inventory::{Artifact, MissingMember};
 use crate::lock::LockedPackage;
@@ -32,6 +34,9 @@ pub struct ExportRequest {
     /// Whether incomplete artifacts are exported as far as they are stored, and those without a keep while a member is missing.
     #[serde(default)]
     pub partial: bool,
+    /// Whether the repositories that models need are exported too. It is not sent if false, because earlier nodes refuse the field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub with_needed: bool,
     /// The host by which clients reach the node, for routes that have one.
     #[serde(default)]
     pub host: Option<String>,
@@ -49,6 +54,8 @@ pub struct PreparedExport {
     pub left_out: Vec<String>,
     /// The ids of the members that have not answered.
     pub missing_members: BTreeSet<u64>,
+    /// What the other site will need besides.
+    pub warnings: Vec<String>,
 }
 
 /// What an export takes, and what it goes without.
@@ -70,10 +77,13 @@ impl Artifacts {
         operator: &BundleOperator,
         request: ExportRequest,
     ) -> Result<PreparedExport, KeepError> {
-        let ExportChoice { sources, left_out, missing_members } = choose(self, &request).await?;
+        let mut choice = choose(self, &request).await?;
+        let reader = ArtifactReader::new(proxy, operator);
+        let warnings = Box::pin(needed::follow(self, &reader, &request, &mut choice)).await?;
+        let ExportChoice { sources, left_out, missing_members } = choice;
         let bundle = bundle::prepare(proxy, operator, sources, request.since).await?;
         locked::verify(&request.locked, &left_out, bundle.records())?;
-        Ok(PreparedExport { bundle, left_out, missing_members })
+        Ok(PreparedExport { bundle, left_out, missing_members, warnings })
     }
 }
 
@@ -83,7 +93,6 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
         return Err(KeepError::Invalid("names is empty; give at least one".to_owned()));
     }
     let mut choice = ExportChoice::default();
-    let mut files = 0;
     let mut first_refusal = None;
     for typed in &request.names {
         let name = artifacts.required_name(typed, true)?;
@@ -108,7 +117,6 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
         }
         for artifact in found {
             if can_travel(&artifact) {
-                files += 1 + artifact.files.len();
                 for attachment in
                     artifact.attachments.iter().filter(|attachment| !attachment.is_complete)
                 {
@@ -123,13 +131,18 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
                 choice.left_out.push(artifact.versioned_name().to_string());
             }
         }
-        if files > MAX_FILES {
-            let detail = "a bundle has at most 200,000 files; export fewer artifacts at a time";
-            return Err(KeepError::Invalid(detail.to_owned()));
-        }
+        check_size(&choice.sources)?;
     }
     choose_locked(artifacts, request, &mut choice).await?;
     first_refusal.filter(|_| choice.sources.is_empty()).map_or(Ok(choice), Err)
+}
+
+fn check_size(sources: &[Artifact]) -> Result<(), KeepError> {
+    if sources.iter().map(|artifact| 1 + artifact.files.len()).sum::<usize>() > MAX_FILES {
+        let detail = "a bundle has at most 200,000 files; export fewer artifacts at a time";
+        return Err(KeepError::Invalid(detail.to_owned()));
+    }
+    Ok(())
 }
 
 /// Looks at the keys once for each kind, because a lock may have thousands of packages.

@@ -7,6 +7,8 @@ use straightway_mirrors::{Algorithm, ArtifactName, Digest, HubRepository, HubReq
 use super::error::WarmError;
 use super::listing::{Lister, Wanted};
 use super::requests::{ClientRequest, next_link};
+use super::selection::FileSelection;
+use crate::needs::is_configuration;
 
 /// Most pages of a list of files. The hub puts 1,000 entries on each.
 const MAX_PAGES: usize = 1000;
@@ -36,6 +38,7 @@ struct LargeFile {
 pub(super) async fn list(
     lister: &mut Lister<'_>,
     name: &ArtifactName,
+    selection: &FileSelection,
 ) -> Result<String, WarmError> {
     let (repository, mirror) = (HubRepository::named(&name.repository), lister.mirror);
     let revision = name.version.as_deref().unwrap_or(HubRequest::MAIN);
@@ -43,7 +46,7 @@ pub(super) async fn list(
     let commit = commit(lister, &format!("{mirror}{}", repository.api_path()), &revision).await?;
     let entries = entries(lister, format!("{mirror}{}", repository.list_path(&commit))).await?;
     let files = repository.files_path();
-    for entry in lister.options.selection.choose(&name.to_string(), entries, |own| &own.path)? {
+    for entry in selection.choose(&name.to_string(), entries, |entry| &entry.path)? {
         let at = |revision: &str| {
             lister.get(format!("{mirror}{files}{revision}/{}", encoded_path(&entry.path)))
         };
@@ -54,6 +57,7 @@ pub(super) async fn list(
         let file = Wanted {
             alias: (commit != revision).then(|| ClientRequest { method, ..at(&revision) }),
             digest: digest.map(|digest| digest.to_string()),
+            configuration: is_configuration(name, &entry.path).then(|| entry.path.clone()),
             ..Wanted::file(at(&commit), entry.size)
         };
         lister.wanted.push(file);

@@ -19,6 +19,8 @@ pub struct WarmOptions {
     pub platforms: Vec<Platform>,
     /// The files of models, releases and buckets.
     pub selection: FileSelection,
+    /// Whether the repositories that models need are warmed too, with all their files.
+    pub with_needed: bool,
     /// In place of the path that the node names. It ends with a slash.
     pub huggingface_path: Option<String>,
     /// The paths of the indexes for Python projects, in place of the main one, or for a lock beside it. Each ends with a slash.
@@ -40,6 +42,8 @@ pub(super) struct Wanted {
     /// `false`: it is a document that describes files, which no count includes.
     pub(super) is_file: bool,
     pub(super) len: Option<u64>,
+    /// Its name in its model, if it may name other repositories.
+    pub(super) configuration: Option<String>,
     /// `sha256:HEX`, if the node stores the file once for all paths with this digest.
     pub(super) digest: Option<String>,
     /// The digests of which a lock demands one.
@@ -77,6 +81,7 @@ impl Wanted {
             alias: None,
             is_file: true,
             len,
+            configuration: None,
             digest: None,
             allowed: Vec::new(),
             receipts: Vec::new(),

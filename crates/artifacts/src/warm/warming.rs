@@ -1,7 +1,9 @@
 //! [`Warming`]: lists the files of all targets, sees that they fit, fetches them, and checks that they are still there.
 mod keeping;
+mod needed;
 
 use std::collections::{HashMap, HashSet};
+use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use futures_util::future::BoxFuture;
@@ -19,11 +21,13 @@ use super::locked::HashCheck;
 use super::requests::{ClientRequest, Outcome, Receipt, Requests};
 use super::retry::Retries;
 use super::room::CacheRooms;
+use super::selection::FileSelection;
 use super::summary::WarmSummary;
 use super::target::WarmTarget;
 use super::transport::Transport;
 use super::{bucket, docker, huggingface, npm, pypi};
 use crate::keep::messages::{ChoiceRequest, KeepSummary};
+use crate::needs::Need;
 
 /// Most times that a file is fetched. One that a full cache has evicted returns as a proven one, and is then harder to evict.
 const MAX_ROUNDS: usize = 4;
@@ -60,6 +64,9 @@ struct TargetState {
     target: WarmTarget,
     /// The name with its commit, digest or version, once it is listed.
     version: Option<ArtifactName>,
+    /// `false`: it is only needed by another target.
+    is_named: bool,
+    needs: Vec<Need>,
     has_failed: AtomicBool,
     /// Whether no further request is sent for it.
     is_given_up: AtomicBool,
@@ -72,7 +79,7 @@ struct Item {
     /// The longest body that its route stores.
     max_object: u64,
     is_kept: bool,
-    /// Whether its first fetch found it in the cache, and none was needed later.
+    /// Whether each request so far has found it in the cache.
     was_present: bool,
     /// The result of the last check.
     is_stored: bool,
@@ -93,20 +100,14 @@ impl<'a> Warming<'a> {
             WarmTarget::Locked(package) => seen.insert(format!("{package:?}")),
             named => seen.insert(named.to_string()),
         });
-        let state = |target| {
-            let (has_failed, is_given_up) = Default::default();
-            TargetState { target, version: None, has_failed, is_given_up }
-        };
-        let (targets, rooms) = (targets.map(state).collect(), CacheRooms::default());
-        let (requests, items) = (Requests(node), Vec::new());
         Self {
-            requests,
+            requests: Requests(node),
             retries: Retries::default(),
             options,
             observer,
-            targets,
-            items,
-            rooms,
+            targets: targets.map(TargetState::new).collect(),
+            items: Vec::new(),
+            rooms: CacheRooms::default(),
             kept: None,
             released: None,
         }
@@ -150,8 +151,8 @@ impl<'a> Warming<'a> {
         self.judge_sizes().await?;
         let mut pending = self.chosen(|item| item.wanted.receipts.is_empty());
         let mut before = (u64::MAX, usize::MAX);
-        for round in 0..MAX_ROUNDS {
-            self.receive(pending, round == 0).await?;
+        for _ in 0..MAX_ROUNDS {
+            self.receive(pending).await?;
             if let Some(lease) = lease {
                 self.renew(lease).await?;
             }
@@ -165,7 +166,7 @@ impl<'a> Warming<'a> {
         }
         self.warn_of_logins().await?;
         self.report_missing();
-        Ok(())
+        self.warn_of_needs().await
     }
 
     /// The result so far.
@@ -190,8 +191,10 @@ impl<'a> Warming<'a> {
 
     /// The models of which only chosen files were to be warmed, and are stored now.
     pub fn choice(&self) -> Option<ChoiceRequest> {
-        let models = self.targets.iter().filter(|own| {
-            matches!(own.target, WarmTarget::Model(_)) && !own.has_failed.load(Relaxed)
+        let models = self.targets.iter().filter(|state| {
+            state.is_named
+                && matches!(state.target, WarmTarget::Model(_))
+                && !state.has_failed.load(Relaxed)
         });
         let names: Vec<_> =
             models.filter_map(|own| Some(own.version.as_ref()?.to_string())).collect();
@@ -222,9 +225,17 @@ impl<'a> Warming<'a> {
                 mirrors.insert(kind.about().name, self.requests.mirror_path(kind).await?);
             }
         }
-        let all = (0..self.targets.len()).collect();
-        let list = |at: usize| self.list_one(&self.targets[at].target, &mirrors).boxed();
-        let mut lists = self.for_each(all, |at| vec![at], list).await?;
+        self.list_targets(0..self.targets.len(), &mirrors).await?;
+        if self.options.with_needed { self.list_needed(&mirrors).await } else { Ok(()) }
+    }
+
+    async fn list_targets(
+        &mut self,
+        targets: Range<usize>,
+        mirrors: &HashMap<&'static str, String>,
+    ) -> Result<(), WarmError> {
+        let list = |at: usize| self.list_one(&self.targets[at], mirrors).boxed();
+        let mut lists = self.for_each(targets.collect(), |at| vec![at], list).await?;
         lists.sort_by_key(|(at, _)| *at);
         let mut known = HashMap::new();
         for (at, (version, all)) in lists {
@@ -246,7 +257,7 @@ impl<'a> Warming<'a> {
     /// The name of a target with its version, and what its clients need.
     async fn list_one(
         &self,
-        target: &WarmTarget,
+        TargetState { target, is_named, .. }: &TargetState,
         mirrors: &HashMap<&'static str, String>,
     ) -> Result<(Option<ArtifactName>, Vec<Wanted>), WarmError> {
         let (requests, retries, options) = (self.requests, &self.retries, self.options);
@@ -289,8 +300,10 @@ impl<'a> Warming<'a> {
             skipped: None,
             warning: None,
         };
+        let everything = FileSelection::default();
+        let selection = if *is_named { &options.selection } else { &everything };
         name.version = Some(match target {
-            WarmTarget::Model(_) => huggingface::list(&mut lister, &name).await?,
+            WarmTarget::Model(_) => huggingface::list(&mut lister, &name, selection).await?,
             WarmTarget::Image(_) => docker::list(&mut lister, &mut name).await?,
             _ if target.is_python() => pypi::list(&mut lister, &name, locked).await?,
             _ => npm::list(&mut lister, &name, locked).await?,
@@ -336,7 +349,7 @@ impl<'a> Warming<'a> {
         Ok(())
     }
 
-    async fn receive(&mut self, chosen: Vec<usize>, is_first: bool) -> Result<(), WarmError> {
+    async fn receive(&mut self, chosen: Vec<usize>) -> Result<(), WarmError> {
         let files = || chosen.iter().map(|at| &self.items[*at].wanted).filter(|own| own.is_file);
         let bytes = files().try_fold(0_u64, |sum, file| sum.checked_add(file.len?));
         self.observer.begin(files().count(), bytes);
@@ -347,7 +360,7 @@ impl<'a> Warming<'a> {
         for (at, receipts) in self.for_items(chosen, receive).await? {
             let item = &mut self.items[at];
             let Some(first) = receipts.first() else { continue };
-            item.was_present = first.outcome == Outcome::Present && (is_first || item.was_present);
+            item.was_present &= first.outcome == Outcome::Present;
             item.wanted.len = Some(first.bytes);
             item.wanted.receipts = receipts;
         }
@@ -525,10 +538,23 @@ impl<'a> Warming<'a> {
     }
 }
 
+impl TargetState {
+    fn new(target: WarmTarget) -> Self {
+        Self {
+            target,
+            version: None,
+            is_named: true,
+            needs: Vec::new(),
+            has_failed: AtomicBool::new(false),
+            is_given_up: AtomicBool::new(false),
+        }
+    }
+}
+
 impl Item {
     fn new(wanted: Wanted) -> Self {
         let (targets, max_object) = (Vec::new(), u64::MAX);
-        Self { wanted, targets, max_object, is_kept: false, was_present: false, is_stored: false }
+        Self { wanted, targets, max_object, is_kept: false, was_present: true, is_stored: false }
     }
 
     /// Whether it was delivered, and is not stored.

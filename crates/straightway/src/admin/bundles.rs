@@ -27,7 +27,9 @@ use super::keeps::member_token;
 use super::messages::{Answer, json, read_json_up_to, text};
 use super::pulse::{Pulse, with_pulse};
 use super::query::{bad, parameters, unknown};
-use crate::artifacts::export_fields::{EXPORTED, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS};
+use crate::artifacts::export_fields::{
+    EXPORTED, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS, WARNING,
+};
 use crate::artifacts::stock::OfflineStock;
 use crate::auth::Act;
 use crate::http::authorize::authorize;
@@ -47,6 +49,8 @@ static TRANSFERS: Semaphore = Semaphore::const_new(8);
 const MAX_REQUEST_BYTES: usize = 64 << 20;
 /// Most versions that a message names.
 const MAX_NAMED: usize = 50;
+/// Most warnings of an export. With the names, they stay below the 100 header lines that clients read.
+const MAX_WARNINGS: usize = 30;
 const NOT_KEPT: &str = "the import is not kept, so it may be evicted, and the node cannot fetch it again; repeat it with --keep forever";
 
 /// The answer to an import.
@@ -71,7 +75,7 @@ pub(super) async fn export(
         operator.host.clone_from(host);
     }
     let preparing = node.artifacts.export(proxy, &operator, wanted);
-    let PreparedExport { bundle, left_out, missing_members } =
+    let PreparedExport { bundle, left_out, missing_members, mut warnings } =
         Box::pin(with_pulse(&head.extensions, preparing)).await?;
     let (artifacts, bytes) = (bundle.artifacts(), bundle.archive_len());
     let (sender, mut receiver) = mpsc::channel(4);
@@ -96,6 +100,13 @@ pub(super) async fn export(
         left_out.iter().take(MAX_NAMED).filter_map(|name| encoded_path(name).try_into().ok())
     {
         fields.append(LEFT_OUT_NAME, name);
+    }
+    if warnings.len() > MAX_WARNINGS {
+        let more = warnings.split_off(MAX_WARNINGS).len();
+        warnings.push(format!("and {more} more; export fewer artifacts at a time to see them"));
+    }
+    for text in warnings.iter().filter_map(|text| encoded_path(text).try_into().ok()) {
+        fields.append(WARNING, text);
     }
     fields.insert(MISSING_MEMBERS, missing_members.len().into());
     Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))

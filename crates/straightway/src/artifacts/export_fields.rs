@@ -8,3 +8,5 @@ pub(crate) const LEFT_OUT: &str = "straightway-left-out";
 pub(crate) const LEFT_OUT_NAME: &str = "straightway-left-out-name";
 /// The number of members without whose answers a partial export was made.
 pub(crate) const MISSING_MEMBERS: &str = "straightway-missing-members";
+/// One line for each of the first warnings, with its percent-encoded text.
+pub(crate) const WARNING: &str = "straightway-warning";

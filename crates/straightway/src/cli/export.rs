@@ -22,7 +22,9 @@ use super::list_file::ListFiles;
 use super::listeners;
 use super::output::{Bar, harmless, print_json, print_line};
 use super::typed_path::typed_path;
-use crate::artifacts::export_fields::{EXPORTED, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS};
+use crate::artifacts::export_fields::{
+    EXPORTED, LEFT_OUT, LEFT_OUT_NAME, MISSING_MEMBERS, WARNING,
+};
 use crate::client::{ClientError, Progress as _, Reply, authority_of};
 use crate::config::units::human_bytes;
 use crate::shown::counted;
@@ -44,6 +46,9 @@ pub(super) struct Export {
     /// Also export incomplete artifacts, as far as they are stored, and those without a keep while a member does not answer
     #[arg(long)]
     partial: bool,
+    /// Also export the repositories that models need: the base of an adapter, and remote code
+    #[arg(long)]
+    with_needed: bool,
     /// Leave out the files of an earlier bundle, which the other site has imported; may be repeated
     #[arg(long, value_name = "BUNDLE", value_parser = typed_path())]
     since: Vec<PathBuf>,
@@ -72,9 +77,11 @@ impl Export {
         let [artifacts, left_out, bytes] =
             [EXPORTED, LEFT_OUT, CONTENT_LENGTH.as_str()].map(|name| number(&reply, name));
         let count = |number| counted(usize::try_from(number).unwrap_or(usize::MAX), "artifact");
-        let names = reply.headers.get_all(LEFT_OUT_NAME).iter();
-        let names: Vec<_> =
-            names.map(|name| percent_decode(name.as_bytes()).decode_utf8_lossy()).collect();
+        let names = texts(&reply, LEFT_OUT_NAME);
+        let warnings = texts(&reply, WARNING);
+        for text in &warnings {
+            eprintln!("warning: {}", harmless(text));
+        }
         for artifact in listing.artifacts.iter().filter(|own| own["complete"] == false) {
             eprintln!("warning: the bundle has only a part of {}", line_of(artifact));
         }
@@ -98,7 +105,7 @@ impl Export {
         }
         if global.json && !is_stdout {
             print_json(
-                &json!({ "file": path, "artifacts": artifacts, "left_out": left_out, "bytes": bytes, "taken": listing.artifacts, "left_out_names": names, "reused_files": reused_files, "reused_bytes": reused_bytes }),
+                &json!({ "file": path, "artifacts": artifacts, "left_out": left_out, "bytes": bytes, "taken": listing.artifacts, "left_out_names": names, "warnings": warnings, "reused_files": reused_files, "reused_bytes": reused_bytes }),
             )?;
         } else if !global.quiet && !is_stdout {
             listing.artifacts.iter().try_for_each(|own| print_line(&line_of(own)))?;
@@ -154,6 +161,7 @@ impl Export {
             names,
             locked,
             partial: self.partial,
+            with_needed: self.with_needed,
             host,
         })?;
         let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();
@@ -218,6 +226,12 @@ async fn copy(
         bar.advance(bytes.len() as u64);
     }
     Ok(to.flush().await.map_err(unwritable(path))?)
+}
+
+/// The percent-encoded lines of a header.
+fn texts(reply: &Reply, name: &str) -> Vec<String> {
+    let lines = reply.headers.get_all(name).iter();
+    lines.map(|line| percent_decode(line.as_bytes()).decode_utf8_lossy().into_owned()).collect()
 }
 
 fn number(reply: &Reply, name: &str) -> u64 {

@@ -9,6 +9,7 @@ use parking_lot::Mutex;
 use straightway_mirrors::ArtifactName;
 use tokio::time::{sleep, timeout};
 
+use super::needed::owner_of_needed;
 use super::{Item, Warming};
 use crate::keep::RENEWAL_INTERVAL;
 use crate::keep::messages::{KeepRequest, KeepSummary, LeaseRequest, WantedFile, WantedKeep};
@@ -115,6 +116,7 @@ impl Warming<'_> {
         for item in &self.items {
             item.targets.iter().for_each(|at| keeps[*at].files.extend(item.files()));
         }
+        let keeps = if self.options.with_needed { self.with_owners(&keeps) } else { keeps };
         let request = KeepRequest { host: self.host(), keeps, lease: *lease.id.lock() };
         let mut kept = lease.keeper.make(request).await?.keeps;
         // A branch and its commit are one keep, and all its rows are the same.
@@ -142,12 +144,31 @@ impl Warming<'_> {
         Ok(())
     }
 
+    /// Of the keeps of all targets, those of the named ones. Each is followed by those that it needs, with itself as their owner.
+    fn with_owners(&self, keeps: &[WantedKeep]) -> Vec<WantedKeep> {
+        let mut all = Vec::new();
+        for (at, state) in self.targets.iter().enumerate().filter(|(_, state)| state.is_named) {
+            all.push(keeps[at].clone());
+            for needed in self.needed_by(at) {
+                all.push(WantedKeep {
+                    typed_name: owner_of_needed(&state.target),
+                    ..keeps[needed].clone()
+                });
+            }
+        }
+        all
+    }
+
     /// Asks no service, so it also works for content that is withdrawn.
     async fn release(&mut self, keeper: &dyn Keeper) -> Result<(), WarmError> {
         let (mut released, mut unknown) = (Vec::<KeepSummary>::new(), Vec::new());
         for (at, state) in self.targets.iter().enumerate() {
             let name = keep_name(&state.target);
-            let ended = keeper.end(&name, lock_of(&state.target)).await?.keeps;
+            let mut ended = keeper.end(&name, lock_of(&state.target)).await?.keeps;
+            if let Some(owner) = owner_of_needed(&state.target).filter(|_| self.options.with_needed)
+            {
+                ended.extend(keeper.end(&owner, None).await?.keeps);
+            }
             let has_name =
                 |keep: &KeepSummary| keep.name == name || keep.typed_names.contains(&name);
             if ended.is_empty() && !released.iter().any(has_name) {
@@ -166,6 +187,14 @@ impl Warming<'_> {
                 " stays".to_owned()
             };
             self.observer.warn(&format!("{}{others} kept for another name, lock file or bundle; name the exact version to end all its holds", first.name));
+        }
+        for owner in self.targets.iter().filter_map(|state| owner_of_needed(&state.target)) {
+            for keep in left.iter().filter(|keep| keep.typed_names.contains(&owner)) {
+                self.observer.warn(&format!(
+                    "{} stays kept as {owner}; add --with-needed to release it",
+                    keep.name
+                ));
+            }
         }
         for at in unknown {
             self.fail(&[at], &not_kept(&self.targets[at].target, &left), true);

@@ -42,6 +42,9 @@ pub(super) struct Warm {
     /// Not the files that match this pattern; repeatable
     #[arg(long, value_name = "GLOB")]
     exclude: Vec<FilePattern>,
+    /// Also warm the repositories that models need, with all their files: the base of an adapter, and remote code
+    #[arg(long)]
+    with_needed: bool,
     /// Index at the node for pypi: names, or a further one for a lock, such as /pytorch/cu128/; repeatable [default: /pypi/simple/]
     #[arg(long, value_name = "PATH|URL")]
     index: Vec<String>,
@@ -151,6 +154,7 @@ impl Warm {
         Ok(WarmOptions {
             platforms: self.files.platform.clone(),
             selection,
+            with_needed: self.with_needed,
             indexes,
             huggingface_path: self.huggingface_path.as_ref().map(|path| encoded(&folder(path))),
             hub_login: if has_model { login::for_hub()? } else { None },

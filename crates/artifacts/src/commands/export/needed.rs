@@ -1,0 +1,110 @@
+//! Names the repositories that the models of an export need, or adds them to it.
+use std::collections::BTreeSet;
+
+use straightway_mirrors::ArtifactName;
+
+use super::{ExportChoice, ExportRequest, check_size, choose};
+use crate::bundle::ArtifactReader;
+use crate::error::KeepError;
+use crate::inventory::Artifact;
+use crate::needs::{
+    MAX_CONFIGURATION_BYTES, MAX_TAKEN, ModelNeeds, Need, is_configuration, unread_text,
+};
+use crate::service::Artifacts;
+
+/// Goes through the chosen models, also those that it adds. Returns the warnings.
+pub(super) async fn follow(
+    artifacts: &Artifacts,
+    reader: &ArtifactReader,
+    request: &ExportRequest,
+    choice: &mut ExportChoice,
+) -> Result<Vec<String>, KeepError> {
+    let mut warnings = Vec::new();
+    let mut asked = BTreeSet::new();
+    let mut at = 0;
+    while let Some(model) = choice.sources.get(at) {
+        at += 1;
+        let needs = needs_of(reader, model, &mut warnings).await;
+        for need in needs {
+            let advice = match &need.name {
+                Some(name) if has(choice, name) || !asked.insert(name.to_string()) => None,
+                Some(name) if asked.len() <= MAX_TAKEN => {
+                    take(artifacts, request, choice, &need, name).await?
+                }
+                _ => Some("name it too".to_owned()),
+            };
+            warnings.extend(advice.map(|advice| need.warning(&advice)));
+        }
+    }
+    Ok(warnings)
+}
+
+async fn needs_of(
+    reader: &ArtifactReader,
+    model: &Artifact,
+    warnings: &mut Vec<String>,
+) -> Vec<Need> {
+    let mut needs = ModelNeeds::new(&model.name);
+    for file in &model.files {
+        if file.missing.is_none() && is_configuration(&model.name, &file.name) {
+            match reader.read_file(model, file, MAX_CONFIGURATION_BYTES).await {
+                Some(bytes) => needs.read(&file.name, &bytes),
+                None => warnings.push(unread_text(&model.name, &file.name)),
+            }
+        }
+    }
+    needs.finish()
+}
+
+/// Adds a repository as if it were named, if the request asks for that. Returns advice if it stays behind.
+async fn take(
+    artifacts: &Artifacts,
+    request: &ExportRequest,
+    choice: &mut ExportChoice,
+    need: &Need,
+    name: &ArtifactName,
+) -> Result<Option<String>, KeepError> {
+    let alone = ExportRequest {
+        names: vec![name.to_string()],
+        partial: request.partial,
+        ..ExportRequest::default()
+    };
+    let is_required = request.with_needed && !request.partial;
+    let mut found = match choose(artifacts, &alone).await {
+        Ok(found) => found,
+        Err(KeepError::NotFound(_) | KeepError::Conflict(_)) => {
+            let advice = "the node lacks all or some of it, so warm or import it, and then export with --with-needed";
+            return if is_required {
+                Err(KeepError::Conflict(need.warning(advice)))
+            } else {
+                Ok(Some(advice.to_owned()))
+            };
+        }
+        Err(error) if is_required => return Err(error),
+        Err(error) => return Ok(Some(error.to_string())),
+    };
+    found.sources.retain(|artifact| !has(choice, &artifact.versioned_name()));
+    if !request.with_needed {
+        let has_travelled = |artifact: &Artifact| {
+            let name = artifact.versioned_name().to_string();
+            request.since.iter().any(|file| file.artifact.eq_ignore_ascii_case(&name))
+        };
+        let stays = !found.sources.iter().all(has_travelled);
+        return Ok(stays.then(|| "name it too, or add --with-needed".to_owned()));
+    }
+    choice.sources.extend(found.sources);
+    choice.left_out.extend(found.left_out);
+    choice.missing_members.extend(found.missing_members);
+    check_size(&choice.sources).map(|()| None)
+}
+
+/// Whether the other site will find this name in the bundle.
+fn has(choice: &ExportChoice, name: &ArtifactName) -> bool {
+    choice.sources.iter().any(|artifact| {
+        let is_fallback =
+            name.version.as_ref().is_some_and(|tag| artifact.fallback_for.contains(tag));
+        artifact.name.kind == name.kind
+            && name.selects(&artifact.name.repository)
+            && (is_fallback || artifact.has_version(name.version.as_deref()))
+    })
+}

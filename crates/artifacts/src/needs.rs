@@ -1,0 +1,223 @@
+//! Which other repositories a model needs: the base of an adapter, and remote code. It decides for `warm` and `export`, and does no I/O.
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Deserialize;
+use serde_json::Value;
+use straightway_mirrors::{ArtifactName, HubRequest};
+
+/// Longest configuration that is read.
+pub(crate) const MAX_CONFIGURATION_BYTES: u64 = 8 << 20;
+/// Most repositories that one command takes along.
+pub(crate) const MAX_TAKEN: usize = 1000;
+/// Most characters of a reference that a message repeats.
+const MAX_SHOWN_CHARS: usize = 200;
+
+/// Something outside a model, without which clients cannot load it.
+#[derive(Debug, Clone)]
+pub(crate) struct Need {
+    /// With its revision. `None`: no repository can have that name, as with a local path.
+    pub(crate) name: Option<ArtifactName>,
+    /// Says which model needs it, and what for.
+    pub(crate) text: String,
+}
+
+/// The fields of PEFT and transformers. Other libraries have files of the same names, so any type may stand there.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Configuration {
+    base_model_name_or_path: Value,
+    revision: Value,
+    auto_map: Value,
+    custom_pipelines: Value,
+}
+
+/// An entry in the `modules.json` of sentence-transformers.
+#[derive(Deserialize)]
+struct Module {
+    #[serde(rename = "type")]
+    class: String,
+}
+
+impl Need {
+    /// The warning for a need that stays behind. `advice` says how to take a repository along.
+    pub(crate) fn warning(&self, advice: &str) -> String {
+        let for_path = "that is no repository, so carry it yourself or correct that file";
+        format!("{}; {}", self.text, if self.name.is_some() { advice } else { for_path })
+    }
+}
+
+/// Whether this file of an artifact, in whichever folder, may name other repositories.
+pub(crate) fn is_configuration(artifact: &ArtifactName, file: &str) -> bool {
+    let name = file_name(file);
+    artifact.kind.is_hub()
+        && !artifact.repository.starts_with("datasets/")
+        && name != "generation_config.json"
+        && (matches!(name, "config.json" | "modules.json") || name.ends_with("_config.json"))
+}
+
+/// The needs of one model. Each appears once, although all its checkpoints may name it.
+pub(crate) struct ModelNeeds<'a> {
+    model: &'a ArtifactName,
+    by_reference: BTreeMap<String, Need>,
+}
+
+impl<'a> ModelNeeds<'a> {
+    pub(crate) fn new(model: &'a ArtifactName) -> Self {
+        Self { model, by_reference: BTreeMap::new() }
+    }
+
+    /// Reads a configuration. One that is no JSON needs nothing, because no client can load it.
+    pub(crate) fn read(&mut self, file: &str, bytes: &[u8]) {
+        let json = strict_json(bytes);
+        if file_name(file) == "modules.json" {
+            let modules: Vec<Module> = serde_json::from_str(&json).unwrap_or_default();
+            return self.add_code(file, modules.iter().map(|module| &*module.class).collect());
+        }
+        let found: Configuration = serde_json::from_str(&json).unwrap_or_default();
+        if file_name(file) == "adapter_config.json"
+            && let Some(base) = text_in(&found.base_model_name_or_path)
+        {
+            self.add(file, base, text_in(&found.revision), "as its base");
+        }
+        self.add_code(file, strings_in(&found.auto_map));
+        self.add_code(file, strings_in(&found.custom_pipelines));
+    }
+
+    pub(crate) fn finish(self) -> Vec<Need> {
+        self.by_reference.into_values().collect()
+    }
+
+    /// A class in another repository is written `REPOSITORY--MODULE.CLASS`.
+    fn add_code(&mut self, file: &str, classes: BTreeSet<&str>) {
+        for (repository, _) in classes.into_iter().filter_map(|class| class.rsplit_once("--")) {
+            // Clients take the code of the model's repository from the model's revision.
+            if !repository.is_empty() && !self.model.selects(repository) {
+                self.add(file, repository, None, "for its code");
+            }
+        }
+    }
+
+    fn add(&mut self, file: &str, repository: &str, revision: Option<&str>, purpose: &str) {
+        // One more than a command takes, so that it notices the excess.
+        if self.by_reference.len() > MAX_TAKEN {
+            return;
+        }
+        let kind = self.model.kind.about().name;
+        let typed = format!("{kind}:{repository}@{}", revision.unwrap_or(HubRequest::MAIN));
+        let name = typed.parse::<ArtifactName>().ok().filter(|name| name.repository == repository);
+        let reference =
+            if name.is_some() { typed } else { repository.chars().take(MAX_SHOWN_CHARS).collect() };
+        let text = format!("{} needs {reference} {purpose}, as {file} says", self.model);
+        self.by_reference.entry(reference).or_insert(Need { name, text });
+    }
+}
+
+/// The warning for a configuration that could not be read.
+pub(crate) fn unread_text(model: &ArtifactName, file: &str) -> String {
+    let limit = MAX_CONFIGURATION_BYTES >> 20;
+    format!(
+        "{model} may need other repositories, because {file} is unreadable or longer than {limit} MiB; look into that file"
+    )
+}
+
+/// Python's `json` also writes `NaN` and `Infinity`, as for Mamba's `time_step_limit`. This makes them numbers.
+fn strict_json(bytes: &[u8]) -> String {
+    let text = String::from_utf8_lossy(bytes);
+    let mut json = String::with_capacity(text.len());
+    let mut is_in_string = false;
+    for piece in text.trim_start_matches('\u{feff}').split_inclusive('"') {
+        if is_in_string {
+            json.push_str(piece);
+            let backslashes = piece.bytes().rev().skip(1).take_while(|byte| *byte == b'\\');
+            is_in_string = backslashes.count() % 2 == 1;
+        } else {
+            json.push_str(&piece.replace("Infinity", "0").replace("NaN", "0"));
+            is_in_string = true;
+        }
+    }
+    json
+}
+
+/// The parser has limited the depth.
+fn strings_in(value: &Value) -> BTreeSet<&str> {
+    match value {
+        Value::Array(values) => values.iter().flat_map(strings_in).collect(),
+        Value::Object(fields) => fields.values().flat_map(strings_in).collect(),
+        other => other.as_str().into_iter().collect(),
+    }
+}
+
+fn text_in(value: &Value) -> Option<&str> {
+    value.as_str().filter(|text| !text.is_empty())
+}
+
+fn file_name(file: &str) -> &str {
+    file.rsplit('/').next().unwrap_or(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use serde_json::json;
+
+    use super::*;
+
+    const ADAPTER: &str = "checkpoint-1/adapter_config.json";
+
+    fn needed(file: &str, text: &str) -> String {
+        let model = "huggingface:org/model@v1".parse().unwrap();
+        assert!(is_configuration(&model, file));
+        let mut needs = ModelNeeds::new(&model);
+        needs.read(file, text.as_bytes());
+        let shown =
+            |need: Need| need.name.map_or_else(|| "path".to_owned(), |name| name.to_string());
+        let names: Vec<_> = needs.finish().into_iter().map(shown).collect();
+        names.join(" ").replace("huggingface:", "")
+    }
+
+    #[test]
+    fn configurations_name_bases_and_code() {
+        for (file, text, expected) in [
+            (ADAPTER, r#"{"base_model_name_or_path":"gpt2","revision":null}"#, "gpt2@main"),
+            (
+                ADAPTER,
+                r#"{"base_model_name_or_path":"a/b","revision":"refs/pr/1"}"#,
+                "a/b@refs/pr/1",
+            ),
+            (ADAPTER, r#"{"base_model_name_or_path":""}"#, ""),
+            ("config.json", r#"{"base_model_name_or_path":"a/b","_name_or_path":"a/b--c"}"#, ""),
+            (
+                "config.json",
+                r#"{"auto_map":{"A":"a/b--m.A","B":"a/b--m.B","C":"m.C","D":"Org/Model--m.D"}}"#,
+                "a/b@main",
+            ),
+            ("config.json", r#"{"custom_pipelines":{"task":{"impl":"a/b--m.A"}}}"#, "a/b@main"),
+            ("tokenizer_config.json", r#"{"auto_map":{"A":[null,"a/b--m.A"]}}"#, "a/b@main"),
+            ("modules.json", r#"[{"type":"m.A"},{"type":"a/b--m.B"}]"#, "a/b@main"),
+            ("config.json", "no JSON", ""),
+        ] {
+            assert_eq!(needed(file, text), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn local_paths_are_no_repositories() {
+        for path in ["/data/b", "./b", "../b", "~/b", "a/b/c", "b/", "C:\\b", "s3://a/b", "a@b"] {
+            let text = json!({ "base_model_name_or_path": path }).to_string();
+            assert_eq!(needed(ADAPTER, &text), "path", "{path}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn the_rest_of_a_file_changes_nothing(
+            mark in "\u{feff}?",
+            other in r#"(["\\é]|NaN){0,6}"#,
+            number in "NaN|-?Infinity|1e-5",
+        ) {
+            let other = json!(other);
+            let text = format!("{mark}{{{other}: [{number}],\r\n\"auto_map\": [\"NaN/Infinity--m.A\"]}}");
+            prop_assert_eq!(needed("config.json", &text), "NaN/Infinity@main");
+        }
+    }
+}

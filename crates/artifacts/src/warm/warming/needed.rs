@@ -1,0 +1,164 @@
+//! Names the repositories that the models of a run need, or makes them further targets.
+use std::collections::{BTreeSet, HashMap};
+use std::ops::Range;
+use std::sync::atomic::Ordering::Relaxed;
+
+use futures_util::FutureExt as _;
+use straightway_mirrors::{ArtifactName, HubRequest};
+
+use super::{Item, TargetState, Warming};
+use crate::needs::{MAX_CONFIGURATION_BYTES, MAX_TAKEN, ModelNeeds, Need, unread_text};
+use crate::warm::error::WarmError;
+use crate::warm::requests::Outcome;
+use crate::warm::target::WarmTarget;
+
+/// The result of reading the configurations of one model.
+#[derive(Default)]
+struct Reading {
+    needs: Vec<Need>,
+    /// The items that the node has fetched for it.
+    fetched: Vec<usize>,
+}
+
+impl Warming<'_> {
+    /// Lists the repositories that the targets need, then those that these need, and so on.
+    pub(super) async fn list_needed(
+        &mut self,
+        mirrors: &HashMap<&'static str, String>,
+    ) -> Result<(), WarmError> {
+        let most = self.targets.len() + MAX_TAKEN;
+        let mut unread = 0..self.targets.len();
+        while !unread.is_empty() {
+            self.read_needs(unread.clone()).await?;
+            for at in unread.clone() {
+                for need in self.targets[at].needs.clone() {
+                    if self.target_for(&need).is_none()
+                        && let Some(name) = need.name
+                    {
+                        self.targets.push(TargetState {
+                            is_named: false,
+                            ..TargetState::new(WarmTarget::Model(name))
+                        });
+                    }
+                }
+                if self.targets.len() > most {
+                    let why = format!(
+                        "leads to more than {MAX_TAKEN} other repositories; name those that you want, without --with-needed"
+                    );
+                    return Err(WarmError::unusable(&self.targets[at].target.to_string(), why));
+                }
+            }
+            unread = unread.end..self.targets.len();
+            self.list_targets(unread.clone(), mirrors).await?;
+        }
+        Ok(())
+    }
+
+    /// Warns of each need that this run has not met.
+    pub(super) async fn warn_of_needs(&mut self) -> Result<(), WarmError> {
+        if !self.options.with_needed {
+            self.read_needs(0..self.targets.len()).await?;
+        }
+        for need in self.targets.iter().flat_map(|state| &state.needs) {
+            let advice = match self.target_for(need) {
+                None => "name it too, or add --with-needed",
+                Some(at) if self.targets[at].has_failed.load(Relaxed) => "warming it has failed",
+                Some(_) => continue,
+            };
+            self.observer.warn(&need.warning(advice));
+        }
+        Ok(())
+    }
+
+    /// The other targets that one needs, directly or through others.
+    pub(super) fn needed_by(&self, first: usize) -> BTreeSet<usize> {
+        let mut needed = BTreeSet::new();
+        let mut pending = vec![first];
+        while let Some(at) = pending.pop() {
+            let next = self.targets[at].needs.iter().filter_map(|need| self.target_for(need));
+            pending.extend(next.filter(|at| *at != first && needed.insert(*at)));
+        }
+        needed
+    }
+
+    /// A commit does not stand in for a branch, because clients will ask for the branch.
+    fn target_for(&self, need: &Need) -> Option<usize> {
+        let needed = need.name.as_ref()?;
+        let is_needed = |name: &ArtifactName| {
+            name.kind == needed.kind
+                && needed.selects(&name.repository)
+                && revision(name) == revision(needed)
+        };
+        self.targets
+            .iter()
+            .position(|state| state.target.name().into_iter().chain(&state.version).any(is_needed))
+    }
+
+    async fn read_needs(&mut self, targets: Range<usize>) -> Result<(), WarmError> {
+        let read = |at: usize| self.read_model(at).boxed();
+        for (at, reading) in self.for_each(targets.collect(), |at| vec![at], read).await? {
+            self.targets[at].needs = reading.needs;
+            for item in reading.fetched {
+                self.items[item].was_present = false;
+            }
+        }
+        Ok(())
+    }
+
+    /// For a mere warning, it reads only stored files and fails no target.
+    async fn read_model(&self, target: usize) -> Result<Reading, WarmError> {
+        let WarmTarget::Model(model) = &self.targets[target].target else {
+            return Ok(Reading::default());
+        };
+        let is_required = self.options.with_needed;
+        let mut needs = ModelNeeds::new(model);
+        let mut fetched = Vec::new();
+        for (at, item) in self.items.iter().enumerate() {
+            let Some(file) = &item.wanted.configuration else { continue };
+            if !(item.targets.contains(&target) && (is_required || item.is_stored)) {
+                continue;
+            }
+            match self.retries.run(|| self.read_configuration(item)).await {
+                Ok(Some((bytes, outcome))) => {
+                    needs.read(file, &bytes);
+                    fetched.extend((outcome != Outcome::Present).then_some(at));
+                }
+                Err(error) if is_required || error.is_fatal() => return Err(error),
+                Ok(None) | Err(_) => self.observer.warn(&unread_text(model, file)),
+            }
+        }
+        Ok(Reading { needs: needs.finish(), fetched })
+    }
+
+    /// `None`: it is too long.
+    async fn read_configuration(
+        &self,
+        item: &Item,
+    ) -> Result<Option<(Vec<u8>, Outcome)>, WarmError> {
+        if item.wanted.len.is_some_and(|len| len > MAX_CONFIGURATION_BYTES) {
+            return Ok(None);
+        }
+        let request = &item.wanted.request;
+        let mut bytes = Vec::new();
+        let keep = |chunk: &[u8]| {
+            if (bytes.len() + chunk.len()) as u64 > MAX_CONFIGURATION_BYTES {
+                return Err(WarmError::unusable(&request.path, "is too long for a configuration"));
+            }
+            bytes.extend_from_slice(chunk);
+            Ok(())
+        };
+        let (receipt, _) = self.requests.open(request).await?.read(keep).await?;
+        Ok(Some((bytes, receipt.outcome)))
+    }
+}
+
+/// The owner of the holds on the repositories that a model needs. Under their names, a short keep for one adapter would end a longer
+/// one of its base. Ledgers store this text, so it must not change.
+pub(super) fn owner_of_needed(target: &WarmTarget) -> Option<String> {
+    let WarmTarget::Model(model) = target else { return None };
+    Some(format!("needed by {}@{}", model.repository.to_ascii_lowercase(), revision(model)))
+}
+
+fn revision(name: &ArtifactName) -> &str {
+    name.version.as_deref().unwrap_or(HubRequest::MAIN)
+}
