@@ -3,6 +3,7 @@ FROM rust:1.95-slim-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked -p straightway
+RUN cargo xtask dist --notices >THIRD-PARTY-NOTICES
 
 FROM debian:bookworm-slim
 # Certificates of https origins are checked against these.
@@ -11,7 +12,7 @@ RUN apt-get update \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --system --uid 10001 --home-dir /var/lib/straightway --create-home straightway
 COPY --from=build /src/target/release/straightway /usr/bin/
-COPY LICENSE-MIT LICENSE-APACHE /usr/share/doc/straightway/
+COPY --from=build /src/LICENSE-MIT /src/LICENSE-APACHE /src/THIRD-PARTY-NOTICES /usr/share/doc/straightway/
 USER 10001
 WORKDIR /var/lib/straightway
 VOLUME /var/lib/straightway
