@@ -148,8 +148,8 @@ impl<T: Transport> Socket<T> {
             return false;
         }
         let Exchange { interim, presence, .. } = &*self.exchange;
-        let is_gone =
-            socket[0].revents().intersects(PollFlags::HUP | PollFlags::ERR) || !interim.is_open();
+        // A socket that was reset has no peer. `POLLHUP` would not tell, because macOS sets it for a closed half too.
+        let is_gone = tcp.peer_addr().is_err() || !interim.is_open();
         if !is_gone && presence.take_probe() {
             interim.push(http::StatusCode::PROCESSING, &http::HeaderMap::new());
         }

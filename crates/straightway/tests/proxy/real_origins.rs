@@ -353,6 +353,20 @@ fn a_silent_long_poll_or_stream_ends_when_its_http1_client_has_left() {
 }
 
 #[test]
+fn a_waiting_client_that_has_closed_its_half_gets_its_response() {
+    let (server, node) = before_socket();
+    let mut client = TcpStream::connect(node.address()).unwrap();
+    client.set_read_timeout(Some(PATIENCE)).unwrap();
+    client.write_all(b"GET /poll HTTP/1.1\r\nhost: node.example\r\n\r\n").unwrap();
+    client.shutdown(std::net::Shutdown::Write).unwrap();
+    let mut upstream = accept(&server, "");
+    let mut lines = BufReader::new(client).lines().map(Result::unwrap);
+    assert!(lines.next().unwrap().starts_with("HTTP/1.1 102"));
+    upstream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+    assert!(lines.any(|line| line.starts_with("HTTP/1.1 204")));
+}
+
+#[test]
 fn a_stream_ends_when_its_http1_client_has_left() {
     let (server, node) = before_socket();
     let client = Pending::send(&node, "/a", &[]);
