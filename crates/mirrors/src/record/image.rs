@@ -29,6 +29,11 @@ impl KindRules for Images {
         is_word(version, ":")
     }
 
+    fn is_tag(&self, tag: &str) -> bool {
+        // An underscore may stand wherever a letter may.
+        is_word(&tag.replace('_', "a"), ".-")
+    }
+
     fn may_have(&self, _image: &ArtifactRecord, file: &RecordedFile) -> bool {
         file.name.ends_with(&file.digest.to_string())
     }
