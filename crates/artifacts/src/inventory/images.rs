@@ -187,7 +187,7 @@ impl ImageKeys<'_> {
             let Some(parts) = &manifest.manifests else { continue };
             let pulled = self.pulled(parts, &recorded);
             let images = || pulled.iter().filter(|part| part.attested().is_none());
-            artifact.is_listed &= images().next().is_some();
+            artifact.is_listed &= parts.is_empty() || images().next().is_some();
             artifact
                 .platforms
                 .extend(images().filter_map(|part| Some(part.platform.as_ref()?.to_string())));

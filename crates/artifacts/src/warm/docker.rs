@@ -41,6 +41,8 @@ pub(super) async fn list(
     };
     let (mut pending, mut seen) = (vec![version.clone()], HashSet::new());
     let (mut others, mut signatures) = (Vec::new(), HashSet::new());
+    // The platforms in the index of an attachment need not be those of its image, so all of its parts are taken.
+    let mut attached = HashSet::new();
     while let Some(digest) = pending.pop() {
         let path = at("manifests", &digest)?;
         if !seen.insert(digest.clone()) {
@@ -60,7 +62,8 @@ pub(super) async fn list(
             return Err(WarmError::unusable(&path, "is no manifest of OCI or of schema 2"));
         }
         if let Some(listed) = &manifest.manifests {
-            let chosen = if signatures.contains(&digest) {
+            let chosen = if attached.contains(&digest) {
+                attached.extend(listed.iter().map(|part| part.digest.clone()));
                 Ok(listed.iter().map(|part| part.digest.clone()).collect())
             } else {
                 choose(listed, platforms)
@@ -76,6 +79,7 @@ pub(super) async fn list(
         if has_digests && !signatures.contains(&digest) {
             let (referrers, tagged) = attachments(lister, &repository, &digest).await?;
             signatures.extend(tagged.clone());
+            attached.extend(referrers.iter().chain(&tagged).cloned());
             pending.extend(referrers.into_iter().chain(tagged));
         }
     }

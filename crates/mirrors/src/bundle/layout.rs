@@ -465,7 +465,8 @@ impl LayoutReader {
                     spend(budget, usize::try_from(manifest.len / 256).unwrap_or(usize::MAX))?;
                     image.referrers.insert(format!("sha256:{}", manifest.hex), referrer.clone());
                 }
-                has_platform |= !parts.blobs.is_empty();
+                // An empty index, such as a referrer with only annotations, lacks nothing either.
+                has_platform |= parts.manifests.is_empty();
                 for blob in &parts.blobs {
                     add("blobs", blob, None);
                 }
