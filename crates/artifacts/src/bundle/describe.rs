@@ -9,7 +9,6 @@ use straightway_mirrors::bundle::{
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest};
 use straightway_proxy::Proxy;
-use straightway_proxy::key::ResponseKey;
 use straightway_proxy::transfer::{
     BodyHasher, BundleOperator, FoundBody, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
     TransferError, WantedFile, collect,
@@ -224,9 +223,10 @@ impl ArtifactReader {
         let mut known = BTreeSet::new();
         let mut manifests = BTreeMap::new();
         for file in &stored.files {
-            let digest =
-                file.digest.as_ref().filter(|digest| digest.algorithm() == Algorithm::Sha256);
-            let digest = digest.ok_or_else(|| BundleError::Name("a SHA-256", file.name.clone()))?;
+            let digest = file
+                .digest
+                .as_ref()
+                .ok_or_else(|| BundleError::Name("a digest", file.name.clone()))?;
             known.insert(digest.hex());
             if file.missing.is_some() {
                 left_out.absent.push(digest.to_string());
@@ -236,19 +236,20 @@ impl ArtifactReader {
             }
         }
         for document in &stored.documents {
-            let digest =
-                ResponseKey::parse(&document.key).digest.and_then(|digest| digest.parse().ok());
+            let digest = document.digest.clone();
             let source = SourceFile { path: document.path.clone(), len: None, digest, key: None };
             let found = self.open(site, &source).await?;
             let bytes = collect(Some(found), MAX_DOCUMENT_BYTES)
                 .await
                 .ok_or_else(|| unreadable(&source))?;
-            let parts = ImageParts::read(&BundleBlob::of(&bytes).hex, &bytes)?;
+            let hex =
+                source.digest.as_ref().map_or_else(|| BundleBlob::of(&bytes).hex, Digest::hex);
+            let parts = ImageParts::read(&hex, &bytes)?;
             let of_other_platforms =
                 parts.blobs.into_iter().filter(|blob| known.insert(blob.hex.clone()));
-            left_out.omitted.extend(of_other_platforms.map(|blob| format!("sha256:{}", blob.hex)));
-            let blob = layout.add_document(bytes);
-            manifests.insert(format!("sha256:{}", blob.hex), (parts.media_type, blob));
+            left_out.omitted.extend(of_other_platforms.map(|blob| blob.digest_text()));
+            let blob = layout.add_document_as(hex, bytes);
+            manifests.insert(blob.digest_text(), (parts.media_type, blob));
         }
         left_out.omitted.sort();
         left_out.absent.extend(left_out.omitted.clone());

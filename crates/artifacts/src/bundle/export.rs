@@ -8,7 +8,6 @@ use straightway_mirrors::bundle::{
     BundleContents, END_OF_ARCHIVE, EarlierFile, EntryName, LayoutWriter, padding,
 };
 use straightway_mirrors::record::ArtifactRecord;
-use straightway_mirrors::{Algorithm, Digest};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BodyHasher, BundleOperator, TransferError};
 use tokio::sync::mpsc;
@@ -73,8 +72,8 @@ impl BundleExport {
             let found = sources.blobs.get(&blob.hex);
             let (site, file) = found.ok_or_else(|| TransferError::Unreadable(name.to_string()))?;
             let (_, mut body) = sources.open(site, file).await?;
-            send(&to, name.header(blob.len).to_vec().into()).await?;
-            let digests = Vec::from_iter(Digest::from_hex(Algorithm::Sha256, &blob.hex));
+            send(&to, name.header(blob.len).into()).await?;
+            let digests = Vec::from_iter(blob.digest());
             let mut hasher = BodyHasher::new(&digests, blob.len);
             while let Some(bytes) = body.try_next().await? {
                 hasher.update(bytes.clone()).await?;

@@ -12,10 +12,11 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use sha2::{Digest as _, Sha256};
 use straightway_mirrors::bundle::{
-    BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, ImportMode, ReusedBlob,
+    BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, EntryName, ImportMode,
+    ReusedBlob,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
-use straightway_mirrors::{Algorithm, Digest, Preset};
+use straightway_mirrors::{Algorithm, Preset};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::{
     BodyHasher, BundleOperator, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
@@ -296,7 +297,7 @@ impl Import {
         bytes: TransferStream<'_>,
         unfinished: &Unfinished,
     ) -> Result<(), TransferError> {
-        let sha256 = Digest::from_hex(Algorithm::Sha256, &blob.hex).ok_or(BundleError::Cut)?;
+        let stated = blob.digest().ok_or(BundleError::Cut)?;
         let mut unread = Some(bytes);
         let mut first = None;
         for destination in self.bodies.get(&blob.hex).map(Vec::as_slice).unwrap_or_default() {
@@ -315,9 +316,9 @@ impl Import {
                 (None, None) => return Err(TransferError::Interrupted),
             };
             let in_path = MirrorSite::digest_in(&request);
-            let mut digests = vec![sha256.clone()];
+            let mut digests = vec![stated.clone()];
             digests.extend(
-                [digest.clone()].into_iter().chain(in_path).filter(|digest| *digest != sha256),
+                [digest.clone()].into_iter().chain(in_path).filter(|digest| *digest != stated),
             );
             let mut fields = file_fields(digest, blob.len);
             if !request.is_for_shared_body() {
@@ -330,11 +331,11 @@ impl Import {
         }
         // A damaged bundle is refused, whatever the node has.
         let Some(mut bytes) = unread else { return Ok(()) };
-        let mut hasher = BodyHasher::new(&[sha256], blob.len);
+        let mut hasher = BodyHasher::new(&[stated], blob.len);
         while let Some(piece) = bytes.try_next().await? {
             hasher.update(piece).await?;
         }
-        hasher.verify(&format!("blobs/sha256/{}", blob.hex)).await
+        hasher.verify(&EntryName::Blob(blob.hex.clone()).to_string()).await
     }
 
     /// Stores the names. Returns where they are.

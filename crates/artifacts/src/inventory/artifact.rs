@@ -96,6 +96,8 @@ pub struct ArtifactDocument {
     pub path: String,
     /// The key of its bytes, for [`Inventory::document`](super::Inventory::document).
     pub key: String,
+    /// For a manifest: the digest that its registry states.
+    pub(crate) digest: Option<Digest>,
 }
 
 /// Why a file is not stored whole.

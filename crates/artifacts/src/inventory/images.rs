@@ -112,7 +112,8 @@ impl ImageKeys<'_> {
                     self.unreachable.insert(digest.clone());
                 }
             }
-            let mut document = repository.document(key);
+            let mut document =
+                ArtifactDocument { digest: content.digest.clone(), ..repository.document(key) };
             let parsed = manifest_in(&probed);
             if let Some(blob_key) =
                 content.blob_key(repository.preset, key.root()).filter(|_| parsed.is_none())

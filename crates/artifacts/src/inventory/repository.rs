@@ -83,6 +83,6 @@ impl StoredRepository {
     }
 
     pub(super) fn document(&self, key: &StoredKey) -> ArtifactDocument {
-        ArtifactDocument { path: self.path_of(key), key: key.key.clone() }
+        ArtifactDocument { path: self.path_of(key), key: key.key.clone(), digest: None }
     }
 }

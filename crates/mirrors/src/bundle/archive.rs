@@ -5,10 +5,12 @@ use std::fmt;
 
 use tar::{EntryType, Header, PaxExtensions};
 
+use super::blob::{algorithm_name, is_blob_digest};
 use super::error::BundleError;
-use crate::record::is_lower_hex;
 
 const BLOCK: usize = 512;
+/// Longest path that fits into a header.
+const MAX_SHORT_PATH_BYTES: usize = 100;
 /// The two empty blocks that end an archive.
 pub const END_OF_ARCHIVE: &[u8] = &[0; 2 * BLOCK];
 /// The content of `oci-layout`.
@@ -27,7 +29,7 @@ pub enum EntryName {
     Marker,
     /// `index.json`.
     Index,
-    /// The blob with these digits of its SHA-256.
+    /// The blob with these digits of its digest.
     Blob(String),
     /// A file that other tools add, such as `manifest.json`.
     Other(String),
@@ -170,27 +172,48 @@ impl EntryName {
         Ok(match segments[..] {
             ["oci-layout"] => Self::Marker,
             ["index.json"] => Self::Index,
-            ["blobs", "sha256", hex] if is_lower_hex(hex, 64) => Self::Blob(hex.to_owned()),
+            ["blobs", algorithm, hex] if is_blob_digest(algorithm, hex) => {
+                Self::Blob(hex.to_owned())
+            }
             _ => Self::Other(super::error::shown(path)),
         })
     }
 
-    /// The header of this file. It has no time and no owner, so that the same content gives the same bytes.
-    pub fn header(&self, len: u64) -> [u8; BLOCK] {
-        let (mut header, path) = (Header::new_gnu(), self.to_string());
-        for (place, byte) in header.as_old_mut().name.iter_mut().zip(path.bytes()) {
-            *place = byte;
+    /// The blocks before the bytes of this file. The path of a SHA-512 needs GNU's entry for a long name.
+    pub fn header(&self, len: u64) -> Vec<u8> {
+        let path = self.to_string();
+        let mut blocks = Vec::new();
+        if path.len() > MAX_SHORT_PATH_BYTES {
+            let name_len = path.len() as u64 + 1;
+            blocks.extend(header_block(EntryType::GNULongName, "././@LongLink", name_len));
+            blocks.extend(path.bytes().chain([0]));
+            blocks.extend_from_slice(padding(name_len));
         }
-        header.set_entry_type(EntryType::Regular);
-        header.set_mode(0o644);
-        header.set_uid(0);
-        header.set_gid(0);
-        header.set_mtime(0);
-        // From 8 GiB on, this is GNU's binary form.
-        header.set_size(len);
-        header.set_cksum();
-        *header.as_bytes()
+        blocks.extend(header_block(EntryType::Regular, &path, len));
+        blocks
     }
+
+    /// The bytes that this file takes in an archive.
+    pub(super) fn archived_len(&self, len: u64) -> u64 {
+        self.header(len).len() as u64 + len.next_multiple_of(BLOCK as u64)
+    }
+}
+
+/// It has no time and no owner, so that the same content gives the same bytes.
+fn header_block(kind: EntryType, path: &str, len: u64) -> [u8; BLOCK] {
+    let mut header = Header::new_gnu();
+    for (place, byte) in header.as_old_mut().name.iter_mut().zip(path.bytes()) {
+        *place = byte;
+    }
+    header.set_entry_type(kind);
+    header.set_mode(0o644);
+    header.set_uid(0);
+    header.set_gid(0);
+    header.set_mtime(0);
+    // From 8 GiB on, this is GNU's binary form.
+    header.set_size(len);
+    header.set_cksum();
+    *header.as_bytes()
 }
 
 impl fmt::Display for EntryName {
@@ -198,7 +221,7 @@ impl fmt::Display for EntryName {
         match self {
             Self::Marker => f.write_str("oci-layout"),
             Self::Index => f.write_str("index.json"),
-            Self::Blob(hex) => write!(f, "blobs/sha256/{hex}"),
+            Self::Blob(hex) => write!(f, "blobs/{}/{hex}", algorithm_name(hex)),
             Self::Other(path) => f.write_str(path),
         }
     }
@@ -212,5 +235,5 @@ pub fn padding(len: u64) -> &'static [u8] {
 
 /// How every exported bundle begins. One that another tool has packed begins otherwise, and may have any order.
 pub fn first_block() -> [u8; BLOCK] {
-    EntryName::Marker.header(MARKER.len() as u64)
+    header_block(EntryType::Regular, &EntryName::Marker.to_string(), MARKER.len() as u64)
 }

@@ -1,19 +1,59 @@
 //! [`BundleBlob`]: a file of a bundle.
+//!
+//! A blob is known by the digits of its digest. Their number tells the two algorithms of OCI apart.
 use data_encoding::HEXLOWER;
-use sha2::{Digest as _, Sha256};
+use sha2::{Digest as _, Sha256, Sha512};
 
-/// A file below `blobs/sha256/`.
+use crate::digest::Digest;
+use crate::record::is_lower_hex;
+
+const SHA256_DIGITS: usize = 64;
+const SHA512_DIGITS: usize = 128;
+
+/// A file below `blobs/`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BundleBlob {
-    /// The digits of its SHA-256.
+    /// The digits of its SHA-256, or of its SHA-512 if an image names it by that.
     pub hex: String,
     /// Its length.
     pub len: u64,
 }
 
 impl BundleBlob {
-    /// The blob with these bytes.
+    /// The blob with these bytes, named by their SHA-256.
     pub fn of(bytes: &[u8]) -> Self {
         Self { hex: HEXLOWER.encode(&Sha256::digest(bytes)), len: bytes.len() as u64 }
+    }
+
+    /// `None`: its digits are not valid.
+    pub fn digest(&self) -> Option<Digest> {
+        self.digest_text().parse().ok()
+    }
+
+    /// Its digest as a descriptor spells it.
+    pub fn digest_text(&self) -> String {
+        digest_text(&self.hex)
+    }
+}
+
+pub(super) fn algorithm_name(hex: &str) -> &'static str {
+    if hex.len() == SHA512_DIGITS { "sha512" } else { "sha256" }
+}
+
+pub(super) fn digest_text(hex: &str) -> String {
+    format!("{}:{hex}", algorithm_name(hex))
+}
+
+/// Whether a blob may have this digest.
+pub(super) fn is_blob_digest(algorithm: &str, hex: &str) -> bool {
+    algorithm == algorithm_name(hex)
+        && (is_lower_hex(hex, SHA256_DIGITS) || is_lower_hex(hex, SHA512_DIGITS))
+}
+
+pub(super) fn has_digest(bytes: &[u8], hex: &str) -> bool {
+    if hex.len() == SHA512_DIGITS {
+        HEXLOWER.encode(&Sha512::digest(bytes)) == hex
+    } else {
+        BundleBlob::of(bytes).hex == hex
     }
 }

@@ -11,7 +11,7 @@ pub(super) const EARLIER_TYPE: &str = "application/vnd.straightway.earlier.v1+js
 /// A file of an earlier bundle.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct EarlierFile {
-    /// The digits of its SHA-256.
+    /// As [`BundleBlob::hex`].
     pub blob: String,
     /// The name and version of its artifact, for messages.
     pub artifact: String,

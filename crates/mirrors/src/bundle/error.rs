@@ -1,6 +1,8 @@
 //! [`BundleError`]: why a bundle is refused.
 use thiserror::Error;
 
+use super::blob::digest_text;
+
 /// Longest text of a bundle that a message repeats, in characters.
 const MAX_SHOWN: usize = 200;
 
@@ -20,7 +22,7 @@ pub enum BundleError {
     #[error("the bundle lacks {0}; it is cut off or no OCI image layout")]
     Missing(String),
     /// An entry is not as long as its descriptor says.
-    #[error("the blob sha256:{0} does not have the size that the bundle states for it")]
+    #[error("the blob {} does not have the size that the bundle states for it", digest_text(.0))]
     WrongSize(String),
     /// Bytes do not have their digest.
     #[error("{0} does not have the digest that the bundle states for it; copy the bundle again")]

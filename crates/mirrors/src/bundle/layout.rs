@@ -9,14 +9,14 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Value, json};
 
 use super::archive::{END_OF_ARCHIVE, EntryName, MARKER, MAX_ENTRY_BYTES, padding};
-use super::blob::BundleBlob;
+use super::blob::{BundleBlob, digest_text, has_digest, is_blob_digest};
 use super::checks::check;
 use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList, ReusedBlob};
 use super::error::{BundleError, shown};
 use super::images::{attach, full_name};
-use crate::digest::{Algorithm, Digest};
+use crate::digest::Algorithm;
 use crate::record::image::OCI_INDEX;
-use crate::record::{ArtifactRecord, RecordKind, RecordedFile, Referrer, is_lower_hex};
+use crate::record::{ArtifactRecord, RecordKind, RecordedFile, Referrer};
 
 /// Longest index, manifest or configuration.
 pub const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
@@ -143,11 +143,13 @@ impl BundleContents {
 
     /// The length of the whole archive.
     pub fn archive_len(&self) -> u64 {
-        let documents =
-            [MARKER, &self.index].into_iter().chain(self.documents.iter().map(|own| &*own.1));
-        let lens =
-            documents.map(|own| own.len() as u64).chain(self.blobs.iter().map(|own| own.len));
-        lens.map(|len| 512 + len.next_multiple_of(512)).sum::<u64>() + END_OF_ARCHIVE.len() as u64
+        let documents = self.documents.iter().map(|(hex, bytes)| (hex, bytes.len() as u64));
+        let blobs = documents.chain(self.blobs.iter().map(|blob| (&blob.hex, blob.len)));
+        let blob_lens = blobs.map(|(hex, len)| EntryName::Blob(hex.clone()).archived_len(len));
+        EntryName::Marker.archived_len(MARKER.len() as u64)
+            + EntryName::Index.archived_len(self.index.len() as u64)
+            + blob_lens.sum::<u64>()
+            + END_OF_ARCHIVE.len() as u64
     }
 }
 
@@ -164,15 +166,18 @@ impl ImageParts {
             subject: Option<Descriptor>,
             config: Option<Descriptor>,
         }
-        let what = format!("the manifest sha256:{hex}");
+        let what = format!("the manifest {}", digest_text(hex));
         let shape: Shape = parse(&what, bytes)?;
         let implied = if shape.manifests.is_some() { OCI_INDEX } else { OCI_MANIFEST };
         let stated = shape.media_type.as_deref().unwrap_or(implied);
         let media_type = MANIFEST_TYPES.into_iter().find(|own| *own == stated);
         let media_type = media_type.ok_or_else(|| BundleError::Unknown(shown(stated)))?;
         let referrer = shape.subject.map(|subject| {
-            let mut descriptor = json!({ "mediaType": media_type, "digest": format!("sha256:{hex}"), "size": bytes.len() });
-            if let Some(own) = shape.artifact_type.or(shape.config.map(|own| own.media_type().to_string())) {
+            let mut descriptor =
+                json!({ "mediaType": media_type, "digest": digest_text(hex), "size": bytes.len() });
+            if let Some(own) =
+                shape.artifact_type.or(shape.config.map(|own| own.media_type().to_string()))
+            {
                 descriptor["artifactType"] = own.into();
             }
             if let Some(annotations) = shape.annotations {
@@ -247,8 +252,8 @@ impl LayoutReader {
         if self.total_bytes > MAX_TOTAL_BYTES {
             return Err(BundleError::Limit("more than 64 MiB of manifests and configurations"));
         }
-        if BundleBlob::of(&bytes).hex != hex {
-            return Err(BundleError::WrongDigest(format!("the blob sha256:{hex}")));
+        if !has_digest(&bytes, hex) {
+            return Err(BundleError::WrongDigest(format!("the blob {}", digest_text(hex))));
         }
         let parts = is_manifest.then(|| ImageParts::read(hex, &bytes)).transpose()?;
         if let Some(parts) = &parts {
@@ -391,7 +396,7 @@ impl LayoutReader {
         }
         let [config, layers @ ..] = &parts.blobs[..] else { return Err(BundleError::Cut) };
         let (at, _) = self.known.get(&config.hex).ok_or_else(|| missing(config))?;
-        let (bytes, what) = (&self.documents[*at].1, format!("the blob sha256:{}", config.hex));
+        let (bytes, what) = (&self.documents[*at].1, format!("the blob {}", config.digest_text()));
         // A long configuration counts too, because it is parsed each time.
         spend(budget, layers.len().max(bytes.len() / 256))?;
         if bytes.len() > MAX_PACKAGE_BYTES
@@ -432,7 +437,7 @@ impl LayoutReader {
         budget: &mut usize,
     ) -> Result<ArtifactRecord, BundleError> {
         let blob = blob_of(root)?;
-        let version = format!("sha256:{}", blob.hex);
+        let version = blob.digest_text();
         let mut image = match repository {
             Some(name) => ArtifactRecord::new(RecordKind::Docker, name.to_owned(), version),
             None => named_image(root, version)?,
@@ -441,7 +446,7 @@ impl LayoutReader {
             .map(|name| annotation(root, name).unwrap_or_default().split(',').collect());
         let (mut open, mut seen, mut has_platform) = (vec![blob], BTreeSet::new(), false);
         let mut add = |folder: &str, blob: &BundleBlob, media_type| {
-            let digest = Digest::from_hex(Algorithm::Sha256, &blob.hex)?;
+            let digest = blob.digest()?;
             let (is_absent, name) =
                 (absent.contains(&*digest.to_string()), format!("{folder}/{digest}"));
             let is_omitted = is_absent && omitted.contains(&*digest.to_string());
@@ -463,7 +468,7 @@ impl LayoutReader {
                 if let Some(referrer) = &parts.referrer {
                     // Its annotations are copied each time.
                     spend(budget, usize::try_from(manifest.len / 256).unwrap_or(usize::MAX))?;
-                    image.referrers.insert(format!("sha256:{}", manifest.hex), referrer.clone());
+                    image.referrers.insert(manifest.digest_text(), referrer.clone());
                 }
                 // An empty index, such as a referrer with only annotations, lacks nothing either.
                 has_platform |= parts.manifests.is_empty();
@@ -535,8 +540,10 @@ fn missing(blob: &BundleBlob) -> BundleError {
 
 fn blob_of(descriptor: &Descriptor) -> Result<BundleBlob, BundleError> {
     let digest = descriptor.digest();
-    let hex = digest.strip_prefix("sha256:").filter(|hex| is_lower_hex(hex, 64));
-    let hex = hex.ok_or_else(|| BundleError::name("a SHA-256", digest))?.to_owned();
+    let hex = match digest.split_once(':') {
+        Some((algorithm, hex)) if is_blob_digest(algorithm, hex) => hex.to_owned(),
+        _ => return Err(BundleError::name("a SHA-256 or SHA-512", digest)),
+    };
     match u64::try_from(descriptor.size()) {
         Ok(len) if len <= MAX_ENTRY_BYTES => Ok(BundleBlob { hex, len }),
         _ => Err(BundleError::WrongSize(hex)),

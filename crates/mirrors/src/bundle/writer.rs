@@ -70,9 +70,14 @@ impl LayoutWriter {
         Ok(())
     }
 
-    /// Adds a manifest of an image.
+    /// Adds a manifest or a configuration under its SHA-256.
     pub fn add_document(&mut self, bytes: Vec<u8>) -> BundleBlob {
-        let blob = BundleBlob::of(&bytes);
+        self.add_document_as(BundleBlob::of(&bytes).hex, bytes)
+    }
+
+    /// Adds a manifest under the digits by which its registry names it. [`Self::finish`] verifies them.
+    pub fn add_document_as(&mut self, hex: String, bytes: Vec<u8>) -> BundleBlob {
+        let blob = BundleBlob { hex, len: bytes.len() as u64 };
         self.documents.insert(blob.hex.clone(), bytes);
         blob
     }
@@ -141,8 +146,8 @@ fn descriptor(
     blob: &BundleBlob,
     annotations: impl IntoIterator<Item = (&'static str, String)>,
 ) -> Descriptor {
-    let (len, digest) = (blob.len.cast_signed(), format!("sha256:{}", blob.hex));
-    let mut descriptor = Descriptor::new(media_type.into(), len, digest);
+    let mut descriptor =
+        Descriptor::new(media_type.into(), blob.len.cast_signed(), blob.digest_text());
     let annotations: HashMap<_, _> =
         annotations.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
     descriptor.set_annotations((!annotations.is_empty()).then_some(annotations));

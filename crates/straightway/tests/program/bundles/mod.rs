@@ -1,5 +1,6 @@
 //! `export` and `import`: content travels to a node that has never had an origin.
 mod folders;
+mod image_shapes;
 mod needed;
 mod routes;
 mod sample;
