@@ -57,6 +57,8 @@ pub enum HubQuestion {
 impl HubRequest {
     /// The default branch.
     pub const MAIN: &str = "main";
+    /// Another name of that branch, which [`Self::of`] replaces.
+    pub const HEAD: &str = "HEAD";
 
     /// Reads the target of a request that the preset caches, or takes for a query.
     pub fn of(preset: &dyn Preset, place: &Place) -> Option<Self> {
@@ -84,6 +86,7 @@ impl HubRequest {
                 }
                 _ => return None,
             };
+            let revision = if revision == Self::HEAD { Self::MAIN } else { revision };
             let repository = HubRepository { kind, name: name.join("/") };
             Some(Self { repository, revision: revision.to_owned(), question })
         })

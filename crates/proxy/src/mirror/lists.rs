@@ -56,7 +56,13 @@ impl OwnReader<'_> {
         last: Option<&str>,
     ) -> Option<HubRequest> {
         let records = RecordReader::of_model(self, &request.repository).await?;
-        let branch = percent_decode_str(&request.revision).decode_utf8_lossy();
+        let mut branch = percent_decode_str(&request.revision).decode_utf8_lossy();
+        // `warm NAME@HEAD` records the default branch under that name.
+        let is_recorded =
+            |tag: &str| records.all().iter().any(|record| record.tags.contains_key(tag));
+        if branch == HubRequest::MAIN && !is_recorded(&branch) && is_recorded(HubRequest::HEAD) {
+            branch = HubRequest::HEAD.into();
+        }
         let mut revision = match request.commit() {
             Some(commit) => commit.to_owned(),
             None => records.target(&branch, last).await?,
