@@ -31,7 +31,10 @@ mod xet;
 
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{DocumentError, DocumentFilter, LinkMap, Rewrite, Rewriter};
-pub use hub::{HubQuestion, HubRepository, HubRequest, ListError, ListSearch, ListedFile};
+pub use hub::{
+    HubQuestion, HubRepository, HubRequest, ListError, ListSearch, ListedFile, file_of_raw,
+    raw_pointer,
+};
 pub use lfs::{GitPost, LFS_JSON, LfsBatch, LfsLinks, LfsObject};
 pub use lookup::{Entry, Lookup, Search};
 pub use manifest::{ImageManifest, ImagePart, ImagePlatform};

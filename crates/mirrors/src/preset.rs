@@ -125,6 +125,17 @@ pub trait Preset: fmt::Debug + Sync {
         true
     }
 
+    /// The paths that a client may turn to after a 404 for this one, such as other forms of an index. They may include the path itself.
+    /// Those of another project count only if the node is offline.
+    fn alternatives(&self, _path: &str, _is_offline: bool) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The answer that names this user, if the path asks whose token a client has.
+    fn whoami(&self, _path: &str, _user: &str) -> Option<Response<String>> {
+        None
+    }
+
     /// Whether a `POST` to this path only reads what a `GET` of another one could.
     fn is_query(&self, _path: &str) -> bool {
         false
@@ -377,8 +388,14 @@ impl Place {
 
 /// A 403 that no cache keeps.
 pub(crate) fn forbidden(content_type: &'static str, body: String) -> Response<String> {
-    let mut response = Response::new(body);
+    let mut response = uncached(content_type, body);
     *response.status_mut() = StatusCode::FORBIDDEN;
+    response
+}
+
+/// A 200 that no cache keeps.
+pub(crate) fn uncached(content_type: &'static str, body: String) -> Response<String> {
+    let mut response = Response::new(body);
     for (name, value) in [("content-type", content_type), ("cache-control", "no-store")] {
         response.headers_mut().insert(name, HeaderValue::from_static(value));
     }

@@ -1,6 +1,8 @@
 //! What the list of a commit's files says about a repository of a model hub.
 mod list;
+mod raw;
 mod request;
 
 pub use list::{ListError, ListSearch, ListedFile};
+pub use raw::{file_of_raw, raw_pointer};
 pub use request::{HubQuestion, HubRepository, HubRequest};

@@ -8,6 +8,10 @@ use crate::ties::{IndexMember, NodeDuty, PathTies};
 
 /// Endings of binary and source packages.
 const PACKAGES: [&str; 4] = [".deb", ".udeb", ".ddeb", ".dsc"];
+/// How the names of lists begin, and how those of their forms end.
+const LISTS: [&str; 6] =
+    ["Packages", "Sources", "Contents-", "Translation-", "Components-", "Commands-"];
+const FORMS: [&str; 7] = [".xz", ".gz", ".zst", ".bz2", ".lzma", ".lz4", ""];
 /// The family of all packages. A path does not tell which suites list it.
 const POOL: &str = "";
 /// Most folders between a release file and one of its members, and most members with the bytes of their names.
@@ -74,6 +78,20 @@ impl Preset for Apt {
         let is_package = is_source
             || (is_in_pool || has_version) && PACKAGES.iter().any(|end| name.ends_with(end));
         Some(if is_package { Resource::package() } else { Resource::changing_file() })
+    }
+
+    fn alternatives(&self, path: &str, _is_offline: bool) -> Vec<String> {
+        if is_release(file_name(path)) {
+            return ["InRelease", "Release"].map(|name| format!("{}{name}", parent(path))).into();
+        }
+        let forms = |stem: &str| Vec::from(FORMS.map(|end| format!("{stem}{end}")));
+        if let Some((folder, _)) = path.split_once("/by-hash/") {
+            let list = if file_name(folder) == "source" { "Sources" } else { "Packages" };
+            return forms(&format!("{folder}/{list}"));
+        }
+        let stem = [".diff/Index"].into_iter().chain(FORMS).find_map(|end| path.strip_suffix(end));
+        let is_list = |stem: &&str| LISTS.iter().any(|start| file_name(stem).starts_with(start));
+        stem.filter(is_list).map(forms).unwrap_or_default()
     }
 
     fn ties(&self, path: &str) -> Option<PathTies> {

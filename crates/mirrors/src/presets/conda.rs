@@ -4,6 +4,9 @@ use crate::resource::Resource;
 use crate::subject::Subject;
 use crate::ties::PathTies;
 
+/// How the names of the forms of an index end, in the order in which clients try them.
+const FORMS: [&str; 4] = ["_shards.msgpack.zst", ".json.zst", ".json.bz2", ".json"];
+
 #[derive(Debug)]
 pub(super) struct Conda;
 
@@ -22,6 +25,25 @@ impl Preset for Conda {
             return Some(PathTies::file(parent(path)));
         }
         name.contains("repodata").then(|| PathTies::index(parent(path)))
+    }
+
+    fn alternatives(&self, path: &str, _is_offline: bool) -> Vec<String> {
+        // A `.jlap` has only patches, so it stands in for no other form. Clients try it after the shards.
+        let mut forms = FORMS.into_iter().enumerate().chain([(0, ".jlap")]);
+        let asked = forms
+            .find_map(|(at, end)| Some((file_name(path).strip_suffix(end)?, &FORMS[at + 1..])));
+        let later = match asked {
+            Some((stem @ "current_repodata", ends)) => {
+                vec![(stem, ends), ("repodata", &FORMS[1..])]
+            }
+            Some((stem, ends)) if stem.starts_with("repodata") => vec![(stem, ends)],
+            _ => Vec::new(),
+        };
+        let folder = parent(path);
+        later
+            .into_iter()
+            .flat_map(|(stem, ends)| ends.iter().map(move |end| format!("{folder}{stem}{end}")))
+            .collect()
     }
 
     fn subject(&self, place: &Place) -> Option<Subject> {

@@ -3,6 +3,9 @@ use crate::preset::{About, Place, Preset, decoded};
 use crate::resource::Resource;
 use crate::subject::Subject;
 
+/// Most modules in which a package is looked for.
+const MAX_PARENTS: usize = 16;
+
 #[derive(Debug)]
 pub(super) struct Go;
 
@@ -34,6 +37,18 @@ impl Preset for Go {
             Some((version, _)) => subject.at(version),
             None => subject,
         })
+    }
+
+    fn alternatives(&self, path: &str, is_offline: bool) -> Vec<String> {
+        // go finds the module of a package by trying each beginning of its path.
+        let Some((package, document)) = path.split_once("/@") else { return Vec::new() };
+        if !is_offline
+            || !matches!(document.rsplit(['.', '/']).next(), Some("info" | "list" | "latest"))
+        {
+            return Vec::new();
+        }
+        let parents = package.match_indices('/').take(MAX_PARENTS);
+        parents.map(|(end, _)| format!("{}/@{document}", &package[..end])).collect()
     }
 
     fn is_of_service(&self, path: &str) -> bool {

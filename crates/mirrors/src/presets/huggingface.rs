@@ -1,13 +1,17 @@
 //! The Hugging Face hub: models, datasets, spaces and kernels.
 use http::header::LOCATION;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use serde_json::json;
 
 use crate::digest::{Algorithm, Digest};
+use crate::hub::file_of_raw;
 use crate::hub_path::{
     BOUND, COMMIT, below_kind, bound, in_api, is_name, is_repository, revision_of_file,
 };
 use crate::lfs::LfsObject;
-use crate::preset::{About, Client, Origin, Place, Preset, Service, decoded, header, is_hex};
+use crate::preset::{
+    About, Client, Origin, Place, Preset, Service, decoded, header, is_hex, uncached,
+};
 use crate::resource::{Class, Form, Resource};
 use crate::subject::Subject;
 use crate::xet::{HIDE_XET, XET_FOLDER};
@@ -24,6 +28,11 @@ const NOT_CONTENT: [&str; 9] = [
     "settings",
     "user-access-request",
 ];
+
+/// The message for an error of the hub that comes without one.
+const HUB_FAILS: HeaderValue = HeaderValue::from_static(
+    "the hub failed to answer, and the mirror has nothing stored for this request; try again later",
+);
 
 #[derive(Debug)]
 pub(super) struct HuggingFace;
@@ -74,6 +83,18 @@ impl Preset for HuggingFace {
 
     fn refusal(&self, path: &str, why: &str) -> Response<String> {
         super::hub_access::refusal(path, why)
+    }
+
+    fn whoami(&self, path: &str, user: &str) -> Option<Response<String>> {
+        if path != "api/whoami-v2" {
+            return None;
+        }
+        // `login` saves the token under this name, and must not replace one of the hub.
+        let token = json!({ "displayName": format!("straightway-{user}"), "role": "read" });
+        let auth = json!({ "type": "access_token", "accessToken": token });
+        let account =
+            json!({ "type": "user", "name": user, "fullname": user, "orgs": [], "auth": auth });
+        Some(uncached("application/json", account.to_string()))
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {
@@ -175,6 +196,9 @@ impl Preset for HuggingFace {
     }
 
     fn described_path(&self, path: &str) -> Option<String> {
+        if let Some(file) = file_of_raw(path) {
+            return Some(file);
+        }
         if let Some((repository, rest)) = path.split_once(".git/")
             && is_repository(repository)
         {
@@ -214,6 +238,9 @@ impl Preset for HuggingFace {
     }
 
     fn finish(&self, client: &Client<'_>, head: &mut Response<()>) -> Option<String> {
+        if head.status().is_server_error() || head.status() == StatusCode::TOO_MANY_REQUESTS {
+            head.headers_mut().entry("x-error-message").or_insert(HUB_FAILS);
+        }
         let is_found = client.method == Method::HEAD && head.status().is_success();
         let headers = head.headers_mut();
         if let Some(url) = is_found.then(|| download_url(client, headers)).flatten() {

@@ -5,7 +5,9 @@ use serde::Deserialize;
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::lookup::{Entry, Lookup, Search, around, in_document};
-use crate::preset::{About, Origin, Place, Preset, decoded, file_name, forbidden, is_hex};
+use crate::preset::{
+    About, Origin, Place, Preset, decoded, file_name, forbidden, is_hex, uncached,
+};
 use crate::resource::Resource;
 use crate::subject::Subject;
 use crate::ties::PathTies;
@@ -70,6 +72,11 @@ impl Preset for Npm {
 
     fn refusal(&self, _path: &str, why: &str) -> Response<String> {
         forbidden(FULL, serde_json::json!({ "error": why }).to_string())
+    }
+
+    fn whoami(&self, path: &str, user: &str) -> Option<Response<String>> {
+        (path == "-/whoami")
+            .then(|| uncached(FULL, serde_json::json!({ "username": user }).to_string()))
     }
 
     fn classify(&self, path: &str, accept: &str) -> Option<Resource> {

@@ -460,3 +460,11 @@ fn apt_keeps_packages_and_hashed_indexes_for_ever() {
         assert_eq!(resource("apt", path, "").digest.unwrap().to_string(), filled(digest));
     }
 }
+
+#[test]
+fn conda_is_referred_only_to_forms_that_it_tries_later() {
+    let later = |path| straightway_mirrors::named("conda").unwrap().alternatives(path, true);
+    assert!(later("c/repodata.json").is_empty());
+    assert_eq!(later("c/repodata.json.zst"), ["c/repodata.json.bz2", "c/repodata.json"]);
+    assert_eq!(later("c/current_repodata.json"), later("c/repodata.jlap"));
+}

@@ -5,6 +5,7 @@ pub(super) mod known;
 mod one_body;
 mod own_models;
 mod pages;
+mod passed;
 mod registry;
 mod response;
 pub(super) mod substitutes;
@@ -18,6 +19,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use straightway_caching::Forward;
 use straightway_mirrors::{Class, Client, Form, Origin, Preset};
 
+use self::passed::PassedVisit;
 use self::response::{as_client, finish, joined, opens, own_answer, set_body};
 use super::fields::{is_outage, stale_seconds};
 use super::former;
@@ -106,8 +108,8 @@ impl MirrorService {
             let mut located = match locate(request) {
                 Routed::Cached(located) => *located,
                 Routed::Passed => {
-                    let passed = source.pass(&self.cache, request).await?;
-                    return Ok(finish(request, preset, passed));
+                    let visit = PassedVisit { mirrors: self, client: request, preset, source };
+                    return Box::pin(visit.answer()).await;
                 }
                 Routed::Refused(host) => {
                     if let Some(file) = Box::pin(self.file_of_other_site(request, &source)).await {

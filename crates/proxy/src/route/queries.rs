@@ -23,6 +23,12 @@ impl Route {
         method == Method::POST && mirror.preset.is_query(path) && is_plain()
     }
 
+    /// Whether a request only asks whose token it has.
+    pub fn is_whoami(&self, method: &Method, path: &str) -> bool {
+        let below = path.strip_prefix(&self.settings.path).filter(|_| method == Method::GET);
+        below.and_then(|below| self.preset()?.whoami(below, "")).is_some()
+    }
+
     /// What git asks of a model hub by a request with this path.
     pub(crate) fn git_post<'a>(&self, method: &Method, path: &'a str) -> Option<GitPost<'a>> {
         self.xet_from().filter(|_| method == Method::POST)?;

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use http::header::{HOST, RETRY_AFTER};
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, Method, Request, StatusCode};
+use http::{HeaderMap, Method, Request, StatusCode};
 use straightway_cluster::Cluster;
 use straightway_mirrors::XET_FOLDER;
 
@@ -14,7 +14,7 @@ use super::problem::Problem;
 use super::{forwarded, health, proxied};
 use crate::auth::Act;
 use crate::state::NodeState;
-use straightway_proxy::FROM_MEMBER;
+use straightway_proxy::{FROM_MEMBER, Route};
 
 /// Identifies the client, and checks its limits and its right to read. Returns the refusal, if any.
 ///
@@ -79,6 +79,7 @@ pub(super) fn check_reader(exchange: &Exchange, parts: &Parts) -> Option<Problem
     let problem = match private(node, parts) {
         Ok(has_token) if has_token || is_listed.is_none() => return None,
         Ok(_) => not_listed(exchange),
+        Err(_) if asks_about_its_token(node, parts) => return None,
         Err(problem) => problem,
     };
     let is_health = parts.uri.path() == health::PATH
@@ -87,6 +88,18 @@ pub(super) fn check_reader(exchange: &Exchange, parts: &Parts) -> Option<Problem
             proxied::route(node, origins, parts).is_ok_and(|route| route.is_none())
         });
     (!is_health).then_some(problem)
+}
+
+/// Every token of the node may ask `whoami`, also one that is limited to other paths.
+fn asks_about_its_token(node: &NodeState, parts: &Parts) -> bool {
+    node.tokens.name_in(&parts.headers).is_some()
+        && route_of(node, parts)
+            .is_some_and(|route| route.is_whoami(&parts.method, parts.uri.path()))
+}
+
+/// The route that takes a valid request.
+pub(super) fn route_of(node: &NodeState, parts: &Parts) -> Option<Arc<Route>> {
+    proxied::route(node, node.proxied()?, parts).ok()?
 }
 
 /// As [`is_listed`], for any request. The node's list opens none of its own private objects, so it only refuses.
@@ -104,12 +117,7 @@ fn not_listed(exchange: &Exchange) -> Problem {
     let client = exchange.peer().map_or_else(|| "this client".to_owned(), |own| own.to_string());
     let detail =
         format!("{client} is not in allow_clients of this node; ask its operator to add it");
-    let problem = Problem::new(StatusCode::FORBIDDEN, &detail);
-    // The clients of a model hub show this field, also after a `HEAD`.
-    match detail.try_into() {
-        Ok(value) => problem.with(HeaderName::from_static("x-error-message"), value),
-        Err(_) => problem,
-    }
+    Problem::new(StatusCode::FORBIDDEN, detail).with_message_field()
 }
 
 /// Whether the request is for a private path, and has a token for it. The error is for such a path without one.

@@ -16,6 +16,9 @@ use crate::objects::ObjectError;
 /// The media type of every error answer.
 pub const PROBLEM_JSON: HeaderValue = HeaderValue::from_static("application/problem+json");
 
+/// Longest explanation in a header. Proxies in front limit the size of a head.
+const MAX_MESSAGE_CHARS: usize = 1024;
+
 /// An error answer: a status and a sentence that says what to do.
 #[derive(Debug, Clone)]
 pub struct Problem {
@@ -141,6 +144,16 @@ impl Problem {
     pub fn with(mut self, name: HeaderName, value: HeaderValue) -> Self {
         self.extra.push((name, value));
         self
+    }
+
+    /// Repeats the explanation in `X-Error-Message`, which the clients of a model hub show, also after a `HEAD`.
+    pub(super) fn with_message_field(self) -> Self {
+        let printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
+        let message: String = self.detail.chars().take(MAX_MESSAGE_CHARS).map(printable).collect();
+        match message.try_into() {
+            Ok(value) => self.with(HeaderName::from_static("x-error-message"), value),
+            Err(_) => self,
+        }
     }
 
     /// The status.

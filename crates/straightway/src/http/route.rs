@@ -9,6 +9,7 @@ use http::header::CONNECTION;
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response, StatusCode};
 use http_body::Body as _;
+use straightway_mirrors::Preset;
 use tracing::Span;
 
 use super::body::Body;
@@ -98,10 +99,13 @@ async fn respond(
                     if body.may_be_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
                         Box::pin(look_ahead(exchange, body)).await?;
                     }
+                    let preset = route.preset();
                     // Boxed, so that connections to the node's own objects do not carry the state of a request to an origin.
                     let answer =
                         || proxied::answer(exchange, origins, route, take_head(parts), take(body));
-                    return boxed::in_place(answer).await;
+                    return boxed::in_place(answer)
+                        .await
+                        .map_err(|problem| readable(problem, preset));
                 }
                 Ok(None) => refuse(exchange, parts),
                 Err(problem) => Some(problem),
@@ -118,7 +122,11 @@ async fn respond(
         return Ok(page);
     }
     match (refused, &parts.method) {
-        (Some(problem), _) => protocols::refusal(exchange.node(), parts, problem),
+        (Some(problem), _) => {
+            let preset =
+                admission::route_of(exchange.node(), parts).and_then(|route| route.preset());
+            protocols::refusal(exchange.node(), parts, readable(problem, preset))
+        }
         (None, &Method::GET | &Method::HEAD) => {
             let answer = get::answer(exchange, parts).await;
             get::count_url(exchange, &parts.uri, &answer);
@@ -126,6 +134,11 @@ async fn respond(
         }
         _ => change(exchange, take_head(parts), take(body)).await,
     }
+}
+
+/// The problem in the form that the clients of a mirror show to their users.
+fn readable(problem: Problem, preset: Option<&dyn Preset>) -> Problem {
+    if preset.is_some_and(Preset::is_hub) { problem.with_message_field() } else { problem }
 }
 
 fn take_head(parts: &mut Parts) -> Parts {

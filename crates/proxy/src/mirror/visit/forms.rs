@@ -1,4 +1,4 @@
-//! A document that its service has in two forms, of which `Accept` chooses one. The other one answers if the chosen one cannot.
+//! A document that its service has in several forms, of which `Accept` or the path chooses one. Another one answers if the chosen one cannot.
 use std::sync::Arc;
 
 use http::header::{ACCEPT, CONTENT_TYPE, ETAG, LAST_MODIFIED};
@@ -7,11 +7,13 @@ use straightway_mirrors::Resource;
 
 use super::Visit;
 use super::any_host::unchanged;
+use super::response::own_answer;
 use super::substitutes::is_for_everybody;
 use crate::cache::response::ProxyResponse;
 use crate::mirror::keys;
 use crate::mirror::reader::NodePath;
 use crate::mirror::service::MirrorService;
+use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, Mirrored};
 use crate::route::Located;
@@ -43,6 +45,38 @@ impl Visit<'_> {
         let other = Visit { own, source: self.source.clone(), ..*self };
         let response = other.run().await.ok().filter(|own| own.head.status().as_u16() < 400)?;
         self.if_readable(response, &other.own)
+    }
+
+    /// A 404, if a path that the client may turn to is stored for it. It would give up after a 5xx.
+    pub(super) async fn refer_to_alternative(&self) -> Option<ProxyResponse> {
+        let preset = self.client.preset()?;
+        let Located { place, target, .. } = &*self.own.located;
+        let is_offline = self.client.route.settings.offline;
+        // The loss of a kept file stays an error.
+        if self.mirrors.cache.bodies.store.is_kept_anywhere(&target.key) {
+            return None;
+        }
+        for other in preset.alternatives(&place.path, is_offline) {
+            if other != place.path && self.is_stored(&other).await {
+                let cause = if is_offline { "the node is offline" } else { "the service fails" };
+                let why = format!("this path is not stored, and {cause}; ask for {other}");
+                let absence = preset.absence(&place.path, &why);
+                return Some(own_answer(self.client, preset, absence, Reason::OwnAnswer));
+            }
+        }
+        None
+    }
+
+    /// A file that was fetched with a login is stored behind a name.
+    async fn is_stored(&self, path: &str) -> bool {
+        let reader = self.reader();
+        let Some(path) = reader.locate(path) else { return false };
+        for step in [MirrorStep::Whole, MirrorStep::Name] {
+            if reader.known(&path, step).await.is_some() {
+                return true;
+            }
+        }
+        false
     }
 
     fn if_readable(&self, mut response: ProxyResponse, form: &Mirrored) -> Option<ProxyResponse> {

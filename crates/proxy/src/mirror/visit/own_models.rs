@@ -9,7 +9,7 @@ use http::header::{AUTHORIZATION, CACHE_CONTROL};
 use http::{HeaderValue, Response};
 use percent_encoding::percent_decode_str;
 use straightway_mirrors::record::{ArtifactRecord, StoredRecord, hub_answer};
-use straightway_mirrors::{ArtifactName, HubQuestion, HubRequest, Place, Preset};
+use straightway_mirrors::{ArtifactName, HubQuestion, HubRequest, Place, Preset, file_of_raw};
 use tokio::time::timeout;
 
 use super::{Answer, Visit, as_client, finish, locate, own_answer};
@@ -71,8 +71,9 @@ impl MirrorService {
         Box::pin(async move {
             let preset = client.preset().ok_or(OriginError::OwnModel)?;
             let typed = as_client(client, "");
-            let bound = preset.bound_path(&typed);
-            let path = spelling::path(bound.as_deref().unwrap_or(typed.path)).into_owned();
+            // A folder has no pointers of Git LFS, so `raw/` has the files themselves.
+            let file = preset.bound_path(&typed).or_else(|| file_of_raw(typed.path));
+            let path = spelling::path(file.as_deref().unwrap_or(typed.path)).into_owned();
             let query = client.original.path_and_query.query().map(str::to_owned);
             let reader =
                 OwnReader { mirrors: self, client, host: None, credentials: None, source: &source };

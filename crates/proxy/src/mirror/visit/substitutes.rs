@@ -29,11 +29,12 @@ pub(in crate::mirror) const KNOWN_AFTER: Duration =
     SILENT_ORIGIN_TIMEOUT.saturating_add(Duration::from_millis(500));
 
 /// In the order in which they are tried. If none has an answer, the client gets its own, which may be the service's last one.
-const SUBSTITUTES: [Substitute; 5] = [
+const SUBSTITUTES: [Substitute; 6] = [
     Substitute::Record,
     Substitute::OtherRevision,
     Substitute::OtherForm,
     Substitute::Public,
+    Substitute::Alternative,
     Substitute::Absent,
 ];
 
@@ -47,6 +48,8 @@ enum Substitute {
     OtherForm,
     /// What a client without a login gets. dockerd, for one, sends its login for Docker Hub to every mirror.
     Public,
+    /// A 404 that sends the client on to a stored form of an index at another path.
+    Alternative,
     /// The 404 of an offline node, for documents that clients probe for. They would give up after a 504.
     Absent,
 }
@@ -208,6 +211,7 @@ impl Visit<'_> {
             (Substitute::OtherForm, NotAcceptable) => self.run_in_other_form().boxed(),
             (Substitute::Public, Withdrawn(_)) => self.stored_for_everybody().boxed(),
             (Substitute::Public, Refused) => self.answer_for_everybody().boxed(),
+            (Substitute::Alternative, Outage) => self.refer_to_alternative().boxed(),
             (Substitute::Absent, Outage) if self.client.route.settings.offline => {
                 async { self.absent(&OriginError::Offline.to_string()).await }.boxed()
             }

@@ -3,6 +3,7 @@ mod differential;
 mod digests;
 mod documents;
 mod fills;
+mod first_requests;
 mod forms;
 mod hosts;
 mod hub;

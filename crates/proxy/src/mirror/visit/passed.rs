@@ -1,0 +1,160 @@
+//! Requests that a mirror passes on. Clients send two of them before a download, `whoami` and `raw/`, so these have substitutes.
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use http::header::{AUTHORIZATION, CONTENT_RANGE, IF_RANGE, LOCATION, RANGE};
+use http::{HeaderMap, Method, Response, StatusCode};
+use straightway_caching::range::{Decision, decide};
+use straightway_mirrors::{HubRequest, Preset, file_of_raw, raw_pointer};
+
+use super::response::{as_client, finish, own_answer, set_body};
+use super::{Answer, BY_DATE, BY_TAG, SILENT_ORIGIN_TIMEOUT, has_failed, is_found, locate};
+use crate::cache::response::ProxyResponse;
+use crate::mirror::hot::AnswerBasis;
+use crate::mirror::service::MirrorService;
+use crate::mirror::steps::StepSource;
+use crate::ranges::content_range;
+use crate::reason::Reason;
+use crate::request::ProxyRequest;
+use crate::route::Routed;
+
+/// The user of a token that only the service could check. The answer grants nothing.
+const UNVERIFIED: &str = "(unverified)";
+const NO_LOGIN: &str = "the request has no token; log in first";
+
+/// A client's `GET` or `HEAD` of a path that the mirror does not cache.
+pub(super) struct PassedVisit<'a> {
+    pub(super) mirrors: &'a Arc<MirrorService>,
+    pub(super) client: &'a Arc<ProxyRequest>,
+    pub(super) preset: &'static dyn Preset,
+    pub(super) source: StepSource,
+}
+
+impl PassedVisit<'_> {
+    /// The client's response.
+    pub(super) async fn answer(&self) -> Answer {
+        let path = as_client(self.client, "").path;
+        let token_name = self.client.client.token_name.as_deref();
+        if let Some(mut user) = self.preset.whoami(path, token_name.unwrap_or(UNVERIFIED)) {
+            if token_name.is_some() {
+                return Ok(self.respond(user));
+            }
+            if !self.client.headers.contains_key(AUTHORIZATION) {
+                user = self.preset.refusal(path, NO_LOGIN);
+                *user.status_mut() = StatusCode::UNAUTHORIZED;
+            }
+            return self.pass_or(async { Some(self.respond(user)) }.boxed(), has_failed).await;
+        }
+        match file_of_raw(path).filter(|_| self.preset.is_hub()) {
+            // Also after a refusal, because the route's credentials or a keep may open the file.
+            Some(file) => {
+                self.pass_or(self.raw(&file).boxed(), |response| !is_about_file(response)).await
+            }
+            None => self.pass().await,
+        }
+    }
+
+    /// The service never gets the route's credentials with such a request.
+    async fn pass(&self) -> Answer {
+        let passed = self.source.pass(&self.mirrors.cache, self.client).await?;
+        Ok(finish(self.client, self.preset, passed))
+    }
+
+    /// As [`Self::pass`], but tries the substitute if the service is unreachable or silent, or if its response is useless.
+    async fn pass_or(
+        &self,
+        substitute: BoxFuture<'_, Option<ProxyResponse>>,
+        is_useless: fn(&ProxyResponse) -> bool,
+    ) -> Answer {
+        let mut passing = pin!(self.pass());
+        match tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, passing.as_mut()).await {
+            Ok(Ok(response)) if !is_useless(&response) => Ok(response),
+            Ok(failure) => substitute.await.map_or(failure, Ok),
+            Err(_) => match substitute.await {
+                Some(response) => Ok(response),
+                None => passing.await,
+            },
+        }
+    }
+
+    /// Makes the answer for `raw/` from the one that this client gets for the file.
+    async fn raw(&self, file: &str) -> Option<ProxyResponse> {
+        let mut unconditional = self.client.headers.clone();
+        for name in BY_TAG.into_iter().chain(BY_DATE) {
+            unconditional.remove(name);
+        }
+        let mut response = self.file(file, Method::HEAD, unconditional).await?;
+        // The redirect of a former name has to stay below `raw/`.
+        if let Some(location) = response.head.headers_mut().get_mut(LOCATION) {
+            let mirror = &self.client.route.settings.path;
+            let moved = location.to_str().ok()?.strip_prefix(mirror)?;
+            let raw = format!("{mirror}{}", moved.replacen("/resolve/", "/raw/", 1));
+            *location = raw.try_into().ok()?;
+        }
+        if response.head.status() != StatusCode::OK {
+            set_body(self.client, &mut response, Bytes::new());
+            return Some(response);
+        }
+        match raw_pointer(response.head.headers()) {
+            Some(pointer) => Some(self.respond(self.in_range(pointer)?)),
+            None if self.client.method == Method::HEAD => Some(response),
+            None => self.file(file, Method::GET, self.client.headers.clone()).await,
+        }
+    }
+
+    /// `None`: the node knows neither the file nor that it is absent.
+    async fn file(&self, path: &str, method: Method, fields: HeaderMap) -> Option<ProxyResponse> {
+        let route = self.client.route.clone();
+        let uri = format!("{}{path}", route.settings.path).parse().ok()?;
+        let host = self.client.client_url().0;
+        let request = Arc::new(ProxyRequest::new(
+            route,
+            host,
+            method,
+            uri,
+            fields,
+            self.client.client.clone(),
+        ));
+        if !matches!(locate(&request), Routed::Cached(_)) {
+            return None;
+        }
+        let mut response =
+            self.mirrors.get(&request, self.preset, self.source.clone()).await.ok()?;
+        AnswerBasis::forget(&mut response);
+        if response.head.status().is_success() {
+            response.head.headers_mut().remove(LOCATION);
+        }
+        is_about_file(&response).then_some(response)
+    }
+
+    /// The JavaScript client learns the length of a file only from `Content-Range`.
+    fn in_range(&self, mut whole: Response<String>) -> Option<Response<String>> {
+        let len = whole.body().len() as u64;
+        if let Some(asked) = self.client.headers.get(RANGE)
+            && !self.client.headers.contains_key(IF_RANGE)
+            && let Decision::Single(range) = decide(asked.as_bytes(), len)
+        {
+            let part = usize::try_from(range.start).ok()?..usize::try_from(range.end).ok()?;
+            let text = whole.body().get(part)?.to_owned();
+            *whole.status_mut() = StatusCode::PARTIAL_CONTENT;
+            whole.headers_mut().insert(CONTENT_RANGE, content_range(&range, len));
+            return Some(whole.map(|_| text));
+        }
+        Some(whole)
+    }
+
+    fn respond(&self, answer: Response<String>) -> ProxyResponse {
+        own_answer(self.client, self.preset, answer, Reason::OwnAnswer)
+    }
+}
+
+/// Whether a response has a file, leads to it, or says that its repository lacks it.
+fn is_about_file(response: &ProxyResponse) -> bool {
+    let status = response.head.status();
+    is_found(response)
+        || status.is_redirection()
+        || HubRequest::is_absent(status, response.head.headers())
+}
