@@ -82,7 +82,8 @@ impl Artifacts {
         let warnings = Box::pin(needed::follow(self, &reader, &request, &mut choice)).await?;
         let ExportChoice { sources, left_out, missing_members } = choice;
         let bundle = bundle::prepare(proxy, operator, sources, request.since).await?;
-        locked::verify(&request.locked, &left_out, bundle.records())?;
+        let gaps = locked::verify(&request.locked, &left_out, bundle.records())?;
+        let warnings = [warnings, gaps].concat();
         Ok(PreparedExport { bundle, left_out, missing_members, warnings })
     }
 }

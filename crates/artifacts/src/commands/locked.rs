@@ -5,7 +5,7 @@ use straightway_mirrors::record::ArtifactRecord;
 
 use crate::error::KeepError;
 use crate::inventory::Artifact;
-use crate::lock::{LockedPackage, OfferedFile};
+use crate::lock::{LockedPackage, OfferedFile, WheelGap};
 
 /// Most packages that a message names.
 const MAX_NAMED: usize = 10;
@@ -68,11 +68,13 @@ pub(super) fn refusal(lacking: &[(&LockedPackage, String)]) -> KeepError {
 }
 
 /// Compares the hashes again, because the files for which a service states no such digest are only hashed for their records.
+/// Returns the warnings about machines that get no wheel.
 pub(super) fn verify(
     packages: &[LockedPackage],
     left_out: &[String],
     records: &[ArtifactRecord],
-) -> Result<(), KeepError> {
+) -> Result<Vec<String>, KeepError> {
+    let mut gaps = Vec::new();
     let mut by_name = HashMap::<_, Vec<_>>::new();
     for record in records {
         by_name.entry((record.kind.rules().name(), &record.repository)).or_default().push(record);
@@ -90,8 +92,10 @@ pub(super) fn verify(
         package
             .choose(&files)
             .map_err(|why| KeepError::Conflict(format!("{} {why}", package.name)))?;
+        let names: Vec<_> = files.iter().map(|(name, _)| *name).collect();
+        gaps.extend(package.gap(&names));
     }
-    Ok(())
+    Ok(WheelGap::warnings(&gaps))
 }
 
 /// The positions of the needed files, which are all stored.
@@ -99,12 +103,15 @@ fn files_of(package: &LockedPackage, stored: &Artifact) -> Result<Vec<usize>, St
     let offered: Vec<_> =
         stored.files.iter().map(|file| (&*file.name, file.digest.as_ref())).collect();
     let files = stored.files.iter().enumerate().zip(package.choose(&offered)?);
-    let needed = files.filter_map(|(file, is_needed)| is_needed.then_some(file));
-    needed
-        .map(
-            |(at, file)| {
-                if file.missing.is_none() { Ok(at) } else { Err(format!("lacks {}", file.name)) }
-            },
-        )
-        .collect()
+    let chosen: Vec<_> = files.filter_map(|(file, is_chosen)| is_chosen.then_some(file)).collect();
+    let names: Vec<_> = chosen.iter().map(|(_, file)| &*file.name).collect();
+    let mut positions = Vec::new();
+    for (at, file) in &chosen {
+        if file.missing.is_none() {
+            positions.push(*at);
+        } else if !package.is_optional(&file.name, &names) {
+            return Err(format!("lacks {}", file.name));
+        }
+    }
+    Ok(positions)
 }

@@ -3,7 +3,8 @@ use std::path::Path;
 
 use super::machine::Machine;
 use super::package::Lock;
-use super::{npm, pylock, requirements, uv};
+use super::text::{content_lines, with_line_feeds};
+use super::{npm, pnpm, poetry, pylock, requirements, unread, uv, yarn};
 
 /// A kind of lock file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -16,6 +17,14 @@ pub enum LockFormat {
     PyLock,
     /// `package-lock.json` or `npm-shrinkwrap.json`.
     Npm,
+    /// `poetry.lock`.
+    Poetry,
+    /// `pnpm-lock.yaml`.
+    Pnpm,
+    /// The `yarn.lock` of Yarn 1.
+    YarnClassic,
+    /// The `yarn.lock` of later versions.
+    YarnBerry,
     /// The lock file or project file of another tool.
     Unsupported,
 }
@@ -23,32 +32,37 @@ pub enum LockFormat {
 impl LockFormat {
     /// `None`: the text is empty, or a list of paths and names.
     pub fn of(text: &str) -> Option<Self> {
-        let lines =
-            || text.split(['\n', '\r']).map(|line| line.trim_start_matches('\u{feff}').trim());
-        let first = lines().find(|line| !line.is_empty() && !line.starts_with('#'))?;
-        let sets = |key: &str| {
-            let mut values =
-                lines().filter_map(|line| line.strip_prefix(key)?.trim_start().strip_prefix('='));
-            values.any(|value| !value.starts_with('='))
+        let first = content_lines(text).next()?;
+        let has = |key: &str, sign| {
+            text.contains(key) && content_lines(text).any(|line| sets(line, key, sign))
         };
-        let is_named = first.split_once(':').is_some_and(|(kind, _)| {
-            kind.bytes().all(|byte| byte.is_ascii_alphabetic())
-                && !matches!(kind, "file" | "lockfileVersion")
-        });
-        Some(if first.starts_with('/') || is_named {
-            return None;
-        } else if first.starts_with('{') {
-            Self::Npm
-        } else if sets("lock-version") {
+        let has_before_tables = |key: &str| {
+            let mut head = content_lines(text).take_while(|line| !line.starts_with('['));
+            text.contains(key) && head.any(|line| sets(line, key, '='))
+        };
+        Some(if unread::is_json(text) {
+            if is_of_npm(text) { Self::Npm } else { Self::Unsupported }
+        } else if has_before_tables("lock-version") {
             Self::PyLock
-        } else if first.starts_with("version") && sets("requires-python") {
+        } else if has_before_tables("version") && has("requires-python", '=') {
             Self::Uv
-        } else if first.starts_with('[')
-            || first.ends_with(':')
-            || first.starts_with("lockfileVersion")
-            || sets("version")
+        } else if has("python-versions", '=')
+            || has("content-hash", '=')
+            || has("lock-version", '=')
         {
+            Self::Poetry
+        } else if has("lockfileVersion", ':') {
+            Self::Pnpm
+        } else if has("__metadata", ':') {
+            Self::YarnBerry
+        } else if first.ends_with(':')
+            && (has("version", '"') || text.contains("# yarn lockfile v1"))
+        {
+            Self::YarnClassic
+        } else if unread::other_format(text).is_some() {
             Self::Unsupported
+        } else if is_list(text) {
+            return None;
         } else {
             Self::Requirements
         })
@@ -62,14 +76,56 @@ impl LockFormat {
         machines: &[Machine],
         load: &dyn Fn(&Path) -> Result<String, String>,
     ) -> Result<Lock, String> {
-        let unix = || text.replace("\r\n", "\n").replace('\r', "\n");
+        let text = &*with_line_feeds(text);
         let lock = match self {
-            Self::Requirements => return requirements::read(path, text, machines, load).map(Lock::with_digest),
-            Self::Uv => uv::read(&unix(), machines),
-            Self::PyLock => pylock::read(&unix(), machines),
+            Self::Requirements => {
+                return requirements::read(path, text, machines, load).map(Lock::with_digest);
+            }
+            Self::Uv => uv::read(text, machines),
+            Self::PyLock => pylock::read(text, machines),
+            Self::Poetry => poetry::read(text, machines),
             Self::Npm => npm::read(text, machines),
-            Self::Unsupported => Err("this format is not read; give requirements with exact versions, uv.lock, pylock.toml or package-lock.json".into()),
+            Self::Pnpm => pnpm::read(text, machines),
+            Self::YarnClassic => yarn::read_classic(text, machines),
+            Self::YarnBerry => yarn::read_berry(text, machines),
+            Self::Unsupported => Err(unread::refusal(text)),
         };
-        lock.map(Lock::with_digest).map_err(|why| format!("{}: {why}", path.display()))
+        lock.map(Lock::with_digest).map_err(|why| unread::fault_in(path, text, why))
     }
+}
+
+/// Whether a line begins with a key and a sign. `version==1` is a requirement.
+fn sets(line: &str, key: &str, sign: char) -> bool {
+    let rest = line.trim_start_matches(['"', '\'']).strip_prefix(key);
+    let value =
+        rest.and_then(|rest| rest.trim_start_matches(['"', '\'']).trim_start().strip_prefix(sign));
+    value.is_some_and(|value| !value.starts_with('='))
+}
+
+/// Bun and vlt have a `lockfileVersion` too, but begin with other tables.
+fn is_of_npm(json: &str) -> bool {
+    let head = json.split('{').nth(1).unwrap_or_default();
+    let first_table = head.rsplit('"').nth(1);
+    json.contains("\"lockfileVersion\"")
+        && !matches!(first_table, Some("workspaces" | "options" | "nodes"))
+}
+
+/// Paths and URLs occur in lists and in requirements, so the first other line decides.
+fn is_list(text: &str) -> bool {
+    for (at, line) in content_lines(text).enumerate() {
+        let kind = line.split_once(':').filter(|(kind, _)| {
+            *kind != "file" && kind.bytes().all(|byte| byte.is_ascii_alphabetic())
+        });
+        match kind {
+            Some((_, rest)) if rest.starts_with(['/', '\\']) => {}
+            Some(_) => return true,
+            None if line.starts_with('/') => {}
+            None => {
+                let is_pip = line.starts_with(['-', '.'])
+                    || ["==", " @ ", "://"].iter().any(|mark| line.contains(mark));
+                return at > 0 && !is_pip;
+            }
+        }
+    }
+    true
 }

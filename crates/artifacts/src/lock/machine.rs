@@ -91,6 +91,20 @@ impl Machine {
         self.os.is_empty()
     }
 
+    /// One machine for each C library that it may have.
+    pub(super) fn with_each_libc(&self) -> Vec<Self> {
+        if self.os != "linux" || self.libc.is_some() {
+            return vec![self.clone()];
+        }
+        ["glibc", "musl"].map(|libc| Self { libc: Some(libc.into()), ..self.clone() }).into()
+    }
+
+    /// The value of `--platform` for the same machine with glibc, if this one has musl.
+    pub(super) fn glibc_platform(&self) -> Option<String> {
+        (self.libc.as_deref() == Some("musl"))
+            .then(|| format!("{}/{}/glibc", self.os, self.architecture))
+    }
+
     /// The value of a variable of Python's markers, unless it is a version or differs between such machines.
     pub(super) fn variable(&self, name: &str) -> Option<&'static str> {
         Some(match (name, &*self.os) {
@@ -129,12 +143,13 @@ impl Machine {
         platforms.split('.').any(|tag| self.has_tag(tag)) && self.python.is_none_or(runs)
     }
 
-    /// Whether npm installs a package with these lists, in which `!` excludes a value.
-    pub(super) fn runs_npm(&self, os: &[String], cpu: &[String], libc: &[String]) -> bool {
-        let allows = |list: &[String], own: &str| {
-            !list.iter().any(|one| one.strip_prefix('!') == Some(own))
-                && (list.iter().any(|one| one == own || one == "any")
-                    || list.iter().all(|one| one.starts_with('!')))
+    /// Whether npm installs a package with these lists of words, in which `!` excludes a value.
+    pub(super) fn runs_npm(&self, os: &str, cpu: &str, libc: &str) -> bool {
+        let allows = |list: &str, value: &str| {
+            let words = || list.split_whitespace();
+            !words().any(|word| word.strip_prefix('!') == Some(value))
+                && (words().any(|word| word == value || word == "any")
+                    || words().all(|word| word.starts_with('!')))
         };
         self.names().is_none_or(|(own_cpu, _)| {
             allows(os, if self.os == "windows" { "win32" } else { &self.os })

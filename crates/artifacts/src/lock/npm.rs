@@ -1,95 +1,113 @@
-//! Reads `package-lock.json`. Version 1 has a tree of `dependencies`, version 3 a table of `packages`, and version 2 both.
-use std::collections::BTreeMap;
-
-use data_encoding::{BASE64, HEXLOWER};
-use serde::Deserialize;
-use serde_json::Value;
+//! Reads `package-lock.json`. Version 1 has a tree of `dependencies`, versions 3 and 4 a table of `packages`, and version 2 both.
+use std::mem::take;
 
 use super::machine::Machine;
-use super::package::{Lock, LockedPackage, bare_url};
+use super::npm_entry::NpmEntry;
+use super::npm_optional::OptionalDependencies;
+use super::package::Lock;
+use super::tree::walk_json;
 
-#[derive(Deserialize)]
-struct NpmLock {
-    #[serde(rename = "lockfileVersion")]
-    version: Option<u64>,
-    packages: Option<BTreeMap<String, Value>>,
-    #[serde(default)]
-    dependencies: Value,
+/// A folder in `node_modules`.
+#[derive(Default)]
+struct Folder {
+    entry: NpmEntry,
+    needs_no_download: bool,
+    is_bundled: bool,
+    is_optional: bool,
 }
 
 pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
-    let advice = "make a lock with `npm install --package-lock-only`";
-    let file: NpmLock = serde_json::from_str(text).map_err(|error| format!("{error}; {advice}"))?;
-    if !matches!(file.version, Some(1..=3)) {
-        return Err(format!("it has no lockfileVersion from 1 to 3; {advice}"));
-    }
     let mut lock = Lock::default();
-    for (folder, entry) in file.packages.iter().flatten() {
-        // The other folders are those of the project and its workspaces.
-        if let Some((_, name)) = format!("/{folder}").rsplit_once("/node_modules/") {
-            add(&mut lock, entry["name"].as_str().unwrap_or(name), entry, machines)?;
+    let mut folder = Folder::default();
+    let mut optional = OptionalDependencies::default();
+    let mut has_version = false;
+    let mut has_table = false;
+    walk_json(text, &mut |keys, value| {
+        let Some((section, keys)) = keys.split_first() else { return Ok(()) };
+        match (section.as_str(), keys) {
+            ("lockfileVersion", []) if matches!(value, "1" | "2" | "3" | "4") => has_version = true,
+            ("lockfileVersion", []) => {
+                return Err(format!(
+                    "lockfileVersion {value:.20} of npm is not read, only 1 to 4; convert it with `npm install --package-lock-only --lockfile-version 3`"
+                ));
+            }
+            ("packages", [_, field]) => folder.set(field, value),
+            ("packages", [path, table, child]) if table == "optionalDependencies" => {
+                optional.add_child(path, child)?;
+            }
+            ("packages", [path]) => {
+                has_table = true;
+                let folder = take(&mut folder);
+                // The other folders are those of the project and its workspaces.
+                if let Some((_, name)) = format!("/{path}").rsplit_once("/node_modules/") {
+                    if folder.needs_no_download || !folder.entry.version.is_empty() {
+                        optional.add_entry(path, &folder.entry, machines)?;
+                    }
+                    folder.add_to(&mut lock, name, machines)?;
+                }
+            }
+            _ => {}
         }
+        Ok(())
+    })?;
+    if !has_version {
+        return Err(
+            "it has no lockfileVersion; make a lock with `npm install --package-lock-only`".into(),
+        );
     }
-    let mut trees = Vec::from_iter(file.packages.is_none().then_some(&file.dependencies));
-    while let Some(tree) = trees.pop() {
-        for (name, entry) in tree.as_object().into_iter().flatten() {
-            add(&mut lock, name, entry, machines)?;
-            trees.push(&entry["dependencies"]);
+    optional.warn(&mut lock, machines)?;
+    if has_table { Ok(lock) } else { read_tree(text, machines) }
+}
+
+fn read_tree(text: &str, machines: &[Machine]) -> Result<Lock, String> {
+    let mut lock = Lock::default();
+    let mut open = Vec::new();
+    walk_json(text, &mut |keys, value| {
+        let (levels, rest) = keys.as_chunks::<2>();
+        if levels.iter().all(|[key, _]| key == "dependencies") {
+            open.resize_with(levels.len(), Folder::default);
+            match (open.last_mut(), levels.last(), rest) {
+                (Some(folder), _, [field]) => folder.set(field, value),
+                (Some(folder), Some([_, name]), _) => {
+                    take(folder).add_to(&mut lock, name, machines)?;
+                }
+                _ => {}
+            }
         }
-    }
+        Ok(())
+    })?;
     Ok(lock)
 }
 
-fn add(lock: &mut Lock, name: &str, entry: &Value, machines: &[Machine]) -> Result<(), String> {
-    let [version, resolved, integrity] =
-        ["version", "resolved", "integrity"].map(|key| entry[key].as_str().unwrap_or_default());
-    let is = |key: &str| entry[key] == true;
-    // The project's own bundled dependencies have this mark too, but are downloaded.
-    let is_in_parent =
-        (is("inBundle") || is("bundled")) && resolved.is_empty() && integrity.is_empty();
-    // npm leaves an entry without a version for an optional package that it could not get.
-    let is_stub = is("optional") && version.is_empty();
-    let [os, cpu, libc] = ["os", "cpu", "libc"].map(|key| words(&entry[key]));
-    let users: Vec<_> =
-        machines.iter().filter(|own| own.runs_npm(&os, &cpu, &libc)).cloned().collect();
-    if is("link") || is("extraneous") || is_in_parent || is_stub || users.is_empty() {
-        return Ok(());
+impl Folder {
+    fn set(&mut self, field: &str, value: &str) {
+        match (field, value) {
+            ("link" | "extraneous", "true") => self.needs_no_download = true,
+            ("inBundle" | "bundled", "true") => self.is_bundled = true,
+            ("optional", "true") => self.is_optional = true,
+            _ => self.entry.set(field, value),
+        }
     }
-    let alias = version.strip_prefix("npm:").and_then(|own| own.rsplit_once('@'));
-    let (name, version) = alias.unwrap_or((name, version));
-    let registry =
-        if resolved.is_empty() { Some(String::new()) } else { registry_of(resolved, name) };
-    let Some(registry) = registry.filter(|_| !version.contains(':')) else {
-        let is_local = version.starts_with("file:") || resolved.starts_with("file:");
-        lock.leave_out(&format!("npm:{name}"), if is_local { "a path" } else { "a URL" });
-        return Ok(());
-    };
-    let mut package = LockedPackage::new("npm", name, version, users)?;
-    let stated: Vec<_> =
-        integrity.split_whitespace().map(|own| as_hex(own).unwrap_or_default()).collect();
-    package.hashes = lock.hashes(&package.name, &stated)?;
-    // npm checks only the strongest algorithm.
-    let longest = package.hashes.iter().map(String::len).max();
-    package.hashes.retain(|hash| Some(hash.len()) == longest);
-    package.indexes.push(registry);
-    lock.packages.push(package);
-    Ok(())
-}
 
-/// The URL of the registry that a tarball lies in. `None`: no registry names its tarballs like this.
-fn registry_of(resolved: &str, name: &str) -> Option<String> {
-    let url = bare_url(resolved)?.replace("%2f", "/").replace("%2F", "/").replace("%40", "@");
-    let marks = [format!("/{name}/-/"), format!("/download/{name}/"), format!("/{name}/download/")];
-    marks.iter().find_map(|mark| Some(format!("{}/", url.split_once(mark)?.0)))
-}
-
-fn as_hex(integrity: &str) -> Option<String> {
-    let (algorithm, digest) = integrity.split('?').next()?.split_once('-')?;
-    Some(format!("{algorithm}:{}", HEXLOWER.encode(&BASE64.decode(digest.as_bytes()).ok()?)))
-}
-
-/// A list of strings, or one alone.
-fn words(value: &Value) -> Vec<String> {
-    let all = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-    all.iter().filter_map(Value::as_str).map(Into::into).collect()
+    fn add_to(self, lock: &mut Lock, name: &str, machines: &[Machine]) -> Result<(), String> {
+        let Self { mut entry, needs_no_download, is_bundled, is_optional } = self;
+        // The project's bundled dependencies have this mark too, but are downloaded.
+        let is_in_parent = is_bundled && entry.resolved.is_empty() && entry.integrity.is_empty();
+        // npm leaves an entry without a version for an optional package that it could not get.
+        let is_stub = is_optional && entry.version.is_empty();
+        if needs_no_download || is_in_parent || is_stub {
+            return Ok(());
+        }
+        if entry.name.is_empty() {
+            entry.set("name", name);
+        }
+        if !is_optional
+            && let Some(machine) = machines.iter().find(|machine| !entry.runs_on(machine))
+        {
+            lock.warn(format!(
+                "npm:{name:.200} has no file for {machine} and is not optional, so npm refuses to install it there"
+            ))?;
+        }
+        entry.add_to(lock, machines, false)
+    }
 }

@@ -4,12 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use data_encoding::HEXLOWER;
 use pep440_rs::Version;
 use percent_encoding::percent_decode_str;
-use serde::de::{DeserializeOwned, Error as _};
+use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use sha2::{Digest as _, Sha256};
-use straightway_mirrors::{ArtifactName, Digest};
+use straightway_mirrors::{ArtifactName, Digest, Place, named};
 
 use super::machine::Machine;
+
+/// Most packages of a lock, which is the most files that a bundle can have.
+const MAX_PACKAGES: usize = 200_000;
+/// Longest entry of a package.
+pub(super) const MAX_ENTRY_BYTES: usize = 8 << 20;
 
 /// The content of a lock file, for some machines.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -34,6 +39,9 @@ pub struct LockedPackage {
     pub(super) files: BTreeMap<String, Vec<String>>,
     /// pip's `--no-binary`.
     pub(super) is_source_only: bool,
+    /// pip's `--only-binary`.
+    #[serde(default)]
+    pub(super) is_wheel_only: bool,
     /// The URLs of its indexes without logins, the preferred one first. An empty one stands for the client's default.
     #[serde(skip)]
     pub(crate) indexes: Vec<String>,
@@ -59,10 +67,22 @@ impl Lock {
         self
     }
 
-    pub(super) fn leave_out(&mut self, what: &str, source: &str) {
-        self.warnings.push(format!(
+    pub(super) fn add(&mut self, package: LockedPackage) -> Result<(), String> {
+        self.packages.push(package);
+        check_count(self.packages.len())
+    }
+
+    pub(super) fn warn(&mut self, warning: String) -> Result<(), String> {
+        if self.warnings.last() != Some(&warning) {
+            self.warnings.push(warning);
+        }
+        check_count(self.warnings.len())
+    }
+
+    pub(super) fn leave_out(&mut self, what: &str, source: &str) -> Result<(), String> {
+        self.warn(format!(
             "{what} is left out, because it comes from {source}; carry it separately"
-        ));
+        ))
     }
 
     /// The usable ones of the hashes of a package, which are written `ALGORITHM:HEX`.
@@ -83,33 +103,32 @@ impl Lock {
             }
         }
         if usable.is_empty() && !stated.is_empty() {
-            self.warnings.push(format!(
+            self.warn(format!(
                 "the hashes of {name} are not checked, because none is SHA-1, SHA-256 or SHA-512"
-            ));
-            self.warnings.dedup();
+            ))?;
         }
         Ok(usable)
     }
 
     /// Adds a package whose `files` are complete, with only those that its machines need.
-    pub(super) fn add_with_files(&mut self, mut package: LockedPackage) {
+    pub(super) fn add_with_files(&mut self, mut package: LockedPackage) -> Result<(), String> {
         let (all, mut needed) = (std::mem::take(&mut package.files), BTreeMap::new());
         for machine in std::mem::take(&mut package.machines) {
             let names = package.files_for(&machine, all.keys().map(String::as_str));
             if names.is_empty() {
                 // It may belong to an extra that is only installed elsewhere.
-                self.warnings.push(format!(
+                self.warn(format!(
                     "{} is left out for {machine}, because the lock has no file for that",
                     package.name
-                ));
+                ))?;
             } else {
-                needed.extend(all.iter().filter(|(name, _)| names.contains(&name.as_str())));
+                needed.extend(names.into_iter().filter_map(|name| all.get_key_value(name)));
                 package.machines.push(machine);
             }
         }
         package.files =
             needed.into_iter().map(|(name, hashes)| (name.clone(), hashes.clone())).collect();
-        self.packages.extend((!package.files.is_empty()).then_some(package));
+        if package.files.is_empty() { Ok(()) } else { self.add(package) }
     }
 }
 
@@ -142,6 +161,7 @@ impl LockedPackage {
             hashes,
             files,
             is_source_only: false,
+            is_wheel_only: false,
             indexes,
             lock: String::new(),
         })
@@ -170,9 +190,9 @@ impl LockedPackage {
 
     /// Which of the files of a version its machines need. An error completes a sentence that begins with the package.
     pub fn choose(&self, offered: &[OfferedFile<'_>]) -> Result<Vec<bool>, String> {
-        if let Some(name) =
-            self.files.keys().find(|name| !offered.iter().any(|(own, _)| *own == name.as_str()))
-        {
+        let locked: Vec<_> = self.files.keys().map(String::as_str).collect();
+        let mut absent = locked.iter().filter(|name| !offered.iter().any(|file| file.0 == **name));
+        if let Some(name) = absent.find(|name| !self.is_optional(name, &locked)) {
             return Err(format!("lacks {name}"));
         }
         let named = offered
@@ -192,21 +212,42 @@ impl LockedPackage {
                     "has another hash than the lock allows, for {name}; check that the lock was made with this index"
                 ));
             } else if usable.is_empty() {
-                return Err(format!("has no file for {machine}; check --platform and --python"));
+                let option = if self.is_wheel_only { "--only-binary, " } else { "" };
+                return Err(format!(
+                    "has no file for {machine}; check {option}--platform and --python"
+                ));
             }
             needed.extend(usable);
         }
-        Ok(offered.iter().map(|file| needed.contains(&file.0) && right.contains(file)).collect())
+        let is_taken = |file: &OfferedFile<'_>| {
+            needed.contains(&file.0)
+                && right.contains(file)
+                && (self.is_listed(*file) || !self.is_optional(file.0, &needed))
+        };
+        Ok(offered.iter().map(is_taken).collect())
+    }
+
+    /// Whether one of the `chosen` files is a source archive that only a second C library needs. Its absence is only a gap.
+    pub(crate) fn is_optional(&self, file: &str, chosen: &[&str]) -> bool {
+        let has_wheel = |machine: &Machine| {
+            !machine.is_any_platform() && chosen.iter().any(|name| machine.runs_wheel(name))
+        };
+        !self.is_built(file) && self.machines.iter().all(has_wheel)
+    }
+
+    fn is_built(&self, file: &str) -> bool {
+        self.is_python() && matches!(file.rsplit('.').next(), Some("whl" | "egg"))
+    }
+
+    /// Whether it is known before a download that a requirement's hashes do not leave out this file.
+    fn is_listed(&self, (_, digest): OfferedFile<'_>) -> bool {
+        self.hashes.is_empty()
+            || digest.is_some_and(|digest| self.hashes.contains(&digest.to_string()))
     }
 
     /// Whether the lock determines the content of all its files.
     pub(crate) fn has_hashes(&self) -> bool {
         self.files.values().map(Vec::len).min().unwrap_or(self.hashes.len()) > 0
-    }
-
-    /// A machine that has to build it from source if it gets only these files.
-    pub(crate) fn builder(&self, files: &[&str]) -> Option<&Machine> {
-        self.machines.iter().find(|machine| !files.iter().any(|name| machine.runs_wheel(name)))
     }
 
     /// The digests of which a file must have one. Empty: the lock states none.
@@ -227,18 +268,19 @@ impl LockedPackage {
         hashes.contains(&digest) || !hashes.iter().any(is_comparable)
     }
 
-    /// All wheels that fit, because the installer's choice depends on more than is known. Without one, the source archives.
-    fn files_for<'a>(
+    /// All wheels that fit, because the installer's choice depends on more than is known. If a C library has none, the source
+    /// archives too.
+    pub(super) fn files_for<'a>(
         &self,
         machine: &Machine,
         names: impl Iterator<Item = &'a str>,
     ) -> Vec<&'a str> {
-        let is_built = |name: &&str| {
-            self.is_python() && matches!(name.rsplit('.').next(), Some("whl" | "egg"))
-        };
-        let (mut chosen, sources): (Vec<_>, Vec<_>) = names.partition(is_built);
+        let (mut chosen, sources): (Vec<_>, Vec<_>) = names.partition(|name| self.is_built(name));
         chosen.retain(|name| !self.is_source_only && machine.runs_wheel(name));
-        if chosen.is_empty() || machine.is_any_platform() {
+        let has_wheel = |machine: &Machine| chosen.iter().any(|name| machine.runs_wheel(name));
+        let needs_source =
+            machine.is_any_platform() || !machine.with_each_libc().iter().all(has_wheel);
+        if needs_source && !self.is_wheel_only {
             chosen.extend(sources);
         }
         chosen
@@ -258,12 +300,22 @@ pub(super) fn file_name(url: &str) -> String {
     percent_decode_str(name.unwrap_or_default()).decode_utf8_lossy().into_owned()
 }
 
-/// The error does not quote the line, because a URL in it may have a password.
-pub(super) fn from_toml<T: DeserializeOwned>(text: &str) -> Result<T, String> {
-    toml::from_str(text).map_err(|error| {
-        let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
-        format!("line {}: {}; make the lock again", before.split('\n').count(), error.message())
-    })
+/// The version in the name of a wheel or a source archive.
+pub(super) fn version_of(file: &str) -> Option<String> {
+    named("pypi")?.subject(&Place { host: None, path: file.to_owned(), query: None })?.version
+}
+
+/// The name of a Python project as an index spells it. Any other text stays as it is.
+pub(super) fn normal_name(name: &str) -> String {
+    named("pypi").and_then(|kind| kind.repository_named(name)).unwrap_or_else(|| name.to_owned())
+}
+
+/// Bounds a list that grows with each package.
+pub(super) fn check_count(packages: usize) -> Result<(), String> {
+    if packages > MAX_PACKAGES {
+        return Err(format!("it has more than {MAX_PACKAGES} packages; split it"));
+    }
+    Ok(())
 }
 
 fn write_name<S: Serializer>(name: &ArtifactName, to: S) -> Result<S::Ok, S::Error> {

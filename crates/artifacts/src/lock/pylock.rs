@@ -3,16 +3,16 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use straightway_mirrors::{Place, named};
 
 use super::machine::Machine;
 use super::marker::machines_of;
-use super::package::{Lock, LockedPackage, bare_url, file_name, from_toml};
+use super::package::{Lock, LockedPackage, bare_url, file_name, version_of};
+use super::toml_parts::each_part;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case")]
-struct PyLock {
-    lock_version: String,
+struct Part {
+    lock_version: Option<String>,
     #[serde(default)]
     packages: Vec<Package>,
 }
@@ -32,41 +32,57 @@ struct Package {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct Archive {
+    name: Option<String>,
     url: String,
     hashes: BTreeMap<String, String>,
 }
 
 pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
-    let (PyLock { lock_version, packages }, mut lock) = (from_toml(text)?, Lock::default());
-    if lock_version.split('.').next() != Some("1") {
-        return Err(format!(
-            "lock-version {lock_version:.20} is not read; give requirements with exact versions"
-        ));
-    }
-    for own in packages {
-        let users = machines_of(own.marker.as_deref(), machines)?;
-        if users.is_empty() || own.directory.is_some() {
-            continue;
+    let mut lock = Lock::default();
+    each_part(text, |part: Part| {
+        if let Some(version) = part.lock_version.filter(|text| text.split('.').next() != Some("1"))
+        {
+            return Err(format!(
+                "lock-version {version:.20} is not read; give requirements with exact versions"
+            ));
         }
-        let archives =
-            || own.wheels.iter().chain(&own.sdist).filter(|own| bare_url(&own.url).is_some());
-        let Some(first) = archives().next() else {
-            lock.leave_out(&format!("pypi:{}", own.name), "a URL or a path");
-            continue;
+        part.packages.iter().try_for_each(|package| package.add_to(&mut lock, machines))
+    })?;
+    Ok(lock)
+}
+
+impl Package {
+    fn add_to(&self, lock: &mut Lock, machines: &[Machine]) -> Result<(), String> {
+        let users = machines_of(self.marker.as_deref(), machines)?;
+        if users.is_empty() || self.directory.is_some() {
+            return Ok(());
+        }
+        let archives = || {
+            self.wheels.iter().chain(&self.sdist).filter(|archive| bare_url(&archive.url).is_some())
         };
-        let place = Place { host: None, path: file_name(&first.url), query: None };
-        let version = own.version.clone().or_else(|| named("pypi")?.subject(&place)?.version);
+        let Some(first) = archives().next() else {
+            return lock.leave_out(&format!("pypi:{}", self.name), "a URL or a path");
+        };
+        let version = self.version.clone().or_else(|| version_of(&first.file_name()));
         let mut package =
-            LockedPackage::new("pypi", &own.name, &version.unwrap_or_default(), users)?;
-        package.indexes.push(own.index.as_deref().and_then(bare_url).unwrap_or_default());
-        for Archive { url, hashes } in archives() {
-            let stated: Vec<_> =
-                hashes.iter().map(|(algorithm, hex)| format!("{algorithm}:{hex}")).collect();
+            LockedPackage::new("pypi", &self.name, &version.unwrap_or_default(), users)?;
+        package.indexes.push(self.index.as_deref().and_then(bare_url).unwrap_or_default());
+        for archive in archives() {
+            let stated: Vec<_> = archive
+                .hashes
+                .iter()
+                .map(|(algorithm, hex)| format!("{algorithm}:{hex}"))
+                .collect();
             // The strongest algorithm is the last one by name.
             let strongest = lock.hashes(&package.name, &stated)?.pop();
-            package.files.insert(file_name(url), Vec::from_iter(strongest));
+            package.files.insert(archive.file_name(), Vec::from_iter(strongest));
         }
-        lock.add_with_files(package);
+        lock.add_with_files(package)
     }
-    Ok(lock)
+}
+
+impl Archive {
+    fn file_name(&self) -> String {
+        file_name(self.name.as_deref().unwrap_or(&self.url))
+    }
 }

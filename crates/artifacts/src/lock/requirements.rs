@@ -1,30 +1,16 @@
 //! Reads pip's requirements files, as `pip freeze`, `pip-compile` and `uv export` write them.
-use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 
 use super::machine::Machine;
 use super::marker::machines_of;
-use super::package::{Lock, LockedPackage, bare_url};
+use super::package::{Lock, LockedPackage, MAX_ENTRY_BYTES, bare_url};
+use super::pip_options::{FormatControl, full_name};
+use super::text::{MAX_FILE_BYTES, with_line_feeds};
+use super::unread::fault_in;
 
 /// Most files that `-r` may bring together, and most indexes that they may add.
 const MAX_FILES: usize = 100;
 const MAX_INDEXES: usize = 32;
-/// Options that do not change which files exact versions need.
-const IGNORED: [&str; 13] = [
-    "-c",
-    "--constraint",
-    "--trusted-host",
-    "--no-index",
-    "--pre",
-    "--prefer-binary",
-    "--only-binary",
-    "--require-hashes",
-    "--use-feature",
-    "-C",
-    "--config-settings",
-    "--global-option",
-    "--install-option",
-];
 
 pub(super) fn read(
     path: &Path,
@@ -37,19 +23,20 @@ pub(super) fn read(
         files: vec![path.to_owned()],
         ..RequirementsReader::default()
     };
-    reader.file(path, text)?;
-    let mut next = 1;
-    while let Some(path) = reader.files.get(next).cloned() {
-        reader.file(&path, &load(&path)?)?;
-        next += 1;
-    }
+    reader.file(path, text, load)?;
     // An option holds for all files, wherever it stands.
-    let RequirementsReader { mut lock, index, mut extra_indexes, source_only, .. } = reader;
+    let RequirementsReader { mut lock, index, mut extra_indexes, formats, .. } = reader;
     extra_indexes.push(index);
+    let index_bytes: usize = extra_indexes.iter().map(|url| size_of::<String>() + url.len()).sum();
+    if index_bytes.saturating_mul(lock.packages.len()) > MAX_FILE_BYTES {
+        return Err(format!(
+            "{}: the URLs of its indexes are too long for its number of packages; split it",
+            path.display()
+        ));
+    }
     for package in &mut lock.packages {
         package.indexes.clone_from(&extra_indexes);
-        package.is_source_only =
-            source_only.contains(":all:") || source_only.contains(&package.name.repository);
+        formats.apply(package);
     }
     Ok(lock)
 }
@@ -61,23 +48,48 @@ struct RequirementsReader<'a> {
     files: Vec<PathBuf>,
     index: String,
     extra_indexes: Vec<String>,
-    source_only: HashSet<String>,
+    formats: FormatControl,
+    /// The length of all files so far.
+    bytes: usize,
 }
 
 impl RequirementsReader<'_> {
-    fn file(&mut self, path: &Path, text: &str) -> Result<(), String> {
+    fn file(
+        &mut self,
+        path: &Path,
+        text: &str,
+        load: &dyn Fn(&Path) -> Result<String, String>,
+    ) -> Result<(), String> {
+        self.bytes += text.len();
+        if self.bytes > MAX_FILE_BYTES {
+            return Err(format!(
+                "{}: with it, the requirements are longer than {} MiB; split them",
+                path.display(),
+                MAX_FILE_BYTES >> 20
+            ));
+        }
         for (number, line) in logical_lines(text) {
             let place = format!("{}: line {number}", path.display());
-            self.line(path, &place, &line).map_err(|why| format!("{place}: {why}"))?;
+            let known = self.files.len();
+            self.line(path, &place, &line)
+                .map_err(|why| fault_in(path, text, format!("line {number}: {why}")))?;
+            // An included file is read in its place, because the order of options matters.
+            let included = self.files[known..].to_vec();
+            for path in included {
+                self.file(&path, &with_line_feeds(&load(&path)?), load)?;
+            }
         }
         Ok(())
     }
 
     fn line(&mut self, path: &Path, place: &str, line: &str) -> Result<(), String> {
+        if line.len() > MAX_ENTRY_BYTES {
+            return Err("the entry that begins here is too large; make the lock again".into());
+        }
         let (requirement, rest) = split_at_word(line, '-');
         let mut hashes = Vec::new();
         for (option, value) in options(rest) {
-            match option {
+            match full_name(option)? {
                 "--hash" if requirement.trim().is_empty() => {
                     return Err(
                         "--hash belongs to no package; end the line before it with a backslash"
@@ -86,27 +98,23 @@ impl RequirementsReader<'_> {
                 }
                 "--hash" => hashes.push(value.to_owned()),
                 "-r" | "--requirement" => self.include(path, value)?,
-                "-e" | "--editable" => self.direct(place, value),
-                "-i" | "--index-url" => self.index = bare_url(value).unwrap_or_default(),
+                "-e" | "--editable" => self.direct(place, value)?,
+                "-i" | "--index-url" | "--pypi-url" => {
+                    self.index = bare_url(value).unwrap_or_default();
+                }
                 "--extra-index-url" if self.extra_indexes.len() >= MAX_INDEXES => {
                     return Err(format!(
                         "there are more than {MAX_INDEXES} indexes; split the file"
                     ));
                 }
                 "--extra-index-url" => self.extra_indexes.extend(bare_url(value)),
-                "--no-binary" if value == ":none:" => self.source_only.clear(),
-                "--no-binary" => self.source_only.extend(
-                    value.split(',').map(|name| name.to_ascii_lowercase().replace(['_', '.'], "-")),
-                ),
-                "-f" | "--find-links" => self.lock.warnings.push(format!(
+                "--no-binary" => self.formats.no_binary(value)?,
+                "--only-binary" => self.formats.only_binary(value)?,
+                "-f" | "--find-links" => self.lock.warn(format!(
                     "{place}: --find-links is ignored, so all packages must be in an index"
-                )),
-                _ if IGNORED.contains(&option) => {}
-                _ => {
-                    return Err(format!(
-                        "{option:.40} is no option of a requirements file; take it out"
-                    ));
-                }
+                ))?,
+                // The others do not change which files exact versions need.
+                _ => {}
             }
         }
         self.requirement(place, requirement.trim(), &hashes)
@@ -121,13 +129,13 @@ impl RequirementsReader<'_> {
         let rest = after_extras.map_or(rest, |(_, rest)| rest).trim();
         let is_archive = [".whl", ".tar.gz", ".zip"].iter().any(|end| pin.ends_with(end));
         if let Some(source) = rest.strip_prefix('@').filter(|own| own.contains(['/', ':', '\\'])) {
-            self.direct(&format!("pypi:{name}"), source.trim());
+            self.direct(&format!("pypi:{name}"), source.trim())?;
         } else if pin.starts_with(['.', '/'])
             || pin.starts_with("file:")
             || pin.contains("://")
             || is_archive
         {
-            self.direct(place, pin);
+            self.direct(place, pin)?;
         } else if !text.is_empty() {
             let version = exact_version(rest).ok_or_else(|| format!(
                 "`{name:.200}` has no exact version; write NAME==VERSION, or make a lock with `uv pip compile`, `pip-compile` or `pip freeze`. In a list of names, each line begins with / or a kind such as pypi:"
@@ -135,21 +143,24 @@ impl RequirementsReader<'_> {
             let mut package =
                 LockedPackage::new("pypi", name, version, machines_of(marker, self.machines)?)?;
             package.hashes = self.lock.hashes(&package.name, hashes)?;
-            self.lock.packages.extend((!package.machines.is_empty()).then_some(package));
+            if !package.machines.is_empty() {
+                self.lock.add(package)?;
+            }
         }
         Ok(())
     }
 
     /// A requirement without an index. A path inside the project travels with the project.
-    fn direct(&mut self, what: &str, source: &str) {
+    fn direct(&mut self, what: &str, source: &str) -> Result<(), String> {
         if source.starts_with(['/', '\\'])
             || source.starts_with("..")
             || source.starts_with("file:/")
         {
-            self.lock.leave_out(what, "a path");
+            self.lock.leave_out(what, "a path")?;
         } else if source.contains("://") || source.starts_with("git+") {
-            self.lock.leave_out(what, "a URL");
+            self.lock.leave_out(what, "a URL")?;
         }
+        Ok(())
     }
 
     fn include(&mut self, from: &Path, name: &str) -> Result<(), String> {
@@ -171,19 +182,21 @@ impl RequirementsReader<'_> {
 }
 
 /// The lines without comments and with their continuations, each with the number of its first part.
-fn logical_lines(text: &str) -> Vec<(usize, String)> {
-    let (mut lines, mut is_continued) = (Vec::<(usize, String)>::new(), false);
-    for (number, line) in (1..).zip(text.replace("\r\n", "\n").split(['\n', '\r'])) {
-        let line = split_at_word(line.trim_start_matches('\u{feff}'), '#').0.trim_end();
-        let part = line.strip_suffix('\\').unwrap_or(line);
-        match lines.last_mut().filter(|_| is_continued) {
-            Some((_, begun)) => begun.push_str(part),
-            None if line.is_empty() => {}
-            None => lines.push((number, part.to_owned())),
+fn logical_lines(text: &str) -> impl Iterator<Item = (usize, String)> {
+    let parts = text
+        .lines()
+        .map(|line| split_at_word(line.trim_start_matches('\u{feff}'), '#').0.trim_end());
+    let mut parts = (1_usize..).zip(parts);
+    std::iter::from_fn(move || {
+        let (number, mut part) = parts.find(|(_, part)| !part.is_empty())?;
+        let mut line = String::new();
+        while let Some(continued) = part.strip_suffix('\\') {
+            line.push_str(continued);
+            part = parts.next().map_or("", |(_, part)| part);
         }
-        is_continued = part != line;
-    }
-    lines
+        line.push_str(part);
+        Some((number, line))
+    })
 }
 
 /// Splits before the first word that begins with a sign.

@@ -5,15 +5,17 @@ use serde::Deserialize;
 
 use super::machine::Machine;
 use super::marker::may_hold;
-use super::package::{Lock, LockedPackage, bare_url, file_name, from_toml};
+use super::package::{Lock, LockedPackage, bare_url, check_count, file_name};
+use super::toml_parts::each_part;
 
 /// Such as `registry = URL` or `editable = PATH`.
 type Source = BTreeMap<String, String>;
 type Groups = BTreeMap<String, Vec<Dependency>>;
 
-#[derive(Deserialize)]
+/// The file, or a part of it.
+#[derive(Default, Deserialize)]
 struct UvLock {
-    version: u64,
+    version: Option<u64>,
     #[serde(default)]
     manifest: Manifest,
     #[serde(default, alias = "distribution")]
@@ -59,13 +61,19 @@ struct Archive {
 }
 
 pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
-    let (file, mut lock) = (from_toml::<UvLock>(text)?, Lock::default());
-    if file.version != 1 {
-        return Err(format!(
-            "version {} of uv.lock is not read; convert it with `uv export`",
-            file.version
-        ));
-    }
+    let mut file = UvLock::default();
+    each_part(text, |part: UvLock| {
+        if let Some(version) = part.version.filter(|version| *version != 1) {
+            return Err(format!(
+                "version {version} of uv.lock is not read; convert it with `uv export`"
+            ));
+        }
+        file.manifest.requirements.extend(part.manifest.requirements);
+        file.manifest.dependency_groups.extend(part.manifest.dependency_groups);
+        file.package.extend(part.package);
+        check_count(file.package.len())
+    })?;
+    let mut lock = Lock::default();
     let reached =
         machines.iter().map(|machine| file.reached_by(machine)).collect::<Result<Vec<_>, _>>()?;
     for (at, own) in file.package.iter().enumerate() {
@@ -79,7 +87,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
             lock.leave_out(
                 &format!("pypi:{}", own.name),
                 if is_remote { "a URL" } else { "a path" },
-            );
+            )?;
             continue;
         };
         let mut package = LockedPackage::new("pypi", &own.name, &own.version, users)?;
@@ -87,7 +95,7 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
         for Archive { url, hash } in own.wheels.iter().chain(&own.sdist) {
             package.files.insert(file_name(url), lock.hashes(&package.name, hash.as_slice())?);
         }
-        lock.add_with_files(package);
+        lock.add_with_files(package)?;
     }
     Ok(lock)
 }

@@ -8,6 +8,7 @@ use super::platform::Platform;
 use super::requests::{ClientRequest, Receipt, Requests};
 use super::retry::Retries;
 use super::selection::FileSelection;
+use crate::lock::WheelGap;
 
 /// Longest list or manifest.
 const MAX_DOCUMENT_BYTES: usize = 64 << 20;
@@ -71,7 +72,8 @@ pub(super) struct Lister<'a> {
     pub(super) wanted: Vec<Wanted>,
     /// The first failure for a document that clients can do without.
     pub(super) skipped: Option<WarmError>,
-    pub(super) warning: Option<String>,
+    /// The machines that get no wheel of a locked package.
+    pub(super) gap: Option<WheelGap>,
 }
 
 impl Wanted {

@@ -79,11 +79,7 @@ async fn list_in(
     };
     let files = lister.options.selection.choose(&shown, files, |file| &file.name)?;
     let names: Vec<_> = files.iter().map(|own| &*own.name).collect();
-    lister.warning = locked.and_then(|own| own.builder(&names)).map(|machine| {
-        format!(
-            "{shown} is built from source on {machine}; also warm the packages that its build needs"
-        )
-    });
+    lister.gap = locked.and_then(|package| package.gap(&names));
     // pip before 22.2 reads only HTML, which some indexes lack. Another page would have other signatures in its links.
     if page.bytes.trim_ascii_start().starts_with(b"{")
         && !files.iter().any(|own| own.link.contains('?'))

@@ -27,6 +27,7 @@ use super::target::WarmTarget;
 use super::transport::Transport;
 use super::{bucket, docker, huggingface, npm, pypi};
 use crate::keep::messages::{ChoiceRequest, KeepSummary};
+use crate::lock::WheelGap;
 use crate::needs::Need;
 
 /// Most times that a file is fetched. One that a full cache has evicted returns as a proven one, and is then harder to evict.
@@ -238,7 +239,9 @@ impl<'a> Warming<'a> {
         let mut lists = self.for_each(targets.collect(), |at| vec![at], list).await?;
         lists.sort_by_key(|(at, _)| *at);
         let mut known = HashMap::new();
-        for (at, (version, all)) in lists {
+        let mut gaps = Vec::new();
+        for (at, (version, all, gap)) in lists {
+            gaps.extend(gap);
             self.targets[at].version = version;
             for wanted in all {
                 let key = (wanted.request.clone(), wanted.alias.clone(), wanted.allowed.clone());
@@ -251,21 +254,24 @@ impl<'a> Warming<'a> {
                 }
             }
         }
+        for warning in WheelGap::warnings(&gaps) {
+            self.observer.warn(&warning);
+        }
         Ok(())
     }
 
-    /// The name of a target with its version, and what its clients need.
+    /// The name of a target with its version, what its clients need, and what they do not get.
     async fn list_one(
         &self,
         TargetState { target, is_named, .. }: &TargetState,
         mirrors: &HashMap<&'static str, String>,
-    ) -> Result<(Option<ArtifactName>, Vec<Wanted>), WarmError> {
+    ) -> Result<(Option<ArtifactName>, Vec<Wanted>, Option<WheelGap>), WarmError> {
         let (requests, retries, options) = (self.requests, &self.retries, self.options);
         if let Some(folder) = target.folder() {
             if let Some(objects) =
                 bucket::list(requests, retries, folder, &options.selection).await?
             {
-                return Ok((None, objects));
+                return Ok((None, objects, None));
             }
             let has_files = self.targets.iter().any(|state| {
                 matches!(state.target, WarmTarget::Model(_)) || state.target.is_python()
@@ -278,10 +284,8 @@ impl<'a> Warming<'a> {
         }
         let (mut name, login) = match target {
             WarmTarget::Path(path) => {
-                return Ok((
-                    None,
-                    vec![Wanted::file(ClientRequest::get(path.clone(), None), None)],
-                ));
+                let file = Wanted::file(ClientRequest::get(path.clone(), None), None);
+                return Ok((None, vec![file], None));
             }
             WarmTarget::Model(name) => (name.clone(), options.hub_login.as_ref()),
             WarmTarget::Image(name) => (name.clone(), options.registry_login.as_ref()),
@@ -298,7 +302,7 @@ impl<'a> Warming<'a> {
             login,
             wanted: Vec::new(),
             skipped: None,
-            warning: None,
+            gap: None,
         };
         let everything = FileSelection::default();
         let selection = if *is_named { &options.selection } else { &everything };
@@ -308,14 +312,11 @@ impl<'a> Warming<'a> {
             _ if target.is_python() => pypi::list(&mut lister, &name, locked).await?,
             _ => npm::list(&mut lister, &name, locked).await?,
         });
-        if let Some(text) = &lister.warning {
-            self.observer.warn(text);
-        }
         if let Some(error) = lister.skipped {
             self.observer
                 .warn(&format!("{target} may lack signatures or other details, because {error}"));
         }
-        Ok((Some(name), lister.wanted))
+        Ok((Some(name), lister.wanted, lister.gap))
     }
 
     /// Asks what the node has already, and how much it can hold. The node then evicts other objects before the ones that it has found.

@@ -4,7 +4,7 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use straightway_artifacts::lock::{Lock, LockFormat, Machine, PythonVersion};
+use straightway_artifacts::lock::{Lock, LockFormat, MAX_FILE_BYTES, Machine, PythonVersion};
 use straightway_artifacts::warm::Platform;
 
 use super::typed_path::typed_path;
@@ -12,13 +12,10 @@ use crate::config::encoding;
 use crate::config::options::ConfigError;
 use crate::config::units::clean;
 
-/// Longest file that is read.
-const MAX_FILE_BYTES: u64 = 64 << 20;
-
 /// The files, and the machines that their packages are for.
 #[derive(Debug, Args)]
 pub(super) struct ListFiles {
-    /// File with one argument on each line, or a lock: requirements.txt, uv.lock, pylock.toml or package-lock.json; - for standard input; repeatable
+    /// File with one argument on each line, or a lock of pip, uv, Poetry, npm, pnpm or Yarn; - for standard input; repeatable
     #[arg(long, short, value_name = "FILE", value_parser = typed_path())]
     file: Vec<PathBuf>,
     /// Platform of a lock's packages, and of the images to warm, such as linux/arm64, or all; repeatable [default: linux, with this machine's architecture]
@@ -79,8 +76,11 @@ impl ListFiles {
 pub(super) fn read_text(file: &Path) -> Result<String, String> {
     let refused = |why| format!("{}: {why}", file.display());
     let bytes = read_bytes(file).map_err(|error| refused(error.to_string()))?;
-    if bytes.len() as u64 > MAX_FILE_BYTES {
+    if bytes.len() > MAX_FILE_BYTES {
         return Err(refused(format!("it is longer than {} MiB; split it", MAX_FILE_BYTES >> 20)));
+    }
+    if bytes.starts_with(b"#!/usr/bin/env bun\nbun-lockfile") {
+        return Err(refused("it is Bun's bun.lockb, and this format is not read; convert it with `bun install --yarn`".into()));
     }
     let text = encoding::text(&bytes);
     Ok(text.map_err(|fault| refused(format!("line {}: {fault}", fault.line)))?.into_owned())
@@ -90,7 +90,7 @@ fn read_bytes(file: &Path) -> io::Result<Vec<u8>> {
     let source: Box<dyn Read> =
         if file == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(file)?) };
     let mut bytes = Vec::new();
-    source.take(MAX_FILE_BYTES + 1).read_to_end(&mut bytes)?;
+    source.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes)?;
     Ok(bytes)
 }
 

@@ -103,6 +103,18 @@ fn locked_files_reach_an_offline_site_and_no_other_host_is_asked() {
 }
 
 #[test]
+fn warm_and_export_warn_of_a_c_library_without_a_file() {
+    let (_service, setup) = connected();
+    save(&setup, "lock", "demo==1.0\n");
+    for command in ["warm", "export -o bundle.tar"] {
+        let both = run(&setup, &format!("{command} -f lock --platform linux/amd64"), 0);
+        assert!(both.contains("pypi:demo@1.0 has no file for linux/amd64/musl"), "{both}");
+        let one = run(&setup, &format!("{command} -f lock --platform linux/amd64/glibc"), 0);
+        assert!(!one.contains("has no file"), "{one}");
+    }
+}
+
+#[test]
 fn a_wrong_hash_keeps_and_exports_nothing() {
     let (service, setup) = connected();
     for text in

@@ -1,4 +1,7 @@
 //! Lock files as their tools write them, and generated ones.
+mod formats;
+mod gaps;
+
 use std::fmt::Write as _;
 use std::path::Path;
 
@@ -8,6 +11,7 @@ use proptest::sample::{Index, select};
 use serde_json::json;
 use straightway_mirrors::Digest;
 
+use self::formats::{BERRY, PNPM_5, PNPM_9, POETRY_1, POETRY_2, YARN};
 use super::marker::may_hold;
 use super::{Lock, LockFormat, Machine};
 
@@ -78,18 +82,55 @@ fn read(text: &str, platform: &str) -> Result<Lock, String> {
 #[test]
 fn a_lock_yields_the_packages_of_a_machine() {
     for (text, platform, expected, warnings) in [
-        (REQUIREMENTS, "linux/amd64 3.9", "pypi:a-b@1.0 pypi:torch@2.5+cpu pypi:base@1", 2),
-        (REQUIREMENTS, "darwin/arm64", "pypi:a-b@1.0 pypi:base@1", 2),
-        (REQUIREMENTS, "/", "pypi:a-b@1.0 pypi:torch@2.5+cpu pypi:colorama@0.4 pypi:base@1", 2),
-        (UV, "linux/amd64", "pypi:fast@2 fast-2-cp310-abi3-manylinux1_x86_64.whl", 1),
+        (REQUIREMENTS, "linux/amd64 3.9", "pypi:base@1 pypi:a-b@1.0 pypi:torch@2.5+cpu", 2),
+        (REQUIREMENTS, "darwin/arm64", "pypi:base@1 pypi:a-b@1.0", 2),
+        (REQUIREMENTS, "/", "pypi:base@1 pypi:a-b@1.0 pypi:torch@2.5+cpu pypi:colorama@0.4", 2),
+        (UV, "linux/amd64", "pypi:fast@2 fast-2-cp310-abi3-manylinux1_x86_64.whl fast-2.tar.gz", 1),
+        (UV, "linux/amd64/glibc", "pypi:fast@2 fast-2-cp310-abi3-manylinux1_x86_64.whl", 1),
         (UV, "linux/arm64", "pypi:fast@2 fast-2.tar.gz", 1),
         (UV, "windows/amd64 3.9", "pypi:fast@1 fast-1-py3-none-any.whl", 1),
-        (NPM_1, "linux/amd64", "npm:@s/real@1.0.0 npm:nested@2.0.0", 1),
+        (NPM_1, "linux/amd64", "npm:nested@2.0.0 npm:@s/real@1.0.0", 1),
         (NPM_3, "linux/arm64/glibc", "npm:@s/real@1.0.0 npm:nested@2.0.0", 1),
         (NPM_3, "windows/arm64", "npm:@s/real@1.0.0 npm:nested@2.0.0", 1),
         (NPM_3, "linux/arm64", "npm:@s/real@1.0.0 npm:native@3.0.0 npm:nested@2.0.0", 1),
+        (PNPM_5, "linux/amd64", "npm:@s/a_b@1.0.0 npm:other@2.0.0 npm:required@1.0.0", 1),
+        (PNPM_9, "linux/amd64", "npm:pnpm@11.0.0 npm:@s/a@1.0.0 npm:required@1.0.0", 2),
+        (
+            PNPM_9,
+            "darwin/arm64",
+            "npm:pnpm@11.0.0 npm:@s/a@1.0.0 npm:native@1.0.0 npm:required@1.0.0",
+            2,
+        ),
+        (YARN, "linux/amd64", "npm:@s/real@1.0.0 npm:old@2.0.0", 1),
+        ("# yarn lockfile v1\na@^1, \"a@npm:real@1\":\n  version \"1\"", "/", "npm:real@1", 0),
+        (BERRY, "linux/amd64", "npm:@s/real@1.0.0 npm:required@1.0.0", 2),
+        (BERRY, "linux/arm64", "npm:@s/real@1.0.0 npm:native@1.0.0 npm:required@1.0.0", 2),
+        (POETRY_1, "linux/amd64", "pypi:a-b@1 a.b-1.zip pypi:a-b@2 a.b-2.0.zip", 0),
+        (POETRY_2, "linux/amd64", "pypi:always@1 always-1.zip", 1),
+        (POETRY_2, "windows/amd64", "pypi:always@1 always-1.zip pypi:windows@1", 1),
+        ("https://f.example/b-1.zip\na==1", "/", "pypi:a@1", 1),
+        (
+            "--only-binary :all:\n--extra-index http://i.example --only-final a\nversion==1",
+            "/",
+            "pypi:version@1",
+            0,
+        ),
+        (
+            "lock-version = '1.0'\n[[packages]]\nname = 'a'\nsdist = { name = 'a-1.zip', url = 'http://f.example/7' }",
+            "/",
+            "pypi:a@1 a-1.zip",
+            0,
+        ),
+        (
+            r#"{ "lockfileVersion": 4, "packages": { "node_modules/a": { "version": "1", "os": ["aix"] } } }"#,
+            "linux/amd64",
+            "",
+            1,
+        ),
     ] {
         let lock = read(text, platform).unwrap();
+        let saved_on_windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
+        assert_eq!(read(&saved_on_windows, platform).as_ref(), Ok(&lock));
         let words = lock
             .packages
             .iter()
@@ -113,7 +154,8 @@ fn an_error_says_what_to_do() {
         ("a==1; os_name", "marker"),
         ("-r https://other.example/a.txt", "local file"),
         ("[project]\nversion = '1'", "format is not read"),
-        ("lockfileVersion: '9.0'", "format is not read"),
+        (PNPM_9.split("  required@").next().unwrap(), "cut off"),
+        ("lockfileVersion: '10.0'", "10.0 of pnpm is not read"),
         (r#"{ "dependencies": { "a": "^1" } }"#, "--package-lock-only"),
         ("lock-version = '2.0'", "lock-version 2.0"),
         ("# names\nPyPI:a==1", "a list"),
@@ -194,6 +236,9 @@ proptest! {
     ) {
         let (mut pip, mut pylock) = (String::new(), "lock-version = '1.0'\n".to_owned());
         let (mut needs, mut uv, mut npm, mut expected) = (String::new(), String::new(), json!({}), Vec::new());
+        let mut poetry = "[metadata]\nlock-version = '2.1'\n".to_owned();
+        let mut pnpm = "lockfileVersion: '6.0'\npackages:\n".to_owned();
+        let mut yarn = "app@link:.:\n  version \"0\"\n".to_owned();
         for (name, (version, hash, is_needed)) in pins {
             let (hex, os) = (data_encoding::HEXLOWER.encode(&hash), if is_needed { "linux" } else { "win32" });
             let (marker, url) = (format!("sys_platform == '{os}'"), format!("http://f.example/{name}-{version}.zip"));
@@ -204,10 +249,16 @@ proptest! {
             writeln!(uv, "sdist = {{ url = '{url}', hash = 'sha256:{hex}' }}")?;
             let integrity = format!("sha256-{}", data_encoding::BASE64.encode(&hash));
             npm[format!("node_modules/{name}")] = json!({ "version": version.to_string(), "os": [os], "integrity": integrity });
+            writeln!(poetry, "[[package]]\nname = '{name}'\nversion = '{version}'\nmarkers = \"{marker}\"")?;
+            writeln!(poetry, "files = [{{ file = '{name}-{version}.zip', hash = 'sha256:{hex}' }}]")?;
+            writeln!(pnpm, "  /{name}@{version}(@s/b@1):\n    resolution: {{integrity: {integrity}}}\n    os: [{os}]\n    optional: true")?;
+            if is_needed {
+                writeln!(yarn, "{name}@*:\n  version \"{version}\"\n  integrity {integrity}")?;
+            }
             expected.extend(is_needed.then(|| (format!("{name}-{version}.zip"), hex)));
         }
         let uv = format!("version = 1\nrequires-python = '>=3'\nmanifest.requirements = [{needs}]\n{uv}");
-        for text in [pip, pylock, uv, format!("{:#}", json!({ "lockfileVersion": 2, "packages": npm }))] {
+        for text in [pip, pylock, uv, poetry, pnpm, yarn, format!("{:#}", json!({ "lockfileVersion": 2, "packages": npm }))] {
             let found = read(&text.replace('\n', end), "linux/amd64").unwrap().packages.into_iter().map(|own| {
                 let file = format!("{}-{}.zip", own.name.repository, own.name.version.as_ref().unwrap());
                 (file.clone(), own.digests_of(&file)[0].hex())
@@ -218,7 +269,7 @@ proptest! {
 
     #[test]
     fn a_damaged_lock_is_refused_or_has_plain_names(
-        text in select(vec![REQUIREMENTS, UV, NPM_1, NPM_3]),
+        text in select(vec![REQUIREMENTS, UV, NPM_1, NPM_3, PNPM_5, PNPM_9, YARN, BERRY, POETRY_1, POETRY_2]),
         edits in vec((any::<Index>(), 0..4_usize, "[-#;@=%?/.:()'\"\\\\ \né]{0,3}"), 1..4),
     ) {
         let mut signs: Vec<_> = text.chars().collect();

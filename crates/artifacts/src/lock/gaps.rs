@@ -1,0 +1,93 @@
+//! The warnings about machines that get no wheel of a package, for `warm` and `export` alike.
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::machine::Machine;
+use super::package::LockedPackage;
+
+/// Most packages that a clause of a warning names.
+const MAX_NAMED: usize = 20;
+
+/// A package, and the machines that get no wheel of it.
+pub(crate) struct WheelGap {
+    package: String,
+    machines: String,
+    has_source: bool,
+    /// The platforms that avoid it, if all those machines have musl only by default.
+    glibc_platforms: Option<Vec<String>>,
+}
+
+impl LockedPackage {
+    /// The gap of a Python package that has only these files, if one of its machines then has no wheel.
+    pub(crate) fn gap(&self, files: &[&str]) -> Option<WheelGap> {
+        if !self.is_python() {
+            return None;
+        }
+        let lacks_wheel = |machine: &Machine| !files.iter().any(|name| machine.runs_wheel(name));
+        let mut lacking = Vec::new();
+        for machine in &self.machines {
+            if lacks_wheel(machine) {
+                lacking.push(machine.clone());
+            } else {
+                lacking.extend(machine.with_each_libc().into_iter().filter(lacks_wheel));
+            }
+        }
+        let has_source = !self.files_for(lacking.first()?, files.iter().copied()).is_empty();
+        let machines = lacking.iter().map(Machine::to_string).collect::<Vec<_>>().join(", ");
+        let glibc_platforms = lacking
+            .iter()
+            .map(|machine| machine.glibc_platform().filter(|_| !self.machines.contains(machine)))
+            .collect();
+        Some(WheelGap { package: self.name.to_string(), machines, has_source, glibc_platforms })
+    }
+}
+
+impl WheelGap {
+    /// One for each gap, but one for all that only concern musl unless `--platform` names it, because most locks have several.
+    pub(crate) fn warnings(gaps: &[Self]) -> Vec<String> {
+        let mut warnings = Vec::new();
+        let mut on_musl = BTreeMap::<_, BTreeSet<_>>::new();
+        let mut platforms = BTreeSet::new();
+        for Self { package, machines, has_source, glibc_platforms } in gaps {
+            if let Some(glibc) = glibc_platforms {
+                on_musl.entry((*has_source, machines)).or_default().insert(package.as_str());
+                platforms.extend(glibc.iter().map(String::as_str));
+            } else {
+                let advice = if *has_source {
+                    "also warm the packages that its build needs"
+                } else {
+                    "if it is not installed there, name only the other platforms with --platform"
+                };
+                warnings.push(format!(
+                    "{}; {advice}",
+                    clause(&[package.as_str()], *has_source, machines)
+                ));
+            }
+        }
+        let clauses: Vec<_> = on_musl
+            .into_iter()
+            .map(|((has_source, machines), packages)| {
+                clause(&Vec::from_iter(packages), has_source, machines)
+            })
+            .collect();
+        if !clauses.is_empty() {
+            warnings.push(format!(
+                "{}; if no machine has musl, as Alpine does, give --platform {}",
+                clauses.join("; "),
+                Vec::from_iter(platforms).join(",")
+            ));
+        }
+        warnings
+    }
+}
+
+fn clause(packages: &[&str], has_source: bool, machines: &str) -> String {
+    let verb = match (packages, has_source) {
+        ([_], true) => "is built from source on",
+        ([_], false) => "has no file for",
+        (_, true) => "are built from source on",
+        (_, false) => "have no file for",
+    };
+    let (named, others) = packages.split_at(packages.len().min(MAX_NAMED));
+    let more = (!others.is_empty()).then(|| format!(" and {} more", others.len()));
+    format!("{}{} {verb} {machines}", named.join(", "), more.unwrap_or_default())
+}

@@ -1,0 +1,103 @@
+//! [`NpmEntry`]: what the locks of npm, pnpm and Yarn say about a package of an npm registry.
+use data_encoding::{BASE64, HEXLOWER};
+
+use super::machine::Machine;
+use super::package::{Lock, LockedPackage, MAX_ENTRY_BYTES, bare_url};
+
+/// Most hashes of one package.
+const MAX_HASHES: usize = 16;
+
+/// A field that the lock does not have is empty. Lists are words with spaces between them.
+#[derive(Default)]
+pub(super) struct NpmEntry {
+    pub(super) name: String,
+    pub(super) version: String,
+    /// The URL of the tarball, or another source.
+    pub(super) resolved: String,
+    pub(super) integrity: String,
+    os: String,
+    cpu: String,
+    libc: String,
+}
+
+impl NpmEntry {
+    /// Takes a field under npm's name for it, or one more item of a list.
+    pub(super) fn set(&mut self, field: &str, value: &str) {
+        match field {
+            "name" => value.clone_into(&mut self.name),
+            "version" => value.clone_into(&mut self.version),
+            "resolved" => value.clone_into(&mut self.resolved),
+            "integrity" => value.clone_into(&mut self.integrity),
+            "os" => self.os.extend([" ", value]),
+            "cpu" => self.cpu.extend([" ", value]),
+            "libc" => self.libc.extend([" ", value]),
+            _ => {}
+        }
+    }
+
+    pub(super) fn names_platform(&self) -> bool {
+        [&self.os, &self.cpu, &self.libc].iter().any(|list| !list.trim().is_empty())
+    }
+
+    pub(super) fn runs_on(&self, machine: &Machine) -> bool {
+        machine.runs_npm(&self.os, &self.cpu, &self.libc)
+    }
+
+    /// Adds it for those of the machines that it runs on. If it `is_required`, its client downloads it for the others too.
+    pub(super) fn add_to(
+        &self,
+        lock: &mut Lock,
+        machines: &[Machine],
+        is_required: bool,
+    ) -> Result<(), String> {
+        let users: Vec<_> = machines
+            .iter()
+            .filter(|machine| is_required || self.runs_on(machine))
+            .cloned()
+            .collect();
+        if users.is_empty() {
+            return Ok(());
+        }
+        let Self { name, version, resolved, integrity, .. } = self;
+        if name.len() + version.len() + resolved.len() > MAX_ENTRY_BYTES {
+            return Err(format!("the entry of `{name:.200}` is too large; make the lock again"));
+        }
+        let alias = version.strip_prefix("npm:").and_then(|real| real.rsplit_once('@'));
+        let (name, version) = alias.unwrap_or((name.as_str(), version.as_str()));
+        let registry =
+            if resolved.is_empty() { Some(String::new()) } else { registry_of(resolved, name) };
+        let Some(registry) = registry.filter(|_| !version.contains(':')) else {
+            let is_local = version.starts_with("file:") || resolved.starts_with("file:");
+            return lock
+                .leave_out(&format!("npm:{name:.200}"), if is_local { "a path" } else { "a URL" });
+        };
+        let mut package = LockedPackage::new("npm", name, version, users)?;
+        let stated = integrity.split_whitespace().take(MAX_HASHES);
+        let stated: Vec<_> = stated.map(|hash| as_hex(hash).unwrap_or_default()).collect();
+        package.hashes = lock.hashes(&package.name, &stated)?;
+        // npm checks only the strongest algorithm.
+        let longest = package.hashes.iter().map(String::len).max();
+        package.hashes.retain(|hash| Some(hash.len()) == longest);
+        package.indexes.push(registry);
+        lock.add(package)
+    }
+}
+
+/// Splits a text at the first of the `signs` after a name, which may have a scope.
+pub(super) fn split_name<'a>(text: &'a str, signs: &[char]) -> (&'a str, &'a str) {
+    let scope = text.find('/').filter(|_| text.starts_with('@')).unwrap_or_default();
+    let sign = text.match_indices(signs).find(|(at, _)| *at > scope);
+    sign.map_or((text, ""), |(at, sign)| (&text[..at], &text[at + sign.len()..]))
+}
+
+/// The URL of the registry that a tarball lies in. `None`: no registry names its tarballs like this.
+fn registry_of(resolved: &str, name: &str) -> Option<String> {
+    let url = bare_url(resolved)?.replace("%2f", "/").replace("%2F", "/").replace("%40", "@");
+    let marks = [format!("/{name}/-/"), format!("/download/{name}/"), format!("/{name}/download/")];
+    marks.iter().find_map(|mark| Some(format!("{}/", url.split_once(mark)?.0)))
+}
+
+fn as_hex(integrity: &str) -> Option<String> {
+    let (algorithm, digest) = integrity.split('?').next()?.split_once('-')?;
+    Some(format!("{algorithm}:{}", HEXLOWER.encode(&BASE64.decode(digest.as_bytes()).ok()?)))
+}

@@ -1,0 +1,72 @@
+//! Finds the native packages that npm has left out of a lock, as it does when it makes one from another platform's `node_modules`.
+use std::collections::HashMap;
+
+use super::machine::Machine;
+use super::npm_entry::NpmEntry;
+use super::package::{Lock, check_count};
+
+/// Longest path of a child that is checked, which bounds the search for it.
+const MAX_PATH_BYTES: usize = 512;
+
+/// The folders of a lock, by their paths with a slash at the end. That of the project is empty.
+#[derive(Default)]
+pub(super) struct OptionalDependencies {
+    /// Whether a full entry runs on each machine. `None`: it names no platform.
+    platforms: HashMap<String, Option<Vec<bool>>>,
+    children: Vec<(String, String)>,
+}
+
+impl OptionalDependencies {
+    pub(super) fn add_entry(
+        &mut self,
+        path: &str,
+        entry: &NpmEntry,
+        machines: &[Machine],
+    ) -> Result<(), String> {
+        let runs = machines.iter().map(|machine| entry.runs_on(machine));
+        self.platforms.insert(format!("{path}/"), entry.names_platform().then(|| runs.collect()));
+        check_count(self.platforms.len())
+    }
+
+    pub(super) fn add_child(&mut self, path: &str, child: &str) -> Result<(), String> {
+        if path.len() + child.len() <= MAX_PATH_BYTES {
+            let parent = if path.is_empty() { String::new() } else { format!("{path}/") };
+            self.children.push((parent, child.to_owned()));
+        }
+        check_count(self.children.len())
+    }
+
+    pub(super) fn warn(&self, lock: &mut Lock, machines: &[Machine]) -> Result<(), String> {
+        for family in self.children.chunk_by(|one, next| one.0 == next.0) {
+            let parent = &family[0].0;
+            let entries: Vec<_> =
+                family.iter().filter_map(|(_, child)| self.path_of(parent, child)).collect();
+            let native: Vec<_> = entries.iter().filter_map(|path| self.runs(path)).collect();
+            if native.is_empty() || entries.len() == family.len() {
+                continue;
+            }
+            let lacking = machines.iter().enumerate().find(|(at, _)| {
+                self.runs(parent).is_none_or(|runs| runs[*at])
+                    && !native.iter().any(|runs| runs[*at])
+            });
+            if let Some((_, machine)) = lacking {
+                let name = parent.strip_suffix('/').unwrap_or("the project");
+                lock.warn(format!(
+                    "{name} may not run on {machine}, because the lock has its optional packages only for other platforms; delete node_modules and the lock, and make the lock again"
+                ))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn runs(&self, path: &str) -> Option<&[bool]> {
+        self.platforms.get(path)?.as_deref()
+    }
+
+    /// As Node.js does, it looks in the parent's folder and then in each one above.
+    fn path_of(&self, parent: &str, child: &str) -> Option<String> {
+        let ends = parent.rmatch_indices('/').map(|(at, _)| at + 1).chain([0]);
+        ends.map(|end| format!("{}node_modules/{child}/", &parent[..end]))
+            .find(|path| self.platforms.contains_key(path))
+    }
+}

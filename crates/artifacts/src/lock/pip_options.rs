@@ -1,0 +1,95 @@
+//! The names of the options in requirements files, and pip's choice between wheels and source archives.
+use std::collections::HashSet;
+
+use super::package::{LockedPackage, check_count, normal_name};
+
+const ALL: &str = ":all:";
+/// The long options, which may be shortened.
+const OPTIONS: [&str; 20] = [
+    "--all-releases",
+    "--config-settings",
+    "--constraint",
+    "--editable",
+    "--extra-index-url",
+    "--find-links",
+    "--hash",
+    "--index-url",
+    "--no-binary",
+    "--no-index",
+    "--no-require-hashes",
+    "--only-binary",
+    "--only-final",
+    "--pre",
+    "--prefer-binary",
+    "--pypi-url",
+    "--require-hashes",
+    "--requirement",
+    "--trusted-host",
+    "--use-feature",
+];
+/// The short options, and those of earlier versions of pip.
+const OTHER_OPTIONS: [&str; 8] =
+    ["-c", "-C", "-e", "-f", "-i", "-r", "--global-option", "--install-option"];
+
+/// The option that pip takes a word for.
+pub(super) fn full_name(typed: &str) -> Result<&str, String> {
+    if OPTIONS.contains(&typed) || OTHER_OPTIONS.contains(&typed) {
+        return Ok(typed);
+    }
+    let mut meant =
+        OPTIONS.into_iter().filter(|option| typed.len() > 2 && option.starts_with(typed));
+    match (meant.next(), meant.next()) {
+        (Some(option), None) => Ok(option),
+        (Some(first), Some(second)) => {
+            Err(format!("{typed} may stand for {first} or {second}; write it in full"))
+        }
+        (None, _) => Err(format!("{typed:.40} is no option of a requirements file; take it out")),
+    }
+}
+
+/// The values of `--no-binary` and `--only-binary`. A later value overrides an earlier one, and a name overrides `:all:`.
+#[derive(Default)]
+pub(super) struct FormatControl {
+    sources: HashSet<String>,
+    wheels: HashSet<String>,
+}
+
+impl FormatControl {
+    pub(super) fn no_binary(&mut self, names: &str) -> Result<(), String> {
+        move_names(names, &mut self.wheels, &mut self.sources)
+    }
+
+    pub(super) fn only_binary(&mut self, names: &str) -> Result<(), String> {
+        move_names(names, &mut self.sources, &mut self.wheels)
+    }
+
+    pub(super) fn apply(&self, package: &mut LockedPackage) {
+        let name = package.name.repository.as_str();
+        let key =
+            if self.sources.contains(name) || self.wheels.contains(name) { name } else { ALL };
+        package.is_source_only = self.sources.contains(key);
+        package.is_wheel_only = self.wheels.contains(key);
+    }
+}
+
+fn move_names(
+    names: &str,
+    from: &mut HashSet<String>,
+    to: &mut HashSet<String>,
+) -> Result<(), String> {
+    for name in names.split(',').map(normal_name) {
+        match &*name {
+            ":none:" => to.clear(),
+            ALL => {
+                from.clear();
+                *to = HashSet::from([name]);
+            }
+            _ => {
+                from.remove(&name);
+                to.insert(name);
+                check_count(to.len())?;
+            }
+        }
+    }
+    Ok(())
+}

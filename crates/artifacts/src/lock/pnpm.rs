@@ -1,0 +1,109 @@
+//! Reads `pnpm-lock.yaml`. It may begin with a further document, which locks pnpm itself and its plugins.
+use std::collections::BTreeMap;
+use std::mem::take;
+
+use super::machine::Machine;
+use super::npm_entry::{NpmEntry, split_name};
+use super::package::{Lock, check_count};
+use super::tree::walk_yaml;
+
+#[derive(Default)]
+struct Package {
+    entry: NpmEntry,
+    /// The `type` of its resolution, such as `git`. A tarball has none.
+    source: String,
+    has_resolution: bool,
+    is_optional: bool,
+}
+
+pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
+    let mut lock = Lock::default();
+    let mut package = Package::default();
+    let mut has_snapshots = false;
+    let mut lacks_snapshots = false;
+    // pnpm installs a package for another platform unless it is optional. From version 7 on, only the later `snapshots` say so.
+    let mut for_other_platforms = BTreeMap::new();
+    walk_yaml(text, &mut |keys, value| {
+        let Some((section, keys)) = keys.split_first() else { return Ok(()) };
+        match (section.as_str(), keys) {
+            ("lockfileVersion", []) => has_snapshots = major_version(value)? >= 7,
+            ("packages" | "snapshots", [_, field]) if field == "optional" => {
+                package.is_optional = value.eq_ignore_ascii_case("true");
+            }
+            ("packages", [_, field]) => package.entry.set(field, value),
+            ("packages", [_, table, field]) if table == "resolution" => {
+                package.resolve(field, value);
+            }
+            ("packages", [key]) => {
+                lacks_snapshots = has_snapshots;
+                let is_required = !has_snapshots && !package.is_optional;
+                let Some(entry) = take(&mut package).into_entry(key)? else { return Ok(()) };
+                if is_required || machines.iter().any(|machine| entry.runs_on(machine)) {
+                    entry.add_to(&mut lock, machines, is_required)?;
+                } else {
+                    for_other_platforms.insert(key.clone(), entry);
+                    check_count(for_other_platforms.len())?;
+                }
+            }
+            ("snapshots", []) => lacks_snapshots = false,
+            ("snapshots", [key]) => {
+                let is_optional = take(&mut package).is_optional;
+                if !is_optional && let Some(entry) = for_other_platforms.remove(before(key, '(')) {
+                    entry.add_to(&mut lock, machines, true)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    })?;
+    if lacks_snapshots {
+        return Err(
+            "it has no snapshots after its packages, so it is cut off; make the lock again".into(),
+        );
+    }
+    Ok(lock)
+}
+
+fn major_version(version: &str) -> Result<u8, String> {
+    let major = before(version, '.').parse::<u8>().ok().filter(|major| (5..=9).contains(major));
+    major.ok_or_else(|| format!("lockfileVersion {version:.20} of pnpm is not read, only 5 to 9; make the lock with pnpm 10"))
+}
+
+fn before(text: &str, sign: char) -> &str {
+    text.split(sign).next().unwrap_or_default()
+}
+
+impl Package {
+    fn resolve(&mut self, field: &str, value: &str) {
+        self.has_resolution = true;
+        match field {
+            "integrity" => self.entry.set(field, value),
+            // A tarball without a scheme is a path in the registry.
+            "tarball" if value.contains(':') => self.entry.set("resolved", value),
+            "type" => value.clone_into(&mut self.source),
+            _ => {}
+        }
+    }
+
+    /// The `key` is `/NAME/VERSION_PEERS` in version 5, `/NAME@VERSION(PEERS)` in 6, and then `NAME@VERSION`. `None`: it is a folder.
+    fn into_entry(self, key: &str) -> Result<Option<NpmEntry>, String> {
+        let Self { mut entry, source, has_resolution, .. } = self;
+        let (name, rest) = split_name(key.trim_start_matches('/'), &['@', '/']);
+        if !has_resolution {
+            return Err(format!("`{name:.200}` has no resolution; make the lock again"));
+        } else if source == "directory" {
+            return Ok(None);
+        } else if !source.is_empty() {
+            entry.resolved = source;
+        }
+        if entry.name.is_empty() {
+            entry.set("name", name);
+        }
+        if entry.version.is_empty() {
+            // The name of a registry may come first, as in `work:1.0.0`.
+            let version = before(rest, '(').rsplit(':').next().unwrap_or_default();
+            entry.set("version", before(version, '_'));
+        }
+        Ok(Some(entry))
+    }
+}

@@ -1,0 +1,139 @@
+//! Reads `poetry.lock`. Version 1 lists all files at its end. Packages have markers from version 2.1 on.
+use std::collections::BTreeMap;
+
+use pep440_rs::Version;
+use serde::Deserialize;
+
+use super::machine::Machine;
+use super::marker::may_hold;
+use super::package::{Lock, LockedPackage, bare_url, check_count, normal_name, version_of};
+use super::toml_parts::each_part;
+
+#[derive(Deserialize)]
+struct Part {
+    #[serde(default)]
+    package: Vec<Package>,
+    metadata: Option<Metadata>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct Metadata {
+    lock_version: Option<String>,
+    files: BTreeMap<String, Vec<Archive>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Package {
+    name: String,
+    version: String,
+    groups: Vec<String>,
+    markers: Option<Markers>,
+    source: Source,
+    files: Vec<Archive>,
+}
+
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "markers must be a string or a table of strings")]
+enum Markers {
+    ForAll(String),
+    ByGroup(BTreeMap<String, String>),
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Source {
+    #[serde(rename = "type")]
+    kind: String,
+    url: String,
+}
+
+#[derive(Deserialize)]
+struct Archive {
+    file: String,
+    hash: Option<String>,
+}
+
+pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
+    let mut packages = Vec::new();
+    let mut metadata = Metadata::default();
+    each_part(text, |part: Part| {
+        if let Some(found) = part.metadata {
+            metadata = found;
+        }
+        packages.extend(part.package);
+        check_count(packages.len())
+    })?;
+    let version = metadata.lock_version.ok_or("it has no lock-version, so it is cut off or older than Poetry 1.1; make it again with `poetry lock`")?;
+    if !matches!(version.split('.').next(), Some("1" | "2")) {
+        return Err(format!(
+            "lock-version {version:.20} of Poetry is not read; convert it with `poetry export`"
+        ));
+    }
+    // All versions of a name share one list.
+    let mut listed = BTreeMap::<_, BTreeMap<_, Vec<_>>>::new();
+    for (name, files) in metadata.files {
+        let versions = listed.entry(normal_name(&name)).or_default();
+        for archive in files {
+            let version = version_of(&archive.file).and_then(|text| text.parse::<Version>().ok());
+            versions.entry(version).or_default().push(archive);
+        }
+    }
+    let mut lock = Lock::default();
+    for mut package in packages {
+        if let Some(versions) = listed.get_mut(&normal_name(&package.name)) {
+            let pinned = package.version.parse::<Version>().ok();
+            package.files.extend(versions.remove(&pinned).unwrap_or_default());
+        }
+        package.add_to(&mut lock, machines)?;
+    }
+    Ok(lock)
+}
+
+impl Package {
+    fn add_to(&self, lock: &mut Lock, machines: &[Machine]) -> Result<(), String> {
+        let mut users = Vec::new();
+        for machine in machines {
+            if self.is_needed_by(machine)? {
+                users.push(machine.clone());
+            }
+        }
+        let kind = self.source.kind.to_ascii_lowercase();
+        if users.is_empty() || kind == "directory" {
+            return Ok(());
+        } else if !matches!(&*kind, "" | "legacy" | "pypi") {
+            let source = if kind == "file" { "a path" } else { "a URL" };
+            return lock.leave_out(&format!("pypi:{:.200}", self.name), source);
+        }
+        let mut package = LockedPackage::new("pypi", &self.name, &self.version, users)?;
+        package.indexes.push(bare_url(&self.source.url).unwrap_or_default());
+        // Poetry also lists files that it cannot install, such as installers for Windows.
+        for Archive { file, hash } in
+            self.files.iter().filter(|archive| version_of(&archive.file).is_some())
+        {
+            package.files.insert(file.clone(), lock.hashes(&package.name, hash.as_slice())?);
+        }
+        if package.files.is_empty() { lock.add(package) } else { lock.add_with_files(package) }
+    }
+
+    fn is_needed_by(&self, machine: &Machine) -> Result<bool, String> {
+        let holds = |marker: &str| match marker {
+            "" | "*" => Ok(true),
+            "<empty>" => Ok(false),
+            _ => may_hold(Some(marker), machine),
+        };
+        match &self.markers {
+            Some(Markers::ForAll(marker)) => holds(marker),
+            // A group without a marker always needs it.
+            Some(Markers::ByGroup(markers))
+                if self.groups.iter().all(|group| markers.contains_key(group)) =>
+            {
+                markers
+                    .values()
+                    .try_fold(false, |is_needed, marker| Ok(is_needed || holds(marker)?))
+            }
+            _ => Ok(true),
+        }
+    }
+}

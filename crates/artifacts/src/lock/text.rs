@@ -1,0 +1,21 @@
+//! The text of a lock file, however it was saved.
+use std::borrow::Cow;
+
+/// Longest file that is read, together with the files that it includes.
+pub const MAX_FILE_BYTES: usize = 64 << 20;
+
+pub(super) fn with_line_feeds(text: &str) -> Cow<'_, str> {
+    let text = text.trim_start_matches('\u{feff}');
+    if text.contains('\r') {
+        text.replace("\r\n", "\n").replace('\r', "\n").into()
+    } else {
+        text.into()
+    }
+}
+
+/// The trimmed lines that are neither blank nor comments.
+pub(super) fn content_lines(text: &str) -> impl Iterator<Item = &str> {
+    let lines = text.lines().flat_map(|line| line.split('\r'));
+    let lines = lines.map(|line| line.trim_start_matches('\u{feff}').trim());
+    lines.filter(|line| !line.is_empty() && !line.starts_with('#'))
+}

@@ -1,0 +1,56 @@
+//! Parses a lock in TOML one package at a time, because the parser's tree can take hundreds of times the memory of the text.
+use std::ops::Range;
+
+use serde::de::DeserializeOwned;
+use toml_parser::Source;
+use toml_parser::lexer::TokenKind;
+
+use super::package::MAX_ENTRY_BYTES;
+
+/// Bounds the tree of a part. The entry of a wheel has up to 40 tokens.
+const MAX_PART_TOKENS: usize = 500_000;
+/// Bounds what a reader retains of all parts. White space does not count.
+const MAX_TOKENS: usize = 6_000_000;
+
+/// Calls `take` with the text before the first package, and then with the text from each package to the next.
+pub(super) fn each_part<T: DeserializeOwned>(
+    text: &str,
+    mut take: impl FnMut(T) -> Result<(), String>,
+) -> Result<(), String> {
+    let mut start = 0;
+    let mut part_tokens = 0;
+    let mut tokens = 0;
+    for token in Source::new(text).lex() {
+        let at = token.span().start();
+        if token.kind() == TokenKind::LeftSquareBracket && text.get(at..).is_some_and(is_package) {
+            take(parse(text, start..at)?)?;
+            start = at;
+            part_tokens = 0;
+        }
+        part_tokens += 1;
+        tokens += usize::from(!matches!(token.kind(), TokenKind::Whitespace | TokenKind::Newline));
+        if part_tokens > MAX_PART_TOKENS || at - start > MAX_ENTRY_BYTES {
+            return Err(fault(text, start, "the entry that begins here is too large"));
+        } else if tokens > MAX_TOKENS {
+            return Err("it has too many values; convert it to requirements".into());
+        }
+    }
+    take(parse(text, start..text.len())?)
+}
+
+fn is_package(rest: &str) -> bool {
+    ["[[package]]", "[[packages]]", "[[distribution]]"].iter().any(|head| rest.starts_with(head))
+}
+
+fn parse<T: DeserializeOwned>(text: &str, part: Range<usize>) -> Result<T, String> {
+    let start = part.start;
+    toml::from_str(text.get(part).unwrap_or_default()).map_err(|error| {
+        fault(text, start + error.span().map_or(0, |span| span.start), error.message())
+    })
+}
+
+/// It does not quote the line, because a URL in it may have a password.
+fn fault(text: &str, at: usize, what: &str) -> String {
+    let line = text.get(..at).unwrap_or_default().split('\n').count();
+    format!("line {line}: {what:.200}; make the lock again")
+}

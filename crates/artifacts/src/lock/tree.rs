@@ -1,0 +1,134 @@
+//! Walks JSON and YAML without building their trees, which can take a hundred times the memory of the text.
+use std::fmt;
+
+use granit_parser::{Event, Parser};
+use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
+
+/// The parser of YAML remembers the name of each anchor.
+const MAX_ANCHORS: usize = 100_000;
+
+/// Is called at the end of each value, with the keys that lead to it and its text. The items of a list have the keys of the list.
+/// A list, a table, an alias, and JSON's `false` and `null` have an empty text.
+pub(super) type Visit<'a> = &'a mut dyn FnMut(&[String], &str) -> Result<(), String>;
+
+/// What the next event of YAML begins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Expected {
+    Key,
+    Value,
+    Item,
+}
+
+/// Walks all documents of the text.
+pub(super) fn walk_yaml(text: &str, visit: Visit<'_>) -> Result<(), String> {
+    let mut keys = Vec::new();
+    let mut open = Vec::new();
+    for parsed in Parser::new_from_str(text) {
+        let (event, _) = parsed.map_err(|error| {
+            format!("line {}: {:.200}; make the lock again", error.marker().line(), error.info())
+        })?;
+        if event.anchor_id().is_some_and(|count| count > MAX_ANCHORS) {
+            return Err(format!("it has more than {MAX_ANCHORS} anchors; make the lock again"));
+        }
+        let value: &str = match &event {
+            Event::MappingStart { .. } => {
+                open.push(Expected::Key);
+                continue;
+            }
+            Event::SequenceStart { .. } => {
+                open.push(Expected::Item);
+                continue;
+            }
+            Event::MappingEnd { .. } | Event::SequenceEnd { .. } => {
+                open.pop();
+                ""
+            }
+            Event::Alias { .. } => "",
+            Event::Scalar { value, .. } => value,
+            _ => continue,
+        };
+        match open.last_mut() {
+            Some(next) if *next == Expected::Key => {
+                keys.push(value.to_owned());
+                *next = Expected::Value;
+            }
+            Some(next) if *next == Expected::Value => {
+                visit(&keys, value)?;
+                keys.pop();
+                *next = Expected::Key;
+            }
+            _ => visit(&keys, value)?,
+        }
+    }
+    Ok(())
+}
+
+pub(super) fn walk_json(text: &str, visit: Visit<'_>) -> Result<(), String> {
+    let mut walker = JsonWalker { keys: Vec::new(), visit, refusal: None };
+    let mut parser = serde_json::Deserializer::from_str(text);
+    let walked = parser.deserialize_any(&mut walker).and_then(|()| parser.end());
+    walked
+        .map_err(|error| walker.refusal.unwrap_or_else(|| format!("{error}; make the lock again")))
+}
+
+struct JsonWalker<'a> {
+    keys: Vec<String>,
+    visit: Visit<'a>,
+    /// The error of `visit`, to which the parser would append a position.
+    refusal: Option<String>,
+}
+
+impl<'de> DeserializeSeed<'de> for &mut JsonWalker<'_> {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<(), D::Error> {
+        parser.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut JsonWalker<'_> {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("JSON")
+    }
+
+    fn visit_str<E: Error>(self, value: &str) -> Result<(), E> {
+        self.refusal = (self.visit)(&self.keys, value).err();
+        self.refusal.as_ref().map_or(Ok(()), |why| Err(E::custom(why)))
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        self.visit_str("")
+    }
+
+    fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
+        self.visit_str(if value { "true" } else { "" })
+    }
+
+    fn visit_u64<E: Error>(self, value: u64) -> Result<(), E> {
+        self.visit_str(&value.to_string())
+    }
+
+    fn visit_i64<E: Error>(self, value: i64) -> Result<(), E> {
+        self.visit_str(&value.to_string())
+    }
+
+    fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
+        self.visit_str(&value.to_string())
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        while items.next_element_seed(&mut *self)?.is_some() {}
+        self.visit_str("")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut members: A) -> Result<(), A::Error> {
+        while let Some(key) = members.next_key()? {
+            self.keys.push(key);
+            members.next_value_seed(&mut *self)?;
+            self.keys.pop();
+        }
+        self.visit_str("")
+    }
+}
