@@ -26,6 +26,8 @@ pub(crate) struct Indexes {
     pub(crate) items_by_purge_tag: Index<Text, ItemId>,
     pub(crate) items_by_hold_end: Index<u64, ItemId>,
     pub(crate) own_versions: Index<RepositoryId, ItemId>,
+    /// In the order in which they were recorded.
+    pub(crate) versions_by_alias: Index<RepositoryId, (u64, ItemId)>,
     pub(crate) tags_by_key: Index<Text, TagId>,
     pub(crate) tags_by_version: Index<ItemId, TagId>,
 }
@@ -323,6 +325,12 @@ impl Indexes {
         for hold in item.holds() {
             if let HoldEnd::At { time_ms, .. } = hold.end {
                 self.items_by_hold_end.set(time_ms, id.clone(), is_present);
+            }
+        }
+        if let Some(repository) = id.repository() {
+            for (alias, number) in item.aliases() {
+                let alias = RepositoryId::new(repository.mirror.clone(), alias);
+                self.versions_by_alias.set(alias, (number, id.clone()), is_present);
             }
         }
         if let Some(repository) = id.repository().filter(|_| item.is_own()) {

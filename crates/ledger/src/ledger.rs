@@ -221,6 +221,12 @@ impl Ledger {
         self.catalog.is_own_name(repository)
     }
 
+    /// The version that was last recorded with this alias. An own name hides the aliases of the service's versions.
+    pub fn version_with_alias(&self, alias: &RepositoryId) -> Option<&ItemId> {
+        let (_, id) = self.catalog.indexes().versions_by_alias.get(alias).last()?;
+        (!self.is_own_name(id.repository()?)).then_some(id)
+    }
+
     /// Whether any name is an own one.
     pub fn has_own_names(&self) -> bool {
         self.catalog.indexes().own_versions.len() > 0

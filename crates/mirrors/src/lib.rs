@@ -14,6 +14,7 @@
 pub mod bundle;
 mod digest;
 mod document;
+mod entry;
 mod hub;
 mod hub_path;
 mod lfs;

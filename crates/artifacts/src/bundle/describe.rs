@@ -17,7 +17,7 @@ use tokio::task::spawn_blocking;
 
 use crate::inventory::{Artifact, ArtifactFile, MissingReason};
 
-/// Most bytes of the pages of one package that are read.
+/// Most bytes of the pages of one version that are read.
 const MAX_PAGE_BYTES: u64 = 96 << 20;
 /// Most forms of one page that are read.
 const MAX_PAGES: usize = 8;
@@ -74,6 +74,7 @@ impl ArtifactReader {
     ) -> Result<(), TransferError> {
         let (site, mut record) = self.begin(stored)?;
         record.tags.extend(stored.fallback_for.iter().cloned());
+        record.add_aliases(stored.aliases.iter().cloned());
         if record.kind == RecordKind::Docker {
             return self.add_image(&site, &record, stored, layout).await;
         }
@@ -143,14 +144,14 @@ impl ArtifactReader {
             };
             files.push((file.path.clone(), described));
         }
-        let pages = if is_package { self.pages(site, stored).await? } else { Vec::new() };
+        let pages = self.pages(site, stored).await?;
         let earlier = stored.records.clone();
         spawn_blocking(move || rules.describe(record, files, &pages, &earlier))
             .await
             .map_err(|_| TransferError::Interrupted)
     }
 
-    /// The stored pages of a package in all their forms, with their paths.
+    /// The stored pages, lists and descriptions of a version in all their forms, with their paths.
     async fn pages(
         &self,
         site: &MirrorSite,
@@ -163,8 +164,15 @@ impl ArtifactReader {
         for path in paths {
             let request = site.request(&path, &ResponseForm::Any)?;
             for skip in 0..MAX_PAGES {
-                let found =
-                    self.holders.ask(&request, HolderCall::ReadAny { file: None, skip }).await?;
+                let found = match self
+                    .holders
+                    .ask(&request, HolderCall::ReadAny { file: None, skip })
+                    .await
+                {
+                    // Its member may be away, and a model can be downloaded without these.
+                    Err(_) if stored.name.kind.is_hub() => None,
+                    found => found?,
+                };
                 if found.is_none() {
                     break;
                 }

@@ -81,6 +81,7 @@ impl Artifacts {
         let reader = ArtifactReader::new(proxy, operator);
         let warnings = Box::pin(needed::follow(self, &reader, &request, &mut choice)).await?;
         let ExportChoice { sources, left_out, missing_members } = choice;
+        let sources = self.with_aliases(sources).await;
         let bundle = bundle::prepare(proxy, operator, sources, request.since).await?;
         let gaps = locked::verify(&request.locked, &left_out, bundle.records())?;
         let warnings = [warnings, gaps].concat();

@@ -2,7 +2,7 @@
 use straightway_mirrors::{ArtifactName, NameError};
 
 use crate::error::KeepError;
-use crate::inventory::{Artifact, MissingMember};
+use crate::inventory::{AliasSearch, Artifact, MissingMember};
 use crate::service::Artifacts;
 
 impl Artifacts {
@@ -57,6 +57,18 @@ impl Artifacts {
             inventory.each(&name, |artifact| found.push(artifact)).map(|()| found)
         });
         Ok(finding.await?)
+    }
+
+    /// Gives models the former names by which clients have asked for them.
+    pub(super) async fn with_aliases(&self, mut artifacts: Vec<Artifact>) -> Vec<Artifact> {
+        let Some(search) = AliasSearch::of(&artifacts) else { return artifacts };
+        match self.with_inventory(move |inventory| search.run(inventory)).await {
+            Ok((found, _)) => found.add_to(&mut artifacts),
+            Err(error) => {
+                tracing::warn!(%error, "the export lacks the former names of its models; export them by those names too")
+            }
+        }
+        artifacts
     }
 
     /// As [`Self::find`]. A text is only read as a beginning if no repository has that name, so `org/model` does not bring

@@ -31,6 +31,8 @@ pub struct Artifact {
     pub(super) is_attached: bool,
     /// Its stored records, one for each index.
     pub(crate) records: Vec<ArtifactRecord>,
+    /// The former names of a model. Only an export looks for them.
+    pub(crate) aliases: Vec<String>,
     /// The platforms of an image with several, as far as they were pulled.
     pub platforms: Vec<String>,
     /// Whether the list, the manifests or the index page are stored. Otherwise `files` has only those that the node has names for.

@@ -10,6 +10,7 @@
 //! caches      this node's cache and those of the other members, which the proxy probes
 //! ```
 //! All of it blocks, so it runs on a thread of its own.
+mod aliases;
 mod artifact;
 mod batch;
 mod caches;
@@ -24,6 +25,7 @@ mod repository;
 mod service;
 mod tags;
 
+pub(crate) use aliases::AliasSearch;
 pub use artifact::{Artifact, ArtifactDocument, ArtifactFile, Attachment, MissingReason};
 pub(crate) use caches::Caches;
 pub use caches::MissingMember;

@@ -60,6 +60,7 @@ impl StoredRepository {
             attachments: Vec::new(),
             is_attached: false,
             records: Vec::new(),
+            aliases: Vec::new(),
             is_listed: false,
             has_lost_lists: false,
             lacks_digest_url: false,

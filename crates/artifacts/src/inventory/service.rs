@@ -209,7 +209,10 @@ impl<'a> Inventory<'a> {
         }
     }
 
-    fn repositories(&self, name: &ArtifactName) -> Result<Vec<StoredRepository>, InventoryError> {
+    pub(super) fn repositories(
+        &self,
+        name: &ArtifactName,
+    ) -> Result<Vec<StoredRepository>, InventoryError> {
         let mut keys: BTreeMap<_, (Vec<StoredKey>, Vec<_>)> = BTreeMap::new();
         let mut counts: HashMap<String, HashMap<String, PullCount>> = HashMap::new();
         for answer in self.caches.ask(&self.question(name, false))? {

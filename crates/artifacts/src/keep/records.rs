@@ -78,7 +78,9 @@ fn parse(items: &[RepositoryItems], generation: u64) -> Arc<RepositoryRecords> {
 }
 
 fn weight(StoredRecord { artifact, .. }: &StoredRecord) -> usize {
-    let values =
-        serde_json::to_vec(&(&artifact.document, &artifact.referrers)).map_or(0, |json| json.len());
-    VERSION_BYTES + artifact.files.len() * FILE_BYTES + values * VALUE_BYTES
+    let values = serde_json::to_vec(&artifact.referrers).map_or(0, |json| json.len());
+    VERSION_BYTES
+        + artifact.files.len() * FILE_BYTES
+        + values * VALUE_BYTES
+        + artifact.entry_bytes()
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
-use straightway_ledger::{ItemId, Ledger, MirrorId};
+use straightway_ledger::{ItemId, Ledger, MirrorId, RepositoryId};
 use straightway_mirrors::ArtifactName;
 
 use straightway_proxy::keep::StoredPart;
@@ -212,6 +212,16 @@ impl RecordSource for Artifacts {
         name: &'a ArtifactName,
     ) -> BoxFuture<'a, Option<Arc<RepositoryRecords>>> {
         Box::pin(self.keeps.records.get(name))
+    }
+
+    fn version_with_alias(&self, alias: &ArtifactName, root: &str) -> Option<(String, String)> {
+        let alias =
+            RepositoryId::new(MirrorId::new(alias.kind.about().name, root), &alias.repository);
+        let ledger = self.keeps.ledger.copy.read();
+        let ItemId::Version(repository, version) = ledger.version_with_alias(&alias)? else {
+            return None;
+        };
+        Some((repository.name.to_string(), version.to_string()))
     }
 
     fn tags(

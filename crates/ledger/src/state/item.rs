@@ -30,6 +30,9 @@ pub struct Record {
     number: u64,
     reason: RecordReason,
     is_own: bool,
+    /// As in the JSON, which a start does not parse.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    aliases: Vec<Text>,
     json: Text,
 }
 
@@ -107,6 +110,13 @@ impl Item {
     /// Whether it was made from a folder, so that the service has no say about its name.
     pub fn is_own(&self) -> bool {
         self.records.values().any(|record| record.is_own)
+    }
+
+    /// The other names of its repository, each with the number of the change that has recorded it.
+    pub(crate) fn aliases(&self) -> impl Iterator<Item = (&Text, u64)> {
+        self.records
+            .values()
+            .flat_map(|record| record.aliases.iter().map(|alias| (alias, record.number)))
     }
 
     /// Whether the ledger has a reason to remember it. An own model outlasts its files, because its name must stay closed.
@@ -237,6 +247,7 @@ impl Record {
             number: 0,
             reason,
             is_own: artifact.is_own,
+            aliases: artifact.aliases.iter().map(|alias| Text::from(alias.as_str())).collect(),
             // All maps of a record have texts as keys, so this cannot fail.
             json: serde_json::to_string(artifact).unwrap_or_default().into(),
         }

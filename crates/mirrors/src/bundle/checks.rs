@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 
 use super::archive::MAX_ENTRY_BYTES;
 use super::error::{BundleError, shown};
-use crate::record::{ArtifactRecord, RecordKind, is_path, is_target};
+use crate::record::{ArtifactRecord, MAX_ALIASES, RecordKind, is_path, is_target};
 
 /// Most branches and tags of one version.
 pub(super) const MAX_TAGS: usize = 64;
@@ -21,6 +21,12 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
         return Err(BundleError::Oversized(shown(&record.name()), "more than 64 tags"));
     }
     record.tags.iter().try_for_each(|tag| require(rules.is_tag(tag), "a tag", tag))?;
+    if record.aliases.len() > MAX_ALIASES {
+        return Err(BundleError::Oversized(shown(&record.name()), "more than 16 aliases"));
+    }
+    for alias in &record.aliases {
+        require(rules.is_repository(alias) && is_path(alias), "the name of a repository", alias)?;
+    }
     // Only the manifests of an image make these.
     let mut attached = record.signatures.keys().chain(record.referrers.keys());
     attached.try_for_each(|own| require(record.kind == RecordKind::Docker, "a signature", own))?;

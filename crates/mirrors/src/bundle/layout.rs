@@ -6,7 +6,7 @@ use oci_spec::image::{
 };
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::archive::{END_OF_ARCHIVE, EntryName, MARKER, MAX_ENTRY_BYTES, padding};
 use super::blob::{BundleBlob, digest_text, has_digest, is_blob_digest};
@@ -24,10 +24,6 @@ pub const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
 const MAX_TOTAL_BYTES: u64 = 64 << 20;
 /// Most files, folders and tags of all artifacts. A manifest counts each time that it is referred to.
 const MAX_FILES: usize = 200_000;
-/// Longest configuration with the document of an npm package. Parsed JSON may take a hundred times its length.
-const MAX_PACKAGE_BYTES: usize = 256 << 10;
-/// Limit on the [`weight`] of all these documents.
-const MAX_PACKAGE_WEIGHT: usize = 1_000_000;
 
 pub(super) const OCI_MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
 const DOCKER_LIST: &str = "application/vnd.docker.distribution.manifest.list.v2+json";
@@ -270,7 +266,7 @@ impl LayoutReader {
     /// To be called when no further document will come.
     pub(super) fn finish(self, mode: ImportMode) -> Result<BundleContents, BundleError> {
         let (mut artifacts, mut budget) = (Vec::new(), MAX_FILES);
-        let (mut package_weight, mut unnamed) = (0, BTreeMap::<_, Vec<_>>::new());
+        let mut unnamed = BTreeMap::<_, Vec<_>>::new();
         for root in &self.roots {
             let blob = blob_of(root)?;
             let parts = self.parts(&blob)?.ok_or_else(|| missing(&blob))?;
@@ -290,13 +286,6 @@ impl LayoutReader {
             check(&artifact)?;
             if artifact.kind == RecordKind::HuggingFace {
                 spend_on_folders(&mut budget, &artifact)?;
-            }
-            package_weight +=
-                artifact.document.iter().flatten().map(|(_, own)| weight(own)).sum::<usize>();
-            if package_weight > MAX_PACKAGE_WEIGHT {
-                return Err(BundleError::Limit(
-                    "more than 1,000,000 values in the documents of packages",
-                ));
             }
             artifacts.push(artifact);
         }
@@ -389,24 +378,11 @@ impl LayoutReader {
         titles: &[String],
         budget: &mut usize,
     ) -> Result<ArtifactRecord, BundleError> {
-        #[derive(Deserialize)]
-        struct Shape {
-            repository: String,
-            document: Option<IgnoredAny>,
-        }
         let [config, layers @ ..] = &parts.blobs[..] else { return Err(BundleError::Cut) };
         let (at, _) = self.known.get(&config.hex).ok_or_else(|| missing(config))?;
         let (bytes, what) = (&self.documents[*at].1, format!("the blob {}", config.digest_text()));
         // A long configuration counts too, because it is parsed each time.
         spend(budget, layers.len().max(bytes.len() / 256))?;
-        if bytes.len() > MAX_PACKAGE_BYTES
-            && let Shape { repository, document: Some(_) } = parse(&what, bytes)?
-        {
-            return Err(BundleError::Oversized(
-                shown(&repository),
-                "a document of more than 256 KiB",
-            ));
-        }
         let mut artifact: ArtifactRecord = parse(&what, bytes)?;
         spend(budget, artifact.files.len().saturating_sub(layers.len()) + artifact.tags.len())?;
         if artifact.kind == RecordKind::Docker {
@@ -523,15 +499,6 @@ fn spend_on_folders(budget: &mut usize, model: &ArtifactRecord) -> Result<(), Bu
     let (mut seen, folders) = (BTreeSet::new(), model.files.iter().flat_map(RecordedFile::folders));
     let mut distinct = folders.filter(|folder| seen.insert(*folder));
     distinct.try_for_each(|folder| spend(budget, 1 + folder.len() / 256))
-}
-
-/// The memory of a parsed value without its texts, in units of about 100 bytes. The parser limits the depth.
-fn weight(value: &Value) -> usize {
-    match value {
-        Value::Object(members) => 8 + members.values().map(weight).sum::<usize>(),
-        Value::Array(items) => 1 + items.iter().map(weight).sum::<usize>(),
-        _ => 1,
-    }
 }
 
 fn missing(blob: &BundleBlob) -> BundleError {

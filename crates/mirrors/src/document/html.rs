@@ -85,30 +85,44 @@ pub(super) fn map_attribute(
     }
 }
 
+/// The names of all attributes in lower case, with their values. One without a value has an empty one.
+pub(crate) fn attributes(tag: &[u8]) -> impl Iterator<Item = (String, Cow<'_, str>)> {
+    places(tag).filter_map(|(name, value)| {
+        Some((
+            str::from_utf8(name).ok()?.to_ascii_lowercase(),
+            value_of(&tag[value.unwrap_or_default()])?,
+        ))
+    })
+}
+
 /// Where the value of an attribute stands, with its quotes.
 fn find(tag: &[u8], name: &str) -> Option<Range<usize>> {
-    let until = |from: usize, ends: &dyn Fn(u8) -> bool| {
+    places(tag)
+        .find_map(|(found, value)| value.filter(|_| found.eq_ignore_ascii_case(name.as_bytes())))
+}
+
+/// The name of each attribute, and where its value stands.
+fn places(tag: &[u8]) -> impl Iterator<Item = (&[u8], Option<Range<usize>>)> {
+    let until = move |from: usize, ends: &dyn Fn(u8) -> bool| {
         tag[from..].iter().position(|byte| ends(*byte)).map(|len| from + len)
     };
     let is_gap = |byte: u8| byte.is_ascii_whitespace() || byte == b'>';
-    let after_space = |from| until(from, &|byte| !byte.is_ascii_whitespace());
-    let mut at = until(0, &is_gap)?;
-    loop {
+    let after_space = move |from| until(from, &|byte| !byte.is_ascii_whitespace());
+    let mut at = until(0, &is_gap).unwrap_or(tag.len());
+    std::iter::from_fn(move || {
         let start = after_space(at).filter(|start| tag[*start] != b'>')?;
         let end = until(start + 1, &|byte| is_gap(byte) || byte == b'=')?;
         at = after_space(end)?;
         if tag[at] != b'=' {
-            continue;
+            return Some((&tag[start..end], None));
         }
         let value = after_space(at + 1)?;
         at = match tag[value] {
             quote @ (b'"' | b'\'') => until(value + 1, &|byte| byte == quote)? + 1,
             _ => until(value, &is_gap)?,
         };
-        if tag[start..end].eq_ignore_ascii_case(name.as_bytes()) {
-            return Some(value..at);
-        }
-    }
+        Some((&tag[start..end], Some(value..at)))
+    })
 }
 
 fn value_of(typed: &[u8]) -> Option<Cow<'_, str>> {

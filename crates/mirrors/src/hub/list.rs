@@ -1,18 +1,22 @@
 //! [`ListSearch`]: reads the pages of a list of files, and answers one request as the hub would.
+use std::collections::HashMap;
 use std::fmt;
 
 use http::header::{ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderName, HeaderValue, Response, StatusCode};
 use serde::de::{SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer as _, Serialize};
-use serde_json::json;
-use sha1::{Digest as _, Sha1};
+use serde_json::{Value, json};
 use thiserror::Error;
 
+use super::raw::lfs_pointer;
 use super::request::{ERROR_CODE, HubQuestion, HubRequest, NO_ENTRY};
 use crate::digest::{Algorithm, Digest};
+use crate::entry::{Fields, ServiceEntry};
 use crate::preset::decoded;
 
+/// The name of a Xet hash that clients are not to use, as in [`HIDE_XET`](crate::HIDE_XET).
+const HIDDEN_HASH: &str = "unusedHash";
 const MAX_PAGES: usize = 100;
 /// Of all pages, and of the answer.
 const MAX_LIST_BYTES: usize = 8 << 20;
@@ -41,22 +45,27 @@ pub struct ListSearch<'a> {
     found: String,
     file: Option<ListEntry>,
     has_folder: bool,
+    description: Fields,
+    /// The further fields that the description has for a file.
+    siblings: HashMap<String, Value>,
 }
 
 #[derive(Debug, Default, Deserialize, Serialize)]
-struct ListEntry {
+pub(crate) struct ListEntry {
     #[serde(rename = "type")]
     kind: String,
     #[serde(default)]
     oid: String,
     #[serde(default)]
     size: u64,
-    path: String,
+    pub(crate) path: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     lfs: Option<LargeFile>,
     /// Only a file that needs Xet has it, and `HfFileSystem` cannot download such a file without it.
     #[serde(rename = "xetHash", skip_serializing_if = "Option::is_none")]
     xet_hash: Option<String>,
+    #[serde(flatten)]
+    others: Fields,
 }
 
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -65,6 +74,8 @@ struct LargeFile {
     oid: String,
     size: u64,
     pointer_size: u64,
+    #[serde(flatten)]
+    others: Fields,
 }
 
 /// A file in the list of a commit.
@@ -86,13 +97,8 @@ impl ListedFile {
     pub fn all_in(page: &[u8]) -> Result<Vec<Self>, ListError> {
         let entries: Vec<ListEntry> =
             serde_json::from_slice(page).map_err(|_| ListError::Malformed)?;
-        let file = |entry: ListEntry| {
-            let digest = match &entry.lfs {
-                Some(large) => Digest::from_hex(Algorithm::Sha256, &large.oid),
-                None => Digest::from_hex(Algorithm::GitSha1, &entry.oid),
-            };
-            Self { path: entry.path, len: entry.size, digest }
-        };
+        let file =
+            |entry: ListEntry| Self { digest: entry.digest(), len: entry.size, path: entry.path };
         Ok(entries.into_iter().filter(ListEntry::is_file).map(file).collect())
     }
 }
@@ -108,8 +114,32 @@ impl<'a> ListSearch<'a> {
             HubQuestion::Tree { folder, .. } => folder.clone(),
             _ => String::new(),
         };
-        let (found, has_folder) = (String::new(), path.is_empty());
-        Self { request, commit, path, pages: 0, read_bytes: 0, found, file: None, has_folder }
+        Self {
+            request,
+            commit,
+            has_folder: path.is_empty(),
+            path,
+            pages: 0,
+            read_bytes: 0,
+            found: String::new(),
+            file: None,
+            description: Fields::new(),
+            siblings: HashMap::new(),
+        }
+    }
+
+    /// Gives a description the fields that do not follow from the list. To be called before the first page.
+    pub fn describe(&mut self, description: Option<&ServiceEntry>) {
+        let (HubQuestion::Info { .. }, Some(description)) = (&self.request.question, description)
+        else {
+            return;
+        };
+        self.description = description.fields();
+        if let Some(Value::Array(siblings)) = self.description.remove("siblings") {
+            let named =
+                |sibling: Value| Some((sibling.get("rfilename")?.as_str()?.to_owned(), sibling));
+            self.siblings = siblings.into_iter().filter_map(named).collect();
+        }
     }
 
     /// The most bytes that the next page may have.
@@ -135,29 +165,17 @@ impl<'a> ListSearch<'a> {
         read.map_err(|_| ListError::Malformed)
     }
 
-    /// Reads a folder of a record, which does not have its id. Clients do not use that.
-    pub(crate) fn add_folder(&mut self, path: &str) {
-        let (kind, oid, path) = ("directory".into(), "0".repeat(40), path.into());
-        drop(self.take(ListEntry { kind, oid, path, ..ListEntry::default() }));
+    /// Whether the answer may depend on the entry with this path.
+    pub(crate) fn wants(&self, path: &str) -> bool {
+        match &self.request.question {
+            HubQuestion::File(_) => path == self.path,
+            HubQuestion::Paths(paths) => paths.contains(path),
+            _ => true,
+        }
     }
 
-    /// Reads a file of a record.
-    pub(crate) fn add_file(&mut self, path: &str, size: u64, digest: &Digest, needs_xet: bool) {
-        if matches!(self.request.question, HubQuestion::File(_)) && path != self.path {
-            return;
-        }
-        let (kind, oid, path) = ("file".into(), digest.hex(), path.into());
-        let mut entry = ListEntry { kind, oid: oid.clone(), size, path, ..ListEntry::default() };
-        if digest.algorithm() == Algorithm::Sha256 {
-            // Git holds this text in place of the file.
-            let pointer = format!(
-                "version https://git-lfs.github.com/spec/v1\noid sha256:{oid}\nsize {size}\n"
-            );
-            let id = Sha1::digest(format!("blob {}\0{pointer}", pointer.len()));
-            entry.oid = data_encoding::HEXLOWER.encode(&id);
-            entry.xet_hash = needs_xet.then(|| oid.clone());
-            entry.lfs = Some(LargeFile { oid, size, pointer_size: pointer.len() as u64 });
-        }
+    /// Reads an entry of a record.
+    pub(crate) fn add(&mut self, entry: ListEntry) {
         drop(self.take(entry));
     }
 
@@ -167,7 +185,9 @@ impl<'a> ListSearch<'a> {
                 self.file = Some(entry);
                 return Ok(());
             }
-            HubQuestion::Info { has_blobs } if entry.is_file() => entry.sibling(*has_blobs),
+            HubQuestion::Info { has_blobs } if entry.is_file() => {
+                entry.sibling(self.siblings.remove(&entry.path), *has_blobs)
+            }
             HubQuestion::Paths(paths) if paths.contains(&entry.path) => {
                 serde_json::to_string(&entry)?
             }
@@ -194,8 +214,12 @@ impl<'a> ListSearch<'a> {
             (HubQuestion::Tree { .. }, _) if !self.has_folder => absent(),
             (HubQuestion::Tree { .. } | HubQuestion::Paths(_), _) => document(format!("[{found}]")),
             (HubQuestion::Info { .. }, _) => {
-                let id = json!(self.request.repository.name);
-                document(format!(r#"{{"id":{id},"sha":{commit},"siblings":[{found}]}}"#))
+                let mut fields = self.description;
+                fields.entry("id").or_insert(json!(self.request.repository.name));
+                fields.insert("sha".into(), commit);
+                let mut unclosed = Value::Object(fields).to_string();
+                unclosed.pop();
+                document(format!(r#"{unclosed},"siblings":[{found}]}}"#))
             }
             (HubQuestion::Refs, _) => {
                 let name = HubRequest::MAIN;
@@ -229,16 +253,99 @@ impl<'de> Visitor<'de> for &mut ListSearch<'_> {
 }
 
 impl ListEntry {
+    /// A folder whose ID is not known. Clients do not use that.
+    pub(crate) fn folder(path: &str) -> Self {
+        Self { kind: "directory".into(), oid: "0".repeat(40), path: path.into(), ..Self::default() }
+    }
+
+    /// All that follows from the digest of a file.
+    pub(crate) fn file(path: &str, size: u64, digest: &Digest) -> Self {
+        let oid = digest.hex();
+        let mut entry = Self {
+            kind: "file".into(),
+            oid: oid.clone(),
+            size,
+            path: path.into(),
+            ..Self::default()
+        };
+        if digest.algorithm() == Algorithm::Sha256 {
+            let (pointer, id) = lfs_pointer(&oid, size);
+            entry.oid = id;
+            entry.lfs = Some(LargeFile {
+                oid,
+                size,
+                pointer_size: pointer.len() as u64,
+                others: Fields::new(),
+            });
+        }
+        entry
+    }
+
+    /// The hub's fields that a derived entry lacks. There are none if it describes other bytes.
+    pub(crate) fn beyond(&self, derived: &Self) -> Fields {
+        if !self.has_content_of(derived) {
+            return Fields::new();
+        }
+        let known = derived.fields();
+        let mut fields = self.fields();
+        fields.retain(|name, value| known.get(name) != Some(&*value));
+        if let Some(hash) = fields.remove(HIDDEN_HASH) {
+            fields.insert("xetHash".into(), hash);
+        }
+        fields
+    }
+
+    /// Adds such fields, unless they would make it describe other bytes.
+    pub(crate) fn with(self, entry: Option<&ServiceEntry>) -> Self {
+        let Some(entry) = entry else { return self };
+        let mut fields = self.fields();
+        fields.extend(entry.fields());
+        serde_json::from_value::<Self>(fields.into())
+            .ok()
+            .filter(|whole| whole.has_content_of(&self))
+            .unwrap_or(self)
+    }
+
+    /// Shows a Xet hash only for a large file above this length. Its SHA-256 stands in if the hub has stated none.
+    pub(crate) fn with_xet_above(mut self, len: Option<u64>) -> Self {
+        let stated = self.xet_hash.take();
+        if let Some(large) = self.lfs.as_ref().filter(|_| len.is_some_and(|len| self.size > len)) {
+            self.xet_hash = stated.or_else(|| Some(large.oid.clone()));
+        } else if let Some(hash) = stated {
+            self.others.insert(HIDDEN_HASH.into(), hash.into());
+        }
+        self
+    }
+
+    fn fields(&self) -> Fields {
+        match serde_json::to_value(self) {
+            Ok(Value::Object(fields)) => fields,
+            _ => Fields::new(),
+        }
+    }
+
+    fn has_content_of(&self, other: &Self) -> bool {
+        (&self.kind, &self.path) == (&other.kind, &other.path)
+            && (!self.is_file() || (self.size, self.digest()) == (other.size, other.digest()))
+    }
+
+    fn digest(&self) -> Option<Digest> {
+        match &self.lfs {
+            Some(large) => Digest::from_hex(Algorithm::Sha256, &large.oid),
+            None => Digest::from_hex(Algorithm::GitSha1, &self.oid),
+        }
+    }
+
     fn is_file(&self) -> bool {
         self.kind == "file"
     }
 
     /// Its form in the description of a repository.
-    fn sibling(&self, has_blobs: bool) -> String {
-        let mut sibling = json!({ "rfilename": self.path });
+    fn sibling(&self, stated: Option<Value>, has_blobs: bool) -> String {
+        let mut sibling = stated.unwrap_or_else(|| json!({ "rfilename": self.path }));
         if has_blobs {
             (sibling["size"], sibling["blobId"]) = (json!(self.size), json!(self.oid));
-            if let Some(LargeFile { oid, size, pointer_size }) = &self.lfs {
+            if let Some(LargeFile { oid, size, pointer_size, .. }) = &self.lfs {
                 sibling["lfs"] =
                     json!({ "sha256": oid, "size": size, "pointerSize": pointer_size });
             }

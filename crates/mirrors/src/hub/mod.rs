@@ -3,6 +3,7 @@ mod list;
 mod raw;
 mod request;
 
+pub(crate) use list::ListEntry;
 pub use list::{ListError, ListSearch, ListedFile};
 pub use raw::{file_of_raw, raw_pointer};
 pub use request::{HubQuestion, HubRepository, HubRequest};

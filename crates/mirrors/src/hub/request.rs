@@ -5,7 +5,7 @@ use http::header::LINK;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde::Deserialize;
 
-use crate::hub_path::COMMIT;
+use crate::hub_path::{COMMIT, is_repository};
 use crate::preset::{Place, Preset, decoded, header, is_hex};
 
 pub(super) const ERROR_CODE: &str = "x-error-code";
@@ -179,6 +179,21 @@ impl HubRepository {
             others.find_map(|kind| Some((*kind, name.strip_prefix(kind)?.strip_prefix('/')?)));
         let (kind, name) = typed.unwrap_or((KINDS[0], name));
         Self { kind, name: name.to_owned() }
+    }
+
+    /// The text that [`Self::named`] reads.
+    pub fn full_name(&self) -> String {
+        if self.kind == KINDS[0] {
+            self.name.clone()
+        } else {
+            format!("{}/{}", self.kind, self.name)
+        }
+    }
+
+    /// The full name in lower case for the `id` in its description.
+    pub fn name_for(&self, id: &str) -> Option<String> {
+        Some(Self { kind: self.kind, name: id.to_ascii_lowercase() }.full_name())
+            .filter(|name| is_repository(name))
     }
 
     /// The beginning of the paths that describe it.

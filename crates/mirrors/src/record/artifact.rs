@@ -2,10 +2,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
-use super::names::is_target;
+use super::names::{is_path, is_target};
 use crate::digest::Digest;
+use crate::entry::{MAX_ENTRY_BYTES, ServiceEntry, fields_of};
+
+/// Most aliases of a model.
+pub(crate) const MAX_ALIASES: usize = 16;
 
 /// The kinds of mirrors whose artifacts have records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -35,9 +39,21 @@ pub struct ArtifactRecord {
     pub tags: BTreeSet<String>,
     /// All of its files, also those whose bytes the bundle lacks.
     pub files: Vec<RecordedFile>,
-    /// What npm needs to know to install it.
+    /// For npm: its entry in the document of its package.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub document: Option<Map<String, Value>>,
+    pub document: Option<ServiceEntry>,
+    /// The description of a model, or the fields of a package's page in JSON, without the lists of files and versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub description: Option<ServiceEntry>,
+    /// For pypi: the contents of the `<meta>` tags of its page in HTML.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub meta: Option<ServiceEntry>,
+    /// For a model: the entries of its folders, by their paths.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub folders: BTreeMap<String, ServiceEntry>,
+    /// For a model: its other names at the hub, in lower case.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub aliases: BTreeSet<String>,
     /// For npm: when it was published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<String>,
@@ -93,6 +109,12 @@ pub struct RecordedFile {
     /// For pypi: when it was published.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub upload_time: Option<String>,
+    /// Those fields of its entry in a hub's list or a Python page that do not follow from the ones above.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub entry: Option<ServiceEntry>,
+    /// For pypi: likewise, the attributes of its link in HTML.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub attributes: Option<ServiceEntry>,
     /// The path below the mirror's that lock files have for it, unless that is [`ArtifactRecord::path_of`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
@@ -110,20 +132,20 @@ pub struct RecordedFile {
 impl RecordedFile {
     /// A file whose bytes the bundle lacks so far.
     pub fn new(name: String, size: u64, digest: Digest) -> Self {
-        let (folder, requires_python, yanked, upload_time) = (None, None, None, None);
-        let (blob, media_type) = (None, None);
         Self {
             name,
             size,
             digest,
-            folder,
-            requires_python,
-            yanked,
-            upload_time,
+            folder: None,
+            requires_python: None,
+            yanked: None,
+            upload_time: None,
+            entry: None,
+            attributes: None,
             path: None,
             is_omitted: false,
-            blob,
-            media_type,
+            blob: None,
+            media_type: None,
         }
     }
 
@@ -136,22 +158,24 @@ impl RecordedFile {
 impl ArtifactRecord {
     /// An artifact without files.
     pub fn new(kind: RecordKind, repository: String, version: String) -> Self {
-        let (tags, files, document, time, mirror, is_extra, index, signatures, referrers) =
-            Default::default();
         Self {
             kind,
             repository,
             version,
-            tags,
-            files,
-            document,
-            time,
-            mirror,
-            is_extra,
+            tags: BTreeSet::new(),
+            files: Vec::new(),
+            document: None,
+            description: None,
+            meta: None,
+            folders: BTreeMap::new(),
+            aliases: BTreeSet::new(),
+            time: None,
+            mirror: None,
+            is_extra: false,
             is_own: false,
-            index,
-            signatures,
-            referrers,
+            index: None,
+            signatures: BTreeMap::new(),
+            referrers: BTreeMap::new(),
         }
     }
 
@@ -196,8 +220,58 @@ impl ArtifactRecord {
         for (tag, digest) in &other.signatures {
             self.signatures.entry(tag.clone()).or_insert_with(|| digest.clone());
         }
-        self.document = self.document.take().or_else(|| other.document.clone());
-        self.time = self.time.take().or_else(|| other.time.clone());
+        self.inherit_entries(other);
+    }
+
+    /// Takes those entries from an earlier record of its version that it lacks itself.
+    pub(super) fn inherit_entries(&mut self, earlier: &Self) {
+        let files: BTreeMap<_, _> = earlier.files.iter().map(|file| (&file.name, file)).collect();
+        for file in &mut self.files {
+            if let Some(same) = files.get(&file.name).filter(|same| same.digest == file.digest) {
+                file.entry = file.entry.take().or_else(|| same.entry.clone());
+                file.attributes = file.attributes.take().or_else(|| same.attributes.clone());
+            }
+        }
+        self.document = match (self.document.take(), &earlier.document) {
+            (Some(later), Some(earlier)) if later != *earlier => {
+                // A short document lacks most fields. Only this one can vanish from a published version.
+                let mut fields = earlier.fields();
+                fields.remove("deprecated");
+                fields.extend(later.fields());
+                Some(ServiceEntry::carried(fields, MAX_ENTRY_BYTES))
+            }
+            (later, earlier) => later.or_else(|| earlier.clone()),
+        };
+        // A description that was made from a card has no `id`, and does not replace that of the hub.
+        let has_id = |record: &Self| fields_of(record.description.as_ref()).contains_key("id");
+        if self.description.is_none() || has_id(earlier) && !has_id(self) {
+            self.description.clone_from(&earlier.description);
+        }
+        if self.folders.is_empty() {
+            self.folders.clone_from(&earlier.folders);
+        }
+        self.meta = self.meta.take().or_else(|| earlier.meta.clone());
+        self.time = self.time.take().or_else(|| earlier.time.clone());
+        self.add_aliases(earlier.aliases.iter().cloned());
+    }
+
+    /// Adds other names of a model, as far as it has room for them.
+    pub fn add_aliases(&mut self, names: impl IntoIterator<Item = String>) {
+        for name in names {
+            if self.aliases.len() < MAX_ALIASES
+                && is_path(&name)
+                && !name.eq_ignore_ascii_case(&self.repository)
+            {
+                self.aliases.insert(name);
+            }
+        }
+    }
+
+    /// The length of all the service's entries in it.
+    pub fn entry_bytes(&self) -> usize {
+        let of_files = self.files.iter().flat_map(|file| [&file.entry, &file.attributes]);
+        let entries = of_files.chain([&self.document, &self.description, &self.meta]).flatten();
+        entries.chain(self.folders.values()).map(ServiceEntry::bytes).sum()
     }
 }
 

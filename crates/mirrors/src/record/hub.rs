@@ -2,12 +2,15 @@
 use std::collections::BTreeSet;
 
 use http::Response;
+use serde_json::Value;
 
 use super::artifact::{ArtifactRecord, RecordedFile};
+use super::hub_entries::add_entries;
 use super::names::{encoded_path, is_lower_hex, is_path, segment};
 use super::rules::KindRules;
 use crate::digest::Algorithm;
-use crate::hub::{HubRepository, HubRequest, ListSearch};
+use crate::entry::fields_of;
+use crate::hub::{HubRepository, HubRequest, ListEntry, ListSearch};
 use crate::hub_path::{COMMIT, is_repository};
 use crate::preset::is_hex;
 
@@ -53,11 +56,33 @@ impl KindRules for Models {
         model: &ArtifactRecord,
         file: &RecordedFile,
     ) -> Option<Vec<(&'static str, String)>> {
-        Some(vec![
+        let mut fields = vec![
             (COMMIT, model.version.clone()),
             ("x-linked-etag", format!("\"{}\"", file.digest.hex())),
             ("x-linked-size", file.size.to_string()),
-        ])
+        ];
+        let entry = fields_of(file.entry.as_ref());
+        let xet_hash = entry.get("xetHash").and_then(Value::as_str).filter(|hash| is_hex(hash, 64));
+        fields.extend(xet_hash.map(|hash| ("x-xet-hash", hash.to_owned())));
+        Some(fields)
+    }
+
+    fn describe(
+        &self,
+        mut model: ArtifactRecord,
+        files: Vec<(String, RecordedFile)>,
+        pages: &[(String, Vec<u8>)],
+        earlier: &[ArtifactRecord],
+    ) -> Vec<ArtifactRecord> {
+        model.files = files.into_iter().map(|(_, file)| file).collect();
+        // A stranger may hold the name of an own model at the hub.
+        if !model.is_own {
+            add_entries(&mut model, pages);
+        }
+        for record in earlier {
+            model.inherit_entries(record);
+        }
+        vec![model]
     }
 
     fn list_path(&self, model: &ArtifactRecord) -> Option<String> {
@@ -78,12 +103,17 @@ pub fn hub_answer(
     xet_from: Option<u64>,
 ) -> Response<String> {
     let mut search = ListSearch::new(request, &model.version);
+    search.describe(model.description.as_ref());
     for folder in model.files.iter().flat_map(RecordedFile::folders).collect::<BTreeSet<_>>() {
-        search.add_folder(folder);
+        if search.wants(folder) {
+            search.add(ListEntry::folder(folder).with(model.folders.get(folder)));
+        }
     }
     for file in &model.files {
-        let needs_xet = xet_from.is_some_and(|from| file.size > from);
-        search.add_file(&file.name, file.size, &file.digest, needs_xet);
+        if search.wants(&file.name) {
+            let derived = ListEntry::file(&file.name, file.size, &file.digest);
+            search.add(derived.with(file.entry.as_ref()).with_xet_above(xet_from));
+        }
     }
     search.finish()
 }

@@ -7,16 +7,24 @@
 //! ```
 //! A kind is one file that implements [`KindRules`], and a variant of [`RecordKind`].
 mod artifact;
+mod card;
 mod hub;
+mod hub_entries;
 pub mod image;
 mod names;
 mod npm;
 mod pypi;
+mod pypi_head;
+mod pypi_link;
 mod rules;
 mod stored;
 
+pub use crate::entry::ServiceEntry;
+pub(crate) use artifact::MAX_ALIASES;
 pub use artifact::{ArtifactRecord, RecordKind, RecordedFile, Referrer};
+pub use card::{CardError, card_description};
 pub use hub::hub_answer;
+pub use hub_entries::description_in;
 pub use names::{encoded_path, is_path};
 pub(crate) use names::{is_lower_hex, is_target};
 pub use rules::{KindRules, PackagePage, PageEdit};

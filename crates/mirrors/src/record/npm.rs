@@ -3,6 +3,7 @@ use std::collections::BTreeMap;
 
 use data_encoding::{BASE64, HEXLOWER};
 use http::Response;
+use semver::{BuildMetadata, Version};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
@@ -10,32 +11,12 @@ use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{encoded_path, is_word};
 use super::rules::{KindRules, PackagePage, PageEdit, document};
 use crate::digest::Algorithm;
+use crate::entry::{Fields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
 use crate::preset::{Place, decoded, file_name};
 use crate::presets::named;
 
-/// What an installation reads of a version, besides its name, its number and `dist`.
-const FIELDS: [&str; 18] = [
-    "_hasShrinkwrap",
-    "acceptDependencies",
-    "bin",
-    "bundleDependencies",
-    "bundledDependencies",
-    "cpu",
-    "dependencies",
-    "deprecated",
-    "devDependencies",
-    "directories",
-    "engines",
-    "funding",
-    "hasInstallScript",
-    "libc",
-    "optionalDependencies",
-    "os",
-    "peerDependencies",
-    "peerDependenciesMeta",
-];
-
-type Object = Map<String, Value>;
+/// A longer `readme` is left out of a record. The tarball has it too, and it would take most of the ledger.
+const MAX_README_BYTES: usize = 4 << 10;
 
 pub(super) struct Packages;
 
@@ -43,15 +24,21 @@ pub(super) struct Packages;
 #[serde(default)]
 struct PackageDocument {
     #[serde(rename = "dist-tags")]
-    tags: Object,
+    tags: Fields,
     versions: BTreeMap<String, VersionText>,
     #[serde(skip_serializing_if = "Map::is_empty")]
-    time: Object,
+    time: Fields,
     #[serde(flatten)]
-    others: Object,
+    others: Fields,
     /// The version or tag, if the client asks for the document of one.
     #[serde(skip)]
     asked: Option<String>,
+    /// Whether the service's document was read.
+    #[serde(skip)]
+    is_read: bool,
+    /// Otherwise the highest recorded version describes the package.
+    #[serde(skip)]
+    described_by: Option<(String, ServiceEntry)>,
 }
 
 /// The document of a version. It stays text, because all of them may have tens of MiB, and ten times that as values.
@@ -115,26 +102,36 @@ impl KindRules for Packages {
     ) -> Vec<ArtifactRecord> {
         let Some((path, mut file)) = files.into_iter().next() else { return Vec::new() };
         if let Some(known) = earlier.first() {
-            (version.document, version.time) = (known.document.clone(), known.time.clone());
             version.tags.clone_from(&known.tags);
             file.path = known.files.first().and_then(|own| own.path.clone());
         }
         file.name = tarball(&version);
         version.add_at(file, path.split('?').next().unwrap_or_default());
         // Only the full form has the times, and only the short one says whether there is a script.
+        let mut entry: Option<Fields> = None;
+        let mut description = Fields::new();
         for (_, page) in pages {
             let mut package: PackageDocument = serde_json::from_slice(page).unwrap_or_default();
-            let Some(Value::Object(mut own)) =
+            let Some(Value::Object(listed)) =
                 package.versions.remove(&version.version).map(Value::from)
             else {
+                // The document of this version alone.
+                if package.others.get("version").is_some_and(|number| *number == version.version) {
+                    entry.get_or_insert_default().extend(package.others);
+                }
                 continue;
             };
-            let has_script =
-                |name: &&str| own.get("scripts").is_some_and(|all| all.get(name).is_some());
-            if ["preinstall", "install", "postinstall"].iter().any(has_script) {
-                own.insert("hasInstallScript".into(), true.into());
+            entry.get_or_insert_default().extend(listed);
+            description.extend(package.others);
+            let of_package = package
+                .time
+                .iter()
+                .filter(|(name, _)| !name.starts_with(|first: char| first.is_ascii_digit()));
+            let times: Fields =
+                of_package.map(|(name, time)| (name.clone(), time.clone())).collect();
+            if !times.is_empty() {
+                description.insert("time".into(), times.into());
             }
-            version.document.get_or_insert_default().extend(needed(own));
             let time = package.time.get(&version.version).and_then(Value::as_str);
             version.time = time.map(str::to_owned).or(version.time.take());
             // The service may have rolled a tag back.
@@ -151,12 +148,20 @@ impl KindRules for Packages {
                 .filter(|(tag, to)| *to == version.version && self.is_tag(tag));
             version.tags.extend(tags.map(|(tag, _)| tag));
         }
+        description.remove("name");
+        version.description = (!description.is_empty())
+            .then(|| ServiceEntry::carried(description, MAX_PAGE_FIELDS_BYTES));
+        version.document =
+            entry.zip(version.files.first()).map(|(entry, file)| carried(entry, file));
+        if let Some(known) = earlier.first() {
+            version.inherit_entries(known);
+        }
         vec![version]
     }
 
     fn page(&self, package: &str, path: &str) -> Option<Box<dyn PackagePage>> {
         let asked = decoded(path).strip_prefix(package)?.strip_prefix('/').map(str::to_owned);
-        let others = Object::from_iter([("name".into(), package.into())]);
+        let others = Fields::from_iter([("name".into(), package.into())]);
         Some(Box::new(PackageDocument { others, asked, ..PackageDocument::default() }))
     }
 }
@@ -172,6 +177,7 @@ impl PackagePage for PackageDocument {
         for version in read.versions.values_mut().filter(|own| !own.tarball.contains("://")) {
             version.tarball.insert_str(0, base);
         }
+        self.is_read = true;
         self.versions.extend(read.versions);
         self.time.extend(read.time);
         self.others.extend(read.others);
@@ -193,6 +199,11 @@ impl PackagePage for PackageDocument {
         for tag in tags.iter().filter(|_| edit == PageEdit::Overrule) {
             has_moved |= self.advance(tag, number);
         }
+        if let Some(description) = version.description.as_ref().filter(|_| !self.is_read)
+            && self.described_by.as_ref().is_none_or(|(other, _)| rank(other) < rank(number))
+        {
+            self.described_by = Some((number.clone(), description.clone()));
+        }
         if let Some(time) = &version.time {
             self.time.entry(number).or_insert(json!(time));
         }
@@ -203,12 +214,7 @@ impl PackagePage for PackageDocument {
         {
             return has_moved;
         }
-        let digest = HEXLOWER.decode(file.digest.hex().as_bytes()).unwrap_or_default();
-        let mut own = Value::from(needed(version.document.clone().unwrap_or_default()));
-        (own["name"], own["version"]) = (json!(version.repository), json!(number));
-        own["dist"] =
-            json!({ "tarball": link, "integrity": format!("sha512-{}", BASE64.encode(&digest)) });
-        self.versions.insert(number.clone(), own.into());
+        self.versions.insert(number.clone(), listed(version, file, link).into());
         self.settle_tags();
         true
     }
@@ -221,16 +227,30 @@ impl PackagePage for PackageDocument {
     fn write(&self, _accept: &str) -> Option<Response<String>> {
         let mut tags = self.tags.clone();
         // Without it, `npm install NAME` finds no version.
-        if let Some(newest) = self.versions.keys().max_by_key(|own| rank(own)) {
+        if let Some(newest) = self
+            .versions
+            .keys()
+            .max_by_key(|number| (channel(number).next().is_none(), rank(number)))
+        {
             tags.entry("latest").or_insert(json!(newest));
         }
         let text = if let Some(asked) = &self.asked {
             let number = tags.get(asked).and_then(Value::as_str).unwrap_or(asked);
             serde_json::to_string(self.versions.get(number)?)
         } else {
-            let (versions, time, others) =
-                (self.versions.clone(), self.time.clone(), self.others.clone());
-            serde_json::to_string(&Self { tags, versions, time, others, asked: None })
+            let mut others =
+                fields_of(self.described_by.as_ref().map(|(_, description)| description));
+            let mut time = take_object(&mut others, "time");
+            others.retain(|name, _| name != "versions" && name != "dist-tags");
+            others.extend(self.others.clone());
+            time.extend(self.time.clone());
+            serde_json::to_string(&Self {
+                tags,
+                versions: self.versions.clone(),
+                time,
+                others,
+                ..Self::default()
+            })
         };
         Some(document("application/json", text.ok()?))
     }
@@ -284,18 +304,69 @@ fn tarball(version: &ArtifactRecord) -> String {
     format!("{}-{}.tgz", file_name(&version.repository), version.version)
 }
 
-/// Orders versions by their numbers, with all releases above all previews.
-fn rank(version: &str) -> (bool, Vec<u64>) {
-    let numbers = version.split(['.', '-', '+']).filter_map(|part| part.parse().ok());
-    (!version.split('+').next().unwrap_or(version).contains('-'), numbers.collect())
+/// Orders versions as SemVer does. Those that it does not allow come first, by their numbers.
+fn rank(version: &str) -> (Option<Version>, Vec<u64>) {
+    match Version::parse(version) {
+        Ok(parsed) => (Some(Version { build: BuildMetadata::EMPTY, ..parsed }), Vec::new()),
+        Err(_) => {
+            (None, version.split(['.', '-', '+']).filter_map(|part| part.parse().ok()).collect())
+        }
+    }
 }
 
-/// The word that marks a preview, such as `beta`.
+/// The word that marks a preview, such as `-beta.`.
 fn channel(version: &str) -> impl Iterator<Item = char> {
-    version.chars().skip_while(|one| *one != '-').take_while(|one| !one.is_ascii_digit())
+    let without_build = version.chars().take_while(|one| *one != '+');
+    without_build.skip_while(|one| *one != '-').take_while(|one| !one.is_ascii_digit())
 }
 
-fn needed(mut version: Object) -> Object {
-    version.retain(|name, _| FIELDS.contains(&name.as_str()));
-    version
+/// The entry of a version without the fields that [`listed`] restores.
+fn carried(mut entry: Fields, file: &RecordedFile) -> ServiceEntry {
+    let has_script = |name: &&str| entry.get("scripts").is_some_and(|all| all.get(name).is_some());
+    if ["preinstall", "install", "postinstall"].iter().any(has_script) {
+        entry.insert("hasInstallScript".into(), true.into());
+    }
+    entry.retain(|name, value| match (name.as_str(), value) {
+        ("name" | "version", _) => false,
+        ("readme", Value::String(text)) => text.len() <= MAX_README_BYTES,
+        ("dist", Value::Object(dist)) => {
+            dist.remove("tarball");
+            dist.retain(|name, value| name != "integrity" || *value != integrity(file));
+            !dist.is_empty()
+        }
+        _ => true,
+    });
+    ServiceEntry::carried(entry, MAX_ENTRY_BYTES)
+}
+
+/// The entry of a recorded version in the document of its package.
+fn listed(version: &ArtifactRecord, file: &RecordedFile, link: String) -> Value {
+    let mut entry = fields_of(version.document.as_ref());
+    let mut dist = take_object(&mut entry, "dist");
+    let actual = integrity(file);
+    // The signatures cover the text of `integrity`, so it stays unless the registry has replaced the tarball.
+    let stated = dist.get("integrity").and_then(Value::as_str);
+    if stated.is_some_and(|stated| stated.contains("sha512-") && !stated.contains(&actual)) {
+        dist.clear();
+    }
+    dist.entry("integrity").or_insert(actual.into());
+    dist.insert("tarball".into(), link.into());
+    entry.insert("dist".into(), dist.into());
+    entry.insert("name".into(), json!(version.repository));
+    entry.insert("version".into(), json!(version.version));
+    entry.into()
+}
+
+fn integrity(file: &RecordedFile) -> String {
+    format!(
+        "sha512-{}",
+        BASE64.encode(&HEXLOWER.decode(file.digest.hex().as_bytes()).unwrap_or_default())
+    )
+}
+
+fn take_object(fields: &mut Fields, name: &str) -> Fields {
+    match fields.remove(name) {
+        Some(Value::Object(inner)) => inner,
+        _ => Fields::new(),
+    }
 }

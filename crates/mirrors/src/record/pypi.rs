@@ -8,9 +8,12 @@ use serde_json::{Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{encoded_path, is_folder, is_word};
+use super::pypi_head::PageHead;
+use super::pypi_link::{PageLink, escaped, without_query};
 use super::rules::{KindRules, PackagePage, PageEdit, document};
 use crate::digest::Algorithm;
-use crate::document::html::{Piece, Tags, attribute};
+use crate::document::html::{Piece, Tags};
+use crate::entry::{Fields, ServiceEntry};
 use crate::preset::{Place, decoded, file_name, parent};
 use crate::presets::named;
 
@@ -24,26 +27,27 @@ struct ProjectPage {
     index: String,
     /// By the names of the files.
     links: BTreeMap<String, PageLink>,
+    head: PageHead,
+    head_source: HeadSource,
+    /// As the service lists them. `None`: they follow from the links.
+    versions: Option<Vec<Value>>,
 }
 
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-struct PageLink {
-    filename: String,
-    url: String,
-    hashes: BTreeMap<String, String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    requires_python: Option<String>,
-    /// A boolean, or the reason.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    yanked: Option<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    size: Option<u64>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    upload_time: Option<String>,
-    /// A boolean, or the hashes.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    core_metadata: Option<Value>,
+/// Where the head of a page comes from. The greatest one counts.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum HeadSource {
+    None,
+    /// A record with a file that was published at this time.
+    Record(Option<String>),
+    Service,
+}
+
+#[derive(Serialize, Deserialize)]
+struct JsonPage {
+    files: Vec<ServiceEntry>,
+    versions: Option<Vec<Value>>,
+    #[serde(flatten)]
+    others: Fields,
 }
 
 impl KindRules for Releases {
@@ -116,10 +120,7 @@ impl KindRules for Releases {
             for (index, page) in &indexes {
                 if let Some(link) = page.links.get(&file.name).filter(|own| own.leads_to(&at_node))
                 {
-                    let own = listed.entry(index).or_insert_with(|| file.clone());
-                    own.requires_python.clone_from(&link.requires_python);
-                    own.upload_time = link.upload_time.clone().or(own.upload_time.take());
-                    own.yanked = link.reason_of_yank().map(str::to_owned);
+                    link.describe(listed.entry(index).or_insert_with(|| file.clone()));
                 }
             }
             if listed.is_empty() {
@@ -138,6 +139,14 @@ impl KindRules for Releases {
                 }
             }
         }
+        for (index, record) in &mut records {
+            if let Some(page) = indexes.get(*index) {
+                page.head.describe(record);
+            }
+            if let Some(known) = earlier.iter().find(|known| index_of(known) == *index) {
+                record.inherit_entries(known);
+            }
+        }
         records.into_values().collect()
     }
 
@@ -148,10 +157,6 @@ impl KindRules for Releases {
 
 fn index_of(release: &ArtifactRecord) -> &str {
     release.index.as_deref().unwrap_or(MAIN_INDEX)
-}
-
-fn without_query(link: &str) -> &str {
-    link.split(['?', '#']).next().unwrap_or(link)
 }
 
 /// The folder in which an import stores the file with this path. Another host is left out, because that node may not serve it.
@@ -170,7 +175,50 @@ impl ProjectPage {
             project: project.to_owned(),
             index: index.to_owned(),
             links: BTreeMap::new(),
+            head: PageHead::default(),
+            head_source: HeadSource::None,
+            versions: None,
         })
+    }
+
+    fn add_link(&mut self, link: PageLink) {
+        if let Some(known) = self.links.get_mut(&link.filename) {
+            known.merge(link);
+        } else {
+            self.links.insert(link.filename.clone(), link);
+        }
+    }
+
+    fn html(&self) -> String {
+        let mut html = "<!DOCTYPE html>\n<html><head>\n".to_owned();
+        self.head.write_html(&mut html);
+        let _ = writeln!(html, "</head><body><h1>{}</h1>", escaped(&self.project));
+        for link in self.links.values() {
+            link.write_html(&mut html);
+        }
+        html + "</body></html>\n"
+    }
+
+    fn json(&self) -> Option<String> {
+        let mut has_sizes = true;
+        let mut files = Vec::new();
+        for fields in self.links.values().map(PageLink::json) {
+            has_sizes &= fields.contains_key("size");
+            files.push(fields.into_iter().collect());
+        }
+        let Value::Object(mut others) = self.head.json() else { return None };
+        others.retain(|name, _| name != "files" && name != "versions");
+        others.entry("name").or_insert(json!(self.project));
+        if let Value::Object(meta) = others.entry("meta").or_insert(json!({})) {
+            // Version 1.1 promises the size of each file.
+            meta.entry("api-version").or_insert(json!(if has_sizes { "1.1" } else { "1.0" }));
+        }
+        let version = |name: &String| named("pypi")?.subject(&Place::of(name, None))?.version;
+        let versions = self.versions.clone().unwrap_or_else(|| {
+            let linked: BTreeSet<_> = self.links.keys().filter_map(version).collect();
+            linked.into_iter().map(Value::from).collect()
+        });
+        serde_json::to_string(&JsonPage { files, versions: Some(versions), others }).ok()
     }
 }
 
@@ -179,154 +227,79 @@ impl PackagePage for ProjectPage {
         index_of(release) == self.index
     }
 
-    /// JSON says more, so HTML does not replace a link.
     fn read(&mut self, page: &[u8], _base: &str) -> bool {
-        #[derive(Deserialize)]
-        struct JsonPage {
-            files: Vec<PageLink>,
-        }
         if page.trim_ascii_start().starts_with(b"{") {
-            let Ok(JsonPage { files }) = serde_json::from_slice(page) else { return false };
-            for mut link in files {
-                if link.filename.is_empty() {
-                    link.filename = decoded(file_name(without_query(&link.url))).into_owned();
+            let Ok(JsonPage { files, versions, others }) = serde_json::from_slice(page) else {
+                return false;
+            };
+            for entry in files {
+                self.add_link(PageLink::in_json(entry));
+            }
+            self.head.fields = others;
+            self.versions = versions;
+        } else {
+            Tags::default().push(page, |piece| {
+                let Piece::Tag(tag) = piece else { return };
+                match PageLink::in_tag(tag) {
+                    Some(link) => self.add_link(link),
+                    None => self.head.read_tag(tag),
                 }
-                self.links.insert(link.filename.clone(), link);
-            }
-            return true;
+            });
         }
-        Tags::default().push(page, |piece| {
-            if let Piece::Tag(tag) = piece
-                && let Some(link) = PageLink::in_tag(tag)
-            {
-                self.links.entry(link.filename.clone()).or_insert(link);
-            }
-        });
+        self.head_source = HeadSource::Service;
         true
     }
 
     fn add(
         &mut self,
-        _release: &ArtifactRecord,
+        release: &ArtifactRecord,
         file: &RecordedFile,
         url: String,
         _tags: &[&str],
         edit: PageEdit,
     ) -> bool {
         let listed = self.links.get(&file.name);
-        let has_digest =
-            |own: &PageLink| own.hashes.get("sha256").is_none_or(|hex| *hex == file.digest.hex());
-        let is_current = |own: &PageLink| {
-            own.leads_to(&url)
-                && has_digest(own)
-                && (file.yanked.is_none() || own.reason_of_yank().is_some())
+        let is_current = |link: &PageLink| {
+            link.leads_to(&url)
+                && link.allows(&file.digest.hex())
+                && (file.yanked.is_none() || link.reason_of_yank().is_some())
         };
-        if listed.is_some_and(|own| edit == PageEdit::Complete || is_current(own)) {
+        if listed.is_some_and(|link| edit == PageEdit::Complete || is_current(link)) {
             return false;
         }
-        let yanked = listed.and_then(PageLink::reason_of_yank).or(file.yanked.as_deref());
-        let link = PageLink {
-            filename: file.name.clone(),
-            url,
-            hashes: [("sha256".to_owned(), file.digest.hex())].into(),
-            requires_python: file.requires_python.clone(),
-            yanked: yanked.map(|why| if why.is_empty() { json!(true) } else { json!(why) }),
-            size: Some(file.size),
-            upload_time: file.upload_time.clone(),
-            core_metadata: None,
-        };
-        self.links.insert(file.name.clone(), link);
+        let yanked = listed.and_then(PageLink::reason_of_yank).or_else(|| file.yanked.clone());
+        self.links
+            .insert(file.name.clone(), PageLink::to(&RecordedFile { yanked, ..file.clone() }, url));
+        let version = json!(release.version);
+        if let Some(versions) =
+            self.versions.as_mut().filter(|versions| !versions.contains(&version))
+        {
+            versions.push(version);
+        }
+        let source = HeadSource::Record(file.upload_time.clone());
+        if source >= self.head_source && (release.description.is_some() || release.meta.is_some()) {
+            self.head = PageHead::of(release);
+            self.head_source = source;
+        }
         true
     }
 
     fn retain(&mut self, is_wanted: &mut dyn FnMut(&str) -> bool) {
+        let count = self.links.len();
         self.links.retain(|_, link| is_wanted(&link.url));
+        if self.links.len() < count {
+            self.versions = None;
+        }
         for link in self.links.values_mut() {
-            link.core_metadata.take_if(|own| {
-                *own != false && !is_wanted(&format!("{}.metadata", without_query(&link.url)))
-            });
+            link.retain_metadata(is_wanted);
         }
     }
 
     fn write(&self, accept: &str) -> Option<Response<String>> {
-        let files: Vec<_> = self.links.values().collect();
-        if !accept.contains("+json") {
-            let mut html =
-                format!("<!DOCTYPE html>\n<html><body><h1>{}</h1>\n", escaped(&self.project));
-            for link in files {
-                link.write(&mut html);
-            }
-            return Some(document("text/html", html + "</body></html>\n"));
-        }
-        let version = |name: &String| named("pypi")?.subject(&Place::of(name, None))?.version;
-        let versions: BTreeSet<_> = self.links.keys().filter_map(version).collect();
-        // Version 1.1 promises the size of each file.
-        let meta = json!({ "api-version": if files.iter().all(|link| link.size.is_some()) { "1.1" } else { "1.0" } });
-        let page =
-            json!({ "meta": meta, "name": self.project, "files": files, "versions": versions });
-        Some(document("application/vnd.pypi.simple.v1+json", page.to_string()))
-    }
-}
-
-impl PageLink {
-    fn in_tag(tag: &[u8]) -> Option<Self> {
-        tag.get(..2).filter(|start| start.eq_ignore_ascii_case(b"<a"))?;
-        let href = attribute(tag, "href")?;
-        let (url, hash) = href.split_once('#').unwrap_or((&href, ""));
-        let hashes = |text: &str| -> BTreeMap<_, _> {
-            text.split_once('=')
-                .map(|(name, hex)| (name.to_owned(), hex.to_owned()))
-                .into_iter()
-                .collect()
-        };
-        let text = |name| attribute(tag, name).map(String::from);
-        let is_yanked = memchr::memmem::find(tag, b" data-yanked").is_some();
-        let reason = text("data-yanked").filter(|why| !why.is_empty());
-        let metadata = text("data-core-metadata").map(|own| hashes(&own));
-        Some(Self {
-            filename: decoded(file_name(url.split('?').next()?)).into_owned(),
-            url: url.to_owned(),
-            hashes: hashes(hash),
-            requires_python: text("data-requires-python"),
-            yanked: is_yanked.then(|| reason.map_or(json!(true), Value::from)),
-            core_metadata: metadata
-                .map(|own| if own.is_empty() { json!(true) } else { json!(own) }),
-            ..Self::default()
+        Some(if accept.contains("+json") {
+            document("application/vnd.pypi.simple.v1+json", self.json()?)
+        } else {
+            document("text/html", self.html())
         })
-        .filter(|link| !link.filename.is_empty())
     }
-
-    fn leads_to(&self, path: &str) -> bool {
-        decoded(without_query(&self.url)) == decoded(path)
-    }
-
-    fn reason_of_yank(&self) -> Option<&str> {
-        let yanked = self.yanked.as_ref()?;
-        yanked.as_str().or((*yanked == json!(true)).then_some(""))
-    }
-
-    fn write(&self, html: &mut String) {
-        let hash = self.hashes.get_key_value("sha256").or(self.hashes.first_key_value());
-        let hash = hash.map(|(name, hex)| format!("#{name}={hex}")).unwrap_or_default();
-        let metadata = self.core_metadata.as_ref().filter(|own| **own != json!(false));
-        let metadata = metadata.map(|own| {
-            own["sha256"].as_str().map_or("true".to_owned(), |hex| format!("sha256={hex}"))
-        });
-        let href = format!("{}{hash}", self.url);
-        let attributes = [
-            ("href", Some(&*href)),
-            ("data-requires-python", self.requires_python.as_deref()),
-            ("data-yanked", self.reason_of_yank()),
-            ("data-core-metadata", metadata.as_deref()),
-        ];
-        html.push_str("<a");
-        for (name, value) in attributes.into_iter().filter_map(|(name, own)| Some((name, own?))) {
-            let _ = write!(html, " {name}=\"{}\"", escaped(value));
-        }
-        let _ = writeln!(html, ">{}</a><br>", escaped(&self.filename));
-    }
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;").replace('>', "&gt;")
 }

@@ -410,7 +410,6 @@ fn short_bundles_that_would_take_much_memory_are_refused() {
     let deep = (0..200).map(|number| (format!("{number}/{}f", "a/".repeat(500)), Vec::new()));
     for (refused, reason) in [
         (packages(1, "x".repeat(256 << 10).into()), "256 KiB"),
-        (packages(4, vec![json!({ "": 0 }); 30_000].into()), "1,000,000 values"),
         (contents(model(&deep.collect())), "folders"),
     ] {
         let error = refused.map(drop).unwrap_err().to_string();

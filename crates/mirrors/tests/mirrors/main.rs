@@ -3,6 +3,7 @@
 
 mod bundles;
 mod digests;
+mod entries;
 mod filter;
 mod hubs;
 mod lists;

@@ -2,7 +2,7 @@
 use http::header::{AGE, CONTENT_TYPE};
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
-use straightway_mirrors::record::hub_answer;
+use straightway_mirrors::record::{ServiceEntry, description_in, hub_answer};
 use straightway_mirrors::{HubQuestion, HubRepository, HubRequest, ListError, ListSearch};
 
 use super::reader::{OwnReader, ReadFailure, read_body};
@@ -25,13 +25,17 @@ impl OwnReader<'_> {
     /// The answer to a request, from the stored list or the record of its commit. That for a listed file is only its head.
     pub(super) async fn answer_from_list(self, request: &HubRequest) -> Option<Response<String>> {
         let commit = self.commit_of(request).await?;
-        if request.question == (HubQuestion::Info { has_blobs: false })
-            && let Some(description) = self.description(request, &commit).await
-        {
-            return Some(description);
+        let mut search = ListSearch::new(request, &commit);
+        if let HubQuestion::Info { has_blobs } = request.question {
+            let description = match self.description(request, &commit).await {
+                Some(stored) if !has_blobs => return Some(stored),
+                Some(stored) => description_in(stored.body().as_bytes(), &commit),
+                None => Box::pin(self.recorded_description(request, &commit)).await,
+            };
+            search.describe(description.as_ref());
         }
         let _permit = self.mirrors.lessons.searches.acquire().await.ok()?;
-        if let Ok(listed) = self.search(request, &commit, MissingPages::Fail).await {
+        if let Ok(listed) = self.read_list(search, request, &commit, MissingPages::Fail).await {
             return Some(listed);
         }
         let records = RecordReader::of_model(self, &request.repository).await?;
@@ -123,6 +127,15 @@ impl OwnReader<'_> {
         None
     }
 
+    async fn recorded_description(
+        self,
+        request: &HubRequest,
+        commit: &str,
+    ) -> Option<ServiceEntry> {
+        let records = RecordReader::of_model(self, &request.repository).await?;
+        records.version(commit).await?.artifact.description.clone()
+    }
+
     /// Reads the whole list of a commit. A part of it could not show that a file is absent.
     pub(super) async fn search(
         self,
@@ -130,7 +143,16 @@ impl OwnReader<'_> {
         commit: &str,
         missing: MissingPages,
     ) -> Result<Response<String>, ReadFailure> {
-        let mut search = ListSearch::new(request, commit);
+        self.read_list(ListSearch::new(request, commit), request, commit, missing).await
+    }
+
+    async fn read_list(
+        self,
+        mut search: ListSearch<'_>,
+        request: &HubRequest,
+        commit: &str,
+        missing: MissingPages,
+    ) -> Result<Response<String>, ReadFailure> {
         let mut next = Some(request.repository.list_path(commit));
         while let Some(path) = next {
             if search.room() == 0 {

@@ -38,6 +38,7 @@ mod reader;
 mod recent;
 mod recorded;
 mod redirects;
+mod renamed;
 mod revoked;
 mod seeded;
 mod send;

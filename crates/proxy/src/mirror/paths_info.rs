@@ -98,6 +98,9 @@ impl MirrorService {
         if only_kept && !reader.is_kept_commit(&asked).await {
             return None;
         }
-        Some(from_list(client, reader.answer_from_list(&asked).await?))
+        match reader.answer_from_list(&asked).await {
+            Some(listed) => Some(from_list(client, listed)),
+            None => Box::pin(reader.redirect_of_alias(&asked)).await,
+        }
     }
 }

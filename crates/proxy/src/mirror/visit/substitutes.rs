@@ -29,12 +29,13 @@ pub(in crate::mirror) const KNOWN_AFTER: Duration =
     SILENT_ORIGIN_TIMEOUT.saturating_add(Duration::from_millis(500));
 
 /// In the order in which they are tried. If none has an answer, the client gets its own, which may be the service's last one.
-const SUBSTITUTES: [Substitute; 6] = [
+const SUBSTITUTES: [Substitute; 7] = [
     Substitute::Record,
     Substitute::OtherRevision,
     Substitute::OtherForm,
     Substitute::Public,
     Substitute::Alternative,
+    Substitute::Alias,
     Substitute::Absent,
 ];
 
@@ -50,6 +51,8 @@ enum Substitute {
     Public,
     /// A 404 that sends the client on to a stored form of an index at another path.
     Alternative,
+    /// The redirect from another name of a recorded model.
+    Alias,
     /// The 404 of an offline node, for documents that clients probe for. They would give up after a 504.
     Absent,
 }
@@ -212,6 +215,9 @@ impl Visit<'_> {
             (Substitute::Public, Withdrawn(_)) => self.stored_for_everybody().boxed(),
             (Substitute::Public, Refused) => self.answer_for_everybody().boxed(),
             (Substitute::Alternative, Outage) => self.refer_to_alternative().boxed(),
+            (Substitute::Alias, Outage) => {
+                async { self.reader().redirect_of_alias(&self.hub_request()?).await }.boxed()
+            }
             (Substitute::Absent, Outage) if self.client.route.settings.offline => {
                 async { self.absent(&OriginError::Offline.to_string()).await }.boxed()
             }

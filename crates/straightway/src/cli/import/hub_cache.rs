@@ -8,6 +8,7 @@ use straightway_mirrors::bundle::ImportMode;
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile, is_path};
 use straightway_mirrors::{Algorithm, Digest};
 
+use super::card;
 use super::scan::{FolderScan, FoundFile, children, document, name_of};
 use super::source::{BundleSource, SourceError, unreadable};
 
@@ -31,6 +32,7 @@ struct TreeEntry {
     size: u64,
     blob_id: String,
     lfs_sha256: Option<String>,
+    xet_hash: Option<String>,
 }
 
 pub(super) fn open(
@@ -67,6 +69,13 @@ pub(super) fn open(
     let mut models = Vec::new();
     for (mut model, found) in all {
         let listed = std::mem::replace(&mut model.files, scan.check(&found));
+        let entries: BTreeMap<_, _> = listed.iter().map(|file| (&file.name, &file.entry)).collect();
+        for file in &mut model.files {
+            file.entry = entries.get(&file.name).and_then(|entry| (*entry).clone());
+        }
+        if mode == ImportMode::Artifacts {
+            model.description = card::description(&found, scan);
+        }
         let sound: HashSet<_> = model.files.iter().map(|file| file.name.clone()).collect();
         model.files.extend(listed.into_iter().filter(|file| !sound.contains(&file.name)));
         models.push(model);
@@ -156,9 +165,16 @@ fn tree(folder: &Path, snapshot: &Path) -> Option<BTreeMap<String, RecordedFile>
         let digest =
             digest_in(&entry.lfs_sha256.unwrap_or(entry.blob_id)).filter(|_| is_path(&name))?;
         let is_omitted = snapshot.join(&name).symlink_metadata().is_err();
+        let with_hash = entry.xet_hash.map(|hash| {
+            [("xetHash".to_owned(), serde_json::Value::from(hash))].into_iter().collect()
+        });
         Some((
             name.clone(),
-            RecordedFile { is_omitted, ..RecordedFile::new(name, entry.size, digest) },
+            RecordedFile {
+                is_omitted,
+                entry: with_hash,
+                ..RecordedFile::new(name, entry.size, digest)
+            },
         ))
     };
     files.into_iter().map(listed).collect()

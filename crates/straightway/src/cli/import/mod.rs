@@ -2,6 +2,7 @@
 //!
 //! The node reads a bundle as a stream, so it needs the index first. This command puts other orders, and folders, into that form.
 mod archive;
+mod card;
 mod folder;
 mod hub_cache;
 mod inspect;

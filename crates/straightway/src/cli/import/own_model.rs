@@ -6,6 +6,7 @@ use sha2::{Digest as _, Sha256};
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
 use straightway_mirrors::{ArtifactName, HubRequest};
 
+use super::card;
 use super::inspect::{FileLengths, inspect, is_hidden};
 use super::scan::{FolderScan, FoundFile, len_of, name_of};
 use super::secrets::holds_secrets;
@@ -37,7 +38,8 @@ pub(super) fn open(
     let model = ArtifactRecord::new(RecordKind::HuggingFace, repository, commit_of(&files));
     // A version that lacks a file must not replace a working one. The node gives the branch to the first version anyway.
     let tags = scan.is_flawless().then(|| HubRequest::MAIN.to_owned()).into_iter().collect();
-    scan.bundle(folder, vec![ArtifactRecord { tags, files, is_own: true, ..model }])
+    let description = card::description(&found, scan);
+    scan.bundle(folder, vec![ArtifactRecord { tags, files, description, is_own: true, ..model }])
 }
 
 fn list_without_secrets(

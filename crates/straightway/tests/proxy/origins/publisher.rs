@@ -50,8 +50,11 @@ impl Publisher {
         let commit = sha256(format!("{name}{digests:?}").as_bytes())[..40].to_owned();
         let mut entries = Vec::new();
         for ((path, body), digest) in files.iter().zip(digests) {
-            let lfs = (body.len() > MAX_GIT_BYTES).then(|| json!({ "oid": digest }));
-            entries.push(json!({ "type": "file", "path": path, "size": body.len(), "oid": digest[..40], "lfs": lfs }));
+            let mut entry = json!({ "type": "file", "path": path, "size": body.len(), "oid": digest[..40], "unknown": [path] });
+            if body.len() > MAX_GIT_BYTES {
+                entry["lfs"] = json!({ "oid": digest, "size": body.len(), "pointerSize": 130 });
+            }
+            entries.push(entry);
             for revision in ["main", &commit] {
                 let target = format!("/hub/{name}/resolve/{revision}/{}", path.replace(' ', "%20"));
                 self.add(
@@ -66,7 +69,7 @@ impl Publisher {
             }
         }
         let api = format!("/hub/api/models/{name}");
-        self.add(format!("{api}/revision/main"), json!({ "sha": commit }).to_string(), []);
+        self.add(format!("{api}/revision/main"), description(name, &commit), []);
         let first = format!("{api}/tree/{commit}?recursive=true&expand=false");
         let target =
             |page| if page == 0 { first.clone() } else { format!("{first}&cursor={page}") };
@@ -118,6 +121,10 @@ impl Publisher {
         let response = (body.as_ref().to_vec(), lines.into_iter().collect());
         self.responses.lock().unwrap().insert(target, response);
     }
+}
+
+pub(super) fn description(name: &str, commit: &str) -> String {
+    json!({ "id": name, "sha": commit, "unknown": { "of": commit } }).to_string()
 }
 
 fn hub_digest(body: &[u8]) -> String {

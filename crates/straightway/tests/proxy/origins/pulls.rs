@@ -23,7 +23,7 @@ pub struct Puller {
 pub struct Pulled {
     /// The SHA-256 of each file by its path, as in a lock file.
     pub files: BTreeMap<String, String>,
-    /// The values that the client has read in lists, such as times and dependencies.
+    /// The entries that the client has read, with all their fields but addresses.
     pub fields: Vec<Value>,
 }
 
@@ -114,7 +114,10 @@ impl Puller {
                 let page = self.found(&release.pointer())?.json();
                 page["versions"].as_object().unwrap().keys().cloned().collect()
             }
-            _ => self.anchors(release)?.into_iter().map(|(version, _)| version).collect(),
+            _ => anchors(self.found(&release.pointer())?.text())
+                .into_iter()
+                .map(|(version, _)| version)
+                .collect(),
         };
         versions.sort_by_key(|version| (version.len(), version.clone()));
         Ok(versions)
@@ -129,19 +132,24 @@ impl Puller {
             Source::Npm => {
                 let page = self.found(&release.pointer())?.json();
                 let entry = page["versions"].get(version).ok_or_else(unlisted)?;
-                let (dist, time) = (&entry["dist"], &page["time"][version]);
-                pulled
-                    .fields
-                    .extend([time, &entry["dependencies"], &dist["integrity"]].map(Value::clone));
+                let dist = &entry["dist"];
+                pulled.fields.extend([
+                    without(&page, &["dist-tags", "time", "versions"]),
+                    without(entry, &["dist"]),
+                    without(dist, &["tarball"]),
+                    page["time"][version].clone(),
+                ]);
                 self.file(self.path_of(text(&dist["tarball"]))?, &mut pulled)?;
             }
             Source::PyPi | Source::Cpu | Source::Cuda => {
-                let anchors = self.anchors(release)?;
+                let page = self.found(&release.pointer())?.text().to_owned();
+                let anchors = anchors(&page);
                 let (_, tag) =
                     anchors.iter().find(|(own, _)| own == version).ok_or_else(unlisted)?;
-                let attribute = |key: &str| tag.split_once(key)?.1.split('"').nth(1);
-                let (link, hash) = attribute("href=").unwrap().split_once('#').unwrap();
-                pulled.fields.extend([Some(hash), attribute("requires-python=")].map(Value::from));
+                let (link, hash_and_attributes) =
+                    tag.strip_prefix("href=\"").unwrap().split_once('#').unwrap();
+                let head = page.lines().filter(|line| line.starts_with("<meta"));
+                pulled.fields.extend(head.chain([hash_and_attributes]).map(Value::from));
                 self.file(self.path_of(link)?, &mut pulled)?;
             }
         }
@@ -153,8 +161,9 @@ impl Puller {
         let revision = self.found(&format!("{api}/revision/{revision}"))?.json();
         let commit = text(&revision["sha"]);
         let tree = self.found(&format!("{api}/tree/{commit}?recursive=true&expand=false"))?.json();
+        pulled.fields.push(without(&revision, &["siblings"]));
         for entry in items(&tree) {
-            pulled.fields.push(entry["size"].clone());
+            pulled.fields.push(entry.clone());
             let file = text(&entry["path"]);
             self.file(&format!("/huggingface/{name}/resolve/{commit}/{file}"), pulled)?;
         }
@@ -193,16 +202,6 @@ impl Puller {
         Ok(())
     }
 
-    /// The version and the attributes of each link on a project's page.
-    fn anchors(&self, release: &Release) -> Result<Vec<(String, String)>, String> {
-        let page = self.found(&release.pointer())?;
-        let read = |anchor: &str| {
-            let (attributes, file) = anchor.split_once('>').unwrap();
-            (file.split('-').nth(1).unwrap().to_owned(), attributes.to_owned())
-        };
-        Ok(page.text().split("<a ").skip(1).map(read).collect())
-    }
-
     fn path_of<'a>(&self, link: &'a str) -> Result<&'a str, String> {
         let path = link.strip_prefix(&format!("http://{}", self.host)).unwrap_or(link);
         if path.starts_with('/') { Ok(path) } else { Err(format!("{link} is not at this node")) }
@@ -213,6 +212,21 @@ impl Puller {
         pulled.files.insert(path.to_owned(), sha256(&answer.body));
         Ok(answer)
     }
+}
+
+/// The version and the attributes of each link on a project's page.
+fn anchors(page: &str) -> Vec<(String, String)> {
+    let read = |anchor: &str| {
+        let (attributes, file) = anchor.split_once('>').unwrap();
+        (file.split('-').nth(1).unwrap().to_owned(), attributes.to_owned())
+    };
+    page.split("<a ").skip(1).map(read).collect()
+}
+
+fn without(object: &Value, names: &[&str]) -> Value {
+    let mut fields = object.as_object().unwrap().clone();
+    fields.retain(|name, _| !names.contains(&name.as_str()));
+    fields.into()
 }
 
 fn items(array: &Value) -> impl Iterator<Item = &Value> {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use sha2::Digest as _;
 
 use super::kinds::sha256;
-use super::publisher::Publisher;
+use super::publisher::{Publisher, description};
 use super::{Asked, Reply};
 
 pub const MANIFEST: &str = "application/vnd.oci.image.manifest.v1+json";
@@ -192,7 +192,7 @@ impl Services {
                 self.registry.add(format!("/v2/{name}/tags/list"), list, typed("application/json"));
             }
             Source::Npm => {
-                let mut page = json!({ "name": name });
+                let mut page = json!({ "name": name, "unknown": [name] });
                 for (Release { version, number, .. }, entry) in &listed {
                     page["dist-tags"]["latest"] = json!(version);
                     page["time"][version] = json!(format!("{}-01-01T00:00:00.000Z", 2000 + number));
@@ -203,7 +203,8 @@ impl Services {
             Source::PyPi | Source::Cpu | Source::Cuda => {
                 let (server, root) = self.index_of(release.source);
                 let target = release.pointer()[root.len()..].to_owned();
-                server.add(target, texts.collect::<String>(), typed("text/html"));
+                let head = format!("<meta name=\"unknown\" content=\"{name}\">\n");
+                server.add(target, head + &texts.collect::<String>(), typed("text/html"));
             }
         }
     }
@@ -219,7 +220,7 @@ impl Services {
         let commit =
             self.hub.push_model(name, &[("config.json", config.as_bytes()), ("weights", &weights)]);
         let target = format!("/hub/api/models/{name}/revision/{commit}");
-        self.hub.add(target, json!({ "sha": commit }).to_string(), []);
+        self.hub.add(target, description(name, &commit), []);
         release.path = format!("/huggingface/{name}/resolve/{commit}/weights");
         release.version = commit;
         Value::Null
@@ -239,17 +240,19 @@ impl Services {
         }
         release.path = root + &target;
         let link = format!("{}{target}#sha256={}", server.origin.url(), sha256(&release.payload()));
-        json!(format!("<a href=\"{link}\" data-requires-python=\"~=3.9\">{file}</a>\n"))
+        json!(format!(
+            "<a href=\"{link}\" data-requires-python=\"~=3.9\" data-unknown=\"{file}\">{file}</a>\n"
+        ))
     }
 
     fn push_tarball(&self, release: &mut Release) -> Value {
         let (name, version, body) = (&release.name, &release.version, release.payload());
         let target = format!("/{name}/-/{name}-{version}.tgz");
         let integrity = format!("sha512-{}", STANDARD.encode(sha2::Sha512::digest(&body)));
-        let dist = json!({ "tarball": self.npm.origin.url() + &target, "integrity": integrity });
+        let dist = json!({ "tarball": self.npm.origin.url() + &target, "integrity": integrity, "unknown": [version] });
         release.path = format!("/npm{target}");
         self.npm.add(target, body, []);
-        let entry = json!({ "name": name, "version": version, "dependencies": { "a": "^1" }, "dist": dist });
+        let entry = json!({ "name": name, "version": version, "dependencies": { "a": "^1" }, "dist": dist, "unknown": null });
         self.npm.add(format!("/{name}/{version}"), entry.to_string(), typed("application/json"));
         entry
     }

@@ -1,6 +1,7 @@
 //! What a client did through the first node, it can do after export and import at an offline node with another name.
 //!
-//! An export reads manifests and file lists, so these scenarios need stand-ins with whole documents.
+//! An export reads manifests and file lists, so these scenarios need stand-ins with whole documents. Each document has fields that the
+//! node does not know, and a pull compares them all.
 use straightway_testing::Random;
 
 use crate::origins::kinds::sha256;

@@ -1,0 +1,201 @@
+//! [`ServiceEntry`]: an object of a service's JSON, with all its fields.
+use std::fmt;
+use std::sync::Arc;
+
+use serde::de::{DeserializeSeed, Error, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Map, Value};
+
+/// Longest entry that is read.
+const MAX_READ_BYTES: usize = 256 << 10;
+/// Longest one that is made. Earlier releases apply the limit above to the whole record of a package.
+pub(crate) const MAX_ENTRY_BYTES: usize = 240 << 10;
+/// For the fields of a package's page, which the record of each version repeats.
+pub(crate) const MAX_PAGE_FIELDS_BYTES: usize = 2 << 10;
+/// For the entry of a file or a folder.
+pub(crate) const MAX_FILE_ENTRY_BYTES: usize = 16 << 10;
+
+/// Fields that describe the reader, and not the artifact.
+const OF_LOGIN: [&str; 5] = ["_auth", "_authToken", "accessToken", "isLikedByUser", "token"];
+/// A query opens its URL if the name of a parameter contains one of these.
+const SECRET_WORDS: [&str; 6] = ["auth", "credential", "key", "secret", "sig", "token"];
+
+pub(crate) type Fields = Map<String, Value>;
+
+/// It stays text, because values take ten to a hundred times the memory.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ServiceEntry(Arc<str>);
+
+impl ServiceEntry {
+    /// The entry for a record. It lacks the secrets of the login, and its longest fields if it would exceed `max_bytes`.
+    pub(crate) fn carried(mut fields: Fields, max_bytes: usize) -> Self {
+        fields.retain(|name, _| !OF_LOGIN.contains(&name.as_str()));
+        // The URL of a dependency is the publisher's, and an installation needs all of it.
+        for (_, value) in fields.iter_mut().filter(|(name, _)| !name.ends_with("ependencies")) {
+            remove_secrets(value);
+        }
+        let measure = |(name, value): (String, Value)| {
+            (
+                Value::from(name.as_str()).to_string().len() + value.to_string().len() + ":,".len(),
+                name,
+                value,
+            )
+        };
+        let mut measured: Vec<_> = fields.into_iter().map(measure).collect();
+        measured.sort_by_key(|(len, ..)| *len);
+        let mut total = "{".len();
+        let fitting = measured.into_iter().map_while(|(len, name, value)| {
+            total += len;
+            (total <= max_bytes).then_some((name, value))
+        });
+        fitting.collect()
+    }
+
+    /// Parses it.
+    pub fn fields(&self) -> Map<String, Value> {
+        serde_json::from_str(&self.0).unwrap_or_default()
+    }
+
+    /// The length of its JSON.
+    pub fn bytes(&self) -> usize {
+        self.0.len()
+    }
+}
+
+/// Empty if there is no entry.
+pub(crate) fn fields_of(entry: Option<&ServiceEntry>) -> Fields {
+    entry.map(ServiceEntry::fields).unwrap_or_default()
+}
+
+/// Takes logins and signatures out of all URLs. The parser has limited the depth.
+fn remove_secrets(value: &mut Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(remove_secrets),
+        Value::Object(fields) => fields.values_mut().for_each(remove_secrets),
+        Value::String(url) if !url.contains(' ') => {
+            if let Some((path, query)) = url.split_once('?')
+                && path.contains('/')
+                && query
+                    .split('&')
+                    .filter_map(|pair| pair.split_once('='))
+                    .any(|(name, _)| is_secret(name))
+            {
+                url.truncate(path.len());
+            }
+            if let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://")
+                && let Some(at) =
+                    rest.split(['/', '?', '#']).next().and_then(|host| host.rfind('@'))
+            {
+                *url = format!("{scheme}://{}", &rest[at + 1..]);
+            }
+        }
+        _ => {}
+    }
+}
+
+fn is_secret(parameter: &str) -> bool {
+    let parameter = parameter.to_ascii_lowercase();
+    SECRET_WORDS.iter().any(|word| parameter.contains(word))
+}
+
+impl FromIterator<(String, Value)> for ServiceEntry {
+    fn from_iter<I: IntoIterator<Item = (String, Value)>>(fields: I) -> Self {
+        Self(Value::Object(fields.into_iter().collect()).to_string().into())
+    }
+}
+
+impl Serialize for ServiceEntry {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        self.fields().serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for ServiceEntry {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let mut text = JsonText(String::new());
+        from.deserialize_map(&mut text)?;
+        Ok(Self(text.0.into()))
+    }
+}
+
+/// Writes down the values that a parser finds, without building them.
+struct JsonText(String);
+
+impl JsonText {
+    fn push<E: Error>(&mut self, text: &str) -> Result<(), E> {
+        if self.0.len() + text.len() > MAX_READ_BYTES {
+            return Err(E::custom("an entry has more than 256 KiB"));
+        }
+        self.0.push_str(text);
+        Ok(())
+    }
+
+    fn scalar<E: Error>(&mut self, value: impl Serialize) -> Result<(), E> {
+        self.push(&serde_json::to_string(&value).map_err(E::custom)?)
+    }
+
+    fn close<E: Error>(&mut self, bracket: &str) -> Result<(), E> {
+        if self.0.ends_with(',') {
+            self.0.pop();
+        }
+        self.push(bracket)
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for &mut JsonText {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<(), D::Error> {
+        from.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut JsonText {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("an object")
+    }
+
+    fn visit_unit<E: Error>(self) -> Result<(), E> {
+        self.push("null")
+    }
+
+    fn visit_bool<E: Error>(self, value: bool) -> Result<(), E> {
+        self.scalar(value)
+    }
+
+    fn visit_i64<E: Error>(self, value: i64) -> Result<(), E> {
+        self.scalar(value)
+    }
+
+    fn visit_u64<E: Error>(self, value: u64) -> Result<(), E> {
+        self.scalar(value)
+    }
+
+    fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
+        self.scalar(value)
+    }
+
+    fn visit_str<E: Error>(self, value: &str) -> Result<(), E> {
+        self.scalar(value)
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        self.push::<A::Error>("[")?;
+        while items.next_element_seed(&mut *self)?.is_some() {
+            self.push::<A::Error>(",")?;
+        }
+        self.close("]")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
+        self.push::<A::Error>("{")?;
+        while fields.next_key_seed(&mut *self)?.is_some() {
+            self.push::<A::Error>(":")?;
+            fields.next_value_seed(&mut *self)?;
+            self.push::<A::Error>(",")?;
+        }
+        self.close("}")
+    }
+}

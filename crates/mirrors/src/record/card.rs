@@ -1,0 +1,202 @@
+//! Makes the description of a model from the YAML at the top of its `README.md`, as a hub does.
+use std::collections::{BTreeSet, HashMap};
+
+use granit_parser::{Event, Parser, ScalarStyle, StrInput};
+use serde_json::{Number, Value};
+use thiserror::Error;
+
+use crate::entry::{Fields, MAX_ENTRY_BYTES, ServiceEntry};
+
+const MAX_DEPTH: usize = 32;
+/// For all values, with the copies that anchors and aliases make.
+const MAX_BYTES: usize = 16 << 20;
+/// What a value takes besides its text.
+const VALUE_BYTES: usize = 128;
+/// The fields of a card that a description repeats.
+const REPEATED: [&str; 4] = ["library_name", "mask_token", "model-index", "pipeline_tag"];
+/// Those that become tags, each with the prefix that it gets.
+const TAGGED: [(&str, &str); 8] = [
+    ("library_name", ""),
+    ("tags", ""),
+    ("pipeline_tag", ""),
+    ("language", ""),
+    ("task_categories", "task_categories:"),
+    ("datasets", "dataset:"),
+    ("base_model", "base_model:"),
+    ("license", "license:"),
+];
+
+/// Why a card describes nothing.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum CardError {
+    /// With the message of the parser.
+    #[error("its metadata is not valid YAML: {0}")]
+    Syntax(String),
+    /// It is a list or a text, or has such a key.
+    #[error("its metadata does not consist of names and values")]
+    Shape,
+    /// It is beyond a limit.
+    #[error("its metadata is too long, or nested too deeply")]
+    TooLarge,
+}
+
+/// The description that follows from a card. `None`: it has no metadata.
+pub fn card_description(readme: &[u8]) -> Result<Option<ServiceEntry>, CardError> {
+    let Some(yaml) = metadata_in(&decode(readme)) else { return Ok(None) };
+    let mut reader =
+        YamlReader { parser: Parser::new_from_str(&yaml), anchors: HashMap::new(), bytes: 0 };
+    let mut card = match reader.value(0)? {
+        Some(Value::Object(card)) => card,
+        None | Some(Value::Null) => return Ok(None),
+        Some(_) => return Err(CardError::Shape),
+    };
+    // The hub's client fails unless this is a list of words.
+    if let Some(tags) = card.get_mut("tags") {
+        *tags = words(tags).into();
+    }
+    let mut tags = Vec::new();
+    for (name, prefix) in TAGGED {
+        tags.extend(
+            card.get(name).into_iter().flat_map(words).map(|word| format!("{prefix}{word}")),
+        );
+    }
+    let mut seen = BTreeSet::new();
+    tags.retain(|tag| seen.insert(tag.clone()));
+    let repeated =
+        REPEATED.into_iter().filter_map(|name| Some((name.to_owned(), card.get(name)?.clone())));
+    let mut description: Fields = repeated.collect();
+    description.insert("tags".into(), tags.into());
+    description.insert("cardData".into(), card.into());
+    Ok(Some(ServiceEntry::carried(description, MAX_ENTRY_BYTES)))
+}
+
+fn decode(bytes: &[u8]) -> String {
+    let unit: fn([u8; 2]) -> u16 = match bytes {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return String::from_utf8_lossy(bytes).into_owned(),
+    };
+    String::from_utf16_lossy(
+        &bytes.as_chunks::<2>().0.iter().copied().map(unit).collect::<Vec<_>>(),
+    )
+}
+
+/// The text from the first line of dashes up to the second, so that an error has the number of its line.
+fn metadata_in(readme: &str) -> Option<String> {
+    let text = readme
+        .trim_start_matches('\u{feff}')
+        .trim_start()
+        .replace("\r\n", "\n")
+        .replace('\r', "\n");
+    let mut lines = text.split_inclusive('\n');
+    let mut yaml = lines.next().filter(|line| line.trim_end() == "---")?.to_owned();
+    for line in lines {
+        if line.trim_end() == "---" {
+            return Some(yaml);
+        }
+        yaml.push_str(line);
+    }
+    None
+}
+
+/// A field may have one word or a list.
+fn words(value: &Value) -> Vec<String> {
+    match value {
+        Value::Array(items) => items.iter().filter_map(word).collect(),
+        single => word(single).into_iter().collect(),
+    }
+}
+
+fn word(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
+        Value::Null | Value::Array(_) | Value::Object(_) => None,
+    }
+}
+
+struct YamlReader<'a> {
+    parser: Parser<'a, StrInput<'a>>,
+    anchors: HashMap<usize, Value>,
+    bytes: usize,
+}
+
+impl YamlReader<'_> {
+    /// `None`: the list, mapping or document has ended.
+    fn value(&mut self, depth: usize) -> Result<Option<Value>, CardError> {
+        let (value, anchor) = loop {
+            let Some(next) = self.parser.next() else { return Ok(None) };
+            self.spend(0, depth)?;
+            match next.map_err(|error| CardError::Syntax(error.to_string()))?.0 {
+                Event::Scalar { value, style, anchor_id, .. } => {
+                    self.spend(value.len(), depth)?;
+                    let typed = if matches!(style, ScalarStyle::Plain { .. }) {
+                        typed(&value)
+                    } else {
+                        None
+                    };
+                    break (typed.unwrap_or_else(|| Value::from(&*value)), anchor_id);
+                }
+                Event::Alias { anchor_id, .. } => {
+                    let value = self.anchors.get(&anchor_id).cloned().unwrap_or_default();
+                    self.spend_on_copy(&value, depth)?;
+                    return Ok(Some(value));
+                }
+                Event::SequenceStart { anchor_id, .. } => break (self.list(depth + 1)?, anchor_id),
+                Event::MappingStart { anchor_id, .. } => {
+                    break (self.mapping(depth + 1)?, anchor_id);
+                }
+                Event::SequenceEnd { .. } | Event::MappingEnd { .. } => return Ok(None),
+                _ => {}
+            }
+        };
+        if anchor != 0 {
+            self.spend_on_copy(&value, depth)?;
+            self.anchors.insert(anchor, value.clone());
+        }
+        Ok(Some(value))
+    }
+
+    fn list(&mut self, depth: usize) -> Result<Value, CardError> {
+        std::iter::from_fn(|| self.value(depth).transpose()).collect()
+    }
+
+    fn mapping(&mut self, depth: usize) -> Result<Value, CardError> {
+        let mut fields = Fields::new();
+        while let Some(key) = self.value(depth)? {
+            fields.insert(
+                word(&key).ok_or(CardError::Shape)?,
+                self.value(depth)?.unwrap_or_default(),
+            );
+        }
+        Ok(fields.into())
+    }
+
+    fn spend_on_copy(&mut self, value: &Value, depth: usize) -> Result<(), CardError> {
+        self.spend(value.as_str().map_or(0, str::len), depth)?;
+        for item in value.as_array().into_iter().flatten() {
+            self.spend_on_copy(item, depth + 1)?;
+        }
+        for (name, field) in value.as_object().into_iter().flatten() {
+            self.spend(name.len(), depth)?;
+            self.spend_on_copy(field, depth + 1)?;
+        }
+        Ok(())
+    }
+
+    fn spend(&mut self, text_bytes: usize, depth: usize) -> Result<(), CardError> {
+        self.bytes += VALUE_BYTES + text_bytes;
+        if self.bytes > MAX_BYTES || depth > MAX_DEPTH { Err(CardError::TooLarge) } else { Ok(()) }
+    }
+}
+
+/// The value of a word without quotes, unless it is a text. As in YAML 1.2, `no` is a language.
+fn typed(plain: &str) -> Option<Value> {
+    match plain {
+        "" | "~" | "null" | "Null" | "NULL" => Some(Value::Null),
+        "true" | "True" | "TRUE" => Some(true.into()),
+        "false" | "False" | "FALSE" => Some(false.into()),
+        _ => plain.parse::<Number>().ok().map(Value::Number),
+    }
+}

@@ -1,0 +1,102 @@
+//! Copies the stored descriptions and lists of a hub into the record of a commit.
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::artifact::{ArtifactRecord, RecordedFile};
+use crate::entry::{Fields, MAX_ENTRY_BYTES, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
+use crate::hub::{HubQuestion, HubRepository, HubRequest, ListEntry, ListSearch};
+use crate::preset::Place;
+use crate::presets::named;
+
+/// For the entries of all files and folders of a commit. That is enough for the Xet hashes of 50,000 files.
+const MAX_LIST_BYTES: usize = 4 << 20;
+/// The fields of a sibling that follow from the list.
+const LISTED: [&str; 3] = ["blobId", "lfs", "size"];
+
+#[derive(Deserialize)]
+struct Description {
+    sha: Option<String>,
+    #[serde(default)]
+    siblings: Option<Vec<ServiceEntry>>,
+    #[serde(flatten)]
+    others: Fields,
+}
+
+/// The fields of a hub's description that do not follow from the list of its files. `None`: it is about another commit.
+pub fn description_in(document: &[u8], commit: &str) -> Option<ServiceEntry> {
+    let Description { sha, siblings, mut others } = serde_json::from_slice(document).ok()?;
+    if sha.is_some_and(|sha| sha != commit) {
+        return None;
+    }
+    let with_further_fields = |sibling: ServiceEntry| {
+        let mut fields = sibling.fields();
+        fields.retain(|name, _| !LISTED.contains(&name.as_str()));
+        (fields.len() > 1).then_some(Value::Object(fields))
+    };
+    let siblings: Vec<_> = siblings.into_iter().flatten().filter_map(with_further_fields).collect();
+    if !siblings.is_empty() {
+        others.insert("siblings".into(), siblings.into());
+    }
+    Some(ServiceEntry::carried(others, MAX_ENTRY_BYTES))
+}
+
+/// `pages` are stored documents with their paths. Those that `expand` has made add their fields to the usual ones.
+pub(super) fn add_entries(model: &mut ArtifactRecord, pages: &[(String, Vec<u8>)]) {
+    let mut pages: Vec<_> =
+        pages.iter().filter(|(_, page)| page.len() <= ListSearch::MAX_PAGE_BYTES).collect();
+    // The last one wins, and the document of a branch may be that of an earlier commit.
+    pages.sort_by_key(|(path, _)| path.contains(&model.version));
+    let mut description = Fields::new();
+    let mut lists = Vec::new();
+    for (target, page) in pages {
+        let place = Place::of(target.split('?').next().unwrap_or_default(), None);
+        match named("huggingface")
+            .and_then(|hub| HubRequest::of(hub, &place))
+            .map(|request| request.question)
+        {
+            Some(HubQuestion::Info { .. }) => {
+                description.extend(fields_of(description_in(page, &model.version).as_ref()))
+            }
+            Some(HubQuestion::Tree { .. }) => lists.push(page.as_slice()),
+            _ => {}
+        }
+    }
+    let id = description.get("id").and_then(Value::as_str);
+    model.add_aliases(id.and_then(|id| HubRepository::named(&model.repository).name_for(id)));
+    if !description.is_empty() {
+        model.description = Some(ServiceEntry::carried(description, MAX_ENTRY_BYTES));
+    }
+    add_lists(model, &lists);
+}
+
+fn add_lists(model: &mut ArtifactRecord, lists: &[&[u8]]) {
+    let files: HashMap<_, _> = model.files.iter().map(|file| (file.name.as_str(), file)).collect();
+    let folders: BTreeSet<_> = model.files.iter().flat_map(RecordedFile::folders).collect();
+    let mut entries = BTreeMap::<String, ServiceEntry>::new();
+    for listed in lists
+        .iter()
+        .flat_map(|page| serde_json::from_slice::<Vec<ListEntry>>(page).unwrap_or_default())
+    {
+        let derived = match files.get(listed.path.as_str()) {
+            Some(file) => ListEntry::file(&file.name, file.size, &file.digest),
+            None if folders.contains(listed.path.as_str()) => ListEntry::folder(&listed.path),
+            None => continue,
+        };
+        let mut fields = fields_of(entries.get(&listed.path));
+        fields.extend(listed.beyond(&derived));
+        if !fields.is_empty() {
+            entries.insert(listed.path, ServiceEntry::carried(fields, MAX_FILE_ENTRY_BYTES));
+        }
+    }
+    let mut total = 0;
+    entries.retain(|_, entry| {
+        total += entry.bytes();
+        total <= MAX_LIST_BYTES
+    });
+    for file in &mut model.files {
+        file.entry = entries.remove(&file.name);
+    }
+    model.folders = entries;
+}

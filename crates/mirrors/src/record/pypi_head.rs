@@ -1,0 +1,95 @@
+//! [`PageHead`]: all that the page of a Python project has besides its files and versions.
+use std::fmt::Write as _;
+
+use serde_json::{Value, json};
+
+use super::artifact::ArtifactRecord;
+use super::pypi_link::escaped;
+use crate::document::html::attribute;
+use crate::entry::{Fields, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
+
+/// Most names of `<meta>` tags, and most contents of one.
+const MAX_TAGS: usize = 64;
+/// The tags that stand for a field in JSON (PEP 708 and 792): their name, its path, and whether it is a list.
+const IN_BOTH_FORMS: [(&str, &[&str], bool); 4] = [
+    ("pypi:alternate-locations", &["alternate-locations"], true),
+    ("pypi:project-status", &["project-status", "status"], false),
+    ("pypi:project-status-reason", &["project-status", "reason"], false),
+    ("pypi:tracks", &["meta", "tracks"], true),
+];
+
+/// A form that is empty follows from the other one.
+#[derive(Default)]
+pub(super) struct PageHead {
+    pub(super) fields: Fields,
+    /// The list of contents for each name of a `<meta>` tag.
+    tags: Fields,
+}
+
+impl PageHead {
+    pub(super) fn of(release: &ArtifactRecord) -> Self {
+        Self {
+            fields: fields_of(release.description.as_ref()),
+            tags: fields_of(release.meta.as_ref()),
+        }
+    }
+
+    pub(super) fn describe(&self, release: &mut ArtifactRecord) {
+        let carried = |form: &Fields| {
+            (!form.is_empty()).then(|| ServiceEntry::carried(form.clone(), MAX_PAGE_FIELDS_BYTES))
+        };
+        release.description = carried(&self.fields);
+        release.meta = carried(&self.tags);
+    }
+
+    pub(super) fn read_tag(&mut self, tag: &[u8]) {
+        if tag.get(..5).is_some_and(|start| start.eq_ignore_ascii_case(b"<meta"))
+            && self.tags.len() < MAX_TAGS
+            && let Some((name, content)) = attribute(tag, "name").zip(attribute(tag, "content"))
+            && let Value::Array(contents) = self.tags.entry(name).or_insert(json!([]))
+            && contents.len() < MAX_TAGS
+            && !contents.contains(&json!(content))
+        {
+            contents.push(json!(content));
+        }
+    }
+
+    /// An object.
+    pub(super) fn json(&self) -> Value {
+        let mut page = Value::Object(self.fields.clone());
+        for (name, path, is_list) in IN_BOTH_FORMS {
+            if let Some(contents) = self.tags.get(name).filter(|_| self.fields.is_empty()) {
+                let field = path.iter().fold(&mut page, |outer, name| &mut outer[*name]);
+                field.clone_from(if is_list { contents } else { &contents[0] });
+            }
+        }
+        page
+    }
+
+    pub(super) fn write_html(&self, html: &mut String) {
+        let page = self.json();
+        let mut tags: Vec<_> =
+            self.tags.iter().map(|(name, contents)| (name.as_str(), contents)).collect();
+        if tags.is_empty() {
+            tags.extend(IN_BOTH_FORMS.map(|(name, path, _)| {
+                (name, path.iter().fold(&page, |outer, name| &outer[*name]))
+            }));
+        }
+        for (name, contents) in tags {
+            for content in contents
+                .as_array()
+                .into_iter()
+                .flatten()
+                .chain([contents])
+                .filter_map(Value::as_str)
+            {
+                let _ = writeln!(
+                    html,
+                    "<meta name=\"{}\" content=\"{}\">",
+                    escaped(name),
+                    escaped(content)
+                );
+            }
+        }
+    }
+}

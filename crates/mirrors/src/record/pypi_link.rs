@@ -1,0 +1,261 @@
+//! [`PageLink`]: a file on the page of a Python project, in JSON (PEP 691) and in HTML (PEP 503).
+use std::fmt::Write as _;
+
+use serde_json::{Value, json};
+
+use super::artifact::RecordedFile;
+use crate::document::html::attributes;
+use crate::entry::{Fields, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
+use crate::preset::{decoded, file_name};
+
+/// The names under which a link offers the metadata of its wheel as a file (PEP 658 and 714), without `data-`.
+const METADATA: [&str; 2] = ["core-metadata", "dist-info-metadata"];
+
+/// Each form is the service's own if it has sent that, and otherwise follows from the other one.
+#[derive(Debug)]
+pub(super) struct PageLink {
+    pub(super) filename: String,
+    pub(super) url: String,
+    json: Option<ServiceEntry>,
+    html: Option<ServiceEntry>,
+}
+
+impl PageLink {
+    pub(super) fn in_json(entry: ServiceEntry) -> Self {
+        let fields = entry.fields();
+        let url = text(&fields, "url").unwrap_or_default().to_owned();
+        let filename = text(&fields, "filename").filter(|name| !name.is_empty());
+        Self {
+            filename: filename.map_or_else(|| name_in(&url), str::to_owned),
+            url,
+            json: Some(entry),
+            html: None,
+        }
+    }
+
+    pub(super) fn in_tag(tag: &[u8]) -> Option<Self> {
+        tag.get(..2).filter(|start| start.eq_ignore_ascii_case(b"<a"))?;
+        let mut fields = Fields::new();
+        for (name, value) in attributes(tag) {
+            fields.entry(name).or_insert(value.into());
+        }
+        let url = text(&fields, "href")?.split('#').next()?.to_owned();
+        let link = Self {
+            filename: name_in(&url),
+            url,
+            json: None,
+            html: Some(fields.into_iter().collect()),
+        };
+        (!link.filename.is_empty()).then_some(link)
+    }
+
+    /// The link to a recorded file. The checked fields of the record override its entries.
+    pub(super) fn to(file: &RecordedFile, url: String) -> Self {
+        let mut json = match &file.entry {
+            Some(entry) => entry.fields(),
+            None => as_json(&fields_of(file.attributes.as_ref())),
+        };
+        let mut hashes = json.get("hashes").and_then(Value::as_object).cloned().unwrap_or_default();
+        hashes.insert("sha256".into(), file.digest.hex().into());
+        let mut checked = recorded_fields(file);
+        checked.insert("hashes".into(), hashes.into());
+        checked.insert("url".into(), url.as_str().into());
+        let html = file
+            .attributes
+            .as_ref()
+            .map(|entry| entry.fields().into_iter().chain(as_html(&checked)).collect());
+        json.extend(checked);
+        Self { filename: file.name.clone(), url, json: Some(json.into_iter().collect()), html }
+    }
+
+    /// Copies all but its address into the record of its file. The metadata is no part of a record, so clients read it from the wheel.
+    pub(super) fn describe(&self, file: &mut RecordedFile) {
+        let mut json = self.json();
+        file.requires_python = text(&json, "requires-python").map(str::to_owned);
+        file.upload_time =
+            text(&json, "upload-time").map(str::to_owned).or(file.upload_time.take());
+        file.yanked = self.reason_of_yank();
+        if self.json.is_some() {
+            let recorded = recorded_fields(file);
+            json.retain(|name, value| match (name.as_str(), value) {
+                ("url", _) => false,
+                ("hashes", Value::Object(hashes)) => {
+                    hashes.remove("sha256");
+                    !hashes.is_empty()
+                }
+                (_, value) => !recorded.contains_key(name) && !is_offer(name, value),
+            });
+            file.entry = Some(ServiceEntry::carried(json, MAX_FILE_ENTRY_BYTES));
+        }
+        if let Some(mut html) = self.html.as_ref().map(ServiceEntry::fields) {
+            html.retain(|name, value| {
+                !matches!(name.as_str(), "href" | "data-requires-python" | "data-yanked")
+                    && !is_offer(name, value)
+            });
+            file.attributes = Some(ServiceEntry::carried(html, MAX_FILE_ENTRY_BYTES));
+        }
+    }
+
+    /// Adds a link of the same name from a page that was read later. JSON says more, so HTML does not replace its address.
+    pub(super) fn merge(&mut self, later: Self) {
+        if later.json.is_some() {
+            self.json = later.json;
+            self.url = later.url;
+        }
+        self.html = self.html.take().or(later.html);
+    }
+
+    pub(super) fn leads_to(&self, path: &str) -> bool {
+        decoded(without_query(&self.url)) == decoded(path)
+    }
+
+    /// Whether it states this SHA-256 or none.
+    pub(super) fn allows(&self, sha256: &str) -> bool {
+        self.json()
+            .get("hashes")
+            .and_then(|hashes| hashes.get("sha256"))
+            .is_none_or(|hex| *hex == sha256)
+    }
+
+    pub(super) fn reason_of_yank(&self) -> Option<String> {
+        match self.json().remove("yanked")? {
+            Value::String(reason) => Some(reason),
+            Value::Bool(true) => Some(String::new()),
+            _ => None,
+        }
+    }
+
+    /// Takes back its offer of metadata unless that file is wanted.
+    pub(super) fn retain_metadata(&mut self, is_wanted: &mut dyn FnMut(&str) -> bool) {
+        let link = format!("{}.metadata", without_query(&self.url));
+        for entry in self.json.iter_mut().chain(&mut self.html) {
+            let fields = entry.fields();
+            if fields.iter().any(|(name, value)| is_offer(name, value)) && !is_wanted(&link) {
+                *entry =
+                    fields.into_iter().filter(|(name, value)| !is_offer(name, value)).collect();
+            }
+        }
+    }
+
+    pub(super) fn json(&self) -> Fields {
+        let mut fields = self
+            .json
+            .as_ref()
+            .map_or_else(|| as_json(&fields_of(self.html.as_ref())), ServiceEntry::fields);
+        fields.insert("filename".into(), self.filename.as_str().into());
+        fields.insert("url".into(), self.url.as_str().into());
+        fields.entry("hashes").or_insert(json!({}));
+        fields
+    }
+
+    pub(super) fn write_html(&self, html: &mut String) {
+        let fields = self.html.as_ref().map_or_else(|| as_html(&self.json()), ServiceEntry::fields);
+        let _ = write!(html, "<a href=\"{}\"", escaped(text(&fields, "href").unwrap_or_default()));
+        for (name, value) in fields.iter().filter(|(name, _)| is_inert(name)) {
+            let _ = write!(html, " {name}=\"{}\"", escaped(value.as_str().unwrap_or_default()));
+        }
+        let _ = writeln!(html, ">{}</a><br>", escaped(&self.filename));
+    }
+}
+
+/// Those fields of a link in JSON that a record has beside its entry.
+fn recorded_fields(file: &RecordedFile) -> Fields {
+    let yanked =
+        file.yanked.as_ref().map(|why| if why.is_empty() { json!(true) } else { json!(why) });
+    let fields = [
+        ("filename", json!(file.name)),
+        ("size", json!(file.size)),
+        ("requires-python", json!(file.requires_python)),
+        ("upload-time", json!(file.upload_time)),
+        ("yanked", json!(yanked)),
+    ];
+    fields
+        .into_iter()
+        .filter(|(_, value)| !value.is_null())
+        .map(|(name, value)| (name.to_owned(), value))
+        .collect()
+}
+
+/// The attribute `data-NAME` is the field `NAME`.
+fn as_json(attributes: &Fields) -> Fields {
+    let hashes = |text: &str| text.split_once('=').map(|(name, hex)| json!({ name: hex }));
+    let field = |(name, value): (&String, &Value)| {
+        let text = value.as_str()?;
+        if name == "href" {
+            return Some(("hashes".to_owned(), hashes(text.split_once('#')?.1)?));
+        }
+        let name = name.strip_prefix("data-")?;
+        Some(match name {
+            // Some clients fail on the earlier name in JSON.
+            _ if METADATA.contains(&name) => {
+                (METADATA[0].to_owned(), hashes(text).unwrap_or(json!(text != "false")))
+            }
+            "yanked" if text.is_empty() => (name.to_owned(), json!(true)),
+            "gpg-sig" => (name.to_owned(), json!(text == "true")),
+            "size" => (name.to_owned(), text.parse::<u64>().ok()?.into()),
+            _ => (name.to_owned(), value.clone()),
+        })
+    };
+    attributes.iter().filter_map(field).collect()
+}
+
+fn as_html(fields: &Fields) -> Fields {
+    let hash = |hashes: &Value| {
+        let hashes = hashes.as_object()?;
+        let (name, hex) = hashes.get_key_value("sha256").or(hashes.iter().next())?;
+        Some(format!("{name}={}", hex.as_str()?))
+    };
+    let attribute = |(name, value): (&String, &Value)| {
+        let name = name.trim_start_matches("data-");
+        let text = match (name, value) {
+            ("url", Value::String(url)) => {
+                let href = fields
+                    .get("hashes")
+                    .and_then(hash)
+                    .map_or_else(|| url.clone(), |hash| format!("{url}#{hash}"));
+                return Some(("href".to_owned(), Value::from(href)));
+            }
+            _ if is_offer(name, value) => hash(value).unwrap_or_else(|| "true".to_owned()),
+            ("filename" | "size" | "upload-time", _)
+            | (_, Value::Null | Value::Bool(false) | Value::Array(_) | Value::Object(_)) => {
+                return None;
+            }
+            ("yanked", Value::Bool(true)) => String::new(),
+            (_, Value::String(text)) => text.clone(),
+            (_, Value::Bool(true) | Value::Number(_)) => value.to_string(),
+        };
+        Some((format!("data-{name}"), text.into()))
+    };
+    fields.iter().filter_map(attribute).collect()
+}
+
+fn is_offer(name: &str, value: &Value) -> bool {
+    METADATA.contains(&name.trim_start_matches("data-"))
+        && !matches!(value, Value::Null | Value::Bool(false))
+}
+
+/// Whether an attribute makes a browser do nothing. A bundle may have any name there.
+fn is_inert(name: &str) -> bool {
+    name.starts_with(|first: char| first.is_ascii_lowercase())
+        && name
+            .bytes()
+            .all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b':'))
+        && !name.starts_with("on")
+        && !matches!(name, "href" | "ping" | "style")
+}
+
+fn text<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
+    fields.get(name)?.as_str()
+}
+
+fn name_in(url: &str) -> String {
+    decoded(file_name(without_query(url))).into_owned()
+}
+
+pub(super) fn without_query(link: &str) -> &str {
+    link.split(['?', '#']).next().unwrap_or(link)
+}
+
+pub(super) fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('"', "&quot;").replace('<', "&lt;").replace('>', "&gt;")
+}

@@ -1,0 +1,39 @@
+//! Redirects an alias of a recorded model, as its hub would. The client's next request then meets the rules and rights of the model's name.
+use http::header::{CACHE_CONTROL, CONTENT_LENGTH, LOCATION};
+use http::{Response, StatusCode};
+use straightway_mirrors::{HubRepository, HubRequest};
+
+use super::reader::OwnReader;
+use super::recorded::RecordReader;
+use super::visit::known::from_list;
+use crate::cache::response::ProxyResponse;
+
+impl OwnReader<'_> {
+    /// `None`: the request names no alias of a model that this client may read.
+    pub(super) async fn redirect_of_alias(self, request: &HubRequest) -> Option<ProxyResponse> {
+        let route = &self.client.route;
+        // A name with records is never redirected, so there is no loop.
+        let asked = RecordReader::of_model(self, &request.repository)
+            .await
+            .filter(|records| records.all().is_empty())?;
+        let (name, version) = asked.source.version_with_alias(&asked.name, &route.root()?)?;
+        let records = RecordReader::of_model(self, &HubRepository::named(&name)).await?;
+        let model = HubRepository::named(&records.version(&version).await?.artifact.repository);
+        let target =
+            self.client.original.path_and_query.as_str().strip_prefix(&route.settings.path)?;
+        let rest_after = |start: fn(&HubRepository) -> String| {
+            Some(start(&model) + target.strip_prefix(&start(&request.repository))?)
+        };
+        let moved =
+            rest_after(HubRepository::api_path).or_else(|| rest_after(HubRepository::full_name))?;
+        let redirect = Response::builder()
+            .status(StatusCode::TEMPORARY_REDIRECT)
+            .header(CACHE_CONTROL, "private, no-cache")
+            .header(CONTENT_LENGTH, "0");
+        let mut response = from_list(self.client, redirect.body(String::new()).ok()?);
+        // Set last, because a new response takes a location for a path at the origin.
+        let location = format!("{}{moved}", route.settings.path);
+        response.head.headers_mut().insert(LOCATION, location.try_into().ok()?);
+        Some(response)
+    }
+}

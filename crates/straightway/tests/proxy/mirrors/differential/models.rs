@@ -1,0 +1,49 @@
+//! The former names of models, and the descriptions of own ones, at a second site.
+use crate::origins::Reply;
+use crate::origins::publisher::Publisher;
+use crate::origins::site::Site;
+
+#[test]
+fn a_former_name_leads_to_its_model_until_that_is_removed() {
+    let hub = Publisher::start();
+    hub.push_model("Org/New", &[("file", b"1")]);
+    hub.push_model("other", &[("file", b"1")]);
+    hub.intercept(|asked| {
+        let location = format!("location: {}", asked.target.replace("/old/", "/Org/New/"));
+        asked.target.contains("/old/").then(|| Reply::status(307).with(location))
+    });
+    let file = |name: &str| format!("/huggingface/{name}/resolve/main/file");
+    let first = Site::connected(&hub.routes());
+    first.warm("huggingface:Org/New", &["--keep", "forever"]);
+    for name in ["old", "other"] {
+        assert_eq!(first.get(&file(name)).status, 200);
+    }
+    let at_root = format!("[[route]]\nmirror = 'huggingface'\norigin = '{}'\n", hub.origin.url());
+    let mut second = Site::offline(&at_root);
+    second.run(&["import", &first.export(&["huggingface:Org/New"])]);
+    second.restart();
+    for path in [file("old"), "/huggingface/api/models/old?blobs=true".to_owned()] {
+        let moved = path.replace("old", "Org/New");
+        assert_eq!(second.get(&path).header("location"), Some(moved.as_str()));
+        assert_eq!(second.get(&moved).status, 200);
+    }
+    assert_eq!(second.get(&file("other")).status, 504);
+    second.run(&["rm", "huggingface:Org/New"]);
+    assert_eq!(second.get(&file("old")).status, 504);
+}
+
+#[test]
+fn an_own_model_is_described_by_its_card_at_both_sites() {
+    let hub = Publisher::start();
+    let folder = tempfile::tempdir().unwrap();
+    std::fs::write(folder.path().join("README.md"), "---\npipeline_tag: fill-mask\n---\n").unwrap();
+    let sites = [Site::connected(&hub.routes()), Site::offline(&hub.routes())];
+    sites[0].run(&["import", folder.path().to_str().unwrap(), "--as", "huggingface:org/demo"]);
+    sites[1].run(&["import", &sites[0].export(&["huggingface:"])]);
+    for site in &sites {
+        assert_eq!(
+            site.get("/huggingface/api/models/org/demo").json()["pipeline_tag"],
+            "fill-mask"
+        );
+    }
+}
