@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::hub_entries::add_entries;
 use super::names::{encoded_path, is_lower_hex, is_path, segment};
-use super::rules::KindRules;
+use super::rules::{KindRules, PackagePage};
 use crate::digest::Algorithm;
 use crate::entry::fields_of;
 use crate::hub::{HubRepository, HubRequest, ListEntry, ListSearch};
@@ -93,6 +93,10 @@ impl KindRules for Models {
         let mut paths = HubRepository::named(repository).pointer_paths(&segment(tag));
         paths.retain(|path| !path.ends_with("/refs"));
         paths
+    }
+
+    fn page(&self, _repository: &str, _path: &str) -> Option<Box<dyn PackagePage>> {
+        None
     }
 }
 

@@ -6,7 +6,8 @@ use serde_json::{Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{is_lower_hex, is_word};
-use super::rules::{KindRules, document};
+use super::rules::{KindRules, PackagePage, document};
+use crate::digest::Algorithm;
 use crate::preset::decoded;
 
 /// How cosign's tags end for the signatures, attestations and bills of materials of a manifest.
@@ -52,6 +53,29 @@ impl KindRules for Images {
 
     fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String> {
         vec![format!("{repository}/manifests/{tag}")]
+    }
+
+    fn algorithm(&self, _stated: Option<Algorithm>) -> Algorithm {
+        Algorithm::Sha256
+    }
+
+    fn list_path(&self, _record: &ArtifactRecord) -> Option<String> {
+        None
+    }
+
+    fn describe(
+        &self,
+        mut record: ArtifactRecord,
+        files: Vec<(String, RecordedFile)>,
+        _pages: &[(String, Vec<u8>)],
+        _earlier: &[ArtifactRecord],
+    ) -> Vec<ArtifactRecord> {
+        record.files = files.into_iter().map(|(_, file)| file).collect();
+        vec![record]
+    }
+
+    fn page(&self, _repository: &str, _path: &str) -> Option<Box<dyn PackagePage>> {
+        None
     }
 }
 

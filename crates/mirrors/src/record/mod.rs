@@ -30,25 +30,36 @@ pub(crate) use names::{is_lower_hex, is_target};
 pub use rules::{KindRules, PackagePage, PageEdit};
 pub use stored::{RecordReason, StoredRecord, TagTarget};
 
+/// Makes the list of all kinds from the arms of a `match`, so that the compiler notices a kind that the list would lack.
+macro_rules! rules_of_kinds {
+    ($($kind:ident => $rules:expr,)*) => {
+        /// Every kind.
+        pub const ALL: &[Self] = &[$(Self::$kind),*];
+
+        /// What tells it from the other kinds.
+        pub fn rules(self) -> &'static dyn KindRules {
+            match self {
+                $(Self::$kind => &$rules,)*
+            }
+        }
+    };
+}
+
 impl RecordKind {
+    rules_of_kinds! {
+        HuggingFace => hub::Models,
+        Docker => image::Images,
+        PyPi => pypi::Releases,
+        Npm => npm::Packages,
+    }
+
     /// The kind of the mirror with this name.
     pub fn of(preset: &str) -> Option<Self> {
-        let all = [Self::HuggingFace, Self::Docker, Self::PyPi, Self::Npm];
-        all.into_iter().find(|kind| kind.name() == preset)
+        Self::ALL.iter().copied().find(|kind| kind.name() == preset)
     }
 
     /// Its name in `--mirror`.
     pub fn name(self) -> &'static str {
         self.rules().name()
-    }
-
-    /// What tells it from the other kinds.
-    pub fn rules(self) -> &'static dyn KindRules {
-        match self {
-            Self::HuggingFace => &hub::Models,
-            Self::Docker => &image::Images,
-            Self::PyPi => &pypi::Releases,
-            Self::Npm => &npm::Packages,
-        }
     }
 }

@@ -48,6 +48,10 @@ pub(super) fn is_word(text: &str, signs: &str) -> bool {
         && text.chars().all(|one| one.is_ascii_alphanumeric() || signs.contains(one))
 }
 
+pub(super) fn is_package_tag(tag: &str) -> bool {
+    is_word(tag.strip_prefix('_').unwrap_or(tag), "._-")
+}
+
 pub(crate) fn is_lower_hex(text: &str, digits: usize) -> bool {
     text.len() == digits && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'))
 }

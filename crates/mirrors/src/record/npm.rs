@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
-use super::names::{encoded_path, is_word};
+use super::names::{encoded_path, is_package_tag, is_word};
 use super::rules::{KindRules, PackagePage, PageEdit, document};
 use crate::digest::Algorithm;
 use crate::entry::{Fields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
@@ -163,6 +163,22 @@ impl KindRules for Packages {
         let asked = decoded(path).strip_prefix(package)?.strip_prefix('/').map(str::to_owned);
         let others = Fields::from_iter([("name".into(), package.into())]);
         Some(Box::new(PackageDocument { others, asked, ..PackageDocument::default() }))
+    }
+
+    fn is_tag(&self, tag: &str) -> bool {
+        is_package_tag(tag)
+    }
+
+    fn name_fields(
+        &self,
+        _record: &ArtifactRecord,
+        _file: &RecordedFile,
+    ) -> Option<Vec<(&'static str, String)>> {
+        None
+    }
+
+    fn pointer_paths(&self, _repository: &str, _tag: &str) -> Vec<String> {
+        Vec::new()
     }
 }
 

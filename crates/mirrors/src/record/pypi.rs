@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
-use super::names::{encoded_path, is_folder, is_word};
+use super::names::{encoded_path, is_folder, is_package_tag, is_word};
 use super::pypi_head::PageHead;
 use super::pypi_link::{PageLink, escaped, without_query};
 use super::rules::{KindRules, PackagePage, PageEdit, document};
@@ -152,6 +152,26 @@ impl KindRules for Releases {
 
     fn page(&self, project: &str, path: &str) -> Option<Box<dyn PackagePage>> {
         Some(Box::new(ProjectPage::at(project, path)?))
+    }
+
+    fn is_tag(&self, tag: &str) -> bool {
+        is_package_tag(tag)
+    }
+
+    fn algorithm(&self, _stated: Option<Algorithm>) -> Algorithm {
+        Algorithm::Sha256
+    }
+
+    fn name_fields(
+        &self,
+        _record: &ArtifactRecord,
+        _file: &RecordedFile,
+    ) -> Option<Vec<(&'static str, String)>> {
+        None
+    }
+
+    fn pointer_paths(&self, _repository: &str, _tag: &str) -> Vec<String> {
+        Vec::new()
     }
 }
 

@@ -2,10 +2,11 @@
 use http::Response;
 
 use super::artifact::{ArtifactRecord, RecordedFile};
-use super::names::is_word;
 use crate::digest::Algorithm;
 
 /// The names, paths and documents of one kind. All paths are percent-encoded, and below the mirror's.
+///
+/// No method has a default, so that a new kind must decide on each.
 pub trait KindRules: Sync {
     /// Its name in `--mirror`.
     fn name(&self) -> &'static str;
@@ -17,57 +18,42 @@ pub trait KindRules: Sync {
     fn is_version(&self, version: &str) -> bool;
 
     /// Whether it may have this branch or tag.
-    fn is_tag(&self, tag: &str) -> bool {
-        is_word(tag.strip_prefix('_').unwrap_or(tag), "._-")
-    }
+    fn is_tag(&self, tag: &str) -> bool;
 
     /// Whether no client could take a file for that of another artifact.
     fn may_have(&self, record: &ArtifactRecord, file: &RecordedFile) -> bool;
 
     /// The hash function by which a record knows a file, given that of its service.
-    fn algorithm(&self, _stated: Option<Algorithm>) -> Algorithm {
-        Algorithm::Sha256
-    }
+    fn algorithm(&self, stated: Option<Algorithm>) -> Algorithm;
 
     /// Where an import stores a file.
     fn path_of(&self, record: &ArtifactRecord, file: &RecordedFile) -> String;
 
-    /// The service's own fields in the name that opens a file. `None`: its files need no names.
+    /// The service's own fields in the name that opens a file. `None`: its files need no names, so storing one opens it to all clients.
     fn name_fields(
         &self,
-        _record: &ArtifactRecord,
-        _file: &RecordedFile,
-    ) -> Option<Vec<(&'static str, String)>> {
-        None
-    }
+        record: &ArtifactRecord,
+        file: &RecordedFile,
+    ) -> Option<Vec<(&'static str, String)>>;
 
     /// The path of the service's document that lists the files, unless that is one of them.
-    fn list_path(&self, _record: &ArtifactRecord) -> Option<String> {
-        None
-    }
+    fn list_path(&self, record: &ArtifactRecord) -> Option<String>;
 
     /// The paths at which clients ask where a branch or a tag points.
-    fn pointer_paths(&self, _repository: &str, _tag: &str) -> Vec<String> {
-        Vec::new()
-    }
+    fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String>;
 
     /// The records of a stored version: one for each index that lists some of its `files`. Those and its stored `pages` come with their
     /// paths. `earlier` are its stored records, which know what the pages no longer say.
     fn describe(
         &self,
-        mut record: ArtifactRecord,
+        record: ArtifactRecord,
         files: Vec<(String, RecordedFile)>,
-        _pages: &[(String, Vec<u8>)],
-        _earlier: &[ArtifactRecord],
-    ) -> Vec<ArtifactRecord> {
-        record.files = files.into_iter().map(|(_, file)| file).collect();
-        vec![record]
-    }
+        pages: &[(String, Vec<u8>)],
+        earlier: &[ArtifactRecord],
+    ) -> Vec<ArtifactRecord>;
 
     /// An empty page, if the path is that of a page of this package.
-    fn page(&self, _repository: &str, _path: &str) -> Option<Box<dyn PackagePage>> {
-        None
-    }
+    fn page(&self, repository: &str, path: &str) -> Option<Box<dyn PackagePage>>;
 }
 
 /// How a record changes a page.
