@@ -6,7 +6,7 @@ use futures_util::TryStreamExt as _;
 use straightway_mirrors::bundle::{
     BundleBlob, BundleError, ImageParts, LayoutWriter, LeftOut, MAX_DOCUMENT_BYTES,
 };
-use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
+use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordKind, RecordedFile};
 use straightway_mirrors::{Algorithm, Digest};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{
@@ -58,12 +58,16 @@ impl ArtifactReader {
         stored: &Artifact,
     ) -> Result<Vec<ArtifactRecord>, TransferError> {
         let (site, record) = self.begin(stored)?;
-        if record.kind != RecordKind::Docker {
-            return self.describe(&site, record, stored, false).await;
+        match record.kind.shape() {
+            ArtifactShape::Model | ArtifactShape::Package => {
+                self.describe(&site, record, stored, false).await
+            }
+            ArtifactShape::Image => {
+                let mut layout = LayoutWriter::default();
+                self.add_image(&site, &record, stored, &mut layout).await?;
+                Ok(layout.finish()?.artifacts)
+            }
         }
-        let mut layout = LayoutWriter::default();
-        self.add_image(&site, &record, stored, &mut layout).await?;
-        Ok(layout.finish()?.artifacts)
     }
 
     /// Adds a version to a bundle.
@@ -75,10 +79,13 @@ impl ArtifactReader {
         let (site, mut record) = self.begin(stored)?;
         record.tags.extend(stored.fallback_for.iter().cloned());
         record.add_aliases(stored.aliases.iter().cloned());
-        if record.kind == RecordKind::Docker {
-            return self.add_image(&site, &record, stored, layout).await;
-        }
-        for mut record in self.describe(&site, record, stored, true).await? {
+        let records = match record.kind.shape() {
+            ArtifactShape::Model | ArtifactShape::Package => {
+                self.describe(&site, record, stored, true).await?
+            }
+            ArtifactShape::Image => return self.add_image(&site, &record, stored, layout).await,
+        };
+        for mut record in records {
             record.mirror.take_if(|path| path == stored.name.kind.about().path);
             layout.add_artifact(record)?;
         }
@@ -129,7 +136,7 @@ impl ArtifactReader {
         has_blobs: bool,
     ) -> Result<Vec<ArtifactRecord>, TransferError> {
         let rules = record.kind.rules();
-        let is_package = stored.name.kind.has_index_pages();
+        let is_package = rules.shape() == ArtifactShape::Package;
         let mut files = Vec::new();
         // A model lists its missing files too.
         for file in stored.files.iter().filter(|file| file.missing.is_none() || !is_package) {

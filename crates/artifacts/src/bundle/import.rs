@@ -15,7 +15,7 @@ use straightway_mirrors::bundle::{
     BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, EntryName, ImportMode,
     ReusedBlob,
 };
-use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordedFile};
+use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordedFile};
 use straightway_mirrors::{Algorithm, Preset};
 use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::{
@@ -195,7 +195,8 @@ impl<'a> OpenBundle<'a> {
             for (site, record) in artifacts {
                 report.artifacts.push(ImportedArtifact::of(record));
                 // Other tools name the registry too, or leave out `library/`.
-                let first = record.files.first().filter(|_| record.kind == RecordKind::Docker);
+                let first =
+                    record.files.first().filter(|_| record.kind.shape() == ArtifactShape::Image);
                 if let Some(known) = first.and_then(|file| {
                     KeepablePath::below(site.route(), &record.path_of(file))?.repository()
                 }) {
@@ -468,20 +469,21 @@ fn body_destinations(
     for file in &artifact.files {
         let Some(hex) = &file.blob else { continue };
         let mut paths = vec![artifact.path_of(file)];
-        match (mode, kind) {
-            // The file of a package needs no name, so storing it would open it.
-            (ImportMode::Blobs, RecordKind::PyPi | RecordKind::Npm) => continue,
-            // Without a SHA-256, it is only found under the path that a client asks for.
-            (ImportMode::Blobs, RecordKind::HuggingFace)
-                if file.digest.algorithm() != Algorithm::Sha256 =>
-            {
-                let branch = straightway_mirrors::HubRequest::MAIN;
-                paths.extend(artifact.tags.contains(branch).then(|| {
-                    ArtifactRecord::new(kind, artifact.repository.clone(), branch.to_owned())
-                        .path_of(file)
-                }));
+        if mode == ImportMode::Blobs {
+            // Storing a file that needs no name would open it.
+            if kind.rules().name_fields(artifact, file).is_none() {
+                continue;
             }
-            _ => {}
+            // Without a SHA-256, a model's file is only found under the path that a client asks for.
+            let branch = straightway_mirrors::HubRequest::MAIN;
+            if kind.shape() == ArtifactShape::Model
+                && file.digest.algorithm() != Algorithm::Sha256
+                && artifact.tags.contains(branch)
+            {
+                let at_branch =
+                    ArtifactRecord::new(kind, artifact.repository.clone(), branch.to_owned());
+                paths.push(at_branch.path_of(file));
+            }
         }
         let destination =
             |path| Destination { site: site.clone(), path, form: ResponseForm::of(file) };

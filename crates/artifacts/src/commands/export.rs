@@ -7,7 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::bundle::EarlierFile;
-use straightway_mirrors::record::RecordKind;
+use straightway_mirrors::record::{ArtifactShape, RecordKind};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::BundleOperator;
 
@@ -155,7 +155,11 @@ async fn choose_locked(
 ) -> Result<(), KeepError> {
     let mut stored = Vec::new();
     let mut missing_members = Vec::new();
-    for kind in ["pypi", "npm"] {
+    for kind in RecordKind::ALL {
+        if kind.shape() != ArtifactShape::Package {
+            continue;
+        }
+        let kind = kind.name();
         if request.locked.iter().any(|package| package.name.kind.about().name == kind) {
             let (found, missing) =
                 artifacts.find(&artifacts.required_name(&format!("{kind}:"), true)?).await?;
@@ -205,11 +209,11 @@ fn can_travel(artifact: &Artifact) -> bool {
 
 fn refusal(artifact: &Artifact, kind: RecordKind) -> KeepError {
     let missing = artifact.files.iter().find_map(|file| Some((&file.name, file.fault()?)));
-    let lacks = match (missing.filter(|_| artifact.is_listed), kind) {
+    let lacks = match (missing.filter(|_| artifact.is_listed), kind.shape()) {
         (Some((name, why)), _) => format!("{name}, which {}", why.cause()),
-        (None, RecordKind::HuggingFace) => "the list of its files".to_owned(),
-        (None, RecordKind::Docker) => "a manifest".to_owned(),
-        (None, _) => "its index page".to_owned(),
+        (None, ArtifactShape::Model) => "the list of its files".to_owned(),
+        (None, ArtifactShape::Image) => "a manifest".to_owned(),
+        (None, ArtifactShape::Package) => "its index page".to_owned(),
     };
     let or = if can_travel(artifact) { ", or export what is stored with --partial" } else { "" };
     let name = artifact.versioned_name();

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashSet};
 use straightway_ledger::{File, LeasePhase, MirrorId, NewHold, Owner, RepositoryId};
 use straightway_mirrors::HubRequest;
 use straightway_mirrors::bundle::ImportMode;
-use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason};
+use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordReason};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{BundleOperator, TransferStream};
 
@@ -168,7 +168,7 @@ fn hold_of(record: &ArtifactRecord, owner: Owner, time: KeepTime) -> NewHold {
     let tag = record
         .tags
         .first()
-        .filter(|_| record.kind == RecordKind::Docker)
+        .filter(|_| record.kind.shape() == ArtifactShape::Image)
         .map(|tag| format!(":{tag}"));
     let typed_name =
         spelled(format!("{}:{}{}", record.kind.name(), record.repository, tag.unwrap_or_default()));

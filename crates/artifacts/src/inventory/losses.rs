@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use straightway_mirrors::Subject;
-use straightway_mirrors::record::RecordReason;
+use straightway_mirrors::record::{ArtifactShape, RecordReason};
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{KeyForm, StoredKey};
 
@@ -29,7 +29,7 @@ pub(super) async fn add(
     if repository.keeps.is_empty() {
         return;
     }
-    let is_image = repository.preset.has_blobs() && !repository.preset.is_hub();
+    let is_image = ArtifactShape::of(repository.preset) == Some(ArtifactShape::Image);
     let mut search = LossSearch { repository, keys: HashMap::new(), is_image };
     for key in &repository.keys {
         search.keys.entry(key.url()).or_default().push(key);

@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use straightway_ledger::{ItemId, RepositoryId};
-use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
+use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, StoredRecord};
 use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{
@@ -274,12 +274,14 @@ async fn versions(
     batch: &ProbeBatch,
     caches: &Caches,
 ) -> Vec<Artifact> {
-    let (mut versions, targets, sightings) = if repository.preset.is_hub() {
-        models::versions(repository, batch).await
-    } else if repository.preset.has_blobs() {
-        (images::versions(repository, batch).await, BTreeMap::new(), Sightings::default())
-    } else {
-        (packages::versions(repository, batch).await, BTreeMap::new(), Sightings::default())
+    let (mut versions, targets, sightings) = match ArtifactShape::of(repository.preset) {
+        Some(ArtifactShape::Model) => models::versions(repository, batch).await,
+        Some(ArtifactShape::Image) => {
+            (images::versions(repository, batch).await, BTreeMap::new(), Sightings::default())
+        }
+        Some(ArtifactShape::Package) | None => {
+            (packages::versions(repository, batch).await, BTreeMap::new(), Sightings::default())
+        }
     };
     losses::add(repository, batch, &mut versions, &targets).await;
     tags::settle(repository, &mut versions, &targets, &sightings, !caches.missing().is_empty());

@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 
 use super::archive::MAX_ENTRY_BYTES;
 use super::error::{BundleError, shown};
-use crate::record::{ArtifactRecord, MAX_ALIASES, RecordKind, is_path, is_target};
+use crate::record::{ArtifactRecord, ArtifactShape, MAX_ALIASES, is_path, is_target};
 
 /// Most branches and tags of one version.
 pub(super) const MAX_TAGS: usize = 64;
@@ -16,7 +16,11 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
         repository,
     )?;
     require(rules.is_version(&record.version), "a version", &record.version)?;
-    require(!record.is_own || record.kind == RecordKind::HuggingFace, "an own model", repository)?;
+    require(
+        !record.is_own || record.kind.shape() == ArtifactShape::Model,
+        "an own model",
+        repository,
+    )?;
     if record.tags.len() > MAX_TAGS {
         return Err(BundleError::Oversized(shown(&record.name()), "more than 64 tags"));
     }
@@ -29,7 +33,9 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
     }
     // Only the manifests of an image make these.
     let mut attached = record.signatures.keys().chain(record.referrers.keys());
-    attached.try_for_each(|own| require(record.kind == RecordKind::Docker, "a signature", own))?;
+    attached.try_for_each(|own| {
+        require(record.kind.shape() == ArtifactShape::Image, "a signature", own)
+    })?;
     let mut names = BTreeSet::new();
     record.files.iter().try_for_each(|file| {
         let is_valid = is_path(&file.name)

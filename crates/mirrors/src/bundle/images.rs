@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::preset::host_in;
 use crate::record::image::subject_of_tag;
-use crate::record::{ArtifactRecord, RecordKind};
+use crate::record::{ArtifactRecord, ArtifactShape};
 
 /// The name that Docker and Kubernetes make of a short one.
 pub(super) fn full_name(name: &str) -> String {
@@ -33,7 +33,7 @@ pub(super) fn attach<E>(
         }
     }
     let mut used = BTreeSet::new();
-    for image in whole.iter_mut().filter(|own| own.kind == RecordKind::Docker) {
+    for image in whole.iter_mut().filter(|own| own.kind.shape() == ArtifactShape::Image) {
         // The files grow meanwhile, because a referrer may be signed too.
         for at in 0..usize::MAX {
             let Some(path) = image.files.get(at).map(|file| image.path_of(file)) else { break };
@@ -56,7 +56,7 @@ pub(super) fn attach<E>(
 
 /// A referrer with a tag of its own is an artifact by itself.
 fn subject_of(record: &ArtifactRecord) -> Option<String> {
-    match record.tags.first().filter(|_| record.kind == RecordKind::Docker) {
+    match record.tags.first().filter(|_| record.kind.shape() == ArtifactShape::Image) {
         Some(tag) => subject_of_tag(tag),
         None => Some(record.referrers.get(&record.version)?.subject.clone()),
     }

@@ -16,7 +16,7 @@ use super::error::{BundleError, shown};
 use super::images::{attach, full_name};
 use crate::digest::Algorithm;
 use crate::record::image::OCI_INDEX;
-use crate::record::{ArtifactRecord, RecordKind, RecordedFile, Referrer};
+use crate::record::{ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, Referrer};
 
 /// Longest index, manifest or configuration.
 pub const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
@@ -284,7 +284,7 @@ impl LayoutReader {
                 }
             };
             check(&artifact)?;
-            if artifact.kind == RecordKind::HuggingFace {
+            if artifact.kind.shape() == ArtifactShape::Model {
                 spend_on_folders(&mut budget, &artifact)?;
             }
             artifacts.push(artifact);
@@ -385,7 +385,7 @@ impl LayoutReader {
         spend(budget, layers.len().max(bytes.len() / 256))?;
         let mut artifact: ArtifactRecord = parse(&what, bytes)?;
         spend(budget, artifact.files.len().saturating_sub(layers.len()) + artifact.tags.len())?;
-        if artifact.kind == RecordKind::Docker {
+        if artifact.kind.shape() == ArtifactShape::Image {
             return Err(BundleError::malformed(&what, "an image has no such configuration"));
         }
         let mut layers: BTreeMap<_, _> = titles.iter().zip(layers).collect();

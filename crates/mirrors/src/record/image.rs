@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{is_lower_hex, is_word};
-use super::rules::{KindRules, PackagePage, document};
+use super::rules::{ArtifactShape, KindRules, PackagePage, document};
 use crate::digest::Algorithm;
 use crate::preset::decoded;
 
@@ -19,6 +19,10 @@ pub(super) struct Images;
 impl KindRules for Images {
     fn name(&self) -> &'static str {
         "docker"
+    }
+
+    fn shape(&self) -> ArtifactShape {
+        ArtifactShape::Image
     }
 
     fn is_repository(&self, name: &str) -> bool {

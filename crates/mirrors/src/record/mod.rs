@@ -27,8 +27,10 @@ pub use hub::hub_answer;
 pub use hub_entries::description_in;
 pub use names::{encoded_path, is_path};
 pub(crate) use names::{is_lower_hex, is_target};
-pub use rules::{KindRules, PackagePage, PageEdit};
+pub use rules::{ArtifactShape, KindRules, PackagePage, PageEdit};
 pub use stored::{RecordReason, StoredRecord, TagTarget};
+
+use crate::preset::Preset;
 
 /// Makes the list of all kinds from the arms of a `match`, so that the compiler notices a kind that the list would lack.
 macro_rules! rules_of_kinds {
@@ -61,5 +63,40 @@ impl RecordKind {
     /// Its name in `--mirror`.
     pub fn name(self) -> &'static str {
         self.rules().name()
+    }
+
+    /// How its versions are put together.
+    pub fn shape(self) -> ArtifactShape {
+        self.rules().shape()
+    }
+}
+
+impl ArtifactShape {
+    /// The shape of a mirror's artifacts. `None`: they have no records.
+    pub fn of(preset: &dyn Preset) -> Option<Self> {
+        RecordKind::of(preset.about().name).map(RecordKind::shape)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The path of a hit asks the preset, which is cheaper than finding the kind.
+    #[test]
+    fn each_kind_has_a_preset_that_agrees_with_its_shape() {
+        for kind in RecordKind::ALL {
+            let preset = crate::presets::named(kind.name()).expect("a preset");
+            let expected = match kind.shape() {
+                ArtifactShape::Model => (true, true, false),
+                ArtifactShape::Image => (false, true, false),
+                ArtifactShape::Package => (false, false, true),
+            };
+            assert_eq!(
+                (preset.is_hub(), preset.has_blobs(), preset.has_index_pages()),
+                expected,
+                "{kind:?}"
+            );
+        }
     }
 }

@@ -7,7 +7,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, poll_immediate};
 use http::{HeaderMap, StatusCode};
 use straightway_caching::ResponseDirectives;
-use straightway_mirrors::record::RecordKind;
+use straightway_mirrors::record::ArtifactShape;
 use straightway_mirrors::record::image::subject_of_tag;
 use straightway_mirrors::{Class, Form, HubRequest, Preset};
 
@@ -230,12 +230,14 @@ impl Visit<'_> {
     async fn recorded(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
         let located = &self.own.located;
         let records = RecordReader::of(self.reader(), &located.place).await?;
-        match (records.kind, located.resource.form) {
-            (RecordKind::HuggingFace, _) if records.all().is_empty() => None,
-            (RecordKind::HuggingFace, _) => self.recorded_model(last).boxed().await,
-            (RecordKind::Docker, _) => self.recorded_image(&records, last).boxed().await,
-            (_, Form::Document(_)) => self.recorded_page(&records).boxed().await,
-            _ => {
+        match (records.kind.shape(), located.resource.form) {
+            (ArtifactShape::Model, _) if records.all().is_empty() => None,
+            (ArtifactShape::Model, _) => self.recorded_model(last).boxed().await,
+            (ArtifactShape::Image, _) => self.recorded_image(&records, last).boxed().await,
+            (ArtifactShape::Package, Form::Document(_)) => {
+                self.recorded_page(&records).boxed().await
+            }
+            (ArtifactShape::Package, _) => {
                 records.moved_file(&located.place, self.selection(&MirrorStep::Whole)).boxed().await
             }
         }
