@@ -3,6 +3,7 @@ use std::fmt;
 
 use http::Uri;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
+use straightway_mirrors::record::ArtifactShape;
 use straightway_mirrors::{ArtifactName, NameError};
 
 use super::error::shown;
@@ -21,10 +22,8 @@ pub enum WarmTarget {
     Model(ArtifactName),
     /// An image, or anything else in a registry.
     Image(ArtifactName),
-    /// A release of a Python project.
-    PyPi(ArtifactName),
-    /// A version of an npm package.
-    Npm(ArtifactName),
+    /// A version of a package.
+    Package(ArtifactName),
     /// A package of a lock file.
     Locked(Box<LockedPackage>),
 }
@@ -38,13 +37,12 @@ impl WarmTarget {
         } else if matches!(&*scheme, "http" | "https") {
             return at_node(text, node).map(Self::Path);
         }
-        match text.parse::<ArtifactName>().map(|name| (name.kind.about().name, name)) {
-            Ok(("huggingface", name)) => Ok(Self::Model(name)),
-            Ok(("docker", name)) => Ok(Self::Image(name)),
-            Ok(("pypi", name)) => Ok(Self::PyPi(name)),
-            Ok(("npm", name)) => Ok(Self::Npm(name)),
+        match text.parse::<ArtifactName>().map(|name| (ArtifactShape::of(name.kind), name)) {
+            Ok((Some(ArtifactShape::Model), name)) => Ok(Self::Model(name)),
+            Ok((Some(ArtifactShape::Image), name)) => Ok(Self::Image(name)),
+            Ok((Some(ArtifactShape::Package), name)) => Ok(Self::Package(name)),
             Err(error) if error != NameError::NoKind => Err(error.to_string()),
-            _ => Err(format!(
+            Ok((None, _)) | Err(_) => Err(format!(
                 "{:?} cannot be warmed; write /PATH, a URL at the node, huggingface:ORG/MODEL, docker:IMAGE, ollama:MODEL, pypi:PROJECT or npm:PACKAGE",
                 shown(text.rsplit('@').next().filter(|_| text.contains("://")).unwrap_or(text)),
             )),
@@ -69,9 +67,7 @@ impl WarmTarget {
         match self {
             Self::Path(_) => None,
             Self::Locked(package) => Some(&package.name),
-            Self::Model(name) | Self::Image(name) | Self::PyPi(name) | Self::Npm(name) => {
-                Some(name)
-            }
+            Self::Model(name) | Self::Image(name) | Self::Package(name) => Some(name),
         }
     }
 }
@@ -81,9 +77,7 @@ impl fmt::Display for WarmTarget {
         match self {
             Self::Path(path) => f.write_str(&shown(path)),
             Self::Locked(package) => package.name.fmt(f),
-            Self::Model(name) | Self::Image(name) | Self::PyPi(name) | Self::Npm(name) => {
-                name.fmt(f)
-            }
+            Self::Model(name) | Self::Image(name) | Self::Package(name) => name.fmt(f),
         }
     }
 }

@@ -11,6 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
 use http::Method;
 use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::RecordKind;
 use straightway_proxy::Reason;
 use straightway_proxy::explain::CheckReport;
 
@@ -289,7 +290,7 @@ impl<'a> Warming<'a> {
             }
             WarmTarget::Model(name) => (name.clone(), options.hub_login.as_ref()),
             WarmTarget::Image(name) => (name.clone(), options.registry_login.as_ref()),
-            WarmTarget::PyPi(name) | WarmTarget::Npm(name) => (name.clone(), None),
+            WarmTarget::Package(name) => (name.clone(), None),
             WarmTarget::Locked(package) => (package.name.clone(), None),
         };
         let locked = if let WarmTarget::Locked(package) = target { Some(&**package) } else { None };
@@ -306,11 +307,14 @@ impl<'a> Warming<'a> {
         };
         let everything = FileSelection::default();
         let selection = if *is_named { &options.selection } else { &everything };
-        name.version = Some(match target {
-            WarmTarget::Model(_) => huggingface::list(&mut lister, &name, selection).await?,
-            WarmTarget::Image(_) => docker::list(&mut lister, &mut name).await?,
-            _ if target.is_python() => pypi::list(&mut lister, &name, locked).await?,
-            _ => npm::list(&mut lister, &name, locked).await?,
+        let Some(kind) = RecordKind::of(name.kind.about().name) else {
+            return Err(WarmError::unusable(&name.to_string(), "cannot be warmed by its name"));
+        };
+        name.version = Some(match kind {
+            RecordKind::HuggingFace => huggingface::list(&mut lister, &name, selection).await?,
+            RecordKind::Docker => docker::list(&mut lister, &mut name).await?,
+            RecordKind::PyPi => pypi::list(&mut lister, &name, locked).await?,
+            RecordKind::Npm => npm::list(&mut lister, &name, locked).await?,
         });
         if let Some(error) = lister.skipped {
             self.observer
