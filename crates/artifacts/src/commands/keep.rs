@@ -14,7 +14,7 @@ use straightway_proxy::transfer::BundleOperator;
 use super::records::Additions;
 use crate::error::KeepError;
 use crate::keep::messages::{KeepList, KeepRequest, KeepSummary, WantedKeep};
-use crate::keep::{CommandLease, ResolvedPaths, WantedPaths, owner_of, resolve};
+use crate::keep::{CommandLease, ResolvedPaths, WantedPaths, owner_of, resolve, versions_of};
 use crate::ledger::{Requester, detached};
 use crate::service::Artifacts;
 
@@ -62,7 +62,13 @@ impl Artifacts {
             files: std::mem::take(&mut keep.files),
         };
         let wanted: Vec<_> = keeps.iter_mut().zip(&holds).map(paths_of).collect();
-        let resolved = resolve(Some(&self.keeps), &self.keeps.routes(), &wanted).await;
+        let mut resolved = resolve(Some(&self.keeps), &self.keeps.routes(), &wanted).await;
+        for (hold, paths) in holds.iter().zip(&mut resolved) {
+            // Its record leads from a branch to the commit, so nothing need be stored under the branch's paths.
+            if lease.is_some() && is_imported_model(&self.keeps.ledger.copy.read(), &hold.name) {
+                paths.files.retain(|_, file| file.role != FileRole::Shared || file.stored.name);
+            }
+        }
         if let Some((hold, _)) =
             holds.iter().zip(&resolved).find(|(_, paths)| paths.files.is_empty())
         {
@@ -195,6 +201,15 @@ fn removed_version<'a>(
         !recorded.contains(&addition.item) && addition.files.iter().any(is_removed)
     })?;
     Some(&removed.item)
+}
+
+fn is_imported_model(ledger: &Ledger, name: &str) -> bool {
+    let Ok(name) = name.parse::<ArtifactName>() else { return false };
+    name.kind.is_hub()
+        && versions_of(ledger, &name).any(|(id, item)| {
+            matches!(id, ItemId::Version(_, commit) if name.version.as_deref() == Some(&**commit))
+                && item.reason() == RecordReason::Imported
+        })
 }
 
 /// Names are listed and logged, and that of a path may hold a signature.

@@ -123,3 +123,15 @@ fn needed_repositories_are_kept_and_released_with_their_model() {
     assert_eq!(report["released"].as_array().unwrap().len(), 2);
     done(site.run("warm org/base@v1 --keep 0"));
 }
+
+#[test]
+fn an_own_adapter_is_kept_with_its_base() {
+    let site = Site::start();
+    let model = site.dir.path().join("m");
+    std::fs::create_dir(&model).unwrap();
+    std::fs::write(model.join("adapter_config.json"), REPOSITORIES[0].2).unwrap();
+    done(site.run("import m --as org/tuned"));
+    let report = site.report("warm org/tuned --with-needed --keep 1d");
+    assert_eq!(report["kept"].as_array().unwrap().len(), 3);
+    assert_eq!(site.report("export org/tuned --with-needed -o all.tar")["artifacts"], 3);
+}
