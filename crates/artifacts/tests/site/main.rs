@@ -96,6 +96,33 @@ fn imports_go_to_the_members_that_have_room_for_them() {
 }
 
 #[test]
+fn an_owner_takes_no_copy_of_what_an_import_has_stored_on_another_member() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let mut site = site::Site::start(offline_site(3)).expect("a cluster");
+    let kinds = [Repository::Model, Repository::Own, Repository::Package];
+    let versions: Vec<_> = kinds.into_iter().flat_map(Repository::versions).collect();
+    site.kill(2);
+    for version in &versions {
+        site.succeeds(0, Command::Import(*version, None));
+    }
+    site.start_machine(2).expect("a start");
+    site.timeline.pass(Duration::from_secs(2));
+    for version in &versions {
+        assert_eq!(site.download(0, *version), Ok(()));
+    }
+    site.timeline.rest();
+    let listing = site.machines[2].spawn(|node| async move { node.response_keys().await });
+    let keys = site.finish(listing).expect("an end");
+    for file in versions.iter().filter_map(|version| version.files().last()) {
+        assert!(
+            !keys.iter().any(|key| key.ends_with(&file.digest) || key.ends_with(".tgz")),
+            "{keys:?}"
+        );
+    }
+}
+
+#[test]
 fn a_striped_file_outlasts_the_import_that_another_one_has_overtaken() {
     let import = Command::Import(Repository::Large.version(1), Some(HoldTime::Forever));
     // Around these, the first import stands between its last slice and its heads.

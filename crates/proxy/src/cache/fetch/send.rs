@@ -17,6 +17,9 @@ impl OriginFetch {
             let former = asked.await;
             if let Some(response) = former {
                 self.has_taken_over = true;
+                if self.stays_with_holder() {
+                    self.owner = OwnerRole::Relays;
+                }
                 return Ok(response);
             }
         }
@@ -26,6 +29,15 @@ impl OriginFetch {
             is_shared && self.owner != OwnerRole::Failed && !request.stripe.is_slice();
         let via = if is_for_owner { Via::OwnerOfHead } else { Via::Origin };
         origins.send(request, self.outgoing(), via).await
+    }
+
+    /// An import without a keep puts a file on another member if its owner lacks room. A copy here would evict the rest of that import.
+    fn stays_with_holder(&self) -> bool {
+        let bodies = &self.cache.bodies;
+        let key = self.request.key();
+        bodies.origins.members.as_ref().is_some_and(|members| members.is_in_ledger(key))
+            && !bodies.store.is_kept_anywhere(key)
+            && !self.request.stripe.is_slice()
     }
 
     /// Whether a response that another member has stored would do. Not if this member or the client may know better.
