@@ -227,7 +227,9 @@ impl HubRepository {
     pub fn pointer_paths(&self, revision: &str) -> Vec<String> {
         let api = self.api_path();
         let mut paths = vec![format!("{api}/revision/{revision}"), format!("{api}/refs")];
-        paths.extend((revision == HubRequest::MAIN).then_some(api));
+        if revision == HubRequest::MAIN {
+            paths.extend([api.clone(), format!("{api}/revision/{}", HubRequest::HEAD)]);
+        }
         paths
     }
 

@@ -96,6 +96,8 @@ impl KindRules for Models {
     fn pointer_paths(&self, repository: &str, tag: &str) -> Vec<String> {
         let mut paths = HubRepository::named(repository).pointer_paths(&segment(tag));
         paths.retain(|path| !path.ends_with("/refs"));
+        // `HEAD` is recorded as a separate tag.
+        paths.retain(|path| tag == HubRequest::HEAD || !path.ends_with("/revision/HEAD"));
         paths
     }
 

@@ -62,9 +62,9 @@ impl OwnReader<'_> {
         let records = RecordReader::of_model(self, &request.repository).await?;
         let mut branch = percent_decode_str(&request.revision).decode_utf8_lossy();
         // `warm NAME@HEAD` records the default branch under that name.
-        let is_recorded =
-            |tag: &str| records.all().iter().any(|record| record.tags.contains_key(tag));
-        if branch == HubRequest::MAIN && !is_recorded(&branch) && is_recorded(HubRequest::HEAD) {
+        if branch == HubRequest::MAIN
+            && records.since_ms(HubRequest::HEAD) > records.since_ms(&branch)
+        {
             branch = HubRequest::HEAD.into();
         }
         let mut revision = match request.commit() {

@@ -139,6 +139,11 @@ impl<'a> RecordReader<'a> {
         Some(&self.targets(tag).max_by_key(|target| target.since_ms)?.version)
     }
 
+    /// When a command has last moved a branch or tag.
+    pub(super) fn since_ms(&self, tag: &str) -> Option<u64> {
+        self.targets(tag).map(|target| target.since_ms).max()
+    }
+
     pub(super) fn has_version(&self, version: &str) -> bool {
         self.records.at(&self.root).any(|record| record.artifact.version == version)
     }

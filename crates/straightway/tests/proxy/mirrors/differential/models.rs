@@ -47,3 +47,24 @@ fn an_own_model_is_described_by_its_card_at_both_sites() {
         );
     }
 }
+
+#[test]
+fn head_counts_for_main_if_it_is_stored_alone_or_recorded_later() {
+    let hub = Publisher::start();
+    hub.intercept(|asked| {
+        let location = format!("location: {}", asked.target.replace("/HEAD", "/main"));
+        asked.target.contains("/HEAD").then(|| Reply::status(307).with(location))
+    });
+    let second = Site::offline(&hub.routes());
+    for branch in ["main", "HEAD"] {
+        let commit = hub.push_model("org/demo", &[("file", branch.as_bytes())]);
+        let mut first = Site::connected(&hub.routes());
+        first.warm(&format!("huggingface:org/demo@{branch}"), &["--keep", "forever"]);
+        second.run(&["import", &first.export(&["huggingface:"])]);
+        let other = hub.push_model("org/other", &[("file", b"1")]);
+        first.get(&format!("/huggingface/api/models/org/other/revision/{branch}"));
+        first.go_offline();
+        assert_eq!(first.get("/huggingface/api/models/org/other").json()["sha"], other);
+        assert_eq!(second.get("/huggingface/api/models/org/demo").json()["sha"], commit);
+    }
+}
