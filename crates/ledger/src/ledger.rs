@@ -221,10 +221,13 @@ impl Ledger {
         self.catalog.is_own_name(repository)
     }
 
-    /// The version that was last recorded with this alias. An own name hides the aliases of the service's versions.
-    pub fn version_with_alias(&self, alias: &RepositoryId) -> Option<&ItemId> {
-        let (_, id) = self.catalog.indexes().versions_by_alias.get(alias).last()?;
-        (!self.is_own_name(id.repository()?)).then_some(id)
+    /// The versions with this alias, in the order of their recording. An own name hides the aliases of the service's versions.
+    pub fn versions_with_alias<'a>(
+        &'a self,
+        alias: &RepositoryId,
+    ) -> impl Iterator<Item = &'a ItemId> + use<'a> {
+        let versions = self.catalog.indexes().versions_by_alias.get(alias).map(|(_, id)| id);
+        versions.filter(|id| id.repository().is_some_and(|name| !self.is_own_name(name)))
     }
 
     /// Whether any name is an own one.

@@ -17,8 +17,20 @@ pub(crate) const MAX_FILE_ENTRY_BYTES: usize = 16 << 10;
 
 /// Fields that describe the reader, and not the artifact.
 const OF_LOGIN: [&str; 5] = ["_auth", "_authToken", "accessToken", "isLikedByUser", "token"];
-/// A query opens its URL if the name of a parameter contains one of these.
-const SECRET_WORDS: [&str; 6] = ["auth", "credential", "key", "secret", "sig", "token"];
+/// A query opens its URL if the name of a parameter ends with one of these.
+const SECRET_WORDS: [&str; 11] = [
+    "auth",
+    "authorization",
+    "credential",
+    "credentials",
+    "key",
+    "keyid",
+    "password",
+    "secret",
+    "sig",
+    "signature",
+    "token",
+];
 
 pub(crate) type Fields = Map<String, Value>;
 
@@ -82,7 +94,8 @@ fn remove_secrets(value: &mut Value) {
             {
                 url.truncate(path.len());
             }
-            if let Some((scheme @ ("http" | "https"), rest)) = url.split_once("://")
+            if let Some((scheme, rest)) = url.split_once("://")
+                && ["http", "https"].iter().any(|end| scheme.to_ascii_lowercase().ends_with(end))
                 && let Some(at) =
                     rest.split(['/', '?', '#']).next().and_then(|host| host.rfind('@'))
             {
@@ -95,7 +108,7 @@ fn remove_secrets(value: &mut Value) {
 
 fn is_secret(parameter: &str) -> bool {
     let parameter = parameter.to_ascii_lowercase();
-    SECRET_WORDS.iter().any(|word| parameter.contains(word))
+    SECRET_WORDS.iter().any(|word| parameter.trim_end_matches('_').ends_with(word))
 }
 
 impl FromIterator<(String, Value)> for ServiceEntry {

@@ -33,8 +33,8 @@ pub trait RecordSource: std::fmt::Debug + Send + Sync {
         name: &'a ArtifactName,
     ) -> BoxFuture<'a, Option<Arc<RepositoryRecords>>>;
 
-    /// The repository and the version that were last recorded with this alias, at the mirror that `root` stands for. Does not wait.
-    fn version_with_alias(&self, alias: &ArtifactName, root: &str) -> Option<(String, String)>;
+    /// The repositories and versions with this alias, the oldest record first, at the mirror that `root` stands for. Does not wait.
+    fn versions_with_alias(&self, alias: &ArtifactName, root: &str) -> Vec<(String, String)>;
 
     /// For each branch and tag of a repository, the newest complete version that it has named, or else the newest. `root` stands for the
     /// mirror, and the keys of the repository begin with one of `prefixes`. `None`: a cache cannot be read now.

@@ -214,14 +214,15 @@ impl RecordSource for Artifacts {
         Box::pin(self.keeps.records.get(name))
     }
 
-    fn version_with_alias(&self, alias: &ArtifactName, root: &str) -> Option<(String, String)> {
+    fn versions_with_alias(&self, alias: &ArtifactName, root: &str) -> Vec<(String, String)> {
         let alias =
             RepositoryId::new(MirrorId::new(alias.kind.about().name, root), &alias.repository);
         let ledger = self.keeps.ledger.copy.read();
-        let ItemId::Version(repository, version) = ledger.version_with_alias(&alias)? else {
-            return None;
+        let named = |id: &ItemId| {
+            let ItemId::Version(repository, version) = id else { return None };
+            Some((repository.name.to_string(), version.to_string()))
         };
-        Some((repository.name.to_string(), version.to_string()))
+        ledger.versions_with_alias(&alias).filter_map(named).collect()
     }
 
     fn tags(

@@ -20,8 +20,8 @@ use crate::record::{ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, Ref
 
 /// Longest index, manifest or configuration.
 pub const MAX_DOCUMENT_BYTES: u64 = 16 << 20;
-/// Of all of them together.
-const MAX_TOTAL_BYTES: u64 = 64 << 20;
+/// Of all of them together. That is enough for 50,000 versions of npm with 10 KiB each.
+const MAX_TOTAL_BYTES: u64 = 512 << 20;
 /// Most files, folders and tags of all artifacts. A manifest counts each time that it is referred to.
 const MAX_FILES: usize = 200_000;
 
@@ -246,7 +246,7 @@ impl LayoutReader {
         }
         self.total_bytes += len;
         if self.total_bytes > MAX_TOTAL_BYTES {
-            return Err(BundleError::Limit("more than 64 MiB of manifests and configurations"));
+            return Err(BundleError::Limit("more than 512 MiB of manifests and configurations"));
         }
         if !has_digest(&bytes, hex) {
             return Err(BundleError::WrongDigest(format!("the blob {}", digest_text(hex))));
@@ -523,4 +523,22 @@ fn annotation<'a>(descriptor: &'a Descriptor, name: &str) -> Option<&'a str> {
 
 fn parse<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, BundleError> {
     serde_json::from_slice(bytes).map_err(|error| BundleError::malformed(what, error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_documents_of_a_large_site_fit_but_are_limited() {
+        for (total_bytes, fits) in [(50_000 * (10 << 10), true), (MAX_TOTAL_BYTES, false)] {
+            let blob = BundleBlob::of(b"{}");
+            let root = serde_json::json!({ "mediaType": OCI_MANIFEST, "digest": BundleBlob::of(b"a").digest_text(), "size": 1 });
+            let index = serde_json::json!({ "schemaVersion": 2, "manifests": [root] });
+            let mut layout = LayoutReader::new(index.to_string().into_bytes()).unwrap();
+            layout.total_bytes = total_bytes;
+            layout.want(&blob, false).unwrap();
+            assert_eq!(layout.add(&blob.hex, b"{}".to_vec()).is_ok(), fits);
+        }
+    }
 }

@@ -232,7 +232,11 @@ impl ArtifactRecord {
                 file.attributes = file.attributes.take().or_else(|| same.attributes.clone());
             }
         }
-        self.document = match (self.document.take(), &earlier.document) {
+        // A registry may have replaced the tarball, with its scripts and dependencies.
+        let has_same_bytes = self.files.first().map(|file| &file.digest)
+            == earlier.files.first().map(|file| &file.digest);
+        let inherited = earlier.document.as_ref().filter(|_| has_same_bytes);
+        self.document = match (self.document.take(), inherited) {
             (Some(later), Some(earlier)) if later != *earlier => {
                 // A short document lacks most fields. Only this one can vanish from a published version.
                 let mut fields = earlier.fields();
@@ -240,7 +244,7 @@ impl ArtifactRecord {
                 fields.extend(later.fields());
                 Some(ServiceEntry::carried(fields, MAX_ENTRY_BYTES))
             }
-            (later, earlier) => later.or_else(|| earlier.clone()),
+            (later, earlier) => later.or_else(|| earlier.cloned()),
         };
         // A description that was made from a card has no `id`, and does not replace that of the hub.
         let has_id = |record: &Self| fields_of(record.description.as_ref()).contains_key("id");

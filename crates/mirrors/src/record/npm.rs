@@ -369,12 +369,27 @@ fn listed(version: &ArtifactRecord, file: &RecordedFile, link: String) -> Value 
     if stated.is_some_and(|stated| stated.contains("sha512-") && !stated.contains(&actual)) {
         dist.clear();
     }
-    dist.entry("integrity").or_insert(actual.into());
+    if !dist
+        .get("integrity")
+        .and_then(Value::as_str)
+        .is_some_and(|stated| is_integrity(stated, &actual))
+    {
+        dist.insert("integrity".into(), actual.into());
+    }
     dist.insert("tarball".into(), link.into());
     entry.insert("dist".into(), dist.into());
     entry.insert("name".into(), json!(version.repository));
     entry.insert("version".into(), json!(version.version));
     entry.into()
+}
+
+/// Whether a text is well-formed Subresource Integrity, with no SHA-512 but `actual`. A client skips its check for one that it cannot read.
+fn is_integrity(text: &str, actual: &str) -> bool {
+    text.split(' ').all(|hash| {
+        let (algorithm, digits) = hash.split_once('-').unwrap_or_default();
+        let len = BASE64.decode(digits.as_bytes()).unwrap_or_default().len();
+        hash == actual || matches!((algorithm, len), ("sha1", 20) | ("sha256", 32) | ("sha384", 48))
+    })
 }
 
 fn integrity(file: &RecordedFile) -> String {

@@ -153,6 +153,47 @@ fn secrets_and_the_longest_fields_stay_behind() {
 }
 
 #[test]
+fn a_url_loses_only_its_secrets() {
+    let carried = |url: &str| {
+        npm_version("1.0.0", &json!({ "url": url })).document.unwrap().fields()["url"].clone()
+    };
+    for url in ["/a?author=1&keywords=2&design=3", "git+ssh://git@a.example/a"] {
+        assert_eq!(carried(url), url);
+    }
+    for name in ["X-Amz-Signature", "apiKey", "__token__", "Authorization"] {
+        assert_eq!(
+            carried(&format!("git+https://ann:secret@a.example/a?{name}=1")),
+            "git+https://a.example/a"
+        );
+    }
+}
+
+#[test]
+fn a_replaced_tarball_inherits_no_fields() {
+    let mut earlier = npm_version("1.0.0", &json!({ "bin": "a" }));
+    earlier.files[0].digest = format!("sha512:{}", "1".repeat(128)).parse().unwrap();
+    let mut later = npm_version("1.0.0", &json!({}));
+    later.extend(&earlier);
+    assert!(later.document.unwrap().fields().is_empty());
+}
+
+#[test]
+fn only_a_well_formed_integrity_stays() {
+    let listed = |stated: Value| {
+        let version = npm_version("1.0.0", &json!({ "dist": { "integrity": stated } }));
+        parsed(&page_with(&[version], None, ""))["versions"]["1.0.0"]["dist"]["integrity"].take()
+    };
+    let sha1 = format!("sha1-{}=", "A".repeat(27));
+    let actual = format!("sha512-{}==", "A".repeat(86));
+    for right in [format!("{sha1} {actual}"), sha1] {
+        assert_eq!(listed(json!(right)), right);
+    }
+    for wrong in [json!(null), json!(""), json!("sha1-AA=="), json!(format!("x{actual}"))] {
+        assert_eq!(listed(wrong), actual);
+    }
+}
+
+#[test]
 fn a_richer_record_counts_in_any_order() {
     let poor = npm_version("1.0.0", &json!({ "bin": "a" }));
     let rich = npm_version("1.0.0", &json!({ "bin": "a", "dist": { "shasum": "1" } }));

@@ -12,13 +12,7 @@ impl OwnReader<'_> {
     /// `None`: the request names no alias of a model that this client may read.
     pub(super) async fn redirect_of_alias(self, request: &HubRequest) -> Option<ProxyResponse> {
         let route = &self.client.route;
-        // A name with records is never redirected, so there is no loop.
-        let asked = RecordReader::of_model(self, &request.repository)
-            .await
-            .filter(|records| records.all().is_empty())?;
-        let (name, version) = asked.source.version_with_alias(&asked.name, &route.root()?)?;
-        let records = RecordReader::of_model(self, &HubRepository::named(&name)).await?;
-        let model = HubRepository::named(&records.version(&version).await?.artifact.repository);
+        let model = self.model_with_alias(request).await?;
         let target =
             self.client.original.path_and_query.as_str().strip_prefix(&route.settings.path)?;
         let rest_after = |start: fn(&HubRepository) -> String| {
@@ -35,5 +29,27 @@ impl OwnReader<'_> {
         let location = format!("{}{moved}", route.settings.path);
         response.head.headers_mut().insert(LOCATION, location.try_into().ok()?);
         Some(response)
+    }
+
+    async fn model_with_alias(self, request: &HubRequest) -> Option<HubRepository> {
+        // A name with records is never redirected, so there is no loop.
+        let asked = RecordReader::of_model(self, &request.repository)
+            .await
+            .filter(|records| records.all().is_empty())?;
+        let versions = asked.source.versions_with_alias(&asked.name, &self.client.route.root()?);
+        if versions.is_empty() {
+            return None;
+        }
+        // The hub may have given the name to another repository.
+        let last = Box::pin(self.pointer(request)).await;
+        for (name, version) in versions.into_iter().rev() {
+            let records = RecordReader::of_model(self, &HubRepository::named(&name)).await?;
+            if last.as_ref().is_none_or(|(_, commit)| records.has_version(commit))
+                && let Some(record) = records.version(&version).await
+            {
+                return Some(HubRepository::named(&record.artifact.repository));
+            }
+        }
+        None
     }
 }

@@ -33,6 +33,34 @@ fn a_former_name_leads_to_its_model_until_that_is_removed() {
 }
 
 #[test]
+fn a_former_name_needs_any_readable_version_and_yields_to_a_new_repository() {
+    let hub = Publisher::start();
+    hub.intercept(|asked| {
+        let location = format!("location: {}", asked.target.replace("/old/", "/new/"));
+        asked.target.contains("/old/").then(|| Reply::status(307).with(location))
+    });
+    let later_hub = Publisher::start();
+    later_hub.push_model("org/old", &[("file", b"3")]);
+    let mut second = Site::connected(&later_hub.routes());
+    let description = "/huggingface/api/models/org/old/revision/main";
+    assert_eq!(second.get(description).status, 200);
+    second.go_offline();
+    let commits = [b"1", b"2"].map(|body| {
+        let commit = hub.push_model("org/new", &[("file", body)]);
+        let first = Site::connected(&hub.routes());
+        first.warm("huggingface:org/new", &[]);
+        assert_eq!(first.get(description).status, 200);
+        second.run(&["import", &first.export(&["huggingface:org/new"])]);
+        commit
+    });
+    let file =
+        |name: &str, revision: &str| format!("/huggingface/org/{name}/resolve/{revision}/file");
+    assert_eq!(second.get(&file("old", "main")).status, 504);
+    second.run(&["purge", &file("new", &commits[1])]);
+    assert_eq!(second.get(&file("old", &commits[0])).status, 307);
+}
+
+#[test]
 fn an_own_model_is_described_by_its_card_at_both_sites() {
     let hub = Publisher::start();
     let folder = tempfile::tempdir().unwrap();
