@@ -6,7 +6,9 @@ use futures_util::TryStreamExt as _;
 use straightway_mirrors::bundle::{
     BundleBlob, BundleError, ImageParts, LayoutWriter, LeftOut, MAX_DOCUMENT_BYTES,
 };
-use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordKind, RecordedFile};
+use straightway_mirrors::record::{
+    ArtifactRecord, ArtifactShape, RecordKind, RecordedFile, StoredPage, choose_pages,
+};
 use straightway_mirrors::{Algorithm, Digest};
 use straightway_proxy::Proxy;
 use straightway_proxy::transfer::{
@@ -153,17 +155,20 @@ impl ArtifactReader {
         }
         let pages = self.pages(site, stored).await?;
         let earlier = stored.records.clone();
-        spawn_blocking(move || rules.describe(record, files, &pages, &earlier))
-            .await
-            .map_err(|_| TransferError::Interrupted)
+        spawn_blocking(move || {
+            let pages = choose_pages(&record, &files, pages);
+            rules.describe(record, files, &pages, &earlier)
+        })
+        .await
+        .map_err(|_| TransferError::Interrupted)
     }
 
-    /// The stored pages, lists and descriptions of a version in all their forms, with their paths.
+    /// The stored pages, lists and descriptions of a version in all their forms.
     async fn pages(
         &self,
         site: &MirrorSite,
         stored: &Artifact,
-    ) -> Result<Vec<(String, Vec<u8>)>, TransferError> {
+    ) -> Result<Vec<StoredPage>, TransferError> {
         let paths: BTreeSet<_> =
             stored.documents.iter().map(|document| document.path.clone()).collect();
         let mut pages = Vec::new();
@@ -185,10 +190,35 @@ impl ArtifactReader {
                 }
                 let page = collect(found, left).await.unwrap_or_default();
                 left -= page.len() as u64;
-                pages.push((path.clone(), page));
+                pages.push(StoredPage { path: path.clone(), bytes: page, is_anonymous: false });
             }
         }
+        if pages.len() > 1 {
+            self.mark_anonymous(site, &mut pages, left).await;
+        }
         Ok(pages)
+    }
+
+    /// A key does not show whose it is, so this reads as a client without a login would. `left`: the room for further pages.
+    async fn mark_anonymous(&self, site: &MirrorSite, pages: &mut Vec<StoredPage>, mut left: u64) {
+        let places: BTreeSet<_> = pages
+            .iter()
+            .map(|page| (page.path.clone(), page.first_tarball().map(str::to_owned)))
+            .collect();
+        for (path, link) in places {
+            for request in site.anonymous_requests(&path, link.as_deref()) {
+                let found = self.holders.ask(&request, HolderCall::Read).await.ok().flatten();
+                let Some(bytes) = collect(found, MAX_PAGE_BYTES).await else { continue };
+                if let Some(same) =
+                    pages.iter_mut().find(|page| page.path == path && page.bytes == bytes)
+                {
+                    same.is_anonymous = true;
+                } else if let Some(rest) = left.checked_sub(bytes.len() as u64) {
+                    left = rest;
+                    pages.push(StoredPage { path: path.clone(), bytes, is_anonymous: true });
+                }
+            }
+        }
     }
 
     async fn add_file(

@@ -13,6 +13,7 @@ mod hub_entries;
 pub mod image;
 mod names;
 mod npm;
+mod page_choice;
 mod pypi;
 mod pypi_head;
 mod pypi_link;
@@ -27,6 +28,7 @@ pub use hub::hub_answer;
 pub use hub_entries::description_in;
 pub use names::{encoded_path, is_path};
 pub(crate) use names::{is_lower_hex, is_target};
+pub use page_choice::{StoredPage, choose_pages};
 pub use rules::{ArtifactShape, KindRules, PackagePage, PageEdit};
 pub use stored::{RecordReason, StoredRecord, TagTarget};
 

@@ -165,7 +165,7 @@ impl ResponseHolders {
         let members = self.mirrors.cache.bodies.origins.members.as_ref();
         // A new owner may not have its replica yet.
         if let Some(members) = members
-            && matches!(call, HolderCall::ReadAny { skip: 0, .. })
+            && matches!(call, HolderCall::Read | HolderCall::ReadAny { skip: 0, .. })
             && !matches!(found, Ok(Some(_)))
         {
             for (holder, _) in members.holders(request.placement(), &request.route.settings) {

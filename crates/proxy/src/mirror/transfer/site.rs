@@ -126,15 +126,47 @@ impl MirrorSite {
 
     /// The request for a response at a path below the mirror's.
     pub fn request(&self, path: &str, form: &ResponseForm) -> Result<ProxyRequest, TransferError> {
-        self.try_request(path, form).ok_or_else(|| TransferError::NotServed(path.to_owned()))
+        self.try_request(path, form, "").ok_or_else(|| TransferError::NotServed(path.to_owned()))
     }
 
-    fn try_request(&self, path: &str, form: &ResponseForm) -> Option<ProxyRequest> {
+    /// The requests of a client without a login for each form of a page. `link` shows by which name that client reaches the node.
+    pub fn anonymous_requests(&self, path: &str, link: Option<&str>) -> Vec<ProxyRequest> {
+        let linked = link.and_then(|link| self.reached_by(link));
+        let site = linked.as_ref().unwrap_or(self);
+        let usual = site.try_request(path, &ResponseForm::Any, "");
+        let other = usual.as_ref().and_then(|usual| {
+            let accept = usual.mirrored.as_ref()?.located.resource.accept;
+            site.try_request(path, &ResponseForm::Any, usual.preset()?.other_form(accept)?)
+        });
+        usual.into_iter().chain(other).collect()
+    }
+
+    fn reached_by(&self, link: &str) -> Option<Self> {
+        let link: Uri = link.parse().ok()?;
+        let is_https = link.scheme_str() == Some("https");
+        let info = ClientInfo {
+            is_https,
+            token: self.client.client.token.clone(),
+            ..ClientInfo::default()
+        };
+        let uri = self.route().settings.path.parse().ok()?;
+        let client = ProxyRequest::new(
+            self.route().clone(),
+            link.authority()?.as_str(),
+            Method::GET,
+            uri,
+            HeaderMap::new(),
+            info,
+        );
+        Some(Self { mirrors: self.mirrors.clone(), routes: self.routes.clone(), client })
+    }
+
+    fn try_request(&self, path: &str, form: &ResponseForm, accept: &str) -> Option<ProxyRequest> {
         let (route, (host, _)) = (&self.client.route, self.client.client_url());
         let (path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
         let at = format!("{}{}{query}", route.settings.path, spelling::path(path));
         let at: PathAndQuery = at.parse().ok()?;
-        let Routed::Cached(located) = route.locate(&Uri::from(at.clone()), "") else {
+        let Routed::Cached(located) = route.locate(&Uri::from(at.clone()), accept) else {
             return None;
         };
         let step = match (form, located.resource.form) {

@@ -2,6 +2,7 @@
 //!
 //! Generated sequences of requests go to a stand-in and to its mirror. `MODEL_SEED` and `MODEL_SCENARIOS` make a search of their own.
 mod direct;
+mod logins;
 mod models;
 mod oracle;
 mod scenario;

@@ -1,0 +1,101 @@
+//! Chooses the stored pages that go into a record. All readers of an artifact see its record, but a service may tell one login more.
+use std::collections::BTreeMap;
+
+use super::{ArtifactRecord, RecordKind, RecordedFile};
+use crate::hub::{HubQuestion, HubRequest};
+use crate::preset::Place;
+use crate::presets::named;
+
+/// One form of a page, a list or a description.
+#[derive(Debug)]
+pub struct StoredPage {
+    /// Its path and query below the mirror's.
+    pub path: String,
+    /// Its body.
+    pub bytes: Vec<u8>,
+    /// Whether a client without a login is known to get it.
+    pub is_anonymous: bool,
+}
+
+/// The pages of one topic would be merged.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Topic {
+    ModelDescription,
+    ModelList,
+    NpmVersion,
+    /// With the path of its page.
+    PythonIndex(String),
+}
+
+impl StoredPage {
+    /// The first link of an npm document. It shows by which name its client has reached the node.
+    pub fn first_tarball(&self) -> Option<&str> {
+        let (_, rest) = str::from_utf8(&self.bytes).ok()?.split_once("\"tarball\":")?;
+        rest.split('"').nth(1)
+    }
+
+    fn topic(&self, kind: RecordKind) -> Option<Topic> {
+        let path = self.path.split('?').next()?;
+        match kind {
+            RecordKind::HuggingFace => {
+                match HubRequest::of(named(kind.name())?, &Place::of(path, None))?.question {
+                    HubQuestion::Info { .. } => Some(Topic::ModelDescription),
+                    HubQuestion::Tree { .. } => Some(Topic::ModelList),
+                    _ => None,
+                }
+            }
+            RecordKind::Npm => Some(Topic::NpmVersion),
+            RecordKind::PyPi => Some(Topic::PythonIndex(path.trim_end_matches('/').to_owned())),
+            RecordKind::Docker => None,
+        }
+    }
+
+    fn describes(&self, topic: &Topic, version: &str, files: &[(String, RecordedFile)]) -> bool {
+        let text = String::from_utf8_lossy(&self.bytes);
+        match topic {
+            // A model can be downloaded without a description, so that of a login never stands in for an anonymous one.
+            Topic::ModelDescription => self.is_anonymous || text.contains(version),
+            // A gated model hides its digests.
+            Topic::ModelList => !text.contains("\"********"),
+            Topic::NpmVersion => {
+                text.contains("\"dist\"") && text.contains(&format!("\"{version}\""))
+            }
+            Topic::PythonIndex(_) => files.iter().any(|(_, file)| text.contains(&file.name)),
+        }
+    }
+}
+
+/// For each topic the anonymous pages that describe a version, or else a single page. Returns their paths and bodies.
+pub fn choose_pages(
+    record: &ArtifactRecord,
+    files: &[(String, RecordedFile)],
+    stored: Vec<StoredPage>,
+) -> Vec<(String, Vec<u8>)> {
+    let mut topics = BTreeMap::<_, Vec<_>>::new();
+    for page in stored {
+        if let Some(topic) = page.topic(record.kind) {
+            let describes = page.describes(&topic, &record.version, files);
+            topics.entry(topic).or_default().push((describes, page));
+        }
+    }
+    let mut chosen = Vec::new();
+    for (topic, ranked) in topics {
+        let best = ranked.iter().map(|(describes, page)| (*describes, page.is_anonymous)).max();
+        let pages = ranked.into_iter().filter_map(|(describes, page)| {
+            (Some((describes, page.is_anonymous)) == best).then_some(page)
+        });
+        if best.is_some_and(|(_, is_anonymous)| is_anonymous) {
+            chosen.extend(pages);
+        } else if topic == Topic::ModelList {
+            // The pages of the node's usual list have no file in common.
+            let usual = pages.filter(|page| {
+                page.path.contains(&record.version) && page.path.contains("expand=false")
+            });
+            let by_path: BTreeMap<_, _> = usual.map(|page| (page.path.clone(), page)).collect();
+            chosen.extend(by_path.into_values());
+        } else {
+            chosen.extend(pages.max_by_key(|page| page.bytes.len()));
+        }
+    }
+    chosen.into_iter().map(|page| (page.path, page.bytes)).collect()
+}
