@@ -65,7 +65,7 @@ impl Artifacts {
         match self.with_inventory(move |inventory| search.run(inventory)).await {
             Ok((found, _)) => found.add_to(&mut artifacts),
             Err(error) => {
-                tracing::warn!(%error, "the export lacks the former names of its models; export them by those names too")
+                tracing::warn!(%error, "the export lacks the former names of its models; export them by those names too");
             }
         }
         artifacts

@@ -116,7 +116,7 @@ fn an_owner_takes_no_copy_of_what_an_import_has_stored_on_another_member() {
     let keys = site.finish(listing).expect("an end");
     for file in versions.iter().filter_map(|version| version.files().last()) {
         assert!(
-            !keys.iter().any(|key| key.ends_with(&file.digest) || key.ends_with(".tgz")),
+            !keys.iter().any(|key| key.ends_with(&file.digest) || key.ends_with(&file.path)),
             "{keys:?}"
         );
     }

@@ -57,7 +57,7 @@ pub(super) fn add_entries(model: &mut ArtifactRecord, pages: &[(String, Vec<u8>)
             .map(|request| request.question)
         {
             Some(HubQuestion::Info { .. }) => {
-                description.extend(fields_of(description_in(page, &model.version).as_ref()))
+                description.extend(fields_of(description_in(page, &model.version).as_ref()));
             }
             Some(HubQuestion::Tree { .. }) => lists.push(page.as_slice()),
             _ => {}
