@@ -6,6 +6,7 @@ use futures_util::future::BoxFuture;
 use serde_json::Value;
 use straightway_cache::Purge;
 use straightway_cluster::ClusterError;
+use straightway_cluster::node::weighted_rank;
 use straightway_proxy::{Membership, PeerMember, ProxyCall, PurgeScope, ResponseStore, redacted};
 
 use crate::cluster::{ClusterLink, KeeperChoice, MemberAnswer, MemberCall};
@@ -25,6 +26,15 @@ pub(super) struct ProxyView {
 impl ProxyView {
     pub(super) fn new(cluster: Arc<dyn ClusterLink>, ledger: Arc<SiteLedger>) -> Self {
         Self { cluster, responses: ledger.copy.storage.responses.clone(), ledger }
+    }
+
+    /// The voter that is to store a body for a running command. The usual owner may have no room for it.
+    fn receiver(&self, key: &str) -> Option<u64> {
+        let slice_len = self.responses.slice_len();
+        let receivers = self.ledger.copy.claims.read().placement.receivers(key, slice_len);
+        let rank = |voter: &u64| weighted_rank(key, *voter, 1);
+        let answering = receivers.into_iter().filter(|voter| self.cluster.answers(*voter));
+        answering.max_by(|one, other| rank(one).total_cmp(&rank(other)))
     }
 }
 
@@ -55,6 +65,9 @@ impl Membership for ProxyView {
     }
 
     fn keeper(&self, key: &str) -> Option<PeerMember> {
+        if let Some(receiver) = self.receiver(key) {
+            return self.cluster.member(receiver).filter(|_| receiver != self.cluster.id());
+        }
         let keeper = self.cluster.keeper(key, KeeperChoice::AnyMember);
         let keeper_id = keeper.as_ref().map_or(self.cluster.id(), |member| member.id);
         if !self.is_lasting(keeper_id) && self.responses.is_kept_anywhere(key) {
@@ -65,6 +78,10 @@ impl Membership for ProxyView {
 
     fn is_lasting(&self, member: u64) -> bool {
         self.cluster.is_lasting(member)
+    }
+
+    fn has_room_for_slices(&self, stem: &str) -> bool {
+        self.receiver(&format!("{stem}#0")).is_some()
     }
 
     fn is_in_ledger(&self, key: &str) -> bool {

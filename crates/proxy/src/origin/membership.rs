@@ -68,6 +68,10 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn is_lasting(&self, _member: u64) -> bool {
         true
     }
+    /// Whether the slices of a body have owners that have set room aside for them, as while a command stores it for a keep.
+    fn has_room_for_slices(&self, _stem: &str) -> bool {
+        false
+    }
     /// Whether a key belongs to a kept or imported artifact, whose files may lie on other members than their owners.
     fn is_in_ledger(&self, _key: &str) -> bool {
         false

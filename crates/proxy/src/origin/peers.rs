@@ -211,6 +211,11 @@ impl Peers {
         Some((member.name, way))
     }
 
+    /// See [`Membership::has_room_for_slices`].
+    pub(crate) fn has_room_for_slices(&self, stem: &str) -> bool {
+        self.cluster.has_room_for_slices(stem)
+    }
+
     /// See [`Membership::is_in_ledger`].
     pub(crate) fn is_in_ledger(&self, key: &str) -> bool {
         self.cluster.is_in_ledger(key)

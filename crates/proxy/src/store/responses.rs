@@ -371,7 +371,7 @@ impl ResponseStore {
     }
 
     /// The length of the slices of new responses.
-    pub(crate) fn slice_len(&self) -> u64 {
+    pub fn slice_len(&self) -> u64 {
         slice_len(self.cache.untimed().max_object())
     }
 

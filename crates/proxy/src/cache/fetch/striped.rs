@@ -67,11 +67,12 @@ impl OriginFetch {
         (status, fields): (StatusCode, http::HeaderMap),
     ) -> Option<FetchStep> {
         let (bodies, request) = (self.cache.bodies.clone(), self.request.clone());
-        let (members, room) = bodies.origins.members.as_ref()?.room(stripes.slice_len).await?;
+        let peers = bodies.origins.members.as_ref()?;
+        let (members, room) = peers.room(stripes.slice_len).await?;
         let share = stripes.len.div_ceil(members);
-        if share > room.min(bodies.store.largest_possible())
-            || !bodies.store.admits(&request, share, 0)
-        {
+        let has_room = peers.has_room_for_slices(request.placement())
+            || share <= room.min(bodies.store.largest_possible());
+        if !has_room || !bodies.store.admits(&request, share, 0) {
             return None;
         }
         let fallback = Fallback::new(&bodies, &request, Arc::new(head), Some(stripes.len));

@@ -3,7 +3,7 @@ use bytes::Bytes;
 use straightway_testing::rounds;
 
 use super::site::{ClusterSite, eventually, printed};
-use crate::nodes::insist;
+use crate::nodes::{Setup, insist};
 use crate::process::body_of;
 use crate::scripted::Reply;
 use crate::scripted::kinds::sha256;
@@ -102,6 +102,16 @@ fn a_file_larger_than_a_member_is_warmed_and_imported_with_fewer_replicas() {
     drop(first);
     let second = ClusterSite::start(&hub.routes(), "48MiB", &["--offline"]);
     check(&second, second.run(0, &["import", &bundle, "--keep", "forever"]));
+}
+
+#[test]
+fn a_model_is_kept_although_a_small_member_owns_more_files_than_it_can_hold() {
+    let hub = Publisher::start();
+    let setups = ["128MiB", "16MiB", "16MiB"].map(|size| Setup { size, ..Setup::default() });
+    let site = ClusterSite::start_each(&hub.routes(), setups.into(), &["--copies", "1"]);
+    let model = HubModel::filling(&hub, "org/model", &site, 50);
+    model.keep(&hub, &site);
+    model.assert_served(&site);
 }
 
 #[test]

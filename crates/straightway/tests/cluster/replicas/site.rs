@@ -62,9 +62,13 @@ impl ClusterSite {
     }
 
     pub(crate) fn start_as(routes: &str, setup: &Setup, flags: &[&str]) -> Self {
+        Self::start_each(routes, vec![setup.clone(); 3], flags)
+    }
+
+    pub(crate) fn start_each(routes: &str, setups: Vec<Setup>, flags: &[&str]) -> Self {
         let settings = config(routes);
         let flags = [&["--config", settings.path().to_str().unwrap()], flags].concat();
-        let nodes = Nodes::start_as(3, &flags, vec![setup.clone(); 3]);
+        let nodes = Nodes::start_as(setups.len(), &flags, setups);
         let site = Self { nodes, settings };
         site.settle();
         site
