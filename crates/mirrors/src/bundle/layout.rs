@@ -129,7 +129,7 @@ impl BundleContents {
         let mut head = Vec::new();
         let first = [(EntryName::Marker, MARKER), (EntryName::Index, &self.index[..])];
         let others =
-            self.documents.iter().map(|(hex, own)| (EntryName::Blob(hex.clone()), &own[..]));
+            self.documents.iter().map(|(hex, bytes)| (EntryName::Blob(hex.clone()), &bytes[..]));
         for (name, bytes) in first.into_iter().chain(others) {
             let len = bytes.len() as u64;
             head.extend([&name.header(len)[..], bytes, padding(len)].concat());
@@ -166,15 +166,15 @@ impl ImageParts {
         let shape: Shape = parse(&what, bytes)?;
         let implied = if shape.manifests.is_some() { OCI_INDEX } else { OCI_MANIFEST };
         let stated = shape.media_type.as_deref().unwrap_or(implied);
-        let media_type = MANIFEST_TYPES.into_iter().find(|own| *own == stated);
+        let media_type = MANIFEST_TYPES.into_iter().find(|known| *known == stated);
         let media_type = media_type.ok_or_else(|| BundleError::Unknown(shown(stated)))?;
         let referrer = shape.subject.map(|subject| {
             let mut descriptor =
                 json!({ "mediaType": media_type, "digest": digest_text(hex), "size": bytes.len() });
-            if let Some(own) =
-                shape.artifact_type.or(shape.config.map(|own| own.media_type().to_string()))
+            if let Some(artifact_type) =
+                shape.artifact_type.or(shape.config.map(|config| config.media_type().to_string()))
             {
-                descriptor["artifactType"] = own.into();
+                descriptor["artifactType"] = artifact_type.into();
             }
             if let Some(annotations) = shape.annotations {
                 descriptor["annotations"] = json!(annotations);
@@ -208,16 +208,22 @@ impl LayoutReader {
     pub(super) fn new(index: Vec<u8>) -> Result<Self, BundleError> {
         let roots = parse::<ImageIndex>("index.json", &index)?.manifests().clone();
         let (lists, roots): (Vec<_>, Vec<_>) =
-            roots.into_iter().partition(|own| own.media_type().to_string() == EARLIER_TYPE);
+            roots.into_iter().partition(|root| root.media_type().to_string() == EARLIER_TYPE);
         if roots.is_empty() {
             return Err(BundleError::malformed("index.json", "it names nothing"));
         }
-        let (wanted, known) = (BTreeMap::new(), BTreeMap::new());
-        let (total_bytes, documents) = (index.len() as u64, Vec::new());
+        let total_bytes = index.len() as u64;
         let blobs: Vec<_> = roots.iter().map(blob_of).collect::<Result<_, _>>()?;
         let lists: Vec<_> = lists.iter().map(blob_of).collect::<Result<_, _>>()?;
-        let mut layout =
-            Self { index, roots, lists: lists.clone(), wanted, documents, known, total_bytes };
+        let mut layout = Self {
+            index,
+            roots,
+            lists: lists.clone(),
+            wanted: BTreeMap::new(),
+            documents: Vec::new(),
+            known: BTreeMap::new(),
+            total_bytes,
+        };
         lists.iter().try_for_each(|blob| layout.want(blob, false))?;
         blobs.iter().try_for_each(|blob| layout.want(blob, true))?;
         Ok(layout)
@@ -265,7 +271,8 @@ impl LayoutReader {
 
     /// To be called when no further document will come.
     pub(super) fn finish(self, mode: ImportMode) -> Result<BundleContents, BundleError> {
-        let (mut artifacts, mut budget) = (Vec::new(), MAX_FILES);
+        let mut artifacts = Vec::new();
+        let mut budget = MAX_FILES;
         let mut unnamed = BTreeMap::<_, Vec<_>>::new();
         for root in &self.roots {
             let blob = blob_of(root)?;
@@ -290,7 +297,8 @@ impl LayoutReader {
             artifacts.push(artifact);
         }
         self.add_unnamed(&mut artifacts, &unnamed, &mut budget)?;
-        let (mut lens, mut blobs) = (BTreeMap::new(), Vec::new());
+        let mut lens = BTreeMap::new();
+        let mut blobs = Vec::new();
         lens.extend(self.documents.iter().map(|(hex, bytes)| (hex, bytes.len() as u64)));
         for file in artifacts.iter().flat_map(|artifact| &artifact.files) {
             let Some(hex) = &file.blob else { continue };
@@ -301,7 +309,8 @@ impl LayoutReader {
             }
         }
         let artifacts = attach(artifacts, |files| spend(&mut budget, files))?;
-        let (mut earlier, mut reused) = (self.earlier_files()?, Vec::new());
+        let mut earlier = self.earlier_files()?;
+        let mut reused = Vec::new();
         blobs.retain(|blob| {
             let Some(files) = earlier.remove(&blob.hex) else { return true };
             reused.push(ReusedBlob { blob: blob.clone(), files });
@@ -327,7 +336,8 @@ impl LayoutReader {
         if artifacts.is_empty() {
             return Err(BundleError::Unnamed(first.digest().clone()));
         }
-        let (mut seen, mut at) = (BTreeSet::new(), 0);
+        let mut seen = BTreeSet::new();
+        let mut at = 0;
         // The list grows meanwhile, because an attestation may be signed too.
         while let Some(image) = artifacts.get(at) {
             let manifests = image
@@ -348,7 +358,8 @@ impl LayoutReader {
 
     /// The files in all lists, by their blobs.
     fn earlier_files(&self) -> Result<BTreeMap<String, Vec<EarlierFile>>, BundleError> {
-        let (mut files, mut seen) = (BTreeMap::<_, Vec<_>>::new(), BTreeSet::new());
+        let mut files = BTreeMap::<_, Vec<_>>::new();
+        let mut seen = BTreeSet::new();
         for blob in self.lists.iter().filter(|blob| seen.insert(blob.hex.clone())) {
             let (at, _) = self.known.get(&blob.hex).ok_or_else(|| missing(blob))?;
             let list: EarlierList = parse("a list of earlier files", &self.documents[*at].1)?;
@@ -380,7 +391,8 @@ impl LayoutReader {
     ) -> Result<ArtifactRecord, BundleError> {
         let [config, layers @ ..] = &parts.blobs[..] else { return Err(BundleError::Cut) };
         let (at, _) = self.known.get(&config.hex).ok_or_else(|| missing(config))?;
-        let (bytes, what) = (&self.documents[*at].1, format!("the blob {}", config.digest_text()));
+        let bytes = &self.documents[*at].1;
+        let what = format!("the blob {}", config.digest_text());
         // A long configuration counts too, because it is parsed each time.
         spend(budget, layers.len().max(bytes.len() / 256))?;
         let mut artifact: ArtifactRecord = parse(&what, bytes)?;
@@ -420,14 +432,17 @@ impl LayoutReader {
         };
         let [absent, omitted]: [BTreeSet<_>; 2] = [ABSENT, OMITTED]
             .map(|name| annotation(root, name).unwrap_or_default().split(',').collect());
-        let (mut open, mut seen, mut has_platform) = (vec![blob], BTreeSet::new(), false);
+        let mut open = vec![blob];
+        let mut seen = BTreeSet::new();
+        let mut has_platform = false;
         let mut add = |folder: &str, blob: &BundleBlob, media_type| {
             let digest = blob.digest()?;
-            let (is_absent, name) =
-                (absent.contains(&*digest.to_string()), format!("{folder}/{digest}"));
+            let is_absent = absent.contains(&*digest.to_string());
+            let name = format!("{folder}/{digest}");
             let is_omitted = is_absent && omitted.contains(&*digest.to_string());
             seen.insert(name.clone()).then(|| {
-                let (file, blob) = (RecordedFile::new(name, blob.len, digest), blob.hex.clone());
+                let file = RecordedFile::new(name, blob.len, digest);
+                let blob = blob.hex.clone();
                 image.files.push(RecordedFile {
                     blob: (!is_absent).then_some(blob),
                     is_omitted,
@@ -465,7 +480,8 @@ fn named_image(root: &Descriptor, version: String) -> Result<ArtifactRecord, Bun
     let Some(full) = name_of(root) else {
         return Err(BundleError::Unnamed(version));
     };
-    let (name, digest) = full.split_once('@').map_or((full, None), |(name, own)| (name, Some(own)));
+    let (name, digest) =
+        full.split_once('@').map_or((full, None), |(name, digest)| (name, Some(digest)));
     if digest.is_some_and(|digest| digest != version) {
         return Err(BundleError::name("the name of another image", full));
     }
@@ -496,7 +512,8 @@ fn spend(budget: &mut usize, files: usize) -> Result<(), BundleError> {
 
 /// The list of a model has an entry for each folder, and one name can have hundreds of them.
 fn spend_on_folders(budget: &mut usize, model: &ArtifactRecord) -> Result<(), BundleError> {
-    let (mut seen, folders) = (BTreeSet::new(), model.files.iter().flat_map(RecordedFile::folders));
+    let mut seen = BTreeSet::new();
+    let folders = model.files.iter().flat_map(RecordedFile::folders);
     let mut distinct = folders.filter(|folder| seen.insert(*folder));
     distinct.try_for_each(|folder| spend(budget, 1 + folder.len() / 256))
 }

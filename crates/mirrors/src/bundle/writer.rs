@@ -62,7 +62,8 @@ impl LayoutWriter {
             .layers(layers.collect::<Vec<_>>())
             .build()
             .map_err(|error| BundleError::malformed("a manifest", error))?;
-        let (blob, name) = (self.add_document(json(&manifest)?), artifact.name());
+        let blob = self.add_document(json(&manifest)?);
+        let name = artifact.name();
         let media_type = MediaType::ImageManifest.to_string();
         let mut root = descriptor(&media_type, &blob, [(ANNOTATION_REF_NAME, name.clone())]);
         root.set_artifact_type(Some(MediaType::from(ARTIFACT_TYPE)));

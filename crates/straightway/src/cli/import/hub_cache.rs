@@ -40,7 +40,8 @@ pub(super) fn open(
     mode: ImportMode,
     scan: &mut FolderScan,
 ) -> Result<BundleSource, SourceError> {
-    let (repositories, mut all) = (repositories(folder)?, Vec::new());
+    let repositories = repositories(folder)?;
+    let mut all = Vec::new();
     if repositories.is_empty() {
         return Err(SourceError::UnknownFolder(folder.to_owned()));
     }
@@ -98,7 +99,8 @@ fn large_files(
     repository: &str,
     scan: &mut FolderScan,
 ) -> Result<Vec<Snapshot>, SourceError> {
-    let (mut files, mut parts) = (scan.list(&folder.join("blobs"), is_ignored)?, Vec::new());
+    let mut files = scan.list(&folder.join("blobs"), is_ignored)?;
+    let mut parts = Vec::new();
     files.retain_mut(|file| {
         file.promised = Digest::from_hex(Algorithm::Sha256, &file.name);
         file.promised.is_some()
@@ -117,7 +119,8 @@ fn snapshots(
     repository: &str,
     scan: &mut FolderScan,
 ) -> Result<Vec<Snapshot>, SourceError> {
-    let (refs, mut all) = (refs(folder, scan)?, Vec::new());
+    let refs = refs(folder, scan)?;
+    let mut all = Vec::new();
     for snapshot in scan.readable_children(&folder.join("snapshots")) {
         let commit = name_of(&snapshot);
         if !KIND.rules().is_version(commit) {
@@ -125,7 +128,8 @@ fn snapshots(
         }
         let mut model = ArtifactRecord::new(KIND, repository.to_owned(), commit.to_owned());
         model.tags.extend(refs.get(commit).into_iter().flatten().cloned());
-        let (listed, mut found) = (tree(folder, &snapshot), scan.list(&snapshot, is_ignored)?);
+        let listed = tree(folder, &snapshot);
+        let mut found = scan.list(&snapshot, is_ignored)?;
         found.retain_mut(|file| {
             // On a file system without links, the client puts the file itself there.
             let linked = fs::read_link(&file.path).ok().and_then(|blob| digest_in(name_of(&blob)));
@@ -144,7 +148,8 @@ fn refs(
     folder: &Path,
     scan: &mut FolderScan,
 ) -> Result<BTreeMap<String, Vec<String>>, SourceError> {
-    let (rules, mut all) = (KIND.rules(), BTreeMap::<_, Vec<_>>::new());
+    let rules = KIND.rules();
+    let mut all = BTreeMap::<_, Vec<_>>::new();
     for FoundFile { name, path, .. } in scan.list(&folder.join("refs"), is_ignored)? {
         let text = document(&path).ok().flatten().unwrap_or_default();
         let commit = str::from_utf8(text.trim_ascii()).unwrap_or_default();
