@@ -17,6 +17,7 @@ mod document;
 mod entry;
 mod hub;
 mod hub_path;
+mod kind;
 mod lfs;
 mod lookup;
 mod manifest;

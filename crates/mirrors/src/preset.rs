@@ -5,6 +5,7 @@ use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
 use percent_encoding::percent_decode_str;
 
 use crate::digest::Digest;
+use crate::kind::{ArtifactShape, RecordKind};
 use crate::lookup::{Lookup, Search};
 use crate::resource::Resource;
 use crate::subject::Subject;
@@ -97,6 +98,15 @@ pub struct Client<'a> {
     pub has_node_token: bool,
     /// The scheme and host by which it reaches the node, such as `http://cache:8080`.
     pub node: &'a str,
+}
+
+impl ArtifactShape {
+    /// The shape of a mirror's artifacts. `None`: they have no records.
+    // Generic and inlined, so that it is a constant in the methods of a preset, which hits call.
+    #[inline]
+    pub fn of(preset: &(impl Preset + ?Sized)) -> Option<Self> {
+        RecordKind::of(preset.about().name).map(RecordKind::shape)
+    }
 }
 
 /// One kind of service. All paths are percent-encoded.
@@ -278,17 +288,20 @@ pub trait Preset: fmt::Debug + Sync {
 
     /// Whether the service is a model hub, with lists of files, Xet and Git LFS.
     fn is_hub(&self) -> bool {
-        false
+        ArtifactShape::of(self) == Some(ArtifactShape::Model)
     }
 
     /// Whether its repositories share their large files, which the node stores as [blobs](crate::Form::Blob).
     fn has_blobs(&self) -> bool {
-        self.about().has_large_files
+        match ArtifactShape::of(self) {
+            Some(ArtifactShape::Model | ArtifactShape::Image) => true,
+            Some(ArtifactShape::Package) | None => false,
+        }
     }
 
     /// Whether clients find the files of a package through a page whose [subject](Self::subject) is that package.
     fn has_index_pages(&self) -> bool {
-        false
+        ArtifactShape::of(self) == Some(ArtifactShape::Package)
     }
 
     /// The path of the files that `path` describes, if the service keeps descriptions elsewhere. They are as private as the files.

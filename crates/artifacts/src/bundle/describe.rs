@@ -138,7 +138,7 @@ impl ArtifactReader {
         has_blobs: bool,
     ) -> Result<Vec<ArtifactRecord>, TransferError> {
         let rules = record.kind.rules();
-        let is_package = rules.shape() == ArtifactShape::Package;
+        let is_package = record.kind.shape() == ArtifactShape::Package;
         let mut files = Vec::new();
         // A model lists its missing files too.
         for file in stored.files.iter().filter(|file| file.missing.is_none() || !is_package) {

@@ -77,7 +77,7 @@ pub(super) fn verify(
     let mut gaps = Vec::new();
     let mut by_name = HashMap::<_, Vec<_>>::new();
     for record in records {
-        by_name.entry((record.kind.rules().name(), &record.repository)).or_default().push(record);
+        by_name.entry((record.kind.name(), &record.repository)).or_default().push(record);
     }
     let left_out: BTreeSet<_> = left_out.iter().collect();
     for package in packages.iter().filter(|package| !left_out.contains(&package.name.to_string())) {

@@ -191,10 +191,6 @@ impl Preset for HuggingFace {
         })
     }
 
-    fn is_hub(&self) -> bool {
-        true
-    }
-
     fn described_path(&self, path: &str) -> Option<String> {
         if let Some(file) = file_of_raw(path) {
             return Some(file);

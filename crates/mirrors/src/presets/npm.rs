@@ -113,10 +113,6 @@ impl Preset for Npm {
         is_package(typed).then(|| typed.to_owned())
     }
 
-    fn has_index_pages(&self) -> bool {
-        true
-    }
-
     fn other_form(&self, form: &str) -> Option<&'static str> {
         // The short form lacks only what an installation does not need.
         match form {

@@ -133,10 +133,6 @@ impl Preset for PyPi {
         normal_name(typed)
     }
 
-    fn has_index_pages(&self) -> bool {
-        true
-    }
-
     fn other_form(&self, form: &str) -> Option<&'static str> {
         match form {
             HTML => Some(JSON),

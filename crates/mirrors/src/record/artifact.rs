@@ -7,23 +7,10 @@ use serde_json::Value;
 use super::names::{is_path, is_target};
 use crate::digest::Digest;
 use crate::entry::{MAX_ENTRY_BYTES, ServiceEntry, fields_of};
+use crate::kind::RecordKind;
 
 /// Most aliases of a model.
 pub(crate) const MAX_ALIASES: usize = 16;
-
-/// The kinds of mirrors whose artifacts have records.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum RecordKind {
-    /// Models, datasets, spaces and kernels.
-    HuggingFace,
-    /// Images, and all else that an OCI registry holds.
-    Docker,
-    /// Python packages.
-    PyPi,
-    /// Packages of npm.
-    Npm,
-}
 
 /// One version of a model, an image or a package. Except for an image, its JSON is the configuration of its manifest in a bundle.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

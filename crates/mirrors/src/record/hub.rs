@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::hub_entries::add_entries;
 use super::names::{encoded_path, is_lower_hex, is_path, segment};
-use super::rules::{ArtifactShape, KindRules, PackagePage};
+use super::rules::{KindRules, PackagePage};
 use crate::digest::Algorithm;
 use crate::entry::fields_of;
 use crate::hub::{HubRepository, HubRequest, ListEntry, ListSearch};
@@ -17,14 +17,6 @@ use crate::preset::is_hex;
 pub(super) struct Models;
 
 impl KindRules for Models {
-    fn name(&self) -> &'static str {
-        "huggingface"
-    }
-
-    fn shape(&self) -> ArtifactShape {
-        ArtifactShape::Model
-    }
-
     fn is_repository(&self, name: &str) -> bool {
         is_repository(name)
     }

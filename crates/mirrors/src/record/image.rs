@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{is_lower_hex, is_word};
-use super::rules::{ArtifactShape, KindRules, PackagePage, document};
+use super::rules::{KindRules, PackagePage, document};
 use crate::digest::Algorithm;
 use crate::preset::decoded;
 
@@ -17,14 +17,6 @@ pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 pub(super) struct Images;
 
 impl KindRules for Images {
-    fn name(&self) -> &'static str {
-        "docker"
-    }
-
-    fn shape(&self) -> ArtifactShape {
-        ArtifactShape::Image
-    }
-
     fn is_repository(&self, name: &str) -> bool {
         let (host, path) = name.split_once('/').unwrap_or(("host", name));
         is_word(host, "._-:") && path.split('/').all(|segment| is_word(segment, "._-"))

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 
 use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{encoded_path, is_package_tag, is_word};
-use super::rules::{ArtifactShape, KindRules, PackagePage, PageEdit, document};
+use super::rules::{KindRules, PackagePage, PageEdit, document};
 use crate::digest::Algorithm;
 use crate::entry::{Fields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
 use crate::preset::{Place, decoded, file_name};
@@ -50,14 +50,6 @@ struct VersionText {
 }
 
 impl KindRules for Packages {
-    fn name(&self) -> &'static str {
-        "npm"
-    }
-
-    fn shape(&self) -> ArtifactShape {
-        ArtifactShape::Package
-    }
-
     fn is_repository(&self, name: &str) -> bool {
         let is_part = |part: &str| is_word(part.trim_start_matches(['_', '-', '$']), "._-~");
         match name.strip_prefix('@') {

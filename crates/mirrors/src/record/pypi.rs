@@ -10,7 +10,7 @@ use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{encoded_path, is_folder, is_package_tag, is_word};
 use super::pypi_head::PageHead;
 use super::pypi_link::{PageLink, escaped, without_query};
-use super::rules::{ArtifactShape, KindRules, PackagePage, PageEdit, document};
+use super::rules::{KindRules, PackagePage, PageEdit, document};
 use crate::digest::Algorithm;
 use crate::document::html::{Piece, Tags};
 use crate::entry::{Fields, ServiceEntry};
@@ -51,14 +51,6 @@ struct JsonPage {
 }
 
 impl KindRules for Releases {
-    fn name(&self) -> &'static str {
-        "pypi"
-    }
-
-    fn shape(&self) -> ArtifactShape {
-        ArtifactShape::Package
-    }
-
     fn is_repository(&self, name: &str) -> bool {
         is_word(name, "-")
     }

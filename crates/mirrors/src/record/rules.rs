@@ -4,27 +4,10 @@ use http::Response;
 use super::artifact::{ArtifactRecord, RecordedFile};
 use crate::digest::Algorithm;
 
-/// How the versions of a kind are put together. Code that several kinds share asks for this instead of the kind.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ArtifactShape {
-    /// A commit of a hub, with a list of its files and folders.
-    Model,
-    /// Manifests that name blobs by their digests. They travel unchanged, and the record is made from them.
-    Image,
-    /// Files that a [`PackagePage`] links to.
-    Package,
-}
-
 /// The names, paths and documents of one kind. All paths are percent-encoded, and below the mirror's.
 ///
 /// No method has a default, so that a new kind must decide on each.
 pub trait KindRules: Sync {
-    /// Its name in `--mirror`.
-    fn name(&self) -> &'static str;
-
-    /// How its versions are put together.
-    fn shape(&self) -> ArtifactShape;
-
     /// Whether a bundle may have this repository.
     fn is_repository(&self, name: &str) -> bool;
 
