@@ -146,6 +146,11 @@ pub trait Preset: fmt::Debug + Sync {
         None
     }
 
+    /// The answer of a working service, if the path only asks whether it works.
+    fn ping(&self, _path: &str) -> Option<Response<String>> {
+        None
+    }
+
     /// Whether a `POST` to this path only reads what a `GET` of another one could.
     fn is_query(&self, _path: &str) -> bool {
         false

@@ -2,11 +2,11 @@
 use std::collections::BTreeSet;
 
 use http::header::LINK;
-use http::{HeaderMap, HeaderValue, StatusCode};
+use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde::Deserialize;
 
 use crate::hub_path::{COMMIT, is_repository};
-use crate::preset::{Place, Preset, decoded, header, is_hex};
+use crate::preset::{Place, Preset, decoded, header, is_hex, uncached};
 
 pub(super) const ERROR_CODE: &str = "x-error-code";
 /// The error for a file or folder that a visible repository lacks.
@@ -90,6 +90,26 @@ impl HubRequest {
             let repository = HubRepository { kind, name: name.join("/") };
             Some(Self { repository, revision: revision.to_owned(), question })
         })
+    }
+
+    /// The request for the description of a repository, if the path asks whether the client may read its files.
+    pub fn of_auth_check(preset: &dyn Preset, path: &str) -> Option<Self> {
+        let path = path.strip_suffix("/auth-check")?;
+        let request = Self::of(preset, &Place::of(path, None))?;
+        (request.repository.api_path() == path).then_some(request)
+    }
+
+    /// The answer to `auth-check` for a client that may read the files.
+    pub fn access_granted() -> Response<String> {
+        uncached("text/plain; charset=utf-8", "OK".to_owned())
+    }
+
+    /// Reads a request for the description of `A/B` as one about the repository `A`, which has no owner. Also returns `B`.
+    pub fn without_owner(&self) -> Option<(Self, &str)> {
+        let HubQuestion::Info { .. } = self.question else { return None };
+        let (name, entry) = self.repository.name.split_once('/')?;
+        let repository = HubRepository { kind: self.repository.kind, name: name.to_owned() };
+        Some((Self { repository, ..self.clone() }, entry))
     }
 
     /// Reads the body of a `POST` to `paths-info`, which is JSON or a form.

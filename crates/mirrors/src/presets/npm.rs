@@ -79,6 +79,10 @@ impl Preset for Npm {
             .then(|| uncached(FULL, serde_json::json!({ "username": user }).to_string()))
     }
 
+    fn ping(&self, path: &str) -> Option<Response<String>> {
+        (path == "-/ping").then(|| uncached(FULL, "{}".to_owned()))
+    }
+
     fn classify(&self, path: &str, accept: &str) -> Option<Resource> {
         let path = decoded(path);
         if tarball(&path).is_some() || is_named_by_hash(&path) {

@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use http::{HeaderMap, Method};
-use straightway_mirrors::record::{RecordKind, RecordReason, StoredRecord, TagTarget};
+use straightway_mirrors::record::{
+    ArtifactRecord, RecordKind, RecordReason, StoredRecord, TagTarget,
+};
 use straightway_mirrors::{ArtifactName, Form, HubRepository, Place};
 
 use super::reader::{NodePath, OwnReader};
@@ -77,6 +79,16 @@ impl<'a> RecordReader<'a> {
             }
         }
         None
+    }
+
+    /// Whether the client may see one of the versions that `is_wanted` chooses.
+    pub(super) async fn shows_any(&self, is_wanted: impl Fn(&ArtifactRecord) -> bool) -> bool {
+        for StoredRecord { artifact, .. } in self.all() {
+            if is_wanted(artifact) && self.version(&artifact.version).await.is_some() {
+                return true;
+            }
+        }
+        false
     }
 
     /// What a path of a record stands for, on any host.

@@ -1,12 +1,16 @@
 //! Redirects an alias of a recorded model, as its hub would. The client's next request then meets the rules and rights of the model's name.
 use http::header::{CACHE_CONTROL, CONTENT_LENGTH, LOCATION};
-use http::{Response, StatusCode};
+use http::{HeaderValue, Response, StatusCode};
+use straightway_mirrors::record::ArtifactRecord;
 use straightway_mirrors::{HubRepository, HubRequest};
 
 use super::reader::OwnReader;
 use super::recorded::RecordReader;
 use super::visit::known::from_list;
 use crate::cache::response::ProxyResponse;
+
+const NO_REPOSITORY: &str =
+    "this names a file or folder of a repository without an owner, and no stored repository";
 
 impl OwnReader<'_> {
     /// `None`: the request names no alias of a model that this client may read.
@@ -29,6 +33,24 @@ impl OwnReader<'_> {
         let location = format!("{}{moved}", route.settings.path);
         response.head.headers_mut().insert(LOCATION, location.try_into().ok()?);
         Some(response)
+    }
+
+    /// `HfFileSystem` first takes `gpt2/config.json` for a repository, and tries `gpt2` only after this 404.
+    pub(super) async fn absence_of_entry(self, request: &HubRequest) -> Option<ProxyResponse> {
+        let (shorter, entry) = request.without_owner()?;
+        if !RecordReader::of_model(self, &request.repository).await?.all().is_empty() {
+            return None;
+        }
+        let model = self.model_with_alias(&shorter).await.unwrap_or(shorter.repository);
+        let has_entry = |record: &ArtifactRecord| {
+            record.files.iter().any(|file| file.name.split('/').next() == Some(entry))
+        };
+        if !RecordReader::of_model(self, &model).await?.shows_any(has_entry).await {
+            return None;
+        }
+        let mut absence = self.client.preset()?.absence(&model.api_path(), NO_REPOSITORY);
+        absence.headers_mut().insert("x-error-code", HeaderValue::from_static("RepoNotFound"));
+        Some(from_list(self.client, absence))
     }
 
     async fn model_with_alias(self, request: &HubRequest) -> Option<HubRepository> {

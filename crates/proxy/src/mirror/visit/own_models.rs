@@ -90,6 +90,9 @@ impl MirrorService {
             }
             match asked {
                 Some(asked) => visit.answer(&asked).await,
+                None if HubRequest::of_auth_check(preset, typed.path).is_some() => {
+                    Ok(visit.respond(HubRequest::access_granted()))
+                }
                 None => Ok(visit.respond(preset.absence(typed.path, ONLY_FILES))),
             }
         })

@@ -1,4 +1,4 @@
-//! Requests that a mirror passes on. Clients send two of them before a download, `whoami` and `raw/`, so these have substitutes.
+//! Requests that a mirror passes on. Those that clients send before a download have substitutes: `whoami`, `ping`, `auth-check` and `raw/`.
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -14,6 +14,8 @@ use super::response::{as_client, finish, own_answer, set_body};
 use super::{Answer, BY_DATE, BY_TAG, SILENT_ORIGIN_TIMEOUT, has_failed, is_found, locate};
 use crate::cache::response::ProxyResponse;
 use crate::mirror::hot::AnswerBasis;
+use crate::mirror::reader::OwnReader;
+use crate::mirror::recorded::RecordReader;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
 use crate::ranges::content_range;
@@ -48,6 +50,12 @@ impl PassedVisit<'_> {
             }
             return self.pass_or(async { Some(self.respond(user)) }.boxed(), has_failed).await;
         }
+        if let Some(pong) = self.preset.ping(path) {
+            return self.pass_or(async { Some(self.respond(pong)) }.boxed(), has_failed).await;
+        }
+        if let Some(request) = HubRequest::of_auth_check(self.preset, path) {
+            return self.pass_or(self.auth_check(&request).boxed(), has_failed).await;
+        }
         match file_of_raw(path).filter(|_| self.preset.is_hub()) {
             // Also after a refusal, because the route's credentials or a keep may open the file.
             Some(file) => {
@@ -78,6 +86,25 @@ impl PassedVisit<'_> {
                 None => passing.await,
             },
         }
+    }
+
+    /// `None`: no recorded version is open to this client, and only the hub knows whether it would refuse.
+    async fn auth_check(&self, request: &HubRequest) -> Option<ProxyResponse> {
+        let mut credentials = self.preset.credentials(&as_client(self.client, ""));
+        if let Some(credentials) = &mut credentials {
+            credentials.set_sensitive(true);
+        }
+        let reader = OwnReader {
+            mirrors: self.mirrors,
+            client: self.client,
+            host: None,
+            credentials: credentials.as_ref(),
+            source: &self.source,
+        };
+        if RecordReader::of_model(reader, &request.repository).await?.shows_any(|_| true).await {
+            return Some(self.respond(HubRequest::access_granted()));
+        }
+        reader.redirect_of_alias(request).await
     }
 
     /// Makes the answer for `raw/` from the one that this client gets for the file.

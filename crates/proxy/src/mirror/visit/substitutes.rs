@@ -29,13 +29,14 @@ pub(in crate::mirror) const KNOWN_AFTER: Duration =
     SILENT_ORIGIN_TIMEOUT.saturating_add(Duration::from_millis(500));
 
 /// In the order in which they are tried. If none has an answer, the client gets its own, which may be the service's last one.
-const SUBSTITUTES: [Substitute; 7] = [
+const SUBSTITUTES: [Substitute; 8] = [
     Substitute::Record,
     Substitute::OtherRevision,
     Substitute::OtherForm,
     Substitute::Public,
     Substitute::Alternative,
     Substitute::Alias,
+    Substitute::NoRepository,
     Substitute::Absent,
 ];
 
@@ -53,6 +54,8 @@ enum Substitute {
     Alternative,
     /// The redirect from another name of a recorded model.
     Alias,
+    /// The 404 for a file of a model without an owner, which the client has taken for `OWNER/NAME`.
+    NoRepository,
     /// The 404 of an offline node, for documents that clients probe for. They would give up after a 504.
     Absent,
 }
@@ -217,6 +220,9 @@ impl Visit<'_> {
             (Substitute::Alternative, Outage) => self.refer_to_alternative().boxed(),
             (Substitute::Alias, Outage) => {
                 async { self.reader().redirect_of_alias(&self.hub_request()?).await }.boxed()
+            }
+            (Substitute::NoRepository, Outage) => {
+                async { self.reader().absence_of_entry(&self.hub_request()?).await }.boxed()
             }
             (Substitute::Absent, Outage) if self.client.route.settings.offline => {
                 async { self.absent(&OriginError::Offline.to_string()).await }.boxed()

@@ -38,6 +38,8 @@ const REQUESTS: &[(&str, &str, u16)] = &[
     ("pip, uv", "GET pypi/simple/demo/", 200),
     ("uv", "HEAD pypi/packages/demo-1.0-py3-none-any.whl", 200),
     ("npm", "GET npm/-/whoami", 200),
+    ("npm", "GET npm/-/ping", 200),
+    ("npm", "GET npm/-/ping?write=true", 200),
     ("npm, pnpm", "GET npm/demo", 200),
     ("skopeo", "GET v2/", 200),
     ("skopeo", "GET v2/token?scope=repository%3Alibrary%2Fdemo%3Apull&service=straightway", 200),
@@ -93,7 +95,9 @@ fn services(asked: &Asked) -> Reply {
             "<a href=\"../../packages/demo-1.0-py3-none-any.whl\">demo-1.0-py3-none-any.whl</a>",
         )
         .with("content-type: text/html")
-    } else if FETCHED.split(' ').any(|fetched| fetched == &path[1..]) {
+    } else if path.starts_with("/npm/-/ping")
+        || FETCHED.split(' ').any(|fetched| fetched == &path[1..])
+    {
         Reply::ok("{}").with("etag: \"1\"")
     } else {
         Reply::status(404)

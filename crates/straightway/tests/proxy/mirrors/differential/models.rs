@@ -22,10 +22,15 @@ fn a_former_name_leads_to_its_model_until_that_is_removed() {
     let mut second = Site::offline(&at_root);
     second.run(&["import", &first.export(&["huggingface:Org/New"])]);
     second.restart();
-    for path in [file("old"), "/huggingface/api/models/old?blobs=true".to_owned()] {
+    let api = |rest: &str| format!("/huggingface/api/models/{rest}");
+    for path in [file("old"), api("old?blobs=true"), api("old/auth-check")] {
         let moved = path.replace("old", "Org/New");
         assert_eq!(second.get(&path).header("location"), Some(moved.as_str()));
         assert_eq!(second.get(&moved).status, 200);
+    }
+    assert_eq!(second.get(&api("old/file")).header("x-error-code"), Some("RepoNotFound"));
+    for unknown in ["old/model", "other/file", "other/auth-check", "Org/New/auth-check/write"] {
+        assert_eq!(second.get(&api(unknown)).status, 504, "{unknown}");
     }
     assert_eq!(second.get(&file("other")).status, 504);
     second.run(&["rm", "huggingface:Org/New"]);
@@ -69,6 +74,7 @@ fn an_own_model_is_described_by_its_card_at_both_sites() {
     sites[0].run(&["import", folder.path().to_str().unwrap(), "--as", "huggingface:org/demo"]);
     sites[1].run(&["import", &sites[0].export(&["huggingface:"])]);
     for site in &sites {
+        assert_eq!(site.get("/huggingface/api/models/org/demo/auth-check").status, 200);
         assert_eq!(
             site.get("/huggingface/api/models/org/demo").json()["pipeline_tag"],
             "fill-mask"
@@ -94,5 +100,28 @@ fn head_counts_for_main_if_it_is_stored_alone_or_recorded_later() {
         first.go_offline();
         assert_eq!(first.get("/huggingface/api/models/org/other").json()["sha"], other);
         assert_eq!(second.get("/huggingface/api/models/org/demo").json()["sha"], commit);
+    }
+}
+
+#[test]
+fn in_an_outage_auth_check_succeeds_only_for_a_reader_of_the_files() {
+    let hub = Publisher::start();
+    hub.push_model("org/gated", &[("file", b"1")]);
+    hub.intercept(|asked| {
+        let is_refused = asked.target.contains("/resolve/")
+            && asked.field("authorization") != Some("Bearer hf_reader");
+        is_refused.then(|| Reply::status(401).with("x-error-code: GatedRepo"))
+    });
+    let site = Site::connected(&hub.routes());
+    let mut warm = site.command(&["warm", "huggingface:org/gated", "--keep", "forever"]);
+    assert!(warm.env("HF_TOKEN", "hf_reader").output().unwrap().status.success());
+    for (of_hub, expected) in [(503, [200, 503, 503]), (403, [403; 3])] {
+        hub.intercept(move |_| Some(Reply::status(of_hub)));
+        let statuses = [Some("Bearer hf_reader"), Some("Bearer hf_other"), None].map(|login| {
+            let mut client = site.client();
+            client.login = login;
+            client.get("/huggingface/api/models/org/gated/auth-check").unwrap().status
+        });
+        assert_eq!(statuses, expected);
     }
 }
