@@ -102,16 +102,52 @@ pub(super) fn verify(
 fn files_of(package: &LockedPackage, stored: &Artifact) -> Result<Vec<usize>, String> {
     let offered: Vec<_> =
         stored.files.iter().map(|file| (&*file.name, file.digest.as_ref())).collect();
-    let files = stored.files.iter().enumerate().zip(package.choose(&offered)?);
-    let chosen: Vec<_> = files.filter_map(|(file, is_chosen)| is_chosen.then_some(file)).collect();
-    let names: Vec<_> = chosen.iter().map(|(_, file)| &*file.name).collect();
+    stored_positions(package, &offered, |at| stored.files[at].missing.is_none())
+}
+
+fn stored_positions(
+    package: &LockedPackage,
+    offered: &[OfferedFile<'_>],
+    is_stored: impl Fn(usize) -> bool,
+) -> Result<Vec<usize>, String> {
+    let is_chosen = package.choose(offered)?;
+    let chosen = (0..offered.len()).filter(|at| is_chosen[*at]);
+    let names: Vec<_> = chosen.clone().map(|at| offered[at].0).collect();
     let mut positions = Vec::new();
-    for (at, file) in &chosen {
-        if file.missing.is_none() {
-            positions.push(*at);
-        } else if !package.is_optional(&file.name, &names) {
-            return Err(format!("lacks {}", file.name));
+    for (at, name) in chosen.zip(&names) {
+        if is_stored(at) {
+            positions.push(at);
+        } else if !package.is_optional(name, &names) {
+            return Err(format!("lacks {name}"));
         }
     }
     Ok(positions)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+    use crate::lock::{LockFormat, Machine};
+
+    #[test]
+    fn an_export_may_lack_only_the_source_for_a_second_c_library() {
+        let wheel = "fast-2-cp310-abi3-manylinux1_x86_64.whl";
+        let source = "fast-2.tar.gz";
+        let text = "fast==2";
+        for (libc, is_stored, expected) in [
+            (None, [true, true], Ok(vec![0, 1])),
+            (None, [true, false], Ok(vec![0])),
+            (None, [false, true], Err(format!("lacks {wheel}"))),
+            (Some("musl"), [true, false], Err(format!("lacks {source}"))),
+        ] {
+            let machines = [Machine::new("linux", "amd64", libc, None).unwrap()];
+            let load = |_: &Path| Ok(String::new());
+            let format = LockFormat::of(text).unwrap();
+            let lock = format.read(Path::new("lock"), text, &machines, &load).unwrap();
+            let offered = [(wheel, None), (source, None)];
+            assert_eq!(stored_positions(&lock.packages[0], &offered, |at| is_stored[at]), expected);
+        }
+    }
 }
