@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use http::{HeaderMap, Method};
+use percent_encoding::percent_decode_str;
 use straightway_mirrors::record::{
     ArtifactRecord, RecordKind, RecordReason, StoredRecord, TagTarget,
 };
@@ -51,7 +52,10 @@ impl<'a> RecordReader<'a> {
 
     pub(super) async fn of_model(reader: OwnReader<'a>, model: &HubRepository) -> Option<Self> {
         let place = Place { host: None, path: model.files_path() + "main/file", query: None };
-        Self::of(reader, &place).await.filter(|_| reader.host.is_none())
+        let records = Self::of(reader, &place).await.filter(|_| reader.host.is_none())?;
+        // `NAME.git` has the subject `NAME`, but the client's rights were not checked for that name.
+        let asked: Vec<_> = percent_decode_str(&model.full_name()).collect();
+        asked.eq_ignore_ascii_case(records.name.repository.as_bytes()).then_some(records)
     }
 
     /// All records, also those that the client may not see.

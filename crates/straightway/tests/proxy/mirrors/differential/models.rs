@@ -29,7 +29,9 @@ fn a_former_name_leads_to_its_model_until_that_is_removed() {
         assert_eq!(second.get(&moved).status, 200);
     }
     assert_eq!(second.get(&api("old/file")).header("x-error-code"), Some("RepoNotFound"));
-    for unknown in ["old/model", "other/file", "other/auth-check", "Org/New/auth-check/write"] {
+    for unknown in
+        ["Org/New.git", "old/model", "other/file", "other/auth-check", "Org/New/auth-check/write"]
+    {
         assert_eq!(second.get(&api(unknown)).status, 504, "{unknown}");
     }
     assert_eq!(second.get(&file("other")).status, 504);
@@ -74,6 +76,8 @@ fn an_own_model_is_described_by_its_card_at_both_sites() {
     sites[0].run(&["import", folder.path().to_str().unwrap(), "--as", "huggingface:org/demo"]);
     sites[1].run(&["import", &sites[0].export(&["huggingface:"])]);
     for site in &sites {
+        // This path is not private if the model is.
+        assert_ne!(site.get("/huggingface/api/models/org/demo.git/tree/main").status, 200);
         assert_eq!(site.get("/huggingface/api/models/org/demo/auth-check").status, 200);
         assert_eq!(
             site.get("/huggingface/api/models/org/demo").json()["pipeline_tag"],
