@@ -170,3 +170,8 @@ fn options_choose_wheels_or_sources_as_in_pip() {
     }
     assert_refused("--only a", "--only-binary or --only-final");
 }
+
+#[test]
+fn a_group_of_poetry_without_a_marker_needs_its_package_everywhere() {
+    assert_eq!(read(POETRY_2, "linux/amd64").unwrap().packages.len(), 1);
+}
