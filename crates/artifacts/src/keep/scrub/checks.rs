@@ -54,7 +54,8 @@ impl CheckLog {
 
     /// Appends the new checks, or replaces the file once most of it is outdated. Cancel-safe.
     pub(super) async fn save(&mut self) {
-        if self.unsaved.is_empty() {
+        let has_failed = self.saved_bytes.is_none() && !self.times.is_empty();
+        if self.unsaved.is_empty() && !has_failed {
             return;
         }
         let records = std::mem::take(&mut self.unsaved);
@@ -84,7 +85,11 @@ impl CheckLog {
     async fn replace(&self) -> io::Result<()> {
         let records = self.times.iter().flat_map(|(copy, time)| encode(*copy, *time));
         let temporary = self.path.with_extension("new");
-        fs::write(&temporary, records.collect::<Vec<u8>>()).await?;
+        if let Err(error) = fs::write(&temporary, records.collect::<Vec<u8>>()).await {
+            // The written part would take the last free space of the data folder.
+            drop(fs::remove_file(temporary).await);
+            return Err(error);
+        }
         fs::rename(temporary, &self.path).await
     }
 }
@@ -117,5 +122,20 @@ mod tests {
             bytes.extend(vec![0xff; time as usize % 3]);
             std::fs::write(&path, bytes).expect("written");
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn checks_are_saved_once_a_full_folder_has_room_again() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("checks");
+        std::os::unix::fs::symlink("/dev/full", path.with_extension("new")).expect("a link");
+        let mut log = CheckLog::open(path.clone()).await;
+        log.note(7, 1);
+        log.save().await;
+        assert_eq!(log.time_of(7), Some(1));
+        assert_eq!(folder.path().read_dir().expect("a folder").count(), 0);
+        log.save().await;
+        assert_eq!(CheckLog::open(path).await.time_of(7), Some(1));
     }
 }
