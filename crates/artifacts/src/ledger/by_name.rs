@@ -150,4 +150,32 @@ mod tests {
             assert_eq!(found.map(|(root, _)| root), root, "{name} {key}");
         }
     }
+
+    #[tokio::test]
+    async fn the_bodies_of_a_model_go_only_with_all_of_its_commits() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let builder = straightway_cache::RawDiskCache::builder(folder.path().join("cache"));
+        let cache = builder.size(8 << 20).open().await.expect("a cache");
+        let commit = "c".repeat(40);
+        let name = format!("http://a/org/m/resolve/{commit}/config.json#name");
+        let body = name.replace("#name", &format!("#body-{}", "0".repeat(32)));
+        for (references, expected) in
+            [(Some([commit].into()), vec![&name]), (None, vec![&body, &name])]
+        {
+            for key in [&name, &body] {
+                cache.store(key, Vec::new().into()).await.expect("room");
+            }
+            let discard = NamedDiscard {
+                members: Vec::new(),
+                kind: "huggingface".to_owned(),
+                repository: "org/m".to_owned(),
+                is_beginning: false,
+                references,
+                roots: [("http://a/".to_owned(), true)].into(),
+            };
+            let covered = covered_responses(&ResponseStore::new(cache.clone()), &discard).await;
+            let keys: Vec<_> = covered.iter().flatten().map(|response| &response.key).collect();
+            assert_eq!(keys, expected);
+        }
+    }
 }

@@ -361,3 +361,74 @@ fn lookups(storage: &KeepStorage) -> u64 {
 fn now() -> u32 {
     u32::try_from(now_ms() / 1000).unwrap_or(u32::MAX)
 }
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use straightway_cache::{Disks, IoMode, Keep, KeepStem, RawDiskCache};
+    use straightway_proxy::ResponseStore;
+    use straightway_testing::random_bytes;
+    use tempfile::TempDir;
+
+    use super::*;
+
+    const STEM: &str = "stem";
+
+    /// The objects are kept, and lie beyond the end of a cache file that was cut off.
+    async fn with_unreadable(objects: usize) -> (Scrubber, TempDir) {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("cache");
+        let builder = RawDiskCache::builder(&path).size(8 << 20).io(IoMode::Portable);
+        let disks = Disks::from(builder.open().await.expect("a cache"));
+        let stems = vec![KeepStem { stem: STEM.to_owned(), bytes: 1 << 20 }];
+        let keep =
+            Keep { name: STEM.to_owned(), until_ms: Keep::FOREVER, stems, note: Vec::new().into() };
+        disks.keep(keep).await.expect("room");
+        let body = random_bytes(1, 10_000);
+        for number in 0..objects {
+            disks
+                .first()
+                .store(&format!("{STEM}#{number}"), body.clone().into())
+                .await
+                .expect("room");
+        }
+        let responses = ResponseStore::new(disks.clone());
+        assert!(responses.flush().await);
+        let first = memchr::memmem::find(&std::fs::read(&path).expect("a file"), &body[..32]);
+        let file = std::fs::File::options().write(true).open(path).expect("a file");
+        file.set_len(first.expect("a body") as u64).expect("cut off");
+        let storage = KeepStorage {
+            watch: disks.watch().clone(),
+            disks,
+            timeout: Duration::from_mins(1),
+            responses,
+            checks_file: folder.path().join("checks"),
+        };
+        (Scrubber::new(storage), folder)
+    }
+
+    fn objects_left(scrubber: &Scrubber) -> usize {
+        (0..=MAX_BAD_SECTORS)
+            .filter_map(|number| scrubber.object(&format!("{STEM}#{number}")))
+            .count()
+    }
+
+    #[tokio::test]
+    async fn a_round_drops_a_few_unreadable_objects_but_none_of_many() {
+        for (objects, left) in [(MAX_BAD_SECTORS, 0), (MAX_BAD_SECTORS + 1, MAX_BAD_SECTORS + 1)] {
+            let (scrubber, _folder) = with_unreadable(objects).await;
+            scrubber.round([STEM.into()].into_iter()).await.expect("a round");
+            assert_eq!(objects_left(&scrubber), left);
+            assert_eq!(scrubber.oldest.lock().unchecked_since.is_some(), left > 0);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_command_drops_a_few_objects_that_fail_a_second_read() {
+        let (scrubber, _folder) = with_unreadable(MAX_BAD_SECTORS + 1).await;
+        let outcome = scrubber.read_all(STEM, None).await;
+        assert!(matches!(outcome, Err(CacheError::Io { .. })), "{outcome:?}");
+        assert_eq!(objects_left(&scrubber), 1);
+        assert_eq!(scrubber.read_all(STEM, None).await.expect("a report").damaged, 1);
+    }
+}
