@@ -105,6 +105,9 @@ impl Artifacts {
     ) -> Result<(ImportReport, KeepList), KeepError> {
         let owner = Owner::Bundle(bundle.digest().into());
         let storing = async {
+            if keep.is_some() {
+                Box::pin(self.keeps.clear_leftovers(lease)).await?;
+            }
             let report = Box::pin(bundle.store(&lease.unfinished)).await?;
             let resolved =
                 resolve(keep.map(|_| &*self.keeps), &self.keeps.routes(), &wanted_paths(&bundle))

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `service.rs` | [`Keeps`]: leases files, makes sure of their replicas, and releases and lists keeps |
 //! | `lease.rs`, `client_leases.rs` | the lease of one running command, and that of a client |
+//! | `leftovers.rs` | frees the room that stored files take outside the placement, before an import keeps them |
 //! | `resolve.rs` | turns the paths of a command into files of the ledger |
 //! | `names.rs` | which holds a name stands for |
 //! | `views.rs`, `versions.rs`, `records.rs` | the ledger as the admin API, the inventory and the mirrors read it |
@@ -19,6 +20,7 @@ mod answers;
 mod client_leases;
 mod fingerprint;
 mod lease;
+mod leftovers;
 mod losses;
 mod members;
 pub mod messages;

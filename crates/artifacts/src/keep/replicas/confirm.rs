@@ -137,6 +137,6 @@ impl Replicator {
 }
 
 /// Stands for the files of a lease among the names of keeps, none of which has a control character.
-pub(super) fn lease_name(lease: LeaseId) -> String {
+pub(in crate::keep) fn lease_name(lease: LeaseId) -> String {
     format!("\u{1}{}", lease.0)
 }

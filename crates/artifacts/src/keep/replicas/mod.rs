@@ -22,4 +22,5 @@ mod rounds;
 
 pub(super) use census::{Sources, StemCensus, is_whole};
 pub(crate) use confirm::StemShortages;
+pub(super) use confirm::lease_name;
 pub(super) use replicator::Replicator;

@@ -2,6 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
+use straightway_proxy::keep::Replica;
 use straightway_proxy::redacted;
 
 use super::digests::{self, PartReader, Progress};
@@ -170,10 +171,20 @@ impl Keeps {
                 member,
                 "a stored file has its checksums but not its digest, and is dropped; check the memory of that machine"
             );
-            for parts in parts.chunks(PARTS_AT_ONCE) {
-                let call = MemberCall::DropWrong(Box::new(replica.clone()), parts.to_vec());
-                drop(self.call(member, call, ANSWER_TIMEOUT).await);
-            }
+            self.drop_parts_at(member, replica, parts).await;
+        }
+    }
+
+    /// Has a member remove parts of its replica. A failure is ignored.
+    pub(in crate::keep) async fn drop_parts_at(
+        &self,
+        member: u64,
+        replica: &Replica,
+        parts: &[u64],
+    ) {
+        for parts in parts.chunks(PARTS_AT_ONCE) {
+            let call = MemberCall::DropWrong(Box::new(replica.clone()), parts.to_vec());
+            drop(self.call(member, call, ANSWER_TIMEOUT).await);
         }
     }
 }

@@ -1,0 +1,84 @@
+//! Frees the room that earlier imports and downloads take under the stems of an import's lease.
+//!
+//! The lease protects those bytes wherever they lie, but the placement does not count them. A small member would thus have no room for
+//! its share, or would evict a file that the import has skipped.
+use std::collections::BTreeSet;
+
+use straightway_ledger::{File, LeasePhase};
+use straightway_proxy::keep::Replica;
+
+use super::lease::CommandLease;
+use super::members::batches;
+use super::replicas::{StemCensus, is_whole, lease_name};
+use super::service::Keeps;
+use crate::error::KeepError;
+use crate::placement::{Placement, at_offset};
+
+impl Keeps {
+    /// Drops the bodies that lack slices, and moves the whole ones to their holders. Files that are kept already stay as they are.
+    ///
+    /// # Errors
+    /// The cluster cannot take a change now.
+    pub(crate) async fn clear_leftovers(&self, lease: &CommandLease) -> Result<(), KeepError> {
+        let Some(replicas) = &self.replicas else { return Ok(()) };
+        let stems = self.newly_placed(lease, &replicas.placement());
+        let members = self.cluster().map_or(0, |cluster| cluster.members().len());
+        let mut others = replicas.others();
+        let mut must_move = false;
+        for stems in batches(&stems) {
+            let before = self.change_with_one_lease();
+            for census in replicas.census(&mut others, stems).await {
+                // An absent member or another command may have the missing slices, and that command may have ended since the census.
+                let is_undisturbed = before.is_some() && before == self.change_with_one_lease();
+                if census.0.len() == members && is_undisturbed {
+                    self.drop_incomplete(&census).await;
+                }
+                must_move |= has_misplaced_parts(&census);
+            }
+        }
+        if must_move {
+            self.extend_lease(lease, LeasePhase::Copying, Vec::new()).await?;
+            replicas.rounds(Some(&[lease_name(lease.id)]), None).await;
+        }
+        Ok(())
+    }
+
+    /// The number of the ledger's last change. `None`: another command is running.
+    fn change_with_one_lease(&self) -> Option<u64> {
+        let ledger = self.ledger.copy.read();
+        (ledger.leases().len() == 1).then(|| ledger.number())
+    }
+
+    /// The stems of a lease's bodies that no pass covers yet.
+    fn newly_placed(&self, lease: &CommandLease, placement: &Placement) -> Vec<String> {
+        let ledger = self.ledger.copy.read();
+        let Some(lease) = ledger.leases().get(&lease.id) else { return Vec::new() };
+        let bodies = lease.files().flat_map(File::keys).filter(|(stem, bytes)| {
+            *bytes > 0 && placement.stems.get(*stem).is_some_and(|placed| !placed.is_replicated)
+        });
+        let stems: BTreeSet<_> = bodies.map(|(stem, _)| stem.to_string()).collect();
+        stems.into_iter().collect()
+    }
+
+    async fn drop_incomplete(&self, census: &StemCensus) {
+        let mut versions = census.versions();
+        versions.retain(|sources| !is_whole(sources));
+        for (member, replica) in versions.concat() {
+            let parts: Vec<_> = held_parts(replica).collect();
+            self.drop_parts_at(member, replica, &parts).await;
+        }
+    }
+}
+
+fn has_misplaced_parts(census: &StemCensus) -> bool {
+    census.0.values().any(|holding| {
+        holding.replicas.iter().filter(|replica| replica.len > 0).any(|replica| {
+            held_parts(replica)
+                .any(|part| at_offset(&holding.duties, replica.place_of(part)) == Some(false))
+        })
+    })
+}
+
+fn held_parts(replica: &Replica) -> impl Iterator<Item = u64> {
+    replica.parts().filter(|part| replica.has(*part))
+}
