@@ -16,7 +16,7 @@ use crate::node::start::{NAME_LIFETIME, StartError};
 use crate::oracle::judge::{Invariant, Violation, judge};
 use crate::oracle::model::{EndedCommand, Model};
 use crate::oracle::observe::Observation;
-use crate::scenario::{CatchUp, Command, HoldTime, Interruption, Pick, Scenario, Step};
+use crate::scenario::{CatchUp, Command, HoldTime, Interruption, Pick, Scenario, Step, Variety};
 use crate::site::{Site, TASK_LIMIT};
 use crate::world::catalog::{File, Repository, Version};
 use crate::world::service::{GUEST_LOGIN, LateAnswer};
@@ -286,12 +286,19 @@ impl Run {
             Outcome::NoRoom => {
                 command.stores().iter().any(|version| version.repository == Repository::Large)
             }
-            Outcome::Failed(_) => self.may_fail(command),
+            Outcome::Failed(_) => self.may_fail(command) || self.lacks_large_member(command),
         };
         if has_succeeded {
             return Ok(());
         }
         Err(Invariant::Sound.broken("a command has no effect, although nothing hinders it"))
+    }
+
+    /// Whether the only machine with room for the files of a command is away or removed.
+    fn lacks_large_member(&self, command: Command) -> bool {
+        self.site.setup.variety == Variety::OneLarge
+            && command.stores().iter().any(|version| version.repository == Repository::Large)
+            && !self.site.machines.iter().any(|machine| machine.number == 1 && machine.is_present())
     }
 
     /// Whether a command may lack the service, or content that it builds on.

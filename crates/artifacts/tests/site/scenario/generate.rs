@@ -40,13 +40,15 @@ pub(crate) fn generate(seed: u64) -> Scenario {
 impl Generator {
     fn new(seed: u64) -> Self {
         use Repository::{Gated, Image, Large, Model, Own, Package, Sibling};
-        use Variety::{EqualNames, UnequalSizes, Uniform};
+        use Variety::{EqualNames, OneLarge, UnequalSizes, Uniform};
         let mut random = Random::new(seed);
+        let members = if random.one_in(2) { 1 } else { random.one_of(&CLUSTER_SIZES) };
+        let unequal = if members > 1 && seed.is_multiple_of(3) { OneLarge } else { UnequalSizes };
         let setup = Setup {
-            members: if random.one_in(2) { 1 } else { random.one_of(&CLUSTER_SIZES) },
+            members,
             is_offline: random.one_in(2),
             network: random.one_in(4).then_some(seed),
-            variety: random.one_of(&[Uniform, Uniform, Uniform, UnequalSizes, EqualNames]),
+            variety: random.one_of(&[Uniform, Uniform, Uniform, unequal, EqualNames]),
         };
         // A bundle opens its files to all clients.
         let private = if setup.is_offline { Model } else { Gated };
