@@ -1,8 +1,11 @@
 //! `rm` of pulled artifacts while a member is away, and members without a majority.
 use std::time::Duration;
 
+use straightway_cache::Purge;
+
 use crate::node::commands::Outcome;
-use crate::scenario::{Command, HoldTime, Setup, Step};
+use crate::node::start::NAME_LIFETIME;
+use crate::scenario::{Command, HoldTime, Setup, Step, Target};
 use crate::site::Site;
 use crate::world::catalog::{Repository, Version};
 use crate::{ONE_TEST, bundles, offline_site, passes};
@@ -83,6 +86,63 @@ fn a_removed_image_does_not_return_with_the_member_that_has_had_its_manifest() {
     let listing = site.machines[2].spawn(|node| async move { node.response_keys().await });
     let keys = site.finish(listing).expect("an end");
     assert!(!keys.iter().any(|key| key.contains("/manifests/")), "{keys:?}");
+}
+
+#[test]
+fn a_tag_of_a_removed_version_goes_although_a_kept_version_has_had_its_path() {
+    let _alone = ONE_TEST.lock();
+    let image = Repository::Image;
+    // One of them owns the tag, and alone knows that it has moved.
+    for absent in 0..3 {
+        let mut site =
+            Site::start(Setup { is_offline: false, ..offline_site(3) }).expect("a cluster");
+        let tagged = |site: &Site| {
+            let asking = site.machines[absent]
+                .spawn(|node| async move { node.download(image, &image.tag_path(), None).await });
+            image.tagged_by(&site.finish(asking).expect("an end").ok()?)
+        };
+        let stored_digests = |site: &Site| {
+            let reading = site.machines[absent]
+                .spawn(|node| async move { node.digests_at(&image.tag_path()).await });
+            site.finish(reading).expect("an end")
+        };
+        site.succeeds(0, Command::Warm(Target::Tag(image), HoldTime::Forever));
+        let kept_digest = stored_digests(&site).pop().expect("a replica of the tag");
+        site.service.state().tags.insert(image, 2);
+        site.timeline.pass(2 * NAME_LIFETIME);
+        tagged(&site);
+        site.timeline.rest();
+        assert_eq!(tagged(&site), Some(image.version(2)));
+        site.service.state().is_down = true;
+        site.kill(absent);
+        settle(&site);
+        site.run((absent + 1) % 3, Command::Remove(image.version(2)));
+        site.start_machine(absent).expect("a start");
+        settle(&site);
+        assert!(stored_digests(&site).iter().all(|digest| *digest == kept_digest));
+        assert_ne!(tagged(&site), Some(image.version(2)));
+        assert_eq!(site.download(absent, image.version(0)), Ok(()));
+    }
+}
+
+#[test]
+fn a_member_without_a_majority_refuses_each_kind_of_purge() {
+    let _alone = ONE_TEST.lock();
+    let mut site = Site::start(offline_site(3)).expect("a cluster");
+    site.set_cut_off(2, true);
+    settle(&site);
+    let purging = site.machines[2].spawn(|node| async move {
+        [
+            node.purge(Purge::Key("object".to_owned())).await,
+            node.purge(Purge::All).await,
+            node.purge_softly(Purge::All).await,
+        ]
+    });
+    for outcome in site.finish(purging).expect("an end") {
+        // A wait for the log ends with another error.
+        let refusal = outcome.expect_err("a refusal").to_string();
+        assert!(refusal.contains("cannot reach a majority"), "{refusal}");
+    }
 }
 
 #[test]

@@ -10,7 +10,7 @@ use straightway_mirrors::{Algorithm, Digest};
 use crate::node::commands::Bundle;
 use crate::scenario::{Command, Setup, Target, Variety};
 use crate::site::Site;
-use crate::world::catalog::{Repository, Version};
+use crate::world::catalog::{Repository, Version, sha256};
 
 /// By version, and by whether it is an update of the version before. Each names the default tag.
 static BUNDLES: LazyLock<BTreeMap<(Version, bool), Bytes>> = LazyLock::new(make_all);
@@ -34,6 +34,13 @@ pub(crate) fn has_shorter_update(version: Version) -> bool {
     BUNDLES[&(version, true)] != BUNDLES[&(version, false)]
 }
 
+/// A version of the own model with these files in place of its usual ones.
+pub(crate) fn with_files(version: Version, bodies: &[Vec<u8>]) -> Bytes {
+    let files: Vec<_> =
+        bodies.iter().enumerate().map(|(at, body)| (format!("{at:03}"), &body[..])).collect();
+    own_model(version, &files, BTreeSet::new()).bytes
+}
+
 fn make_all() -> BTreeMap<(Version, bool), Bytes> {
     let setup = Setup { members: 1, is_offline: false, network: None, variety: Variety::Uniform };
     let mut bundles = BTreeMap::new();
@@ -43,7 +50,12 @@ fn make_all() -> BTreeMap<(Version, bool), Bytes> {
             let source = Site::start(setup).expect("a node");
             source.service.state().tags.insert(repository, version.number);
             let make = |since| match repository {
-                Repository::Own => own_model(version, since),
+                Repository::Own => {
+                    let files = version.files().iter();
+                    let files: Vec<_> =
+                        files.map(|file| (file.name.to_owned(), &*file.bytes)).collect();
+                    own_model(version, &files, since)
+                }
                 _ => exported(&source, repository, since),
             };
             bundles.insert((version, true), make(earlier_files).bytes);
@@ -63,11 +75,16 @@ fn exported(source: &Site, repository: Repository, since: BTreeSet<EarlierFile>)
     source.finish(exporting).expect("an end").expect("an export")
 }
 
-fn own_model(version: Version, since: BTreeSet<EarlierFile>) -> Bundle {
-    let files = version.files().iter().map(|file| {
-        let digest = Digest::from_hex(Algorithm::Sha256, &file.digest).expect("a digest");
-        let recorded = RecordedFile::new(file.name.to_owned(), file.bytes.len() as u64, digest);
-        RecordedFile { blob: Some(file.digest.clone()), ..recorded }
+fn own_model(version: Version, named: &[(String, &[u8])], since: BTreeSet<EarlierFile>) -> Bundle {
+    let mut bodies = BTreeMap::new();
+    let files = named.iter().map(|(name, body)| {
+        let hex = sha256(body);
+        let digest = Digest::from_hex(Algorithm::Sha256, &hex).expect("a digest");
+        bodies.insert(hex.clone(), *body);
+        RecordedFile {
+            blob: Some(hex),
+            ..RecordedFile::new(name.clone(), body.len() as u64, digest)
+        }
     });
     let name = version.repository.path().to_owned();
     let record = ArtifactRecord {
@@ -82,9 +99,8 @@ fn own_model(version: Version, since: BTreeSet<EarlierFile>) -> Bundle {
     let contents = layout.finish_since(since).expect("a bundle");
     let mut bytes = contents.head();
     for blob in &contents.blobs {
-        let file = version.files().iter().find(|file| file.digest == blob.hex).expect("a file");
         bytes.extend(EntryName::Blob(blob.hex.clone()).header(blob.len));
-        bytes.extend([&file.bytes, padding(blob.len)].concat());
+        bytes.extend([bodies[&blob.hex], padding(blob.len)].concat());
     }
     bytes.extend(END_OF_ARCHIVE);
     Bundle { bytes: bytes.into(), files }

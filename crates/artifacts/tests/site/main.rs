@@ -16,6 +16,7 @@ mod absences;
 mod bundles;
 mod cluster;
 mod exports;
+mod imports;
 mod node;
 mod operator;
 mod oracle;

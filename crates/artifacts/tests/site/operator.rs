@@ -38,6 +38,12 @@ impl Site {
         self.finish(pulling).expect("an end")
     }
 
+    /// The keys of a node's responses.
+    pub(crate) fn keys(&self, index: usize) -> Vec<String> {
+        let listing = self.machines[index].spawn(|node| async move { node.response_keys().await });
+        self.finish(listing).expect("an end")
+    }
+
     /// Changes the last file of a version while a node is down.
     pub(crate) fn damage(
         &mut self,

@@ -1,10 +1,13 @@
 //! `verify`, after damage that the checksums show and after damage that only the digest shows.
+use std::collections::BTreeSet;
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt as _;
 use std::time::Duration;
 
 use straightway_artifacts::commands::{CheckState, VerifyReport};
 
 use crate::run::{falsify_body, flip_body};
-use crate::scenario::Setup;
+use crate::scenario::{Setup, Target};
 use crate::site::Site;
 use crate::world::catalog::{Repository, Version};
 use crate::{ONE_TEST, bundles, offline_site};
@@ -86,4 +89,33 @@ fn no_slice_is_dropped_while_an_absent_member_may_have_the_sound_one() {
     site.start_machine(2).expect("a start");
     site.timeline.pass(MOMENT);
     verify(&site, version, CheckState::Mended);
+}
+
+#[test]
+fn the_service_mends_the_documents_and_files_of_a_version_without_a_keep() {
+    let _alone = ONE_TEST.lock();
+    let version = Repository::Model.version(0);
+    let setup = Setup { is_offline: false, ..offline_site(1) };
+    let site = Site::start(setup).expect("a node");
+    let warming =
+        site.machines[0].spawn(|node| async move { node.warm(Target::Exact(version), None).await });
+    site.finish(warming).expect("an end").expect("a model");
+    site.timeline.pass(MOMENT);
+    // A branch may have moved on, so it is left to the next client.
+    let is_of_version = |key: &String| !key.contains("/revision/main");
+    let keys =
+        |site: &Site| site.keys(0).into_iter().filter(is_of_version).collect::<BTreeSet<_>>();
+    let stored = keys(&site);
+    for text in [&version.files()[1].bytes[..32], br#""sha":"#] {
+        println!("damage in {}", text.escape_ascii());
+        // While the node runs, because the listing after a start would find the damage before the check does.
+        verify(&site, version, CheckState::Sound);
+        let path = site.machines[0].cache_file();
+        let file = File::options().write(true).open(&path).expect("a cache file");
+        for place in memchr::memmem::find_iter(&fs::read(path).expect("a cache file"), text) {
+            file.write_all_at(&[!text[0]], place as u64).expect("damage");
+        }
+        verify(&site, version, CheckState::Mended);
+        assert_eq!(keys(&site), stored);
+    }
 }

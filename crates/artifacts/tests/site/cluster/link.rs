@@ -36,6 +36,8 @@ pub(crate) struct Network {
     pub(crate) breakpoint: Breakpoint,
     /// Whether some messages are delayed now.
     pub(crate) is_slow: AtomicBool,
+    /// Whether each member fails to read its objects back for another one.
+    pub(crate) fails_read_backs: AtomicBool,
     /// While it is set, the bytes of each replica wait for its next change. Their receiver has a half-written object until then.
     pub(crate) holds_copies: watch::Sender<bool>,
     /// What happens to the next message.
@@ -65,6 +67,7 @@ impl Network {
         Self {
             breakpoint: Breakpoint::default(),
             is_slow: AtomicBool::new(false),
+            fails_read_backs: AtomicBool::new(false),
             holds_copies: watch::Sender::new(false),
             next_fate: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
@@ -193,6 +196,11 @@ impl SimulatedLink {
 
     async fn deliver(&self, member: u64, call: MemberCall) -> Result<MemberAnswer, CallError> {
         const UNREACHABLE: &str = "it cannot be reached";
+        if matches!(call, MemberCall::ReadBack { .. })
+            && self.network.fails_read_backs.load(Ordering::Relaxed)
+        {
+            return Err("its disk fails".into());
+        }
         let fate = if member == self.id { Fate::Delivered } else { self.network.send().await };
         let process = self.process_of(member).filter(|_| fate != Fate::Lost);
         let (runtime, receiver) = process.ok_or(UNREACHABLE)?;

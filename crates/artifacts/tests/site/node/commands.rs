@@ -200,7 +200,11 @@ impl Node {
         }
     }
 
-    async fn purge(&self, what: Purge) -> CommandResult<()> {
+    pub(crate) async fn purge_softly(&self, what: Purge) -> CommandResult<()> {
+        Ok(self.artifacts.purge_softly(what).await?)
+    }
+
+    pub(crate) async fn purge(&self, what: Purge) -> CommandResult<()> {
         self.artifacts.purge(what, &REQUESTER).await?;
         Ok(())
     }
@@ -208,6 +212,11 @@ impl Node {
     /// Takes the first file of a version from the cache without a word to the proxy or the ledger, as an eviction does.
     pub(crate) async fn lose(&self, version: Version) {
         self.disks.first().purge(self.prefix_of(version)).await.expect("a purge");
+    }
+
+    /// As [`Self::lose`], for one object.
+    pub(crate) async fn lose_key(&self, key: &str) {
+        self.disks.first().remove(key).await.expect("a removal");
     }
 
     /// As if it had applied the purge of a key that it does not have.

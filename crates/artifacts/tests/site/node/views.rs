@@ -108,6 +108,11 @@ impl Node {
         self.disks.protected_bytes()
     }
 
+    /// The most bytes that its cache takes.
+    pub(crate) fn largest_possible(&self) -> u64 {
+        self.disks.largest_possible()
+    }
+
     /// For each kept key with slices, the numbers of the bodies to which they belong.
     pub(crate) fn kept_sliced_bodies(&self) -> BTreeMap<String, BTreeSet<u64>> {
         let mut bodies = BTreeMap::<String, BTreeSet<u64>>::new();
@@ -127,6 +132,24 @@ impl Node {
             keys.push(meta.expect("a sound object").key);
         }
         keys
+    }
+
+    /// The keys of all stored slices, which lists leave out.
+    pub(crate) fn slice_keys(&self) -> Vec<String> {
+        let mut keys = Vec::new();
+        self.disks.each_key(&["http".to_owned()], |key| keys.push(key.to_owned()));
+        keys.retain(|key| ResponseKey::parse(key).is_slice());
+        keys
+    }
+
+    /// The digests to which the stored responses for a path lead.
+    pub(crate) async fn digests_at(&self, path: &str) -> Vec<String> {
+        let responses = straightway_proxy::ResponseStore::new(self.disks.clone());
+        let mut digests = Vec::new();
+        for key in self.response_keys().await.iter().filter(|key| key.contains(path)) {
+            digests.extend(responses.content_of(key).await.expect("a sound cache").digest);
+        }
+        digests
     }
 
     /// Has a client store an object that has nothing to do with a mirror.

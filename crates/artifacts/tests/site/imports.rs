@@ -1,0 +1,114 @@
+//! Where imports store their files, and what they make of those that are stored already.
+use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use straightway_testing::random_bytes;
+
+use crate::node::commands::Outcome;
+use crate::scenario::{Command, Setup, Variety};
+use crate::site::Site;
+use crate::world::catalog::{Repository, Version};
+use crate::{ONE_TEST, bundles, offline_site};
+
+const MOMENT: Duration = Duration::from_secs(2);
+
+fn slices(site: &Site, index: usize) -> BTreeSet<String> {
+    site.machines[index].node().expect("a running node").slice_keys().into_iter().collect()
+}
+
+/// New sites that have imported a version without a keep. Its slices have other owners in each, because keys contain the service's port.
+fn sites_with(members: usize, version: Version) -> impl Iterator<Item = Site> {
+    (0..12).map(move |_| {
+        let site = Site::start(offline_site(members)).expect("a cluster");
+        site.succeeds(0, Command::Import(version, None));
+        site
+    })
+}
+
+/// Imports an own model without a keep.
+fn import_files(site: &Site, index: usize, files: &[Vec<u8>]) {
+    let version = Repository::Own.version(0);
+    let bundle = bundles::with_files(version, files);
+    let import =
+        site.machines[index].spawn(|node| node.run(Command::Import(version, None), Some(bundle)));
+    let outcome = site.finish(import);
+    assert!(matches!(outcome, Some(Outcome::Done(_))), "{outcome:?}");
+}
+
+/// Leaves an `import --keep` waiting in the middle of its bundle.
+fn import_half(site: &Site, version: Version) {
+    let bundle = bundles::for_command(Command::Import(version, None)).expect("a bundle");
+    let _import = site.machines[0].spawn(|node| async move { node.import_half(bundle).await });
+    site.timeline.run_until(MOMENT, || false);
+}
+
+#[test]
+fn an_import_without_a_keep_fills_at_most_half_of_a_small_member() {
+    const FILES_THAT_FIT: u64 = 24;
+    let _alone = ONE_TEST.lock();
+    let setup = Setup { variety: Variety::OneLarge, ..offline_site(2) };
+    let site = Site::start(setup).expect("a cluster");
+    let room = site.machines[1].node().expect("a running node").largest_possible();
+    let len = usize::try_from(room / FILES_THAT_FIT).expect("a small number");
+    // The small member owns about half of them, which would just fit.
+    let files: Vec<_> = (0..32).map(|seed| random_bytes(seed, len)).collect();
+    import_files(&site, 0, &files);
+    let bodies = site.keys(1).iter().filter(|key| key.contains("#sha256:")).count();
+    assert!(bodies as u64 <= FILES_THAT_FIT / 2, "it has {bodies} files");
+}
+
+#[test]
+fn an_import_relies_on_the_file_of_another_member_only_after_a_read_back() {
+    let _alone = ONE_TEST.lock();
+    let mut site = Site::start(offline_site(3)).expect("a cluster");
+    // So many that each member owns some.
+    let files: Vec<_> = (0..32).map(|seed| random_bytes(seed, 20_000)).collect();
+    let bodies_after_imports = |site: &Site, index| {
+        import_files(site, index, &files);
+        site.keys(index).iter().filter(|key| key.contains("#sha256:")).count()
+    };
+    site.kill(2);
+    bodies_after_imports(&site, 0);
+    site.start_machine(2).expect("a start");
+    site.timeline.pass(MOMENT);
+    assert_eq!(bodies_after_imports(&site, 2), 0);
+    site.network.fails_read_backs.store(true, Ordering::Relaxed);
+    assert_ne!(bodies_after_imports(&site, 2), 0);
+}
+
+#[test]
+fn an_import_with_a_keep_first_moves_the_stored_files_to_their_holders() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let version = Repository::Large.version(0);
+    // Nothing has to move if the owners of all slices happen to be holders.
+    let has_moved = sites_with(5, version).any(|site| {
+        let counts = || (0..5).map(|index| slices(&site, index).len());
+        let all: usize = counts().sum();
+        import_half(&site, version);
+        counts().filter(|count| *count == all).count() == 3
+    });
+    assert!(has_moved);
+}
+
+#[test]
+fn it_first_drops_a_body_that_lacks_slices_unless_an_absent_member_may_have_them() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let version = Repository::Large.version(0);
+    for is_absent in [false, true] {
+        let is_spread = |site: &Site| (1..3).all(|index| !slices(site, index).is_empty());
+        let mut site = sites_with(3, version).find(is_spread).expect("slices on both members");
+        let earlier = slices(&site, 1);
+        let lost = slices(&site, 2).pop_first().expect("a slice");
+        if is_absent {
+            site.kill(2);
+            site.timeline.pass(MOMENT);
+        } else {
+            site.finish(site.machines[2].spawn(|node| async move { node.lose_key(&lost).await }));
+        }
+        import_half(&site, version);
+        assert_eq!(slices(&site, 1).is_disjoint(&earlier), !is_absent);
+    }
+}
