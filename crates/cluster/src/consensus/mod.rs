@@ -2,6 +2,7 @@
 //!
 //! [`Core`] wraps `raft::RawNode`. It reads no clock, no file and no socket. Its driver ticks it, passes it the validated
 //! messages of peers, carries out each [`Output`] in order, and reports which entries have been persisted and applied.
+mod heartbeats;
 mod logger;
 mod reads;
 
@@ -27,7 +28,7 @@ use reads::Reads;
 /// this.
 pub const ELECTION_TICKS: usize = 10;
 /// Ticks between two heartbeats.
-pub const HEARTBEAT_TICKS: usize = 1;
+pub const HEARTBEAT_TICKS: usize = 2;
 /// Ticks after which a snapshot is offered again. A follower that is already fetching it ignores the offer.
 const OFFER_TICKS: usize = 100;
 /// Most bytes of entries that are read for one append message, or one entry of any length.
@@ -324,6 +325,12 @@ impl Core {
         Ok(())
     }
 
+    /// Whether a [`Core::read`] before the next poll would cause no further message.
+    pub(crate) fn is_read_free(&self) -> bool {
+        let raft = &self.raw.raft;
+        raft.prs().is_singleton() || raft.msgs.iter().any(heartbeats::is_heartbeat)
+    }
+
     /// Hands leadership to a voter, as soon as it has the whole log.
     pub fn transfer(&mut self, to: RaftId) {
         self.raw.transfer_leader(to);
@@ -332,6 +339,7 @@ impl Core {
     /// A peer could not be sent to.
     pub fn unreachable(&mut self, peer: RaftId) {
         self.raw.report_unreachable(peer);
+        heartbeats::resume(&mut self.raw.raft, peer);
     }
 
     /// A peer could not take a snapshot.
@@ -364,6 +372,7 @@ impl Core {
         {
             self.raw.read_index(context);
         }
+        heartbeats::drop_needless(&mut self.raw.raft);
         while self.raw.has_ready() {
             self.one_ready(&mut output)?;
         }

@@ -183,6 +183,12 @@ impl LeaseTable {
         }
     }
 
+    /// Whether all waiting requests renew leases that have at least three quarters of their length left.
+    pub(crate) fn can_wait(&self, now: BootTime) -> bool {
+        let mut asking = self.members.iter().filter(|member| member.asked.is_some());
+        asking.all(|member| member.until.since(now) >= self.length * 3 / 4)
+    }
+
     /// If a member has asked for a lease, begins a round: returns the number under which a majority is to confirm leadership from now on.
     pub fn confirm_wanted(&mut self, now: BootTime) -> Option<u64> {
         self.rounds.retain(|round| now.since(round.began) < ROUND_LASTS);

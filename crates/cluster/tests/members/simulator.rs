@@ -489,3 +489,43 @@ fn a_member_that_was_the_only_voter_does_not_lead_alone_when_it_starts_again() {
     }
     world.heal();
 }
+
+#[test]
+fn reads_share_heartbeats_and_idle_learners_get_few() {
+    let mut world = World::new(1, 4, 3);
+    world.faults = false;
+    // Counts the messages to each member, while the leader begins a read with each heartbeat.
+    let idle = |world: &mut World, ticks: u64| {
+        let mut counts = [0; 4];
+        for tick in 0..ticks {
+            for at in 0..4 {
+                let core = &mut world.nodes[at].running.as_mut().expect("it runs").core;
+                core.tick();
+                if tick % 2 == 0 {
+                    let _ = core.read(tick);
+                }
+                world.poll(at);
+            }
+            while !world.wire.is_empty() {
+                for (_, message) in &world.wire {
+                    counts[usize::try_from(message.to - 1).expect("small")] += 1;
+                }
+                world.now += 1;
+                world.deliver();
+                for at in 0..4 {
+                    world.flush(at);
+                    world.poll(at);
+                }
+            }
+        }
+        counts
+    };
+    idle(&mut world, 20);
+    world.propose_members(0, vec![single(4, ConfChangeType::AddLearnerNode)]);
+    idle(&mut world, 20);
+    assert_eq!(idle(&mut world, 100), [110, 50, 50, 10]);
+    for _ in 0..5 {
+        world.nodes[0].running.as_mut().expect("it runs").core.unreachable(4);
+        assert_eq!(idle(&mut world, 2)[3], 1, "it may have restarted");
+    }
+}

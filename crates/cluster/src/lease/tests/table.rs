@@ -221,3 +221,17 @@ fn a_member_that_asks_too_often_is_waited_for() {
     assert_eq!(table.wait_for(102, at(3200)), Wait::Until(at(5201)));
     assert_eq!(table.wait_for(250, at(3200)), Wait::Until(at(3199 + 2200)));
 }
+
+#[test]
+fn only_timely_renewals_can_wait_for_a_heartbeat() {
+    let mut table = LeaseTable::new(at(0), false);
+    table.members(&[1, 2], 1, at(0));
+    table.became_leader(1, at(0));
+    table.asked(2, &Ask { seq: 1, applied: 1 });
+    assert!(!table.can_wait(at(0)), "it has no lease");
+    let round = table.confirm_wanted(at(0)).unwrap();
+    assert_eq!(table.confirmed(round, 1, 1, at(0)).len(), 1);
+    table.asked(2, &Ask { seq: 2, applied: 1 });
+    assert!(table.can_wait(at(600)));
+    assert!(!table.can_wait(at(1000)), "a request was lost");
+}

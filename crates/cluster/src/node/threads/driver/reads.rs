@@ -19,9 +19,14 @@ impl Driver {
         self.state.last_token
     }
 
-    /// Asks a majority to confirm this leader for the members that requested a lease.
+    /// Asks a majority to confirm this leader for the members that requested a lease. Timely renewals share the next heartbeat, so the
+    /// number of rounds does not grow with the members.
     pub(super) fn begin_leases(&mut self) {
-        let Some(round) = self.state.lease.confirm_wanted(boot_clock()) else { return };
+        let now = boot_clock();
+        if !self.core.is_read_free() && self.state.lease.can_wait(now) {
+            return;
+        }
+        let Some(round) = self.state.lease.confirm_wanted(now) else { return };
         let token = self.next_token();
         if self.core.read(token).is_ok() {
             self.state.reads.insert(token, Reader::Leases(round));

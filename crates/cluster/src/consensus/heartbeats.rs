@@ -1,0 +1,47 @@
+//! Decides which of the leader's heartbeats are sent. Raft tolerates the loss of any message, so this cannot affect safety.
+use raft::Raft;
+use raft::prelude::{Message, MessageType};
+
+use crate::ids::RaftId;
+use crate::log::RaftStorage;
+
+pub(super) fn is_heartbeat(message: &Message) -> bool {
+    message.get_msg_type() == MessageType::MsgHeartbeat
+}
+
+/// Keeps only the last queued heartbeat for each member, because its answer confirms all earlier reads too. Idle learners get none.
+pub(super) fn drop_needless(raft: &mut Raft<RaftStorage>) {
+    let mut messages = std::mem::take(&mut raft.msgs);
+    let mut receivers = Vec::new();
+    messages.reverse();
+    messages.retain(|message| {
+        if !is_heartbeat(message) {
+            return true;
+        }
+        if receivers.contains(&message.to) || is_idle_learner(raft, message.to) {
+            return false;
+        }
+        receivers.push(message.to);
+        true
+    });
+    messages.reverse();
+    raft.msgs = messages;
+}
+
+/// Lets a learner get all heartbeats until it answers, because it may have restarted and forgotten its leader.
+pub(super) fn resume(raft: &mut Raft<RaftStorage>, member: RaftId) {
+    if is_idle_learner(raft, member)
+        && let Some(progress) = raft.mut_prs().get_mut(member)
+    {
+        progress.recent_active = false;
+    }
+}
+
+/// A learner neither confirms reads nor stands for election, so it needs heartbeats only to catch up. The library clears `recent_active`
+/// after each election timeout, so an idle learner still gets one in that time.
+fn is_idle_learner(raft: &Raft<RaftStorage>, member: RaftId) -> bool {
+    raft.prs().conf().learners().contains(&member)
+        && raft.prs().get(member).is_some_and(|progress| {
+            progress.recent_active && progress.committed_index >= raft.raft_log.last_index()
+        })
+}
