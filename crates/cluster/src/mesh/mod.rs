@@ -6,6 +6,8 @@
 //!                      heartbeat ──> another peer ──> the peer that is silent ──> back the same way, 3 hops at most
 //!                      a reply comes: Relayed, else: Suspect
 //! ```
+//! From six members on, a peer that has answered is left out at some ticks, so that a member's work does not grow with the cluster.
+//!
 //! The messages are those of [`straightway_packet::overlay`], one in each datagram, sealed for each pair of members (see `seal`). A
 //! datagram that is not authenticated changes nothing but a counter. Members trust each other: one that forwards a heartbeat could invent
 //! the answer.
@@ -33,7 +35,7 @@ pub use protocol::Mesh;
 pub use reject::{Reject, Rejected};
 pub use seal::MAX_DATAGRAM;
 
-/// How often a heartbeat is sent to each peer.
+/// How often a heartbeat is sent to each peer. In a large cluster, peers that answer get fewer.
 pub const PERIOD: Duration = Duration::from_millis(250);
 /// Peers, at most.
 pub const MAX_PEERS: usize = 64;
@@ -47,7 +49,7 @@ pub struct MeshConfig {
     pub me: RaftId,
     /// Its key.
     pub key: NodeKey,
-    /// How often a heartbeat is sent to each peer.
+    /// How often a heartbeat is sent to each peer, at most.
     pub period: Duration,
     /// Periods without an answer after which a peer is suspected.
     pub missed: u32,

@@ -84,7 +84,10 @@ pub(super) struct Peer {
     pub(super) via: (RaftId, u32),
     /// Since when it is being sent to.
     pub(super) since: Option<BootTime>,
+    /// When it last answered directly, or its heartbeat was skipped.
     pub(super) last_direct: Option<BootTime>,
+    /// Whether no direct answer has arrived since the last heartbeat.
+    is_awaited: bool,
     pub(super) last_relayed: Option<BootTime>,
     pub(super) reach: Reach,
     sent: u64,
@@ -106,6 +109,7 @@ impl Peer {
             via: (0, 0),
             since: None,
             last_direct: None,
+            is_awaited: false,
             last_relayed: None,
             reach: Reach::Unknown,
             sent: 0,
@@ -132,6 +136,16 @@ impl Peer {
         self.next_probe = (self.next_probe + 1) % PROBES;
         self.sent += u64::from(!relayed);
         self.since.get_or_insert(at);
+        self.is_awaited = true;
+    }
+
+    /// Skips one heartbeat, which then does not count as silence. `false`: the peer needs it, because it has not answered.
+    pub(super) fn skip_heartbeat(&mut self, now: BootTime) -> bool {
+        if self.is_awaited || self.reach != Reach::Direct {
+            return false;
+        }
+        self.last_direct = Some(now);
+        true
     }
 
     /// Takes the answer to the heartbeat `id`; `None`: it was answered before, is too old, or was never sent.
@@ -148,6 +162,7 @@ impl Peer {
         let answer = Answer { relayed: probe.relayed, rtt: now.since(probe.at) };
         if !answer.relayed {
             self.answered += 1;
+            self.is_awaited = false;
             if !late {
                 self.outcome(true);
             }
@@ -158,7 +173,7 @@ impl Peer {
     /// Counts heartbeats as lost that were not answered within `limit` and the expected round trip.
     pub(super) fn expire(&mut self, now: BootTime, limit: Duration) {
         for place in 0..PROBES {
-            let Probe { at, relayed, .. } = self.probes[place];
+            let Probe { at, relayed, open: true, .. } = self.probes[place] else { continue };
             let patience = if relayed { &self.relayed } else { &self.direct }.patience();
             if now.since(at) >= limit.saturating_add(patience) {
                 self.count_lost(place);

@@ -17,6 +17,10 @@ use crate::lease::BootTime;
 
 /// Messages that are forwarded between two ticks, at most.
 const MAX_PASSED_ON: u32 = 256;
+/// For each this many members, the heartbeats to a peer that answers are one more tick apart.
+const MEMBERS_PER_TICK: usize = 3;
+/// The most ticks between them, which limits how late a failure is noticed.
+const MAX_TICKS_APART: usize = 8;
 
 /// One node of the mesh.
 #[derive(Debug)]
@@ -105,9 +109,14 @@ impl Mesh {
         self.ticks = self.ticks.wrapping_add(1);
         self.passed_on = 0;
         let limit = self.limit();
+        let ticks_apart = ((self.peers.len() + 1) / MEMBERS_PER_TICK).clamp(1, MAX_TICKS_APART);
+        let is_for_all = self.ticks.is_multiple_of(ticks_apart);
         for place in 0..self.peers.len() {
             self.peers[place].expire(now, limit);
             self.judge(place, now, out);
+            if !is_for_all && self.peers[place].skip_heartbeat(now) {
+                continue;
+            }
             let heartbeat = Heartbeat { duration_ms, id: 0, hops: 0, source: self.mac };
             self.probe(place, place, heartbeat, now, out);
             let peer = &self.peers[place];

@@ -158,6 +158,48 @@ fn messages_are_passed_on_three_times_and_no_more() {
     assert_eq!(reached(6), Reach::Suspect);
 }
 
+/// Members that all reach each other, and have just exchanged heartbeats.
+fn complete(count: u64) -> Network {
+    let mut network = Network::new(count);
+    for a in 1..=count {
+        (1..a).for_each(|b| network.link(a, b, 1));
+    }
+    network.run(8);
+    network
+}
+
+#[test]
+fn the_heartbeats_of_a_member_do_not_grow_with_the_cluster() {
+    let sent = |network: &mut Network| -> u64 {
+        network.mesh(1).statuses().iter().map(|(_, status)| status.sent).sum()
+    };
+    for (count, expected) in [(3, 16), (5, 32), (12, 22), (24, 23)] {
+        let mut network = complete(count);
+        let before = sent(&mut network);
+        network.run(8);
+        assert_eq!(sent(&mut network) - before, expected, "{count} members");
+        assert_eq!(network.events, []);
+    }
+}
+
+#[test]
+fn a_large_cluster_suspects_a_silent_member_after_four_lost_heartbeats() {
+    let mut network = complete(24);
+    network.paused = vec![3];
+    network.cut(1, 2);
+    network.run(7 + 4);
+    assert_eq!(network.events, []);
+    network.run(1);
+    let suspicions = network.events.iter().filter_map(|(_, event)| match event {
+        Event::Suspected { peer } => Some(*peer),
+        _ => None,
+    });
+    assert_eq!(suspicions.collect::<Vec<_>>(), [3; 23]);
+    network.paused.clear();
+    network.run(1);
+    assert_eq!(network.mesh(1).status(3).unwrap().reach, Reach::Direct);
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { cases: 48, ..ProptestConfig::default() })]
     #[test]
