@@ -20,6 +20,7 @@ pub mod net;
 pub mod node;
 pub mod store;
 mod sys;
+mod timer;
 pub mod transfer;
 
 #[doc(hidden)]

@@ -58,11 +58,13 @@ pub(crate) const BULK_WINDOW: u32 = 16 << 20;
 const FIRST_ROUND_TRIP: Duration = Duration::from_millis(50);
 
 /// Transport settings of a connection. The accepting side begins with one stream for the hello, and allows more when it knows the lane.
-fn transport(limits: &NetLimits, window: u32, send_window: u32) -> QuicTransportConfig {
+fn transport(limits: &NetLimits, side: Side, window: u32, send_window: u32) -> QuicTransportConfig {
     let idle = IdleTimeout::try_from(limits.idle).ok();
+    // Later than a lane's ping, and later on one side, because keep-alives that are due together would all be sent.
+    let delay = limits.keep_alive / if side == Side::Client { 8 } else { 4 };
     QuicTransportConfig::builder()
         .max_idle_timeout(idle)
-        .keep_alive_interval(limits.keep_alive)
+        .keep_alive_interval(limits.keep_alive.saturating_add(delay))
         .initial_rtt(FIRST_ROUND_TRIP)
         .stream_receive_window(VarInt::from_u32(STREAM_WINDOW))
         .receive_window(VarInt::from_u32(window))
@@ -116,7 +118,7 @@ pub(crate) async fn bind(
         .secret_key(secret.clone())
         .alpns(alpns.map(<[u8]>::to_vec).collect())
         // On accepted connections this node sends the objects that peers request.
-        .transport_config(transport(limits, LANE_WINDOW, BULK_WINDOW))
+        .transport_config(transport(limits, Side::Server, LANE_WINDOW, BULK_WINDOW))
         .hooks(MembersOnly { members, refusals });
     bind_to(builder, address).await
 }
@@ -129,7 +131,7 @@ pub(crate) async fn bind_client(
 ) -> Result<Endpoint, ClusterError> {
     let builder = Endpoint::builder(presets::Minimal)
         .secret_key(secret.clone())
-        .transport_config(transport(limits, LANE_WINDOW, LANE_WINDOW));
+        .transport_config(transport(limits, Side::Client, LANE_WINDOW, LANE_WINDOW));
     bind_to(builder, address).await
 }
 
@@ -203,7 +205,12 @@ pub(crate) async fn dial(
     let address = addresses.iter().fold(EndpointAddr::new(key), |to, at| to.with_ip_addr(*at));
     let bulk = protocol == alpn(Lane::Bulk);
     let window = if bulk { BULK_WINDOW } else { LANE_WINDOW };
-    let options = ConnectOptions::new().with_transport_config(transport(limits, window, window));
+    let options = ConnectOptions::new().with_transport_config(transport(
+        limits,
+        Side::Client,
+        window,
+        window,
+    ));
     let options = options.with_additional_alpns(
         lane_of_alpn(protocol).map(|_| addressee(key)).into_iter().collect(),
     );

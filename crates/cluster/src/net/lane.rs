@@ -38,8 +38,8 @@ pub struct LaneStats {
     pub received_bytes: u64,
     /// Bytes of them that were copied together on arrival.
     pub gathered_bytes: u64,
-    /// Time from the last ping on this connection to its echo; the peer may have been busy meanwhile. A ping is sent after
-    /// [`super::NetLimits::keep_alive`] without other messages.
+    /// Time from the last ping on this connection to its echo; the peer may have been busy meanwhile. See
+    /// [`super::NetLimits::keep_alive`].
     pub round_trip: Option<Duration>,
 }
 
@@ -88,6 +88,8 @@ pub(crate) struct OutLane {
     pub(crate) redial: watch::Sender<u64>,
     /// Signals a new address of the peer, so that the task dials without further delay.
     pub(crate) hinted: Notify,
+    /// Signals that the connection may be dead, so that the task sends a ping.
+    pub(crate) doubted: Notify,
     connection: Mutex<Option<Connection>>,
     /// Whether [`super::Inbound::Unreachable`] was reported, and the queue has not been empty since.
     told: AtomicBool,
@@ -107,6 +109,7 @@ impl OutLane {
             wake: Notify::new(),
             redial: watch::Sender::new(0),
             hinted: Notify::new(),
+            doubted: Notify::new(),
             connection: Mutex::new(None),
             told: AtomicBool::new(false),
             refused: Mutex::new(None),

@@ -23,7 +23,7 @@ const _: () = assert!(COMMAND as u64 + (64 << 10) <= LEAST_APPEND);
 pub struct NetLimits {
     /// A connection on which nothing arrives for this time is lost.
     pub idle: Duration,
-    /// After this time without messages, a ping is sent.
+    /// A lane without messages carries a ping or its echo about this often.
     pub keep_alive: Duration,
     /// How long dialling may take.
     pub dial: Duration,

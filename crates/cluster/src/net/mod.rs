@@ -31,6 +31,7 @@ mod queue;
 pub(crate) mod refusals;
 mod refused;
 mod rpc;
+pub(crate) mod silence;
 mod state;
 pub mod ticket;
 

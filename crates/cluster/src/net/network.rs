@@ -197,12 +197,23 @@ impl Network {
     pub fn exporter_key(&self, peer: RaftId) -> Option<[u8; 32]> {
         let node = &self.shared.node;
         let peer = self.shared.peer(peer)?;
+        let mut key = peer.exported.lock();
         let connection = if node.raft_id < peer.id {
             peer.control().connection()
         } else {
             peer.inbound_control()
         }?;
-        exported(&connection, MESH_LABEL, &node.cluster.0)
+        if key.is_none() {
+            *key = exported(&connection, MESH_LABEL, &node.cluster.0);
+        }
+        *key
+    }
+
+    /// Pings or disconnects silent peers. Call it every [`super::silence::CHECK_PERIOD`].
+    pub(crate) fn check_silence(&self, answers_mesh: impl Fn(RaftId) -> bool) {
+        for peer in self.shared.peers.read().values() {
+            peer.check_silence(answers_mesh(peer.id));
+        }
     }
 
     /// The bulk connection to a peer; dialled when there is none. Streams on it are for transfers.

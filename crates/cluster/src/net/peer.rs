@@ -1,6 +1,7 @@
 //! A peer: its addresses, its connections in both directions, and the limits for it.
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use iroh::endpoint::Connection;
@@ -14,6 +15,7 @@ use super::endpoint;
 use super::lane::{LaneStats, OutLane};
 use super::limits::NetLimits;
 use super::members::MemberAddress;
+use super::silence::{Action, Signs, Silence};
 use crate::ids::{NodeKey, RaftId};
 
 /// Addresses of a hint that are used at most.
@@ -93,6 +95,9 @@ pub(crate) struct Peer {
     pub(crate) served: Arc<Semaphore>,
     /// Calls that wait for its answer.
     pub(crate) calls: Pending,
+    /// The cached result of [`super::Network::exporter_key`]. Cleared by each new connection.
+    pub(crate) exported: Mutex<Option<[u8; 32]>>,
+    silence: Mutex<Silence>,
     stop: watch::Sender<bool>,
 }
 
@@ -116,6 +121,8 @@ impl Peer {
             transfers: [permits(limits.transfers), permits(limits.transfers), permits(1)],
             served: permits(limits.streams()),
             calls: Pending::new(limits.calls_pending),
+            exported: Mutex::default(),
+            silence: Mutex::default(),
             stop: watch::Sender::new(false),
         }
     }
@@ -214,10 +221,16 @@ impl Peer {
                 inbound.connections.iter_mut().for_each(|old| supersede(old.take()));
                 inbound.hellos = [None; 3];
             }
-            supersede(inbound.connections[lane as usize].replace(connection.clone()));
+            let earlier = inbound.connections[lane as usize].replace(connection.clone());
+            if let Some(out) = self.out(lane).filter(|_| earlier.is_some()) {
+                // The peer has given up that connection unnoticed, and perhaps the one of the other direction too.
+                out.doubted.notify_one();
+            }
+            supersede(earlier);
             inbound.hellos[lane as usize] = Some(*hello);
             restarted
         };
+        *self.exported.lock() = None;
         if restarted {
             // Dial again, because the old process cannot close its connections. They would last until they time out.
             self.redial();
@@ -264,8 +277,30 @@ impl Peer {
         self.stop.subscribe()
     }
 
+    /// Pings or disconnects the peer if it is silent. `answers`: whether it answers the mesh directly.
+    pub(crate) fn check_silence(&self, answers: bool) {
+        let Some(connection) = self.control.connection() else { return };
+        let writes = self.control.counters.batches.load(Ordering::Relaxed);
+        let datagrams = connection.stats().udp_rx.datagrams;
+        let action = self.silence.lock().check(Signs { answers, writes, datagrams });
+        match action {
+            Some(Action::Ping) => self.control.doubted.notify_one(),
+            Some(Action::Disconnect) => {
+                tracing::info!(peer = self.id, "closing the connections of a silent member");
+                self.disconnect(CloseCode::Superseded);
+            }
+            None => {}
+        }
+    }
+
     /// Ends its tasks and closes everything that connects to it.
     pub(crate) fn close(&self, code: CloseCode) {
+        self.disconnect(code);
+        self.stop.send_replace(true);
+        self.calls.fail_all("the connection was closed");
+    }
+
+    fn disconnect(&self, code: CloseCode) {
         let reason = code.to_string();
         let close = |connection: Option<Connection>| {
             if let Some(connection) = connection {
@@ -277,8 +312,6 @@ impl Peer {
         close(self.bulk_connection.lock().take());
         let inbound = std::mem::take(&mut self.inbound.lock().connections);
         inbound.into_iter().for_each(close);
-        self.stop.send_replace(true);
-        self.calls.fail_all("the connection was closed");
     }
 
     pub(crate) fn stats(&self) -> PeerStats {

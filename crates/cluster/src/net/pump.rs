@@ -74,6 +74,7 @@ pub(crate) async fn run(shared: Arc<NetworkState>, peer: Arc<Peer>, lane: Lane) 
                 unanswered = 0;
                 let since = Instant::now();
                 out.opened(&connection);
+                *peer.exported.lock() = None;
                 // The peer has just answered, so earlier requests to redial are done.
                 redial.mark_unchanged();
                 shared.connected(&peer, lane);
@@ -174,6 +175,7 @@ async fn pump(
     let encoder = Encoder::new(hello.max_message);
     let mut writer = Writer { out, stream, redial, encoder, sent: Sent::default() };
     let (mut batch, mut passing) = (Vec::with_capacity(64), Vec::new());
+    let mut has_pinged = shared.node.raft_id > peer.id;
     loop {
         out.drain_into(&mut batch, limits.batch_bytes);
         if batch.is_empty() {
@@ -181,10 +183,12 @@ async fn pump(
                 () = out.wake.notified() => {}
                 error = connection.closed() => return error.into(),
                 _ = writer.redial.changed() => return Lost::Restarted,
-                () = tokio::time::sleep(limits.keep_alive) => {
+                () = ping_due(out, limits.keep_alive, has_pinged) => {
+                    has_pinged = true;
                     let id = shared.ids.next_id();
-                    if out.pinged(id)
-                        && writer.encoder.ping(id).is_ok()
+                    // Sent even if an earlier ping is still being timed, because QUIC's acknowledgement is a sign of life.
+                    out.pinged(id);
+                    if writer.encoder.ping(id).is_ok()
                         && let Err(lost) = writer.write(shared).await
                     {
                         return lost;
@@ -196,6 +200,7 @@ async fn pump(
         if let Some(agreed) = peer.agreed(out.lane, &hello) {
             writer.encoder.agree(agreed, out.lane == Lane::Append);
         }
+        has_pinged = false;
         let messages = batch.len();
         if let Err(lost) = writer.send(shared, &mut batch, &mut passing).await {
             // Some of them may have arrived.
@@ -204,6 +209,12 @@ async fn pump(
         }
         out.caught_up();
     }
+}
+
+/// Waits until a lane is to send a ping. A ping and its echo keep the connections of both directions alive, so the two sides take turns.
+async fn ping_due(out: &OutLane, keep_alive: Duration, has_pinged: bool) {
+    let quiet = if has_pinged { keep_alive.saturating_add(keep_alive / 16) } else { keep_alive };
+    let _ = tokio::time::timeout(quiet, out.doubted.notified()).await;
 }
 
 /// Counts to be added after the write.

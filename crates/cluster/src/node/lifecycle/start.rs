@@ -16,7 +16,7 @@ use crate::ids::{ClusterId, RaftId, StorageId};
 use crate::lease::{LeaseTable, boot_clock};
 use crate::log::{LogOptions, RaftStorage, SegmentLog};
 use crate::mesh::discovery::Beacon;
-use crate::net::{Handlers, Identity, Lane, LocalNode, NetConfig, Network};
+use crate::net::{Handlers, Identity, Lane, LocalNode, NetConfig, Network, silence};
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::agreement::lease_renewal;
 use crate::node::agreement::snapshots::{self, Frozen, SnapshotFetcher};
@@ -27,7 +27,7 @@ use crate::node::later::Later;
 use crate::node::lifecycle::enrol::{
     CATALOGUE, LOG, Me, advertised, clear, enrol, listen_address, mesh_addresses, mesh_socket,
 };
-use crate::node::lifecycle::tasks::{introduce, receive, refresh_mesh, tell_leader};
+use crate::node::lifecycle::tasks::{introduce, receive, tell_leader, watch_connections};
 use crate::node::membership::admit::{Admission, Gatekeeper};
 use crate::node::membership::change::{Membership, promote};
 use crate::node::membership::missed::ask_for_members;
@@ -219,6 +219,8 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     };
     let mut net = NetConfig::new(listen, identity.secret().clone(), node);
     net.limits.compress = config.compress;
+    net.limits.keep_alive = silence::KEEP_ALIVE;
+    net.limits.idle = silence::IDLE;
     drop(reserved);
     let network = Network::start(net, inbound_sender, handlers, &known).await?;
     let mesh = Mesh::start(mesh, id, identity.key(), &catalogue)?;
@@ -387,7 +389,7 @@ fn spawn_tasks(node: &Node, repair_after: Duration) {
     tokio::spawn(ask_for_members(leader(), node.lease.clone()));
     tokio::spawn(expire::run(leader()));
     tokio::spawn(repair::run(Arc::downgrade(&node.repairer), repair_after));
-    tokio::spawn(refresh_mesh(Arc::downgrade(&node.peers)));
+    tokio::spawn(watch_connections(Arc::downgrade(&node.peers)));
 }
 
 /// The callback that the applying thread runs after a change of members. Holds the peers weakly: the thread must not keep the network

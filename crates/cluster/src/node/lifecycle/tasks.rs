@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 
 use crate::catalogue::{MemberChanged, Op};
 use crate::log::detach;
-use crate::net::{CloseCode, Inbound};
+use crate::net::{CloseCode, Inbound, silence};
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::cluster::Node;
 use crate::node::lifecycle::enrol::{Me, texts};
@@ -14,14 +14,13 @@ use crate::node::observer::Observer;
 use crate::node::peers::directory::{PEER_NAME, Peers, peer_name_of};
 use crate::node::threads::inbox::Arrived;
 use crate::node::threads::progress::Progress;
+use crate::timer::next_period;
 
 /// Pause while the queue of Raft's thread is full.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
 /// Pause between two checks of this node's entry in the catalogue.
 const INTRODUCE_PAUSE: Duration = Duration::from_millis(500);
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Pause between two checks for new connections.
-const REFRESH_PAUSE: Duration = Duration::from_millis(250);
 
 /// Passes messages of peers to Raft's thread. While its queue is full, nothing more is read from the network.
 pub(crate) async fn receive(node: Weak<Node>, mut inbound: mpsc::Receiver<Inbound>) {
@@ -55,12 +54,13 @@ pub(crate) async fn receive(node: Weak<Node>, mut inbound: mpsc::Receiver<Inboun
     }
 }
 
-/// Passes the secrets of new connections to the mesh.
-pub(crate) async fn refresh_mesh(peers: Weak<Peers>) {
+/// Passes the secrets of new connections to the mesh, and closes the connections of silent peers.
+pub(crate) async fn watch_connections(peers: Weak<Peers>) {
     loop {
-        tokio::time::sleep(REFRESH_PAUSE).await;
+        next_period(silence::CHECK_PERIOD).await;
         let Some(peers) = peers.upgrade() else { return };
         peers.mesh.refresh(&peers.network);
+        peers.network.check_silence(|peer| peers.mesh.answers_directly(peer));
     }
 }
 
@@ -96,7 +96,7 @@ pub(crate) async fn introduce(leader: Weak<LeaderClient>, me: Me) {
             tracing::debug!(%error, "this node's addresses could not be recorded; trying again");
         }
         drop(leader);
-        tokio::time::sleep(INTRODUCE_PAUSE).await;
+        next_period(INTRODUCE_PAUSE).await;
     }
 }
 

@@ -14,6 +14,7 @@ use crate::ids::RaftId;
 use crate::node::agreement::leader::{LeaderClient, refused};
 use crate::node::peers::methods;
 use crate::node::threads::inbox::Input;
+use crate::timer::next_period;
 
 /// How long a change of members may take.
 const DEADLINE: Duration = Duration::from_secs(20);
@@ -204,7 +205,7 @@ impl Membership {
 pub(crate) async fn promote(membership: Weak<Membership>) {
     let mut ready_before: Vec<RaftId> = Vec::new();
     loop {
-        sleep(LOOK).await;
+        next_period(LOOK).await;
         let Some(membership) = membership.upgrade() else { return };
         if !membership.leader.is_self() {
             ready_before.clear();

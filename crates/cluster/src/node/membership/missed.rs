@@ -14,6 +14,7 @@ use crate::node::agreement::leader::LeaderClient;
 use crate::node::peers::directory::{Peers, member_addresses};
 use crate::node::peers::methods;
 use crate::node::threads::lease::ServeLease;
+use crate::timer::next_period;
 
 /// Between two questions, and the timeout of each.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -28,7 +29,7 @@ struct MemberList {
 /// Asks the connected members in turn, as long as the node runs and no leader grants it a lease.
 pub(crate) async fn ask_for_members(leader: Weak<LeaderClient>, lease: Arc<ServeLease>) {
     for turn in 0_usize.. {
-        tokio::time::sleep(PAUSE).await;
+        next_period(PAUSE).await;
         let Some(leader) = leader.upgrade().filter(|leader| !leader.health.is_stopping()) else {
             return;
         };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::catalogue::Role;
 use crate::ids::RaftId;
 use crate::node::membership::change::Membership;
+use crate::timer::next_period;
 
 /// Interval between two checks. Shorter than an election timeout, after which Raft forgets who has answered.
 const LOOK: Duration = Duration::from_millis(250);
@@ -17,7 +18,7 @@ pub(crate) async fn remove_silent_learners(membership: Weak<Membership>, patienc
     }
     let mut silences = Silences::default();
     loop {
-        tokio::time::sleep(LOOK).await;
+        next_period(LOOK).await;
         let Some(membership) = membership.upgrade() else { return };
         // One at a time, because another learner may answer during a removal.
         let Some(member) = silences.look(&silent_learners(&membership), patience) else { continue };

@@ -88,6 +88,11 @@ impl Mesh {
         matches!(reach, Some(Reach::Direct | Reach::Relayed { .. }))
     }
 
+    /// Whether a member answers without the help of another one.
+    pub(crate) fn answers_directly(&self, id: RaftId) -> bool {
+        self.status(id).is_some_and(|status| status.reach == Reach::Direct)
+    }
+
     pub(crate) fn stop(&self) {
         self.handle.stop();
     }

@@ -1,0 +1,91 @@
+//! Notices a lost peer without frequent keep-alives.
+//!
+//! A member has up to six connections with each other one, so it keeps them alive only rarely, and QUIC would be late to time them out.
+//! Instead, it pings a peer when there is a reason for doubt: the mesh misses the peer, or a write on the control lane is not acknowledged.
+//! It counts checks and not time, so a pause of this node does not count against its peers.
+use std::time::Duration;
+
+/// A member's [`super::NetLimits::keep_alive`]. The QUIC library pings by itself after five seconds.
+pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(4);
+/// A member's [`super::NetLimits::idle`]. If a peer has a shorter one, that applies, and the peer's keep-alives sustain the connection.
+pub(crate) const IDLE: Duration = Duration::from_secs(15);
+/// Time between two checks.
+pub(crate) const CHECK_PERIOD: Duration = Duration::from_millis(250);
+/// Checks between two pings to a doubtful peer.
+const PING_CHECKS: u32 = 2;
+/// Checks for which a peer has been silent when the mesh misses it.
+const MESH_CHECKS: u32 = 4;
+/// Checks after which a silent peer is disconnected.
+const LOST_CHECKS: u32 = 12;
+
+/// The signs of life of a peer at one check.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Signs {
+    /// Whether it answers the mesh directly.
+    pub(super) answers: bool,
+    /// Writes on the control lane.
+    pub(super) writes: u64,
+    /// Datagrams that have arrived on that lane's connection.
+    pub(super) datagrams: u64,
+}
+
+/// The result of a check.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Ping,
+    Disconnect,
+}
+
+/// For how long a doubtful peer has been silent.
+#[derive(Debug, Default)]
+pub(super) struct Silence {
+    last: Signs,
+    checks: u32,
+}
+
+impl Silence {
+    pub(super) fn check(&mut self, signs: Signs) -> Option<Action> {
+        let last = std::mem::replace(&mut self.last, signs);
+        let is_doubtful = self.checks > 0 || !signs.answers || signs.writes != last.writes;
+        if signs.datagrams != last.datagrams || !is_doubtful {
+            self.checks = 0;
+            return None;
+        }
+        self.checks += 1;
+        if last.answers && !signs.answers {
+            self.checks = self.checks.max(MESH_CHECKS);
+        }
+        if self.checks >= LOST_CHECKS {
+            *self = Self::default();
+            return Some(Action::Disconnect);
+        }
+        self.checks.is_multiple_of(PING_CHECKS).then_some(Action::Ping)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_doubtful_peer_is_pinged_and_only_a_silent_one_is_disconnected() {
+        for (case, answers, writes, acknowledges, expected) in [
+            ("idle", true, 0, true, (0, None)),
+            ("a lost packet", true, 1, true, (1, None)),
+            ("the mesh is blocked", false, 0, true, (10, None)),
+            ("QUIC is blocked", true, 1, false, (5, Some(12))),
+            ("killed", false, 0, false, (4, Some(9))),
+        ] {
+            let mut silence = Silence::default();
+            silence.check(Signs { answers: true, writes: 0, datagrams: 1 });
+            let mut pings = 0;
+            let disconnected = (1..=30).find(|_| {
+                let datagrams = if acknowledges { 1 + pings } else { 1 };
+                let action = silence.check(Signs { answers, writes: writes + pings, datagrams });
+                pings += u64::from(action == Some(Action::Ping));
+                action == Some(Action::Disconnect)
+            });
+            assert_eq!((pings, disconnected), expected, "{case}");
+        }
+    }
+}
