@@ -30,7 +30,7 @@ use self::plan::{Circumstances, Job, Outcome, Plan, Surroundings, TICK};
 pub(super) use self::refetch::refetch;
 use super::service::Keeps;
 
-/// The pause of a member while nothing is kept.
+/// The pause of a member while nothing is kept, or nothing happens.
 const IDLE_TICK: Duration = Duration::from_millis(500);
 
 /// Checks kept files, reports and repairs losses, and moves replicas, until it is dropped.
@@ -53,9 +53,10 @@ pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
             }
             jobs.push(running);
         }
+        let is_idle = plan.is_idle_member(Instant::now());
         let pause = async {
             match () {
-                () if copy.protects_any() => sleep(TICK).await,
+                () if copy.protects_any() && !is_idle => sleep(TICK).await,
                 () if keeps.cluster().is_some() => sleep(IDLE_TICK).await,
                 () => copy.until_protecting().await,
             }

@@ -25,6 +25,8 @@ const TIME_SHARE: u32 = 100;
 const REPORT_TIME: Duration = Duration::from_micros(10);
 /// How often a member asks the others for their losses.
 const MEMBERS_INTERVAL: Duration = Duration::from_secs(3);
+/// An idle member calls at most this many others in each of these intervals, on average.
+const CALLS_PER_INTERVAL: usize = 4;
 /// How long the members that answer must stay the same before the files of the others are fetched. A restart takes less.
 const SETTLE: Duration = Duration::from_secs(3);
 /// The pause before the files of a keep are fetched once more. It doubles up to [`MAX_PAUSE`].
@@ -113,6 +115,8 @@ pub(super) struct Plan {
     refetch: Option<(ItemId, bool)>,
     /// From then on, the members that answer count as settled.
     settled: Instant,
+    /// When the surroundings or the ledger last changed.
+    last_change: Instant,
     replicas: Schedule,
     has_reason_to_replicate: bool,
     replica_pause: Duration,
@@ -159,6 +163,7 @@ impl Plan {
             damaged: BTreeMap::new(),
             next_attempts: BTreeSet::new(),
             refetch: None,
+            last_change: now,
             replicas: at_once,
             has_reason_to_replicate: false,
             replica_pause: PASS_REST,
@@ -195,9 +200,32 @@ impl Plan {
             self.has_new_stores = true;
         }
         self.unsure.add(edited);
-        self.has_reason_to_replicate |= has_new_surroundings || earlier.change != self.seen.change;
+        if has_new_surroundings || earlier.change != self.seen.change {
+            self.has_reason_to_replicate = true;
+            self.last_change = now;
+            self.members.latest = self.members.latest.min(now + MEMBERS_INTERVAL);
+        }
         if has_new_surroundings {
             self.replicas.latest = self.replicas.latest.min(now);
+        }
+    }
+
+    /// Whether this is a member that lacks nothing, and has seen no change for a while.
+    pub(super) fn is_idle_member(&self, now: Instant) -> bool {
+        self.seen.is_member
+            && self.seen.short_keeps == 0
+            && self.damaged.is_empty()
+            && now >= self.last_change + INTERVAL
+    }
+
+    /// The interval of a job that calls all members. It grows with their number while this one is idle.
+    fn stretched(&self, now: Instant, interval: Duration) -> Duration {
+        let members = self.seen.surroundings.answering.as_ref().map_or(0, Vec::len);
+        let factor = members.saturating_sub(1).div_ceil(CALLS_PER_INTERVAL).max(1);
+        if self.is_idle_member(now) {
+            interval * u32::try_from(factor).unwrap_or(1)
+        } else {
+            interval
         }
     }
 
@@ -272,7 +300,7 @@ impl Plan {
                 self.replica_pause = match report {
                     PassReport { has_changed: true, .. } => PASS_REST,
                     PassReport { is_unsettled: true, .. } => longest.min(self.replica_pause * 2),
-                    _ => longest,
+                    _ => longest.max(self.stretched(now, INTERVAL)),
                 };
                 self.replicas = Schedule {
                     earliest: Some(now + (listing * 4).clamp(PASS_REST, INTERVAL)),
@@ -280,7 +308,8 @@ impl Plan {
                 };
             }
             Outcome::AskMembers => {
-                self.members = Schedule { earliest: Some(now), latest: now + MEMBERS_INTERVAL }
+                let latest = now + self.stretched(now, MEMBERS_INTERVAL);
+                self.members = Schedule { earliest: Some(now), latest };
             }
             Outcome::Scrub { listing: Some(listing), took } => {
                 self.scrub_pause = FIRST_SCRUB_PAUSE;
@@ -387,6 +416,36 @@ mod tests {
             Outcome::Census { items: ItemSelection::All, damaged, took: Duration::ZERO }
         ));
         plan
+    }
+
+    #[test]
+    fn an_idle_member_calls_the_others_less_often_the_more_they_are() {
+        for (members, is_changing, expected) in
+            [(5, false, (60, 18)), (24, false, (10, 3)), (24, true, (60, 180))]
+        {
+            let start = Instant::now();
+            let mut seen = Circumstances { is_member: true, ..keeping() };
+            seen.surroundings.answering = Some((0..members).collect());
+            let mut plan = Plan::new(start, seen.clone(), true);
+            let mut questions = 0;
+            let mut passes = 0;
+            for second in 0..180 {
+                let now = start + INTERVAL + Duration::from_secs(second);
+                seen.change.0 += u64::from(is_changing);
+                plan.observe(now, seen.clone(), ItemSelection::default());
+                let jobs = plan.due(now);
+                if jobs.contains(&Job::AskMembers) {
+                    questions += 1;
+                    plan.finish(now, Outcome::AskMembers);
+                }
+                if jobs.contains(&Job::Replicate) {
+                    passes += 1;
+                    let report = PassReport::default();
+                    plan.finish(now, Outcome::Replicate { report, listing: Duration::ZERO });
+                }
+            }
+            assert_eq!((questions, passes), expected, "{members} members");
+        }
     }
 
     #[test]
