@@ -10,6 +10,7 @@ pub(crate) mod inspect;
 pub(crate) mod kept;
 pub(crate) mod key_locks;
 pub(crate) mod key_secret;
+pub(crate) mod ledger_files;
 mod marker;
 pub(crate) mod missed;
 pub(crate) mod purge;

@@ -4,6 +4,7 @@
 //! Each variant then has a key of its own: the key, `#`, the list's number and a digest of the fields that select the variant.
 //! No request target contains `#`. The number is drawn when the list is made, so once a purge has removed the list, no
 //! request finds its variants any more.
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -20,6 +21,7 @@ use crate::request::ProxyRequest;
 use crate::store::attributes::{self, ALIAS, DecodedAttributes, Slices, describe};
 use crate::store::key_locks::KeyLocks;
 use crate::store::key_secret::SharedSecrets;
+use crate::store::ledger_files::LedgerFiles;
 use crate::store::marker::{PurgeDoubt, PurgeMarker};
 use crate::store::soft_purges::SoftPurges;
 use crate::store::stored_response::{SlicedBody, StoredResponse, slice_len};
@@ -48,6 +50,8 @@ pub struct ResponseStore {
     pub(super) doubt: Arc<PurgeDoubt>,
     pub(crate) soft_purges: Arc<SoftPurges>,
     pub(super) secrets: Arc<SharedSecrets>,
+    /// `None`: a restart ends the downloads by Xet.
+    pub(crate) xet_ledgers: Option<Arc<LedgerFiles>>,
     oversized: Arc<OversizeWarnings>,
     pub(super) refusal_times: Arc<RefusalTimes>,
     /// When the last successful flush began. Locked during a flush, so that the requests which wait meanwhile share the next one.
@@ -73,6 +77,7 @@ impl ResponseStore {
             marker: None,
             doubt: Arc::default(),
             secrets: Arc::default(),
+            xet_ledgers: None,
             soft_purges,
             oversized,
             refusal_times: Arc::default(),
@@ -95,6 +100,13 @@ impl ResponseStore {
     #[must_use]
     pub fn with_limit(self, limit: Option<u64>) -> Self {
         Self { limit, has_default_limit: limit.is_none(), ..self }
+    }
+
+    /// Continues the downloads by Xet that are saved in `folder`, and saves further ones there.
+    #[must_use]
+    pub async fn with_xet_ledgers(self, folder: PathBuf) -> Self {
+        let files = tokio::task::spawn_blocking(move || LedgerFiles::open(folder)).await;
+        Self { xet_ledgers: files.ok().map(Arc::new), ..self }
     }
 
     pub(crate) fn has_default_limit(&self) -> bool {

@@ -6,6 +6,7 @@
 //!
 //! In a cluster, one member reads, and another one takes over if it fails. Before a term ends, its member merges its [`TermLedger`] with
 //! those of all members that answer. So the checksum outlives that member, and a reading with other bytes cannot complete the download.
+//! The ledger is also saved before a term ends, so the same holds for the reading after a restart.
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,11 +17,13 @@ use straightway_mirrors::TermLayout;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::ledger::{LedgerPage, ReaderClaim, TermLedger};
+use super::ledger::{LedgerPage, ReaderClaim, SavedLedger, TermLedger};
+use super::saved::{SaveState, SaveStep, WriterState};
 use crate::body::delivery::stream::Delivery;
 use crate::body::progress::new_checksum;
 use crate::body::service::BodyService;
 use crate::error::ProxyError;
+use crate::mirror::keys::hash;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
 use crate::upstream::OriginError;
@@ -47,9 +50,10 @@ pub(super) struct FileCheck {
     state: watch::Sender<CheckState>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct CheckState {
     ledger: TermLedger,
+    file: SaveState,
     /// The round for which a [`ReadingTask`] runs.
     task: Option<u64>,
 }
@@ -62,11 +66,18 @@ struct ReadingTask {
 
 impl FileCheck {
     pub(super) fn new(name: String, layout: TermLayout, bodies: Arc<BodyService>) -> Self {
-        Self { name, layout, bodies, state: watch::Sender::default() }
+        let files = bodies.store.xet_ledgers.as_ref();
+        let content = files.and_then(|files| files.take(&saved_name(&name, layout)));
+        let saved: SavedLedger =
+            content.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
+        let writer = if files.is_some() { WriterState::Idle } else { WriterState::Off };
+        let ledger = TermLedger::restore(&saved);
+        let state = CheckState { ledger, file: SaveState::new(saved, writer), task: None };
+        Self { name, layout, bodies, state: watch::Sender::new(state) }
     }
 
-    /// The number for new URLs. `None`: the file has just been found wrong.
-    pub(super) async fn number(&self) -> Option<u64> {
+    /// The number for new URLs. `None`: the file has just been found wrong, or its ledger cannot be saved.
+    pub(super) async fn number(self: &Arc<Self>) -> Option<u64> {
         let first = || self.state.borrow().ledger.numbers.first().copied();
         self.exchange().await;
         if first().is_none() {
@@ -78,7 +89,9 @@ impl FileCheck {
             });
             self.exchange().await;
         }
-        first()
+        let number = first()?;
+        self.save(number, 0).await;
+        self.has(number).then_some(number)
     }
 
     /// Whether the downloads with this number may go on.
@@ -87,7 +100,7 @@ impl FileCheck {
     }
 
     /// As [`Self::has`], with the knowledge of the other members. `None`: one that does not answer may have the number.
-    pub(super) async fn find(&self, number: u64) -> Option<bool> {
+    pub(super) async fn find(self: &Arc<Self>, number: u64) -> Option<bool> {
         let began = Instant::now();
         while !self.has(number) && !self.exchange().await && !self.has(number) {
             (began.elapsed() < SEARCH_TIMEOUT).then_some(())?;
@@ -109,7 +122,7 @@ impl FileCheck {
             return;
         }
         let mut new = None;
-        self.state.send_modify(|CheckState { ledger, task }| {
+        self.state.send_modify(|CheckState { ledger, task, .. }| {
             // A late request of a failed download would fetch the wrong bytes again, and so fail the next one too.
             if !ledger.numbers.contains(&number) {
                 return;
@@ -125,32 +138,50 @@ impl FileCheck {
     }
 
     /// The checksum with which a wanted term may end. The timeouts of the origin limit the wait. `None`: the reading has failed.
-    pub(super) async fn sum(&self, number: u64, term: u64) -> Option<u64> {
-        let is_decided = |CheckState { ledger, task }: &CheckState| {
+    pub(super) async fn sum(self: &Arc<Self>, number: u64, term: u64) -> Option<u64> {
+        let is_decided = |CheckState { ledger, task, .. }: &CheckState| {
             term < ledger.known()
                 || *task != Some(ledger.round)
                 || !ledger.numbers.contains(&number)
         };
         let sum = self.state.subscribe().wait_for(is_decided).await.ok()?.ledger.sum(term);
+        if sum.is_some() {
+            self.save(number, term + 1).await;
+        }
         self.exchange().await;
         sum.filter(|_| self.has(number))
     }
 
+    /// Has the file read to its end, because a term differs from its checksum. That may be the wrong one of the two, and would then
+    /// stop all downloads before they reach the digest.
+    pub(super) fn doubt(&self) {
+        self.state.send_modify(|state| state.ledger.wanted = self.layout.count() - 1);
+    }
+
     /// Merges the page of another member, and returns the one for that member.
-    pub(super) fn answer(&self, page: &LedgerPage) -> LedgerPage {
+    pub(super) fn answer(self: &Arc<Self>, page: &LedgerPage) -> LedgerPage {
         self.state.send_modify(|state| state.ledger.merge(page));
+        self.write_if_due();
         self.state.borrow().ledger.page(Some(page))
     }
 
     /// Merges the ledger with those of the other members. Returns whether all have answered.
-    async fn exchange(&self) -> bool {
-        let Some(members) = &self.bodies.origins.members else { return true };
-        let lacks_member = members.lacks_member();
-        let all = members.other_ids().into_iter().map(|id| self.exchange_with(members, id));
-        join_all(all).await.iter().all(Option::is_some) && !lacks_member
+    async fn exchange(self: &Arc<Self>) -> bool {
+        let lacks_member = self.bodies.origins.members.as_ref().is_some_and(Peers::lacks_member);
+        let others = self.other_members();
+        let calls: Vec<_> = others.iter().map(|id| self.exchange_with(*id)).collect();
+        let answers: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+        let is_complete = !lacks_member && answers.len() == others.len();
+        if is_complete {
+            self.state.send_if_modified(|state| state.ledger.wake(&others, &answers));
+        }
+        self.write_if_due();
+        is_complete
     }
 
-    async fn exchange_with(&self, members: &Peers, member: u64) -> Option<()> {
+    /// Returns the answer that has settled the exchange.
+    async fn exchange_with(&self, member: u64) -> Option<LedgerPage> {
+        let members = self.bodies.origins.members.as_ref()?;
         let mut last = None;
         for _ in 0..MAX_CALLS {
             let sent = self.state.borrow().ledger.page(last.as_ref());
@@ -159,12 +190,69 @@ impl FileCheck {
             let answer: LedgerPage = serde_json::from_value(answer).ok()?;
             self.state.send_modify(|state| state.ledger.merge(&answer));
             if self.state.borrow().ledger.is_settled(&sent, &answer) {
-                return Some(());
+                return Some(answer);
             }
             last = Some(answer);
         }
         None
     }
+
+    fn other_members(&self) -> Vec<u64> {
+        self.bodies.origins.members.as_ref().map(Peers::other_ids).unwrap_or_default()
+    }
+
+    /// Follows [`SaveState::step`] for terms that have their checksums. Waits for at most two writes, which all callers share.
+    async fn save(self: &Arc<Self>, number: u64, terms: u64) {
+        let mut states = self.state.subscribe();
+        loop {
+            let mut step = SaveStep::Done;
+            self.state
+                .send_modify(|state| step = state.file.step(&mut state.ledger, number, terms));
+            match step {
+                SaveStep::Done => return,
+                SaveStep::Write => self.write(),
+                SaveStep::Wait => {}
+            }
+            drop(states.wait_for(|state| state.file.writer != WriterState::Writing).await);
+        }
+    }
+
+    fn write_if_due(self: &Arc<Self>) {
+        let members = self.other_members();
+        let state = self.state.borrow();
+        let is_due = state.file.is_due(&state.ledger, &members, Instant::now());
+        drop(state);
+        if is_due {
+            self.write();
+        }
+    }
+
+    /// Begins a write if the writer is idle. It is a task, so that a client which leaves cannot let two writes overtake each other.
+    fn write(self: &Arc<Self>) {
+        let Some(files) = self.bodies.store.xet_ledgers.clone() else { return };
+        let members = self.other_members();
+        let mut content = None;
+        self.state.send_if_modified(|state| {
+            if state.file.writer == WriterState::Idle {
+                state.file.writer = WriterState::Writing;
+                content = Some(state.ledger.to_saved(members));
+            }
+            content.is_some()
+        });
+        let Some(content) = content else { return };
+        let check = self.clone();
+        tokio::spawn(async move {
+            let bytes = serde_json::to_vec(&content).unwrap_or_default();
+            let outcome = files.write(&saved_name(&check.name, check.layout), bytes).await;
+            check.state.send_modify(|state| state.file.finish(content, outcome, Instant::now()));
+            check.write_if_due();
+        });
+    }
+}
+
+/// The name of a ledger's file. It is a hash, because the name of a check may come from another member.
+fn saved_name(name: &str, layout: TermLayout) -> String {
+    hash([0; 16], &[name.as_bytes(), &layout.file_bytes().to_le_bytes()])
 }
 
 impl ReadingTask {

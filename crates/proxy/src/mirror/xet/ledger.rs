@@ -3,6 +3,9 @@
 //! The URL of a term names a ledger by a random number. A ledger takes on the numbers of another one only with all of its checksums, so a
 //! client cannot finish under a ledger that is unaware of its earlier terms. Two checksums for one term, or a wrong digest, begin a new
 //! round without any numbers. The later round wins, so a member that was away cannot bring them back.
+//!
+//! A saved ledger may lack the checksums of terms that other members have sent. So after a restart its numbers are *dormant*, until a
+//! member still has them in use, or all members have merged their saved ledgers.
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
@@ -16,6 +19,10 @@ const MAX_NUMBERS: usize = 64;
 pub(super) struct TermLedger {
     pub(super) round: u64,
     pub(super) numbers: BTreeSet<u64>,
+    /// The numbers of the saved ledger that this one was restored from.
+    dormant: BTreeSet<u64>,
+    /// The other members when that was saved.
+    former_members: Vec<u64>,
     /// Each checksum is mixed with the entry before it, so one equal entry shows that all earlier ones are equal.
     chain: Vec<u64>,
     /// The highest term that a client has asked for.
@@ -39,6 +46,9 @@ pub(super) enum ReaderClaim {
 pub(super) struct LedgerPage {
     round: u64,
     numbers: BTreeSet<u64>,
+    /// Earlier versions save nothing.
+    #[serde(default)]
+    dormant: BTreeSet<u64>,
     /// The length of the whole chain.
     known: usize,
     from: usize,
@@ -47,7 +57,56 @@ pub(super) struct LedgerPage {
     claim: ReaderClaim,
 }
 
+/// The part of a ledger that outlasts a restart.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(super) struct SavedLedger {
+    pub(super) round: u64,
+    pub(super) numbers: BTreeSet<u64>,
+    /// The other members that answered.
+    pub(super) members: Vec<u64>,
+    chain: Vec<u64>,
+}
+
+impl SavedLedger {
+    /// Whether it has the number, and the checksums of the first `terms` terms.
+    pub(super) fn covers(&self, number: u64, terms: u64) -> bool {
+        self.numbers.contains(&number) && terms <= self.chain.len() as u64
+    }
+}
+
 impl TermLedger {
+    pub(super) fn restore(saved: &SavedLedger) -> Self {
+        Self {
+            round: saved.round,
+            dormant: saved.numbers.clone(),
+            former_members: saved.members.clone(),
+            chain: saved.chain.clone(),
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn to_saved(&self, members: Vec<u64>) -> SavedLedger {
+        SavedLedger {
+            round: self.round,
+            numbers: self.numbers.clone(),
+            members,
+            chain: self.chain.clone(),
+        }
+    }
+
+    /// Takes the dormant numbers into use that all other `members` have restored too. `answers` have settled the exchanges with them.
+    /// Returns whether there is a new one.
+    pub(super) fn wake(&mut self, members: &[u64], answers: &[LedgerPage]) -> bool {
+        if !self.former_members.iter().all(|member| members.contains(member)) {
+            return false;
+        }
+        let before = self.numbers.len();
+        let is_common = |number: &u64| answers.iter().all(|page| page.dormant.contains(number));
+        let common = self.dormant.iter().copied().filter(is_common);
+        self.numbers.extend(common.take(MAX_NUMBERS.saturating_sub(before)));
+        self.numbers.len() > before
+    }
+
     /// The number of terms that have a checksum.
     pub(super) fn known(&self) -> u64 {
         self.chain.len() as u64
@@ -82,7 +141,16 @@ impl TermLedger {
         };
         let (from, numbers) = (common.saturating_sub(1), self.numbers.clone());
         let chain = self.chain.iter().skip(from).take(PAGE_SUMS).copied().collect();
-        LedgerPage { round: *round, numbers, known, from, chain, wanted: *wanted, claim: *claim }
+        LedgerPage {
+            round: *round,
+            numbers,
+            dormant: self.dormant.clone(),
+            known,
+            from,
+            chain,
+            wanted: *wanted,
+            claim: *claim,
+        }
     }
 
     pub(super) fn merge(&mut self, page: &LedgerPage) {
@@ -198,6 +266,33 @@ mod tests {
             own.note(1, sum);
             assert_eq!(own.sum(0), expected);
         }
+    }
+
+    #[test]
+    fn a_saved_number_wakes_only_with_the_saved_checksums_of_all_members() {
+        let restored =
+            |first, terms| TermLedger::restore(&ledger(1, first, terms).to_saved(vec![2]));
+        for (mut other, member, wakes) in [
+            (restored(7, 9), 2, true),
+            (ledger(1, 7, 9), 3, true),
+            (restored(7, 9), 3, false),
+            (restored(8, 9), 2, false),
+            (TermLedger::default(), 2, false),
+        ] {
+            let mut here = restored(7, 3);
+            assert!(here.numbers.is_empty());
+            exchange(&mut here, &mut other);
+            here.wake(&[member], &[other.page(None)]);
+            assert_eq!(here.numbers.contains(&1), wakes, "{member} {other:?}");
+            assert!(!wakes || here.known() == 9);
+        }
+    }
+
+    #[test]
+    fn the_page_of_an_earlier_version_is_read() {
+        let text =
+            r#"{"round":0,"numbers":[1],"known":0,"from":0,"chain":[],"wanted":0,"claim":"None"}"#;
+        assert!(serde_json::from_str::<LedgerPage>(text).unwrap().dormant.is_empty());
     }
 
     #[test]

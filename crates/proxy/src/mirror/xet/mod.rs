@@ -7,10 +7,12 @@
 //!   service --> ticket (seals the login and the file)
 //!      +------> holder --> MirrorService::get: the head, a range for each term, the whole file for check
 //!      +------> term ----> check (compares each term with a verified read of the whole file) --> ledger (shared by the members)
+//!                           +----> saved (when the ledger is written, so that it outlasts a restart)
 //! ```
 mod check;
 mod holder;
 mod ledger;
+mod saved;
 pub(crate) mod service;
 mod term;
 mod ticket;

@@ -44,7 +44,7 @@ const UNKNOWN_URL: XetRefusal = XetRefusal::Own(
 );
 const UNVERIFIED: XetRefusal = XetRefusal::Own(
     StatusCode::GONE,
-    "the file does not have its digest, or every node that knew the download has restarted; download it again",
+    "the file does not have its digest, or the checksums of this download are lost; download it again",
 );
 const UNKNOWN_DOWNLOAD: XetRefusal = XetRefusal::Own(
     StatusCode::SERVICE_UNAVAILABLE,

@@ -61,10 +61,12 @@ impl TermReader {
         self.sum.update(&bytes);
         rest.start += bytes.len() as u64;
         part.start = rest.start;
-        if rest.is_empty()
-            && self.check.sum(self.number, self.term).await != Some(self.sum.finalize())
-        {
-            return Err(OriginError::WrongDigest.into());
+        if rest.is_empty() {
+            let expected = self.check.sum(self.number, self.term).await;
+            if expected.ok_or(OriginError::WrongDigest)? != self.sum.finalize() {
+                self.check.doubt();
+                return Err(OriginError::WrongDigest.into());
+            }
         }
         Ok(Some(bytes))
     }

@@ -25,16 +25,26 @@ pub(super) struct Hub {
 
 impl Hub {
     pub(super) fn start() -> Self {
+        Self::with_body(BODY.clone())
+    }
+
+    pub(super) fn with_body(body: Bytes) -> Self {
+        let oid = sha256(&body);
+        let len = body.len();
         let is_wrong = Arc::new(AtomicBool::new(false));
         let flag = is_wrong.clone();
         let storage = Origin::answering(move |asked| {
-            let mut body = BODY.to_vec();
+            let mut body = body.to_vec();
             body[9] ^= u8::from(flag.load(Ordering::SeqCst));
             Reply::ranged(asked.field("range"), body.len(), |part| body[part].to_vec())
                 .with("etag: \"stored\"")
         });
         let link = format!("{}/signed", storage.url());
-        Self { origin: Origin::answering(move |asked| answer(asked, &link)), storage, is_wrong }
+        Self {
+            origin: Origin::answering(move |asked| answer(asked, &link, &oid, len)),
+            storage,
+            is_wrong,
+        }
     }
 
     /// Makes the storage change a byte near the start of the file.
@@ -51,11 +61,11 @@ impl Hub {
     }
 }
 
-fn answer(asked: &Asked, link: &str) -> Reply {
-    let (target, len) = (&asked.target, BODY.len());
+fn answer(asked: &Asked, link: &str, oid: &str, len: usize) -> Reply {
+    let target = &asked.target;
     let small = json!({ "path": "small", "size": 1, "xetHash": "small" });
     let large =
-        json!({ "path": "a b.bin", "size": len, "lfs": { "oid": *OID }, "xetHash": XET_HASH });
+        json!({ "path": "a b.bin", "size": len, "lfs": { "oid": oid }, "xetHash": XET_HASH });
     if target.contains("/tree/") || target.contains("/paths-info/") {
         return Reply::ok(json!([small, large]).to_string());
     }
@@ -65,8 +75,8 @@ fn answer(asked: &Asked, link: &str) -> Reply {
     if target == "/org/m.git/info/lfs/objects/batch" {
         let batch: Value = serde_json::from_slice(&asked.body).unwrap();
         let objects = batch["objects"].as_array().unwrap().iter().map(|object| {
-            if object["oid"] == *OID {
-                json!({ "oid": *OID, "actions": { batch["operation"].as_str().unwrap(): { "href": link } } })
+            if object["oid"] == oid {
+                json!({ "oid": oid, "actions": { batch["operation"].as_str().unwrap(): { "href": link } } })
             } else {
                 json!({ "oid": object["oid"], "error": { "code": 404, "message": "no object" } })
             }
@@ -79,7 +89,7 @@ fn answer(asked: &Asked, link: &str) -> Reply {
     Reply::status(302)
         .with(format!("location: {link}"))
         .with(format!("x-repo-commit: {}", "a".repeat(40)))
-        .with(format!("x-linked-etag: \"{}\"", *OID))
+        .with(format!("x-linked-etag: \"{oid}\""))
         .with(format!("x-linked-size: {len}"))
         .with(format!("x-xet-hash: {XET_HASH}"))
 }

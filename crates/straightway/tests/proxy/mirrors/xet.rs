@@ -69,8 +69,50 @@ fn a_file_is_served_from_its_stored_body_also_in_an_outage() {
     hub.storage.stop();
     mirror.restart();
     let second = terms(&mirror, READER);
-    assert_eq!(mirror.get(&first[1], &[]).status, 410, "its first term was never verified");
+    check(&mirror, &first);
     check(&mirror, &second);
+    mirror.restart_after(|cache| {
+        std::fs::remove_dir_all(cache.with_extension("data").join("xet")).unwrap();
+    });
+    assert_eq!(mirror.get(&first[1], &[]).status, 410, "its first term was never verified");
+}
+
+/// Kills a node after the first of five terms. Afterwards the storage sends the right bytes. `None`: that term has not arrived, as when
+/// the node has read ahead to a wrong digest.
+fn interrupted(is_wrong: bool) -> Option<(Hub, Mirror, Vec<String>)> {
+    let hub = Hub::with_body(BODY.repeat(4).into());
+    let mut mirror = Mirror::start(&(hub.route() + "max_object = '1KiB'"), &SIZE);
+    hub.set_wrong(is_wrong);
+    let terms = terms(&mirror, READER);
+    download(&mirror, &terms[..1])?;
+    mirror.kill_and_start();
+    hub.set_wrong(false);
+    Some((hub, mirror, terms))
+}
+
+fn interrupted_after_a_wrong_term() -> (Hub, Mirror, Vec<String>) {
+    (0..50).find_map(|_| interrupted(true)).expect("a term that ends before the verdict")
+}
+
+#[test]
+fn a_download_outlasts_a_crash() {
+    let (_hub, mirror, terms) = interrupted(false).unwrap();
+    assert!(download(&mirror, &terms[1..]).is_some_and(|rest| rest == BODY.repeat(4)[2 << 20..]));
+}
+
+#[test]
+fn a_wrong_term_from_before_a_crash_cannot_be_completed() {
+    let (_hub, mirror, terms) = interrupted_after_a_wrong_term();
+    assert_eq!(mirror.get(&terms[4], &[]).status, 410);
+}
+
+#[test]
+fn a_wrong_checksum_that_was_saved_does_not_block_the_file() {
+    let (_hub, mirror, _) = interrupted_after_a_wrong_term();
+    wait_until("the right term", || {
+        download(&mirror, &terms(&mirror, READER)[..1])
+            .is_some_and(|bytes| BODY.starts_with(&bytes))
+    });
 }
 
 #[test]

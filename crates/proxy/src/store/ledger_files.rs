@@ -1,0 +1,187 @@
+//! [`LedgerFiles`]: the folder that carries the ledgers of downloads by Xet over a restart, with one file for each.
+//!
+//! They are no objects, because a cache that is full or flooded would not keep them. A lost file only ends its downloads at a restart.
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::fs::{self, DirEntry, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crc_fast::CrcAlgorithm;
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::replace::replace_file;
+
+/// Above this number, the older half of the files is removed.
+const MAX_FILES: usize = 2048;
+/// Older files are removed at a start, because their clients have long given up.
+const MAX_AGE: Duration = Duration::from_hours(2);
+/// Threads that a stalled disk may hold up.
+const MAX_WRITERS: usize = 8;
+/// A flush may take seconds on a disk that is being filled.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Each file has a checksum, and then the content that its writer gave it.
+#[derive(Debug)]
+pub(crate) struct LedgerFiles {
+    folder: PathBuf,
+    /// The contents at the start, by name.
+    found: Mutex<HashMap<String, Vec<u8>>>,
+    writers: Arc<Semaphore>,
+}
+
+/// What the next start will find of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriteOutcome {
+    Written,
+    Absent,
+    /// The old content or the new one. The write may still be running.
+    Unknown,
+}
+
+impl LedgerFiles {
+    /// Reads the files of the last run. Blocks.
+    pub(super) fn open(folder: PathBuf) -> Self {
+        let mut found = HashMap::new();
+        for entry in entries(&folder).into_iter().take(2 * MAX_FILES) {
+            if age(&entry) > MAX_AGE {
+                drop(fs::remove_file(entry.path()));
+            } else {
+                found.extend(entry.file_name().into_string().ok().zip(read(&entry.path())));
+            }
+        }
+        Self { folder, found: Mutex::new(found), writers: Arc::new(Semaphore::new(MAX_WRITERS)) }
+    }
+
+    /// The content of a file at the start. Only the first caller gets it, because it is outdated afterwards.
+    pub(crate) fn take(&self, name: &str) -> Option<Vec<u8>> {
+        self.found.lock().remove(name)
+    }
+
+    /// Replaces a file durably, or else removes it.
+    pub(crate) async fn write(&self, name: &str, content: Vec<u8>) -> WriteOutcome {
+        let writing = async {
+            let permit = self.writers.clone().acquire_owned().await.ok()?;
+            let folder = self.folder.clone();
+            let path = folder.join(name);
+            let work = move || {
+                let _permit = permit;
+                write_or_remove(&folder, &path, &content)
+            };
+            spawn_blocking(work).await.ok()
+        };
+        let Ok(outcome) = timeout(WRITE_TIMEOUT, writing).await else {
+            tracing::warn!(
+                "a download by Xet was not saved in time, and may fail; check the disk of --data-dir"
+            );
+            return WriteOutcome::Unknown;
+        };
+        outcome.unwrap_or(WriteOutcome::Unknown)
+    }
+}
+
+fn read(path: &Path) -> Option<Vec<u8>> {
+    let bytes = fs::read(path).ok()?;
+    let (sum, content) = bytes.split_first_chunk::<8>()?;
+    (*sum == checksum(content)).then(|| content.to_vec())
+}
+
+fn write_or_remove(folder: &Path, path: &Path, content: &[u8]) -> WriteOutcome {
+    if !path.exists() {
+        prune(folder, MAX_FILES);
+    }
+    let Err(error) = replace_file(path, &[checksum(content).as_slice(), content].concat()) else {
+        return WriteOutcome::Written;
+    };
+    tracing::warn!(%error, "a download by Xet is not saved, so a restart would end it; check --data-dir");
+    if remove(folder, path).is_ok() { WriteOutcome::Absent } else { WriteOutcome::Unknown }
+}
+
+fn remove(folder: &Path, path: &Path) -> io::Result<()> {
+    // A read-only file system also refuses to remove a file that does not exist.
+    let missing = fs::metadata(path).err().map(|error| error.kind());
+    if matches!(missing, Some(ErrorKind::NotFound | ErrorKind::NotADirectory)) {
+        return Ok(());
+    }
+    fs::remove_file(path)?;
+    File::open(folder)?.sync_all()
+}
+
+fn prune(folder: &Path, max_files: usize) {
+    let mut all = entries(folder);
+    if all.len() >= max_files {
+        all.sort_by_cached_key(|entry| Reverse(age(entry)));
+        for entry in all.iter().take(all.len() - max_files / 2) {
+            drop(fs::remove_file(entry.path()));
+        }
+    }
+}
+
+fn entries(folder: &Path) -> Vec<DirEntry> {
+    fs::read_dir(folder).into_iter().flatten().map_while(Result::ok).collect()
+}
+
+fn age(entry: &DirEntry) -> Duration {
+    let written = entry.metadata().and_then(|metadata| metadata.modified());
+    written.ok().and_then(|time| time.elapsed().ok()).unwrap_or_default()
+}
+
+fn checksum(content: &[u8]) -> [u8; 8] {
+    crc_fast::checksum(CrcAlgorithm::Crc64Nvme, content).to_le_bytes()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    fn write(folder: &Path, name: &str) -> WriteOutcome {
+        write_or_remove(folder, &folder.join(name), b"sums")
+    }
+
+    #[test]
+    fn only_a_sound_file_is_found_and_only_once() {
+        let dir = tempfile::tempdir().unwrap();
+        assert_eq!(write(dir.path(), "sound"), WriteOutcome::Written);
+        let sound = fs::read(dir.path().join("sound")).unwrap();
+        for at in 0..sound.len() {
+            let mut flipped = sound.clone();
+            flipped[at] ^= 1;
+            fs::write(dir.path().join(format!("flipped{at}")), flipped).unwrap();
+            fs::write(dir.path().join(format!("cut{at}")), &sound[..at]).unwrap();
+        }
+        let files = LedgerFiles::open(dir.path().to_owned());
+        assert_eq!(files.take("sound").unwrap(), b"sums");
+        assert!(files.found.lock().is_empty());
+    }
+
+    #[test]
+    fn a_file_that_cannot_be_replaced_is_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        write(dir.path(), "a");
+        fs::create_dir(dir.path().join("a.new")).unwrap();
+        assert_eq!(write(dir.path(), "a"), WriteOutcome::Absent);
+        fs::create_dir(dir.path().join("a")).unwrap();
+        assert_eq!(write(dir.path(), "a"), WriteOutcome::Unknown);
+    }
+
+    #[test]
+    fn old_files_are_removed() {
+        let dir = tempfile::tempdir().unwrap();
+        for hours in [0, 3, 4, 5] {
+            let file = File::create(dir.path().join(hours.to_string())).unwrap();
+            file.set_modified(SystemTime::now() - Duration::from_hours(hours)).unwrap();
+        }
+        let left = || ["0", "3", "4", "5"].map(|name| dir.path().join(name).exists());
+        prune(dir.path(), 4);
+        assert_eq!(left(), [true, true, false, false]);
+        LedgerFiles::open(dir.path().to_owned());
+        assert_eq!(left(), [true, false, false, false]);
+    }
+}
