@@ -337,6 +337,7 @@ const FUZZ: &[&str] = &[
     "document",
     "presets",
     "bundle",
+    "s3",
 ];
 const FUZZ_SECONDS: u32 = 4;
 /// Most inputs for a target, so that a faster machine does not reach inputs that no earlier run has tried.

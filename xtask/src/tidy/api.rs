@@ -23,6 +23,7 @@ const INTERNAL: &[&str] = &[
     "straightway_ledger",
     "straightway_mirrors",
     "straightway_proxy",
+    "straightway_s3",
     "straightway_testing",
 ];
 const ACCEPT: &str = "cargo xtask tidy --accept-api";

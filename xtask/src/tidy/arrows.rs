@@ -17,6 +17,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("straightway-ledger", &["straightway-mirrors"]),
     ("straightway-mirrors", &[]),
     ("straightway-packet", &["straightway-buffer"]),
+    ("straightway-s3", &[]),
     ("straightway-wire", &["straightway-buffer"]),
     (
         "straightway-cluster",
@@ -58,6 +59,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "straightway-mirrors",
             "straightway-packet",
             "straightway-proxy",
+            "straightway-s3",
             "straightway-wire",
         ],
     ),

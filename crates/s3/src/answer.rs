@@ -1,0 +1,127 @@
+//! The answers that are not a file: lists of buckets and keys, and the settings of a bucket.
+use http::{HeaderValue, Response};
+use percent_encoding::utf8_percent_encode;
+use reqsign_core::time::Timestamp;
+
+use crate::error::{ErrorCode, S3Error};
+use crate::listing::{ListRequest, token_after};
+use crate::pager::{ListEntry, Page};
+use crate::query::IN_PATH;
+use crate::xml::{Document, NAMESPACE};
+
+/// The region for clients that ask. Signatures may name any region.
+const REGION: HeaderValue = HeaderValue::from_static("us-east-1");
+const EPOCH: &str = "1970-01-01T00:00:00.000Z";
+
+/// A question that clients ask before they read, and that has the same answer for every bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum BucketProbe {
+    /// HeadBucket.
+    Exists,
+    /// GetBucketLocation.
+    Location,
+    /// GetBucketVersioning.
+    Versioning,
+    /// GetObjectLockConfiguration.
+    ObjectLock,
+}
+
+impl BucketProbe {
+    /// The answer for a bucket that exists.
+    pub fn answer(self) -> Response<String> {
+        let mut response = match self {
+            Self::Exists => Response::default(),
+            // An empty constraint means us-east-1.
+            Self::Location => Document::new("LocationConstraint", NAMESPACE).into_response(),
+            Self::Versioning => Document::new("VersioningConfiguration", NAMESPACE).into_response(),
+            Self::ObjectLock => {
+                let code = ErrorCode::ObjectLockConfigurationNotFoundError;
+                S3Error::new(code, "the bucket is read-only and has no locks").into_response()
+            }
+        };
+        response.headers_mut().insert("x-amz-bucket-region", REGION);
+        response
+    }
+}
+
+/// The answer to ListBuckets.
+pub fn bucket_list<'a>(names: impl IntoIterator<Item = &'a str>) -> Response<String> {
+    let mut xml = Document::new("ListAllMyBucketsResult", NAMESPACE);
+    xml.group("Owner", |xml| {
+        xml.field("ID", "straightway");
+        xml.field("DisplayName", "straightway");
+    });
+    xml.group("Buckets", |xml| {
+        for name in names {
+            xml.group("Bucket", |xml| {
+                xml.field("Name", name);
+                xml.field("CreationDate", EPOCH);
+            });
+        }
+    });
+    xml.into_response()
+}
+
+/// The answer to ListObjects, in the version of the request.
+pub fn object_list(bucket: &str, request: &ListRequest, page: &Page) -> Response<String> {
+    let mut xml = Document::new("ListBucketResult", NAMESPACE);
+    xml.field("Name", bucket);
+    xml.field("Prefix", &spelled(request, &request.prefix));
+    write_position(&mut xml, request, page);
+    xml.field("MaxKeys", &request.max_keys.to_string());
+    if let Some(delimiter) = &request.delimiter {
+        xml.field("Delimiter", &spelled(request, delimiter));
+    }
+    if request.encodes_keys {
+        xml.field("EncodingType", "url");
+    }
+    xml.field("IsTruncated", &page.is_truncated.to_string());
+    // Two passes, because some parsers need the elements of one name to be adjacent.
+    for (key, entry) in &page.entries {
+        let ListEntry::File(info) = entry else { continue };
+        xml.group("Contents", |xml| {
+            xml.field("Key", &spelled(request, key));
+            xml.field("LastModified", &date(info.modified_seconds));
+            xml.field("ETag", &info.etag);
+            xml.field("Size", &info.size_bytes.to_string());
+            xml.field("StorageClass", "STANDARD");
+        });
+    }
+    for (prefix, entry) in &page.entries {
+        if *entry == ListEntry::CommonPrefix {
+            xml.group("CommonPrefixes", |xml| xml.field("Prefix", &spelled(request, prefix)));
+        }
+    }
+    xml.into_response()
+}
+
+/// Writes where this page and the next one begin.
+fn write_position(xml: &mut Document, request: &ListRequest, page: &Page) {
+    let last = page.entries.keys().next_back().filter(|_| page.is_truncated);
+    if !request.is_v2 {
+        xml.field("Marker", &spelled(request, &request.start_after));
+        if let Some(last) = last {
+            xml.field("NextMarker", &spelled(request, last));
+        }
+        return;
+    }
+    if !request.start_after.is_empty() {
+        xml.field("StartAfter", &spelled(request, &request.start_after));
+    }
+    if let Some(entry) = &request.continued_after {
+        xml.field("ContinuationToken", &token_after(entry));
+    }
+    if let Some(last) = last {
+        xml.field("NextContinuationToken", &token_after(last));
+    }
+    xml.field("KeyCount", &page.entries.len().to_string());
+}
+
+fn spelled(request: &ListRequest, key: &str) -> String {
+    if request.encodes_keys { utf8_percent_encode(key, IN_PATH).collect() } else { key.to_owned() }
+}
+
+fn date(seconds: i64) -> String {
+    let Ok(time) = Timestamp::from_second(seconds) else { return EPOCH.to_owned() };
+    time.format_rfc3339_zulu().replace('Z', ".000Z")
+}

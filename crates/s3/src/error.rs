@@ -1,0 +1,124 @@
+//! [`S3Error`]: a refusal in the form that clients of S3 understand.
+use std::borrow::Cow;
+
+use http::header::{ALLOW, CONTENT_RANGE};
+use http::{HeaderValue, Response, StatusCode};
+
+use crate::xml::Document;
+
+/// The answer to a request that fails.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct S3Error {
+    /// The code, by which clients decide whether to try again.
+    pub code: ErrorCode,
+    message: Cow<'static, str>,
+    object_bytes: Option<u64>,
+}
+
+/// The codes of S3. The name of a variant is sent as it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ErrorCode {
+    /// The client may not do this, or its signed URL has expired.
+    AccessDenied,
+    /// No token has this name.
+    InvalidAccessKeyId,
+    /// The secret is wrong, or the request has changed since it was signed.
+    SignatureDoesNotMatch,
+    /// The clocks of the client and the node differ too much.
+    RequestTimeTooSkewed,
+    /// The signature in the header cannot be read.
+    AuthorizationHeaderMalformed,
+    /// The signature in the URL cannot be read.
+    AuthorizationQueryParametersError,
+    /// A parameter has a wrong value.
+    InvalidArgument,
+    /// The request is wrong in another way.
+    InvalidRequest,
+    /// The target is not UTF-8.
+    InvalidURI,
+    /// The key is longer than S3 allows.
+    KeyTooLongError,
+    /// No mirror has this name.
+    NoSuchBucket,
+    /// There is no such file.
+    NoSuchKey,
+    /// The bucket locks no objects.
+    ObjectLockConfigurationNotFoundError,
+    /// S3 has no such method.
+    MethodNotAllowed,
+    /// A condition does not hold.
+    PreconditionFailed,
+    /// The range lies outside the file. See [`S3Error::invalid_range`].
+    InvalidRange,
+    /// The file has no such part.
+    InvalidPartNumber,
+    /// The node has failed. Clients try again.
+    InternalError,
+    /// The node lacks this operation of S3.
+    NotImplemented,
+    /// The origin or the cluster fails, or the node stops. Clients try again.
+    ServiceUnavailable,
+    /// The client has reached a rate limit. It tries again more slowly.
+    SlowDown,
+}
+
+impl S3Error {
+    /// An error with a message, which clients show to their users.
+    pub fn new(code: ErrorCode, message: impl Into<Cow<'static, str>>) -> Self {
+        Self { code, message: message.into(), object_bytes: None }
+    }
+
+    /// The error for a range outside a file of this length. The AWS Common Runtime recognises an empty file by it.
+    pub fn invalid_range(object_bytes: u64) -> Self {
+        let message = format!("the range lies outside the file, which has {object_bytes} bytes");
+        Self { object_bytes: Some(object_bytes), ..Self::new(ErrorCode::InvalidRange, message) }
+    }
+
+    /// The response, whose body the server leaves out for `HEAD`.
+    pub fn into_response(self) -> Response<String> {
+        let mut xml = Document::new("Error", "");
+        xml.field("Code", &format!("{:?}", self.code));
+        xml.field("Message", &self.message.replace(char::is_control, " "));
+        if let Some(bytes) = self.object_bytes {
+            xml.field("ActualObjectSize", &bytes.to_string());
+        }
+        let mut response = xml.into_response();
+        *response.status_mut() = self.code.status();
+        let range = self.object_bytes.and_then(|bytes| format!("bytes */{bytes}").try_into().ok());
+        response.headers_mut().extend(range.map(|range| (CONTENT_RANGE, range)));
+        if self.code == ErrorCode::MethodNotAllowed {
+            response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
+        }
+        response
+    }
+
+    pub(crate) fn invalid_argument(message: impl Into<Cow<'static, str>>) -> Self {
+        Self::new(ErrorCode::InvalidArgument, message)
+    }
+}
+
+impl ErrorCode {
+    fn status(self) -> StatusCode {
+        match self {
+            Self::AccessDenied
+            | Self::InvalidAccessKeyId
+            | Self::SignatureDoesNotMatch
+            | Self::RequestTimeTooSkewed => StatusCode::FORBIDDEN,
+            Self::AuthorizationHeaderMalformed
+            | Self::AuthorizationQueryParametersError
+            | Self::InvalidArgument
+            | Self::InvalidRequest
+            | Self::InvalidURI
+            | Self::KeyTooLongError => StatusCode::BAD_REQUEST,
+            Self::NoSuchBucket | Self::NoSuchKey | Self::ObjectLockConfigurationNotFoundError => {
+                StatusCode::NOT_FOUND
+            }
+            Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
+            Self::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
+            Self::InvalidRange | Self::InvalidPartNumber => StatusCode::RANGE_NOT_SATISFIABLE,
+            Self::InternalError => StatusCode::INTERNAL_SERVER_ERROR,
+            Self::NotImplemented => StatusCode::NOT_IMPLEMENTED,
+            Self::ServiceUnavailable | Self::SlowDown => StatusCode::SERVICE_UNAVAILABLE,
+        }
+    }
+}

@@ -1,0 +1,133 @@
+//! Keys of the form `[datasets/]ORG/MODEL[@REVISION]/FILE`, and their prefixes.
+//!
+//! A revision ends at the next slash, except that `refs/KIND/NAME`, such as `refs/pr/1`, has three segments. Any other slash in a
+//! revision is written as `%2F` in the key. So no model's folder begins with that of another one.
+use percent_encoding::utf8_percent_encode;
+
+use crate::query::{IN_PATH, IN_SEGMENT, decoded};
+
+/// The kinds of repositories besides models.
+const KINDS: [&str; 3] = ["datasets/", "spaces/", "kernels/"];
+
+/// The part of a key that names one revision of a model. Folders are ordered as their keys are.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ModelFolder {
+    text: String,
+    repository: String,
+    revision: String,
+}
+
+/// The key of a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ObjectKey {
+    folder: ModelFolder,
+    file: String,
+}
+
+/// The models whose keys can begin with a prefix.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum PrefixScope {
+    /// This model alone, whether it is stored or not.
+    Inside(ModelFolder),
+    /// The stored models. If the prefix lacks only the slash of a folder, that folder counts too, provided that it exists.
+    Above(Option<ModelFolder>),
+}
+
+impl ModelFolder {
+    /// The folder of a repository, with `@REVISION` if there is one. `None`: no key can name it.
+    pub fn new(repository: &str, revision: Option<&str>) -> Option<Self> {
+        let text = match revision {
+            Some(name) => format!("{repository}@{}/", utf8_percent_encode(name, IN_SEGMENT)),
+            None => format!("{repository}/"),
+        };
+        let (folder, _) = Self::split(&text)?;
+        (folder.repository == repository).then_some(folder)
+    }
+
+    /// The folder as the client has spelled it, with its last slash.
+    pub fn as_str(&self) -> &str {
+        &self.text
+    }
+
+    /// `[datasets/]ORG/MODEL`, which needs no escapes in a URL.
+    pub fn repository(&self) -> &str {
+        &self.repository
+    }
+
+    /// The decoded branch, tag or commit. It is `main` if the key names none.
+    pub fn revision(&self) -> &str {
+        &self.revision
+    }
+
+    /// The folder with which a text begins, and the rest.
+    fn split(text: &str) -> Option<(Self, &str)> {
+        let below_kind = KINDS.iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(text);
+        let (owner, rest) = below_kind.split_once('/')?;
+        let (name, rest) = rest.split_at(rest.find(['@', '/'])?);
+        // These would lead to other endpoints of the hub than a file.
+        let is_reserved = owner.eq_ignore_ascii_case("api") || name.strip_suffix(".git").is_some();
+        if is_reserved || !is_name(owner) || !is_name(name) {
+            return None;
+        }
+        let repository = text.strip_suffix(rest)?.to_owned();
+        let (revision, rest) = match rest.strip_prefix('@') {
+            Some(rest) => split_revision(rest)?,
+            None => ("main".to_owned(), rest.strip_prefix('/')?),
+        };
+        Some((Self { text: text.strip_suffix(rest)?.to_owned(), repository, revision }, rest))
+    }
+}
+
+impl ObjectKey {
+    /// Reads a decoded key. `None`: no file can have it.
+    pub fn parse(key: &str) -> Option<Self> {
+        let (folder, file) = ModelFolder::split(key)?;
+        is_path(file).then(|| Self { folder, file: file.to_owned() })
+    }
+
+    /// The model and its revision.
+    pub fn folder(&self) -> &ModelFolder {
+        &self.folder
+    }
+
+    /// The decoded path of the file in its model.
+    pub fn file(&self) -> &str {
+        &self.file
+    }
+
+    /// The encoded path of the file below its mirror's, at the folder's revision or at a commit.
+    pub fn hub_path(&self, revision: &str) -> String {
+        let revision = utf8_percent_encode(revision, IN_SEGMENT);
+        let file = utf8_percent_encode(&self.file, IN_PATH);
+        format!("{}/resolve/{revision}/{file}", self.folder.repository)
+    }
+}
+
+impl PrefixScope {
+    /// The scope of a decoded prefix.
+    pub fn of(prefix: &str) -> Self {
+        match ModelFolder::split(prefix) {
+            Some((folder, _)) => Self::Inside(folder),
+            None => {
+                Self::Above(ModelFolder::split(&format!("{prefix}/")).map(|(folder, _)| folder))
+            }
+        }
+    }
+}
+
+/// Whether a path stays inside its folder, also for a server or a client that takes a backslash for a slash.
+pub(crate) fn is_path(path: &str) -> bool {
+    !path.contains('\0') && path.split(['/', '\\']).all(|part| !matches!(part, "" | "." | ".."))
+}
+
+fn is_name(text: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
+    !text.is_empty() && !text.starts_with(['.', '-']) && text.bytes().all(is_allowed)
+}
+
+fn split_revision(text: &str) -> Option<(String, &str)> {
+    let inner_slashes = if text.starts_with("refs/") { 2 } else { 0 };
+    let (end, _) = text.match_indices('/').nth(inner_slashes)?;
+    let revision = decoded(&text[..end]).ok().filter(|revision| is_path(revision))?;
+    Some((revision, &text[end + 1..]))
+}

@@ -1,0 +1,155 @@
+//! [`Operation`]: the meaning of a request whose path begins with its bucket.
+use http::header::RANGE;
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method};
+
+use crate::answer::BucketProbe;
+use crate::error::{ErrorCode, S3Error};
+use crate::key::ObjectKey;
+use crate::listing::ListRequest;
+use crate::query::{Query, decoded};
+
+const MAX_KEY_BYTES: usize = 1024;
+/// The parameters that are no sub-resource even if they are empty.
+const ARGUMENTS: [&str; 11] = [
+    "continuation-token",
+    "delimiter",
+    "encoding-type",
+    "fetch-owner",
+    "list-type",
+    "marker",
+    "max-keys",
+    "partNumber",
+    "prefix",
+    "start-after",
+    "versionId",
+];
+/// The headers that a parameter `response-NAME` replaces.
+const OVERRIDES: [&str; 6] = [
+    "cache-control",
+    "content-disposition",
+    "content-encoding",
+    "content-language",
+    "content-type",
+    "expires",
+];
+
+/// A request that only reads. The string in a variant is the name of its bucket.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Operation {
+    /// ListBuckets.
+    ListBuckets,
+    /// A question about a bucket itself.
+    Probe(String, BucketProbe),
+    /// ListObjects or ListObjectsV2.
+    List(String, ListRequest),
+    /// GetObject or HeadObject. Its range and conditions are those of HTTP.
+    Read(String, ObjectRequest),
+}
+
+/// A request for a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ObjectRequest {
+    /// `None`: no file can have the key. Clients try folders as keys, and expect `NoSuchKey` if the bucket exists.
+    pub key: Option<ObjectKey>,
+    /// Whether it asks for part 1, which is the whole file. The answer is that to `Range: bytes=0-`, but 200 for an empty file.
+    pub is_for_part: bool,
+    /// Headers that replace those of a successful response.
+    pub overrides: HeaderMap,
+}
+
+impl Operation {
+    /// Reads a request, whose target may be in absolute form. Refuses all writes and unknown sub-resources.
+    pub fn of(request: &Parts) -> Result<Self, S3Error> {
+        check_method(&request.method)?;
+        let query = Query::of(&request.uri)?;
+        let path = decoded(request.uri.path())?;
+        let path = path.strip_prefix('/').unwrap_or(&path);
+        let (bucket, key) = path.split_once('/').unwrap_or((path, ""));
+        let bucket = bucket.to_owned();
+        Ok(match (key, sub_resource(&query)) {
+            ("", None) if bucket.is_empty() => Self::ListBuckets,
+            ("", None) if request.method == Method::HEAD => {
+                Self::Probe(bucket, BucketProbe::Exists)
+            }
+            ("", None) => Self::List(bucket, ListRequest::of(&query)?),
+            ("", Some("location")) => Self::Probe(bucket, BucketProbe::Location),
+            ("", Some("versioning")) => Self::Probe(bucket, BucketProbe::Versioning),
+            ("", Some("object-lock")) => Self::Probe(bucket, BucketProbe::ObjectLock),
+            (_, None) => Self::Read(bucket, ObjectRequest::of(key, &query, &request.headers)?),
+            (_, Some(name)) => {
+                let message = format!("the node has no ?{name}; it only lists and reads files");
+                return Err(S3Error::new(ErrorCode::NotImplemented, message));
+            }
+        })
+    }
+}
+
+impl ObjectRequest {
+    fn of(key: &str, query: &Query, headers: &HeaderMap) -> Result<Self, S3Error> {
+        if key.len() > MAX_KEY_BYTES {
+            let message =
+                format!("the key is longer than the {MAX_KEY_BYTES} bytes that S3 allows");
+            return Err(S3Error::new(ErrorCode::KeyTooLongError, message));
+        }
+        if query.non_empty("versionId").is_some_and(|version| version != "null") {
+            let message = "the bucket has no version IDs; use the key ORG/MODEL@REVISION/FILE";
+            return Err(S3Error::invalid_argument(message));
+        }
+        Ok(Self {
+            key: ObjectKey::parse(key),
+            is_for_part: is_for_part(query, headers)?,
+            overrides: overrides(query)?,
+        })
+    }
+}
+
+fn check_method(method: &Method) -> Result<(), S3Error> {
+    let code = match *method {
+        Method::GET | Method::HEAD => return Ok(()),
+        Method::PUT | Method::POST | Method::DELETE => ErrorCode::AccessDenied,
+        _ => ErrorCode::MethodNotAllowed,
+    };
+    Err(S3Error::new(code, "the buckets are read-only; add models with `straightway import`"))
+}
+
+/// A sub-resource is a parameter without a value, which also finds those that S3 adds later. Like S3, the node ignores other unknown
+/// parameters, such as `x-id`.
+fn sub_resource(query: &Query) -> Option<&str> {
+    let is_argument = |name: &str| {
+        ARGUMENTS.contains(&name)
+            || ["response-", "x-", "X-"].iter().any(|start| name.starts_with(start))
+    };
+    let found = query
+        .pairs()
+        .find(|&(name, value)| name == "uploadId" || value.is_empty() && !is_argument(name));
+    found.map(|(name, _)| name)
+}
+
+fn is_for_part(query: &Query, headers: &HeaderMap) -> Result<bool, S3Error> {
+    let Some(number) = query.value("partNumber") else { return Ok(false) };
+    if headers.contains_key(RANGE) {
+        return Err(S3Error::new(ErrorCode::InvalidRequest, "send either Range or partNumber"));
+    }
+    let code = match number.parse::<u16>() {
+        Ok(1) => return Ok(true),
+        Ok(2..=10_000) => ErrorCode::InvalidPartNumber,
+        _ => ErrorCode::InvalidArgument,
+    };
+    Err(S3Error::new(code, "each file has only part 1; ask for that or for a range"))
+}
+
+fn overrides(query: &Query) -> Result<HeaderMap, S3Error> {
+    let mut headers = HeaderMap::new();
+    for (parameter, value) in query.pairs().filter(|(_, value)| !value.is_empty()) {
+        let Some(name) = parameter.strip_prefix("response-") else { continue };
+        let name = OVERRIDES.into_iter().find(|known| *known == name);
+        let Some((name, value)) = name.zip(HeaderValue::from_str(value).ok()) else {
+            let message =
+                format!("{parameter} is unknown or has a control character; leave it out");
+            return Err(S3Error::invalid_argument(message));
+        };
+        headers.insert(name, value);
+    }
+    Ok(headers)
+}

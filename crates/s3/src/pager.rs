@@ -1,0 +1,102 @@
+//! [`Pager`]: makes one page of a listing, and asks only for the file lists that the page needs.
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::key::{ModelFolder, is_path};
+use crate::listing::ListRequest;
+
+/// A page in the making. Call [`Self::add_file`] for the files of each [`Self::next_folder`], and then [`Self::finish`].
+#[derive(Debug)]
+pub struct Pager<'a> {
+    request: &'a ListRequest,
+    folders: BTreeSet<ModelFolder>,
+    /// The first entries so far. At most one more than fit, which shows that the page is not the last.
+    entries: BTreeMap<String, ListEntry>,
+}
+
+/// One page of a listing.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Page {
+    /// The keys and common prefixes, in the order of their bytes.
+    pub entries: BTreeMap<String, ListEntry>,
+    /// Whether more entries follow.
+    pub is_truncated: bool,
+}
+
+/// The meaning of a name in a page.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ListEntry {
+    /// The key of a file.
+    File(FileInfo),
+    /// The beginning of some keys, up to the delimiter.
+    CommonPrefix,
+}
+
+/// The description of a file. It must equal that in the file's headers, because clients make conditions from it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FileInfo {
+    /// The length.
+    pub size_bytes: u64,
+    /// The `ETag`, with its quotes.
+    pub etag: String,
+    /// `Last-Modified`, in seconds since the Unix epoch. s5cmd skips a file whose date is after the start of its listing.
+    pub modified_seconds: i64,
+}
+
+impl<'a> Pager<'a> {
+    /// Begins a page. The folders must exist and be open to the reader, because a common prefix shows one without its file list.
+    pub fn new(request: &'a ListRequest, folders: impl IntoIterator<Item = ModelFolder>) -> Self {
+        Self { request, folders: folders.into_iter().collect(), entries: BTreeMap::new() }
+    }
+
+    /// The next folder whose files are needed. `None`: the page is complete.
+    pub fn next_folder(&mut self) -> Option<ModelFolder> {
+        let ListRequest { prefix, max_keys, .. } = self.request;
+        while *max_keys > 0 && self.entries.len() <= *max_keys {
+            let folder = self.folders.pop_first()?;
+            let name = folder.as_str();
+            let meets_prefix = name.starts_with(prefix) || prefix.starts_with(name);
+            let is_ahead = name > self.position() || self.position().starts_with(name);
+            if let Some(common) = self.request.common_prefix(name) {
+                self.insert(common, ListEntry::CommonPrefix);
+            } else if meets_prefix && is_ahead {
+                return Some(folder);
+            }
+        }
+        None
+    }
+
+    /// Adds a file by its decoded path in a folder, in any order. A path that no key can name, such as `../x`, is left out.
+    pub fn add_file(&mut self, folder: &ModelFolder, path: &str, info: FileInfo) {
+        let key = [folder.as_str(), path].concat();
+        if !is_path(path) || !key.starts_with(&self.request.prefix) {
+            return;
+        }
+        match self.request.common_prefix(&key) {
+            Some(common) => self.insert(common, ListEntry::CommonPrefix),
+            None => self.insert(&key, ListEntry::File(info)),
+        }
+    }
+
+    /// The page.
+    pub fn finish(mut self) -> Page {
+        let is_truncated = self.entries.len() > self.request.max_keys;
+        if is_truncated {
+            self.entries.pop_last();
+        }
+        Page { entries: self.entries, is_truncated }
+    }
+
+    /// The page has only entries that sort after this text.
+    fn position(&self) -> &str {
+        self.request.continued_after.as_ref().unwrap_or(&self.request.start_after)
+    }
+
+    fn insert(&mut self, name: &str, entry: ListEntry) {
+        if name > self.position() {
+            self.entries.insert(name.to_owned(), entry);
+        }
+        if self.entries.len() > self.request.max_keys + 1 {
+            self.entries.pop_last();
+        }
+    }
+}

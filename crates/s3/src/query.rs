@@ -1,0 +1,56 @@
+//! [`Query`]: the parameters of a request, and the percent-encoding of S3.
+use http::Uri;
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str};
+
+use crate::error::{ErrorCode, S3Error};
+
+/// The bytes that are escaped in one segment of a path.
+pub(crate) const IN_SEGMENT: &AsciiSet =
+    &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
+/// The bytes that are escaped in a path.
+pub(crate) const IN_PATH: &AsciiSet = &IN_SEGMENT.remove(b'/');
+const MAX_PARAMETERS: usize = 64;
+
+/// Decoded parameters, sorted by name.
+pub(crate) struct Query(Vec<(String, String)>);
+
+impl Query {
+    /// Refuses a repeated name, because a signature does not cover the order of its values.
+    pub(crate) fn of(uri: &Uri) -> Result<Self, S3Error> {
+        let mut pairs = Vec::new();
+        for pair in uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {
+            if pairs.len() == MAX_PARAMETERS {
+                let message =
+                    format!("the query is too long; send at most {MAX_PARAMETERS} parameters");
+                return Err(S3Error::invalid_argument(message));
+            }
+            let pair = pair.replace('+', " ");
+            let (name, value) = pair.split_once('=').unwrap_or((&pair, ""));
+            pairs.push((decoded(name)?, decoded(value)?));
+        }
+        pairs.sort_unstable();
+        if pairs.windows(2).any(|two| two[0].0 == two[1].0) {
+            return Err(S3Error::invalid_argument("the query repeats a parameter; send each once"));
+        }
+        Ok(Self(pairs))
+    }
+
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()))
+    }
+
+    pub(crate) fn value(&self, wanted: &str) -> Option<&str> {
+        self.pairs().find(|(name, _)| *name == wanted).map(|(_, value)| value)
+    }
+
+    /// As [`Self::value`], for the parameters that some clients send empty instead of leaving them out.
+    pub(crate) fn non_empty(&self, name: &str) -> Option<&str> {
+        self.value(name).filter(|value| !value.is_empty())
+    }
+}
+
+pub(crate) fn decoded(text: &str) -> Result<String, S3Error> {
+    let message = "the URL has escapes that are not UTF-8; encode keys as UTF-8";
+    let text = percent_decode_str(text).decode_utf8();
+    text.map(String::from).map_err(|_| S3Error::new(ErrorCode::InvalidURI, message))
+}

@@ -1,0 +1,75 @@
+//! [`Signature`]: proves that the sender of a request knows the secret of a key ID.
+mod fields;
+mod v2;
+mod v4;
+mod validity;
+
+use std::fmt;
+
+use http::header::AUTHORIZATION;
+use http::request::Parts;
+
+use crate::error::{ErrorCode, S3Error};
+use crate::query::Query;
+
+/// The signature of a request, not yet verified: version 4 in the header or the URL, or version 2 in the URL.
+pub struct Signature<'a> {
+    request: &'a Parts,
+    query: Query,
+    version: Version,
+}
+
+enum Version {
+    V2(v2::Claim),
+    V4(v4::Claim),
+}
+
+impl<'a> Signature<'a> {
+    /// Reads the signature of a request as it has arrived, and hashes nothing. `None`: the request is anonymous.
+    pub fn of(request: &'a Parts) -> Result<Option<Self>, S3Error> {
+        let query = Query::of(&request.uri)?;
+        let lines = request.headers.get_all(AUTHORIZATION).iter().count();
+        let version = match (lines, query.value(v4::PARAMETER), query.value(v2::PARAMETER)) {
+            (0, None, None) => return Ok(None),
+            (1, None, None) => Version::V4(v4::Claim::in_header(&request.headers)?),
+            (0, Some(_), None) => Version::V4(v4::Claim::in_url(&query)?),
+            (0, None, Some(_)) => Version::V2(v2::Claim::in_url(&query)?),
+            _ => return Err(S3Error::invalid_argument("the request has several logins; send one")),
+        };
+        Ok(Some(Self { request, query, version }))
+    }
+
+    /// The key ID that the client claims.
+    pub fn key_id(&self) -> &str {
+        match &self.version {
+            Version::V2(claim) => &claim.key_id,
+            Version::V4(claim) => &claim.key_id,
+        }
+    }
+
+    /// Checks the signature with a secret, at a time in seconds since the Unix epoch. The comparison takes constant time.
+    pub fn verify(&self, secret: &[u8], now_seconds: i64) -> Result<(), S3Error> {
+        let (validity, is_right) = match &self.version {
+            Version::V2(claim) => {
+                (claim.validity, claim.matches(self.request, &self.query, secret))
+            }
+            Version::V4(claim) => {
+                (claim.validity, claim.matches(self.request, &self.query, secret))
+            }
+        };
+        validity.check(now_seconds)?;
+        if is_right {
+            return Ok(());
+        }
+        let message = "the signature is wrong; use a token's name as the key ID and the token as the secret, \
+                       and have proxies pass on Host and the path unchanged";
+        Err(S3Error::new(ErrorCode::SignatureDoesNotMatch, message))
+    }
+}
+
+/// Leaves out the signature, with which a reader of the log could repeat the request.
+impl fmt::Debug for Signature<'_> {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        formatter.debug_struct("Signature").field("key_id", &self.key_id()).finish_non_exhaustive()
+    }
+}

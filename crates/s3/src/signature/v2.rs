@@ -1,0 +1,76 @@
+//! URLs with Signature Version 2, which boto3 makes by default for us-east-1 and other old regions.
+use std::collections::BTreeMap;
+
+use data_encoding::BASE64;
+use http::request::Parts;
+use ring::hmac;
+
+use super::fields::joined;
+use super::validity::Validity;
+use crate::error::{ErrorCode, S3Error};
+use crate::query::Query;
+
+/// The parameter with the signature.
+pub(super) const PARAMETER: &str = "Signature";
+/// The signed parameters among those that the node answers, besides `response-*`. As in S3, the prefix of a listing is not signed.
+const SIGNED: [&str; 5] = ["location", "object-lock", "partNumber", "versionId", "versioning"];
+
+/// The parts of a signature.
+pub(super) struct Claim {
+    pub(super) key_id: String,
+    pub(super) validity: Validity,
+    tag: Vec<u8>,
+}
+
+impl Claim {
+    pub(super) fn in_url(query: &Query) -> Result<Self, S3Error> {
+        let read = || {
+            let expires = query.value("Expires")?.parse().ok()?;
+            Some(Self {
+                key_id: query.value("AWSAccessKeyId")?.to_owned(),
+                validity: Validity::Url { signed: 0, expires },
+                tag: BASE64.decode(query.value(PARAMETER)?.as_bytes()).unwrap_or_default(),
+            })
+        };
+        let message = "the signed URL lacks AWSAccessKeyId or Expires; quote it in the shell";
+        read().ok_or_else(|| S3Error::new(ErrorCode::AccessDenied, message))
+    }
+
+    pub(super) fn matches(&self, request: &Parts, query: &Query, secret: &[u8]) -> bool {
+        let key = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret);
+        hmac::verify(&key, string_to_sign(request, query).as_bytes(), &self.tag).is_ok()
+    }
+}
+
+fn string_to_sign(request: &Parts, query: &Query) -> String {
+    // botocore moves the signed headers into the query.
+    let field = |name: &str| {
+        let in_query = query.value(name).map(String::from);
+        in_query.or_else(|| joined(&request.headers, name)).unwrap_or_default()
+    };
+    let mut text = format!("{}\n", request.method);
+    for name in ["content-md5", "content-type", "Expires"] {
+        text.extend([&field(name), "\n"]);
+    }
+    let names = request.headers.keys().map(http::HeaderName::as_str);
+    let names = names.chain(query.pairs().map(|(name, _)| name));
+    let of_amazon: BTreeMap<_, _> =
+        names.filter(|name| name.starts_with("x-amz-")).map(|name| (name, field(name))).collect();
+    for (name, value) in of_amazon {
+        text.extend([name, ":", &value, "\n"]);
+    }
+    let path = request.uri.path();
+    text.push_str(path);
+    // A bucket is signed with a slash behind it.
+    if path.len() > 1 && path.rfind('/') == Some(0) {
+        text.push('/');
+    }
+    let mut separator = "?";
+    for (name, value) in query.pairs() {
+        if SIGNED.contains(&name) || name.starts_with("response-") {
+            text.extend([separator, name, if value.is_empty() { "" } else { "=" }, value]);
+            separator = "&";
+        }
+    }
+    text
+}

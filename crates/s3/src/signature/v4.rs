@@ -1,0 +1,139 @@
+//! Signature Version 4. reqsign makes the canonical request, and ring computes and compares the HMACs.
+//!
+//! reqsign's signer cannot verify, because it reads the clock and chooses the signed headers itself.
+use data_encoding::HEXLOWER;
+use http::request::Parts;
+use http::uri::{Authority, Scheme};
+use http::{HeaderMap, HeaderName};
+use reqsign_aws_core::signing::{canonical_request_string, canonicalize_query};
+use reqsign_core::SigningRequest;
+use reqsign_core::time::Timestamp;
+use ring::{digest, hmac};
+
+use super::fields::joined;
+use super::validity::Validity;
+use crate::error::{ErrorCode, S3Error};
+use crate::query::Query;
+
+/// The parameter with the signature of a URL.
+pub(super) const PARAMETER: &str = "X-Amz-Signature";
+const ALGORITHM: &str = "AWS4-HMAC-SHA256";
+const SCOPE_END: &str = "/s3/aws4_request";
+/// The SHA-256 of an empty body, for clients such as older curl that sign it without sending it.
+const EMPTY_PAYLOAD: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855";
+const MAX_URL_SECONDS: i64 = 7 * 24 * 60 * 60;
+const MAX_SIGNED_HEADERS: usize = 64;
+
+/// The parts of a signature.
+pub(super) struct Claim {
+    pub(super) key_id: String,
+    pub(super) validity: Validity,
+    time: Timestamp,
+    /// `DATE/REGION/s3/aws4_request`.
+    scope: String,
+    signed_headers: Vec<HeaderName>,
+    payload_hash: String,
+    tag: Vec<u8>,
+}
+
+impl Claim {
+    pub(super) fn in_header(headers: &HeaderMap) -> Result<Self, S3Error> {
+        let login = joined(headers, "authorization").unwrap_or_default();
+        let Some((ALGORITHM, parts)) = login.split_once(' ') else {
+            let message = "this kind of Authorization is not supported; use AWS4-HMAC-SHA256";
+            return Err(S3Error::new(ErrorCode::InvalidRequest, message));
+        };
+        let part = |name: &str| {
+            parts.split(',').find_map(|part| part.trim().strip_prefix(name)?.strip_prefix('='))
+        };
+        let read = || {
+            let date = joined(headers, "x-amz-date").or_else(|| joined(headers, "date"))?;
+            let time = date.parse().or_else(|_| Timestamp::parse_rfc2822(&date)).ok()?;
+            let payload_hash = joined(headers, "x-amz-content-sha256");
+            Self::new(part, time, payload_hash.as_deref().unwrap_or(EMPTY_PAYLOAD))
+        };
+        let message = "the signature needs Credential=KEY/DATE/REGION/s3/aws4_request, SignedHeaders with host, \
+                       Signature, and an X-Amz-Date of that date";
+        read().ok_or_else(|| S3Error::new(ErrorCode::AuthorizationHeaderMalformed, message))
+    }
+
+    pub(super) fn in_url(query: &Query) -> Result<Self, S3Error> {
+        let part = |name: &str| query.value(&format!("X-Amz-{name}"));
+        let read = || {
+            let seconds: i64 = part("Expires")?.parse().ok()?;
+            if part("Algorithm")? != ALGORITHM || !(0..=MAX_URL_SECONDS).contains(&seconds) {
+                return None;
+            }
+            let time: Timestamp = part("Date")?.parse().ok()?;
+            let claim =
+                Self::new(part, time, part("Content-Sha256").unwrap_or("UNSIGNED-PAYLOAD"))?;
+            let signed = time.as_second();
+            Some(Self { validity: Validity::Url { signed, expires: signed + seconds }, ..claim })
+        };
+        let message = "the signed URL is incomplete or lasts over a week; sign a new one";
+        read().ok_or_else(|| S3Error::new(ErrorCode::AuthorizationQueryParametersError, message))
+    }
+
+    pub(super) fn matches(&self, request: &Parts, query: &Query, secret: &[u8]) -> bool {
+        let Some(canonical) = self.canonical_request(request, query) else { return false };
+        let hash = HEXLOWER.encode(digest::digest(&digest::SHA256, canonical.as_bytes()).as_ref());
+        let text = [ALGORITHM, &self.time.format_iso8601(), &self.scope, &hash].join("\n");
+        let mut key = hmac::Key::new(hmac::HMAC_SHA256, &[b"AWS4", secret].concat());
+        for part in self.scope.split('/') {
+            key = hmac::Key::new(hmac::HMAC_SHA256, hmac::sign(&key, part.as_bytes()).as_ref());
+        }
+        hmac::verify(&key, text.as_bytes(), &self.tag).is_ok()
+    }
+
+    fn new<'a>(
+        part: impl Fn(&str) -> Option<&'a str>,
+        time: Timestamp,
+        payload_hash: &str,
+    ) -> Option<Self> {
+        let (rest, region) = part("Credential")?.strip_suffix(SCOPE_END)?.rsplit_once('/')?;
+        let (key_id, date) = rest.rsplit_once('/')?;
+        // The rest of a longer list has a semicolon, and so is no name.
+        let names = part("SignedHeaders")?.splitn(MAX_SIGNED_HEADERS, ';');
+        let signed_headers: Vec<HeaderName> =
+            names.map(|name| name.parse().ok()).collect::<Option<_>>()?;
+        if date != time.format_date() || !signed_headers.contains(&http::header::HOST) {
+            return None;
+        }
+        Some(Self {
+            key_id: key_id.to_owned(),
+            validity: Validity::Header { signed: time.as_second() },
+            time,
+            scope: format!("{date}/{region}{SCOPE_END}"),
+            signed_headers,
+            payload_hash: payload_hash.to_owned(),
+            tag: HEXLOWER.decode(part("Signature")?.as_bytes()).unwrap_or_default(),
+        })
+    }
+
+    /// `None`: a signed header is missing, or the path is not UTF-8.
+    fn canonical_request(&self, request: &Parts, query: &Query) -> Option<String> {
+        let mut headers = HeaderMap::new();
+        for name in &self.signed_headers {
+            // HTTP/2 has the host only in the target.
+            let authority = request.uri.authority().filter(|_| name == "host");
+            let value = joined(&request.headers, name.as_str())
+                .or_else(|| authority.map(Authority::to_string))?;
+            let words: Vec<&str> = value.split_ascii_whitespace().collect();
+            headers.insert(name, words.join(" ").try_into().ok()?);
+        }
+        let signed_pairs = query.pairs().filter(|(name, _)| *name != PARAMETER);
+        let signed = SigningRequest {
+            method: request.method.clone(),
+            // These two are no part of a canonical request.
+            scheme: Scheme::HTTP,
+            authority: Authority::from_static("localhost"),
+            path: request.uri.path().to_owned(),
+            query: signed_pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+            headers,
+        };
+        let text = canonical_request_string(&signed, &canonicalize_query(&signed, &[])).ok()?;
+        // reqsign knows the payload's hash, which is the last line, only from a signed header.
+        let (head, _) = text.rsplit_once('\n')?;
+        Some(format!("{head}\n{}", self.payload_hash))
+    }
+}

@@ -1,0 +1,35 @@
+//! [`Validity`]: the time in which a signature holds.
+use crate::error::{ErrorCode, S3Error};
+
+/// How far the clocks may differ, as in S3.
+const MAX_SKEW_SECONDS: i64 = 15 * 60;
+
+/// Times are seconds since the Unix epoch.
+#[derive(Clone, Copy)]
+pub(super) enum Validity {
+    Header { signed: i64 },
+    Url { signed: i64, expires: i64 },
+}
+
+impl Validity {
+    pub(super) fn check(self, now: i64) -> Result<(), S3Error> {
+        let (code, message) = match self {
+            Self::Header { signed }
+                if now.saturating_sub(signed).saturating_abs() > MAX_SKEW_SECONDS =>
+            {
+                (
+                    ErrorCode::RequestTimeTooSkewed,
+                    "the clocks of the client and the node differ by over 15 minutes; set them",
+                )
+            }
+            Self::Url { signed, .. } if signed.saturating_sub(now) > MAX_SKEW_SECONDS => {
+                (ErrorCode::AccessDenied, "the signed URL is not valid yet; check the clocks")
+            }
+            Self::Url { expires, .. } if now > expires => {
+                (ErrorCode::AccessDenied, "the signed URL has expired; sign a new one")
+            }
+            _ => return Ok(()),
+        };
+        Err(S3Error::new(code, message))
+    }
+}
