@@ -2,6 +2,7 @@
 pub(crate) mod listed;
 pub(crate) mod mirrored;
 mod own_fields;
+mod s3_signature;
 pub(crate) mod stripe;
 
 use std::borrow::Cow;
@@ -128,10 +129,13 @@ impl ProxyRequest {
         route: Arc<Route>,
         host: &str,
         method: Method,
-        uri: Uri,
+        mut uri: Uri,
         mut headers: HeaderMap,
         client: ClientInfo,
     ) -> Self {
+        if route.preset().is_some_and(Preset::is_hub) {
+            s3_signature::remove(&route, &method, &mut uri, &mut headers);
+        }
         let stripe = client.is_member.then(|| StripeRole::parse(&headers.remove(STRIPE)?));
         let target = route.target(host, &uri);
         if route.settings.bucket.is_some() {

@@ -1,0 +1,54 @@
+//! Keeps the signatures of S3 clients from a hub. The mirror would take each one for a new login, and ask the hub about it.
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, Method, Uri};
+
+use crate::route::{Route, Routed};
+
+/// The parameters of a URL with Signature Version 2.
+const OF_VERSION_2: [&str; 3] = ["AWSAccessKeyId=", "Signature=", "Expires="];
+
+/// Makes a signed request to the mirror of a hub anonymous.
+pub(super) fn remove(route: &Route, method: &Method, uri: &mut Uri, fields: &mut HeaderMap) {
+    let mut logins = fields.get_all(AUTHORIZATION).iter();
+    if logins.any(|login| {
+        begins_with(login.as_bytes(), "AWS4-") || begins_with(login.as_bytes(), "AWS ")
+    }) {
+        fields.remove(AUTHORIZATION);
+        let names: Vec<_> =
+            fields.keys().filter(|name| name.as_str().starts_with("x-amz-")).cloned().collect();
+        for name in names {
+            fields.remove(name);
+        }
+    }
+    // The hub itself signs the URLs of uploads, and those on its storage hosts.
+    if let Some(unsigned) = without_signature(uri)
+        && method.is_safe()
+        && !matches!(route.locate(uri, ""), Routed::Cached(located) if located.elsewhere.is_some())
+    {
+        *uri = unsigned;
+    }
+}
+
+/// `None`: the URL has no signature.
+fn without_signature(uri: &Uri) -> Option<Uri> {
+    let parameters = uri.query()?.split('&');
+    let is_of_version_4 = |parameter: &str| begins_with(parameter.as_bytes(), "X-Amz-");
+    if !parameters
+        .clone()
+        .any(|parameter| is_of_version_4(parameter) || parameter.starts_with(OF_VERSION_2[0]))
+    {
+        return None;
+    }
+    let others: Vec<_> = parameters
+        .filter(|parameter| {
+            !is_of_version_4(parameter)
+                && !OF_VERSION_2.iter().any(|name| parameter.starts_with(name))
+        })
+        .collect();
+    let separator = if others.is_empty() { "" } else { "?" };
+    format!("{}{separator}{}", uri.path(), others.join("&")).parse().ok()
+}
+
+fn begins_with(text: &[u8], start: &str) -> bool {
+    text.get(..start.len()).is_some_and(|text| text.eq_ignore_ascii_case(start.as_bytes()))
+}
