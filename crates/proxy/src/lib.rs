@@ -42,6 +42,7 @@ pub use cache::hot::{HotBody, HotHit, url_hash};
 pub use cache::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
 pub use changes::{ChangeCounter, ChangeWatch};
 pub use error::ProxyError;
+pub use mirror::commit_pins::{Commit, CommitPins, PinError, PinName};
 pub use mirror::hot::MirrorHit;
 pub use mirror::lfs::ReadOnlyClient;
 pub use mirror::transfer;

@@ -11,8 +11,9 @@ use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
 use http::request::Parts;
-use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Uri};
+use http::{Extensions, HeaderMap, HeaderName, HeaderValue, Response, Uri};
 use serde_json::{Value, json};
 use straightway_cache::{Object, Purge};
 use straightway_caching::Forward;
@@ -25,6 +26,7 @@ use crate::cache::response::{ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{CheckReport, RequestExplainer, RequestFinding, check};
+use crate::mirror::commit_pins::CommitPins;
 use crate::mirror::hot::MirrorHit;
 use crate::mirror::lfs::{self, ReadOnlyClient};
 use crate::mirror::query::is_query;
@@ -57,6 +59,7 @@ pub struct Proxy {
     xet: XetService,
     mirrors: Arc<MirrorService>,
     cache: Arc<HttpCache>,
+    commit_pins: CommitPins,
 }
 
 impl Proxy {
@@ -68,6 +71,7 @@ impl Proxy {
         cluster: Option<Arc<dyn Membership>>,
     ) -> Self {
         warn_of_limits(&routes, &store);
+        let commit_pins = CommitPins::new(cluster.clone());
         let bodies = BodyService::new(OriginService::new(clients, cluster), store);
         let cache = Arc::new(HttpCache::new(bodies));
         let mirrors = Arc::new(MirrorService::new(cache.clone()));
@@ -78,6 +82,7 @@ impl Proxy {
             xet,
             mirrors,
             cache,
+            commit_pins,
         }
     }
 
@@ -295,6 +300,29 @@ impl Proxy {
         Ok(page)
     }
 
+    /// As [`Self::get`], for a `HEAD` or a document of a hub that the node reads itself. Only a 200 has a body.
+    pub fn read_document<'a>(
+        &'a self,
+        request: &'a ProxyRequest,
+    ) -> BoxFuture<'a, Result<Response<Vec<u8>>, ProxyError>> {
+        Box::pin(async move {
+            self.mirrors
+                .read_document(request)
+                .await
+                .map_err(|error| self.explained(request, error))
+        })
+    }
+
+    /// Whether the mirror's rules allow this file of a model, and it was stored without a client's login. Asks no origin.
+    pub fn is_stored_for_all<'a>(&'a self, request: &'a ProxyRequest) -> BoxFuture<'a, bool> {
+        Box::pin(self.mirrors.is_stored_for_all(request))
+    }
+
+    /// The commits that branches stay at for the clients of the S3 listener.
+    pub fn commit_pins(&self) -> &CommitPins {
+        &self.commit_pins
+    }
+
     /// This node's part of the inventory.
     pub fn local_cache(&self) -> LocalCache {
         LocalCache { mirrors: self.mirrors.clone(), routes: self.routes.load_full() }
@@ -336,6 +364,7 @@ impl Proxy {
                 self.cache.revoke_here(&serde_json::from_value(keys).ok()?).await;
                 Some(Value::Null)
             }
+            ProxyCall::CommitPin(call) => self.commit_pins.answer_member(call),
             ProxyCall::Index(note) => self.mirrors.versions.answer_member(note),
             ProxyCall::XetLedger(page) => self.xet.answer_member(page),
         }

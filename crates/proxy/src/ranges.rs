@@ -37,7 +37,7 @@ pub fn unsatisfied_range(len: u64) -> HeaderValue {
 }
 
 /// The `Range` that asks for these bytes, of which there is at least one. An end of [`u64::MAX`] is left open.
-pub(crate) fn range_field(range: &Range<u64>) -> HeaderValue {
+pub fn range_field(range: &Range<u64>) -> HeaderValue {
     value(match range.end {
         u64::MAX => format!("bytes={}-", range.start),
         end => format!("bytes={}-{}", range.start, end - 1),

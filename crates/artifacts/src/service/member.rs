@@ -116,7 +116,12 @@ impl LocalMember {
         // Clients wait for these, and they only read memory. So they do not queue behind the work on keeps.
         let is_instant = matches!(
             call,
-            MemberCall::Proxy(ProxyCall::Stripes | ProxyCall::Index(_) | ProxyCall::XetLedger(_))
+            MemberCall::Proxy(
+                ProxyCall::Stripes
+                    | ProxyCall::Index(_)
+                    | ProxyCall::CommitPin(_)
+                    | ProxyCall::XetLedger(_)
+            )
         );
         let answering = async move { keeps.answer(call).await };
         if is_instant {

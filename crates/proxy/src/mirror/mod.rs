@@ -20,8 +20,10 @@
 //! They are read under the client's own keys (`reader.rs`), so they open
 //! nothing that the client could not ask for.
 mod ask;
+pub(crate) mod commit_pins;
 mod document;
 mod fields;
+mod for_buckets;
 mod former;
 pub(crate) mod hot;
 mod index;

@@ -44,6 +44,8 @@ pub enum ProxyCall {
     Index(Value),
     /// Exchanges what both know of the terms of a Xet file.
     XetLedger(Value),
+    /// Reads or sets the commit that a branch stays at for one reader.
+    CommitPin(Value),
 }
 
 /// One member's view of its cluster.

@@ -1,0 +1,46 @@
+//! [`Commit`]: a commit of a model, with the date that its files have in a bucket.
+use reqsign_core::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+/// Dates that are made from IDs lie in the nine years after this time in 2001.
+const FIRST_MADE_UP_DATE: u32 = 1_000_000_000;
+
+/// A commit of a model.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Commit {
+    /// 40 hexadecimal digits in lower case.
+    pub id: String,
+    /// In seconds since the Unix epoch.
+    pub date_seconds: u32,
+}
+
+impl Commit {
+    /// `None`: the revision is a branch or a tag.
+    ///
+    /// The date is made from the ID. So it is the same at all members, and clients that compare dates notice another commit.
+    pub fn named(revision: &str) -> Option<Self> {
+        if revision.len() != 40 || !revision.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return None;
+        }
+        let offset = u32::from_str_radix(revision.get(..7)?, 16).ok()?;
+        Some(Self { id: revision.to_ascii_lowercase(), date_seconds: FIRST_MADE_UP_DATE + offset })
+    }
+
+    /// Reads the hub's description of a revision, which may state the true date.
+    pub fn described_by(document: &[u8]) -> Option<Self> {
+        #[derive(Deserialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Description {
+            sha: String,
+            last_modified: Option<String>,
+        }
+        let Description { sha, last_modified } = serde_json::from_slice(document).ok()?;
+        let commit = Self::named(&sha)?;
+        let date = last_modified.and_then(|date| date.parse::<Timestamp>().ok());
+        // s5cmd skips files from the future.
+        let stated = date
+            .filter(|date| *date < Timestamp::now())
+            .and_then(|date| u32::try_from(date.as_second()).ok());
+        Some(Self { date_seconds: stated.unwrap_or(commit.date_seconds), ..commit })
+    }
+}

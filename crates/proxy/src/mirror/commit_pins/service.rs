@@ -1,0 +1,189 @@
+//! [`CommitPins`]: has the members of a cluster agree on the commit of each reader.
+//!
+//! Every member holds every pin in memory. They are not in the Raft log, which would then grow with reads. A reader gets an answer
+//! only after all reachable members hold its pin, and no member replaces a live pin. So it gets an error, and never two commits, as
+//! long as one holder is reachable. A member that does not know the call counts as unreachable.
+use std::hash::{BuildHasher as _, RandomState};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use thiserror::Error;
+use tokio::time::Instant;
+
+use super::commit::Commit;
+use super::table::{PinName, PinTable, RENEWAL_MS};
+use crate::clock;
+use crate::origin::membership::{Membership, ProxyCall};
+use crate::origin::peers::Peers;
+use crate::store::replace::replace_file;
+
+/// Why a reader has no commit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub enum PinError {
+    /// The table has no room.
+    #[error("too many branches are being read; try again later, or use ORG/MODEL@COMMIT")]
+    Full,
+    /// The other members may hold a pin that this one cannot see.
+    #[error(
+        "this member cannot reach its cluster to look up the branch; ask another one, or use ORG/MODEL@COMMIT"
+    )]
+    NoMajority,
+    /// Members that could not reach each other have made different pins.
+    #[error(
+        "the members have different commits for this client; use ORG/MODEL@COMMIT, or wait 11 minutes"
+    )]
+    Conflict,
+}
+
+/// A request calls [`Self::find`], then [`Self::propose`] if that finds nothing, and [`Self::confirm`] before it succeeds.
+#[derive(Debug)]
+pub struct CommitPins {
+    table: Mutex<PinTable>,
+    members: Option<Peers>,
+    /// A random number. The reachable member with the lowest one decides between simultaneous proposals.
+    pub(super) rank: u64,
+    started: Instant,
+    started_ms: u64,
+}
+
+/// What one member holds for a name.
+#[derive(Serialize, Deserialize)]
+struct Holding {
+    rank: u64,
+    commit: Option<Commit>,
+    /// `None`: this member.
+    #[serde(skip)]
+    member: Option<u64>,
+}
+
+impl CommitPins {
+    /// How often a pin in use has to be confirmed.
+    pub const RENEWAL: Duration = Duration::from_millis(RENEWAL_MS);
+
+    pub(crate) fn new(cluster: Option<Arc<dyn Membership>>) -> Self {
+        Self {
+            table: Mutex::default(),
+            members: cluster.map(Peers::new),
+            rank: RandomState::new().hash_one(0_u8),
+            started: Instant::now(),
+            started_ms: clock::now_ms(),
+        }
+    }
+
+    /// The commit that any member holds for a name. It renews nothing.
+    pub async fn find(&self, name: &PinName) -> Result<Option<Commit>, PinError> {
+        if let Some(commit) = self.confirmed(name) {
+            return Ok(Some(commit));
+        }
+        if let Some(members) = &self.members
+            && self.answer(name, None).commit.is_none()
+            && !members.is_current().await
+            && !members.serves_without_majority()
+        {
+            return Err(PinError::NoMajority);
+        }
+        only_commit(&self.ask_all(name, None).await)
+    }
+
+    /// Returns this commit, or the one that another request has proposed first.
+    pub async fn propose(&self, name: &PinName, commit: &Commit) -> Result<Commit, PinError> {
+        let mut holdings = self.ask_all(name, None).await;
+        if let Some(held) = only_commit(&holdings)? {
+            return Ok(held);
+        }
+        holdings.sort_by_key(|holding| holding.rank);
+        for holding in holdings {
+            let Some(member) = holding.member else { break };
+            if let Some(decision) = self.ask(member, name, Some(commit)).await {
+                return decision.commit.ok_or(PinError::Full);
+            }
+        }
+        self.answer(name, Some(commit)).commit.ok_or(PinError::Full)
+    }
+
+    /// Has all members hold or renew the pin, unless that was done within [`Self::RENEWAL`].
+    pub async fn confirm(&self, name: &PinName, commit: &Commit) -> Result<(), PinError> {
+        if self.confirmed(name).is_some_and(|held| held.id == commit.id) {
+            return Ok(());
+        }
+        let began_ms = self.now_ms();
+        let held = only_commit(&self.ask_all(name, Some(commit)).await)?;
+        if held.is_some_and(|held| held.id != commit.id) {
+            return Err(PinError::Conflict);
+        }
+        self.table.lock().get(name, began_ms).ok_or(PinError::Full)?.confirmed_until_ms =
+            began_ms + RENEWAL_MS;
+        Ok(())
+    }
+
+    /// Takes the pins that [`Self::save`] has written. Blocks.
+    pub fn load(&self, path: &Path) -> io::Result<()> {
+        let saved = serde_json::from_slice(&std::fs::read(path)?)?;
+        self.table.lock().restore(saved, self.now_ms());
+        Ok(())
+    }
+
+    /// Writes the pins, if they have changed. Blocks.
+    pub fn save(&self, path: &Path) -> io::Result<()> {
+        let Some(pins) = self.table.lock().changed() else { return Ok(()) };
+        replace_file(path, &serde_json::to_vec(&pins)?)
+    }
+
+    /// Answers [`ProxyCall::CommitPin`]. `None`: its argument cannot be read.
+    pub(crate) fn answer_member(&self, call: Value) -> Option<Value> {
+        let (name, offered): (PinName, Option<Commit>) = serde_json::from_value(call).ok()?;
+        serde_json::to_value(self.answer(&name, offered.as_ref())).ok()
+    }
+
+    fn confirmed(&self, name: &PinName) -> Option<Commit> {
+        let now_ms = self.now_ms();
+        let mut table = self.table.lock();
+        let pin = table.get(name, now_ms)?;
+        (pin.confirmed_until_ms > now_ms).then(|| pin.commit.clone())
+    }
+
+    fn answer(&self, name: &PinName, offered: Option<&Commit>) -> Holding {
+        let now_ms = self.now_ms();
+        let mut table = self.table.lock();
+        if let Some(commit) = offered {
+            table.offer(name, commit, now_ms);
+        }
+        let commit = table.get(name, now_ms).map(|pin| pin.commit.clone());
+        Holding { rank: self.rank, commit, member: None }
+    }
+
+    async fn ask(&self, member: u64, name: &PinName, offered: Option<&Commit>) -> Option<Holding> {
+        let call = ProxyCall::CommitPin(json!([name, offered]));
+        let answer = self.members.as_ref()?.ask(member, call).await?;
+        Some(Holding { member: Some(member), ..serde_json::from_value(answer).ok()? })
+    }
+
+    /// The holdings of this member and of all that answer.
+    async fn ask_all(&self, name: &PinName, offered: Option<&Commit>) -> Vec<Holding> {
+        let others = self.members.as_ref().map(Peers::other_ids).unwrap_or_default();
+        let asking = join_all(others.into_iter().map(|member| self.ask(member, name, offered)));
+        let answers = asking.await;
+        answers.into_iter().flatten().chain([self.answer(name, offered)]).collect()
+    }
+
+    /// The time of day, without the jumps of the system's clock since the start.
+    fn now_ms(&self) -> u64 {
+        self.started_ms + u64::try_from(self.started.elapsed().as_millis()).unwrap_or_default()
+    }
+}
+
+fn only_commit(holdings: &[Holding]) -> Result<Option<Commit>, PinError> {
+    let mut commits = holdings.iter().filter_map(|holding| holding.commit.as_ref());
+    let Some(first) = commits.next() else { return Ok(None) };
+    if commits.all(|other| other.id == first.id) {
+        Ok(Some(first.clone()))
+    } else {
+        Err(PinError::Conflict)
+    }
+}

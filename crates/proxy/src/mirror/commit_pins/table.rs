@@ -1,0 +1,94 @@
+//! [`PinTable`]: the pins that one node holds. It has no clock and does no I/O.
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use super::commit::Commit;
+
+/// How long a member uses a confirmed pin without asking the others.
+pub(super) const RENEWAL_MS: u64 = 30_000;
+/// A pin outlasts a pause of ten minutes, such as that of vLLM between a model's configuration and its weights.
+pub(super) const LIFETIME_MS: u64 = 600_000 + RENEWAL_MS;
+const MAX_PINS: usize = 100_000;
+pub(super) const MAX_PINS_OF_ADDRESS: usize = 4096;
+
+/// One reader of one branch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PinName(Option<IpAddr>, [u8; 32]);
+
+impl PinName {
+    /// The name for a client's address, and the texts that identify its login and the branch.
+    pub fn new(address: Option<IpAddr>, texts: &[&str]) -> Self {
+        let mut hasher = Sha256::new();
+        for text in texts {
+            hasher.update((text.len() as u64).to_le_bytes());
+            hasher.update(text.as_bytes());
+        }
+        Self(address, hasher.finalize().into())
+    }
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct CommitPin {
+    pub(super) commit: Commit,
+    expires_ms: u64,
+    /// Until when this member need not ask the others.
+    #[serde(skip)]
+    pub(super) confirmed_until_ms: u64,
+}
+
+/// A full table refuses new pins, because evicting one could mix two commits.
+#[derive(Debug, Default)]
+pub(super) struct PinTable {
+    pins: BTreeMap<PinName, CommitPin>,
+    next_sweep_ms: u64,
+    is_changed: bool,
+}
+
+impl PinTable {
+    pub(super) fn get(&mut self, name: &PinName, now_ms: u64) -> Option<&mut CommitPin> {
+        self.pins.get_mut(name).filter(|pin| pin.expires_ms > now_ms)
+    }
+
+    /// Makes or renews a pin, unless the name has one for another commit or there is no room.
+    pub(super) fn offer(&mut self, name: &PinName, commit: &Commit, now_ms: u64) {
+        if now_ms >= self.next_sweep_ms {
+            self.pins.retain(|_, pin| pin.expires_ms > now_ms);
+            self.next_sweep_ms = now_ms + RENEWAL_MS;
+        }
+        self.is_changed = true;
+        let expires_ms = now_ms + LIFETIME_MS;
+        if let Some(pin) = self.get(name, now_ms) {
+            if pin.commit.id == commit.id {
+                pin.expires_ms = expires_ms;
+            }
+        } else if self.has_room(name.0) {
+            self.pins.insert(
+                *name,
+                CommitPin { commit: commit.clone(), expires_ms, confirmed_until_ms: 0 },
+            );
+        }
+    }
+
+    /// All pins, unless they are the same as at the last call.
+    pub(super) fn changed(&mut self) -> Option<Vec<(PinName, CommitPin)>> {
+        std::mem::take(&mut self.is_changed).then(|| self.pins.clone().into_iter().collect())
+    }
+
+    /// Adds the pins of an earlier process, whose clock may have been ahead.
+    pub(super) fn restore(&mut self, saved: Vec<(PinName, CommitPin)>, now_ms: u64) {
+        for (name, mut pin) in saved.into_iter().take(MAX_PINS) {
+            pin.expires_ms = pin.expires_ms.min(now_ms + LIFETIME_MS);
+            self.pins.entry(name).or_insert(pin);
+        }
+    }
+
+    fn has_room(&self, address: Option<IpAddr>) -> bool {
+        let of_address = PinName(address, [0; 32])..=PinName(address, [u8::MAX; 32]);
+        self.pins.len() < MAX_PINS_OF_ADDRESS
+            || self.pins.len() < MAX_PINS
+                && self.pins.range(of_address).count() < MAX_PINS_OF_ADDRESS
+    }
+}

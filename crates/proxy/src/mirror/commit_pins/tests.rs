@@ -1,0 +1,227 @@
+//! The table by rows, and the agreement of members under seeded delays and failures, on a paused clock.
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::{BoxFuture, join, join_all};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use straightway_testing::Random;
+use tokio::time::{advance, sleep};
+
+use super::commit::Commit;
+use super::service::{CommitPins, PinError};
+use super::table::{LIFETIME_MS, MAX_PINS_OF_ADDRESS, PinName, PinTable};
+use crate::origin::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
+
+const MEMBERS: u64 = 3;
+
+fn commit(number: u64) -> Commit {
+    Commit::named(&format!("{number:040x}")).unwrap()
+}
+
+fn reader() -> PinName {
+    PinName::new(None, &["reader"])
+}
+
+#[derive(Debug)]
+struct Network {
+    members: Mutex<BTreeMap<u64, Arc<CommitPins>>>,
+    cut_off: Mutex<Option<u64>>,
+    random: Mutex<Random>,
+}
+
+#[derive(Debug)]
+struct MemberView {
+    id: u64,
+    network: Arc<Network>,
+}
+
+impl Network {
+    fn new(seed: u64) -> Arc<Self> {
+        let network = Arc::new(Self {
+            members: Mutex::default(),
+            cut_off: Mutex::default(),
+            random: Mutex::new(Random::new(seed)),
+        });
+        for id in 0..MEMBERS {
+            network.restart(id);
+        }
+        network
+    }
+
+    fn restart(self: &Arc<Self>, id: u64) {
+        let mut pins = CommitPins::new(Some(Arc::new(MemberView { id, network: self.clone() })));
+        pins.rank = self.random.lock().next_u64();
+        self.members.lock().insert(id, Arc::new(pins));
+    }
+
+    fn member(&self, id: u64) -> Arc<CommitPins> {
+        self.members.lock()[&id].clone()
+    }
+
+    async fn delay(&self, most_ms: u64) {
+        let pause = Duration::from_millis(self.random.lock().below(most_ms));
+        sleep(pause).await;
+    }
+
+    /// A successful request at a member whose mirror has the branch at `newest`.
+    async fn read(&self, id: u64, newest: u64) -> Result<Commit, PinError> {
+        self.delay(50).await;
+        let pins = self.member(id);
+        let found = match pins.find(&reader()).await? {
+            Some(found) => found,
+            None => pins.propose(&reader(), &commit(newest)).await?,
+        };
+        pins.confirm(&reader(), &found).await?;
+        Ok(found)
+    }
+
+    async fn read_everywhere(&self) -> Vec<Result<Commit, PinError>> {
+        join_all((0..2 * MEMBERS).map(|number| self.read(number % MEMBERS, number))).await
+    }
+}
+
+impl Membership for MemberView {
+    fn applied(&self) -> u64 {
+        0
+    }
+
+    fn may_serve(&self) -> bool {
+        *self.network.cut_off.lock() != Some(self.id)
+    }
+
+    fn ready(&self, _: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
+
+    fn keeper(&self, _: &str) -> Option<PeerMember> {
+        None
+    }
+
+    /// The last one runs an earlier release, and never answers.
+    fn others(&self) -> Vec<PeerMember> {
+        let member = |id| PeerMember {
+            id,
+            name: String::new(),
+            http: String::new(),
+            cluster_ip: None,
+            joined: 0,
+        };
+        (0..=MEMBERS).filter(|id| *id != self.id).map(member).collect()
+    }
+
+    fn ask(&self, member: u64, call: ProxyCall, _: Duration) -> BoxFuture<'_, Option<Value>> {
+        Box::pin(async move {
+            let ProxyCall::CommitPin(call) = call else { return None };
+            self.network.delay(20).await;
+            if member == MEMBERS
+                || !self.may_serve()
+                || *self.network.cut_off.lock() == Some(member)
+            {
+                return None;
+            }
+            let answer = self.network.member(member).answer_member(call);
+            self.network.delay(20).await;
+            answer
+        })
+    }
+
+    fn proof_for(&self, _: u64) -> Option<String> {
+        Some(String::new())
+    }
+
+    fn others_may_keep<'a>(&'a self, _: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(async { false })
+    }
+
+    fn purge<'a>(&'a self, _: PurgeScope, _: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(async { false })
+    }
+}
+
+#[test]
+fn only_its_commit_renews_a_pin() {
+    let mut table = PinTable::default();
+    for (now_ms, offered, held) in
+        [(0, 1, 1), (5, 1, 1), (LIFETIME_MS + 4, 2, 1), (LIFETIME_MS + 5, 2, 2)]
+    {
+        table.offer(&reader(), &commit(offered), now_ms);
+        assert_eq!(table.get(&reader(), now_ms).unwrap().commit, commit(held), "at {now_ms}");
+    }
+}
+
+#[test]
+fn an_address_with_too_many_pins_keeps_them_and_harms_no_other() {
+    let mut table = PinTable::default();
+    let mut is_taken = |address: u8, number: usize, now_ms| {
+        let name = PinName::new(Some([10, 0, 0, address].into()), &[&number.to_string()]);
+        table.offer(&name, &commit(1), now_ms);
+        table.get(&name, now_ms).is_some()
+    };
+    assert!((0..MAX_PINS_OF_ADDRESS).all(|number| is_taken(1, number, 0)));
+    assert!(!is_taken(1, MAX_PINS_OF_ADDRESS, 0));
+    assert!(is_taken(1, 0, 0) && is_taken(2, 0, 0));
+    assert!(is_taken(1, MAX_PINS_OF_ADDRESS, LIFETIME_MS));
+}
+
+#[test]
+fn a_commit_has_the_hubs_date_if_that_is_in_the_past() {
+    let made_up = commit(1).date_seconds;
+    for (date, seconds) in [
+        ("2020-01-01T00:00:00.000Z", 1_577_836_800),
+        ("2100-01-01T00:00:00.000Z", made_up),
+        ("never", made_up),
+    ] {
+        let description = json!({ "sha": commit(1).id, "lastModified": date }).to_string();
+        assert_eq!(Commit::described_by(description.as_bytes()).unwrap().date_seconds, seconds);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn simultaneous_first_requests_agree_and_the_pin_outlasts_each_member() {
+    for seed in 0..50 {
+        let network = Network::new(seed);
+        let answers = network.read_everywhere().await;
+        assert!(
+            answers.iter().all(|answer| answer.is_ok() && *answer == answers[0]),
+            "seed {seed}: {answers:?}"
+        );
+        for id in 0..MEMBERS {
+            advance(Duration::from_mins(10)).await;
+            network.restart(id);
+            assert_eq!(network.read(id, 99).await, answers[0], "seed {seed}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_during_the_first_requests_never_gives_two_commits() {
+    for seed in 0..100 {
+        let network = Network::new(seed);
+        let restarting = async {
+            network.delay(150).await;
+            network.restart(seed % MEMBERS);
+        };
+        let (mut answers, ()) = join(network.read_everywhere(), restarting).await;
+        answers.extend(network.read_everywhere().await);
+        let commits: BTreeSet<_> = answers.into_iter().flatten().map(|commit| commit.id).collect();
+        assert!(commits.len() <= 1, "seed {seed}: {commits:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_cut_off_makes_no_pin_and_a_conflict_ends_despite_retries() {
+    let network = Network::new(1);
+    *network.cut_off.lock() = Some(0);
+    assert_eq!(network.read(0, 1).await, Err(PinError::NoMajority));
+    network.member(0).confirm(&reader(), &commit(1)).await.unwrap();
+    advance(CommitPins::RENEWAL).await;
+    assert_eq!(network.read(0, 2).await, Ok(commit(1)));
+    assert_eq!(network.read(1, 2).await, Ok(commit(2)));
+    *network.cut_off.lock() = None;
+    for expected in [Err(PinError::Conflict), Ok(commit(3))] {
+        advance(Duration::from_mins(6)).await;
+        assert_eq!(network.read(2, 3).await, expected);
+    }
+}
