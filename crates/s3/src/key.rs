@@ -59,6 +59,17 @@ impl ModelFolder {
         &self.revision
     }
 
+    /// The revision as one segment of a URL.
+    pub fn encoded_revision(&self) -> String {
+        utf8_percent_encode(&self.revision, IN_SEGMENT).collect()
+    }
+
+    /// The encoded path of a file in this folder, below its mirror's. An empty name gives that of the folder.
+    pub fn hub_path(&self, file: &str) -> String {
+        let file = utf8_percent_encode(file, IN_PATH);
+        format!("{}/resolve/{}/{file}", self.repository, self.encoded_revision())
+    }
+
     /// The folder with which a text begins, and the rest.
     fn split(text: &str) -> Option<(Self, &str)> {
         let below_kind = KINDS.iter().find_map(|kind| text.strip_prefix(kind)).unwrap_or(text);

@@ -15,7 +15,7 @@ use sha2::{Digest, Sha256};
 use self::paths::Paths;
 use crate::config::groups::Access;
 use crate::config::secret_text::node_token;
-use crate::config::settings::{TokenAccess, TokenSettings};
+use crate::config::settings::{Secret, TokenAccess, TokenSettings};
 
 /// The tokens of a node.
 #[derive(Debug)]
@@ -31,10 +31,12 @@ struct Rules {
     private: Paths,
 }
 
-/// A token to compare with: only its digest is kept.
+/// A token, which is compared by its digest.
 #[derive(Debug)]
 struct Token {
     digest: [u8; 32],
+    /// Only for verifying signatures.
+    secret: Secret,
     name: Arc<str>,
     access: TokenAccess,
     /// `None`: the token is valid for all paths.
@@ -128,6 +130,13 @@ impl Tokens {
         self.rules.read().matching(&digest).next().map(|token| token.name.clone())
     }
 
+    /// The tokens with this name, which need not be unique.
+    pub(crate) fn secrets_named(&self, name: &str) -> Vec<Secret> {
+        let rules = self.rules.read();
+        let named = rules.tokens.iter().filter(|token| &*token.name == name);
+        named.map(|token| token.secret.clone()).collect()
+    }
+
     /// Whether this secret allows this.
     pub(crate) fn allow(&self, secret: &[u8], act: Act<'_>) -> bool {
         self.rules.read().judge(secret, act).is_ok()
@@ -192,6 +201,7 @@ impl Token {
     fn new(secret: &str, settings: &TokenSettings) -> Self {
         Self {
             digest: digest(secret.as_bytes()),
+            secret: Secret::new(secret),
             name: settings.shown_name().into(),
             access: settings.access,
             paths: (!settings.paths.is_empty()).then(|| Paths::new(&settings.paths)),

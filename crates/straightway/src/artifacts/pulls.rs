@@ -1,4 +1,4 @@
-//! Carries the counts of pulls over a restart, in a file of the data folder. A crash loses those of the last minute.
+//! Carries the counts of pulls and the commit pins over a restart, in files of the data folder. A crash loses those of the last minute.
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 const FILE_NAME: &str = "pulls";
+const PINS_FILE_NAME: &str = "commit-pins";
 const PERIOD: Duration = Duration::from_mins(1);
 /// How long a stop waits for the file.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
@@ -31,6 +32,13 @@ impl PullFile {
         {
             tracing::warn!(path = %path.display(), %error, "the counts of pulls cannot be read, so they begin anew");
         }
+        let reader = proxy.clone();
+        let pins_path = data_dir.join(PINS_FILE_NAME);
+        if let Ok(Err(error)) = spawn_blocking(move || reader.commit_pins().load(&pins_path)).await
+            && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
+        {
+            tracing::warn!(%error, "the file {PINS_FILE_NAME} cannot be read, so S3 clients get the newest commits");
+        }
         Self { stop, task: tokio::spawn(write(proxy, path, stopped)) }
     }
 
@@ -46,10 +54,12 @@ async fn write(proxy: Arc<Proxy>, path: PathBuf, mut stopped: oneshot::Receiver<
     loop {
         let is_last = timeout(PERIOD, &mut stopped).await.is_ok();
         let (writer, own_path) = (proxy.clone(), path.clone());
-        if let Ok(Err(error)) = spawn_blocking(move || writer.save_pulls(&own_path)).await
+        let pins_path = path.with_file_name(PINS_FILE_NAME);
+        let save = move || writer.commit_pins().save(&pins_path).and(writer.save_pulls(&own_path));
+        if let Ok(Err(error)) = spawn_blocking(save).await
             && !std::mem::replace(&mut has_warned, true)
         {
-            tracing::warn!(path = %path.display(), %error, "a restart will forget the counts of pulls; check --data-dir");
+            tracing::warn!(path = %path.display(), %error, "a restart will forget the counts of pulls and the commits of S3 clients; check --data-dir");
         }
         if is_last {
             return;

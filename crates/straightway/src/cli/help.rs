@@ -13,7 +13,7 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Listeners and connections",
-        "listen listen-plain admin monitor tls-cert tls-key http2 host workers max-connections header-timeout send-timeout idle-timeout \
+        "listen listen-plain admin monitor s3 tls-cert tls-key http2 host workers max-connections header-timeout send-timeout idle-timeout \
          drain-timeout",
     ),
     (

@@ -240,6 +240,9 @@ fn announce(
     for address in &ready.plain {
         writeln!(out, "listening data http://{address}")?;
     }
+    if let Some(address) = ready.s3 {
+        writeln!(out, "listening s3 {scheme}://{address}")?;
+    }
     writeln!(out, "listening admin http://{}", ready.admin)?;
     if let Some(address) = ready.monitor {
         writeln!(out, "listening monitor http://{address}")?;

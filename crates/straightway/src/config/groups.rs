@@ -40,6 +40,7 @@ pub(crate) struct Listeners {
     pub(crate) plain: Vec<SocketAddr>,
     pub(crate) admin: SocketAddr,
     pub(crate) monitor: Option<SocketAddr>,
+    pub(crate) s3: Option<SocketAddr>,
     /// Network threads; 0: one per core.
     pub(crate) workers: usize,
     pub(crate) http1_only: bool,
@@ -205,6 +206,7 @@ impl Settings {
         let MoreSettings {
             listen_plain,
             monitor,
+            s3,
             http1_only,
             hosts,
             keep_headers,
@@ -252,6 +254,7 @@ impl Settings {
                 plain: listen_plain,
                 admin,
                 monitor,
+                s3,
                 workers,
                 http1_only,
                 proxy_protocol,

@@ -32,6 +32,12 @@ pub(super) fn examine(exchange: &Arc<Exchange>, parts: &Parts) -> Option<Problem
     too_many(exchange).or_else(|| check_reader(exchange, parts))
 }
 
+/// As [`examine`], for a request whose rights depend on the paths that it is translated to.
+pub(super) fn examine_client(exchange: &Exchange, parts: &Parts) -> Option<Problem> {
+    identify(exchange, parts);
+    too_many(exchange)
+}
+
 /// Identifies another member and its client, if [`examine`] had no reason to. Only requests behind a route need this, and it is a
 /// step of its own so that plain hits do not pay for it.
 pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {

@@ -8,6 +8,7 @@
 mod event;
 mod pin;
 mod record;
+mod s3;
 mod top;
 
 use std::io;
@@ -100,6 +101,8 @@ pub(crate) struct Exchange {
     encrypted: bool,
     /// Whether this is a stream of an HTTP/2 connection, which has a record of its own.
     is_stream: bool,
+    /// Set for the connections of the S3 listener.
+    s3: Option<Box<Mutex<s3::S3Note>>>,
     /// The client of the connection.
     pub(crate) client: Client,
     phase: AtomicU8,
@@ -160,6 +163,7 @@ impl Exchange {
             clock_ms,
             encrypted,
             is_stream: false,
+            s3: None,
             client: Client::new(peer),
             phase: AtomicU8::new(Phase::Head as u8),
             since_ms: AtomicU64::new(now_ms),
@@ -201,7 +205,7 @@ impl Exchange {
         // As in HTTP/1.1, where one record sees all requests.
         let now_ns = connection.node.now_ns().max(1);
         stream.started_ns = AtomicU64::new(connection.started_ns.swap(now_ns, Ordering::Relaxed));
-        stream
+        stream.with_s3(connection.is_s3())
     }
 
     pub(crate) fn node(&self) -> &Arc<NodeState> {
@@ -417,6 +421,7 @@ impl Exchange {
             _ => return,
         }
         self.finish_record(true);
+        self.end_s3_response();
         self.settle();
         self.counters().count_latency(
             self.node.now_ns().saturating_sub(self.started_ns.load(Ordering::Relaxed)),

@@ -39,6 +39,7 @@ pub(crate) mod purge;
 mod put;
 pub(crate) mod request_body;
 pub(crate) mod route;
+mod s3;
 mod text;
 pub(crate) mod tunnel;
 pub(crate) mod warming;

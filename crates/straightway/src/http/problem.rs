@@ -161,6 +161,11 @@ impl Problem {
         self.status
     }
 
+    /// The explanation.
+    pub(super) fn into_detail(self) -> String {
+        self.detail
+    }
+
     /// The answer with the explanation as plain text, for clients that cannot show a problem document.
     pub(super) fn into_text_response<B: From<Bytes>>(self) -> Response<B> {
         let text = B::from(Bytes::from(self.detail.clone()));

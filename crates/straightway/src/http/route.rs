@@ -17,7 +17,9 @@ use super::cors::Page;
 use super::exchange::{Exchange, Phase};
 use super::problem::Problem;
 use super::request_body::RequestBody;
-use super::{admission, command, date, delete, get, host, protocols, proxied, purge, put, welcome};
+use super::{
+    admission, command, date, delete, get, host, protocols, proxied, purge, put, s3, welcome,
+};
 use crate::access_log::Record;
 use crate::boxed;
 
@@ -70,6 +72,12 @@ async fn respond(
     parts: &mut Parts,
     body: &mut RequestBody,
 ) -> Result<Response<Body>, Problem> {
+    if exchange.is_s3() {
+        if !body.is_end_stream() {
+            exchange.linger();
+        }
+        return Ok(s3::respond(exchange, is_first, parts).await);
+    }
     // The client of a new connection could not know that the node stops.
     let refused = if !is_first && exchange.node().is_draining() {
         Some(stopping())

@@ -36,6 +36,7 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
         NodeError::Unreadable => "private",
         NodeError::Unprotected { address } if address == listeners.admin => "admin",
         NodeError::Unprotected { address } if Some(address) == listeners.monitor => "monitor",
+        NodeError::Unprotected { address } if Some(address) == listeners.s3 => "s3",
         NodeError::Unprotected { address } if listeners.data.contains(&address) => "listen",
         NodeError::Unprotected { .. } => "listen_plain",
         _ if file.more.read_token_file.is_some() => "read_token_file",
@@ -58,8 +59,8 @@ pub(super) fn check_exposure(listeners: &Listeners, access: &Access) -> Result<(
     if access.insecure || has_token {
         return Ok(());
     }
-    let Listeners { data, plain, admin, monitor, .. } = listeners;
-    let mut addresses = data.iter().chain(plain).chain([admin]).chain(monitor);
+    let Listeners { data, plain, admin, monitor, s3, .. } = listeners;
+    let mut addresses = data.iter().chain(plain).chain([admin]).chain(monitor).chain(s3);
     match addresses.find(|address| !is_loopback(address)) {
         Some(address) => Err(NodeError::Unprotected { address: *address }),
         None => Ok(()),

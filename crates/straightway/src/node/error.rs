@@ -39,7 +39,7 @@ pub enum NodeError {
     },
     /// An address could not be listened on.
     #[error(
-        "cannot listen on {address}; free it, or choose another with --listen, --admin or --monitor"
+        "cannot listen on {address}; free it, or choose another with --listen, --admin, --monitor or --s3"
     )]
     Listen {
         /// The address.

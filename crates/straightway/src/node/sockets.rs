@@ -21,6 +21,7 @@ pub(super) struct Sockets {
     /// Data listeners without TLS.
     pub(super) plain: Vec<TcpListener>,
     pub(super) admin: Option<TcpListener>,
+    pub(super) s3: Option<TcpListener>,
 }
 
 impl Sockets {
@@ -44,7 +45,7 @@ impl Sockets {
                 *addresses = sockets.iter().map(local).collect::<Result<_, _>>()?;
             }
         }
-        Ok(Self { data, plain, admin })
+        Ok(Self { data, plain, admin, s3: None })
     }
 
     /// Opens the sockets that the settings name and that are not open yet.
@@ -57,6 +58,9 @@ impl Sockets {
                     sockets.push(bind(*address).await?);
                 }
             }
+        }
+        if let Some(address) = settings.s3 {
+            self.s3 = Some(bind(address).await?);
         }
         Ok(self)
     }

@@ -45,6 +45,8 @@ pub struct Ready {
     pub admin: SocketAddr,
     /// The listener with only the health checks and the metrics.
     pub(crate) monitor: Option<SocketAddr>,
+    /// The S3 listener, which speaks TLS if the data listeners do.
+    pub(crate) s3: Option<SocketAddr>,
     /// Whether the data listeners speak TLS.
     pub tls: bool,
     /// Further data listeners, without TLS.
@@ -114,7 +116,7 @@ impl Node {
         let tls = tls_config(&live.routing.routes, encrypted_members)
             .map_err(|error| NodeError::Origins(Box::new(error)))?;
         // Ports first: opening a cache may take seconds, and may format a file.
-        let Sockets { data, plain, admin } = sockets.open(listeners).await?;
+        let Sockets { data, plain, admin, s3 } = sockets.open(listeners).await?;
         let early = EarlyListeners::begin(admin, listeners).await?;
         let failed = |error: FeedError| NodeError::Feed(Box::new(error));
         let name = events.node_name.clone().unwrap_or_else(host_name);
@@ -174,6 +176,7 @@ impl Node {
             data: data_addresses,
             admin: local(&admin_listener)?,
             monitor: monitor.as_ref().map(local).transpose()?,
+            s3: s3.as_ref().map(local).transpose()?,
             tls: is_encrypted,
             plain: plain_addresses,
             workers,
@@ -182,9 +185,11 @@ impl Node {
             memory: state.storage.memory_stats(),
             cluster: membership,
         };
-        let data = data.into_iter().map(|socket| Listener { socket, is_encrypted });
-        let plain = plain.into_iter().map(|socket| Listener { socket, is_encrypted: false });
-        let listeners = data.chain(plain).collect();
+        let data = data.into_iter().map(|socket| Listener { socket, is_encrypted, is_s3: false });
+        let plain =
+            plain.into_iter().map(|socket| Listener { socket, is_encrypted: false, is_s3: false });
+        let s3 = s3.map(|socket| Listener { socket, is_encrypted, is_s3: true });
+        let listeners = data.chain(plain).chain(s3).collect();
         let data = DataServer::start(&state, listeners, acceptor.as_ref(), workers)
             .map_err(|source| NodeError::System { what: "a network thread", source })?;
         let share = OptionFuture::from(share.map(|share| share.copy(state.clone())));

@@ -21,6 +21,8 @@ pub(crate) struct Listener {
     pub(crate) socket: TcpListener,
     /// Whether its connections begin with a TLS handshake.
     pub(crate) is_encrypted: bool,
+    /// Whether its clients speak S3.
+    pub(crate) is_s3: bool,
 }
 
 /// Binds a listener. Port 0 takes a free port.
@@ -74,7 +76,12 @@ pub(super) async fn accept(
 async fn next(listener: &Listener, node: &NodeState) -> io::Result<Accepted> {
     let (stream, _) = listener.socket.accept().await?;
     let permit = node.slots.free().await.ok_or(io::ErrorKind::Interrupted)?;
-    Ok(Accepted { stream: stream.into_std()?, permit, is_encrypted: listener.is_encrypted })
+    Ok(Accepted {
+        stream: stream.into_std()?,
+        permit,
+        is_encrypted: listener.is_encrypted,
+        is_s3: listener.is_s3,
+    })
 }
 
 /// Gives the connection to the thread whose turn it is, or the next one with room; waits when all are behind.

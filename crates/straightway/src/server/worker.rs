@@ -29,6 +29,7 @@ pub(super) struct Accepted {
     pub(super) permit: OwnedSemaphorePermit,
     /// Whether it begins with a TLS handshake.
     pub(super) is_encrypted: bool,
+    pub(super) is_s3: bool,
 }
 
 /// A running network thread.
@@ -166,7 +167,7 @@ async fn sweep(pool: Arc<Pool>) {
 }
 
 fn adopt(pool: &Arc<Pool>, accepted: Accepted) {
-    let Accepted { stream, permit, is_encrypted } = accepted;
+    let Accepted { stream, permit, is_encrypted, is_s3 } = accepted;
     let stream = match TcpStream::from_std(stream) {
         Ok(stream) => stream,
         Err(error) => {
@@ -180,13 +181,9 @@ fn adopt(pool: &Arc<Pool>, accepted: Accepted) {
         return;
     }
     let peer = stream.peer_addr().ok();
-    let exchange = Arc::new(Exchange::new(
-        pool.node.clone(),
-        pool.index,
-        pool.clock_ms.clone(),
-        is_encrypted,
-        peer,
-    ));
+    let exchange =
+        Exchange::new(pool.node.clone(), pool.index, pool.clock_ms.clone(), is_encrypted, peer);
+    let exchange = Arc::new(exchange.with_s3(is_s3));
     let registration = Registration::of_connection(pool.clone(), exchange.clone(), permit);
     tokio::spawn(async move {
         drive(&registration.pool, stream, exchange).await;

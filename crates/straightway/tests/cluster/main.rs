@@ -22,6 +22,7 @@ mod load;
 mod members;
 mod mirror_clients;
 mod mirror_refusals;
+mod mirror_s3;
 mod mirror_xet;
 mod mirrors;
 mod namespaces;

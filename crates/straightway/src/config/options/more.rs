@@ -54,6 +54,9 @@ options! {
         /// Further listener with only the health checks and /metrics, for probes and Prometheus on other machines
         #[arg(env = "STRAIGHTWAY_MONITOR", value_name = "ADDR")]
         monitor: Option<String>, Restart => more.monitor = Some(listener(text)?),
+        /// Further listener that serves the Hugging Face mirror as a read-only S3 bucket, for vLLM and other model loaders
+        #[arg(env = "STRAIGHTWAY_S3", value_name = "ADDR")]
+        s3: Option<String>, Restart => more.s3 = Some(listener(text)?),
         /// Accept HTTP/2 beside HTTP/1.1 on the data listeners: yes or no [default: yes]
         #[arg(env = "STRAIGHTWAY_HTTP2", value_name = "BOOL")]
         http2: Option<String>, Restart => more.http1_only = !yes_or_no(text)?,

@@ -20,6 +20,8 @@ pub struct MoreSettings {
     pub listen_plain: Vec<SocketAddr>,
     /// A listener with only the health checks and the metrics.
     pub(crate) monitor: Option<SocketAddr>,
+    /// A listener that serves the mirrors of a hub as S3 buckets.
+    pub(crate) s3: Option<SocketAddr>,
     /// Whether the data listeners speak HTTP/1.1 only, and no HTTP/2.
     pub http1_only: bool,
     /// Names of this node in absolute request targets, besides its addresses, `localhost` and the machine's name.

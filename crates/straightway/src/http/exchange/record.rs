@@ -32,6 +32,9 @@ impl Exchange {
     /// Keeps the record of a request until its answer was sent.
     pub(crate) fn keep_record(&self, mut record: Box<Record>, status: StatusCode) {
         record.status = status;
+        if let Some(note) = &self.s3 {
+            record.token = note.lock().token_name.take();
+        }
         // Known only now, because a trusted proxy may name the client.
         record.peer = self.client.address();
         *self.record.lock() = Some(record);

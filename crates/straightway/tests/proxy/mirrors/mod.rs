@@ -26,6 +26,7 @@ mod protocols;
 mod public;
 mod repeats;
 mod rights;
+mod s3;
 mod signed_links;
 mod site;
 mod transfers;

@@ -6,6 +6,7 @@ pub mod kinds;
 pub mod publisher;
 pub mod pulls;
 pub mod releases;
+pub mod s3;
 pub mod service;
 pub mod site;
 

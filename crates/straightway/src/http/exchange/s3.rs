@@ -1,0 +1,49 @@
+//! The part of an [`Exchange`] that only connections of the S3 listener have.
+use std::sync::Arc;
+
+use tokio::sync::oneshot;
+
+use super::Exchange;
+
+/// Facts about the current request.
+#[derive(Debug, Default)]
+pub(super) struct S3Note {
+    /// The token whose signature it has.
+    pub(super) token_name: Option<Arc<str>>,
+    /// Dropped when its response ends.
+    sending: Option<oneshot::Sender<()>>,
+}
+
+impl Exchange {
+    /// Sets whether the connection belongs to the S3 listener.
+    pub(crate) fn with_s3(mut self, is_s3: bool) -> Self {
+        self.s3 = is_s3.then(Box::default);
+        self
+    }
+
+    pub(crate) fn is_s3(&self) -> bool {
+        self.s3.is_some()
+    }
+
+    /// Names the token that has signed the request, for the access log.
+    pub(crate) fn note_signer(&self, name: &str) {
+        if let Some(note) = &self.s3 {
+            note.lock().token_name = Some(name.into());
+        }
+    }
+
+    /// Completes when the current response was sent or has broken off.
+    pub(crate) fn s3_response_ended(&self) -> oneshot::Receiver<()> {
+        let (sending, ended) = oneshot::channel();
+        if let Some(note) = &self.s3 {
+            note.lock().sending = Some(sending);
+        }
+        ended
+    }
+
+    pub(super) fn end_s3_response(&self) {
+        if let Some(note) = &self.s3 {
+            *note.lock() = S3Note::default();
+        }
+    }
+}

@@ -1,0 +1,165 @@
+//! [`Bucket`]: a mirror as one S3 client sees it. It makes the client's requests to the mirror, and checks its rights.
+use std::sync::Arc;
+
+use http::header::{AUTHORIZATION, HOST, LOCATION};
+use http::request::Parts;
+use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
+use straightway_mirrors::{HubQuestion, HubRequest, Place, Preset};
+use straightway_proxy::{Proxy, ProxyRequest, Route};
+use straightway_s3::{ErrorCode, S3Error};
+
+use super::login::Login;
+use super::refusal;
+use crate::http::exchange::Exchange;
+use crate::http::{admission, proxied};
+
+/// Without its hub, a mirror redirects the former names of a model.
+const MAX_REDIRECTS: usize = 3;
+const NO_BUCKET: &str = "no mirror of Hugging Face has this name; use s3://huggingface/ORG/MODEL with path-style addressing \
+                         (RUNAI_STREAMER_S3_USE_VIRTUAL_ADDRESSING=0)";
+
+/// All its targets are encoded, and lie below the mirror's path.
+pub(super) struct Bucket<'a> {
+    pub(super) name: String,
+    pub(super) exchange: &'a Arc<Exchange>,
+    pub(super) proxy: &'a Arc<Proxy>,
+    pub(super) login: &'a Login,
+    pub(super) route: Arc<Route>,
+    pub(super) preset: &'static dyn Preset,
+    host: &'a str,
+}
+
+impl<'a> Bucket<'a> {
+    /// The buckets at the host that a request names.
+    pub(super) fn all(
+        exchange: &'a Arc<Exchange>,
+        parts: &'a Parts,
+        login: &'a Login,
+    ) -> Vec<Self> {
+        let Some(proxy) = exchange.node().proxied() else { return Vec::new() };
+        let host = proxied::host_of(&parts.uri, &parts.headers);
+        let routes = proxy.routes.load();
+        let bucket_of = |route: &Arc<Route>| {
+            let preset = route.preset().filter(|preset| preset.is_hub())?;
+            let chosen = routes.choose(host, &route.settings.path).ok()??;
+            let name = match route.settings.path.trim_matches('/') {
+                "" => preset.about().name.to_owned(),
+                path => path.replace('/', "-"),
+            };
+            Arc::ptr_eq(route, chosen).then(|| Self {
+                name,
+                exchange,
+                proxy,
+                login,
+                route: route.clone(),
+                preset,
+                host,
+            })
+        };
+        routes.iter().filter_map(bucket_of).collect()
+    }
+
+    pub(super) fn named<'b>(buckets: &'b [Self], name: &str) -> Result<&'b Self, S3Error> {
+        let found = buckets.iter().find(|bucket| bucket.name == name);
+        found.ok_or_else(|| S3Error::new(ErrorCode::NoSuchBucket, NO_BUCKET))
+    }
+
+    /// Whether the client may know of the bucket. A token for only some of its models is enough.
+    pub(super) fn check_visible(&self) -> Result<(), S3Error> {
+        if self.login.bearer.is_ok() { Ok(()) } else { self.check_reader("") }
+    }
+
+    /// Applies the node's private paths and lists of clients.
+    pub(super) fn check_reader(&self, target: &str) -> Result<(), S3Error> {
+        let refused = admission::check_reader(self.exchange, &self.parts(Method::GET, target)?);
+        match (refused, &self.login.bearer) {
+            (None, _) => Ok(()),
+            (Some(problem), Err(error)) if problem.status() == StatusCode::UNAUTHORIZED => {
+                Err(error.clone())
+            }
+            (Some(problem), _) => Err(refusal::of_problem(problem)),
+        }
+    }
+
+    /// A request to the mirror. It takes only the host from the client's request, so no signature can reach the hub.
+    pub(super) fn parts(&self, method: Method, target: &str) -> Result<Parts, S3Error> {
+        let uri = format!("{}{target}", self.route.settings.path);
+        let mut request = Request::builder().method(method).uri(uri).header(HOST, self.host);
+        if let Ok(bearer) = &self.login.bearer {
+            request = request.header(AUTHORIZATION, bearer);
+        }
+        let request = request
+            .body(())
+            .map_err(|error| S3Error::new(ErrorCode::InvalidURI, error.to_string()))?;
+        Ok(request.into_parts().0)
+    }
+
+    /// The route of such a request. Another route may take a part of the mirror's paths, and has other rights.
+    pub(super) fn route_of(&self, parts: &Parts) -> Result<Arc<Route>, S3Error> {
+        let route =
+            proxied::route(self.exchange.node(), self.proxy, parts).map_err(refusal::of_problem)?;
+        let route = route.filter(|route| {
+            route.preset() == Some(self.preset) && route.settings.path == self.route.settings.path
+        });
+        route.ok_or_else(|| {
+            S3Error::new(ErrorCode::AccessDenied, "another route of the node takes this path")
+        })
+    }
+
+    pub(super) fn request(&self, parts: Parts) -> Result<Arc<ProxyRequest>, S3Error> {
+        Ok(proxied::request(self.exchange, self.route_of(&parts)?, parts))
+    }
+
+    /// A document or the head of a file, and its target after redirects. The caller has checked the right to the first target.
+    pub(super) async fn fetch(
+        &self,
+        method: Method,
+        mut target: String,
+    ) -> Result<(Response<Vec<u8>>, String), S3Error> {
+        for _ in 0..=MAX_REDIRECTS {
+            let parts = self.parts(method.clone(), &target)?;
+            if let Some(head) = self.remembered_head(&parts) {
+                return Ok((head, target));
+            }
+            let request = self.request(parts)?;
+            let response = self.proxy.read_document(&request).await;
+            let response = response.map_err(|error| refusal::of_proxy(&error))?;
+            if response.status() == StatusCode::OK {
+                return Ok((response, target));
+            }
+            let Some((moved, guarded)) = self.redirect(response.headers()) else {
+                return Err(refusal::of_response(response.status(), response.headers()));
+            };
+            self.check_reader(&guarded)?;
+            target = moved;
+        }
+        Err(refusal::unavailable("the hub redirects too often; use the model's present name"))
+    }
+
+    /// Each range needs the head of its file, which the thread usually remembers.
+    fn remembered_head(&self, parts: &Parts) -> Option<Response<Vec<u8>>> {
+        if parts.method != Method::HEAD {
+            return None;
+        }
+        let (hit, of_mirror) = self.proxy.find_hot(parts, self.exchange.is_https())?;
+        let mut head = Response::new(Vec::new());
+        *head.headers_mut() = hit.fields;
+        (of_mirror.is_some() && hit.status == StatusCode::OK).then_some(head)
+    }
+
+    /// The target of a redirect within the mirror, and the path whose rights count for it.
+    fn redirect(&self, fields: &HeaderMap) -> Option<(String, String)> {
+        let location: Uri = fields.get(LOCATION)?.to_str().ok()?.parse().ok()?;
+        if location.authority().is_some_and(|host| host.as_str() != self.host) {
+            return None;
+        }
+        let target = location.path_and_query()?.as_str().strip_prefix(&self.route.settings.path)?;
+        let place = Place { host: None, path: target.split('?').next()?.to_owned(), query: None };
+        let asked = HubRequest::of(self.preset, &place)?;
+        let guarded = match asked.question {
+            HubQuestion::File(_) => place.path,
+            _ => format!("{}{}/", asked.repository.files_path(), asked.revision),
+        };
+        Some((target.to_owned(), guarded))
+    }
+}

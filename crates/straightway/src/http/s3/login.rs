@@ -1,0 +1,46 @@
+//! [`Login`]: the token that the signature of a request proves.
+use http::HeaderValue;
+use http::request::Parts;
+use straightway_proxy::clock::now_ms;
+use straightway_s3::{ErrorCode, S3Error, Signature};
+
+use crate::auth::Tokens;
+
+const UNSIGNED: &str =
+    "this needs a token; use its name as the key ID, and the token as the secret";
+const UNKNOWN_KEY: &str = "no token has this name; use admin for that of --token-file, and team for one in the file team.token";
+
+/// Who has sent a request.
+pub(super) struct Login {
+    /// As the client claims it. Empty without a signature.
+    pub(super) key_id: String,
+    /// The token as a value of `Authorization`. Without one the client is anonymous, and gets the error only for a private path.
+    pub(super) bearer: Result<HeaderValue, S3Error>,
+}
+
+impl Login {
+    pub(super) fn of(parts: &Parts, tokens: &Tokens) -> Self {
+        let unsigned = || S3Error::new(ErrorCode::AccessDenied, UNSIGNED);
+        match Signature::of(parts).and_then(|signature| signature.ok_or_else(unsigned)) {
+            Ok(signature) => {
+                Self { key_id: signature.key_id().to_owned(), bearer: verify(&signature, tokens) }
+            }
+            Err(error) => Self { key_id: String::new(), bearer: Err(error) },
+        }
+    }
+}
+
+fn verify(signature: &Signature<'_>, tokens: &Tokens) -> Result<HeaderValue, S3Error> {
+    let now_seconds = (now_ms() / 1000).cast_signed();
+    let mut refusal = S3Error::new(ErrorCode::InvalidAccessKeyId, UNKNOWN_KEY);
+    for secret in tokens.secrets_named(signature.key_id()) {
+        if let Err(error) = signature.verify(secret.expose().as_bytes(), now_seconds) {
+            refusal = error;
+        } else if let Ok(mut bearer) = HeaderValue::try_from(format!("Bearer {}", secret.expose()))
+        {
+            bearer.set_sensitive(true);
+            return Ok(bearer);
+        }
+    }
+    Err(refusal)
+}

@@ -1,0 +1,97 @@
+//! The S3 listener: serves each mirror of a hub as a read-only bucket.
+//!
+//! It translates a request into those that a client of the hub would send. So storage, outages, rights and the zero-copy path are the
+//! mirror's. The crate `straightway-s3` has the protocol.
+mod bucket;
+mod list;
+mod login;
+mod model;
+mod read;
+mod refusal;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::header::CACHE_CONTROL;
+use http::request::Parts;
+use http::{HeaderValue, Method, Response};
+use straightway_cache::ReadPath;
+use straightway_s3::{Operation, S3Error, bucket_list, object_list};
+
+use self::bucket::Bucket;
+use self::login::Login;
+use super::admission;
+use super::body::Body;
+use super::exchange::Exchange;
+
+/// Answers one request. Boxed, so that connections of the data listener do not carry its state.
+pub(super) fn respond<'a>(
+    exchange: &'a Arc<Exchange>,
+    is_first: bool,
+    parts: &'a Parts,
+) -> BoxFuture<'a, Response<Body>> {
+    Box::pin(async move {
+        let answer = answer(exchange, is_first, parts).await;
+        let mut response =
+            answer.unwrap_or_else(|error| document(exchange, parts, error.into_response()));
+        // Each reader has its rights and its commit, so no cache in between may share an answer.
+        response
+            .headers_mut()
+            .entry(CACHE_CONTROL)
+            .or_insert(HeaderValue::from_static("private, no-cache"));
+        response
+    })
+}
+
+async fn answer(
+    exchange: &Arc<Exchange>,
+    is_first: bool,
+    parts: &Parts,
+) -> Result<Response<Body>, S3Error> {
+    if !is_first && exchange.node().is_draining() {
+        return Err(refusal::unavailable("the node is stopping; send the request again"));
+    }
+    if let Some(problem) = admission::examine_client(exchange, parts) {
+        return Err(refusal::of_problem(problem));
+    }
+    let operation = Operation::of(parts)?;
+    let login = Login::of(parts, &exchange.node().tokens);
+    if login.bearer.is_ok() {
+        exchange.note_signer(&login.key_id);
+    }
+    let buckets = Bucket::all(exchange, parts, &login);
+    let xml = match operation {
+        Operation::ListBuckets => list_buckets(&buckets)?,
+        Operation::Probe(name, probe) => {
+            Bucket::named(&buckets, &name)?.check_visible()?;
+            probe.answer()
+        }
+        Operation::List(name, request) => {
+            let page = Box::pin(list::page(Bucket::named(&buckets, &name)?, &request)).await?;
+            object_list(&name, &request, &page)
+        }
+        Operation::Read(name, request) => {
+            return read::answer(Bucket::named(&buckets, &name)?, parts, request).await;
+        }
+    };
+    Ok(document(exchange, parts, xml))
+}
+
+fn list_buckets(buckets: &[Bucket<'_>]) -> Result<Response<String>, S3Error> {
+    buckets.iter().map(Bucket::check_visible).reduce(Result::or).transpose()?;
+    let visible = buckets.iter().filter(|bucket| bucket.check_visible().is_ok());
+    let mut names: Vec<_> = visible.map(|bucket| bucket.name.as_str()).collect();
+    names.sort_unstable();
+    names.dedup();
+    Ok(bucket_list(names))
+}
+
+fn document(exchange: &Exchange, parts: &Parts, xml: Response<String>) -> Response<Body> {
+    if parts.method == Method::HEAD {
+        return xml.map(|_| Body::Empty);
+    }
+    // This also replaces a body that the mirror has begun.
+    exchange.start_body(ReadPath::Pread, xml.body().len() as u64, None);
+    xml.map(|text| Bytes::from(text).into())
+}

@@ -1,0 +1,174 @@
+//! [`PinnedModel`]: the one commit that a folder of a bucket stands for, for one reader.
+use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
+use http::{HeaderMap, HeaderValue, Method};
+use straightway_mirrors::{HubRepository, HubRequest, ListedFile};
+use straightway_proxy::{Commit, CommitPins, PinName};
+use straightway_s3::{ErrorCode, ModelFolder, ObjectKey, S3Error};
+use tokio::time::timeout;
+
+use super::bucket::Bucket;
+use super::refusal::{self, unavailable};
+
+/// Most pages of the hub's list of one commit.
+const MAX_PAGES: usize = 1000;
+
+/// A model that the client may read, as far as the node's rights go.
+pub(super) struct PinnedModel<'a> {
+    bucket: &'a Bucket<'a>,
+    repository: HubRepository,
+    pub(super) commit: Commit,
+    /// `None`: the client names the commit itself.
+    pin: Option<PinName>,
+}
+
+/// What the mirror says about a file.
+pub(super) struct FileHead {
+    /// Where the mirror has it.
+    pub(super) target: String,
+    pub(super) etag: String,
+    pub(super) len: u64,
+    pub(super) media_type: Option<HeaderValue>,
+}
+
+impl<'a> PinnedModel<'a> {
+    /// Checks the right to a file, or else to the folder, and finds the reader's commit.
+    pub(super) async fn open(
+        bucket: &'a Bucket<'a>,
+        folder: &ModelFolder,
+        file: Option<&str>,
+    ) -> Result<Self, S3Error> {
+        bucket.check_reader(&folder.hub_path(file.unwrap_or_default()))?;
+        let repository = HubRepository::named(folder.repository());
+        if let Some(commit) = Commit::named(folder.revision()) {
+            return Ok(Self { bucket, repository, commit, pin: None });
+        }
+        let model = folder.repository().to_ascii_lowercase();
+        let name = PinName::new(
+            bucket.exchange.peer(),
+            &[&bucket.login.key_id, bucket.route.name(), &model, folder.revision()],
+        );
+        let pins = bucket.proxy.commit_pins();
+        let pinned = pins.find(&name).await.map_err(refusal::of_pin)?;
+        let commit = if let Some(commit) = pinned {
+            commit
+        } else {
+            let newest = newest_commit(bucket, folder, file).await?;
+            pins.propose(&name, &newest).await.map_err(refusal::of_pin)?
+        };
+        Ok(Self { bucket, repository, commit, pin: Some(name) })
+    }
+
+    /// Whether the folder names a branch or a tag.
+    pub(super) fn may_move(&self) -> bool {
+        self.pin.is_some()
+    }
+
+    /// To be called before each successful answer. Errors renew nothing, so the pin of a removed commit ends despite retries.
+    pub(super) async fn confirm(&self) -> Result<(), S3Error> {
+        let Some(name) = &self.pin else { return Ok(()) };
+        self.bucket.proxy.commit_pins().confirm(name, &self.commit).await.map_err(refusal::of_pin)
+    }
+
+    /// Renews the pin until the response ends, because one large file may take longer than a pin lasts.
+    pub(super) fn hold_while_sending(self) {
+        let Self { bucket, commit, pin: Some(name), .. } = self else { return };
+        let proxy = bucket.proxy.clone();
+        let mut ended = bucket.exchange.s3_response_ended();
+        tokio::spawn(async move {
+            while timeout(CommitPins::RENEWAL, &mut ended).await.is_err() {
+                if proxy.commit_pins().confirm(&name, &commit).await.is_err() {
+                    return;
+                }
+            }
+        });
+    }
+
+    pub(super) async fn head(&self, key: &ObjectKey) -> Result<FileHead, S3Error> {
+        let fetched = self.bucket.fetch(Method::HEAD, key.hub_path(&self.commit.id)).await;
+        let (head, target) = fetched.map_err(|error| self.explained(error))?;
+        let fields = head.headers();
+        if HubRequest::commit_of(fields).is_some_and(|commit| commit != self.commit.id) {
+            return Err(self.absence());
+        }
+        let mut len =
+            fields.get(CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
+        if len.is_none() {
+            self.each_file(|file| {
+                if file.path == key.file() {
+                    len = Some(file.len);
+                }
+            })
+            .await?;
+        }
+        let Some((etag, len)) = etag_in(fields).zip(len) else {
+            return Err(unavailable("the hub states no ETag or no length for this file"));
+        };
+        Ok(FileHead {
+            target,
+            etag: etag.to_owned(),
+            len,
+            media_type: fields.get(CONTENT_TYPE).cloned(),
+        })
+    }
+
+    /// Visits the files of the commit, stored or not.
+    pub(super) async fn each_file(&self, mut visit: impl FnMut(ListedFile)) -> Result<(), S3Error> {
+        let mut target = self.repository.list_path(&self.commit.id);
+        for _ in 0..MAX_PAGES {
+            let fetched = self.bucket.fetch(Method::GET, target).await;
+            let (page, _) = fetched.map_err(|error| self.explained(error))?;
+            let files =
+                ListedFile::all_in(page.body()).map_err(|error| unavailable(error.to_string()))?;
+            files.into_iter().for_each(&mut visit);
+            let Some(next) = self.repository.next_page(&self.commit.id, page.headers()) else {
+                return Ok(());
+            };
+            target = next;
+            tokio::task::yield_now().await;
+        }
+        Err(S3Error::new(
+            ErrorCode::InvalidRequest,
+            "the repository has too many files to list; read them by their keys",
+        ))
+    }
+
+    fn explained(&self, error: S3Error) -> S3Error {
+        if error.code == ErrorCode::NoSuchKey && self.may_move() { self.absence() } else { error }
+    }
+
+    fn absence(&self) -> S3Error {
+        let message = format!(
+            "this client reads commit {} of {}, which has no such file or was removed; for a newer one, use ORG/MODEL@COMMIT or wait 11 minutes",
+            self.commit.id,
+            self.repository.full_name(),
+        );
+        S3Error::new(ErrorCode::NoSuchKey, message)
+    }
+}
+
+/// The tag of a file, which is its digest even if the hub marks it as weak.
+pub(super) fn etag_in(fields: &HeaderMap) -> Option<&str> {
+    Some(fields.get(ETAG)?.to_str().ok()?.trim_start_matches("W/"))
+}
+
+/// The commit that a client of the hub would get now.
+async fn newest_commit(
+    bucket: &Bucket<'_>,
+    folder: &ModelFolder,
+    file: Option<&str>,
+) -> Result<Commit, S3Error> {
+    let api = HubRepository::named(folder.repository()).api_path();
+    let target = format!("{api}/revision/{}", folder.encoded_revision());
+    let commit = match (bucket.fetch(Method::GET, target).await, file) {
+        (Ok((description, _)), _) => Commit::described_by(description.body()),
+        // In an outage, a file may be stored without the description of its model.
+        (Err(_), Some(file)) => {
+            let (head, _) = bucket.fetch(Method::HEAD, folder.hub_path(file)).await?;
+            HubRequest::commit_of(head.headers()).and_then(Commit::named)
+        }
+        (Err(error), None) => return Err(error),
+    };
+    commit.ok_or_else(|| {
+        unavailable("the hub names no commit for this revision; use ORG/MODEL@COMMIT")
+    })
+}

@@ -1,0 +1,156 @@
+//! GetObject and HeadObject. Conditions and ranges are judged here, because the mirror has no dates, and ignores both for `HEAD`.
+use std::ops::Range;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use http::header::{
+    ACCEPT_RANGES, CONTENT_LENGTH, CONTENT_RANGE, CONTENT_SECURITY_POLICY, CONTENT_TYPE, ETAG,
+    IF_MODIFIED_SINCE, LAST_MODIFIED, RANGE, X_CONTENT_TYPE_OPTIONS,
+};
+use http::request::Parts;
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode};
+use straightway_caching::CACHE_STATUS;
+use straightway_caching::conditional::Current;
+use straightway_mirrors::HubRequest;
+use straightway_proxy::Commit;
+use straightway_proxy::clock::now_ms;
+use straightway_proxy::ranges::{content_range, range_field};
+use straightway_proxy::read_plan::ReadPlan;
+use straightway_s3::{ErrorCode, ObjectRequest, S3Error};
+
+use super::bucket::Bucket;
+use super::model::{FileHead, PinnedModel, etag_in};
+use super::refusal;
+use crate::http::body::Body;
+use crate::http::proxied;
+use crate::http::request_body::RequestBody;
+
+pub(super) async fn answer(
+    bucket: &Bucket<'_>,
+    parts: &Parts,
+    request: ObjectRequest,
+) -> Result<Response<Body>, S3Error> {
+    let Some(key) = &request.key else {
+        bucket.check_visible()?;
+        return Err(S3Error::new(
+            ErrorCode::NoSuchKey,
+            "a key has the form ORG/MODEL[@REVISION]/FILE",
+        ));
+    };
+    let model = PinnedModel::open(bucket, key.folder(), Some(key.file())).await?;
+    let file = model.head(key).await?;
+    model.confirm().await?;
+    let (status, range) = match plan(&parts.headers, &model, &file) {
+        ReadPlan::Whole if request.is_for_part && file.len > 0 => {
+            (StatusCode::PARTIAL_CONTENT, 0..file.len)
+        }
+        // S3 also sends the whole file for several ranges.
+        ReadPlan::Whole | ReadPlan::Multi(..) => (StatusCode::OK, 0..file.len),
+        ReadPlan::Single(range) => (StatusCode::PARTIAL_CONTENT, range),
+        ReadPlan::NotModified => (StatusCode::NOT_MODIFIED, 0..0),
+        ReadPlan::Failed => {
+            return Err(S3Error::new(
+                ErrorCode::PreconditionFailed,
+                "a condition does not hold; list the model again",
+            ));
+        }
+        ReadPlan::Unsatisfiable => return Err(S3Error::invalid_range(file.len)),
+    };
+    let has_body = parts.method == Method::GET && status.is_success();
+    let mut response =
+        if has_body { bytes_of(bucket, &file, &range).await? } else { Response::new(Body::Empty) };
+    *response.status_mut() = status;
+    let fields = response.headers_mut();
+    if status.is_success() {
+        fields.insert(CONTENT_LENGTH, (range.end - range.start).into());
+    }
+    if status == StatusCode::PARTIAL_CONTENT {
+        fields.insert(CONTENT_RANGE, content_range(&range, file.len));
+    }
+    describe(fields, &model.commit, file);
+    fields.extend(request.overrides);
+    if has_body {
+        model.hold_while_sending();
+    }
+    Ok(response)
+}
+
+fn plan(sent: &HeaderMap, model: &PinnedModel<'_>, file: &FileHead) -> ReadPlan {
+    let current = Current {
+        etag: file.etag.as_bytes(),
+        last_modified_ms: u64::from(model.commit.date_seconds) * 1000,
+    };
+    // As for `GET`, because S3 applies a range to `HEAD` too.
+    let judge =
+        |fields: &HeaderMap| ReadPlan::of(&Method::GET, fields, current, true, file.len, now_ms());
+    let since = sent
+        .get(IF_MODIFIED_SINCE)
+        .and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
+    // The branch may have moved to this commit at any time after the commit's date.
+    if model.may_move()
+        && since.is_some_and(|since| since != date_of(&model.commit) && since < SystemTime::now())
+    {
+        let mut fields = sent.clone();
+        fields.remove(IF_MODIFIED_SINCE);
+        return judge(&fields);
+    }
+    judge(sent)
+}
+
+/// The mirror's body for exactly this range, with its `Cache-Status`.
+async fn bytes_of(
+    bucket: &Bucket<'_>,
+    file: &FileHead,
+    range: &Range<u64>,
+) -> Result<Response<Body>, S3Error> {
+    let mut parts = bucket.parts(Method::GET, &file.target)?;
+    let is_part = *range != (0..file.len);
+    if is_part {
+        parts.headers.insert(RANGE, range_field(range));
+    }
+    let route = bucket.route_of(&parts)?;
+    let answering = Box::pin(proxied::answer(
+        bucket.exchange,
+        bucket.proxy,
+        route,
+        parts,
+        RequestBody::default(),
+    ));
+    let (mut head, body) = answering.await.map_err(refusal::of_problem)?.into_parts();
+    if !head.status.is_success() {
+        return Err(refusal::of_response(head.status, &head.headers));
+    }
+    // Clients write whatever they get at the offset that they have asked for.
+    let expected = is_part.then(|| content_range(range, file.len));
+    if head.headers.get(CONTENT_RANGE) != expected.as_ref()
+        || etag_in(&head.headers) != Some(file.etag.as_str())
+    {
+        return Err(refusal::unavailable(
+            "the hub sends another range or version of the file; try again",
+        ));
+    }
+    let mut response = Response::new(body);
+    response
+        .headers_mut()
+        .extend(head.headers.remove(CACHE_STATUS).map(|status| (CACHE_STATUS, status)));
+    Ok(response)
+}
+
+fn describe(fields: &mut HeaderMap, commit: &Commit, file: FileHead) {
+    let date = httpdate::fmt_http_date(date_of(commit));
+    for (name, text) in [(ETAG, file.etag), (LAST_MODIFIED, date)] {
+        fields.extend(HeaderValue::try_from(text).ok().map(|value| (name, value)));
+    }
+    HubRequest::set_commit(fields, &commit.id);
+    fields.insert(
+        CONTENT_TYPE,
+        file.media_type.unwrap_or(HeaderValue::from_static("application/octet-stream")),
+    );
+    fields.insert(ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    // A link can have any file sent as HTML, with `response-content-type`.
+    fields.insert(CONTENT_SECURITY_POLICY, HeaderValue::from_static("sandbox"));
+    fields.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+}
+
+fn date_of(commit: &Commit) -> SystemTime {
+    UNIX_EPOCH + Duration::from_secs(commit.date_seconds.into())
+}

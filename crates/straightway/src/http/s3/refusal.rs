@@ -1,0 +1,49 @@
+//! The errors of the node and of the hub, as errors of S3.
+use std::borrow::Cow;
+
+use http::{HeaderMap, StatusCode};
+use straightway_proxy::{PinError, ProxyError};
+use straightway_s3::{ErrorCode, S3Error};
+
+use crate::http::problem::Problem;
+use crate::http::proxied;
+
+/// An error after which clients try again.
+pub(super) fn unavailable(message: impl Into<Cow<'static, str>>) -> S3Error {
+    S3Error::new(ErrorCode::ServiceUnavailable, message)
+}
+
+pub(super) fn of_problem(problem: Problem) -> S3Error {
+    S3Error::new(code_of(problem.status(), None), problem.into_detail())
+}
+
+pub(super) fn of_proxy(error: &ProxyError) -> S3Error {
+    of_problem(proxied::problem(error))
+}
+
+pub(super) fn of_pin(error: PinError) -> S3Error {
+    let code = match error {
+        PinError::Full => ErrorCode::SlowDown,
+        PinError::NoMajority | PinError::Conflict => ErrorCode::ServiceUnavailable,
+    };
+    S3Error::new(code, error.to_string())
+}
+
+/// For a response of the mirror that lacks the file or document.
+pub(super) fn of_response(status: StatusCode, fields: &HeaderMap) -> S3Error {
+    let text = |name: &str| fields.get(name).and_then(|value| value.to_str().ok());
+    let message =
+        text("x-error-message").map_or_else(|| format!("the hub answers {status}"), str::to_owned);
+    S3Error::new(code_of(status, text("x-error-code")), message)
+}
+
+fn code_of(status: StatusCode, hub_code: Option<&str>) -> ErrorCode {
+    match (status.as_u16(), hub_code) {
+        (404 | 410, _) | (401, Some("RepoNotFound")) => ErrorCode::NoSuchKey,
+        (401 | 403 | 451, _) => ErrorCode::AccessDenied,
+        (400, _) => ErrorCode::InvalidRequest,
+        (412, _) => ErrorCode::PreconditionFailed,
+        (429, _) => ErrorCode::SlowDown,
+        _ => ErrorCode::ServiceUnavailable,
+    }
+}

@@ -1,0 +1,208 @@
+//! The mirror of a hub as a bucket of the S3 listener.
+use straightway_testing::{random_bytes, wait_until};
+
+use super::node::{ALWAYS_ASKS, Mirror};
+use crate::origins::publisher::Publisher;
+use crate::origins::s3::{S3Client, elements};
+use crate::origins::site::{Site, wait_until_idle};
+use crate::origins::{Reply, is_hit};
+
+const SECRET: &str = "team-0123456789abcdef";
+
+/// Further keys of the route may follow.
+fn settings(hub: &Publisher) -> String {
+    let url = hub.origin.url();
+    format!("s3 = '127.0.0.1:0'\n[[route]]\nmirror = 'huggingface'\norigin = '{url}/hub/'\n")
+}
+
+fn hub_with(models: &[&str]) -> Publisher {
+    let hub = Publisher::start();
+    for model in models {
+        hub.push_model(model, &[("a", b"old")]);
+    }
+    hub
+}
+
+#[test]
+fn a_model_is_listed_and_read_cold_stored_and_offline() {
+    let hub = Publisher::start();
+    let commit = hub.push_model("Org/M", &[("a b", b"one"), ("d/c", b"two"), ("empty", b"")]);
+    let mut site = Site::connected(&settings(&hub));
+    let check = |site: &Site| {
+        let client = S3Client::signing(&site.node, "any", "any");
+        assert_eq!(client.list("Org/M"), ["Org/M/a b", "Org/M/d/c", "Org/M/empty"]);
+        assert_eq!(client.list("Org/M/&delimiter=/&max-keys=2"), ["Org/M/a b", "Org/M/d/"]);
+        assert_eq!(client.read("Org/M/a%20b"), "one");
+        assert_eq!(client.read(&format!("Org/M@{commit}/d/c")), "two");
+        assert_eq!(client.read("Org/M/empty"), "");
+        assert_eq!(client.read("Org/M/absent"), "NoSuchKey");
+        wait_until_idle(&site.node);
+        assert_eq!(client.list("&delimiter=/"), ["Org/"]);
+    };
+    check(&site);
+    assert!(S3Client::anonymous(&site.node).list("org/absent/").is_empty());
+    site.go_offline();
+    check(&site);
+    for prefix in ["org/other/", "org/other"] {
+        assert_eq!(S3Client::anonymous(&site.node).list(prefix), ["ServiceUnavailable"]);
+    }
+}
+
+#[test]
+fn ranges_and_conditions_fit_the_list() {
+    let hub = hub_with(&["org/m"]);
+    let site = Site::connected(&settings(&hub));
+    let client = S3Client::anonymous(&site.node);
+    let etag = elements(&client.request("GET", "?prefix=org/m/", &[]), "ETag").concat();
+    let whole = client.request("GET", "org/m/a", &[]);
+    let date = whole.header("last-modified").unwrap();
+    wait_until_idle(&site.node);
+    for (field, status, range) in [
+        ("range: bytes=1-", 206, Some("bytes 1-2/3")),
+        ("range: bytes=0-9", 206, Some("bytes 0-2/3")),
+        ("range: bytes=3-", 416, Some("bytes */3")),
+        (&format!("if-match: {etag}"), 200, None),
+        ("if-match: \"other\"", 412, None),
+        (&format!("if-none-match: {etag}"), 304, None),
+        (&format!("if-modified-since: {date}"), 304, None),
+        ("if-modified-since: Wed, 01 Jan 2020 00:00:00 GMT", 200, None),
+        ("if-unmodified-since: Sat, 01 Jan 2000 00:00:00 GMT", 412, None),
+    ] {
+        for method in ["GET", "HEAD"] {
+            let answer = client.request(method, "org/m/a", &[field]);
+            assert_eq!(
+                (answer.status, answer.header("content-range")),
+                (status, range),
+                "{method} {field}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_stored_range_is_sent_without_a_copy() {
+    let hub = Publisher::start();
+    let body = random_bytes(1, 3 << 20);
+    hub.push_model("org/m", &[("a", &body)]);
+    let mirror = Mirror::start(&settings(&hub), &["--size", "64MiB"]);
+    let client = S3Client::anonymous(&mirror.node);
+    assert_eq!(client.request("GET", "org/m/a", &[]).status, 200);
+    wait_until_idle(&mirror.node);
+    let count = |group: &str, name: &str| mirror.node.stats()[group][name].as_u64().unwrap();
+    let uncopied = || count("zero_copy", "sendfile_bytes") + count("zero_copy", "writev_bytes");
+    let before = uncopied();
+    let answer = client.request("GET", "org/m/a", &["range: bytes=1048576-"]);
+    assert!(is_hit(&answer) && answer.body == body[1 << 20..]);
+    wait_until("the bytes are counted", || uncopied() - before >= 2 << 20);
+    assert_eq!(count("http", "flattened_bytes"), 0);
+}
+
+#[test]
+fn a_reader_keeps_its_commit_when_the_branch_moves_and_the_node_restarts() {
+    let hub = hub_with(&["org/m"]);
+    let mut site = Site::connected(&(settings(&hub) + ALWAYS_ASKS));
+    assert_eq!(S3Client::anonymous(&site.node).list("org/m/"), ["org/m/a"]);
+    hub.push_model("org/m", &[("a", b"new"), ("b", b"more")]);
+    site.restart();
+    assert_eq!(S3Client::signing(&site.node, "other", "any").read("org/m/a"), "new");
+    let client = S3Client::anonymous(&site.node);
+    assert_eq!(client.list("org/m/"), ["org/m/a"]);
+    assert_eq!(client.read("org/m@main/a"), "old");
+    assert_eq!(client.read("org/m/b"), "NoSuchKey");
+}
+
+#[test]
+fn the_reader_of_a_removed_commit_of_an_own_model_gets_errors() {
+    let hub = Publisher::start();
+    let site = Site::connected(&settings(&hub));
+    let folder = tempfile::tempdir().unwrap();
+    let import = |text: &str| {
+        std::fs::write(folder.path().join("README.md"), text).unwrap();
+        site.run(&["import", folder.path().to_str().unwrap(), "--as", "huggingface:org/m"]);
+    };
+    import("old");
+    let client = S3Client::anonymous(&site.node);
+    assert_eq!(client.list(""), ["org/m/README.md"]);
+    let first = client.request("GET", "org/m/README.md", &[]);
+    assert_eq!(first.text(), "old");
+    import("new");
+    site.run(&["rm", &format!("huggingface:org/m@{}", first.header("x-repo-commit").unwrap())]);
+    assert_eq!(client.read("org/m/README.md"), "NoSuchKey");
+    assert_eq!(client.list("org/m/"), ["NoSuchKey"]);
+    assert_eq!(S3Client::signing(&site.node, "other", "any").read("org/m/README.md"), "new");
+}
+
+#[test]
+fn a_private_model_needs_the_signature_of_its_token() {
+    let hub = hub_with(&["open/m", "team/m", "other/m"]);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("team.token");
+    std::fs::write(&file, SECRET).unwrap();
+    let private = "private = ['/huggingface/team/', '/huggingface/other/']";
+    let token = format!(
+        "[[token]]\nfile = '{}'\naccess = 'read'\npath = ['/huggingface/team/']",
+        file.display()
+    );
+    let site = Site::connected(&format!("{private}\n{}{token}", settings(&hub)));
+    let team = S3Client::signing(&site.node, "team", SECRET);
+    assert_eq!(["open/m/a", "team/m/a"].map(|key| team.read(key)), ["old"; 2]);
+    assert_eq!(team.read("other/m/a"), "AccessDenied");
+    wait_until("both are listed", || team.list("&delimiter=/") == ["open/", "team/"]);
+    for (client, code) in [
+        (S3Client::anonymous(&site.node), "AccessDenied"),
+        (S3Client::signing(&site.node, "team", "wrong"), "SignatureDoesNotMatch"),
+        (S3Client::signing(&site.node, "unknown", SECRET), "InvalidAccessKeyId"),
+    ] {
+        for model in ["team/m/", "TEAM/m/"] {
+            assert_eq!(client.read(&format!("{model}a")), code, "{model}");
+            assert_eq!(client.list(model), [code], "{model}");
+        }
+        assert_eq!(client.list("&delimiter=/"), ["open/"]);
+    }
+    assert_eq!(hub.origin.count(|asked| asked.field("authorization").is_some() || asked.target.contains("other")), 0);
+}
+
+#[test]
+fn a_list_hides_denied_models_and_those_of_a_login_at_the_hub() {
+    let models = ["org/denied", "org/open", "org/personal"];
+    let hub = hub_with(&models);
+    hub.intercept(|asked| {
+        let is_refused =
+            asked.target.contains("personal") && asked.field("authorization").is_none();
+        is_refused.then(|| Reply::status(401).with("x-error-code: RepoNotFound"))
+    });
+    let mirror = Mirror::start(&settings(&hub), &["--size", "64MiB"]);
+    for (model, fields) in models.into_iter().zip([&[][..], &[], &["authorization: Bearer hf_ann"]])
+    {
+        mirror.check(&format!("/huggingface/{model}/resolve/main/a"), fields, b"old");
+    }
+    wait_until_idle(&mirror.node);
+    mirror.reload(&(settings(&hub) + "deny = ['org/denied']\n"));
+    let client = S3Client::anonymous(&mirror.node);
+    assert_eq!(client.list("org/&delimiter=/"), ["org/open/"]);
+    assert_eq!(
+        models.map(|model| client.read(&format!("{model}/a"))),
+        ["AccessDenied", "old", "NoSuchKey"]
+    );
+}
+
+#[test]
+fn no_signature_at_the_data_listener_reaches_the_hub() {
+    let hub = hub_with(&["org/m"]);
+    let mirror = Mirror::start(&settings(&hub), &["--size", "64MiB"]);
+    let signed =
+        ["authorization: AWS4-HMAC-SHA256 Signature=hidden", "x-amz-security-token: hidden"];
+    for (query, fields) in [
+        ("", &signed[..]),
+        ("", &["authorization: AWS key:hidden"]),
+        ("?X-Amz-Credential=hidden&X-Amz-Signature=hidden", &[]),
+        ("?AWSAccessKeyId=hidden&Expires=1&Signature=hidden", &[]),
+    ] {
+        mirror.check(&format!("/huggingface/org/m/resolve/main/a{query}"), fields, b"old");
+        mirror.get(&format!("/huggingface/api/uncached{query}"), fields);
+    }
+    assert_eq!(
+        hub.origin.count(|asked| format!("{} {:?}", asked.target, asked.fields).contains("hidden")),
+        0
+    );
+}
