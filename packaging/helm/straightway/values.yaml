@@ -51,6 +51,8 @@ resources:
 service:
   type: ClusterIP
   port: 8080
+  # The port of the read-only S3 listener for model loaders, such as 8085. With 0, there is none.
+  s3Port: 0
   # A fixed address, for machines that cannot resolve the Service's name.
   clusterIP: ""
   # With 0, Kubernetes chooses one for the types that need it.

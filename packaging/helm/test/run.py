@@ -78,6 +78,14 @@ class Rendering(unittest.TestCase):
         for kind, name in render(OTHER_VALUES, "a" * 53):
             self.assertLessEqual(len(name), 52 if kind == "StatefulSet" else 63)
 
+    def test_the_s3_port_is_open_only_on_request(self) -> None:
+        for port in (0, 9000):
+            objects = render({"service": {"s3Port": port}})
+            (container,) = objects["StatefulSet", NAME]["spec"]["template"]["spec"]["containers"]
+            self.assertEqual("--s3=:8085" in container["args"], port > 0)
+            self.assertEqual({"name": "s3", "containerPort": 8085, "protocol": "TCP"} in container["ports"], port > 0)
+            self.assertEqual({"name": "s3", "port": port, "targetPort": "s3"} in objects["Service", NAME]["spec"]["ports"], port > 0)
+
     def test_each_pod_is_scraped_once(self) -> None:
         objects = render(OTHER_VALUES)
         monitor = objects["ServiceMonitor", NAME]["spec"]

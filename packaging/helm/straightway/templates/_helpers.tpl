@@ -74,7 +74,7 @@ may be a folder on a larger disk. Never lower the result: a node refuses a size 
 {{/* The text of straightway.toml. */}}
 {{- define "straightway.config" -}}
 {{- $config := .Values.config | default dict }}
-{{- $reserved := list "listen" "listen_plain" "admin" "monitor" "cache" "data_dir" "token_file" "tls_cert" "tls_key"
+{{- $reserved := list "listen" "listen_plain" "admin" "monitor" "s3" "cache" "data_dir" "token_file" "tls_cert" "tls_key"
   "drain_timeout" "cluster" "join" "cluster_listen" "cluster_advertise" "cluster_peers" "cluster_secret_file" -}}
 size = {{ $config.size | default (include "straightway.cacheSize" .) | toJson }}
 {{- range $key, $value := omit $config "size" }}

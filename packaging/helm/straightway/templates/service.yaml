@@ -24,3 +24,8 @@ spec:
       {{- with .Values.service.nodePort }}
       nodePort: {{ . }}
       {{- end }}
+    {{- with .Values.service.s3Port }}
+    - name: s3
+      port: {{ . }}
+      targetPort: s3
+    {{- end }}

@@ -52,6 +52,9 @@ spec:
             - --cache=/var/lib/straightway/straightway.cache
             - --listen=:{{ $port }}
             - --monitor=:8084
+            {{- if .Values.service.s3Port }}
+            - --s3=:8085
+            {{- end }}
             # The rest of the grace period is for the preStop hook and for closing the cache.
             - --drain-timeout={{ sub .Values.terminationGracePeriodSeconds 15 }}s
             {{- if $tls }}
@@ -74,6 +77,9 @@ spec:
           ports:
             - {name: {{ include "straightway.scheme" . }}, containerPort: {{ $port }}, protocol: TCP}
             - {name: monitor, containerPort: 8084, protocol: TCP}
+            {{- if .Values.service.s3Port }}
+            - {name: s3, containerPort: 8085, protocol: TCP}
+            {{- end }}
             - {name: discovery, containerPort: 8082, protocol: TCP}
             - {name: cluster, containerPort: 8082, protocol: UDP}
             - {name: heartbeat, containerPort: 8083, protocol: UDP}
