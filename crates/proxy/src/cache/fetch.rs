@@ -11,6 +11,7 @@ mod stale;
 mod step;
 mod striped;
 
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use http::header::HeaderMap;
@@ -129,8 +130,18 @@ impl OriginFetch {
 
     /// Asks the origin until its response is of use. Each repeat has fewer changes, so there are only a few.
     async fn obtain(&mut self) -> Result<ObtainedResponse, ProxyError> {
+        let mut first = None;
+        if self.expects_stripes() {
+            match Box::pin(self.stripe_by_first_byte()).await {
+                ControlFlow::Break(obtained) => return Ok(obtained),
+                ControlFlow::Continue(answer) => first = answer,
+            }
+        }
         loop {
-            let answer = self.send().await;
+            let answer = match first.take() {
+                Some(answer) => *answer,
+                None => self.send().await,
+            };
             let head = answer.as_ref().map(|own| (own.head.status, &own.head.extensions));
             self.verdict = AnswerVerdict::of(&self.request, head);
             if self.may_be_overtaken()

@@ -97,6 +97,10 @@ impl FetchPlan {
         Self { range: RangePlan::Whole, ..self.clone() }
     }
 
+    pub(crate) fn for_first_byte(&self) -> Self {
+        Self { range: RangePlan::Slice(range_field(&(0..1))), ..self.clone() }
+    }
+
     /// The plan that asks for the first slice of a large body, whose storage has refused to send all of it at once.
     pub(crate) fn in_slices(
         &self,

@@ -116,6 +116,10 @@ impl ServiceState {
         let is_file = |(repository, rest)| self.file(repository, rest).is_some();
         match self.late_answer.filter(|_| asked.method == "GET" && reply.body_len() > 0) {
             Some(late) if found.filter(|(_, rest)| !rest.is_empty()).is_some_and(is_file) => {
+                // A member drops a failed answer for the first byte, so the plain request after it has to be the late one.
+                if late != LateAnswer::SlowFile && asked.field("range") == Some("bytes=0-0") {
+                    return Reply::status(416);
+                }
                 let (reply, hold) = late.of(reply);
                 self.holds.push(hold);
                 reply

@@ -139,7 +139,11 @@ impl SliceReader {
                 )
             });
         let is_far = range.end - self.body.bytes(first).start > arrived + SHORT_RANGE_BYTES;
-        if range.end - range.start <= SHORT_RANGE_BYTES && is_far {
+        // The start of a long range of a striped body, which each reader of a herd would get from the origin.
+        let goes_on = self.request.stripe.is_slice()
+            && range.end.is_multiple_of(self.body.slices.len)
+            && range.end < self.body.len;
+        if range.end - range.start <= SHORT_RANGE_BYTES && is_far && !goes_on {
             self.enrol().outlives_reader = true;
             return Some(SliceSource::Passed);
         }

@@ -1,4 +1,5 @@
 //! Decides whether the slices of a new body are spread over the members, and stores the head of such a body.
+use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use http_body_util::BodyExt as _;
 use straightway_caching::{Storable, Stored};
 use tokio::time::timeout;
 
-use super::step::FetchStep;
+use super::step::{FetchStep, ObtainedResponse};
 use super::{OriginFetch, OwnerRole};
 use crate::body::fallback::Fallback;
 use crate::cache::response::CacheResult;
@@ -22,6 +23,7 @@ use crate::shared::collapse::in_flight::FetchState;
 use crate::shared::sharing::{CachedResponse, Grant};
 use crate::store::attributes::Slices;
 use crate::store::stored_response::StoredResponse;
+use crate::upstream::OriginError;
 
 /// A body is striped if it is longer than this many slices. A shorter one is not worth the further requests.
 const MAX_UNSTRIPED_SLICES: u64 = 4;
@@ -31,30 +33,85 @@ const PROBES: u64 = 3;
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl OriginFetch {
-    /// How a response that may be stored would be striped. `None`: it stays with this member, whatever the others and the origin say.
-    pub(super) fn stripes_for(&self, head: &Stored, response: &OriginResponse) -> Option<Stripes> {
-        let (request, bodies) = (&self.request, &self.cache.bodies);
-        bodies.origins.members.as_ref()?;
-        let (len, slice_len) = (response.extent().1?, bodies.store.slice_len());
-        if len <= MAX_UNSTRIPED_SLICES * slice_len {
-            return None;
+    /// Whether a mirror knows before the response that its body is likely to be striped.
+    pub(super) fn expects_stripes(&self) -> bool {
+        let request = &self.request;
+        let bodies = &self.cache.bodies;
+        request.expected_len().is_some_and(|len| self.may_stripe(len))
+            && self.stale.is_none()
+            && !bodies.origins.has_other_owner(request)
+            && !bodies.hints.has(request.key(), UrlHint::KeepRange)
+    }
+
+    /// Gets the head of such a body with one byte. The owners of the slices fetch all bytes, so the origin would send any others twice.
+    /// If the body is not striped, the fetch continues, with this answer unless the range may have caused it.
+    pub(super) async fn stripe_by_first_byte(
+        &mut self,
+    ) -> ControlFlow<ObtainedResponse, Option<Box<Result<OriginResponse, OriginError>>>> {
+        let plan = self.plan.clone();
+        self.plan = plan.for_first_byte();
+        let answer = self.send().await;
+        let flow = match answer {
+            Ok(response) if !self.is_regardless_of_range(&response) => {
+                match self.stripe_part(response).await {
+                    Some(FetchStep::Done(obtained)) => ControlFlow::Break(obtained),
+                    _ => ControlFlow::Continue(None),
+                }
+            }
+            Err(OriginError::Broken(_)) => ControlFlow::Continue(None),
+            answer => ControlFlow::Continue(Some(Box::new(answer))),
+        };
+        self.plan = plan;
+        flow
+    }
+
+    fn is_regardless_of_range(&self, response: &OriginResponse) -> bool {
+        match response.head.status.as_u16() {
+            200 => response.stripes.is_some() || response.extent().1 == self.request.expected_len(),
+            status => matches!(status, 404 | 409 | 410 | 429),
         }
-        // Only a reader of the whole body checks the digest of a striped one, whereas one owner also checks what ranges have completed.
-        let is_checked = request.hasher(head.headers(), Some(len)).is_none_or(|hasher| {
-            hasher.is_binding()
-                && (request.wants_whole() || len > bodies.max_object(request, Some(len)))
-        });
-        let is_from_origin = response.owner.is_none() && !self.has_taken_over;
-        let is_for_all = !request.is_personal() && !request.may_expire() && !head.is_never_fresh();
-        let is_allowed = bodies.own_limit(&request.route).is_none_or(|limit| len <= limit)
-            && bodies.fills.connections_for(request) > 1
-            && !bodies.hints.has(request.key(), UrlHint::NoStripes);
-        (is_checked
-            && is_from_origin
-            && is_for_all
-            && is_allowed
+    }
+
+    async fn stripe_part(&mut self, response: OriginResponse) -> Option<FetchStep> {
+        let request = self.request.clone();
+        let times = response.times;
+        let mut sent = request.sent().clone();
+        self.plan.apply(&mut sent, &request, None);
+        let storable = request.policy().store(
+            &request.client_head().sent_as(&sent),
+            &(&response.head).into(),
+            times.requested,
+            times.received,
+        );
+        let Ok(Storable::Part(head, _)) = storable else { return None };
+        let stripes = self.stripes_for(&head, &response).filter(|_| !response.is_signed_in())?;
+        self.stripe(head, stripes, (response.head.status, response.head.headers)).await
+    }
+
+    /// Whether the request and the settings allow to stripe a body of this length.
+    fn may_stripe(&self, len: u64) -> bool {
+        let request = &self.request;
+        let bodies = &self.cache.bodies;
+        bodies.origins.members.is_some()
+            && len > MAX_UNSTRIPED_SLICES * bodies.store.slice_len()
             && self.guard.is_some()
             && !request.stripe.is_slice()
+            && !request.is_personal()
+            && !request.may_expire()
+            && bodies.own_limit(&request.route).is_none_or(|limit| len <= limit)
+            && bodies.fills.connections_for(request) > 1
+            && !bodies.hints.has(request.key(), UrlHint::NoStripes)
+    }
+
+    /// How a response that may be stored would be striped. `None`: it stays with this member, whatever the others and the origin say.
+    pub(super) fn stripes_for(&self, head: &Stored, response: &OriginResponse) -> Option<Stripes> {
+        let len = response.extent().1.filter(|len| self.may_stripe(*len))?;
+        let slice_len = self.cache.bodies.store.slice_len();
+        let hasher = self.request.hasher(head.headers(), Some(len));
+        let is_from_origin = response.owner.is_none() && !self.has_taken_over;
+        (hasher.is_none_or(|hasher| hasher.is_binding())
+            && is_from_origin
+            && !head.is_never_fresh()
             && self.is_sliced(head, response, false))
         .then_some(Stripes { len, slice_len, is_new: true })
     }

@@ -22,6 +22,7 @@ use crate::ranges::range_field;
 use crate::request::ProxyRequest;
 use crate::request::stripe::{STRIPE, StripeRole, Stripes};
 use crate::shared::collapse::hints::UrlHint;
+use crate::shared::transfer::stripe_checks::CheckStage;
 use crate::store::held::HeldSlices;
 use crate::store::stored_response::{SlicedBody, StoredResponse};
 use crate::store::verified::stored_sum;
@@ -47,9 +48,21 @@ pub(super) struct CallAnswer {
     /// Only for [`StripeRole::RightSums`]: the index and the checksum of each verified slice.
     #[serde(default)]
     pub(super) right_sums: Vec<(usize, u32)>,
+    /// Only for [`StripeRole::Checksums`], and only if the member checks the body too.
+    pub(super) rank: Option<CheckRank>,
     /// `None`: this member.
     #[serde(skip)]
     pub(super) member: Option<u64>,
+}
+
+/// Of the members that check a body at the same time, the highest one hashes it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct CheckRank {
+    has_begun: bool,
+    /// The slices that it has. The member with the most is the busiest one, and need not send them once more.
+    slices: u64,
+    /// The random number in their keys.
+    number: u64,
 }
 
 /// All unverified slices that a member has stored until a time.
@@ -146,13 +159,25 @@ impl HttpCache {
             StripeRole::Outdated => bodies.hints.note(call.key(), UrlHint::NoStripes),
             _ => {}
         }
+        if call.stripe == StripeRole::WrongDigest
+            && call.client.is_member
+            && let Some(check) = self.checks.latest(call.key())
+        {
+            check.send_modify(|progress| progress.failures += 1);
+        }
         let body = self.look_up_in(&store, call, true).await.response?.entry()?.sliced()?;
 
         match call.stripe {
             StripeRole::Survey | StripeRole::Checksums => return self.report(call, body).await,
             StripeRole::RightSums => {
                 let (held, right_sums) = (store.held_slices(&body), store.right_sums(&body).await);
-                return Some(CallAnswer { held, unverified: None, right_sums, member: None });
+                return Some(CallAnswer {
+                    held,
+                    unverified: None,
+                    right_sums,
+                    rank: None,
+                    member: None,
+                });
             }
             StripeRole::Verified { number, until_ms } if number == body.slices.number => {
                 store.note_verified(call.policy(), &body, until_ms).await;
@@ -181,7 +206,28 @@ impl HttpCache {
                 unverified = Some(Box::pin(self.checksums(&body, until_ms)).await?);
             }
         }
-        Some(CallAnswer { held, unverified, right_sums: Vec::new(), member: None })
+        let rank = self.rank_for(call, &body, &held);
+        Some(CallAnswer { held, unverified, right_sums: Vec::new(), rank, member: None })
+    }
+
+    /// Also ends the pause of this member's check, because the caller has found the body complete and may wait for it.
+    fn rank_for(
+        &self,
+        call: &ProxyRequest,
+        body: &SlicedBody,
+        held: &HeldSlices,
+    ) -> Option<CheckRank> {
+        let check =
+            self.checks.latest(call.key()).filter(|_| call.stripe == StripeRole::Checksums)?;
+        check.send_modify(|progress| {
+            progress.asked += u64::from(progress.stage == CheckStage::Pausing);
+        });
+        let progress = check.borrow();
+        progress.is_running.then_some(CheckRank {
+            has_begun: progress.stage == CheckStage::Verifying,
+            slices: held.count(),
+            number: body.slices.number,
+        })
     }
 
     async fn checksums(&self, body: &SlicedBody, until_ms: u64) -> Option<UnverifiedSlices> {

@@ -4,7 +4,7 @@
 //! So the verdict also holds for copies that were not hashed, but a slice that the origin has sent since then has the body hashed again.
 //!
 //! A reader that has had a slice stored asks for a check. Other readers do so now and then, because a member may have returned with
-//! unverified slices, or may have stopped during its check.
+//! unverified slices, or may have stopped during its check. If several members check a body, one hashes it and the others wait.
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use http::Method;
 use straightway_arrival::Hashing;
 use straightway_mirrors::Hasher;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::calls::{CallAnswer, SUMS_PER_CALL, UnverifiedSlices};
 use super::source::StripeSource;
@@ -26,7 +26,7 @@ use crate::checksums::SliceSum;
 use crate::request::WARMING;
 use crate::request::mirrored::DIGEST;
 use crate::request::stripe::StripeRole;
-use crate::shared::transfer::stripe_checks::CheckProgress;
+use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
 use crate::store::held::HeldSlices;
 use crate::upstream::OriginError;
 
@@ -35,6 +35,9 @@ const PAUSES_S: [u64; 5] = [1, 2, 4, 8, 16];
 /// How long readers of stored slices cause no further check of an incomplete body, and of a complete one.
 const SHORT_REST: Duration = Duration::from_secs(1);
 const LONG_REST: Duration = Duration::from_mins(1);
+/// The first pause after which a member asks whether another one has verified the body, and after which time it does that itself.
+const TURN_PAUSE: Duration = Duration::from_millis(250);
+const TURN_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// One reader's part in the check of a body. It asks for a check when it ends, also if its client has left.
 pub(super) struct ReaderCheck {
@@ -70,8 +73,8 @@ impl ReaderCheck {
     pub(super) fn new(source: &Arc<StripeSource>, is_whole: bool) -> Option<Self> {
         let sums = Some(BodySums::hashing(source)?).filter(|_| is_whole);
         let Fallback { request, head, .. } = &source.fallback;
-        let body = (request.key(), head.headers().get(DIGEST), source.stripes.slice_len);
-        let progress = source.cache.checks.of(&body);
+        let version = (head.headers().get(DIGEST), source.stripes.slice_len);
+        let progress = source.cache.checks.of(request.key(), &version);
         progress.send_modify(|own| own.whole_readers += usize::from(is_whole));
         let failures = progress.borrow().failures;
         Some(Self { source: source.clone(), progress, sums, failures, has_hashed: false })
@@ -108,7 +111,8 @@ impl ReaderCheck {
             return sums.judge(&self.source, &self.progress).await;
         }
         let (mut progress, failures) = (self.progress.subscribe(), self.failures);
-        let may_complete = self.source.has_fetched.load(Relaxed);
+        let may_complete = self.source.has_fetched.load(Relaxed)
+            || matches!(progress.borrow().stage, CheckStage::Waiting | CheckStage::Verifying);
         drop(self);
         // A client that puts the body together from ranges must not get the last of them, if they are wrong together.
         if may_complete {
@@ -215,6 +219,7 @@ impl CheckTask {
         while self.is_running {
             self.progress.send_modify(|own| {
                 asked = own.asked;
+                own.stage = CheckStage::Surveying;
                 if std::mem::take(&mut own.has_new_slice) {
                     pauses = Some(PAUSES_S.into_iter());
                 }
@@ -230,6 +235,8 @@ impl CheckTask {
                     Some(Instant::now() + if is_whole { LONG_REST } else { SHORT_REST });
                 self.is_running = pause.is_some() || own.asked > asked;
                 (own.answered, own.is_running) = (asked, self.is_running);
+                own.stage =
+                    if pause.is_some() { CheckStage::Pausing } else { CheckStage::Surveying };
             });
             if let Some(pause) = pause {
                 drop(timeout(pause, changes.wait_for(|own| own.asked > asked)).await);
@@ -248,12 +255,7 @@ impl CheckTask {
         let StripeSource { cache, fallback: Fallback { request, head, .. }, stripes, .. } =
             &*self.source;
         for round in 0..=stripes.len / stripes.slice_len / SUMS_PER_CALL as u64 {
-            let mut answers = cache.call(request, head, StripeRole::Checksums, |_| true).await;
-            let mut reported = HeldSlices::none(head, *stripes);
-            answers.retain(|answer| answer.held.is_version_of(&reported));
-            for answer in &answers {
-                reported.add(&answer.held);
-            }
+            let (answers, reported) = self.checksums_in_turn().await?;
             // A member of an earlier version reports no checksums.
             if round == 0 && is_unhashed && !reported.is_whole() {
                 self.hash().await?;
@@ -272,6 +274,35 @@ impl CheckTask {
             }
         }
         Some(())
+    }
+
+    /// The members' checksums and slices, once no other member is about to hash the body. `None`: that one has removed it.
+    async fn checksums_in_turn(&self) -> Option<(Vec<CallAnswer>, HeldSlices)> {
+        let StripeSource { cache, fallback: Fallback { request, head, .. }, stripes, .. } =
+            &*self.source;
+        let began = Instant::now();
+        loop {
+            let mut answers = cache.call(request, head, StripeRole::Checksums, |_| true).await;
+            let mut reported = HeldSlices::none(head, *stripes);
+            answers.retain(|answer| answer.held.is_version_of(&reported));
+            for answer in &answers {
+                reported.add(&answer.held);
+            }
+            if answers.iter().all(|answer| answer.unverified.is_none()) {
+                let has_waited = self.progress.borrow().stage == CheckStage::Waiting;
+                return (reported.is_whole() || !has_waited).then_some((answers, reported));
+            }
+            let ranked = answers.iter().filter_map(|answer| Some((answer.rank?, answer.member)));
+            if ranked.max().is_none_or(|(_, member)| member.is_none())
+                || self.progress.borrow().right_sums.is_some()
+                || began.elapsed() > TURN_TIMEOUT
+            {
+                self.progress.send_modify(|progress| progress.stage = CheckStage::Verifying);
+                return Some((answers, reported));
+            }
+            self.progress.send_modify(|progress| progress.stage = CheckStage::Waiting);
+            sleep(TURN_PAUSE + began.elapsed() / 10).await;
+        }
     }
 
     async fn compare(&self, slices: &UnverifiedSlices) -> Option<()> {

@@ -8,9 +8,9 @@ use tokio::time::Instant;
 
 use crate::bounded_table::BoundedTable;
 
-/// The last 1,024 striped bodies with a digest that were read here. Forgetting one costs only another check.
+/// The last 1,024 striped bodies with a digest that were read here, by version and by key. Forgetting one costs only another check.
 #[derive(Debug, Default)]
-pub(crate) struct StripeChecks(Mutex<BoundedTable<watch::Sender<CheckProgress>, 1024>>);
+pub(crate) struct StripeChecks(Mutex<BoundedTable<watch::Sender<CheckProgress>, 2048>>);
 
 /// The checks of one body.
 #[derive(Debug, Default)]
@@ -22,6 +22,7 @@ pub(crate) struct CheckProgress {
     pub(crate) answered: u64,
     /// Whether a task answers them.
     pub(crate) is_running: bool,
+    pub(crate) stage: CheckStage,
     /// Whether a reader has had a slice stored since the last check began.
     pub(crate) has_new_slice: bool,
     /// Whether a slice has come from the origin since the whole body was last checked, and its reader has not verified it.
@@ -34,14 +35,33 @@ pub(crate) struct CheckProgress {
     pub(crate) right_sums: Option<Arc<[u32]>>,
 }
 
+/// What the task of a body is doing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum CheckStage {
+    #[default]
+    Surveying,
+    /// A slice was missing at the last survey.
+    Pausing,
+    /// The body is complete, and another member verifies it.
+    Waiting,
+    Verifying,
+}
+
 impl StripeChecks {
-    pub(crate) fn of(&self, body: &impl Hash) -> watch::Sender<CheckProgress> {
+    pub(crate) fn of(&self, key: &str, version: &impl Hash) -> watch::Sender<CheckProgress> {
         let table = self.0.lock();
-        if let Some((known, _)) = table.get(body) {
+        if let Some((known, _)) = table.get((key, version)) {
+            table.insert(key, known.clone());
             return known;
         }
         let new = watch::Sender::default();
-        table.insert(body, new.clone());
+        table.insert((key, version), new.clone());
+        table.insert(key, new.clone());
         new
+    }
+
+    /// That of the version which was read last. The calls of other members name no version.
+    pub(crate) fn latest(&self, key: &str) -> Option<watch::Sender<CheckProgress>> {
+        self.0.lock().get(key).map(|(progress, _)| progress)
     }
 }
