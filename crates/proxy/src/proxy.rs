@@ -365,6 +365,7 @@ impl Proxy {
                 Some(Value::Null)
             }
             ProxyCall::CommitPin(call) => self.commit_pins.answer_member(call),
+            ProxyCall::RangeSums(sums) => self.cache.merge_range_sums(sums),
             ProxyCall::Index(note) => self.mirrors.versions.answer_member(note),
             ProxyCall::XetLedger(page) => self.xet.answer_member(page),
         }

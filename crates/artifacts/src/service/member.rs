@@ -121,6 +121,7 @@ impl LocalMember {
                     | ProxyCall::Index(_)
                     | ProxyCall::CommitPin(_)
                     | ProxyCall::XetLedger(_)
+                    | ProxyCall::RangeSums(_)
             )
         );
         let answering = async move { keeps.answer(call).await };

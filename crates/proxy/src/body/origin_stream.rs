@@ -300,7 +300,7 @@ impl OriginStream {
     async fn recover(&mut self, error: OriginError) -> Result<(), OriginError> {
         let (key, at) = (self.request.key(), self.progress.rest.start);
         tracing::debug!(key, %error, at, "a response broke off");
-        if error.is_final() {
+        if error.is_final() || self.request.needs_verified {
             return Err(error);
         }
         let hasher = self.spare_hasher.take();

@@ -154,6 +154,11 @@ impl BodyService {
         }
     }
 
+    /// Whether that has happened lately.
+    pub(crate) fn had_wrong_bytes(&self, request: &ProxyRequest) -> bool {
+        request.names_of_body().any(|name| self.hints.has(&name, UrlHint::WrongDigest))
+    }
+
     /// Lets a body pass that lacks the checksum which its publisher has uploaded. Either may be wrong, so the body is only stored once
     /// the same bytes arrive again.
     fn tolerate(&self, request: &ProxyRequest, hasher: &Hasher) {

@@ -82,7 +82,21 @@ impl HttpCache {
             }
             // A slice may have shown that the origin has another version, which can be stored.
             found = Box::pin(self.look_up(request, false)).await;
-            if found.response.is_some() {
+            if let Some(stored) = &found.response {
+                // A copy that lacks a slice would fetch it from the owner, which such a request does not allow.
+                if request.needs_verified
+                    && !request.stripe.is_slice()
+                    && stored.entry().is_some_and(|entry| !entry.is_striped())
+                    && let Some(relayed) = Box::pin(self.relay(
+                        request,
+                        Forward::Partial,
+                        found.purges,
+                        &Extensions::new(),
+                    ))
+                    .await
+                {
+                    return relayed;
+                }
                 let passed = Box::pin(self.pass(request, Forward::Miss, extensions())).await;
                 return Box::pin(self.or_from_holders(request, passed)).await;
             }

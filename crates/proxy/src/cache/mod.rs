@@ -1,4 +1,5 @@
 //! The HTTP cache: looks up, collapses, fetches and responds. [`get`] has the steps of a request in their order.
+mod checked;
 pub(crate) mod decision;
 mod fetch;
 mod forward;

@@ -40,6 +40,19 @@ impl HttpCache {
             && (request.is_warming() || !self.heat.note_request(request.key(), range.is_none()))
     }
 
+    /// Copies hot bytes for a reader whose request may store none.
+    pub(super) fn copy_in_background(self: &Arc<Self>, request: Arc<ProxyRequest>) {
+        let cache = self.clone();
+        self.bodies.background.spawn(async move {
+            let response = cache.get(&request, Extensions::new).await;
+            let Some(mut body) = response.ok().and_then(|response| response.body.into_delivery())
+            else {
+                return;
+            };
+            while let Some(Ok(_)) = body.next().await {}
+        });
+    }
+
     /// Answers from the owner. `None`: there is no other owner, or it has failed. `purges`: as they were before the lookup.
     pub(crate) async fn relay(
         self: &Arc<Self>,

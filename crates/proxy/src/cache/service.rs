@@ -9,6 +9,7 @@ use crate::bounded_table::BoundedTable;
 use crate::cache::heat::RelayHeat;
 use crate::origin::membership::PurgeScope;
 use crate::records::RecordSource;
+use crate::shared::transfer::range_ledger::RangeLedgers;
 use crate::shared::transfer::stripe_checks::StripeChecks;
 use crate::store::soft_purges::pointer_rule;
 
@@ -18,6 +19,7 @@ pub(crate) struct HttpCache {
     pub(crate) bodies: Arc<BodyService>,
     pub(super) heat: RelayHeat,
     pub(super) checks: StripeChecks,
+    pub(super) range_ledgers: RangeLedgers,
     /// The last 1,024 kept models, images and URLs whose withdrawal is in the log.
     pub(super) withdrawn: Mutex<BoundedTable<(), 1024>>,
     /// The last revocations that have found no response here.
@@ -32,6 +34,7 @@ impl HttpCache {
         Self {
             heat,
             checks: StripeChecks::default(),
+            range_ledgers: RangeLedgers::default(),
             bodies: Arc::new(bodies),
             withdrawn: Mutex::default(),
             blind_revocations: BoundedTable::default(),

@@ -35,6 +35,11 @@ impl StepSource {
     pub(super) async fn get(self, cache: Arc<HttpCache>, request: Arc<ProxyRequest>) -> Answer {
         let is_name =
             || request.mirrored.as_ref().is_some_and(|own| matches!(own.step, MirrorStep::Name));
+        if !matches!(self, Self::DryRun(_))
+            && let Some(checked) = cache.get_checked(&request, matches!(self, Self::Cache))
+        {
+            return checked.await;
+        }
         match &self {
             Self::DryRun(run) => run.get(&request).await,
             Self::Origin if !is_name() => {

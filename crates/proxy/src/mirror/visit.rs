@@ -35,7 +35,9 @@ use crate::mirror::service::MirrorService;
 use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::{BodyName, COMPARED, LENGTH, MirrorStep, Mirrored, name_opens};
+use crate::request::mirrored::{
+    BodyName, COMPARED, LENGTH, MirrorStep, Mirrored, ONLY_VERIFIED, name_opens,
+};
 use crate::route::{Located, Routed, spelling};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{FromBackup, OriginError, StatusClass};
@@ -229,6 +231,7 @@ impl<'a> Visit<'a> {
         let mirrored = Mirrored { step, ..self.own.clone() };
         let mut request = self.step_request(mirrored, fields);
         request.stripe = self.client.stripe;
+        request.needs_verified = self.client.headers.contains_key(ONLY_VERIFIED);
         self.get(&Arc::new(request)).await
     }
 
@@ -502,9 +505,12 @@ impl<'a> Visit<'a> {
         };
         // A client that was cut off for a wrong digest must not complete its wrong bytes, so it gets the whole file.
         let was_wrong = |key: &str| self.mirrors.cache.bodies.hints.has(key, UrlHint::WrongDigest);
+        let is_checked = self.client.client.checks_no_digest
+            && matches!(step, MirrorStep::Body(BodyName { digest: Some(_), len: Some(_), .. }));
         let resumes_wrong_bytes = fields.get(RANGE).is_some_and(|range| {
             (!range.as_bytes().starts_with(b"bytes=0-") || range.as_bytes().contains(&b','))
                 && !sent.contains_key(COMPARED)
+                && !is_checked
                 && (was_wrong(&located.target.key)
                     || step.digest().is_some_and(|digest| was_wrong(&digest.to_string())))
         });

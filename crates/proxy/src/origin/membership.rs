@@ -46,6 +46,8 @@ pub enum ProxyCall {
     XetLedger(Value),
     /// Reads or sets the commit that a branch stays at for one reader.
     CommitPin(Value),
+    /// Tells it the checksums of unverified ranges that clients have got.
+    RangeSums(Value),
 }
 
 /// One member's view of its cluster.

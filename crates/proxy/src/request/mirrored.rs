@@ -28,6 +28,8 @@ pub(crate) const FORMER: HeaderName = HeaderName::from_static("straightway-forme
 /// In a request for a range: its bytes are compared with those of a verified download, or are a slice for a member that checks its own
 /// client. So an earlier wrong digest does not matter.
 pub(crate) const COMPARED: HeaderName = HeaderName::from_static("straightway-compared");
+/// In a request to another member: only verified slices may answer it. Earlier versions ignore that.
+pub(crate) const ONLY_VERIFIED: HeaderName = HeaderName::from_static("straightway-only-verified");
 /// In a request to another member: the [`MirrorStep`].
 const STEP: HeaderName = HeaderName::from_static("straightway-step");
 /// In such a request: the `ETag` of the [`BodyName`].

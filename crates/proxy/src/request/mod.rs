@@ -1,4 +1,5 @@
 //! [`ProxyRequest`]: a client's request, and the one place where it is changed for the origin.
+mod client;
 pub(crate) mod listed;
 pub(crate) mod mirrored;
 mod own_fields;
@@ -6,7 +7,6 @@ mod s3_signature;
 pub(crate) mod stripe;
 
 use std::borrow::Cow;
-use std::net::IpAddr;
 use std::sync::{Arc, LazyLock, OnceLock};
 
 use futures_util::future::BoxFuture;
@@ -21,8 +21,9 @@ use straightway_caching::{
 };
 use straightway_mirrors::{Hasher, Preset};
 
+pub use self::client::ClientInfo;
 use crate::redact::redacted;
-use crate::request::mirrored::{COMPARED, MirrorStep, Mirrored};
+use crate::request::mirrored::{COMPARED, MirrorStep, Mirrored, ONLY_VERIFIED};
 use crate::request::own_fields::OwnFields;
 use crate::request::stripe::{OPTIONAL, STRIPE, StripeRole};
 use crate::route::{BucketSettings, OriginAddress, Route, Target, has_host_characters};
@@ -74,6 +75,8 @@ pub struct ProxyRequest {
     pub(crate) stripe: StripeRole,
     /// Whether only stored and verified slices may answer it, because its reader does not check their bytes.
     pub(crate) needs_verified: bool,
+    /// Whether a member reads the whole body before the download with this range completes, so that the range need not have it hashed.
+    pub(crate) precedes_whole: bool,
     /// `None`: the servers of the route are asked.
     origin: Option<Arc<dyn Origin>>,
     /// Where the origin has redirected it to.
@@ -87,32 +90,6 @@ pub struct ProxyRequest {
 pub(crate) struct OriginalTarget {
     pub(crate) path_and_query: PathAndQuery,
     pub(crate) host: HeaderValue,
-}
-
-/// What the server knows about the client of a request.
-#[derive(Debug, Clone, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "independent facts")]
-pub struct ClientInfo {
-    /// The client's address, as the socket, a trusted proxy or a member reports it.
-    pub address: Option<IpAddr>,
-    /// Whether the client uses HTTPS, by the same report.
-    pub is_https: bool,
-    /// Whether another member of the cluster asks, because this one owns the response.
-    pub is_member: bool,
-    /// Whether the host of a `POST` is an address that the node listens on, so that the client has not made it up.
-    pub names_listener: bool,
-    /// The node's token, if reading needed one. Another member asks for it too.
-    pub token: Option<HeaderValue>,
-    /// The node's token, whether reading needed it or not, if it was the only line of `Authorization`.
-    pub shown_token: Option<HeaderValue>,
-    /// The name of the token that a client of a mirror has shown.
-    pub token_name: Option<Arc<str>>,
-    /// The number of the network thread that serves the client.
-    pub worker: usize,
-    /// Whether the client's socket can send slices of the cache's mapping.
-    pub takes_mapped: bool,
-    /// Set if the node itself looks for a document whose links have a former path of the mirror: the place of that path among them.
-    pub former_links: Option<u8>,
 }
 
 #[derive(Debug)]
@@ -171,6 +148,7 @@ impl ProxyRequest {
             mirrored: None,
             stripe: stripe.flatten().unwrap_or_default(),
             needs_verified: false,
+            precedes_whole: false,
             origin: None,
             redirect: LastRedirect::default(),
             upstream: OnceLock::new(),
@@ -240,6 +218,7 @@ impl ProxyRequest {
             mirrored: self.mirrored.clone(),
             stripe: StripeRole::None,
             needs_verified: false,
+            precedes_whole: false,
             origin: self.origin.clone(),
             redirect: LastRedirect::default(),
             upstream: OnceLock::new(),
@@ -524,7 +503,12 @@ impl ProxyRequest {
         if let Some(mirrored) = &self.mirrored {
             self.tell_of_client(copy.headers_mut());
             mirrored.tell_member(copy.headers_mut());
-            if self.stripe.is_slice() {
+            if self.needs_verified {
+                copy.headers_mut().extend(
+                    [ONLY_VERIFIED, OPTIONAL].map(|name| (name, HeaderValue::from_static("1"))),
+                );
+            }
+            if self.stripe.is_slice() || self.client.checks_no_digest {
                 copy.headers_mut().insert(COMPARED, HeaderValue::from_static("1"));
             }
         }

@@ -22,6 +22,8 @@ mod mirror;
 mod oracle;
 mod origin;
 mod partial;
+#[cfg(target_os = "linux")]
+mod ranges;
 mod reasons;
 mod run;
 mod scenario;

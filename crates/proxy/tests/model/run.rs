@@ -246,7 +246,7 @@ fn address(listener: &std::net::TcpListener) -> SocketAddr {
 }
 
 /// Runs one life of a proxy. All its tasks end with it.
-fn on_paused_clock(life: impl Future<Output = ()>) {
+pub(crate) fn on_paused_clock(life: impl Future<Output = ()>) {
     let runtime = Builder::new_current_thread().enable_all().start_paused(true).build();
     let runtime = runtime.expect("a runtime");
     // Tokio moves a paused clock whenever it is idle, unless a blocking task runs.

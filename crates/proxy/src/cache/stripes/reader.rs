@@ -43,7 +43,7 @@ pub(in crate::cache) struct StripeReader {
     asked_until: u64,
     /// Most slices in `ahead`.
     window: usize,
-    /// `None`: no digest is promised for the body.
+    /// `None`: no digest is promised for the body, or the caller sees to it.
     check: Option<ReaderCheck>,
     /// Set if it reads a whole body that needs no hashing.
     verified: Option<VerifiedRead>,
@@ -66,7 +66,11 @@ impl HttpCache {
         let mut reader = Box::new(StripeReader::new(self, request, (head, stripes), range));
         Box::pin(async move {
             let (source, mut indices) = (reader.source.clone(), reader.indices());
-            if !reader.may_ask_origin && indices.end - indices.start > 1 {
+            // The caller of a request for verified slices has another source for the rest.
+            if !reader.may_ask_origin
+                && !source.fallback.request.needs_verified
+                && indices.end - indices.start > 1
+            {
                 let Fallback { request, head, .. } = &source.fallback;
                 let held = source.cache.survey(request, head, stripes).await;
                 indices.all(|index| held.has(index)).then_some(())?;
@@ -106,8 +110,9 @@ impl StripeReader {
             has_fetched: false.into(),
             has_copied: false.into(),
         });
+        let needs_check = is_whole || !request.needs_verified && !request.precedes_whole;
         Self {
-            check: ReaderCheck::new(&source, is_whole),
+            check: needs_check.then(|| ReaderCheck::new(&source, is_whole)).flatten(),
             source,
             verified: None,
             rest: range,

@@ -71,7 +71,10 @@ impl StripeSource {
     ) -> Result<Delivery, SliceRefusal> {
         let request =
             self.request(bytes, is_use, if self.is_read_only { ANY_STORED } else { ANY_AGE });
-        let is_hot = self.is_hot(&request, bytes);
+        if request.needs_verified {
+            return Box::pin(self.open_if_verified(request, bytes)).await;
+        }
+        let is_hot = self.is_hot(&request, bytes) && !self.is_read_only;
         let mut opened = self.examine(self.ask(request, is_hot).await, bytes);
         // The owner of the slice may still have an earlier version.
         if matches!(opened, Err(SliceRefusal::Outdated)) && !self.is_read_only {
@@ -79,6 +82,23 @@ impl StripeSource {
             opened = self.examine(self.ask(request, false).await, bytes);
         }
         opened
+    }
+
+    /// Only a success adds to the heat, because the reader asks again after a failure.
+    async fn open_if_verified(
+        &self,
+        request: Arc<ProxyRequest>,
+        bytes: &Range<u64>,
+    ) -> Result<Delivery, SliceRefusal> {
+        let slice = self.examine(self.ask(request.clone(), false).await, bytes)?;
+        if self.is_hot(&request, bytes)
+            && !self.is_read_here(&request, false).await
+            && self.is_read_here(&request, true).await
+        {
+            let start = bytes.start - bytes.start % self.stripes.slice_len;
+            self.cache.copy_in_background(self.request(&(start..start + 1), false, ANY_AGE));
+        }
+        Ok(slice)
     }
 
     /// A slice that is stored and verified on this member. It ends with an error rather than go on from another source.
@@ -98,10 +118,12 @@ impl StripeSource {
     ) -> Arc<ProxyRequest> {
         let Fallback { request, head, .. } = &self.fallback;
         let mut fields = fields_for(request, head);
+        let needs_verified = request.needs_verified && directive == ANY_STORED;
         fields.extend([(RANGE, range_field(bytes)), (CACHE_CONTROL, directive)]);
         let mut own = request.derived(Method::GET, fields);
         own.stripe = StripeRole::Slice { index: bytes.start / self.stripes.slice_len, is_use };
         (own.client.is_member, own.client.takes_mapped) = (false, self.takes_mapped);
+        own.needs_verified = needs_verified;
         Arc::new(own)
     }
 
@@ -118,7 +140,7 @@ impl StripeSource {
         let (heat, key, len) = (&self.cache.heat, request.owner_key(), bytes.end - bytes.start);
         let is_hot = heat.note_request(&key, false);
         heat.note_response(&key, len, Some(self.stripes.slice_len));
-        is_hot && !self.is_read_only
+        is_hot
     }
 
     async fn ask(&self, request: Arc<ProxyRequest>, is_hot: bool) -> Option<ProxyResponse> {

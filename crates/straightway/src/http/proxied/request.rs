@@ -78,6 +78,7 @@ pub(in crate::http) fn request(
         token_name,
         worker: exchange.worker(),
         takes_mapped: !exchange.copies(),
+        checks_no_digest: exchange.is_s3(),
         former_links: None,
     };
 

@@ -80,6 +80,21 @@ fn ranges_and_conditions_fit_the_list() {
 }
 
 #[test]
+fn ranges_are_refused_after_wrong_bytes() {
+    let hub = Publisher::start();
+    let commit = hub.push_model("org/m", &[("a", b"old")]);
+    let target = format!("/huggingface/org/m/resolve/{commit}/a");
+    hub.intercept(move |asked| {
+        let wrong = Reply::ok("bad").with(format!("etag: \"{:064}\"", 1));
+        asked.target.ends_with("/a").then(|| wrong.with(format!("x-repo-commit: {commit}")))
+    });
+    let mirror = Mirror::start(&settings(&hub), &["--size", "64MiB"]);
+    drop(mirror.try_get(&target, &[]));
+    let answer = S3Client::anonymous(&mirror.node).request("GET", "org/m/a", &["range: bytes=1-"]);
+    assert_eq!(elements(&answer, "Code"), ["PreconditionFailed"]);
+}
+
+#[test]
 fn a_stored_range_is_sent_without_a_copy() {
     let hub = Publisher::start();
     let body = random_bytes(1, 3 << 20);

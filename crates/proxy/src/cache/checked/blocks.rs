@@ -1,0 +1,65 @@
+//! [`BlockReader`]: cuts the body of a response into blocks with their checksums.
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+
+use crate::body::delivery::stream::Delivery;
+use crate::body::progress::new_checksum;
+use crate::cache::response::ProxyBody;
+use crate::error::ProxyError;
+use crate::shared::transfer::range_ledger::BLOCK_BYTES;
+use crate::upstream::OriginError;
+
+pub(super) struct BlockReader {
+    body: Delivery,
+    /// The bytes of the file that the body has yet to yield.
+    pub(super) rest: Range<u64>,
+    unread: Bytes,
+}
+
+impl BlockReader {
+    /// `bytes` are whole blocks of the file. Fails if the body has another length.
+    pub(super) fn new(body: ProxyBody, bytes: Range<u64>) -> Result<Self, ProxyError> {
+        let fits = |body: &Delivery| {
+            body.content_length().is_none_or(|len| len == bytes.end - bytes.start)
+        };
+        let body = body.into_delivery().filter(fits).ok_or(OriginError::Replaced)?;
+        Ok(Self { body, rest: bytes, unread: Bytes::new() })
+    }
+
+    /// The checksum of the next block, and those of its bytes that are `wanted`. The last block comes only after the end of the body.
+    pub(super) async fn next(
+        &mut self,
+        wanted: &Range<u64>,
+    ) -> Result<(u64, Vec<Bytes>), ProxyError> {
+        let end = self.rest.end.min(self.rest.start.saturating_add(BLOCK_BYTES));
+        let mut sum = new_checksum();
+        let mut pieces = Vec::new();
+        while self.rest.start < end {
+            if self.unread.is_empty() {
+                tokio::task::coop::consume_budget().await;
+                self.unread = self.body.next().await.ok_or(OriginError::Replaced)??;
+            }
+            let piece = self.unread.split_to(self.place_of(end, &self.unread));
+            sum.update(&piece);
+            let part = self.place_of(wanted.start, &piece)..self.place_of(wanted.end, &piece);
+            if !part.is_empty() {
+                pieces.push(piece.slice(part));
+            }
+            self.rest.start += piece.len() as u64;
+        }
+        if self.rest.is_empty()
+            && (!self.unread.is_empty() || self.body.next().await.transpose()?.is_some())
+        {
+            return Err(OriginError::Replaced.into());
+        }
+        Ok((sum.finalize(), pieces))
+    }
+
+    /// The index in the next bytes that is nearest to an offset of the file.
+    fn place_of(&self, offset: u64, next: &[u8]) -> usize {
+        next.len()
+            .min(usize::try_from(offset.saturating_sub(self.rest.start)).unwrap_or(usize::MAX))
+    }
+}

@@ -1,0 +1,191 @@
+//! [`CheckedFile`]: shares the ledger of a file with the other members, and has one of them settle it.
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use http::header::{IF_RANGE, RANGE};
+use http::{Extensions, Method, StatusCode};
+use serde_json::{Value, json};
+use tokio::sync::watch;
+use tokio::time::{Instant, timeout};
+
+use super::blocks::BlockReader;
+use crate::cache::response::ProxyResponse;
+use crate::cache::service::HttpCache;
+use crate::error::ProxyError;
+use crate::origin::membership::ProxyCall;
+use crate::ranges::range_field;
+use crate::request::{CONDITIONS, ProxyRequest};
+use crate::shared::transfer::range_ledger::{
+    BlockSums, LedgerNews, LedgerStage, MAX_SUMS, READING, RangeLedger,
+};
+use crate::upstream::OriginError;
+
+/// How often a member asks whether another one still reads the file.
+const CLAIM_PAUSE: Duration = Duration::from_secs(1);
+
+/// A body with a digest, as one client may read it.
+#[derive(Clone)]
+pub(super) struct CheckedFile {
+    pub(super) cache: Arc<HttpCache>,
+    pub(super) request: Arc<ProxyRequest>,
+    pub(super) len: u64,
+    pub(super) ledger: watch::Sender<RangeLedger>,
+}
+
+/// Has this member's claim. It outlives its client, so that a repeated range finds the work done.
+struct SettlingTask(CheckedFile);
+
+impl HttpCache {
+    /// Answers [`ProxyCall::RangeSums`]. `None`: its argument cannot be read.
+    pub(crate) fn merge_range_sums(&self, sent: Value) -> Option<Value> {
+        let (key, len, news, sums): (String, u64, LedgerNews, BlockSums) =
+            serde_json::from_value(sent).ok()?;
+        let now = Instant::now();
+        let ledger = self.range_ledgers.of(&key, len, now);
+        ledger.send_modify(|ledger| {
+            ledger.merge(&news, now);
+            ledger.note_all(&sums, now);
+        });
+        serde_json::to_value(ledger.borrow().news(now)).ok()
+    }
+}
+
+impl CheckedFile {
+    pub(super) fn stage(&self) -> LedgerStage {
+        self.ledger.borrow().stage
+    }
+
+    /// The client's request for these bytes, or for the whole file.
+    pub(super) fn request_for(&self, bytes: Option<&Range<u64>>) -> ProxyRequest {
+        let mut fields = self.request.headers.clone();
+        for name in CONDITIONS.iter().chain(&[RANGE, IF_RANGE]) {
+            fields.remove(name);
+        }
+        fields.extend(bytes.map(|bytes| (RANGE, range_field(bytes))));
+        self.request.derived(Method::GET, fields)
+    }
+
+    /// Its response, with bytes that this thread may read.
+    pub(super) async fn read(
+        &self,
+        bytes: Option<&Range<u64>>,
+    ) -> Result<ProxyResponse, ProxyError> {
+        let mut request = self.request_for(bytes);
+        request.client.takes_mapped = false;
+        request.precedes_whole = bytes.is_some() && self.stage() != LedgerStage::Settled;
+        Box::pin(self.cache.get(&Arc::new(request), Extensions::new)).await
+    }
+
+    /// Whether clients may have wrong bytes. A wrong digest counts too, because the ledger knows no bytes from before a restart.
+    pub(super) fn is_wrong(&self) -> bool {
+        let was_wrong = self.cache.bodies.had_wrong_bytes(&self.request);
+        if was_wrong && self.stage() == LedgerStage::Open {
+            self.ledger.send_modify(|ledger| ledger.refuse(Instant::now()));
+        }
+        was_wrong || self.ledger.borrow().is_refusing()
+    }
+
+    /// Fails if clients may have wrong bytes. The other members learn that first, because the client may turn to any of them.
+    pub(super) async fn cut_if_wrong(&self) -> Result<(), ProxyError> {
+        if !self.is_wrong() {
+            return Ok(());
+        }
+        self.exchange(&BlockSums::default()).await;
+        Err(OriginError::WrongDigest.into())
+    }
+
+    /// Sends checksums and the state of the ledger to the members that answer, and merges their states.
+    pub(super) async fn exchange(&self, sums: &BlockSums) {
+        let Some(members) = &self.cache.bodies.origins.members else { return };
+        let news = self.ledger.borrow().news(Instant::now());
+        let call = ProxyCall::RangeSums(json!([self.request.key(), self.len, news, sums]));
+        let calls = members.other_ids().into_iter().map(|id| members.ask(id, call.clone()));
+        for answer in join_all(calls).await.into_iter().flatten() {
+            if let Ok(news) = serde_json::from_value::<LedgerNews>(answer) {
+                self.ledger.send_modify(|ledger| ledger.merge(&news, Instant::now()));
+            }
+        }
+    }
+
+    /// Waits until the ledger is no longer open, or the file could not be read. The timeouts of the origin limit that.
+    pub(super) async fn settle(&self) {
+        let is_first = self.ledger.send_if_modified(|ledger| {
+            let is_first = ledger.claim.is_none();
+            ledger.claim.get_or_insert(0);
+            is_first
+        });
+        if is_first {
+            self.cache.bodies.background.spawn(SettlingTask(self.clone()).run());
+        }
+        self.end_of_settling().await;
+    }
+
+    async fn end_of_settling(&self) {
+        let is_over =
+            |ledger: &RangeLedger| ledger.stage != LedgerStage::Open || ledger.claim.is_none();
+        drop(self.ledger.subscribe().wait_for(is_over).await);
+    }
+}
+
+impl SettlingTask {
+    async fn run(self) {
+        let file = &self.0;
+        while file.stage() == LedgerStage::Open {
+            if self.claim().await {
+                if let Err(error) = self.publish_right_sums().await {
+                    tracing::debug!(key = file.request.key(), %error, "ranges could not be verified");
+                    drop(file.cut_if_wrong().await);
+                }
+                return;
+            }
+            drop(timeout(CLAIM_PAUSE, file.end_of_settling()).await);
+        }
+    }
+
+    /// Whether this member reads the file. Two readers would only waste work.
+    async fn claim(&self) -> bool {
+        let claim = Some(u64::from(getrandom::u32().unwrap_or_default()) + 1);
+        self.0.ledger.send_modify(|ledger| ledger.claim = claim);
+        self.0.exchange(&BlockSums::default()).await;
+        self.0.ledger.send_if_modified(|ledger| {
+            let has_won = ledger.claim == claim && ledger.stage == LedgerStage::Open;
+            ledger.claim = Some(if has_won { READING } else { 0 });
+            has_won
+        })
+    }
+
+    /// Reads the file as a client that is cut off if the digest is wrong.
+    async fn publish_right_sums(&self) -> Result<(), ProxyError> {
+        let file = &self.0;
+        let ProxyResponse { head, body, .. } = file.read(None).await?;
+        if head.status() != StatusCode::OK {
+            return Err(OriginError::Replaced.into());
+        }
+        let mut blocks = BlockReader::new(body, 0..file.len)?;
+        let mut right = Vec::new();
+        while !blocks.rest.is_empty() {
+            right.push(blocks.next(&(0..0)).await?.0);
+        }
+        let mut first = 0;
+        for sums in right.chunks(MAX_SUMS) {
+            self.publish(first, sums).await;
+            first += sums.len() as u64;
+        }
+        self.publish(first, &[]).await;
+        Ok(())
+    }
+
+    async fn publish(&self, first: u64, sums: &[u64]) {
+        let list = BlockSums { first, sums: sums.to_vec(), are_right: true };
+        self.0.ledger.send_modify(|ledger| ledger.note_all(&list, Instant::now()));
+        self.0.exchange(&list).await;
+    }
+}
+
+impl Drop for SettlingTask {
+    fn drop(&mut self) {
+        self.0.ledger.send_modify(|ledger| ledger.claim = None);
+    }
+}

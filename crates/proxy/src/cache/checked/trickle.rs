@@ -1,0 +1,76 @@
+//! Holds back the end of a body until its source has ended well, and keeps the client from timing out meanwhile.
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::stream::BoxStream;
+use futures_util::{StreamExt as _, stream};
+use tokio::time::timeout;
+
+use crate::body::delivery::stream::Delivery;
+use crate::error::ProxyError;
+
+/// The silence after which one byte is sent. Some clients give up below one byte in a second.
+const PAUSE: Duration = Duration::from_millis(250);
+/// Enough for more than four hours.
+const RESERVE_BYTES: usize = 64 << 10;
+
+/// Pieces of a body, none of which is empty.
+type Source = BoxStream<'static, Result<Vec<Bytes>, ProxyError>>;
+
+struct Trickle {
+    /// `None`: it has ended well.
+    source: Option<Source>,
+    held: VecDeque<Bytes>,
+    held_bytes: usize,
+}
+
+pub(super) fn trickling(source: Source, len: u64) -> Delivery {
+    let trickle = Trickle { source: Some(source), held: VecDeque::new(), held_bytes: 0 };
+    let bytes = stream::try_unfold(trickle, |mut trickle| async move {
+        let Some(bytes) = trickle.next().await? else { return Ok(None) };
+        trickle.held_bytes -= bytes.len();
+        Ok(Some((bytes, trickle)))
+    });
+    Delivery::of_stream(bytes, Some(len))
+}
+
+impl Trickle {
+    async fn next(&mut self) -> Result<Option<Bytes>, ProxyError> {
+        while let Some(source) = &mut self.source
+            && self.held_bytes - self.held.front().map_or(0, Bytes::len) < RESERVE_BYTES
+        {
+            match timeout(PAUSE, source.next()).await {
+                Ok(Some(pieces)) => {
+                    for piece in pieces? {
+                        self.held_bytes += piece.len();
+                        self.held.push_back(piece);
+                    }
+                }
+                Ok(None) => self.source = None,
+                Err(_) if self.held_bytes > 1 => {
+                    let byte = self.held.front_mut().map(|piece| piece.split_to(1));
+                    self.held.pop_front_if(|piece| piece.is_empty());
+                    return Ok(byte);
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(self.held.pop_front())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_silent_source_yields_all_but_its_last_byte_one_by_one() {
+        let pieces = vec![Bytes::from_static(b"ab"), Bytes::from_static(b"cd")];
+        let mut body = trickling(stream::iter([Ok(pieces)]).chain(stream::pending()).boxed(), 4);
+        for byte in ["a", "b", "c"] {
+            assert_eq!(timeout(2 * PAUSE, body.next()).await.unwrap().unwrap().unwrap(), byte);
+        }
+        assert!(timeout(100 * PAUSE, body.next()).await.is_err());
+    }
+}

@@ -1,0 +1,303 @@
+//! [`Site`]: a hub with one file, and the proxies of its mirror. Their clock moves only while the threads of the caches rest.
+use std::convert::Infallible;
+use std::future::ready;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use data_encoding::HEXLOWER;
+use futures_util::TryStreamExt as _;
+use futures_util::future::BoxFuture;
+use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
+use http::request::Parts;
+use http::{Extensions, Method, Request, Response, StatusCode};
+use http_body::Frame;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt as _, Full, StreamBody};
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use serde_json::Value;
+use sha2::{Digest as _, Sha256};
+use straightway_cache::{IoMode, RawDiskCache};
+use straightway_caching::range::{Decision, decide};
+use straightway_proxy::route::RouteSettings;
+use straightway_proxy::{
+    ClientInfo, FROM_MEMBER, Membership, OriginClient, PeerMember, Proxy, ProxyCall, ProxyError,
+    ProxyRequest, ProxyResponse, PurgeScope, ResponseStore, Routes, tls_config,
+};
+use straightway_testing::random_bytes;
+use tokio::net::TcpListener;
+
+use crate::clients::HOST;
+use crate::run::on_paused_clock;
+use crate::slices::StoredSlices;
+use crate::threads;
+
+pub(super) const LEN: usize = 2_200_000;
+/// The offset of the byte that a faulty hub changes.
+pub(super) const WRONG_AT: usize = 1_600_000;
+
+type Body = UnsyncBoxBody<Bytes, ProxyError>;
+
+/// Which responses with that byte are wrong.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Fault {
+    Never,
+    Once,
+    Always,
+    ShortRanges,
+}
+
+#[derive(Debug)]
+pub(super) struct Site {
+    pub(super) file: Vec<u8>,
+    pub(super) fault: Mutex<Fault>,
+    /// The bytes of the hub's bodies.
+    pub(super) sent: Mutex<usize>,
+    pub(super) disks: Vec<(RawDiskCache, Arc<StoredSlices>)>,
+    digest: String,
+    route: RouteSettings,
+    members: Vec<PeerMember>,
+    proxies: Mutex<Vec<Arc<Proxy>>>,
+}
+
+/// The cluster, for the member with this ID. Slices go round the members.
+#[derive(Debug)]
+struct View(Arc<Site>, u64);
+
+impl Site {
+    pub(super) fn run(count: u64, slice_len: u64, test: impl AsyncFnOnce(&Arc<Self>)) {
+        let _alone = threads::ONE_TEST.lock();
+        let folder = tempfile::tempdir().expect("a folder");
+        on_paused_clock(Box::pin(async {
+            let site = Self::start(folder.path(), count, slice_len).await;
+            tokio::spawn(async {
+                loop {
+                    for _ in 0..16 {
+                        tokio::task::yield_now().await;
+                    }
+                    if !threads::wait_for_rest() {
+                        tokio::time::advance(Duration::from_millis(5)).await;
+                    }
+                }
+            });
+            tokio::time::timeout(Duration::from_mins(10), test(&site)).await.expect("an end");
+            site.proxies.lock().clear();
+        }));
+    }
+
+    async fn start(folder: &std::path::Path, count: u64, slice_len: u64) -> Arc<Self> {
+        let mut listeners = Vec::new();
+        let mut members = Vec::new();
+        let mut disks = Vec::new();
+        for id in 0..count {
+            let (listener, http) = listen().await;
+            listeners.push(listener);
+            let cluster_ip = Some([127, 0, 0, 1].into());
+            members.push(PeerMember { id, name: id.to_string(), http, cluster_ip, joined: 0 });
+            let slices = Arc::new(StoredSlices::default());
+            let cache = RawDiskCache::builder(folder.join(id.to_string())).size(64 << 20);
+            let cache = cache.max_object(slice_len).io(IoMode::Standard).observer(slices.clone());
+            disks.push((cache.open().await.expect("a cache"), slices));
+        }
+        let (hub, url) = listen().await;
+        let preset = straightway_mirrors::named("huggingface").expect("a preset");
+        let file = random_bytes(1, LEN);
+        let site = Arc::new(Self {
+            digest: HEXLOWER.encode(&Sha256::digest(&file)),
+            file,
+            fault: Mutex::new(Fault::Never),
+            sent: Mutex::default(),
+            disks,
+            route: RouteSettings::for_mirror(preset, vec![url.parse().expect("an origin")])
+                .expect("a mirror"),
+            members,
+            proxies: Mutex::default(),
+        });
+        tokio::spawn(site.clone().serve(hub, None));
+        for (at, listener) in listeners.into_iter().enumerate() {
+            site.proxies.lock().push(site.new_proxy(at));
+            tokio::spawn(site.clone().serve(listener, Some(at)));
+        }
+        site
+    }
+
+    fn new_proxy(self: &Arc<Self>, at: usize) -> Arc<Proxy> {
+        let store = ResponseStore::new(self.disks[at].0.clone()).with_default_limit(true);
+        let clients = vec![OriginClient::new(tls_config(&[], false).expect("TLS settings"))];
+        let view: Arc<dyn Membership> = Arc::new(View(self.clone(), at as u64));
+        let cluster = (self.members.len() > 1).then_some(view);
+        Arc::new(Proxy::new(Routes::new(vec![self.route.clone()]), store, clients, cluster))
+    }
+
+    /// The member keeps only its cache.
+    pub(super) fn restart(self: &Arc<Self>, at: usize) {
+        self.proxies.lock()[at] = self.new_proxy(at);
+    }
+
+    pub(super) fn hashed_files(&self) -> u64 {
+        self.proxies.lock().iter().map(|proxy| proxy.hashed_bytes()).sum::<u64>() / LEN as u64
+    }
+
+    fn proxy(&self, at: usize) -> Arc<Proxy> {
+        self.proxies.lock()[at % self.members.len()].clone()
+    }
+
+    /// A client's response.
+    pub(super) async fn get(
+        &self,
+        at: usize,
+        bytes: Option<&Range<usize>>,
+        checks_no_digest: bool,
+    ) -> Response<Body> {
+        let mut request = Request::get(format!("/huggingface/org/demo/resolve/{:040}/weights", 1));
+        if let Some(bytes) = bytes {
+            request = request.header(RANGE, format!("bytes={}-{}", bytes.start, bytes.end - 1));
+        }
+        self.answer(at, request.body(()).expect("a request").into_parts().0, checks_no_digest).await
+    }
+
+    async fn answer(&self, at: usize, mut parts: Parts, checks_no_digest: bool) -> Response<Body> {
+        let proxy = self.proxy(at);
+        let route = proxy
+            .routes
+            .load()
+            .choose(HOST, parts.uri.path())
+            .ok()
+            .flatten()
+            .expect("a route")
+            .clone();
+        let is_member = parts.headers.remove(FROM_MEMBER).is_some();
+        let client = ClientInfo { is_member, checks_no_digest, ..ClientInfo::default() };
+        let request =
+            ProxyRequest::new(route, HOST, parts.method, parts.uri, parts.headers, client);
+        let answer = Box::pin(proxy.get(&Arc::new(request), Extensions::new)).await;
+        let Ok(ProxyResponse { mut head, body, .. }) = answer else {
+            return Response::builder().status(504).body(Body::default()).expect("a response");
+        };
+        head.headers_mut().extend(proxy.applied());
+        let Some(body) = body.into_delivery() else { return head.map(|()| Body::default()) };
+        head.headers_mut().extend(body.content_length().map(|len| (CONTENT_LENGTH, len.into())));
+        head.map(|()| StreamBody::new(body.map_ok(Frame::data)).boxed_unsync())
+    }
+
+    fn answer_as_hub(&self, request: &Parts) -> Response<Body> {
+        let tag = format!("\"{}\"", self.digest);
+        let mut head = Response::builder()
+            .header("x-linked-etag", &tag)
+            .header("etag", tag)
+            .header("accept-ranges", "bytes");
+        let mut bytes = 0..LEN;
+        let range = request.headers.get(RANGE).map(|range| decide(range.as_bytes(), LEN as u64));
+        if let Some(Decision::Single(part)) = range {
+            bytes =
+                part.start.try_into().expect("an offset")..part.end.try_into().expect("an offset");
+            let range = format!("bytes {}-{}/{LEN}", part.start, part.end - 1);
+            head = head.status(StatusCode::PARTIAL_CONTENT).header(CONTENT_RANGE, range);
+        }
+        let mut body = self.file[bytes.clone()].to_vec();
+        if request.method == Method::GET {
+            *self.sent.lock() += body.len();
+            if bytes.contains(&WRONG_AT) && self.is_wrong(body.len()) {
+                body[WRONG_AT - bytes.start] ^= 1;
+            }
+        }
+        let body = Full::new(Bytes::from(body)).map_err(|never| match never {}).boxed_unsync();
+        head.header(CONTENT_LENGTH, bytes.len()).body(body).expect("a response")
+    }
+
+    fn is_wrong(&self, len: usize) -> bool {
+        let mut fault = self.fault.lock();
+        match *fault {
+            Fault::Never => false,
+            Fault::Always => true,
+            Fault::ShortRanges => len <= 1 << 20,
+            Fault::Once => {
+                *fault = Fault::Never;
+                true
+            }
+        }
+    }
+
+    /// Answers as a member, or as the hub.
+    async fn serve(self: Arc<Self>, listener: TcpListener, member: Option<usize>) {
+        while let Ok((stream, _)) = listener.accept().await {
+            stream.set_nodelay(true).expect("a socket");
+            let site = self.clone();
+            tokio::spawn(async move {
+                let service = service_fn(|request| site.dispatch(member, request));
+                drop(http1::Builder::new().serve_connection(TokioIo::new(stream), service).await);
+            });
+        }
+    }
+
+    async fn dispatch(
+        &self,
+        member: Option<usize>,
+        request: Request<Incoming>,
+    ) -> Result<Response<Body>, Infallible> {
+        let parts = request.into_parts().0;
+        Ok(match member {
+            Some(at) => self.answer(at, parts, false).await,
+            None => self.answer_as_hub(&parts),
+        })
+    }
+}
+
+async fn listen() -> (TcpListener, String) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a listener");
+    let url = format!("http://{}", listener.local_addr().expect("an address"));
+    (listener, url)
+}
+
+impl Membership for View {
+    fn applied(&self) -> u64 {
+        0
+    }
+
+    fn may_serve(&self) -> bool {
+        true
+    }
+
+    fn ready(&self, _timeout: Duration) -> BoxFuture<'_, bool> {
+        Box::pin(ready(true))
+    }
+
+    fn keeper(&self, key: &str) -> Option<PeerMember> {
+        let index = usize::from_str_radix(key.rsplit('#').next()?, 16).unwrap_or(0);
+        Some(self.0.members[index % self.0.members.len()].clone())
+            .filter(|member| member.id != self.1)
+    }
+
+    fn others(&self) -> Vec<PeerMember> {
+        self.0.members.iter().filter(|member| member.id != self.1).cloned().collect()
+    }
+
+    fn ask(
+        &self,
+        member: u64,
+        call: ProxyCall,
+        _timeout: Duration,
+    ) -> BoxFuture<'_, Option<Value>> {
+        Box::pin(async move {
+            tokio::task::yield_now().await;
+            self.0.proxy(member.try_into().ok()?).answer_member(call).await
+        })
+    }
+
+    fn proof_for(&self, _member: u64) -> Option<String> {
+        Some("proof".to_owned())
+    }
+
+    fn others_may_keep<'a>(&'a self, _key: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(ready(false))
+    }
+
+    fn purge<'a>(&'a self, _scope: PurgeScope, _key: &'a str) -> BoxFuture<'a, bool> {
+        Box::pin(ready(true))
+    }
+}
