@@ -64,9 +64,10 @@ impl<'a> Bucket<'a> {
         found.ok_or_else(|| S3Error::new(ErrorCode::NoSuchBucket, NO_BUCKET))
     }
 
-    /// Whether the client may know of the bucket. A token for only some of its models is enough.
+    /// Whether the client may know of the bucket. If the node has private paths, any of its tokens is enough.
     pub(super) fn check_visible(&self) -> Result<(), S3Error> {
-        if self.login.bearer.is_ok() { Ok(()) } else { self.check_reader("") }
+        let token_counts = self.exchange.node().tokens.guard_reads();
+        if token_counts && self.login.bearer.is_ok() { Ok(()) } else { self.check_reader("") }
     }
 
     /// Applies the node's private paths and lists of clients.

@@ -221,3 +221,15 @@ fn no_signature_at_the_data_listener_reaches_the_hub() {
         0
     );
 }
+
+#[test]
+fn a_token_opens_no_public_bucket_to_an_unlisted_client() {
+    let hub = Publisher::start();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("team.token");
+    std::fs::write(&file, SECRET).unwrap();
+    let keys = format!("allow_clients = '10.0.0.0/8'\n[[token]]\nfile = '{}'", file.display());
+    let site = Site::connected(&(settings(&hub) + &keys));
+    let team = S3Client::signing(&site.node, "team", SECRET);
+    assert_eq!(team.list(""), ["AccessDenied"]);
+}
