@@ -1,8 +1,9 @@
 //! [`ListRequest`]: the parameters of both versions of ListObjects.
 use data_encoding::BASE64URL_NOPAD;
+use percent_encoding::utf8_percent_encode;
 
 use crate::error::S3Error;
-use crate::query::Query;
+use crate::query::{IN_PATH, Query};
 
 /// Most entries of a page, as in S3.
 const MAX_KEYS: usize = 1000;
@@ -25,6 +26,11 @@ impl ListRequest {
     /// The decoded text with which all listed keys begin.
     pub fn prefix(&self) -> &str {
         &self.prefix
+    }
+
+    /// The prefix as a part of a URL's path.
+    pub fn encoded_prefix(&self) -> String {
+        utf8_percent_encode(&self.prefix, IN_PATH).collect()
     }
 
     pub(crate) fn of(query: &Query) -> Result<Self, S3Error> {

@@ -39,7 +39,7 @@ pub(super) async fn page(bucket: &Bucket<'_>, request: &ListRequest) -> Result<P
     let is_above = matches!(scope, PrefixScope::Above(_));
     let folders = match scope {
         PrefixScope::Inside(folder) => BTreeSet::from([folder]),
-        PrefixScope::Above(named) => folders_below(bucket, request.prefix(), named).await?,
+        PrefixScope::Above(named) => folders_below(bucket, request, named).await?,
     };
     let mut pager = Pager::new(request, folders);
     while let Some(folder) = pager.next_folder() {
@@ -100,7 +100,7 @@ async fn add_hidden_tags(bucket: &Bucket<'_>, page: &mut Page) {
 /// The stored models that the client may read, and the one that the prefix names without its last slash.
 async fn folders_below(
     bucket: &Bucket<'_>,
-    prefix: &str,
+    request: &ListRequest,
     named: Option<ModelFolder>,
 ) -> Result<BTreeSet<ModelFolder>, S3Error> {
     let mut folders = BTreeSet::new();
@@ -115,12 +115,15 @@ async fn folders_below(
         }
     }
     // Default versions come first, and hide the others. A loader would otherwise take the files of several for one model.
-    for version in stored_versions(bucket, prefix).await?.into_iter().rev() {
+    for version in stored_versions(bucket, request.prefix()).await?.into_iter().rev() {
         if !folders.contains(&version.default_folder) && is_readable(bucket, &version).await {
             folders.insert(version.folder);
         }
     }
-    // An outage must not look like an empty list.
+    // Neither a wrong secret nor an outage may look like an empty list.
+    if folders.is_empty() && bucket.login.bearer.is_err() {
+        bucket.check_reader(&request.encoded_prefix())?;
+    }
     failure.filter(|_| folders.is_empty()).map_or(Ok(folders), Err)
 }
 

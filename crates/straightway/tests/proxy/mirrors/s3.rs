@@ -173,6 +173,8 @@ fn a_private_model_needs_the_signature_of_its_token() {
             assert_eq!(client.list(model), [code], "{model}");
         }
         assert_eq!(client.list("&delimiter=/"), ["open/"]);
+        assert_eq!(client.list("team/"), [code]);
+        assert!(client.list("no%20such/").is_empty());
     }
     assert_eq!(hub.origin.count(|asked| asked.field("authorization").is_some() || asked.target.contains("other")), 0);
 }
