@@ -81,11 +81,7 @@ impl CommitPins {
         if let Some(commit) = self.confirmed(name) {
             return Ok(Some(commit));
         }
-        if let Some(members) = &self.members
-            && self.answer(name, None).commit.is_none()
-            && !members.is_current().await
-            && !members.serves_without_majority()
-        {
+        if self.answer(name, None).commit.is_none() && self.lacks_majority().await {
             return Err(PinError::NoMajority);
         }
         only_commit(&self.ask_all(name, None).await)
@@ -96,6 +92,10 @@ impl CommitPins {
         let mut holdings = self.ask_all(name, None).await;
         if let Some(held) = only_commit(&holdings)? {
             return Ok(held);
+        }
+        // The lease may have ended while the calls went unanswered.
+        if self.lacks_majority().await {
+            return Err(PinError::NoMajority);
         }
         holdings.sort_by_key(|holding| holding.rank);
         for holding in holdings {
@@ -139,6 +139,12 @@ impl CommitPins {
     pub(crate) fn answer_member(&self, call: Value) -> Option<Value> {
         let (name, offered): (PinName, Option<Commit>) = serde_json::from_value(call).ok()?;
         serde_json::to_value(self.answer(&name, offered.as_ref())).ok()
+    }
+
+    /// Whether this member needs a majority, and has none.
+    async fn lacks_majority(&self) -> bool {
+        let Some(members) = &self.members else { return false };
+        !members.serves_without_majority() && !members.is_current().await
     }
 
     fn confirmed(&self, name: &PinName) -> Option<Commit> {

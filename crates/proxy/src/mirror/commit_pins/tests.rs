@@ -215,6 +215,7 @@ async fn a_member_that_is_cut_off_makes_no_pin_and_a_conflict_ends_despite_retri
     let network = Network::new(1);
     *network.cut_off.lock() = Some(0);
     assert_eq!(network.read(0, 1).await, Err(PinError::NoMajority));
+    assert_eq!(network.member(0).propose(&reader(), &commit(1)).await, Err(PinError::NoMajority));
     network.member(0).confirm(&reader(), &commit(1)).await.unwrap();
     advance(CommitPins::RENEWAL).await;
     assert_eq!(network.read(0, 2).await, Ok(commit(1)));
