@@ -138,7 +138,7 @@ impl<'a> PinnedModel<'a> {
 
     fn absence(&self) -> S3Error {
         let message = format!(
-            "this client reads commit {} of {}, which has no such file or was removed; for a newer one, use ORG/MODEL@COMMIT or wait 11 minutes",
+            "this client reads commit {} of {}, which has no such file or was removed; for a newer one, use ORG/MODEL@COMMIT or stop all reads of it for 11 minutes",
             self.commit.id,
             self.repository.full_name(),
         );

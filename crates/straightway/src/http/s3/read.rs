@@ -38,7 +38,6 @@ pub(super) async fn answer(
     };
     let model = PinnedModel::open(bucket, key.folder(), Some(key.file())).await?;
     let file = model.head(key).await?;
-    model.confirm().await?;
     let (status, range) = match plan(&parts.headers, &model, &file) {
         ReadPlan::Whole if request.is_for_part && file.len > 0 => {
             (StatusCode::PARTIAL_CONTENT, 0..file.len)
@@ -58,6 +57,7 @@ pub(super) async fn answer(
     let has_body = parts.method == Method::GET && status.is_success();
     let mut response =
         if has_body { bytes_of(bucket, &file, &range).await? } else { Response::new(Body::Empty) };
+    model.confirm().await?;
     *response.status_mut() = status;
     let fields = response.headers_mut();
     if status.is_success() {
