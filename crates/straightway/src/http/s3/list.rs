@@ -37,14 +37,17 @@ pub(super) async fn page(bucket: &Bucket<'_>, request: &ListRequest) -> Result<P
     bucket.check_visible()?;
     let scope = PrefixScope::of(request.prefix());
     let is_above = matches!(scope, PrefixScope::Above(_));
-    let folders = match scope {
-        PrefixScope::Inside(folder) => BTreeSet::from([folder]),
-        PrefixScope::Above(named) => folders_below(bucket, request, named).await?,
+    let folders = match &scope {
+        PrefixScope::Inside(folder) => BTreeSet::from([folder.clone()]),
+        PrefixScope::Above(named) => folders_below(bucket, request, named.clone()).await?,
     };
     let mut pager = Pager::new(request, folders);
     while let Some(folder) = pager.next_folder() {
+        let is_unnamed =
+            matches!(&scope, PrefixScope::Above(named) if named.as_ref() != Some(&folder));
         match add_files(bucket, &folder, &mut pager).await {
             Err(error) if is_above && error.code == ErrorCode::AccessDenied => {}
+            Err(error) if is_unnamed && error.code == ErrorCode::NoSuchKey => {}
             added => added?,
         }
     }

@@ -144,6 +144,8 @@ fn the_reader_of_a_removed_commit_of_an_own_model_gets_errors() {
     site.run(&["rm", &format!("huggingface:org/m@{}", first.header("x-repo-commit").unwrap())]);
     assert_eq!(client.read("org/m/README.md"), "NoSuchKey");
     assert_eq!(client.list("org/m/"), ["NoSuchKey"]);
+    assert_eq!(client.list("org/m"), ["NoSuchKey"]);
+    assert!(client.list("").is_empty());
     assert_eq!(S3Client::signing(&site.node, "other", "any").read("org/m/README.md"), "new");
 }
 
