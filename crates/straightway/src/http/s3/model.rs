@@ -114,8 +114,12 @@ impl<'a> PinnedModel<'a> {
     /// Visits the files of the commit, stored or not.
     pub(super) async fn each_file(&self, mut visit: impl FnMut(ListedFile)) -> Result<(), S3Error> {
         let mut target = self.repository.list_path(&self.commit.id);
-        for _ in 0..MAX_PAGES {
+        for number in 0..MAX_PAGES {
             let fetched = self.bucket.fetch(Method::GET, target).await;
+            if number > 0 && fetched.as_ref().is_err_and(|error| error.code == ErrorCode::NoSuchKey)
+            {
+                return Err(unavailable("the hub lacks a page of the model's list; try again"));
+            }
             let (page, _) = fetched.map_err(|error| self.explained(error))?;
             let files =
                 ListedFile::all_in(page.body()).map_err(|error| unavailable(error.to_string()))?;

@@ -237,3 +237,20 @@ fn a_token_opens_no_public_bucket_to_an_unlisted_client() {
     let team = S3Client::signing(&site.node, "team", SECRET);
     assert_eq!(team.list(""), ["AccessDenied"]);
 }
+
+#[test]
+fn a_list_fails_if_the_hub_lacks_a_later_page() {
+    let hub = Publisher::start();
+    let commit = hub.push_model("org/m", &[("a", b"old")]);
+    let next = format!("{}/hub/api/models/org/m/tree/{commit}?cursor=2", hub.origin.url());
+    hub.intercept(move |asked| {
+        if asked.target.contains("cursor") {
+            return Some(Reply::status(404));
+        }
+        let first = Reply::ok("[]").with(format!("link: <{next}>; rel=\"next\""));
+        asked.target.contains("/tree/").then_some(first)
+    });
+    let site = Site::connected(&settings(&hub));
+    let client = S3Client::anonymous(&site.node);
+    assert_eq!(client.list(&format!("org/m@{commit}/")), ["ServiceUnavailable"]);
+}
