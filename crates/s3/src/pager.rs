@@ -65,6 +65,15 @@ impl<'a> Pager<'a> {
         None
     }
 
+    /// Whether a file lies in the range of the page so far. If not, the caller need not check the right to it.
+    pub fn wants(&self, folder: &ModelFolder, path: &str) -> bool {
+        let key = [folder.as_str(), path].concat();
+        let name = self.request.common_prefix(&key).unwrap_or(&key);
+        let fits = self.entries.len() <= self.request.max_keys
+            || self.entries.last_key_value().is_some_and(|(last, _)| name < last.as_str());
+        fits && key.starts_with(&self.request.prefix) && name > self.position()
+    }
+
     /// Adds a file by its decoded path in a folder, in any order. A path that no key can name, such as `../x`, is left out.
     pub fn add_file(&mut self, folder: &ModelFolder, path: &str, info: FileInfo) {
         let key = [folder.as_str(), path].concat();

@@ -69,7 +69,9 @@ async fn add_files(
     let has_private_paths = bucket.exchange.node().tokens.guard_reads();
     let modified_seconds = i64::from(model.commit.date_seconds);
     let listing = model.each_file(|file| {
-        if !has_private_paths || bucket.check_reader(&folder.hub_path(&file.path)).is_ok() {
+        if pager.wants(folder, &file.path)
+            && (!has_private_paths || bucket.check_reader(&folder.hub_path(&file.path)).is_ok())
+        {
             let etag =
                 file.digest.map(|digest| format!("\"{}\"", digest.hex())).unwrap_or_default();
             pager.add_file(
