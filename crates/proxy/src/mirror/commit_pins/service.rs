@@ -133,6 +133,7 @@ impl CommitPins {
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let Some(pins) = self.table.lock().changed() else { return Ok(()) };
         replace_file(path, &serde_json::to_vec(&pins)?)
+            .inspect_err(|_| self.table.lock().mark_changed())
     }
 
     /// Answers [`ProxyCall::CommitPin`]. `None`: its argument cannot be read.

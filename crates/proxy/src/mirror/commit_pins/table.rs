@@ -77,6 +77,11 @@ impl PinTable {
         std::mem::take(&mut self.is_changed).then(|| self.pins.clone().into_iter().collect())
     }
 
+    /// Has [`Self::changed`] return the pins again.
+    pub(super) fn mark_changed(&mut self) {
+        self.is_changed = true;
+    }
+
     /// Adds the pins of an earlier process, whose clock may have been ahead.
     pub(super) fn restore(&mut self, saved: Vec<(PinName, CommitPin)>, now_ms: u64) {
         for (name, mut pin) in saved.into_iter().take(MAX_PINS) {

@@ -226,3 +226,17 @@ async fn a_member_that_is_cut_off_makes_no_pin_and_a_conflict_ends_despite_retri
         assert_eq!(network.read(2, 3).await, expected);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn pins_are_saved_after_a_failed_attempt() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("pins");
+    std::fs::write(&file, "").unwrap();
+    let pins = CommitPins::new(None);
+    pins.confirm(&reader(), &commit(1)).await.unwrap();
+    pins.save(&file.join("below-a-file")).unwrap_err();
+    pins.save(&file).unwrap();
+    let restarted = CommitPins::new(None);
+    restarted.load(&file).unwrap();
+    assert_eq!(restarted.find(&reader()).await, Ok(Some(commit(1))));
+}
