@@ -13,7 +13,7 @@ const FILE_NAME: &str = "pulls";
 const PINS_FILE_NAME: &str = "commit-pins";
 const PERIOD: Duration = Duration::from_mins(1);
 /// How long a stop waits for the file.
-const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The task that writes the file. It also ends if this is dropped.
 #[derive(Debug)]
