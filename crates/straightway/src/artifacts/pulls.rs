@@ -12,18 +12,18 @@ use tokio::time::timeout;
 const FILE_NAME: &str = "pulls";
 const PINS_FILE_NAME: &str = "commit-pins";
 const PERIOD: Duration = Duration::from_mins(1);
-/// How long a stop waits for the file.
+/// How long a stop waits for the files.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The task that writes the file. It also ends if this is dropped.
+/// The task that writes the files. It also ends if this is dropped.
 #[derive(Debug)]
-pub(crate) struct PullFile {
+pub(crate) struct SavedTables {
     stop: oneshot::Sender<()>,
     task: JoinHandle<()>,
 }
 
-impl PullFile {
-    /// Reads the file, and begins to write it.
+impl SavedTables {
+    /// Reads the files, and begins to write them.
     pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path) -> Self {
         let (reader, path) = (proxy.clone(), data_dir.join(FILE_NAME));
         let ((stop, stopped), own_path) = (oneshot::channel(), path.clone());
@@ -42,7 +42,7 @@ impl PullFile {
         Self { stop, task: tokio::spawn(write(proxy, path, stopped)) }
     }
 
-    /// Writes the file a last time.
+    /// Writes the files a last time.
     pub(crate) async fn close(self) {
         drop(self.stop);
         drop(timeout(STOP_TIMEOUT, self.task).await);

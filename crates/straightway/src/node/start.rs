@@ -20,7 +20,7 @@ use super::reload::Reloader;
 use super::sockets::{EarlyListeners, Sockets, local};
 use crate::access_log::AccessLogger;
 use crate::admin::AdminServer;
-use crate::artifacts::pulls::PullFile;
+use crate::artifacts::pulls::SavedTables;
 use crate::config::groups::{Listeners, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::Sources;
@@ -72,7 +72,7 @@ pub struct Node {
     admin: AdminServer,
     /// Fetches lost files of keeps again.
     keeping: JoinHandle<()>,
-    pulls: Option<PullFile>,
+    pulls: Option<SavedTables>,
     /// The runtime of the cluster's connections.
     runtime: Option<ClusterRuntime>,
 }
@@ -170,7 +170,7 @@ impl Node {
         let state = Arc::new(NodeState::new(parts, settings, workers));
         let mut pulls = None;
         if let Some(origins) = state.proxied() {
-            pulls = Some(PullFile::open(origins.clone(), &data_dir).await);
+            pulls = Some(SavedTables::open(origins.clone(), &data_dir).await);
         }
         let ready = Ready {
             data: data_addresses,
