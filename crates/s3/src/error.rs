@@ -52,8 +52,6 @@ pub enum ErrorCode {
     InvalidRange,
     /// The file has no such part.
     InvalidPartNumber,
-    /// The node has failed. Clients try again.
-    InternalError,
     /// The node lacks this operation of S3.
     NotImplemented,
     /// The origin or the cluster fails, or the node stops. Clients try again.
@@ -116,7 +114,6 @@ impl ErrorCode {
             Self::MethodNotAllowed => StatusCode::METHOD_NOT_ALLOWED,
             Self::PreconditionFailed => StatusCode::PRECONDITION_FAILED,
             Self::InvalidRange | Self::InvalidPartNumber => StatusCode::RANGE_NOT_SATISFIABLE,
-            Self::InternalError => StatusCode::INTERNAL_SERVER_ERROR,
             Self::NotImplemented => StatusCode::NOT_IMPLEMENTED,
             Self::ServiceUnavailable | Self::SlowDown => StatusCode::SERVICE_UNAVAILABLE,
         }
