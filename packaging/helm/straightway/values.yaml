@@ -52,6 +52,7 @@ service:
   type: ClusterIP
   port: 8080
   # The port of the read-only S3 listener for model loaders, such as 8085. With 0, there is none.
+  # Clients outside Kubernetes need externalTrafficPolicy: Local, because a commit is pinned for each address.
   s3Port: 0
   # A fixed address, for machines that cannot resolve the Service's name.
   clusterIP: ""
