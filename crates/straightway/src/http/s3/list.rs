@@ -16,7 +16,6 @@ use tokio::time::timeout;
 use super::bucket::Bucket;
 use super::model::PinnedModel;
 use super::refusal;
-use crate::artifacts::lookup::with_inventory;
 
 /// Most files of a version that are tried as a proof that it is stored for all clients.
 const MAX_PROOFS: usize = 4;
@@ -159,7 +158,7 @@ async fn stored_versions(bucket: &Bucket<'_>, prefix: &str) -> Result<Vec<Stored
     let name = ArtifactName { kind: bucket.preset, repository, version: None, is_beginning: true };
     let root = bucket.route.root();
     let prefix = prefix.to_owned();
-    let listing = with_inventory(bucket.exchange.node(), move |inventory| {
+    let listing = bucket.exchange.node().artifacts.with_inventory(move |inventory| {
         let mut versions = Vec::new();
         inventory.each(&name, |artifact| {
             if artifact.route.root() == root {
@@ -170,7 +169,7 @@ async fn stored_versions(bucket: &Bucket<'_>, prefix: &str) -> Result<Vec<Stored
         versions.retain(|version| version.folder.as_str().starts_with(&prefix));
         Ok(versions)
     });
-    Ok(listing.await.map_err(refusal::of_problem)?.0)
+    Ok(listing.await.map_err(|error| refusal::unavailable(error.to_string()))?.0)
 }
 
 impl StoredVersion {
