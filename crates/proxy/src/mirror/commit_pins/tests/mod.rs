@@ -62,6 +62,7 @@ impl Network {
 
     async fn delay(&self, most_ms: u64) {
         let pause = Duration::from_millis(self.random.lock().below(most_ms));
+        // Pause: the delay is the fault itself, on a paused clock.
         sleep(pause).await;
     }
 
