@@ -22,7 +22,7 @@ use crate::ranges::range_field;
 use crate::request::ProxyRequest;
 use crate::request::stripe::{STRIPE, StripeRole, Stripes};
 use crate::shared::collapse::hints::UrlHint;
-use crate::shared::transfer::stripe_checks::CheckStage;
+use crate::shared::transfer::stripe_checks::{CheckProgress, CheckStage};
 use crate::store::held::HeldSlices;
 use crate::store::stored_response::{SlicedBody, StoredResponse};
 use crate::store::verified::stored_sum;
@@ -219,9 +219,7 @@ impl HttpCache {
     ) -> Option<CheckRank> {
         let check =
             self.checks.latest(call.key()).filter(|_| call.stripe == StripeRole::Checksums)?;
-        check.send_modify(|progress| {
-            progress.asked += u64::from(progress.stage == CheckStage::Pausing);
-        });
+        check.send_if_modified(CheckProgress::end_pause);
         let progress = check.borrow();
         progress.is_running.then_some(CheckRank {
             has_begun: progress.stage == CheckStage::Verifying,

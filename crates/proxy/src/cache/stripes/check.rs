@@ -111,8 +111,10 @@ impl ReaderCheck {
             return sums.judge(&self.source, &self.progress).await;
         }
         let (mut progress, failures) = (self.progress.subscribe(), self.failures);
-        let may_complete = self.source.has_fetched.load(Relaxed)
-            || matches!(progress.borrow().stage, CheckStage::Waiting | CheckStage::Verifying);
+        let may_complete =
+            self.source.has_fetched.load(Relaxed) || progress.borrow().expects_verdict();
+        // The missing slice may have arrived since the last survey.
+        self.progress.send_if_modified(CheckProgress::end_pause);
         drop(self);
         // A client that puts the body together from ranges must not get the last of them, if they are wrong together.
         if may_complete {
@@ -251,6 +253,9 @@ impl CheckTask {
             is_unhashed = std::mem::take(&mut own.has_unhashed_slice);
             // An origin can forge a checksum, and no later download hashes a verified slice.
             own.right_sums.take_if(|_| is_unhashed);
+            if is_unhashed {
+                own.stage = CheckStage::Waiting;
+            }
         });
         let StripeSource { cache, fallback: Fallback { request, head, .. }, stripes, .. } =
             &*self.source;
@@ -281,6 +286,7 @@ impl CheckTask {
         let StripeSource { cache, fallback: Fallback { request, head, .. }, stripes, .. } =
             &*self.source;
         let began = Instant::now();
+        let mut has_waited = false;
         loop {
             let mut answers = cache.call(request, head, StripeRole::Checksums, |_| true).await;
             let mut reported = HeldSlices::none(head, *stripes);
@@ -289,7 +295,6 @@ impl CheckTask {
                 reported.add(&answer.held);
             }
             if answers.iter().all(|answer| answer.unverified.is_none()) {
-                let has_waited = self.progress.borrow().stage == CheckStage::Waiting;
                 return (reported.is_whole() || !has_waited).then_some((answers, reported));
             }
             let ranked = answers.iter().filter_map(|answer| Some((answer.rank?, answer.member)));
@@ -301,6 +306,7 @@ impl CheckTask {
                 return Some((answers, reported));
             }
             self.progress.send_modify(|progress| progress.stage = CheckStage::Waiting);
+            has_waited = true;
             sleep(TURN_PAUSE + began.elapsed() / 10).await;
         }
     }

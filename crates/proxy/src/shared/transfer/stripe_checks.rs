@@ -42,9 +42,23 @@ pub(crate) enum CheckStage {
     Surveying,
     /// A slice was missing at the last survey.
     Pausing,
-    /// The body is complete, and another member verifies it.
+    /// The body is complete, and another member may be the one to verify it.
     Waiting,
     Verifying,
+}
+
+impl CheckProgress {
+    /// Whether a check is under way that may find the stored slices wrong.
+    pub(crate) fn expects_verdict(&self) -> bool {
+        self.is_running && (self.has_unhashed_slice || self.stage != CheckStage::Surveying)
+    }
+
+    /// Asks a pausing task for its next survey. Returns whether there is one.
+    pub(crate) fn end_pause(&mut self) -> bool {
+        let is_pausing = self.stage == CheckStage::Pausing;
+        self.asked += u64::from(is_pausing);
+        is_pausing
+    }
 }
 
 impl StripeChecks {
