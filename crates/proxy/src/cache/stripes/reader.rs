@@ -182,7 +182,10 @@ impl StripeReader {
             }
             check.update(&bytes).await?;
         }
-        if let Some(check) = self.check.take_if(|_| self.rest.is_empty()) {
+        // A verified read has compared all its slices, so no verdict on other copies concerns it.
+        if let Some(check) = self.check.take_if(|_| self.rest.is_empty())
+            && self.verified.is_none()
+        {
             Box::pin(check.finish()).await?;
         }
         Ok(bytes)
