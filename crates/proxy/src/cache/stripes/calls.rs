@@ -222,7 +222,7 @@ impl HttpCache {
         check.send_if_modified(CheckProgress::end_pause);
         let progress = check.borrow();
         progress.is_running.then_some(CheckRank {
-            has_begun: progress.stage == CheckStage::Verifying,
+            has_begun: progress.stage == CheckStage::Verifying || progress.right_sums.is_some(),
             slices: held.count(),
             number: body.slices.number,
         })
