@@ -69,8 +69,9 @@ impl CheckedFile {
             return None;
         }
         let has_end = bytes.end == self.len;
+        let is_first_end = has_end && !self.ledger.borrow().has_sent_end;
         // This member may have started after another one has sent unverified bytes.
-        if has_end && self.stage() == LedgerStage::Unused && !self.ledger.borrow().has_sent_end {
+        if is_first_end && self.stage() == LedgerStage::Unused {
             self.exchange(&BlockSums::default()).await;
         }
         if !response.result.served.is_from_cache()
@@ -78,7 +79,12 @@ impl CheckedFile {
         {
             self.cache.copy_in_background(Arc::new(self.request_for(Some(bytes))));
         }
-        self.ledger.send_if_modified(|ledger| ledger.admit_verified(has_end)).then_some(response)
+        self.ledger.send_if_modified(|ledger| ledger.admit_verified(has_end)).then_some(())?;
+        // The client keeps the end even if this member stops.
+        if is_first_end {
+            self.exchange(&BlockSums::default()).await;
+        }
+        Some(response)
     }
 
     /// Continues such a response through the ledger.

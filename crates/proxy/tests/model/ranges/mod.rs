@@ -180,6 +180,9 @@ fn a_slice_that_returns_wrong_after_the_end_was_sent_ends_the_download() {
             settle(site).await;
             assert_eq!(read(site, 0, &[END, MIDDLE, START]).await, Outcome::Right);
             lose_faulty_slice(site, SHORT_SLICE).await;
+            if members > 1 {
+                site.restart(0);
+            }
             // With a second gap, the slice does not complete the stored file.
             for (cache, slices) in &site.disks {
                 slices.lose(cache, 1).await;
