@@ -17,6 +17,7 @@ use crate::error::ProxyError;
 use crate::origin::membership::ProxyCall;
 use crate::ranges::range_field;
 use crate::request::{CONDITIONS, ProxyRequest};
+use crate::shared::collapse::hints::UrlHint;
 use crate::shared::transfer::range_ledger::{
     BlockSums, LedgerNews, LedgerStage, MAX_SUMS, READING, RangeLedger,
 };
@@ -40,12 +41,17 @@ struct SettlingTask(CheckedFile);
 impl HttpCache {
     /// Answers [`ProxyCall::RangeSums`]. `None`: its argument cannot be read.
     pub(crate) fn merge_range_sums(&self, sent: Value) -> Option<Value> {
-        let (key, len, news, sums): (String, u64, LedgerNews, BlockSums) =
+        let (key, len, news, sums, names): (String, u64, LedgerNews, BlockSums, Vec<String>) =
             serde_json::from_value(sent).ok()?;
         let now = Instant::now();
         let ledger = self.range_ledgers.of(&key, len, now);
+        // A whole download leaves no checksums, and its client may resume at a member that has not seen the wrong digest.
+        let was_wrong = names.iter().any(|name| self.bodies.hints.has(name, UrlHint::WrongDigest));
         ledger.send_modify(|ledger| {
             ledger.merge(&news, now);
+            if was_wrong {
+                ledger.refuse(now);
+            }
             ledger.note_all(&sums, now);
         });
         serde_json::to_value(ledger.borrow().news(now)).ok()
@@ -100,7 +106,8 @@ impl CheckedFile {
     pub(super) async fn exchange(&self, sums: &BlockSums) {
         let Some(members) = &self.cache.bodies.origins.members else { return };
         let news = self.ledger.borrow().news(Instant::now());
-        let call = ProxyCall::RangeSums(json!([self.request.key(), self.len, news, sums]));
+        let names: Vec<String> = self.request.names_of_body().collect();
+        let call = ProxyCall::RangeSums(json!([self.request.key(), self.len, news, sums, names]));
         let calls = members.other_ids().into_iter().map(|id| members.ask(id, call.clone()));
         for answer in join_all(calls).await.into_iter().flatten() {
             if let Ok(news) = serde_json::from_value::<LedgerNews>(answer) {

@@ -203,3 +203,13 @@ fn a_wrong_slice_from_before_a_restart_ends_the_download() {
         assert_eq!(read(site, 0, &[MIDDLE, END]).await, Outcome::Refused);
     });
 }
+
+#[test]
+fn a_wrong_whole_download_cannot_be_resumed_at_another_member() {
+    Site::run(3, LONG_SLICE, async |site| {
+        *site.fault.lock() = Fault::Once;
+        drop(site.get(0, None, true).await.collect().await);
+        settle(site).await;
+        assert_eq!(read(site, 2, &[END]).await, Outcome::Refused);
+    });
+}
