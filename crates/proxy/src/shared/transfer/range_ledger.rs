@@ -23,7 +23,7 @@ const IDLE: Duration = Duration::from_mins(10);
 /// The claim of a member that has begun to read the file.
 pub(crate) const READING: u64 = u64::MAX;
 
-/// The ledgers of the last 4,096 files, by key and length.
+/// The ledgers of the last 4,096 files, by key and length. A new one frees those that no client needs any more.
 #[derive(Debug, Default)]
 pub(crate) struct RangeLedgers(Mutex<BoundedTable<watch::Sender<RangeLedger>, 4096>>);
 
@@ -86,6 +86,7 @@ impl RangeLedgers {
             });
             return known;
         }
+        table.retain(|ledger| ledger.borrow().is_needed(now));
         let new = watch::Sender::new(RangeLedger::new(len, now));
         table.insert((key, len), new.clone());
         new
@@ -102,6 +103,15 @@ impl RangeLedger {
             sums: BTreeMap::new(),
             confirmed: 0,
             used_at: now,
+        }
+    }
+
+    /// A client may resume its download at any time, so unproven checksums stay. A waiting range may still open an unused ledger.
+    fn is_needed(&self, now: Instant) -> bool {
+        match self.stage {
+            LedgerStage::Unused | LedgerStage::Open => true,
+            LedgerStage::Settled => now - self.used_at < IDLE,
+            LedgerStage::Refusing(until) => now < until,
         }
     }
 
@@ -208,6 +218,21 @@ mod tests {
                 ledger.note_all(list, now);
             }
             assert_eq!(ledger.stage, expected);
+        }
+    }
+
+    #[test]
+    fn a_new_ledger_frees_only_those_that_are_settled_and_idle() {
+        let now = Instant::now();
+        for (stage, later, expected) in [
+            (LedgerStage::Settled, now + IDLE, LedgerStage::Unused),
+            (LedgerStage::Settled, now, LedgerStage::Settled),
+            (LedgerStage::Open, now + IDLE, LedgerStage::Open),
+        ] {
+            let ledgers = RangeLedgers::default();
+            ledgers.of("file", 9, now).send_modify(|ledger| ledger.stage = stage);
+            ledgers.of("other", 9, later);
+            assert_eq!(ledgers.of("file", 9, later).borrow().stage, expected);
         }
     }
 
