@@ -5,7 +5,8 @@
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
-use http::{Extensions, Method};
+use http::header::CACHE_CONTROL;
+use http::{Extensions, Method, StatusCode};
 use http_body::Body as _;
 use straightway_caching::Forward;
 
@@ -69,6 +70,17 @@ impl HttpCache {
         if let Some(len) = len {
             let range = response.extent().0;
             self.heat.note_response(request.key(), len, range.map(|range| range.complete_len()));
+        }
+        // The reader of a striped body copies hot slices itself.
+        if request.needs_verified
+            && !request.stripe.is_slice()
+            && response.stripes.is_none()
+            && response.head.status == StatusCode::PARTIAL_CONTENT
+            && self.heat.note_request(request.key(), false)
+        {
+            let mut fields = request.headers.clone();
+            fields.remove(CACHE_CONTROL);
+            self.copy_in_background(Arc::new(request.derived(Method::GET, fields)));
         }
         let mut fetch = OriginFetch::new(self, request, FetchPlan::AS_SENT, None, why, purges);
         fetch.extensions = std::mem::take(outgoing.extensions_mut());

@@ -74,11 +74,6 @@ impl CheckedFile {
         if is_first_end && self.stage() == LedgerStage::Unused {
             self.exchange(&BlockSums::default()).await;
         }
-        if !response.result.served.is_from_cache()
-            && self.cache.heat.note_request(self.request.key(), false)
-        {
-            self.cache.copy_in_background(Arc::new(self.request_for(Some(bytes))));
-        }
         self.ledger.send_if_modified(|ledger| ledger.admit_verified(has_end)).then_some(())?;
         // The client keeps the end even if this member stops.
         if is_first_end {
