@@ -166,7 +166,13 @@ fn a_purge_and_a_new_version_reach_all_slices() {
 
     // Only the owner of the head learns of this version, and the others have fresh slices of the last one.
     files.version.store(3, SeqCst);
-    assert!(nodes.get(2, path, &[("cache-control", "no-cache")]).body == body(path, 3));
+    // A client cannot have a response revalidated within a second of the last time.
+    nodes.wait_for("a revalidation", |nodes| {
+        let received = nodes.get(2, path, &[("cache-control", "no-cache")]).body;
+        let is_new = received == body(path, 3);
+        assert!(is_new || received == body(path, 2));
+        is_new
+    });
     (0..3).for_each(|at| files.assert_served(&nodes, at, path));
 }
 
