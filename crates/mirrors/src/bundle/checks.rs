@@ -33,8 +33,8 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
     }
     // Only the manifests of an image make these.
     let mut attached = record.signatures.keys().chain(record.referrers.keys());
-    attached.try_for_each(|own| {
-        require(record.kind.shape() == ArtifactShape::Image, "a signature", own)
+    attached.try_for_each(|attachment| {
+        require(record.kind.shape() == ArtifactShape::Image, "a signature", attachment)
     })?;
     let mut names = BTreeSet::new();
     record.files.iter().try_for_each(|file| {

@@ -33,7 +33,7 @@ pub(super) fn attach<E>(
         }
     }
     let mut used = BTreeSet::new();
-    for image in whole.iter_mut().filter(|own| own.kind.shape() == ArtifactShape::Image) {
+    for image in whole.iter_mut().filter(|record| record.kind.shape() == ArtifactShape::Image) {
         // The files grow meanwhile, because a referrer may be signed too.
         for at in 0..usize::MAX {
             let Some(path) = image.files.get(at).map(|file| image.path_of(file)) else { break };
