@@ -140,9 +140,12 @@ impl Nodes {
         }
         command.args(&self.extra).args(&setup.args).args(how).envs(setup.env);
         let log = File::options().create(true).append(true).open(self.log_file(at))?;
-        Node::spawn({
-            command.stderr(log);
-            command
+        command.stderr(log);
+        // The summary of a run repeats only the panic, and only the beginning of each line.
+        Node::spawn(command).map_err(|error| {
+            let log = self.log(at);
+            let last_lines: Vec<_> = log.lines().rev().take(3).collect();
+            std::io::Error::other(format!("{error}; its log from the end: {last_lines:?}"))
         })
     }
 
