@@ -6,7 +6,6 @@ mod baseline;
 mod node;
 mod requests;
 
-use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io, thread};
 
@@ -59,17 +58,14 @@ fn judge(program: &Path, folder: &Path, accept: bool) -> io::Result<Outcome> {
         let path = path.display();
         return Ok(Outcome::Skipped(format!("SKIP ratchet baseline: there is no {path}")));
     }
-    let mut ports = BTreeSet::new();
-    while ports.len() < NODES.len() {
-        ports.insert(quiet_port());
-    }
+    let ports = std::iter::repeat_with(quiet_port);
     // Side by side, because valgrind runs only one thread of a node at a time.
     let counted: Vec<_> = thread::scope(|scope| {
         let start = |(port, (flags, cases)): (u16, &'static (&[&str], &[Case]))| {
             let folder = folder.join(port.to_string());
             scope.spawn(move || measure_node(program, &folder, port, flags, cases))
         };
-        let threads: Vec<_> = ports.into_iter().zip(NODES).map(start).collect();
+        let threads: Vec<_> = ports.zip(NODES).map(start).collect();
         threads.into_iter().map(thread::ScopedJoinHandle::join).collect()
     });
     let mut measured = Baseline::default();

@@ -25,8 +25,7 @@ impl Site {
     }
 
     fn move_away(&mut self) {
-        let mut fresh = std::iter::repeat_with(|| [(); 3].map(|()| quiet_port()));
-        self.ports = fresh.find(|[a, b, c]| a != b && b != c && a != c).unwrap();
+        self.ports = [(); 3].map(|()| quiet_port());
     }
 
     fn file(&self, volume: usize, extension: &str) -> PathBuf {
