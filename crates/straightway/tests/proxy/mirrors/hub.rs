@@ -3,6 +3,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use serde_json::{Value, json};
 
 use crate::origins::kinds::sha256;
@@ -20,6 +21,8 @@ pub(super) static OID: LazyLock<String> = LazyLock::new(|| sha256(&BODY));
 pub(super) struct Hub {
     pub(super) origin: Origin,
     pub(super) storage: Origin,
+    /// While it is locked, the storage holds the file's last byte back.
+    pub(super) last_byte: Arc<Mutex<()>>,
     is_wrong: Arc<AtomicBool>,
 }
 
@@ -33,16 +36,28 @@ impl Hub {
         let len = body.len();
         let is_wrong = Arc::new(AtomicBool::new(false));
         let flag = is_wrong.clone();
+        let last_byte = Arc::new(Mutex::new(()));
+        let gate = last_byte.clone();
         let storage = Origin::answering(move |asked| {
             let mut body = body.to_vec();
             body[9] ^= u8::from(flag.load(Ordering::SeqCst));
-            Reply::ranged(asked.field("range"), body.len(), |part| body[part].to_vec())
-                .with("etag: \"stored\"")
+            let mut last_offset = None;
+            let reply = Reply::ranged(asked.field("range"), len, |part| {
+                last_offset = (part.end == len).then(|| part.len() - 1);
+                body[part].to_vec()
+            });
+            let reply = reply.with("etag: \"stored\"");
+            let gate = gate.clone();
+            match last_offset.filter(|_| gate.is_locked()) {
+                Some(offset) => reply.calls_at(offset, move || drop(gate.lock())),
+                None => reply,
+            }
         });
         let link = format!("{}/signed", storage.url());
         Self {
             origin: Origin::answering(move |asked| answer(asked, &link, &oid, len)),
             storage,
+            last_byte,
             is_wrong,
         }
     }

@@ -77,38 +77,36 @@ fn a_file_is_served_from_its_stored_body_also_in_an_outage() {
     assert_eq!(mirror.get(&first[1], &[]).status, 410, "its first term was never verified");
 }
 
-/// Kills a node after the first of five terms. Afterwards the storage sends the right bytes. `None`: that term has not arrived, as when
-/// the node has read ahead to a wrong digest.
-fn interrupted(is_wrong: bool) -> Option<(Hub, Mirror, Vec<String>)> {
+/// Kills a node after the first of five terms. Afterwards the storage sends the right bytes.
+fn interrupted(is_wrong: bool) -> (Hub, Mirror, Vec<String>) {
     let hub = Hub::with_body(BODY.repeat(4).into());
     let mut mirror = Mirror::start(&(hub.route() + "max_object = '1KiB'"), &SIZE);
     hub.set_wrong(is_wrong);
     let terms = terms(&mirror, READER);
-    download(&mirror, &terms[..1])?;
+    // Otherwise the node could read ahead to the digest while it saves the term's checksum.
+    let held = hub.last_byte.lock();
+    download(&mirror, &terms[..1]).expect("the first term");
     mirror.kill_and_start();
+    drop(held);
     hub.set_wrong(false);
-    Some((hub, mirror, terms))
-}
-
-fn interrupted_after_a_wrong_term() -> (Hub, Mirror, Vec<String>) {
-    (0..50).find_map(|_| interrupted(true)).expect("a term that ends before the verdict")
+    (hub, mirror, terms)
 }
 
 #[test]
 fn a_download_outlasts_a_crash() {
-    let (_hub, mirror, terms) = interrupted(false).unwrap();
+    let (_hub, mirror, terms) = interrupted(false);
     assert!(download(&mirror, &terms[1..]).is_some_and(|rest| rest == BODY.repeat(4)[2 << 20..]));
 }
 
 #[test]
 fn a_wrong_term_from_before_a_crash_cannot_be_completed() {
-    let (_hub, mirror, terms) = interrupted_after_a_wrong_term();
+    let (_hub, mirror, terms) = interrupted(true);
     assert_eq!(mirror.get(&terms[4], &[]).status, 410);
 }
 
 #[test]
 fn a_wrong_checksum_that_was_saved_does_not_block_the_file() {
-    let (_hub, mirror, _) = interrupted_after_a_wrong_term();
+    let (_hub, mirror, _) = interrupted(true);
     wait_until("the right term", || {
         download(&mirror, &terms(&mirror, READER)[..1])
             .is_some_and(|bytes| BODY.starts_with(&bytes))
