@@ -42,8 +42,11 @@ fn a_member_without_a_majority_says_so_until_a_reload_lets_it_serve() {
     let shipment = Shipment::publish(&services, "kept");
     let mut site = ClusterSite::start(&services.routes(), "64MiB", &["--offline"]);
     site.import(0, &shipment);
+    let verify = [&["verify"], &Source::KINDS.map(Source::prefix)[..]].concat();
+    // An import waits only for a majority, and no shortage shows before a pass has found it. This run completes the replicas.
+    site.run(0, &verify);
     site.wait_for_all_replicas();
-    let verified = site.run(1, &[&["verify"], &Source::KINDS.map(Source::prefix)[..]].concat());
+    let verified = site.run(1, &verify);
     assert_eq!(verified.matches(": sound").count(), 4, "{verified}");
     site.nodes.kill(1);
     site.nodes.kill(2);
