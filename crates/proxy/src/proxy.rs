@@ -323,6 +323,11 @@ impl Proxy {
         &self.commit_pins
     }
 
+    /// Continues the reads of S3 clients that are saved in the data folder, and saves further ones there. Blocks.
+    pub fn open_journals(&self, data_dir: &Path) {
+        self.commit_pins.open_journal(data_dir.join("commit-pins"));
+    }
+
     /// This node's part of the inventory.
     pub fn local_cache(&self) -> LocalCache {
         LocalCache { mirrors: self.mirrors.clone(), routes: self.routes.load_full() }

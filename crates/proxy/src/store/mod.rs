@@ -7,6 +7,7 @@ pub(crate) mod find;
 pub(crate) mod held;
 pub(crate) mod in_cache;
 pub(crate) mod inspect;
+pub(crate) mod journal_file;
 pub(crate) mod kept;
 pub(crate) mod key_locks;
 pub(crate) mod key_secret;

@@ -1,4 +1,4 @@
-//! Carries the counts of pulls and the commit pins over a restart, in files of the data folder. A crash loses those of the last minute.
+//! Loads the proxy's tables from the data folder, and saves the counts of pulls there. A crash loses the counts of the last minute.
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -10,12 +10,11 @@ use tokio::task::{JoinHandle, spawn_blocking};
 use tokio::time::timeout;
 
 const FILE_NAME: &str = "pulls";
-const PINS_FILE_NAME: &str = "commit-pins";
 const PERIOD: Duration = Duration::from_mins(1);
-/// How long a stop waits for the files.
+/// How long a stop waits for the file.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The task that writes the files. It also ends if this is dropped.
+/// The task that writes the counts. It also ends if this is dropped.
 #[derive(Debug)]
 pub(crate) struct SavedTables {
     stop: oneshot::Sender<()>,
@@ -23,7 +22,7 @@ pub(crate) struct SavedTables {
 }
 
 impl SavedTables {
-    /// Reads the files, and begins to write them.
+    /// Reads the files, and begins to write the counts.
     pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path) -> Self {
         let (reader, path) = (proxy.clone(), data_dir.join(FILE_NAME));
         let ((stop, stopped), own_path) = (oneshot::channel(), path.clone());
@@ -33,16 +32,12 @@ impl SavedTables {
             tracing::warn!(path = %path.display(), %error, "the counts of pulls cannot be read, so they begin anew");
         }
         let reader = proxy.clone();
-        let pins_path = data_dir.join(PINS_FILE_NAME);
-        if let Ok(Err(error)) = spawn_blocking(move || reader.commit_pins().load(&pins_path)).await
-            && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
-        {
-            tracing::warn!(%error, "the file {PINS_FILE_NAME} cannot be read, so S3 clients get the newest commits");
-        }
+        let folder = data_dir.to_owned();
+        drop(spawn_blocking(move || reader.open_journals(&folder)).await);
         Self { stop, task: tokio::spawn(write(proxy, path, stopped)) }
     }
 
-    /// Writes the files a last time.
+    /// Writes the counts a last time.
     pub(crate) async fn close(self) {
         drop(self.stop);
         drop(timeout(STOP_TIMEOUT, self.task).await);
@@ -54,12 +49,11 @@ async fn write(proxy: Arc<Proxy>, path: PathBuf, mut stopped: oneshot::Receiver<
     loop {
         let is_last = timeout(PERIOD, &mut stopped).await.is_ok();
         let (writer, own_path) = (proxy.clone(), path.clone());
-        let pins_path = path.with_file_name(PINS_FILE_NAME);
-        let save = move || writer.commit_pins().save(&pins_path).and(writer.save_pulls(&own_path));
+        let save = move || writer.save_pulls(&own_path);
         if let Ok(Err(error)) = spawn_blocking(save).await
             && !std::mem::replace(&mut has_warned, true)
         {
-            tracing::warn!(path = %path.display(), %error, "a restart will forget the counts of pulls and the commits of S3 clients; check --data-dir");
+            tracing::warn!(path = %path.display(), %error, "a restart will forget the counts of pulls; check --data-dir");
         }
         if is_last {
             return;

@@ -1,12 +1,11 @@
 //! [`CommitPins`]: has the members of a cluster agree on the commit of each reader.
 //!
-//! Every member holds every pin in memory. They are not in the Raft log, which would then grow with reads. A reader gets an answer
+//! Every member holds every pin in memory and in a file. They are not in the Raft log, which would then grow with reads. A reader gets an answer
 //! only after all reachable members hold its pin, and no member replaces a live pin. So it gets an error, and never two commits, as
 //! long as one holder is reachable. A member that does not know the call counts as unreachable.
 use std::hash::{BuildHasher as _, RandomState};
-use std::io;
-use std::path::Path;
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -17,11 +16,11 @@ use thiserror::Error;
 use tokio::time::Instant;
 
 use super::commit::Commit;
-use super::table::{PinName, PinTable, RENEWAL_MS};
+use super::table::{LIFETIME_MS, PinName, PinTable, RENEWAL_MS};
 use crate::clock;
 use crate::origin::membership::{Membership, ProxyCall};
 use crate::origin::peers::Peers;
-use crate::store::replace::replace_file;
+use crate::store::journal_file::JournalFile;
 
 /// Why a reader has no commit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -45,6 +44,8 @@ pub enum PinError {
 #[derive(Debug)]
 pub struct CommitPins {
     table: Mutex<PinTable>,
+    /// Has each offer that the table has taken.
+    journal: OnceLock<Arc<JournalFile>>,
     members: Option<Peers>,
     /// A random number. The reachable member with the lowest one decides between simultaneous proposals.
     pub(super) rank: u64,
@@ -69,6 +70,7 @@ impl CommitPins {
     pub(crate) fn new(cluster: Option<Arc<dyn Membership>>) -> Self {
         Self {
             table: Mutex::default(),
+            journal: OnceLock::new(),
             members: cluster.map(Peers::new),
             rank: RandomState::new().hash_one(0_u8),
             started: Instant::now(),
@@ -117,23 +119,23 @@ impl CommitPins {
         if held.is_some_and(|held| held.id != commit.id) {
             return Err(PinError::Conflict);
         }
+        if let Some(journal) = self.journal.get() {
+            journal.written().await;
+        }
         self.table.lock().get(name, began_ms).ok_or(PinError::Full)?.confirmed_until_ms =
             began_ms + RENEWAL_MS;
         Ok(())
     }
 
-    /// Takes the pins that [`Self::save`] has written. Blocks.
-    pub fn load(&self, path: &Path) -> io::Result<()> {
-        let saved = serde_json::from_slice(&std::fs::read(path)?)?;
-        self.table.lock().restore(saved, self.now_ms());
-        Ok(())
-    }
-
-    /// Writes the pins, if they have changed. Blocks.
-    pub fn save(&self, path: &Path) -> io::Result<()> {
-        let Some(pins) = self.table.lock().changed() else { return Ok(()) };
-        replace_file(path, &serde_json::to_vec(&pins)?)
-            .inspect_err(|_| self.table.lock().mark_changed())
+    /// Takes the pins of the last run from this file, and saves further ones there. Blocks.
+    pub(crate) fn open_journal(&self, path: PathBuf) {
+        let now_ms = self.now_ms();
+        let replay = |(name, commit): (PinName, Commit), age: Duration| {
+            let age_ms = u64::try_from(age.as_millis()).unwrap_or_default();
+            self.table.lock().offer(&name, &commit, now_ms.saturating_sub(age_ms));
+        };
+        self.journal
+            .get_or_init(|| JournalFile::open(path, Duration::from_millis(LIFETIME_MS), replay));
     }
 
     /// Answers [`ProxyCall::CommitPin`]. `None`: its argument cannot be read.
@@ -158,8 +160,11 @@ impl CommitPins {
     fn answer(&self, name: &PinName, offered: Option<&Commit>) -> Holding {
         let now_ms = self.now_ms();
         let mut table = self.table.lock();
-        if let Some(commit) = offered {
-            table.offer(name, commit, now_ms);
+        if let Some(commit) = offered
+            && table.offer(name, commit, now_ms)
+            && let Some(journal) = self.journal.get()
+        {
+            journal.append(&(name, commit));
         }
         let commit = table.get(name, now_ms).map(|pin| pin.commit.clone());
         Holding { rank: self.rank, commit, member: None }

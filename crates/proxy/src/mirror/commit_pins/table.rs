@@ -30,12 +30,11 @@ impl PinName {
     }
 }
 
-#[derive(Debug, Clone, Serialize, Deserialize)]
+#[derive(Debug)]
 pub(super) struct CommitPin {
     pub(super) commit: Commit,
     expires_ms: u64,
     /// Until when this member need not ask the others.
-    #[serde(skip)]
     pub(super) confirmed_until_ms: u64,
 }
 
@@ -44,7 +43,6 @@ pub(super) struct CommitPin {
 pub(super) struct PinTable {
     pins: BTreeMap<PinName, CommitPin>,
     next_sweep_ms: u64,
-    is_changed: bool,
 }
 
 impl PinTable {
@@ -52,17 +50,16 @@ impl PinTable {
         self.pins.get_mut(name).filter(|pin| pin.expires_ms > now_ms)
     }
 
-    /// Makes or renews a pin, unless the name has one for another commit or there is no room.
-    pub(super) fn offer(&mut self, name: &PinName, commit: &Commit, now_ms: u64) {
+    /// Makes or renews a pin, unless the name has one for another commit or there is no room. Returns whether it has.
+    pub(super) fn offer(&mut self, name: &PinName, commit: &Commit, now_ms: u64) -> bool {
         if now_ms >= self.next_sweep_ms {
             self.pins.retain(|_, pin| pin.expires_ms > now_ms);
             self.next_sweep_ms = now_ms + RENEWAL_MS;
         }
-        self.is_changed = true;
         let expires_ms = now_ms + LIFETIME_MS;
         if let Some(pin) = self.get(name, now_ms) {
             if pin.commit.id == commit.id {
-                pin.expires_ms = expires_ms;
+                pin.expires_ms = pin.expires_ms.max(expires_ms);
             }
         } else if self.has_room(name.0) {
             self.pins.insert(
@@ -70,24 +67,7 @@ impl PinTable {
                 CommitPin { commit: commit.clone(), expires_ms, confirmed_until_ms: 0 },
             );
         }
-    }
-
-    /// All pins, unless they are the same as at the last call.
-    pub(super) fn changed(&mut self) -> Option<Vec<(PinName, CommitPin)>> {
-        std::mem::take(&mut self.is_changed).then(|| self.pins.clone().into_iter().collect())
-    }
-
-    /// Has [`Self::changed`] return the pins again.
-    pub(super) fn mark_changed(&mut self) {
-        self.is_changed = true;
-    }
-
-    /// Adds the pins of an earlier process, whose clock may have been ahead.
-    pub(super) fn restore(&mut self, saved: Vec<(PinName, CommitPin)>, now_ms: u64) {
-        for (name, mut pin) in saved.into_iter().take(MAX_PINS) {
-            pin.expires_ms = pin.expires_ms.min(now_ms + LIFETIME_MS);
-            self.pins.entry(name).or_insert(pin);
-        }
+        self.get(name, now_ms).is_some_and(|pin| pin.commit.id == commit.id)
     }
 
     fn has_room(&self, address: Option<IpAddr>) -> bool {

@@ -229,15 +229,18 @@ async fn a_member_that_is_cut_off_makes_no_pin_and_a_conflict_ends_despite_retri
 }
 
 #[tokio::test(start_paused = true)]
-async fn pins_are_saved_after_a_failed_attempt() {
+async fn a_confirmed_pin_outlasts_a_crash_also_after_a_failed_write() {
     let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("pins");
-    std::fs::write(&file, "").unwrap();
-    let pins = CommitPins::new(None);
+    let data = folder.path().join("data");
+    let start = || {
+        let pins = CommitPins::new(None);
+        pins.open_journal(data.join("pins"));
+        pins
+    };
+    std::fs::write(&data, "").unwrap();
+    let pins = start();
+    pins.confirm(&PinName::new(None, &["other"]), &commit(2)).await.unwrap();
+    std::fs::remove_file(&data).unwrap();
     pins.confirm(&reader(), &commit(1)).await.unwrap();
-    pins.save(&file.join("below-a-file")).unwrap_err();
-    pins.save(&file).unwrap();
-    let restarted = CommitPins::new(None);
-    restarted.load(&file).unwrap();
-    assert_eq!(restarted.find(&reader()).await, Ok(Some(commit(1))));
+    assert_eq!(start().find(&reader()).await, Ok(Some(commit(1))));
 }

@@ -1,0 +1,194 @@
+//! [`JournalFile`]: carries the recent changes of a table over a restart or a crash, as lines of JSON behind their times.
+//!
+//! Clients wait for each entry, and some give up after a second. So nothing is flushed, and a power failure loses the newest entries.
+use std::fs::{self, File};
+use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use crate::clock::now_ms;
+
+/// A file of this length replaces the one before it, and a new one begins.
+const MAX_FILE_BYTES: u64 = 32 << 20;
+/// Further entries are lost while the disk stalls.
+const MAX_QUEUED_BYTES: usize = 1 << 20;
+/// After this time, clients go on without their entries until the disk answers again. One request may wait for two journals.
+const WRITE_TIMEOUT: Duration = Duration::from_millis(250);
+
+#[derive(Debug)]
+pub(crate) struct JournalFile {
+    path: PathBuf,
+    queue: watch::Sender<WriteQueue>,
+    has_warned: AtomicBool,
+}
+
+#[derive(Debug, Default)]
+struct WriteQueue {
+    lines: Vec<u8>,
+    /// The number of entries so far.
+    appended: u64,
+    /// How many of them are written or lost. One thread writes while this is lower.
+    finished: u64,
+    is_stalled: bool,
+}
+
+impl JournalFile {
+    /// Passes the readable entries up to `max_age` to `replay`, in their order and with their ages. Blocks.
+    pub(crate) fn open<T: DeserializeOwned>(
+        path: PathBuf,
+        max_age: Duration,
+        mut replay: impl FnMut(T, Duration),
+    ) -> Arc<Self> {
+        let now_ms = now_ms();
+        for file in [&previous(&path), &path].into_iter().flat_map(File::open) {
+            let lines = BufReader::new(file.take(2 * MAX_FILE_BYTES)).split(b'\n');
+            for line in lines.map_while(Result::ok) {
+                if let Some((age, json)) = split_line(&line, now_ms)
+                    && age <= max_age
+                    && let Ok(entry) = serde_json::from_str(json)
+                {
+                    replay(entry, age);
+                }
+            }
+        }
+        Arc::new(Self { path, queue: watch::Sender::default(), has_warned: false.into() })
+    }
+
+    /// Queues an entry.
+    pub(crate) fn append(self: &Arc<Self>, entry: &impl Serialize) {
+        let Ok(json) = serde_json::to_string(entry) else { return };
+        // The line break comes first, so that a torn line does not spoil the next one.
+        let line = format!("\n{} {json}", now_ms());
+        let was_idle = self.queue.send_if_modified(|queue| {
+            if queue.lines.len() < MAX_QUEUED_BYTES {
+                queue.lines.extend_from_slice(line.as_bytes());
+            }
+            queue.appended += 1;
+            queue.appended == queue.finished + 1
+        });
+        if was_idle {
+            let journal = self.clone();
+            spawn_blocking(move || journal.write_queue());
+        }
+    }
+
+    /// Waits until the entries so far would outlast this process, unless the disk fails.
+    pub(crate) async fn written(&self) {
+        let mut states = self.queue.subscribe();
+        let count = states.borrow().appended;
+        let waiting = states.wait_for(|queue| queue.finished >= count || queue.is_stalled);
+        if timeout(WRITE_TIMEOUT, waiting).await.is_err() {
+            self.queue.send_modify(|queue| queue.is_stalled = queue.finished < count);
+        }
+    }
+
+    fn write_queue(&self) {
+        let mut has_more = true;
+        while has_more {
+            let mut lines = Vec::new();
+            let mut count = 0;
+            self.queue.send_modify(|queue| {
+                lines = std::mem::take(&mut queue.lines);
+                count = queue.appended;
+            });
+            if let Err(error) = write(&self.path, &lines, MAX_FILE_BYTES)
+                && !self.has_warned.swap(true, Ordering::Relaxed)
+            {
+                tracing::warn!(path = %self.path.display(), %error, "a restart will forget what S3 clients are reading; check --data-dir");
+            }
+            self.queue.send_modify(|queue| {
+                queue.finished = count;
+                queue.is_stalled = false;
+                has_more = queue.appended > count;
+            });
+        }
+    }
+}
+
+/// The age of an entry, and its JSON.
+fn split_line(line: &[u8], now_ms: u64) -> Option<(Duration, &str)> {
+    let (time, json) = str::from_utf8(line).ok()?.split_once(' ')?;
+    Some((Duration::from_millis(now_ms.saturating_sub(time.parse().ok()?)), json))
+}
+
+fn write(path: &Path, lines: &[u8], max_bytes: u64) -> io::Result<()> {
+    match fs::metadata(path) {
+        Ok(metadata) if metadata.len() >= max_bytes => fs::rename(path, previous(path))?,
+        Ok(_) => {}
+        Err(_) => path.parent().map_or(Ok(()), fs::create_dir_all)?,
+    }
+    File::options().append(true).create(true).mode(0o600).open(path)?.write_all(lines)
+}
+
+fn previous(path: &Path) -> PathBuf {
+    path.with_extension("old")
+}
+
+#[cfg(test)]
+mod tests {
+    use straightway_testing::random_bytes;
+
+    use super::*;
+
+    fn open(path: &Path) -> (Arc<JournalFile>, Vec<u64>) {
+        let mut found = Vec::new();
+        let replay = |[entry]: [u64; 1], _| found.push(entry);
+        (JournalFile::open(path.to_owned(), Duration::from_hours(9), replay), found)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn old_torn_and_damaged_lines_spoil_no_later_entry() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("journal");
+        let mut expected = Vec::new();
+        for seed in 0..20 {
+            let old_and_torn = format!("\n1 [77]\n{} [88", now_ms()).into_bytes();
+            write(
+                &path,
+                &[b"\n".to_vec(), random_bytes(seed, 999), old_and_torn].concat(),
+                u64::MAX,
+            )
+            .unwrap();
+            let (journal, found) = open(&path);
+            assert_eq!(found, expected);
+            for entry in [seed, !seed] {
+                journal.append(&[entry]);
+                expected.push(entry);
+            }
+            journal.written().await;
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn two_stalled_journals_hold_a_client_for_less_than_a_second() {
+        let folder = tempfile::tempdir().unwrap();
+        let request = async {
+            for name in ["sums", "pins"] {
+                let (journal, _) = open(&folder.path().join(name));
+                // No thread writes this entry.
+                journal.queue.send_modify(|queue| queue.appended += 1);
+                journal.written().await;
+            }
+        };
+        timeout(Duration::from_millis(750), request).await.unwrap();
+    }
+
+    #[test]
+    fn only_the_last_two_files_stay() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("new/journal");
+        for entry in 1..=3 {
+            write(&path, format!("\n{} [{entry}]", now_ms()).as_bytes(), 1).unwrap();
+        }
+        assert_eq!(open(&path).1, [2, 3]);
+    }
+}
