@@ -88,6 +88,11 @@ impl Membership for ProxyView {
         self.ledger.copy.read().uses(key)
     }
 
+    fn voters(&self) -> Vec<Option<u64>> {
+        let voters = self.cluster.voters().into_iter();
+        voters.map(|voter| (voter != self.cluster.id()).then_some(voter)).collect()
+    }
+
     fn lacks_member(&self) -> bool {
         self.cluster.members().into_iter().any(|member| !self.cluster.answers(member))
     }

@@ -313,6 +313,12 @@ impl Cluster {
         self.0.replicas.transfers.pull_unlogged(member, question).await
     }
 
+    /// The members that vote now.
+    #[doc(hidden)]
+    pub fn voters(&self) -> Vec<RaftId> {
+        self.0.leader.progress.detail().conf_state.voters
+    }
+
     /// Whether a member votes or has joined to do so. Any other one may be removed without an operator.
     #[doc(hidden)]
     pub fn is_lasting(&self, member: RaftId) -> bool {

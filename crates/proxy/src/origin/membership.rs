@@ -80,6 +80,10 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn is_in_ledger(&self, _key: &str) -> bool {
         false
     }
+    /// The members that vote now, also those that do not answer. `None` stands for this one.
+    fn voters(&self) -> Vec<Option<u64>> {
+        self.others().iter().map(|member| Some(member.id)).chain([None]).collect()
+    }
     /// Whether a member does not answer.
     fn lacks_member(&self) -> bool {
         false

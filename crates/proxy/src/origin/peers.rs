@@ -121,6 +121,12 @@ impl Peers {
         way_to(&self.cluster.keeper(key)?, route)
     }
 
+    /// Whether these members include more than half of the voters. `None` stands for this one.
+    pub(crate) fn is_majority(&self, members: impl Iterator<Item = Option<u64>>) -> bool {
+        let voters = self.cluster.voters();
+        members.filter(|member| voters.contains(member)).count() > voters.len() / 2
+    }
+
     /// Whether a member does not answer.
     pub(crate) fn lacks_member(&self) -> bool {
         self.cluster.lacks_member()

@@ -263,6 +263,10 @@ impl ClusterLink for SimulatedLink {
         self.read(|state| state.hears(self.id, member))
     }
 
+    fn voters(&self) -> Vec<u64> {
+        self.members()
+    }
+
     fn is_lasting(&self, _member: u64) -> bool {
         true
     }

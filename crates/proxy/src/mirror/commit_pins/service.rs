@@ -1,8 +1,8 @@
 //! [`CommitPins`]: has the members of a cluster agree on the commit of each reader.
 //!
 //! Every member holds every pin in memory and in a file. They are not in the Raft log, which would then grow with reads. A reader gets an answer
-//! only after all reachable members hold its pin, and no member replaces a live pin. So it gets an error, and never two commits, as
-//! long as one holder is reachable. A member that does not know the call counts as unreachable.
+//! only while most voters hold its pin, and no member replaces a live pin. So it gets an error, and never two commits. A serve lease
+//! could not replace that count, because it outlasts a cut. A member that does not know the call counts as unreachable.
 use std::hash::{BuildHasher as _, RandomState};
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -30,7 +30,7 @@ pub enum PinError {
     Full,
     /// The other members may hold a pin that this one cannot see.
     #[error(
-        "this member cannot reach its cluster to look up the branch; ask another one, or use ORG/MODEL@COMMIT"
+        "this member cannot reach most of its cluster to look up the branch; ask another one, or use ORG/MODEL@COMMIT"
     )]
     NoMajority,
     /// Members that could not reach each other have made different pins.
@@ -83,10 +83,15 @@ impl CommitPins {
         if let Some(commit) = self.confirmed(name) {
             return Ok(Some(commit));
         }
-        if self.answer(name, None).commit.is_none() && self.lacks_majority().await {
+        let holdings = self.ask_all(name, None).await;
+        let now_ms = self.now_ms();
+        let is_agreed =
+            self.table.lock().get(name, now_ms).is_some_and(|pin| pin.is_agreed(now_ms));
+        // Before the confirmation, which would let retries renew a pin that only a minority holds.
+        if !is_agreed && !self.suffices(&holdings) {
             return Err(PinError::NoMajority);
         }
-        only_commit(&self.ask_all(name, None).await)
+        only_commit(&holdings)
     }
 
     /// Returns this commit, or the one that another request has proposed first.
@@ -95,8 +100,7 @@ impl CommitPins {
         if let Some(held) = only_commit(&holdings)? {
             return Ok(held);
         }
-        // The lease may have ended while the calls went unanswered.
-        if self.lacks_majority().await {
+        if !self.suffices(&holdings) {
             return Err(PinError::NoMajority);
         }
         holdings.sort_by_key(|holding| holding.rank);
@@ -115,15 +119,24 @@ impl CommitPins {
             return Ok(());
         }
         let began_ms = self.now_ms();
-        let held = only_commit(&self.ask_all(name, Some(commit)).await)?;
-        if held.is_some_and(|held| held.id != commit.id) {
+        let mut holdings = self.ask_all(name, Some(commit)).await;
+        if only_commit(&holdings)?.is_some_and(|held| held.id != commit.id) {
             return Err(PinError::Conflict);
         }
         if let Some(journal) = self.journal.get() {
             journal.written().await;
         }
-        self.table.lock().get(name, began_ms).ok_or(PinError::Full)?.confirmed_until_ms =
-            began_ms + RENEWAL_MS;
+        holdings.retain(|holding| holding.commit.is_some());
+        let is_agreed = self.suffices(&holdings);
+        let mut table = self.table.lock();
+        let pin = table.get(name, began_ms).ok_or(PinError::Full)?;
+        if is_agreed {
+            pin.agreed_until_ms = pin.agreed_until_ms.max(began_ms + LIFETIME_MS);
+        }
+        if !pin.is_agreed(began_ms) {
+            return Err(PinError::NoMajority);
+        }
+        pin.confirmed_until_ms = began_ms + RENEWAL_MS;
         Ok(())
     }
 
@@ -144,10 +157,12 @@ impl CommitPins {
         serde_json::to_value(self.answer(&name, offered.as_ref())).ok()
     }
 
-    /// Whether this member needs a majority, and has none.
-    async fn lacks_majority(&self) -> bool {
-        let Some(members) = &self.members else { return false };
-        !members.serves_without_majority() && !members.is_current().await
+    /// Whether the members with these holdings may decide on a pin.
+    fn suffices(&self, holdings: &[Holding]) -> bool {
+        let ids = holdings.iter().map(|holding| holding.member);
+        self.members
+            .as_ref()
+            .is_none_or(|members| members.is_majority(ids) || members.serves_without_majority())
     }
 
     fn confirmed(&self, name: &PinName) -> Option<Commit> {

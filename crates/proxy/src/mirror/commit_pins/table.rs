@@ -36,6 +36,15 @@ pub(super) struct CommitPin {
     expires_ms: u64,
     /// Until when this member need not ask the others.
     pub(super) confirmed_until_ms: u64,
+    /// Until when a majority is known to hold the pin.
+    pub(super) agreed_until_ms: u64,
+}
+
+impl CommitPin {
+    /// Whether a majority holds it until its next renewal.
+    pub(super) fn is_agreed(&self, now_ms: u64) -> bool {
+        now_ms + RENEWAL_MS <= self.agreed_until_ms
+    }
 }
 
 /// A full table refuses new pins, because evicting one could mix two commits.
@@ -64,7 +73,12 @@ impl PinTable {
         } else if self.has_room(name.0) {
             self.pins.insert(
                 *name,
-                CommitPin { commit: commit.clone(), expires_ms, confirmed_until_ms: 0 },
+                CommitPin {
+                    commit: commit.clone(),
+                    expires_ms,
+                    confirmed_until_ms: 0,
+                    agreed_until_ms: 0,
+                },
             );
         }
         self.get(name, now_ms).is_some_and(|pin| pin.commit.id == commit.id)

@@ -14,7 +14,7 @@ use super::service::{CommitPins, PinError};
 use super::table::{LIFETIME_MS, MAX_PINS_OF_ADDRESS, PinName, PinTable};
 use crate::origin::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 
-const MEMBERS: u64 = 3;
+const MEMBERS: u64 = 4;
 
 fn commit(number: u64) -> Commit {
     Commit::named(&format!("{number:040x}")).unwrap()
@@ -27,6 +27,7 @@ fn reader() -> PinName {
 #[derive(Debug)]
 struct Network {
     members: Mutex<BTreeMap<u64, Arc<CommitPins>>>,
+    voters: Mutex<Vec<u64>>,
     cut_off: Mutex<Option<u64>>,
     random: Mutex<Random>,
 }
@@ -41,6 +42,7 @@ impl Network {
     fn new(seed: u64) -> Arc<Self> {
         let network = Arc::new(Self {
             members: Mutex::default(),
+            voters: Mutex::new((0..=MEMBERS).collect()),
             cut_off: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
         });
@@ -88,8 +90,9 @@ impl Membership for MemberView {
         0
     }
 
+    /// The lease outlasts a cut.
     fn may_serve(&self) -> bool {
-        *self.network.cut_off.lock() != Some(self.id)
+        true
     }
 
     fn ready(&self, _: Duration) -> BoxFuture<'_, bool> {
@@ -112,14 +115,16 @@ impl Membership for MemberView {
         (0..=MEMBERS).filter(|id| *id != self.id).map(member).collect()
     }
 
+    fn voters(&self) -> Vec<Option<u64>> {
+        self.network.voters.lock().iter().map(|id| (*id != self.id).then_some(*id)).collect()
+    }
+
     fn ask(&self, member: u64, call: ProxyCall, _: Duration) -> BoxFuture<'_, Option<Value>> {
         Box::pin(async move {
             let ProxyCall::CommitPin(call) = call else { return None };
             self.network.delay(20).await;
-            if member == MEMBERS
-                || !self.may_serve()
-                || *self.network.cut_off.lock() == Some(member)
-            {
+            let cut_off = *self.network.cut_off.lock();
+            if member == MEMBERS || cut_off == Some(self.id) || cut_off == Some(member) {
                 return None;
             }
             let answer = self.network.member(member).answer_member(call);
@@ -217,9 +222,9 @@ async fn a_member_that_is_cut_off_makes_no_pin_and_a_conflict_ends_despite_retri
     *network.cut_off.lock() = Some(0);
     assert_eq!(network.read(0, 1).await, Err(PinError::NoMajority));
     assert_eq!(network.member(0).propose(&reader(), &commit(1)).await, Err(PinError::NoMajority));
-    network.member(0).confirm(&reader(), &commit(1)).await.unwrap();
+    assert_eq!(network.member(0).confirm(&reader(), &commit(1)).await, Err(PinError::NoMajority));
     advance(CommitPins::RENEWAL).await;
-    assert_eq!(network.read(0, 2).await, Ok(commit(1)));
+    assert_eq!(network.read(0, 2).await, Err(PinError::NoMajority));
     assert_eq!(network.read(1, 2).await, Ok(commit(2)));
     *network.cut_off.lock() = None;
     for expected in [Err(PinError::Conflict), Ok(commit(3))] {
@@ -243,4 +248,39 @@ async fn a_confirmed_pin_outlasts_a_crash_also_after_a_failed_write() {
     std::fs::remove_file(&data).unwrap();
     pins.confirm(&reader(), &commit(1)).await.unwrap();
     assert_eq!(start().find(&reader()).await, Ok(Some(commit(1))));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_during_the_first_requests_never_gives_two_commits() {
+    for seed in 0..100 {
+        let network = Network::new(seed);
+        let cutting = async {
+            network.delay(150).await;
+            *network.cut_off.lock() = Some(seed % MEMBERS);
+        };
+        let (mut answers, ()) = join(network.read_everywhere(), cutting).await;
+        answers.extend(network.read_everywhere().await);
+        let commits: BTreeSet<_> = answers.into_iter().flatten().map(|commit| commit.id).collect();
+        assert!(commits.len() <= 1, "seed {seed}: {commits:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_that_is_cut_off_uses_a_pin_only_while_the_others_hold_it() {
+    let network = Network::new(1);
+    network.read(0, 1).await.unwrap();
+    *network.cut_off.lock() = Some(0);
+    for expected in [Ok(commit(1)), Err(PinError::NoMajority)] {
+        advance(Duration::from_mins(6)).await;
+        assert_eq!(network.read(0, 2).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_voters_count_towards_the_majority() {
+    let network = Network::new(1);
+    *network.voters.lock() = vec![0];
+    *network.cut_off.lock() = Some(0);
+    assert_eq!(network.read(0, 1).await, Ok(commit(1)));
+    assert_eq!(network.read(1, 2).await, Err(PinError::NoMajority));
 }

@@ -48,6 +48,10 @@ impl ClusterLink for RaftLink {
         self.cluster.answers(member)
     }
 
+    fn voters(&self) -> Vec<u64> {
+        self.cluster.voters()
+    }
+
     fn is_lasting(&self, member: u64) -> bool {
         self.cluster.is_lasting(member)
     }
