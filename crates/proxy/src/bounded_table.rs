@@ -64,10 +64,6 @@ impl<V: Clone, const MAX: usize> BoundedTable<V, MAX> {
         Some(value)
     }
 
-    pub(crate) fn retain(&self, stays: impl Fn(&V) -> bool) {
-        self.entries.lock().retain(|_, (value, _)| stays(value));
-    }
-
     fn hash_unless_empty(&self, key: impl Hash) -> Option<u64> {
         (!self.is_empty.load(Ordering::Relaxed)).then(|| self.hasher.hash_one(key))
     }

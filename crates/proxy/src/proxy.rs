@@ -326,6 +326,7 @@ impl Proxy {
     /// Continues the reads of S3 clients that are saved in the data folder, and saves further ones there. Blocks.
     pub fn open_journals(&self, data_dir: &Path) {
         self.commit_pins.open_journal(data_dir.join("commit-pins"));
+        self.cache.range_ledgers.open_journal(data_dir.join("range-sums"));
     }
 
     /// This node's part of the inventory.

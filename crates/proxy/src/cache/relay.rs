@@ -75,8 +75,8 @@ impl HttpCache {
         if request.needs_verified
             && !request.stripe.is_slice()
             && response.stripes.is_none()
-            && response.head.status == StatusCode::PARTIAL_CONTENT
-            && self.heat.note_request(request.key(), false)
+            && matches!(response.head.status, StatusCode::OK | StatusCode::PARTIAL_CONTENT)
+            && self.heat.note_request(request.key(), request.range().is_none())
         {
             let mut fields = request.headers.clone();
             fields.remove(CACHE_CONTROL);

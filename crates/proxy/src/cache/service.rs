@@ -3,13 +3,14 @@ use std::sync::{Arc, OnceLock, Weak};
 
 use parking_lot::Mutex;
 use straightway_cache::Purge;
+use tokio::sync::Semaphore;
 
 use crate::body::service::BodyService;
 use crate::bounded_table::BoundedTable;
 use crate::cache::heat::RelayHeat;
 use crate::origin::membership::PurgeScope;
 use crate::records::RecordSource;
-use crate::shared::transfer::range_ledger::RangeLedgers;
+use crate::shared::transfer::range_ledgers::RangeLedgers;
 use crate::shared::transfer::stripe_checks::StripeChecks;
 use crate::store::soft_purges::pointer_rule;
 
@@ -19,7 +20,9 @@ pub(crate) struct HttpCache {
     pub(crate) bodies: Arc<BodyService>,
     pub(super) heat: RelayHeat,
     pub(super) checks: StripeChecks,
-    pub(super) range_ledgers: RangeLedgers,
+    pub(crate) range_ledgers: RangeLedgers,
+    /// The blocks that checked ranges may hold beyond one each, which are 32 MiB.
+    pub(super) spare_blocks: Arc<Semaphore>,
     /// The last 1,024 kept models, images and URLs whose withdrawal is in the log.
     pub(super) withdrawn: Mutex<BoundedTable<(), 1024>>,
     /// The last revocations that have found no response here.
@@ -35,6 +38,7 @@ impl HttpCache {
             heat,
             checks: StripeChecks::default(),
             range_ledgers: RangeLedgers::default(),
+            spare_blocks: Arc::new(Semaphore::new(128)),
             bodies: Arc::new(bodies),
             withdrawn: Mutex::default(),
             blind_revocations: BoundedTable::default(),

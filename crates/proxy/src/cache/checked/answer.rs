@@ -9,15 +9,17 @@ use http::{Extensions, HeaderValue, Method, StatusCode};
 use straightway_caching::range::{Decision, decide};
 use tokio::time::Instant;
 
+use super::blocks::BlockReader;
 use super::file::CheckedFile;
 use super::range::NotedRange;
+use super::trickle::trickling;
 use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::extent::part_of;
 use crate::request::ProxyRequest;
-use crate::shared::transfer::range_ledger::{BlockSums, LedgerStage};
+use crate::shared::transfer::range_ledgers::LedgerName;
 use crate::upstream::OriginError;
 
 const REFUSAL: HeaderValue = HeaderValue::from_static(
@@ -25,8 +27,8 @@ const REFUSAL: HeaderValue = HeaderValue::from_static(
 );
 
 impl HttpCache {
-    /// Answers a mirror's request for a body. `None`: its client needs no check, or the file has no digest, or the range is the whole
-    /// file, which is verified anyway. `trusts_disk`: stored bodies can be read.
+    /// Answers a mirror's request for a body. `None`: its client needs no check, or the file has no digest.
+    /// `trusts_disk`: stored bodies can be read.
     pub(crate) fn get_checked(
         self: &Arc<Self>,
         request: &Arc<ProxyRequest>,
@@ -36,22 +38,29 @@ impl HttpCache {
             return None;
         }
         let digest = request.mirrored.as_ref()?.step.digest();
-        let len = digest.and(request.expected_len())?;
-        let bytes = match decide(request.headers.get(RANGE)?.as_bytes(), len) {
-            Decision::Single(bytes) if bytes != (0..len) => bytes,
-            _ => return None,
+        let len = digest.and(request.expected_len()).filter(|len| *len > 0)?;
+        let bytes = match request.headers.get(RANGE).map(|range| decide(range.as_bytes(), len)) {
+            Some(Decision::Single(bytes)) => bytes,
+            None | Some(Decision::Whole) => 0..len,
+            Some(_) => return None,
         };
-        let ledger = self.range_ledgers.of(request.key(), len, Instant::now());
-        let file = CheckedFile { cache: self.clone(), request: request.clone(), len, ledger };
+        let is_whole = bytes == (0..len);
+        let name = LedgerName::new(request.key(), len);
+        let ledger = self.range_ledgers.of(name, Instant::now());
+        let file = CheckedFile { cache: self.clone(), request: request.clone(), len, name, ledger };
         Some(Box::pin(async move {
             if trusts_disk
-                && !file.is_wrong()
+                && (is_whole || !file.is_wrong())
                 && let Some(response) = file.verified(&bytes).await
             {
                 return Ok(file.with_fallback(response, bytes));
             }
             if file.cut_if_wrong().await.is_err() {
-                return Ok(refusal(&file.request));
+                return if is_whole {
+                    Box::pin(file.verified_first()).await
+                } else {
+                    Ok(refusal(&file.request))
+                };
             }
             Box::pin(NotedRange::respond(file, bytes)).await
         }))
@@ -61,28 +70,42 @@ impl HttpCache {
 impl CheckedFile {
     /// A response that has only verified bytes, and breaks off where these end.
     async fn verified(&self, bytes: &Range<u64>) -> Option<ProxyResponse> {
-        let mut request = self.request_for(Some(bytes));
+        let is_whole = *bytes == (0..self.len);
+        let mut request = self.request_for(Some(bytes).filter(|_| !is_whole));
         request.headers.append(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
         request.needs_verified = true;
         let response = self.cache.get(&Arc::new(request), Extensions::new).await.ok()?;
+        if is_whole {
+            return Some(response).filter(|response| response.head.status() == StatusCode::OK);
+        }
         if part_of(response.head.status(), response.head.headers())?.bytes() != *bytes {
             return None;
         }
-        let has_end = bytes.end == self.len;
-        let is_first_end = has_end && !self.ledger.borrow().has_sent_end;
-        // This member may have started after another one has sent unverified bytes.
-        if is_first_end && self.stage() == LedgerStage::Unused {
-            self.exchange(&BlockSums::default()).await;
-        }
-        self.ledger.send_if_modified(|ledger| ledger.admit_verified(has_end)).then_some(())?;
-        // The client keeps the end even if this member stops.
-        if is_first_end {
-            self.exchange(&BlockSums::default()).await;
-        }
-        Some(response)
+        self.admit(bytes.end == self.len).await.then_some(response)
     }
 
-    /// Continues such a response through the ledger.
+    /// The whole file while its ledger refuses, and so keeps no checksums. Each block is compared with an earlier, verified read.
+    async fn verified_first(&self) -> Result<ProxyResponse, ProxyError> {
+        let right = self.right_sums().await?.into_iter();
+        let response = self.read(None).await?;
+        if response.head.status() != StatusCode::OK {
+            return Ok(response);
+        }
+        let len = self.len;
+        let blocks = BlockReader::new(response.body, 0..len)?;
+        let pieces =
+            stream::try_unfold((blocks, right), move |(mut blocks, mut right)| async move {
+                let Some(expected) = right.next() else { return Ok(None) };
+                let (sum, pieces) = blocks.next(&(0..len)).await?;
+                if sum != expected {
+                    return Err(OriginError::WrongDigest.into());
+                }
+                Ok(Some((pieces, (blocks, right))))
+            });
+        Ok(ProxyResponse { body: ProxyBody::Stream(trickling(pieces.boxed(), len)), ..response })
+    }
+
+    /// Continues a response of [`Self::verified`] through the ledger.
     fn with_fallback(self, response: ProxyResponse, bytes: Range<u64>) -> ProxyResponse {
         let ProxyBody::Stream(body) = response.body else { return response };
         let len = bytes.end - bytes.start;

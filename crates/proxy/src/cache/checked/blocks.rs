@@ -2,6 +2,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use crc_fast::Digest;
 use futures_util::StreamExt as _;
 
 use crate::body::delivery::stream::Delivery;
@@ -16,6 +17,10 @@ pub(super) struct BlockReader {
     /// The bytes of the file that the body has yet to yield.
     pub(super) rest: Range<u64>,
     unread: Bytes,
+    /// The number of the next block, with its checksum and its wanted bytes so far.
+    pub(super) block: u64,
+    sum: Digest,
+    pieces: Vec<Bytes>,
 }
 
 impl BlockReader {
@@ -25,27 +30,33 @@ impl BlockReader {
             body.content_length().is_none_or(|len| len == bytes.end - bytes.start)
         };
         let body = body.into_delivery().filter(fits).ok_or(OriginError::Replaced)?;
-        Ok(Self { body, rest: bytes, unread: Bytes::new() })
+        Ok(Self {
+            body,
+            block: bytes.start / BLOCK_BYTES,
+            rest: bytes,
+            unread: Bytes::new(),
+            sum: new_checksum(),
+            pieces: Vec::new(),
+        })
     }
 
     /// The checksum of the next block, and those of its bytes that are `wanted`. The last block comes only after the end of the body.
+    /// A cancelled call loses nothing.
     pub(super) async fn next(
         &mut self,
         wanted: &Range<u64>,
     ) -> Result<(u64, Vec<Bytes>), ProxyError> {
-        let end = self.rest.end.min(self.rest.start.saturating_add(BLOCK_BYTES));
-        let mut sum = new_checksum();
-        let mut pieces = Vec::new();
+        let end = self.rest.end.min((self.block + 1).saturating_mul(BLOCK_BYTES));
         while self.rest.start < end {
             if self.unread.is_empty() {
                 tokio::task::coop::consume_budget().await;
                 self.unread = self.body.next().await.ok_or(OriginError::Replaced)??;
             }
             let piece = self.unread.split_to(self.place_of(end, &self.unread));
-            sum.update(&piece);
+            self.sum.update(&piece);
             let part = self.place_of(wanted.start, &piece)..self.place_of(wanted.end, &piece);
             if !part.is_empty() {
-                pieces.push(piece.slice(part));
+                self.pieces.push(piece.slice(part));
             }
             self.rest.start += piece.len() as u64;
         }
@@ -54,7 +65,8 @@ impl BlockReader {
         {
             return Err(OriginError::Replaced.into());
         }
-        Ok((sum.finalize(), pieces))
+        self.block += 1;
+        Ok((self.sum.finalize_reset(), std::mem::take(&mut self.pieces)))
     }
 
     /// The index in the next bytes that is nearest to an offset of the file.

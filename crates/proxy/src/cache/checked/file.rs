@@ -17,10 +17,10 @@ use crate::error::ProxyError;
 use crate::origin::membership::ProxyCall;
 use crate::ranges::range_field;
 use crate::request::{CONDITIONS, ProxyRequest};
-use crate::shared::collapse::hints::UrlHint;
 use crate::shared::transfer::range_ledger::{
     BlockSums, LedgerNews, LedgerStage, MAX_SUMS, READING, RangeLedger,
 };
+use crate::shared::transfer::range_ledgers::LedgerName;
 use crate::upstream::OriginError;
 
 /// How often a member asks whether another one still reads the file.
@@ -32,6 +32,7 @@ pub(super) struct CheckedFile {
     pub(super) cache: Arc<HttpCache>,
     pub(super) request: Arc<ProxyRequest>,
     pub(super) len: u64,
+    pub(super) name: LedgerName,
     pub(super) ledger: watch::Sender<RangeLedger>,
 }
 
@@ -41,19 +42,15 @@ struct SettlingTask(CheckedFile);
 impl HttpCache {
     /// Answers [`ProxyCall::RangeSums`]. `None`: its argument cannot be read.
     pub(crate) fn merge_range_sums(&self, sent: Value) -> Option<Value> {
-        let (key, len, news, sums, names): (String, u64, LedgerNews, BlockSums, Vec<String>) =
+        let (name, news, sums): (LedgerName, LedgerNews, BlockSums) =
             serde_json::from_value(sent).ok()?;
         let now = Instant::now();
-        let ledger = self.range_ledgers.of(&key, len, now);
-        // A whole download leaves no checksums, and its client may resume at a member that has not seen the wrong digest.
-        let was_wrong = names.iter().any(|name| self.bodies.hints.has(name, UrlHint::WrongDigest));
+        let ledger = self.range_ledgers.of(name, now);
         ledger.send_modify(|ledger| {
             ledger.merge(&news, now);
-            if was_wrong {
-                ledger.refuse(now);
-            }
             ledger.note_all(&sums, now);
         });
+        self.range_ledgers.save(name, &ledger, &sums);
         serde_json::to_value(ledger.borrow().news(now)).ok()
     }
 }
@@ -84,7 +81,7 @@ impl CheckedFile {
         Box::pin(self.cache.get(&Arc::new(request), Extensions::new)).await
     }
 
-    /// Whether clients may have wrong bytes. A wrong digest counts too, because the ledger knows no bytes from before a restart.
+    /// Whether clients may have wrong bytes. A wrong digest counts too, because it yields no right checksums to compare.
     pub(super) fn is_wrong(&self) -> bool {
         let was_wrong = self.cache.bodies.had_wrong_bytes(&self.request);
         if was_wrong && self.stage() == LedgerStage::Open {
@@ -102,12 +99,89 @@ impl CheckedFile {
         Err(OriginError::WrongDigest.into())
     }
 
+    pub(super) fn has_sum(&self, block: u64) -> bool {
+        self.ledger.borrow().has_sum(block)
+    }
+
+    /// To be called before unverified blocks are sent, because a client may keep the start of a response that breaks off.
+    pub(super) async fn record(&self, list: &BlockSums) -> Result<(), ProxyError> {
+        let is_new = self.stage() == LedgerStage::Unused
+            || !(list.first..).take(list.sums.len()).all(|block| self.has_sum(block));
+        if is_new {
+            self.ledger.send_modify(RangeLedger::open);
+            self.exchange(list).await;
+        }
+        // Only now, because other responses send a block at once if the ledger has its checksum.
+        self.ledger.send_modify(|ledger| ledger.note_all(list, Instant::now()));
+        self.cut_if_wrong().await
+    }
+
+    /// Has checksums and the state of the ledger outlast this process, in the journal and at the other members.
+    async fn exchange(&self, sums: &BlockSums) {
+        self.call_members(sums).await;
+        self.save(sums);
+        self.cache.range_ledgers.written().await;
+    }
+
+    fn save(&self, sums: &BlockSums) {
+        self.cache.range_ledgers.save(self.name, &self.ledger, sums);
+    }
+
+    /// Whether a range whose bytes are verified or recorded may end now. `has_end`: it has the file's last byte.
+    pub(super) async fn admit(&self, has_end: bool) -> bool {
+        let is_first_end = has_end && !self.ledger.borrow().has_sent_end;
+        let is_restored = self.ledger.borrow().is_restored;
+        // This member may have started after another one has sent unverified bytes.
+        if is_restored || is_first_end && self.stage() == LedgerStage::Unused {
+            self.call_members(&BlockSums::default()).await;
+        }
+        if !self.ledger.send_if_modified(|ledger| ledger.admit(has_end)) {
+            return false;
+        }
+        // The client keeps the end even if this member stops.
+        if is_first_end {
+            self.exchange(&BlockSums::default()).await;
+        } else if has_end {
+            self.save(&BlockSums::default());
+        }
+        true
+    }
+
+    /// Reads the file as a client that is cut off if the digest is wrong.
+    pub(super) async fn right_sums(&self) -> Result<Vec<u64>, ProxyError> {
+        let ProxyResponse { head, body, .. } = self.read(None).await?;
+        if head.status() != StatusCode::OK {
+            return Err(OriginError::Replaced.into());
+        }
+        let mut blocks = BlockReader::new(body, 0..self.len)?;
+        let mut right = Vec::new();
+        while !blocks.rest.is_empty() {
+            right.push(blocks.next(&(0..0)).await?.0);
+        }
+        Ok(right)
+    }
+
+    /// Has all members compare their ledgers with the checksums of a read that has had the digest.
+    pub(super) async fn publish(&self, right: &[u64]) {
+        let mut first = 0;
+        for sums in right.chunks(MAX_SUMS) {
+            self.publish_part(first, sums).await;
+            first += sums.len() as u64;
+        }
+        self.publish_part(first, &[]).await;
+    }
+
+    async fn publish_part(&self, first: u64, sums: &[u64]) {
+        let list = BlockSums { first, sums: sums.to_vec(), are_right: true };
+        self.ledger.send_modify(|ledger| ledger.note_all(&list, Instant::now()));
+        self.exchange(&list).await;
+    }
+
     /// Sends checksums and the state of the ledger to the members that answer, and merges their states.
-    pub(super) async fn exchange(&self, sums: &BlockSums) {
+    async fn call_members(&self, sums: &BlockSums) {
         let Some(members) = &self.cache.bodies.origins.members else { return };
         let news = self.ledger.borrow().news(Instant::now());
-        let names: Vec<String> = self.request.names_of_body().collect();
-        let call = ProxyCall::RangeSums(json!([self.request.key(), self.len, news, sums, names]));
+        let call = ProxyCall::RangeSums(json!([self.name, news, sums]));
         let calls = members.other_ids().into_iter().map(|id| members.ask(id, call.clone()));
         for answer in join_all(calls).await.into_iter().flatten() {
             if let Ok(news) = serde_json::from_value::<LedgerNews>(answer) {
@@ -141,9 +215,12 @@ impl SettlingTask {
         let file = &self.0;
         while file.stage() == LedgerStage::Open {
             if self.claim().await {
-                if let Err(error) = self.publish_right_sums().await {
-                    tracing::debug!(key = file.request.key(), %error, "ranges could not be verified");
-                    drop(file.cut_if_wrong().await);
+                match file.right_sums().await {
+                    Ok(right) => file.publish(&right).await,
+                    Err(error) => {
+                        tracing::debug!(key = file.request.key(), %error, "ranges could not be verified");
+                        drop(file.cut_if_wrong().await);
+                    }
                 }
                 return;
             }
@@ -161,33 +238,6 @@ impl SettlingTask {
             ledger.claim = Some(if has_won { READING } else { 0 });
             has_won
         })
-    }
-
-    /// Reads the file as a client that is cut off if the digest is wrong.
-    async fn publish_right_sums(&self) -> Result<(), ProxyError> {
-        let file = &self.0;
-        let ProxyResponse { head, body, .. } = file.read(None).await?;
-        if head.status() != StatusCode::OK {
-            return Err(OriginError::Replaced.into());
-        }
-        let mut blocks = BlockReader::new(body, 0..file.len)?;
-        let mut right = Vec::new();
-        while !blocks.rest.is_empty() {
-            right.push(blocks.next(&(0..0)).await?.0);
-        }
-        let mut first = 0;
-        for sums in right.chunks(MAX_SUMS) {
-            self.publish(first, sums).await;
-            first += sums.len() as u64;
-        }
-        self.publish(first, &[]).await;
-        Ok(())
-    }
-
-    async fn publish(&self, first: u64, sums: &[u64]) {
-        let list = BlockSums { first, sums: sums.to_vec(), are_right: true };
-        self.0.ledger.send_modify(|ledger| ledger.note_all(&list, Instant::now()));
-        self.0.exchange(&list).await;
     }
 }
 

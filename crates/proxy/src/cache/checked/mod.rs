@@ -1,6 +1,7 @@
 //! Ranges for clients that put a file together and check no digest. No such download completes with a wrong byte.
 //!
-//! Verified slices are sent as any hit is. All other bytes leave a checksum in the file's ledger, which the members share. Every
+//! Verified slices are sent as any hit is. No other byte leaves before its checksum is in the file's ledger, which the members share and
+//! save. That holds for a request without a range too, because its client may resume it with one. Every
 //! download needs the file's last byte, and that waits until one member has read the whole file with its digest and with the same
 //! checksums. So it does not matter where bytes come from, or whether they are stored. If the last byte has gone out before the first
 //! unverified one, each range waits.

@@ -1,11 +1,13 @@
-//! [`NotedRange`]: sends bytes that may be unverified, each after the checksum of its block is in the ledger.
+//! [`NotedRange`]: sends bytes that may be unverified, each after the checksum of its block would outlast this process.
 use std::ops::Range;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE};
-use tokio::time::Instant;
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::{Instant, timeout_at};
 
 use super::blocks::BlockReader;
 use super::file::CheckedFile;
@@ -14,87 +16,123 @@ use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::extent::part_of;
 use crate::ranges::content_range;
-use crate::shared::transfer::range_ledger::{
-    BLOCK_BYTES, BlockSums, LedgerStage, MAX_SUMS, RangeLedger,
-};
+use crate::shared::transfer::range_ledger::{BLOCK_BYTES, BlockSums, LedgerStage};
 use crate::upstream::OriginError;
+
+/// The blocks that share one call to the members, and how long the first one waits for the others.
+const BATCH_BLOCKS: usize = 16;
+const BATCH_DELAY: Duration = Duration::from_millis(100);
 
 pub(super) struct NotedRange {
     file: CheckedFile,
     wanted: Range<u64>,
     /// `None`: all wanted bytes are read.
     blocks: Option<BlockReader>,
-    /// The checksums that the other members lack.
-    untold: BlockSums,
+    /// The checksums so far, if the whole file is wanted.
+    whole: Option<Vec<u64>>,
+    /// For the memory of the last batch.
+    permits: Vec<OwnedSemaphorePermit>,
 }
 
 impl NotedRange {
-    /// A 206 with the wanted bytes, or the origin's failure.
+    /// A response with the wanted bytes, or the origin's failure.
     pub(super) async fn respond(
         file: CheckedFile,
         wanted: Range<u64>,
     ) -> Result<ProxyResponse, ProxyError> {
         let end = wanted.end.div_ceil(BLOCK_BYTES).saturating_mul(BLOCK_BYTES).min(file.len);
         let widened = wanted.start / BLOCK_BYTES * BLOCK_BYTES..end;
-        let ProxyResponse { mut head, body, result } = file.read(Some(&widened)).await?;
+        let is_whole = wanted == (0..file.len);
+        let ProxyResponse { mut head, body, result } =
+            file.read(Some(&widened).filter(|_| !is_whole)).await?;
         let bytes = match part_of(head.status(), head.headers()) {
             _ if !head.status().is_success() => return Ok(ProxyResponse { head, body, result }),
             Some(part) if part.bytes() == widened => widened,
             None if head.status() == StatusCode::OK => 0..file.len,
             _ => return Err(OriginError::Replaced.into()),
         };
-        let untold = BlockSums { first: bytes.start / BLOCK_BYTES, ..BlockSums::default() };
-        let blocks = Some(BlockReader::new(body, bytes)?);
-        // The client may keep the start of a range that breaks off, and get the rest from another member.
-        if file.stage() == LedgerStage::Unused {
-            file.ledger.send_modify(RangeLedger::open);
-            file.exchange(&untold).await;
-        }
-        *head.status_mut() = StatusCode::PARTIAL_CONTENT;
+        let blocks = BlockReader::new(body, bytes)?;
         head.headers_mut().remove(CONTENT_LENGTH);
-        head.headers_mut().insert(CONTENT_RANGE, content_range(&wanted, file.len));
+        if !is_whole {
+            *head.status_mut() = StatusCode::PARTIAL_CONTENT;
+            head.headers_mut().insert(CONTENT_RANGE, content_range(&wanted, file.len));
+        }
         let len = wanted.end - wanted.start;
-        let pieces =
-            stream::try_unfold(Self { file, wanted, blocks, untold }, |mut range| async move {
-                Ok(range.next().await?.map(|pieces| (pieces, range)))
-            });
+        let range = Self {
+            file,
+            wanted,
+            blocks: Some(blocks),
+            whole: is_whole.then(Vec::new),
+            permits: Vec::new(),
+        };
+        let pieces = stream::try_unfold(range, |mut range| async move {
+            Ok(range.next().await?.map(|pieces| (pieces, range)))
+        });
         Ok(ProxyResponse { head, body: ProxyBody::Stream(trickling(pieces.boxed(), len)), result })
     }
 
-    /// The wanted bytes of the next block. `None`: the range may end.
+    /// The wanted bytes of the next blocks. `None`: the range may end.
     async fn next(&mut self) -> Result<Option<Vec<Bytes>>, ProxyError> {
-        let Some(blocks) = &mut self.blocks else { return self.finish().await.map(|()| None) };
-        let block = blocks.rest.start / BLOCK_BYTES;
-        let read = blocks.next(&self.wanted).await;
-        self.blocks.take_if(|blocks| blocks.rest.start >= self.wanted.end);
-        if let Ok((sum, _)) = read {
-            self.file.ledger.send_modify(|ledger| ledger.note(block, sum, Instant::now()));
-            self.untold.sums.push(sum);
+        self.permits.clear();
+        let Some(mut blocks) = self.blocks.take() else {
+            return self.finish().await.map(|()| None);
+        };
+        let batch = self.read_batch(&mut blocks).await;
+        if batch.is_err() {
+            self.file.cut_if_wrong().await?;
         }
-        self.file.cut_if_wrong().await?;
-        if self.untold.sums.len() == MAX_SUMS {
-            self.tell_members().await;
+        let (list, pieces) = batch?;
+        self.blocks = Some(blocks).filter(|blocks| self.wants(blocks.block));
+        if let Some(sums) = &mut self.whole {
+            sums.extend(&list.sums);
         }
-        Ok(Some(read?.1))
+        // The last block of a whole read comes only with the right digest.
+        if self.whole.is_none() || self.blocks.is_some() {
+            self.file.record(&list).await?;
+        }
+        Ok(Some(pieces))
     }
 
-    async fn tell_members(&mut self) {
-        if self.file.stage() == LedgerStage::Open {
-            self.file.exchange(&self.untold).await;
+    fn wants(&self, block: u64) -> bool {
+        block < self.wanted.end.div_ceil(BLOCK_BYTES)
+    }
+
+    async fn read_batch(
+        &mut self,
+        blocks: &mut BlockReader,
+    ) -> Result<(BlockSums, Vec<Bytes>), ProxyError> {
+        let first = blocks.block;
+        let (sum, mut pieces) = blocks.next(&self.wanted).await?;
+        let mut sums = vec![sum];
+        let deadline = Instant::now() + BATCH_DELAY;
+        while sums.len() < BATCH_BLOCKS && self.wants(blocks.block) && !self.file.has_sum(first) {
+            let Ok(permit) = self.file.cache.spare_blocks.clone().try_acquire_owned() else {
+                break;
+            };
+            self.permits.push(permit);
+            let Ok(read) = timeout_at(deadline, blocks.next(&self.wanted)).await else { break };
+            let (sum, more) = read?;
+            sums.push(sum);
+            pieces.extend(more);
         }
-        self.untold.first += self.untold.sums.len() as u64;
-        self.untold.sums.clear();
+        Ok((BlockSums { first, sums, are_right: false }, pieces))
     }
 
     async fn finish(&mut self) -> Result<(), ProxyError> {
-        self.tell_members().await;
         let file = &self.file;
-        let is_held_back = file.ledger.borrow().holds_back(self.wanted.end == file.len);
-        if is_held_back {
+        if let Some(right) = &self.whole {
+            if file.stage() == LedgerStage::Open {
+                file.publish(right).await;
+            }
+            return Ok(());
+        }
+        let has_end = self.wanted.end == file.len;
+        if file.ledger.borrow().holds_back(has_end) {
             file.settle().await;
         }
+        let is_admitted = file.admit(has_end).await;
         file.cut_if_wrong().await?;
-        if is_held_back && file.stage() != LedgerStage::Settled {
+        if !is_admitted {
             return Err(OriginError::Broken(
                 "the file broke off before it could be verified".into(),
             )

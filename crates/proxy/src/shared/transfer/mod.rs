@@ -3,6 +3,7 @@ mod connection_limit;
 pub(crate) mod fill_table;
 pub(crate) mod purge_mark;
 pub(crate) mod range_ledger;
+pub(crate) mod range_ledgers;
 pub(crate) mod schedule;
 pub(crate) mod shared_body;
 pub(crate) mod stripe_checks;

@@ -5,41 +5,41 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::bounded_table::BoundedTable;
-
-/// The bytes that one checksum covers. A range is widened to whole blocks, and one of them waits in memory.
+/// The bytes that one checksum covers. A range is widened to whole blocks.
 pub(crate) const BLOCK_BYTES: u64 = 256 << 10;
 /// Checksums in one call between members, so that their JSON fits.
 pub(crate) const MAX_SUMS: usize = 2048;
 /// How long ranges are refused after wrong bytes. Clients give up at the first refusal, and ask again sooner than this after a cut.
-const REFUSAL: Duration = Duration::from_mins(2);
+pub(super) const REFUSAL: Duration = Duration::from_mins(2);
 /// After this time without a range, no client is taken to be reading the file.
-const IDLE: Duration = Duration::from_mins(10);
+pub(super) const IDLE: Duration = Duration::from_mins(10);
+/// The checksums that are allocated together.
+pub(super) const PAGE_SUMS: u8 = 64;
+/// An unchanged ledger is saved again after this time, so that a restart knows it to be in use.
+const RESAVE_AFTER: Duration = Duration::from_mins(1);
 /// The claim of a member that has begun to read the file.
 pub(crate) const READING: u64 = u64::MAX;
-
-/// The ledgers of the last 4,096 files, by key and length. A new one frees those that no client needs any more.
-#[derive(Debug, Default)]
-pub(crate) struct RangeLedgers(Mutex<BoundedTable<watch::Sender<RangeLedger>, 4096>>);
 
 #[derive(Debug)]
 pub(crate) struct RangeLedger {
     pub(crate) stage: LedgerStage,
     /// Set while a task of this member wants to read the whole file. It falls to 0 when another member has a higher one.
     pub(crate) claim: Option<u64>,
-    /// Whether a client has got the file's last byte from a verified slice, so that any other range may complete its download.
+    /// Whether a client has got the file's last byte by a range, so that any other range may complete its download.
     pub(crate) has_sent_end: bool,
+    /// Set from a restart until the first range ends. The journal lacks what other members have sent meanwhile.
+    pub(crate) is_restored: bool,
     blocks: u64,
-    /// By block.
-    sums: BTreeMap<u64, u64>,
+    /// The checksums by block. Zero stands for none.
+    pages: BTreeMap<u64, Box<[u64; PAGE_SUMS as usize]>>,
     /// The blocks before this one have their right checksums.
     confirmed: u64,
-    used_at: Instant,
+    pub(super) used_at: Instant,
+    /// The stage and `has_sent_end` in the journal, and when they were written.
+    saved: (LedgerStage, bool, Instant),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,45 +73,62 @@ pub(crate) struct LedgerNews {
     claim: Option<u64>,
 }
 
-impl RangeLedgers {
-    pub(crate) fn of(&self, key: &str, len: u64, now: Instant) -> watch::Sender<RangeLedger> {
-        let table = self.0.lock();
-        if let Some((known, _)) = table.get((key, len))
-            && !matches!(known.borrow().stage, LedgerStage::Refusing(until) if until <= now)
-        {
-            known.send_if_modified(|ledger| {
-                ledger.has_sent_end &= now - ledger.used_at < IDLE;
-                ledger.used_at = now;
-                false
-            });
-            return known;
-        }
-        table.retain(|ledger| ledger.borrow().is_needed(now));
-        let new = watch::Sender::new(RangeLedger::new(len, now));
-        table.insert((key, len), new.clone());
-        new
-    }
-}
-
 impl RangeLedger {
-    fn new(len: u64, now: Instant) -> Self {
+    pub(super) fn new(len: u64, now: Instant) -> Self {
         Self {
             stage: LedgerStage::Unused,
             claim: None,
             has_sent_end: false,
+            is_restored: false,
             blocks: len.div_ceil(BLOCK_BYTES),
-            sums: BTreeMap::new(),
+            pages: BTreeMap::new(),
             confirmed: 0,
             used_at: now,
+            saved: (LedgerStage::Unused, false, now),
         }
     }
 
-    /// A client may resume its download at any time, so unproven checksums stay. A waiting range may still open an unused ledger.
-    fn is_needed(&self, now: Instant) -> bool {
+    pub(super) fn is_idle(&self, now: Instant) -> bool {
+        now - self.used_at >= IDLE
+    }
+
+    pub(super) fn touch(&mut self, now: Instant) {
+        self.has_sent_end &= !self.is_idle(now);
+        self.used_at = self.used_at.max(now);
+    }
+
+    /// Whether its refusal is over.
+    pub(super) fn has_ended(&self, now: Instant) -> bool {
+        matches!(self.stage, LedgerStage::Refusing(until) if until <= now)
+    }
+
+    /// A client may resume its download at any time, so unproven checksums stay.
+    pub(super) fn is_needed(&self, now: Instant) -> bool {
         match self.stage {
-            LedgerStage::Unused | LedgerStage::Open => true,
-            LedgerStage::Settled => now - self.used_at < IDLE,
+            LedgerStage::Open => true,
+            LedgerStage::Unused if !self.has_sent_end && self.pages.is_empty() => false,
+            LedgerStage::Unused | LedgerStage::Settled => !self.is_idle(now),
             LedgerStage::Refusing(until) => now < until,
+        }
+    }
+
+    pub(super) fn page_count(&self) -> usize {
+        self.pages.len()
+    }
+
+    /// Frees the checksums. That ends the running downloads which they have yet to prove.
+    pub(super) fn evict(&mut self, now: Instant) {
+        if self.stage == LedgerStage::Open && !self.is_idle(now) {
+            self.refuse(now);
+        }
+        self.clear();
+    }
+
+    fn clear(&mut self) {
+        self.pages.clear();
+        self.confirmed = 0;
+        if !self.is_refusing() {
+            self.stage = LedgerStage::Unused;
         }
     }
 
@@ -124,8 +141,9 @@ impl RangeLedger {
         self.stage == LedgerStage::Open && (has_end || self.has_sent_end)
     }
 
-    /// Whether a range of verified bytes may be sent at once. If so, it counts as sent.
-    pub(crate) fn admit_verified(&mut self, has_end: bool) -> bool {
+    /// Whether a range of verified or noted bytes may end at once. If so, it counts as sent.
+    pub(crate) fn admit(&mut self, has_end: bool) -> bool {
+        self.is_restored = false;
         let is_admitted = !self.is_refusing() && !self.holds_back(has_end);
         self.has_sent_end |= is_admitted && has_end;
         is_admitted
@@ -149,13 +167,25 @@ impl RangeLedger {
         }
     }
 
-    pub(crate) fn note(&mut self, block: u64, sum: u64, now: Instant) {
-        if *self.sums.entry(block).or_insert(sum) != sum {
+    /// Whether a block has a checksum. The other members have then been sent it.
+    pub(crate) fn has_sum(&self, block: u64) -> bool {
+        let (page, slot) = place_of(block);
+        self.pages.get(&page).is_some_and(|sums| sums[slot] != 0)
+    }
+
+    fn note(&mut self, block: u64, sum: u64, now: Instant) {
+        let (page, slot) = place_of(block);
+        let sum = sum.max(1);
+        let known = &mut self.pages.entry(page).or_insert_with(|| Box::new([0; _]))[slot];
+        if *known == 0 {
+            *known = sum;
+        } else if *known != sum {
             self.refuse(now);
         }
     }
 
     pub(crate) fn note_all(&mut self, list: &BlockSums, now: Instant) {
+        self.used_at = self.used_at.max(now);
         for (block, sum) in (list.first..self.blocks).zip(&list.sums) {
             self.note(block, *sum, now);
         }
@@ -191,6 +221,34 @@ impl RangeLedger {
             self.claim = self.claim.and(Some(0));
         }
     }
+
+    /// The news for the journal, if that needs an entry. `has_sums`: there are unproven checksums for it.
+    pub(super) fn news_to_save(&mut self, has_sums: bool, now: Instant) -> Option<LedgerNews> {
+        let (stage, has_sent_end, saved_at) = self.saved;
+        let is_same = stage == self.stage && has_sent_end == self.has_sent_end;
+        if self.has_ended(now) || is_same && !has_sums && now - saved_at < RESAVE_AFTER {
+            return None;
+        }
+        self.saved = (self.stage, self.has_sent_end, now);
+        Some(self.news(now))
+    }
+
+    /// Applies an entry of the journal, which was written at `then`. The checksums of a settled ledger are not restored.
+    pub(super) fn replay(&mut self, news: &LedgerNews, list: &BlockSums, then: Instant) {
+        self.is_restored = true;
+        self.merge(news, then);
+        if news.is_open {
+            self.note_all(list, then);
+        } else {
+            self.clear();
+        }
+    }
+}
+
+/// The page of a block's checksum, and its index there.
+fn place_of(block: u64) -> (u64, usize) {
+    let slot = block % u64::from(PAGE_SUMS);
+    (block / u64::from(PAGE_SUMS), usize::try_from(slot).unwrap_or_default())
 }
 
 #[cfg(test)]
@@ -219,46 +277,5 @@ mod tests {
             }
             assert_eq!(ledger.stage, expected);
         }
-    }
-
-    #[test]
-    fn a_new_ledger_frees_only_those_that_are_settled_and_idle() {
-        let now = Instant::now();
-        for (stage, later, expected) in [
-            (LedgerStage::Settled, now + IDLE, LedgerStage::Unused),
-            (LedgerStage::Settled, now, LedgerStage::Settled),
-            (LedgerStage::Open, now + IDLE, LedgerStage::Open),
-        ] {
-            let ledgers = RangeLedgers::default();
-            ledgers.of("file", 9, now).send_modify(|ledger| ledger.stage = stage);
-            ledgers.of("other", 9, later);
-            assert_eq!(ledgers.of("file", 9, later).borrow().stage, expected);
-        }
-    }
-
-    #[test]
-    fn a_refusal_ends_at_the_same_time_on_all_members() {
-        let now = Instant::now();
-        let later = now + REFUSAL / 2;
-        let members = [RangeLedgers::default(), RangeLedgers::default()];
-        members[0].of("file", 9, now).send_modify(|ledger| ledger.refuse(now));
-        let news = members[0].of("file", 9, later).borrow().news(later);
-        members[1].of("file", 9, later).send_modify(|ledger| ledger.merge(&news, later));
-        for member in members {
-            assert!(member.of("file", 9, later).borrow().is_refusing());
-            assert!(!member.of("file", 9, now + REFUSAL).borrow().is_refusing());
-        }
-    }
-
-    #[test]
-    fn an_end_that_was_sent_holds_back_other_ranges_until_the_file_is_idle() {
-        let now = Instant::now();
-        let ledgers = RangeLedgers::default();
-        ledgers.of("file", 9, now).send_modify(|ledger| {
-            assert!(ledger.admit_verified(true));
-            ledger.open();
-        });
-        assert!(ledgers.of("file", 9, now).borrow().holds_back(false));
-        assert!(!ledgers.of("file", 9, now + IDLE).borrow().holds_back(false));
     }
 }

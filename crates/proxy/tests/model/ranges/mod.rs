@@ -2,6 +2,7 @@
 mod site;
 
 use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -59,6 +60,12 @@ async fn read_plainly(site: &Site, at: usize, bytes: Option<&Range<usize>>) {
     assert!(body == site.file[bytes.cloned().unwrap_or(0..LEN)]);
 }
 
+/// Reads without a range, and checks no digest.
+async fn read_whole(site: &Site, at: usize) {
+    let body = site.get(at, None, true).await.collect().await.expect("a body").to_bytes();
+    assert!(body == site.file);
+}
+
 /// Lets fills and checks end. The clock is not the real one.
 async fn settle(site: &Site) {
     for _ in 0..3 {
@@ -70,11 +77,41 @@ async fn settle(site: &Site) {
     }
 }
 
+/// Waits for the verdict on a complete file. The clock runs on while checks use sockets, so no fixed time is enough.
+async fn finish_checks(site: &Site) {
+    for _ in 0..200 {
+        settle(site).await;
+        if !site.has_background_tasks() {
+            return;
+        }
+    }
+    panic!("the checks have not ended within two minutes of the test's clock");
+}
+
 async fn lose_faulty_slice(site: &Site, slice_len: u64) {
     settle(site).await;
     for (cache, slices) in &site.disks {
         slices.lose(cache, 1 << (WRONG_AT as u64 / slice_len)).await;
     }
+}
+
+/// Afterwards a single node has only its journal, and a member has only the other members.
+fn crash(site: &Arc<Site>, at: usize) {
+    if site.disks.len() == 1 { site.restart(0) } else { site.restart_without_data(at) }
+}
+
+/// Reads from the first byte, and leaves after the wrong one, before any digest is known.
+async fn leave_with_wrong_byte(site: &Site, bytes: Option<&Range<usize>>) {
+    *site.fault.lock() = Fault::Always;
+    site.withholds_end.send_replace(true);
+    let mut response = site.get(0, bytes, true).await;
+    let mut got = Vec::new();
+    while got.len() <= WRONG_AT {
+        let frame = response.frame().await.expect("a frame").expect("no cut");
+        got.extend_from_slice(frame.data_ref().expect("bytes"));
+    }
+    assert_ne!(got[WRONG_AT], site.file[WRONG_AT]);
+    *site.fault.lock() = Fault::Never;
 }
 
 #[test]
@@ -84,7 +121,7 @@ fn a_herd_fetches_and_hashes_a_cold_file_once() {
         for _ in 0..2 {
             let outcomes = join_all((0..3).map(|at| read(site, at, &ranges))).await;
             assert!(outcomes.iter().all(|outcome| *outcome == Outcome::Right));
-            settle(site).await;
+            finish_checks(site).await;
         }
         assert_eq!(site.hashed_files(), 1);
         assert!(*site.sent.lock() < LEN + 9);
@@ -95,10 +132,11 @@ fn a_herd_fetches_and_hashes_a_cold_file_once() {
 fn a_whole_file_is_fetched_once_and_its_ranges_are_then_hits() {
     for (members, slice_len) in SITES {
         Site::run(members, slice_len, async |site| {
-            read_plainly(site, 1, None).await;
+            read_whole(site, 1).await;
             assert!(members == 1 || *site.sent.lock() < LEN + 9);
-            settle(site).await;
+            finish_checks(site).await;
             let hashed = site.hashed_files();
+            read_whole(site, 0).await;
             assert_eq!(read(site, 0, &[END, FAULTY, START, MIDDLE]).await, Outcome::Right);
             assert_eq!(site.hashed_files(), hashed);
         });
@@ -111,7 +149,7 @@ fn one_member_verifies_a_file_that_plain_ranges_have_striped() {
         for (at, bytes) in [START, FAULTY, MIDDLE.start..LEN].iter().enumerate() {
             read_plainly(site, at, Some(bytes)).await;
         }
-        settle(site).await;
+        finish_checks(site).await;
         assert!(site.disks.iter().all(|(_, slices)| slices.has_any()));
         assert_eq!(site.hashed_files(), 1);
     });
@@ -164,9 +202,7 @@ fn a_wrong_slice_ends_the_download_although_it_is_lost_and_the_file_verified() {
             lose_faulty_slice(site, slice_len).await;
             read_plainly(site, 0, None).await;
             settle(site).await;
-            if members > 1 {
-                site.restart(1);
-            }
+            crash(site, 1);
             assert_eq!(read(site, 1, &[END]).await, Outcome::Refused, "{members} {slice_len}");
         });
     }
@@ -177,12 +213,10 @@ fn a_slice_that_returns_wrong_after_the_end_was_sent_ends_the_download() {
     for members in [1, 3] {
         Site::run(members, SHORT_SLICE, async |site| {
             read_plainly(site, 0, None).await;
-            settle(site).await;
+            finish_checks(site).await;
             assert_eq!(read(site, 0, &[END, MIDDLE, START]).await, Outcome::Right);
             lose_faulty_slice(site, SHORT_SLICE).await;
-            if members > 1 {
-                site.restart(0);
-            }
+            crash(site, 0);
             // With a second gap, the slice does not complete the stored file.
             for (cache, slices) in &site.disks {
                 slices.lose(cache, 1).await;
@@ -199,17 +233,83 @@ fn a_wrong_slice_from_before_a_restart_ends_the_download() {
         *site.fault.lock() = Fault::Once;
         assert_eq!(read(site, 0, &[START, FAULTY]).await, Outcome::Wrong);
         settle(site).await;
-        site.restart(0);
+        site.restart_without_data(0);
         assert_eq!(read(site, 0, &[MIDDLE, END]).await, Outcome::Refused);
     });
 }
 
 #[test]
-fn a_wrong_whole_download_cannot_be_resumed_at_another_member() {
-    Site::run(3, LONG_SLICE, async |site| {
+fn a_wrong_response_that_a_crash_has_cut_cannot_be_resumed() {
+    for members in [1, 3] {
+        for bytes in [None, Some(0..LEN - 1)] {
+            Site::run(members, SHORT_SLICE, async |site| {
+                leave_with_wrong_byte(site, bytes.as_ref()).await;
+                crash(site, 0);
+                lose_faulty_slice(site, SHORT_SLICE).await;
+                site.withholds_end.send_replace(false);
+                assert_eq!(
+                    read(site, 0, &[MIDDLE, END]).await,
+                    Outcome::Refused,
+                    "{members} {bytes:?}"
+                );
+            });
+        }
+    }
+}
+
+#[test]
+fn a_right_download_outlasts_a_restart_of_all_members() {
+    for members in [1, 3] {
+        Site::run(members, SHORT_SLICE, async |site| {
+            assert_eq!(read(site, 0, &[START, FAULTY]).await, Outcome::Right);
+            settle(site).await;
+            (0..site.disks.len()).for_each(|at| site.restart(at));
+            assert_eq!(read(site, 0, &[MIDDLE, END]).await, Outcome::Right);
+        });
+    }
+}
+
+#[test]
+fn the_whole_file_can_be_read_while_its_ranges_are_refused() {
+    Site::run(1, SHORT_SLICE, async |site| {
         *site.fault.lock() = Fault::Once;
-        drop(site.get(0, None, true).await.collect().await);
-        settle(site).await;
-        assert_eq!(read(site, 2, &[END]).await, Outcome::Refused);
+        assert_eq!(read(site, 0, &[FAULTY, END]).await, Outcome::Refused);
+        lose_faulty_slice(site, SHORT_SLICE).await;
+        read_whole(site, 0).await;
+        site.restart(0);
+        assert_eq!(read(site, 0, &[START]).await, Outcome::Refused);
+    });
+}
+
+#[test]
+fn a_member_copies_a_file_that_is_often_read_whole() {
+    Site::run(3, LONG_SLICE, async |site| {
+        read_plainly(site, 0, None).await;
+        for is_relayed in [true, true, true, false] {
+            finish_checks(site).await;
+            let response = site.get(1, Some(&(0..LEN)), true).await;
+            let status =
+                format!("{:?}", Vec::from_iter(response.headers().get_all("cache-status")));
+            assert_eq!(status.contains("other-member"), is_relayed, "{status}");
+            assert!(response.collect().await.expect("a body").to_bytes() == site.file);
+        }
+    });
+}
+
+#[test]
+fn a_restored_ledger_learns_of_the_wrong_bytes_that_it_has_missed() {
+    Site::run(3, SHORT_SLICE, async |site| {
+        *site.fault.lock() = Fault::Once;
+        assert_eq!(read(site, 1, &[FAULTY]).await, Outcome::Wrong);
+        lose_faulty_slice(site, SHORT_SLICE).await;
+        read_plainly(site, 0, None).await;
+        finish_checks(site).await;
+        // The member gets a journal that knows only of a sent end.
+        site.restart_without_data(1);
+        *site.loses_sums.lock() = true;
+        assert_eq!(read(site, 1, &[END]).await, Outcome::Right);
+        *site.loses_sums.lock() = false;
+        site.restart(1);
+        assert_eq!(read(site, 1, &[END]).await, Outcome::Refused);
     });
 }

@@ -2,13 +2,15 @@
 use std::convert::Infallible;
 use std::future::ready;
 use std::ops::Range;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use data_encoding::HEXLOWER;
-use futures_util::TryStreamExt as _;
 use futures_util::future::BoxFuture;
+use futures_util::stream::once;
+use futures_util::{StreamExt as _, TryStreamExt as _};
 use http::header::{CONTENT_LENGTH, CONTENT_RANGE, RANGE};
 use http::request::Parts;
 use http::{Extensions, Method, Request, Response, StatusCode};
@@ -31,6 +33,7 @@ use straightway_proxy::{
 };
 use straightway_testing::random_bytes;
 use tokio::net::TcpListener;
+use tokio::sync::watch;
 
 use crate::clients::HOST;
 use crate::run::on_paused_clock;
@@ -56,9 +59,14 @@ pub(super) enum Fault {
 pub(super) struct Site {
     pub(super) file: Vec<u8>,
     pub(super) fault: Mutex<Fault>,
+    /// The hub stalls before the file's last byte, and breaks off once this is cleared.
+    pub(super) withholds_end: watch::Sender<bool>,
+    /// The calls about ledgers get lost.
+    pub(super) loses_sums: Mutex<bool>,
     /// The bytes of the hub's bodies.
     pub(super) sent: Mutex<usize>,
     pub(super) disks: Vec<(RawDiskCache, Arc<StoredSlices>)>,
+    folder: PathBuf,
     digest: String,
     route: RouteSettings,
     members: Vec<PeerMember>,
@@ -90,7 +98,7 @@ impl Site {
         }));
     }
 
-    async fn start(folder: &std::path::Path, count: u64, slice_len: u64) -> Arc<Self> {
+    async fn start(folder: &Path, count: u64, slice_len: u64) -> Arc<Self> {
         let mut listeners = Vec::new();
         let mut members = Vec::new();
         let mut disks = Vec::new();
@@ -111,8 +119,11 @@ impl Site {
             digest: HEXLOWER.encode(&Sha256::digest(&file)),
             file,
             fault: Mutex::new(Fault::Never),
+            withholds_end: watch::Sender::new(false),
+            loses_sums: Mutex::new(false),
             sent: Mutex::default(),
             disks,
+            folder: folder.to_owned(),
             route: RouteSettings::for_mirror(preset, vec![url.parse().expect("an origin")])
                 .expect("a mirror"),
             members,
@@ -131,16 +142,32 @@ impl Site {
         let clients = vec![OriginClient::new(tls_config(&[], false).expect("TLS settings"))];
         let view: Arc<dyn Membership> = Arc::new(View(self.clone(), at as u64));
         let cluster = (self.members.len() > 1).then_some(view);
-        Arc::new(Proxy::new(Routes::new(vec![self.route.clone()]), store, clients, cluster))
+        let proxy = Proxy::new(Routes::new(vec![self.route.clone()]), store, clients, cluster);
+        proxy.open_journals(&self.data_dir(at));
+        Arc::new(proxy)
+    }
+
+    fn data_dir(&self, at: usize) -> PathBuf {
+        self.folder.join(format!("data{at}"))
     }
 
     /// The member keeps only its cache.
+    pub(super) fn restart_without_data(self: &Arc<Self>, at: usize) {
+        drop(std::fs::remove_dir_all(self.data_dir(at)));
+        self.restart(at);
+    }
+
+    /// The member keeps only its files.
     pub(super) fn restart(self: &Arc<Self>, at: usize) {
         self.proxies.lock()[at] = self.new_proxy(at);
     }
 
     pub(super) fn hashed_files(&self) -> u64 {
         self.proxies.lock().iter().map(|proxy| proxy.hashed_bytes()).sum::<u64>() / LEN as u64
+    }
+
+    pub(super) fn has_background_tasks(&self) -> bool {
+        self.proxies.lock().iter().any(|proxy| proxy.background_tasks() > 0)
     }
 
     fn proxy(&self, at: usize) -> Arc<Proxy> {
@@ -206,7 +233,18 @@ impl Site {
                 body[WRONG_AT - bytes.start] ^= 1;
             }
         }
-        let body = Full::new(Bytes::from(body)).map_err(|never| match never {}).boxed_unsync();
+        let mut body = Bytes::from(body);
+        let mut withholds = self.withholds_end.subscribe();
+        let body = if bytes.end == LEN && *withholds.borrow() {
+            body.truncate(body.len() - 1);
+            let cut = async move {
+                drop(withholds.changed().await);
+                Err(ProxyError::NotStored)
+            };
+            StreamBody::new(once(ready(Ok(Frame::data(body)))).chain(once(cut))).boxed_unsync()
+        } else {
+            Full::new(body).map_err(|never| match never {}).boxed_unsync()
+        };
         head.header(CONTENT_LENGTH, bytes.len()).body(body).expect("a response")
     }
 
@@ -285,6 +323,9 @@ impl Membership for View {
     ) -> BoxFuture<'_, Option<Value>> {
         Box::pin(async move {
             tokio::task::yield_now().await;
+            if matches!(call, ProxyCall::RangeSums(_)) && *self.0.loses_sums.lock() {
+                return None;
+            }
             self.0.proxy(member.try_into().ok()?).answer_member(call).await
         })
     }

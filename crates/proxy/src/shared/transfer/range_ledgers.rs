@@ -1,0 +1,227 @@
+//! [`RangeLedgers`]: the ledgers of all files, in bounded memory and in a journal.
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use super::range_ledger::{BlockSums, LedgerNews, LedgerStage, PAGE_SUMS, RangeLedger};
+use crate::store::journal_file::JournalFile;
+
+/// 32 MiB of checksums, for 1 TiB of files.
+const MAX_PAGES: usize = 65_536;
+/// Each takes less than 1 KiB beside its pages.
+const MAX_LEDGERS: usize = 8192;
+/// The limits are enforced after this many new pages or ledgers.
+const SWEEP_AFTER: usize = 512;
+/// Older entries of the journal are of clients that have given up.
+const MAX_AGE: Duration = Duration::from_hours(2);
+
+/// A hash of a file's key, and the file's length.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct LedgerName(u64, u64);
+
+#[derive(Debug, Default)]
+pub(crate) struct RangeLedgers {
+    table: Mutex<LedgerTable>,
+    journal: OnceLock<Arc<JournalFile>>,
+}
+
+#[derive(Debug, Default)]
+struct LedgerTable {
+    ledgers: BTreeMap<LedgerName, watch::Sender<RangeLedger>>,
+    /// At most this many pages and ledgers are new since the last sweep.
+    growth: usize,
+}
+
+impl LedgerName {
+    pub(crate) fn new(key: &str, len: u64) -> Self {
+        let hash = Sha256::digest(key);
+        Self(hash.first_chunk().copied().map_or(0, u64::from_le_bytes), len)
+    }
+}
+
+impl RangeLedgers {
+    /// Takes the ledgers of the last run from this file, and saves further changes there. Blocks.
+    pub(crate) fn open_journal(&self, path: PathBuf) {
+        let now = Instant::now();
+        let replay = |(name, news, list): (LedgerName, LedgerNews, BlockSums), age| {
+            let then = now.checked_sub(age).unwrap_or(now);
+            self.make_room(&list, then);
+            self.of(name, then).send_modify(|ledger| ledger.replay(&news, &list, then));
+        };
+        self.journal.get_or_init(|| JournalFile::open(path, MAX_AGE, replay));
+    }
+
+    pub(crate) fn of(&self, name: LedgerName, now: Instant) -> watch::Sender<RangeLedger> {
+        let mut table = self.table.lock();
+        if let Some(known) = table.ledgers.get(&name)
+            && !known.borrow().has_ended(now)
+        {
+            known.send_if_modified(|ledger| {
+                ledger.touch(now);
+                false
+            });
+            return known.clone();
+        }
+        table.grow(1, now);
+        let new = watch::Sender::new(RangeLedger::new(name.1, now));
+        table.ledgers.insert(name, new.clone());
+        new
+    }
+
+    /// To be called for all checksums that a ledger takes, and after each change of its stage.
+    pub(crate) fn save(
+        &self,
+        name: LedgerName,
+        ledger: &watch::Sender<RangeLedger>,
+        list: &BlockSums,
+    ) {
+        let now = Instant::now();
+        self.make_room(list, now);
+        let Some(journal) = self.journal.get() else { return };
+        let unproven = if list.are_right { &BlockSums::default() } else { list };
+        // Under the ledger's lock, so that the entries have the order of its changes.
+        ledger.send_if_modified(|ledger| {
+            if let Some(news) = ledger.news_to_save(!unproven.sums.is_empty(), now) {
+                journal.append(&(name, news, unproven));
+            }
+            false
+        });
+    }
+
+    /// Waits until the saved changes would outlast a crash.
+    pub(crate) async fn written(&self) {
+        if let Some(journal) = self.journal.get() {
+            journal.written().await;
+        }
+    }
+
+    fn make_room(&self, list: &BlockSums, now: Instant) {
+        if !list.sums.is_empty() {
+            self.table.lock().grow(list.sums.len().div_ceil(PAGE_SUMS.into()) + 1, now);
+        }
+    }
+}
+
+impl LedgerTable {
+    fn grow(&mut self, count: usize, now: Instant) {
+        self.growth += count;
+        if self.growth >= SWEEP_AFTER {
+            self.growth = 0;
+            self.sweep(MAX_PAGES, MAX_LEDGERS, now);
+        }
+    }
+
+    /// Evicts idle ledgers first, and those of unproven downloads last. A ledger that a response holds loses only its checksums.
+    fn sweep(&mut self, max_pages: usize, max_ledgers: usize, now: Instant) {
+        self.ledgers
+            .retain(|_, ledger| ledger.sender_count() > 1 || ledger.borrow().is_needed(now));
+        let mut pages = 0;
+        let mut order = Vec::new();
+        for (name, ledger) in &self.ledgers {
+            let ledger = ledger.borrow();
+            let is_unproven = ledger.stage == LedgerStage::Open || ledger.is_refusing();
+            pages += ledger.page_count();
+            order.push((is_unproven && !ledger.is_idle(now), ledger.used_at, *name));
+        }
+        order.sort_unstable();
+        for (_, _, name) in order {
+            let Some(ledger) = self.ledgers.get(&name) else { continue };
+            let is_removed = self.ledgers.len() > max_ledgers && ledger.sender_count() == 1;
+            if is_removed || pages > max_pages {
+                pages = pages.saturating_sub(ledger.borrow().page_count());
+                ledger.send_modify(|ledger| ledger.evict(now));
+            }
+            if is_removed {
+                self.ledgers.remove(&name);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shared::transfer::range_ledger::{IDLE, REFUSAL};
+
+    fn name(number: usize) -> LedgerName {
+        LedgerName(number as u64, u64::MAX)
+    }
+
+    fn one_sum(block: u64) -> BlockSums {
+        BlockSums { first: block, sums: vec![7], are_right: false }
+    }
+
+    #[test]
+    fn a_running_download_loses_its_checksums_last_and_is_then_refused() {
+        use LedgerStage::{Open, Refusing, Settled, Unused};
+        let then = Instant::now();
+        let now = then + IDLE;
+        for (max_pages, max_ledgers, expected) in [
+            (9, 9, [Open, Settled, Open, Unused]),
+            (2, 9, [Open, Settled, Unused, Unused]),
+            (1, 9, [Open, Unused, Unused, Unused]),
+            (9, 1, [Open, Unused, Unused, Unused]),
+            (0, 9, [Refusing(now + REFUSAL), Unused, Unused, Unused]),
+        ] {
+            let ledgers = RangeLedgers::default();
+            let uses = [(Open, now), (Settled, now), (Open, then), (Settled, then)];
+            for (number, (stage, used_at)) in uses.into_iter().enumerate() {
+                ledgers.of(name(number), used_at).send_modify(|ledger| {
+                    ledger.stage = stage;
+                    ledger.note_all(&one_sum(0), used_at);
+                });
+            }
+            ledgers.table.lock().sweep(max_pages, max_ledgers, now);
+            assert_eq!(
+                [0, 1, 2, 3].map(|number| ledgers.of(name(number), now).borrow().stage),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_single_ledger_cannot_outgrow_the_limit() {
+        let now = Instant::now();
+        let ledgers = RangeLedgers::default();
+        let ledger = ledgers.of(name(0), now);
+        for page in 0..MAX_PAGES + SWEEP_AFTER {
+            let list = one_sum(page as u64 * u64::from(PAGE_SUMS));
+            ledgers.save(name(0), &ledger, &list);
+            ledger.send_modify(|ledger| ledger.note_all(&list, now));
+        }
+        assert!(ledger.borrow().page_count() < MAX_PAGES);
+    }
+
+    #[test]
+    fn a_refusal_ends_at_the_same_time_on_all_members() {
+        let now = Instant::now();
+        let later = now + REFUSAL / 2;
+        let members = [RangeLedgers::default(), RangeLedgers::default()];
+        members[0].of(name(0), now).send_modify(|ledger| ledger.refuse(now));
+        let news = members[0].of(name(0), later).borrow().news(later);
+        members[1].of(name(0), later).send_modify(|ledger| ledger.merge(&news, later));
+        for member in members {
+            assert!(member.of(name(0), later).borrow().is_refusing());
+            assert!(!member.of(name(0), now + REFUSAL).borrow().is_refusing());
+        }
+    }
+
+    #[test]
+    fn an_end_that_was_sent_holds_back_other_ranges_until_the_file_is_idle() {
+        let now = Instant::now();
+        let ledgers = RangeLedgers::default();
+        ledgers.of(name(0), now).send_modify(|ledger| {
+            assert!(ledger.admit(true));
+            ledger.open();
+        });
+        assert!(ledgers.of(name(0), now).borrow().holds_back(false));
+        assert!(!ledgers.of(name(0), now + IDLE).borrow().holds_back(false));
+    }
+}
