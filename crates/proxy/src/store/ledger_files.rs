@@ -24,7 +24,7 @@ const MAX_AGE: Duration = Duration::from_hours(2);
 /// Threads that a stalled disk may hold up.
 const MAX_WRITERS: usize = 8;
 /// A flush may take seconds on a disk that is being filled.
-const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Each file has a checksum, and then the content that its writer gave it.
 #[derive(Debug)]
@@ -40,7 +40,7 @@ pub(crate) struct LedgerFiles {
 pub(crate) enum WriteOutcome {
     Written,
     Absent,
-    /// The old content or the new one. The write may still be running.
+    /// The old content or the new one.
     Unknown,
 }
 
@@ -63,25 +63,19 @@ impl LedgerFiles {
         self.found.lock().remove(name)
     }
 
-    /// Replaces a file durably, or else removes it.
+    /// Replaces a file durably, or else removes it. Returns only once the file cannot change any more, however long the disk stalls.
     pub(crate) async fn write(&self, name: &str, content: Vec<u8>) -> WriteOutcome {
-        let writing = async {
-            let permit = self.writers.clone().acquire_owned().await.ok()?;
-            let folder = self.folder.clone();
-            let path = folder.join(name);
-            let work = move || {
-                let _permit = permit;
-                write_or_remove(&folder, &path, &content)
-            };
-            spawn_blocking(work).await.ok()
-        };
-        let Ok(outcome) = timeout(WRITE_TIMEOUT, writing).await else {
-            tracing::warn!(
-                "a download by Xet was not saved in time, and may fail; check the disk of --data-dir"
-            );
+        let Ok(Ok(permit)) = timeout(WRITE_TIMEOUT, self.writers.clone().acquire_owned()).await
+        else {
             return WriteOutcome::Unknown;
         };
-        outcome.unwrap_or(WriteOutcome::Unknown)
+        let folder = self.folder.clone();
+        let path = folder.join(name);
+        let work = move || {
+            let _permit = permit;
+            write_or_remove(&folder, &path, &content)
+        };
+        spawn_blocking(work).await.unwrap_or(WriteOutcome::Unknown)
     }
 }
 

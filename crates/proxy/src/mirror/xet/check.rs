@@ -7,6 +7,7 @@
 //! In a cluster, one member reads, and another one takes over if it fails. Before a term ends, its member merges its [`TermLedger`] with
 //! those of all members that answer. So the checksum outlives that member, and a reading with other bytes cannot complete the download.
 //! The ledger is also saved before a term ends, so the same holds for the reading after a restart.
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ use crate::error::ProxyError;
 use crate::mirror::keys::hash;
 use crate::origin::membership::ProxyCall;
 use crate::origin::peers::Peers;
+use crate::store::ledger_files::WRITE_TIMEOUT;
 use crate::upstream::OriginError;
 
 /// Terms that are read before a client asks for them. More would leave the page cache before that client reads them.
@@ -227,23 +229,30 @@ impl FileCheck {
         }
     }
 
-    /// Begins a write if the writer is idle. It is a task, so that a client which leaves cannot let two writes overtake each other.
+    /// Begins a write unless one is running. It is a task, so that a client which leaves cannot let two writes overtake each other.
     fn write(self: &Arc<Self>) {
         let Some(files) = self.bodies.store.xet_ledgers.clone() else { return };
         let members = self.other_members();
         let mut content = None;
         self.state.send_if_modified(|state| {
-            if state.file.writer == WriterState::Idle {
-                state.file.writer = WriterState::Writing;
-                content = Some(state.ledger.to_saved(members));
-            }
+            content = state.file.begin(&state.ledger, members);
             content.is_some()
         });
         let Some(content) = content else { return };
         let check = self.clone();
         tokio::spawn(async move {
             let bytes = serde_json::to_vec(&content).unwrap_or_default();
-            let outcome = files.write(&saved_name(&check.name, check.layout), bytes).await;
+            let name = saved_name(&check.name, check.layout);
+            let mut writing = pin!(files.write(&name, bytes));
+            let outcome = if let Ok(outcome) = timeout(WRITE_TIMEOUT, &mut writing).await {
+                outcome
+            } else {
+                tracing::warn!(
+                    "a download by Xet was not saved in time, and may fail; check the disk of --data-dir"
+                );
+                check.state.send_modify(|state| state.file.stop_waiting());
+                writing.await
+            };
             check.state.send_modify(|state| state.file.finish(content, outcome, Instant::now()));
             check.write_if_due();
         });

@@ -11,6 +11,8 @@ use crate::store::ledger_files::WriteOutcome;
 
 /// A ledger in use is written again after this time, because old files are removed.
 const REWRITE_AFTER: Duration = Duration::from_mins(10);
+/// The pause after a failed write.
+const RETRY_AFTER: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct SaveState {
@@ -18,6 +20,8 @@ pub(super) struct SaveState {
     saved: SavedLedger,
     /// `None`: not in this run.
     written: Option<Instant>,
+    /// When the last write has failed. `None` while one runs.
+    failed: Option<Instant>,
     pub(super) writer: WriterState,
 }
 
@@ -28,7 +32,7 @@ pub(super) enum WriterState {
     Writing,
     /// The file can be neither replaced nor removed.
     Stuck,
-    /// No file has a number that is in use, and none will be written.
+    /// No file has a number that is in use.
     Off,
 }
 
@@ -42,7 +46,7 @@ pub(super) enum SaveStep {
 
 impl SaveState {
     pub(super) fn new(saved: SavedLedger, writer: WriterState) -> Self {
-        Self { saved, written: None, writer }
+        Self { saved, written: None, failed: None, writer }
     }
 
     /// The next step until a restart cannot bring back the number with fewer than `terms` checksums. The last resort is to end the number.
@@ -64,6 +68,9 @@ impl SaveState {
 
     /// Whether the file should be written although no term waits for it. `members` are the other ones that answer.
     pub(super) fn is_due(&self, ledger: &TermLedger, members: &[u64], now: Instant) -> bool {
+        if let Some(failed) = self.failed {
+            return now.duration_since(failed) >= RETRY_AFTER;
+        }
         // Numbers that wait for the other members have to stay in the file.
         if ledger.numbers.is_empty() {
             return ledger.round != self.saved.round;
@@ -73,14 +80,35 @@ impl SaveState {
             || self.written.is_none_or(|then| now.duration_since(then) >= REWRITE_AFTER)
     }
 
+    /// The content of a write that begins. `None`: one is running.
+    pub(super) fn begin(&mut self, ledger: &TermLedger, members: Vec<u64>) -> Option<SavedLedger> {
+        let mut content = ledger.to_saved(members);
+        if self.writer == WriterState::Idle {
+            self.writer = WriterState::Writing;
+        } else {
+            self.failed.take()?;
+            // This write only tries the disk, and terms do not wait for it.
+            content.numbers.clear();
+        }
+        Some(content)
+    }
+
+    /// Ends the wait for a write that is still running.
+    pub(super) fn stop_waiting(&mut self) {
+        if self.writer == WriterState::Writing {
+            self.writer = WriterState::Stuck;
+        }
+    }
+
     /// Notes the end of a write.
     pub(super) fn finish(&mut self, content: SavedLedger, outcome: WriteOutcome, now: Instant) {
+        self.failed = Some(now);
         match outcome {
             WriteOutcome::Written => {
-                *self = Self { saved: content, written: Some(now), writer: WriterState::Idle };
+                *self = Self { saved: content, written: Some(now), ..Self::default() };
             }
             WriteOutcome::Absent => self.writer = WriterState::Off,
-            WriteOutcome::Unknown => self.writer = WriterState::Stuck,
+            WriteOutcome::Unknown => self.stop_waiting(),
         }
     }
 }
@@ -115,6 +143,28 @@ mod tests {
             ledger.numbers.insert(5);
             state.step(&mut ledger, 5, 0);
             assert!(ledger.numbers.contains(&5), "the next download goes on");
+        }
+    }
+
+    #[test]
+    fn saving_resumes_after_failures_that_end_no_further_download() {
+        for failure in [WriteOutcome::Absent, WriteOutcome::Unknown] {
+            let mut now = Instant::now();
+            let (mut ledger, mut state) = half_saved(now);
+            let content = state.begin(&ledger, vec![2]).unwrap();
+            state.finish(content, failure, now);
+            state.step(&mut ledger, 1, 2);
+            ledger.numbers.insert(5);
+            for outcome in [failure, WriteOutcome::Written] {
+                assert!(!state.is_due(&ledger, &[2], now));
+                now += RETRY_AFTER;
+                assert!(state.is_due(&ledger, &[2], now));
+                let content = state.begin(&ledger, vec![2]).unwrap();
+                assert!(content.numbers.is_empty() && state.begin(&ledger, vec![2]).is_none());
+                assert_eq!(state.step(&mut ledger, 5, 0), SaveStep::Done);
+                state.finish(content, outcome, now);
+            }
+            assert_eq!(state.step(&mut ledger, 5, 0), SaveStep::Write);
         }
     }
 
