@@ -19,10 +19,12 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::ledger::{LedgerPage, ReaderClaim, SavedLedger, TermLedger};
+use super::loss::LedgerLoss;
 use super::saved::{SaveState, SaveStep, WriterState};
 use crate::body::delivery::stream::Delivery;
 use crate::body::progress::new_checksum;
 use crate::body::service::BodyService;
+use crate::clock::now_ms;
 use crate::error::ProxyError;
 use crate::mirror::keys::hash;
 use crate::origin::membership::ProxyCall;
@@ -52,10 +54,18 @@ pub(super) struct FileCheck {
     state: watch::Sender<CheckState>,
 }
 
+/// Why a download gets no further list of terms.
+pub(super) enum MissingLedger {
+    Lost,
+    /// A member that does not answer may have it.
+    Unreachable,
+}
+
 #[derive(Debug)]
 struct CheckState {
     ledger: TermLedger,
     file: SaveState,
+    loss: LedgerLoss,
     /// The round for which a [`ReadingTask`] runs.
     task: Option<u64>,
 }
@@ -67,14 +77,25 @@ struct ReadingTask {
 }
 
 impl FileCheck {
-    pub(super) fn new(name: String, layout: TermLayout, bodies: Arc<BodyService>) -> Self {
+    /// `started_ms` is the start of the node.
+    pub(super) fn new(
+        name: String,
+        layout: TermLayout,
+        bodies: Arc<BodyService>,
+        started_ms: u64,
+    ) -> Self {
         let files = bodies.store.xet_ledgers.as_ref();
         let content = files.and_then(|files| files.take(&saved_name(&name, layout)));
         let saved: SavedLedger =
             content.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
         let writer = if files.is_some() { WriterState::Idle } else { WriterState::Off };
         let ledger = TermLedger::restore(&saved);
-        let state = CheckState { ledger, file: SaveState::new(saved, writer), task: None };
+        let state = CheckState {
+            ledger,
+            file: SaveState::new(saved, writer),
+            loss: LedgerLoss::new(started_ms),
+            task: None,
+        };
         Self { name, layout, bodies, state: watch::Sender::new(state) }
     }
 
@@ -109,6 +130,35 @@ impl FileCheck {
             sleep(SEARCH_PAUSE).await;
         }
         Some(self.has(number))
+    }
+
+    pub(super) fn round(&self) -> u64 {
+        self.state.borrow().ledger.round
+    }
+
+    /// The round in which a token of this time gets a list that does not begin at the first byte. A refusal waits, because the first
+    /// list may be under way.
+    pub(super) async fn round_for(self: &Arc<Self>, issued_ms: u64) -> Result<u64, MissingLedger> {
+        let began = Instant::now();
+        loop {
+            let is_complete = self.exchange().await;
+            let mut round = None;
+            self.state.send_modify(|CheckState { ledger, loss, .. }| {
+                loss.observe(ledger, now_ms());
+                round = loss.allows(ledger, issued_ms, now_ms()).then_some(ledger.round);
+            });
+            if let Some(round) = round {
+                return Ok(round);
+            }
+            if began.elapsed() >= SEARCH_TIMEOUT {
+                return Err(if is_complete {
+                    MissingLedger::Lost
+                } else {
+                    MissingLedger::Unreachable
+                });
+            }
+            sleep(SEARCH_PAUSE).await;
+        }
     }
 
     /// Has the file read up to this term. `whole` is awaited if this member has to do that. `was_wrong` tells whether the body has broken
@@ -163,12 +213,13 @@ impl FileCheck {
     /// Merges the page of another member, and returns the one for that member.
     pub(super) fn answer(self: &Arc<Self>, page: &LedgerPage) -> LedgerPage {
         self.state.send_modify(|state| state.ledger.merge(page));
-        self.write_if_due();
+        self.follow_ledger();
         self.state.borrow().ledger.page(Some(page))
     }
 
     /// Merges the ledger with those of the other members. Returns whether all have answered.
     async fn exchange(self: &Arc<Self>) -> bool {
+        self.state.send_modify(|state| state.loss.observe(&state.ledger, now_ms()));
         let lacks_member = self.bodies.origins.members.as_ref().is_some_and(Peers::lacks_member);
         let others = self.other_members();
         let calls: Vec<_> = others.iter().map(|id| self.exchange_with(*id)).collect();
@@ -177,7 +228,7 @@ impl FileCheck {
         if is_complete {
             self.state.send_if_modified(|state| state.ledger.wake(&others, &answers));
         }
-        self.write_if_due();
+        self.follow_ledger();
         is_complete
     }
 
@@ -217,6 +268,11 @@ impl FileCheck {
             }
             drop(states.wait_for(|state| state.file.writer != WriterState::Writing).await);
         }
+    }
+
+    fn follow_ledger(self: &Arc<Self>) {
+        self.state.send_modify(|state| state.loss.observe(&state.ledger, now_ms()));
+        self.write_if_due();
     }
 
     fn write_if_due(self: &Arc<Self>) {

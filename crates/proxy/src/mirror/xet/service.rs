@@ -12,13 +12,14 @@ use straightway_caching::Forward;
 use straightway_caching::range::{Decision, decide};
 use straightway_mirrors::{TermLayout, XET_FOLDER, XetRequest, XetRevision};
 
-use super::check::FileCheck;
+use super::check::{FileCheck, MissingLedger};
 use super::holder::{TicketHolder, XetRefusal};
 use super::term::framed;
 use super::ticket::{TicketKey, TicketLogin, TicketScope, XetTicket};
 use crate::body::delivery::stream::Delivery;
 use crate::bounded_table::BoundedTable;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
+use crate::clock::now_ms;
 use crate::error::ProxyError;
 use crate::mirror::keys::hash;
 use crate::mirror::service::MirrorService;
@@ -63,6 +64,7 @@ pub(crate) struct XetService {
     mirrors: Arc<MirrorService>,
     /// By the route, the tag and the length. The lock lets the first requests of a download find the same check.
     checks: Mutex<BoundedTable<Arc<FileCheck>, MAX_CHECKS>>,
+    started_ms: u64,
 }
 
 /// What a request asks of Xet, if its route speaks that.
@@ -77,7 +79,7 @@ pub(crate) fn xet_request<'a>(
 
 impl XetService {
     pub(crate) fn new(mirrors: Arc<MirrorService>) -> Self {
-        Self { mirrors, checks: Mutex::default() }
+        Self { mirrors, checks: Mutex::default(), started_ms: now_ms() }
     }
 
     /// The target and the node's token that a request with a ticket stands for. The ticket may have expired, which the answer says.
@@ -168,7 +170,7 @@ impl XetService {
         ticket: Option<XetTicket>,
         hash: &str,
     ) -> Answer {
-        let XetTicket { target, scope, login, .. } =
+        let XetTicket { target, scope, login, issued_ms, .. } =
             ticket.filter(|ticket| !ticket.has_expired()).ok_or(UNKNOWN_TOKEN)?;
         let holder = self.holder(request, login);
         let file = match (scope, XetRevision::of(&target)) {
@@ -188,7 +190,17 @@ impl XetService {
             }
         };
         let check = self.check(file_name(&request.route, &file.tag), file.layout);
-        let check = check.number().await.ok_or(INTERRUPTED)?;
+        let number = match issued_ms.filter(|_| bytes.start > 0) {
+            Some(issued_ms) => {
+                let round = check.round_for(issued_ms).await.map_err(|gap| match gap {
+                    MissingLedger::Lost => UNVERIFIED,
+                    MissingLedger::Unreachable => UNKNOWN_DOWNLOAD,
+                })?;
+                check.number().await.filter(|_| check.round() == round)
+            }
+            None => check.number().await,
+        };
+        let check = number.ok_or(INTERRUPTED)?;
         let scope = TicketScope::Terms { tag: file.tag, len, check };
         let token = self.seal(&request.route, &XetTicket::new(file.target, scope, holder.login))?;
         let base = json!(mirror_url(request)).to_string().trim_matches('"').to_owned();
@@ -247,8 +259,12 @@ impl XetService {
         if let Some((check, _)) = checks.get(&key) {
             return check;
         }
-        let check =
-            Arc::new(FileCheck::new(key.0.clone(), layout, self.mirrors.cache.bodies.clone()));
+        let check = Arc::new(FileCheck::new(
+            key.0.clone(),
+            layout,
+            self.mirrors.cache.bodies.clone(),
+            self.started_ms,
+        ));
         checks.insert(&key, check.clone());
         check
     }

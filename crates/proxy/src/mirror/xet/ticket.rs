@@ -22,6 +22,8 @@ pub(super) struct XetTicket {
     pub(super) login: TicketLogin,
     /// In seconds since the Unix epoch.
     pub(super) expires: u64,
+    /// `None` in the tickets of earlier versions.
+    pub(super) issued_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,7 +48,14 @@ pub(super) struct TicketKey(LessSafeKey);
 
 impl XetTicket {
     pub(super) fn new(target: String, scope: TicketScope, login: TicketLogin) -> Self {
-        Self { target, scope, login, expires: now_ms() / 1000 + LIFETIME_SECONDS }
+        let issued_ms = now_ms();
+        Self {
+            target,
+            scope,
+            login,
+            expires: issued_ms / 1000 + LIFETIME_SECONDS,
+            issued_ms: Some(issued_ms),
+        }
     }
 
     pub(super) fn has_expired(&self) -> bool {

@@ -65,9 +65,12 @@ fn a_file_is_served_from_its_stored_body_also_in_an_outage() {
     assert_eq!(first.len(), 2);
     check(&mirror, &first);
     wait_until("a hit", || is_hit(&mirror.check(FILE, &[READER], &BODY)));
+    let token = mirror.get(&token_path(&mirror, READER), &[READER]).json();
+    let further_list = |mirror: &Mirror| list_terms(mirror, &token, XET_HASH, "2097152-").status;
     hub.origin.stop();
     hub.storage.stop();
     mirror.restart();
+    assert_eq!(further_list(&mirror), 200);
     let second = terms(&mirror, READER);
     check(&mirror, &first);
     check(&mirror, &second);
@@ -75,6 +78,7 @@ fn a_file_is_served_from_its_stored_body_also_in_an_outage() {
         std::fs::remove_dir_all(cache.with_extension("data").join("xet")).unwrap();
     });
     assert_eq!(mirror.get(&first[1], &[]).status, 410, "its first term was never verified");
+    assert_eq!(further_list(&mirror), 410);
 }
 
 /// Kills a node after the first of five terms. Afterwards the storage sends the right bytes.
