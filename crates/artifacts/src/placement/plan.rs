@@ -146,6 +146,10 @@ impl Placement {
     pub(crate) fn holders(&self, stem: &str, offset: u64) -> impl Iterator<Item = &Voter> {
         let bits =
             self.stems.get(stem).and_then(|placed| at_offset(&placed.extents, offset)).unwrap_or(0);
+        self.voters_in(bits)
+    }
+
+    fn voters_in(&self, bits: u64) -> impl Iterator<Item = &Voter> + Clone {
         self.voters
             .iter()
             .enumerate()
@@ -164,21 +168,24 @@ impl Placement {
         Some(ids.filter(|id| bits & self.bit_of(*id) != 0).collect())
     }
 
-    /// The voters that have set room aside for a body that a command is still storing. `owner_key` is its stem, or `STEM#INDEX` for a
-    /// slice. Empty for any other key, also for a name or a head, which fit anywhere.
-    pub(crate) fn receivers(&self, owner_key: &str, slice_len: u64) -> Vec<u64> {
+    /// The voters that have set room aside for a body. `owner_key` is its stem, or `STEM#INDEX` for a slice. Empty for any other key,
+    /// also for a name or a head, which fit anywhere.
+    pub(crate) fn receivers(
+        &self,
+        owner_key: &str,
+        slice_len: u64,
+    ) -> impl Iterator<Item = u64> + Clone {
         let slice = owner_key
             .rsplit_once('#')
             .and_then(|(stem, index)| Some((stem, u64::from_str_radix(index, 16).ok()?)));
         let (stem, index) = slice.unwrap_or((owner_key, 0));
-        let is_arriving = self.stems.get(stem).is_some_and(|placed| {
-            let is_body = slice.is_some() || placed.extents.len() == 1;
-            is_body && !placed.is_replicated && placed.bytes > 0
-        });
-        if !is_arriving {
-            return Vec::new();
-        }
-        self.holders(stem, index.saturating_mul(slice_len)).map(|voter| voter.id).collect()
+        let body = self
+            .stems
+            .get(stem)
+            .filter(|placed| placed.bytes > 0 && (slice.is_some() || placed.extents.len() == 1));
+        let bits =
+            body.and_then(|placed| at_offset(&placed.extents, index.saturating_mul(slice_len)));
+        self.voters_in(bits.unwrap_or(0)).map(|voter| voter.id)
     }
 
     /// For each extent of a stem, whether a member is to hold it.
@@ -295,15 +302,11 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     fn place(files: &[u64], voters: &[(u64, Presence)]) -> Placement {
-        place_as(files, voters, true)
-    }
-
-    fn place_as(files: &[u64], voters: &[(u64, Presence)], is_replicated: bool) -> Placement {
         let mut wanted = WantedStems::default();
         for (at, mib) in files.iter().enumerate() {
             wanted.add(
                 [&File { key: at.to_string().into(), bytes: mib * MIB, ..File::default() }],
-                is_replicated,
+                true,
             );
         }
         let voters = voters.iter().zip(1..).map(|(&(mib, presence), id)| Voter {
@@ -340,16 +343,13 @@ mod tests {
     }
 
     #[test]
-    fn only_bodies_and_slices_that_are_being_stored_have_receivers() {
-        let voters = [4, 400, 4].map(|mib| (mib, Presence::Answering));
-        let storing = place_as(&[20, 200, 0], &voters, false);
-        let stored = place(&[20, 200, 0], &voters);
+    fn only_bodies_and_slices_have_receivers() {
+        let placement = place(&[20, 200, 0], &[4, 400, 4].map(|mib| (mib, Presence::Answering)));
         for key in ["0", "0#1", "1#0", "1#a"] {
-            assert_eq!(storing.receivers(key, EXTENT_BYTES), [2], "{key}");
-            assert!(stored.receivers(key, EXTENT_BYTES).is_empty(), "{key}");
+            assert!(placement.receivers(key, EXTENT_BYTES).eq([2]), "{key}");
         }
         for key in ["1", "2", "3", "0#name"] {
-            assert!(storing.receivers(key, EXTENT_BYTES).is_empty(), "{key}");
+            assert_eq!(placement.receivers(key, EXTENT_BYTES).next(), None, "{key}");
         }
     }
 

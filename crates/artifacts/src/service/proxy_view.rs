@@ -9,7 +9,7 @@ use straightway_cluster::ClusterError;
 use straightway_cluster::node::weighted_rank;
 use straightway_proxy::{Membership, PeerMember, ProxyCall, PurgeScope, ResponseStore, redacted};
 
-use crate::cluster::{ClusterLink, KeeperChoice, MemberAnswer, MemberCall};
+use crate::cluster::{ClusterLink, KeeperChoice, MemberAnswer, MemberCall, Standing};
 use crate::ledger::SiteLedger;
 
 /// How often a request looks whether the responses are still in doubt.
@@ -28,12 +28,21 @@ impl ProxyView {
         Self { cluster, responses: ledger.copy.storage.responses.clone(), ledger }
     }
 
-    /// The voter that is to store a body for a running command. The usual owner may have no room for it.
-    fn receiver(&self, key: &str) -> Option<u64> {
+    /// The voter that owns a kept body or slice: `preferred` if that is to hold it, or else the highest holder that answers. Other members
+    /// may have no room for it. `None`: the hash alone decides.
+    fn receiver(&self, key: &str, preferred: u64) -> Option<u64> {
+        // Members of the previous release would choose another one.
+        if self.ledger.standing() == Standing::Unswitched {
+            return None;
+        }
         let slice_len = self.responses.slice_len();
-        let receivers = self.ledger.copy.claims.read().placement.receivers(key, slice_len);
+        let placement = self.ledger.copy.claims.read().placement.clone();
+        let receivers = placement.receivers(key, slice_len);
+        if receivers.clone().any(|voter| voter == preferred) {
+            return Some(preferred);
+        }
         let rank = |voter: &u64| weighted_rank(key, *voter, 1);
-        let answering = receivers.into_iter().filter(|voter| self.cluster.answers(*voter));
+        let answering = receivers.filter(|voter| self.cluster.answers(*voter));
         answering.max_by(|one, other| rank(one).total_cmp(&rank(other)))
     }
 }
@@ -65,11 +74,11 @@ impl Membership for ProxyView {
     }
 
     fn keeper(&self, key: &str) -> Option<PeerMember> {
-        if let Some(receiver) = self.receiver(key) {
-            return self.cluster.member(receiver).filter(|_| receiver != self.cluster.id());
-        }
         let keeper = self.cluster.keeper(key, KeeperChoice::AnyMember);
         let keeper_id = keeper.as_ref().map_or(self.cluster.id(), |member| member.id);
+        if let Some(receiver) = self.receiver(key, keeper_id).filter(|id| *id != keeper_id) {
+            return self.cluster.member(receiver).filter(|_| receiver != self.cluster.id());
+        }
         if !self.is_lasting(keeper_id) && self.responses.is_kept_anywhere(key) {
             return self.cluster.keeper(key, KeeperChoice::LastingFirst);
         }
@@ -81,7 +90,7 @@ impl Membership for ProxyView {
     }
 
     fn has_room_for_slices(&self, stem: &str) -> bool {
-        self.receiver(&format!("{stem}#0")).is_some()
+        self.receiver(&format!("{stem}#0"), self.cluster.id()).is_some()
     }
 
     fn is_in_ledger(&self, key: &str) -> bool {

@@ -1,5 +1,4 @@
 //! Where imports store their files, and what they make of those that are stored already.
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -12,10 +11,6 @@ use crate::world::catalog::{Repository, Version};
 use crate::{ONE_TEST, bundles, offline_site};
 
 const MOMENT: Duration = Duration::from_secs(2);
-
-fn slices(site: &Site, index: usize) -> BTreeSet<String> {
-    site.machines[index].node().expect("a running node").slice_keys().into_iter().collect()
-}
 
 /// New sites that have imported a version without a keep. Its slices have other owners in each, because keys contain the service's port.
 fn sites_with(members: usize, version: Version) -> impl Iterator<Item = Site> {
@@ -84,7 +79,7 @@ fn an_import_with_a_keep_first_moves_the_stored_files_to_their_holders() {
     let version = Repository::Large.version(0);
     // Nothing has to move if the owners of all slices happen to be holders.
     let has_moved = sites_with(5, version).any(|site| {
-        let counts = || (0..5).map(|index| slices(&site, index).len());
+        let counts = || (0..5).map(|index| site.slices(index).len());
         let all: usize = counts().sum();
         import_half(&site, version);
         counts().filter(|count| *count == all).count() == 3
@@ -98,17 +93,17 @@ fn it_first_drops_a_body_that_lacks_slices_unless_an_absent_member_may_have_them
     bundles::prepare();
     let version = Repository::Large.version(0);
     for is_absent in [false, true] {
-        let is_spread = |site: &Site| (1..3).all(|index| !slices(site, index).is_empty());
+        let is_spread = |site: &Site| (1..3).all(|index| !site.slices(index).is_empty());
         let mut site = sites_with(3, version).find(is_spread).expect("slices on both members");
-        let earlier = slices(&site, 1);
-        let lost = slices(&site, 2).pop_first().expect("a slice");
+        let earlier = site.slices(1);
+        let lost = site.slices(2).pop_first().expect("a slice");
         if is_absent {
             site.kill(2);
             site.timeline.pass(MOMENT);
         } else {
-            site.finish(site.machines[2].spawn(|node| async move { node.lose_key(&lost).await }));
+            site.lose_keys(2, [lost]);
         }
         import_half(&site, version);
-        assert_eq!(slices(&site, 1).is_disjoint(&earlier), !is_absent);
+        assert_eq!(site.slices(1).is_disjoint(&earlier), !is_absent);
     }
 }

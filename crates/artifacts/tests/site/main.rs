@@ -21,6 +21,7 @@ mod node;
 mod operator;
 mod oracle;
 mod overtaken;
+mod owners;
 mod repeats;
 mod run;
 mod scenario;

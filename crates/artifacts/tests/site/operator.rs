@@ -1,12 +1,17 @@
 //! Single steps, for the tests that need more exact answers than the oracle demands.
+use std::collections::BTreeSet;
 use std::fs;
+
+use serde_json::json;
+use straightway_artifacts::keep::messages::LeaseRequest;
+use straightway_artifacts::warm::Keeper as _;
 
 use crate::bundles;
 use crate::node::commands::Outcome;
 use crate::node::machine::replace_file;
 use crate::scenario::{Command, HoldTime};
 use crate::site::Site;
-use crate::world::catalog::Version;
+use crate::world::catalog::{File, Repository, Version};
 
 impl Site {
     pub(crate) fn run(&self, index: usize, command: Command) -> Outcome {
@@ -42,6 +47,33 @@ impl Site {
     pub(crate) fn keys(&self, index: usize) -> Vec<String> {
         let listing = self.machines[index].spawn(|node| async move { node.response_keys().await });
         self.finish(listing).expect("an end")
+    }
+
+    /// The keys of a node's slices.
+    pub(crate) fn slices(&self, index: usize) -> BTreeSet<String> {
+        self.machines[index].node().expect("a running node").slice_keys().into_iter().collect()
+    }
+
+    /// Takes objects from a node's cache, as damage does.
+    pub(crate) fn lose_keys(&self, index: usize, keys: impl IntoIterator<Item = String>) {
+        for key in keys {
+            let losing =
+                self.machines[index].spawn(|node| async move { node.lose_key(&key).await });
+            self.finish(losing).expect("an end");
+        }
+    }
+
+    /// The step of `warm --keep` before its downloads.
+    pub(crate) fn lease(&self, repository: Repository, file: &File) {
+        let wanted = json!({
+            "path": repository.at_node(&file.path),
+            "digest": format!("sha256:{}", file.digest),
+            "bytes": file.bytes.len(),
+        });
+        let files = vec![serde_json::from_value(wanted).expect("a file")];
+        let request = LeaseRequest { files, ..LeaseRequest::default() };
+        let leasing = self.machines[0].spawn(|node| async move { node.lease(request).await });
+        self.finish(leasing).expect("an end").expect("a lease");
     }
 
     /// Changes the last file of a version while a node is down.

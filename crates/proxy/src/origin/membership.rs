@@ -72,7 +72,7 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn is_lasting(&self, _member: u64) -> bool {
         true
     }
-    /// Whether the slices of a body have owners that have set room aside for them, as while a command stores it for a keep.
+    /// Whether the slices of a body have owners that have set room aside for them, because it is kept or leased.
     fn has_room_for_slices(&self, _stem: &str) -> bool {
         false
     }

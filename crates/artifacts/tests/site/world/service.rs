@@ -224,7 +224,7 @@ fn document(value: &Value) -> Reply {
     Reply::ok(value.to_string()).with("content-type: application/json")
 }
 
-fn download(asked: &Asked, file: &File) -> Reply {
+pub(crate) fn download(asked: &Asked, file: &File) -> Reply {
     Reply::ranged(asked.field("range"), file.bytes.len(), |part| file.bytes.slice(part))
         .with("accept-ranges: bytes")
         .with(format!("etag: \"{}\"", file.digest))
