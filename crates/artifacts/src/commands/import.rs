@@ -12,7 +12,7 @@ use super::records::{Additions, paths_of, spelled};
 use crate::bundle::{ImportReport, OpenBundle};
 use crate::error::KeepError;
 use crate::keep::messages::KeepList;
-use crate::keep::{CommandLease, ResolvedPaths, WantedPaths, resolve};
+use crate::keep::{CommandLease, IncompleteBodies, ResolvedPaths, WantedPaths, resolve};
 use crate::ledger::Requester;
 use crate::service::Artifacts;
 use crate::warm::KeepTime;
@@ -106,7 +106,7 @@ impl Artifacts {
         let owner = Owner::Bundle(bundle.digest().into());
         let storing = async {
             if keep.is_some() {
-                Box::pin(self.keeps.clear_leftovers(lease)).await?;
+                Box::pin(self.keeps.clear_leftovers(lease, IncompleteBodies::Drop)).await?;
             }
             let report = Box::pin(bundle.store(&lease.unfinished)).await?;
             let resolved =

@@ -1,6 +1,7 @@
 //! `/api/leases`: the leases of clients that fetch their files themselves.
 use straightway_ledger::{LeaseId, LeasePhase, LedgerError};
 
+use super::leftovers::IncompleteBodies;
 use super::messages::{LeaseAnswer, LeaseRequest};
 use super::resolve::{WantedPaths, resolve};
 use super::service::Keeps;
@@ -29,14 +30,9 @@ impl Keeps {
         let resolved = resolve(Some(self), &self.routes(), &wanted).await;
         let files = resolved.into_iter().flat_map(|paths| paths.files.into_values());
         let Some(id) = running else {
-            return Ok(LeaseAnswer {
-                lease: self
-                    .begin_lease(requester, LeasePhase::Storing, files.collect())
-                    .await?
-                    .handed_over()
-                    .id
-                    .0,
-            });
+            let lease = self.begin_lease(requester, LeasePhase::Storing, files.collect()).await?;
+            lease.during(Box::pin(self.clear_leftovers(&lease, IncompleteBodies::Move))).await?;
+            return Ok(LeaseAnswer { lease: lease.handed_over().id.0 });
         };
         // A renewal that is cut off must not end it.
         let lease = self.resume_lease(requester, id).handed_over();

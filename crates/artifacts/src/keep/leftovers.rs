@@ -1,7 +1,7 @@
-//! Frees the room that earlier imports and downloads take under the stems of an import's lease.
+//! Frees the room that earlier imports and downloads take under the stems of a new lease.
 //!
 //! The lease protects those bytes wherever they lie, but the placement does not count them. A small member would thus have no room for
-//! its share, or would evict a file that the import has skipped.
+//! its share, or would evict a file that the command has skipped.
 use std::collections::BTreeSet;
 
 use straightway_ledger::{File, LeasePhase};
@@ -14,12 +14,25 @@ use super::service::Keeps;
 use crate::error::KeepError;
 use crate::placement::{Placement, at_offset};
 
+/// What becomes of a body that lacks slices.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum IncompleteBodies {
+    /// An import brings all slices anyway.
+    Drop,
+    /// A download fetches only the missing ones.
+    Move,
+}
+
 impl Keeps {
-    /// Drops the bodies that lack slices, and moves the whole ones to their holders. Files that are kept already stay as they are.
+    /// Moves the stored bodies to their holders. Files that are kept already stay as they are.
     ///
     /// # Errors
     /// The cluster cannot take a change now.
-    pub(crate) async fn clear_leftovers(&self, lease: &CommandLease) -> Result<(), KeepError> {
+    pub(crate) async fn clear_leftovers(
+        &self,
+        lease: &CommandLease,
+        incomplete: IncompleteBodies,
+    ) -> Result<(), KeepError> {
         let Some(replicas) = &self.replicas else { return Ok(()) };
         let stems = self.newly_placed(lease, &replicas.placement());
         let members = self.cluster().map_or(0, |cluster| cluster.members().len());
@@ -30,7 +43,10 @@ impl Keeps {
             for census in replicas.census(&mut others, stems).await {
                 // An absent member or another command may have the missing slices, and that command may have ended since the census.
                 let is_undisturbed = before.is_some() && before == self.change_with_one_lease();
-                if census.0.len() == members && is_undisturbed {
+                if incomplete == IncompleteBodies::Drop
+                    && census.0.len() == members
+                    && is_undisturbed
+                {
                     self.drop_incomplete(&census).await;
                 }
                 must_move |= has_misplaced_parts(&census);
@@ -53,8 +69,9 @@ impl Keeps {
     fn newly_placed(&self, lease: &CommandLease, placement: &Placement) -> Vec<String> {
         let ledger = self.ledger.copy.read();
         let Some(lease) = ledger.leases().get(&lease.id) else { return Vec::new() };
-        let bodies = lease.files().flat_map(File::keys).filter(|(stem, bytes)| {
-            *bytes > 0 && placement.stems.get(*stem).is_some_and(|placed| !placed.is_replicated)
+        let bodies = lease.files().flat_map(File::keys).filter(|(stem, _)| {
+            placement.is_worth_moving(stem)
+                && placement.stems.get(*stem).is_some_and(|placed| !placed.is_replicated)
         });
         let stems: BTreeSet<_> = bodies.map(|(stem, _)| stem.to_string()).collect();
         stems.into_iter().collect()

@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `service.rs` | [`Keeps`]: leases files, makes sure of their replicas, and releases and lists keeps |
 //! | `lease.rs`, `client_leases.rs` | the lease of one running command, and that of a client |
-//! | `leftovers.rs` | frees the room that stored files take outside the placement, before an import keeps them |
+//! | `leftovers.rs` | frees the room that stored files take outside the placement, before a command keeps them |
 //! | `resolve.rs` | turns the paths of a command into files of the ledger |
 //! | `names.rs` | which holds a name stands for |
 //! | `views.rs`, `versions.rs`, `records.rs` | the ledger as the admin API, the inventory and the mirrors read it |
@@ -37,6 +37,7 @@ mod views;
 mod watch;
 
 pub(crate) use lease::{CommandLease, RENEWAL_INTERVAL};
+pub(crate) use leftovers::IncompleteBodies;
 pub(crate) use names::{add_removed, owner_of};
 pub(crate) use resolve::{ResolvedPaths, WantedPaths, resolve};
 pub use service::Keeps;

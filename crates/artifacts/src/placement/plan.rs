@@ -206,6 +206,11 @@ impl Placement {
             .then(|| placed.bytes_where(|holders| holders & bit != 0))
     }
 
+    /// Whether a member that is not to hold a stem gains room by giving it up.
+    pub(crate) fn is_worth_moving(&self, stem: &str) -> bool {
+        self.stems.get(stem).is_some_and(|placed| placed.bytes > SMALL_BYTES && !placed.is_document)
+    }
+
     /// Whether a stem has fewer places than it should.
     pub(crate) fn lacks_room(&self, stem: &str) -> bool {
         self.stems.get(stem).is_some_and(|placed| {

@@ -43,10 +43,8 @@ pub(super) async fn answer(
             let (token, connection) =
                 (member_token(node, request.headers()), request.extensions().clone());
             let (turn, wanted) = read_paths::<KeepRequest>(request).await?;
-            // Replicas may take hours, during which other runs of `warm` renew their leases.
             let paths: usize = wanted.keeps.iter().map(|own| own.files.len()).sum();
-            let _turn =
-                SHORT_BODIES.try_acquire().ok().filter(|_| paths <= SHORT_PATHS).ok_or(turn);
+            let _turn = lasting_turn(turn, paths);
             json(&with_pulse(&connection, node.artifacts.keep(wanted, token, requester)).await?)
         }
         Method::DELETE => {
@@ -76,8 +74,10 @@ pub(super) async fn lease(
     authorize(node, request.headers(), Act::Purge)?;
     match *request.method() {
         Method::POST => {
-            let (_turn, wanted) = read_paths::<LeaseRequest>(request).await?;
-            json(&node.artifacts.keeps.lease(wanted, requester).await?)
+            let connection = request.extensions().clone();
+            let (turn, wanted) = read_paths::<LeaseRequest>(request).await?;
+            let _turn = lasting_turn(turn, wanted.files.len());
+            json(&with_pulse(&connection, node.artifacts.keeps.lease(wanted, requester)).await?)
         }
         Method::DELETE => {
             let mut lease = None;
@@ -130,4 +130,12 @@ pub(super) async fn choose(
 /// The operator's token, if other members want one for private paths.
 pub(super) fn member_token(node: &NodeState, headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned()
+}
+
+/// Exchanges the turn of a short body, because replicas may take hours, during which other runs of `warm` renew their leases.
+fn lasting_turn(
+    turn: Option<SemaphorePermit<'static>>,
+    paths: usize,
+) -> Option<SemaphorePermit<'static>> {
+    SHORT_BODIES.try_acquire().ok().filter(|_| paths <= SHORT_PATHS).or(turn)
 }
