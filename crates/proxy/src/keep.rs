@@ -18,6 +18,7 @@ pub use crate::store::replica::Replica;
 pub use crate::store::replica_transfer::{
     ReplicaError, ReplicaHeader, ReplicaObject, ReplicaSource, ReplicaStream,
 };
+pub use crate::store::strays::StraySlices;
 
 /// A path at the node whose responses are stored.
 #[derive(Debug, Clone)]

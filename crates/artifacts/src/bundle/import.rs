@@ -325,6 +325,7 @@ impl Import {
             if !request.is_for_shared_body() {
                 fields.insert(CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
             }
+            let _announced = self.keeps.announce_import(MirrorSite::stem_of(&request));
             *unfinished.lock() = Some(request.key().to_owned());
             self.holders.store(&request, (&fields, &digests), (blob.len, bytes)).await?;
             *unfinished.lock() = None;

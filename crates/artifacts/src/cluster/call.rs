@@ -69,6 +69,8 @@ pub enum MemberCall {
     Fingerprint(ReplicaObject),
     /// Has it remove these parts of a replica, which have wrong bytes.
     DropWrong(Box<Replica>, Vec<u64>),
+    /// Has it remove the slices under some stems that will never get a head.
+    DropStrays(Vec<String>),
     /// Asks what it has of models, images and packages.
     Inventory(CacheQuestion),
     /// Asks how far its copy of the ledger has come.
@@ -122,6 +124,8 @@ pub enum MemberAnswer {
     Fingerprint(Option<Fingerprint>),
     /// It has tried to remove them.
     DropWrong,
+    /// It has tried to remove them.
+    DropStrays,
     /// Its part of the inventory.
     Inventory(CacheAnswer),
     /// How far its copy has come.
@@ -242,6 +246,9 @@ pub struct StemHolding {
     /// Whether its cache protects them.
     pub(crate) is_kept: bool,
     pub(crate) replicas: Vec<Replica>,
+    /// Whether it runs an import that is storing a body under the stem. `None`: a member of the previous release does not tell.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) is_importing: Option<bool>,
 }
 
 /// What a pass has found.

@@ -105,6 +105,12 @@ impl Keeps {
                 self.storage().responses.drop_wrong_parts(&replica, parts).await;
                 MemberAnswer::DropWrong
             }
+            MemberCall::DropStrays(stems) => {
+                for stem in stems {
+                    self.drop_strays(&stem).await;
+                }
+                MemberAnswer::DropStrays
+            }
             MemberCall::Inventory(question) => {
                 let cache = self.proxy().ok_or("it has no mirrors")?.local_cache();
                 let answer = tokio::task::spawn_blocking(move || cache.answer(&question)).await;

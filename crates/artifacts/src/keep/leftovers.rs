@@ -24,7 +24,7 @@ pub(crate) enum IncompleteBodies {
 }
 
 impl Keeps {
-    /// Moves the stored bodies to their holders. Files that are kept already stay as they are.
+    /// Drops stray slices, and moves the stored bodies to their holders. Files that are kept already stay where they are.
     ///
     /// # Errors
     /// The cluster cannot take a change now.
@@ -33,6 +33,7 @@ impl Keeps {
         lease: &CommandLease,
         incomplete: IncompleteBodies,
     ) -> Result<(), KeepError> {
+        self.drop_leased_strays(lease).await;
         let Some(replicas) = &self.replicas else { return Ok(()) };
         let stems = self.newly_placed(lease, &replicas.placement());
         let members = self.cluster().map_or(0, |cluster| cluster.members().len());

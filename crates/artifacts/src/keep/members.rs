@@ -2,11 +2,12 @@
 //!
 //! A member that does not answer is left out: it owns nothing meanwhile.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use parking_lot::Mutex;
 use straightway_cache::{CacheError, Keep, KeepStem};
 use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
@@ -41,9 +42,16 @@ pub(super) struct KeepMembers {
     /// Set once the node has routes.
     pub(super) proxy: OnceLock<Arc<Proxy>>,
     pub(super) losses: KnownLosses,
+    /// For each import that runs at this node, the stem of the body that it is storing.
+    pub(super) imported_stems: Mutex<Vec<Weak<str>>>,
 }
 
 impl KeepMembers {
+    /// Whether an import at this node is storing a body under a stem, on any member.
+    pub(super) fn is_importing(&self, stem: &str) -> bool {
+        self.imported_stems.lock().iter().filter_map(Weak::upgrade).any(|other| *other == *stem)
+    }
+
     /// Returns once the responses that clients have received are stored. One slow download makes this take [`SETTLE_TIMEOUT`], so a
     /// request does it only once.
     pub(super) async fn wait_for_stores(&self) {

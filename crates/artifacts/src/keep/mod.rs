@@ -6,6 +6,7 @@
 //! | `service.rs` | [`Keeps`]: leases files, makes sure of their replicas, and releases and lists keeps |
 //! | `lease.rs`, `client_leases.rs` | the lease of one running command, and that of a client |
 //! | `leftovers.rs` | frees the room that stored files take outside the placement, before a command keeps them |
+//! | `strays.rs` | frees the slices that will never get a head |
 //! | `resolve.rs` | turns the paths of a command into files of the ledger |
 //! | `names.rs` | which holds a name stands for |
 //! | `views.rs`, `versions.rs`, `records.rs` | the ledger as the admin API, the inventory and the mirrors read it |
@@ -31,6 +32,7 @@ mod resolve;
 mod scrub;
 mod service;
 mod stored;
+mod strays;
 mod verify;
 mod versions;
 mod views;

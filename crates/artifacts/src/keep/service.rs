@@ -57,6 +57,7 @@ impl Keeps {
             ledger: ledger.clone(),
             proxy: OnceLock::new(),
             losses: KnownLosses::default(),
+            imported_stems: parking_lot::Mutex::default(),
         });
         let replicas = Replicator::start(&members).await;
         Arc::new(Self {

@@ -15,7 +15,7 @@ use crate::{ONE_TEST, bundles, offline_site};
 const MOMENT: Duration = Duration::from_secs(2);
 
 /// New sites that have imported a version without a keep. Its slices have other owners in each, because keys contain the service's port.
-fn sites_with(members: usize, version: Version) -> impl Iterator<Item = Site> {
+pub(crate) fn sites_with(members: usize, version: Version) -> impl Iterator<Item = Site> {
     (0..12).map(move |_| {
         let site = Site::start(offline_site(members)).expect("a cluster");
         site.succeeds(0, Command::Import(version, None));

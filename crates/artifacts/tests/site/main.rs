@@ -26,6 +26,7 @@ mod repeats;
 mod run;
 mod scenario;
 mod site;
+mod strays;
 mod upkeep;
 mod verify;
 mod world;

@@ -7,7 +7,6 @@ use serde::{Deserialize, Serialize};
 use straightway_cache::{CacheError, Object, Purge};
 use straightway_mirrors::HubRequest;
 
-use super::inspect::MAX_SLICES;
 use super::responses::{ResponseStore, hidden};
 use super::stored_response::StoredResponse;
 use crate::key::{KeyForm, ResponseKey};
@@ -168,35 +167,7 @@ impl ResponseStore {
         join_all(purges.iter().map(|what| self.purge(what))).await;
     }
 
-    /// Removes the slices under a stem beside the head of another body: theirs was replaced while their disk was away, or never came. Their keep
-    /// would protect them for good.
-    ///
-    /// They stay unless the stored head has its whole body, or is striped and `is_settled` says that no further slices are on their way.
-    pub async fn drop_replaced_slices(&self, stem: &str, is_settled: impl Fn() -> bool) {
-        let (store, most) = (self.uncounted(), usize::try_from(MAX_SLICES).unwrap_or(usize::MAX));
-        let mut keys =
-            store.cache.try_sorted_keys(&format!("{stem}#"), most).await.unwrap_or_default();
-        keys.retain(|key| ResponseKey::parse(key).is_slice());
-        let is_same_body = |one: &String, next: &String| {
-            let [one, next] = [one, next].map(|key| ResponseKey::parse(key));
-            (one.head, one.sliced_body) == (next.head, next.sliced_body)
-        };
-        for slices in keys.chunk_by(is_same_body).collect::<Vec<_>>() {
-            let slice = ResponseKey::parse(&slices[0]);
-            let Ok(Some(head)) = store.reopen(slice.head).await else { continue };
-            let is_own =
-                head.sliced().is_some_and(|body| Some(body.slices.number) == slice.sliced_body);
-            let is_complete = || {
-                self.content_in(&head).part == StoredPart::Body || head.is_striped() && is_settled()
-            };
-            if !is_own && is_complete() {
-                // Otherwise the next call tries again.
-                drop(store.cache.discard(slices).await);
-            }
-        }
-    }
-
-    fn content_in(&self, entry: &StoredResponse) -> StemContent {
+    pub(super) fn content_in(&self, entry: &StoredResponse) -> StemContent {
         let key = ResponseKey::parse(&entry.object.meta().key);
         let fields = entry.head.headers();
         let is_name = key.form == KeyForm::Name;

@@ -23,6 +23,7 @@ mod secrets;
 pub(crate) mod soft_purges;
 mod soft_rules;
 pub(crate) mod stored_response;
+pub(crate) mod strays;
 mod successor;
 pub(crate) mod tags;
 #[cfg(test)]

@@ -74,6 +74,7 @@ impl Replicator {
             duties: placement.duties(stem, self.cluster.id()),
             is_kept: self.store().is_kept(stem),
             replicas,
+            is_importing: Some(self.members.is_importing(stem)),
         };
         Some(stems.iter().zip(self.store().replicas(stems).await?).map(holding).collect())
     }

@@ -147,7 +147,8 @@ impl Keeps {
         }
     }
 
-    async fn census(&self, stem: &str) -> StemCensus {
+    /// What this node and the members that answer hold under a stem.
+    pub(in crate::keep) async fn census(&self, stem: &str) -> StemCensus {
         let stems = [stem.to_owned()];
         if let Some(replicas) = &self.replicas {
             return replicas.census(&mut replicas.others(), &stems).await.pop().unwrap_or_default();
@@ -156,7 +157,12 @@ impl Keeps {
         let holding = |replicas| {
             (
                 self.local_id(),
-                StemHolding { duties: Vec::new(), is_kept: responses.is_kept(stem), replicas },
+                StemHolding {
+                    duties: Vec::new(),
+                    is_kept: responses.is_kept(stem),
+                    replicas,
+                    is_importing: Some(self.members.is_importing(stem)),
+                },
             )
         };
         StemCensus(responses.replicas(&stems).await.into_iter().flatten().map(holding).collect())

@@ -237,6 +237,21 @@ async fn slices_without_a_head_go_once_a_striped_one_has_its_share() {
 }
 
 #[tokio::test]
+async fn stray_slices_stay_if_their_head_has_come_since_they_were_listed() {
+    let member = Member::new().await;
+    member.send(1, 0..2).await;
+    member.send(2, 1..3).await;
+    let strays = member.store.stray_slices(member.request.key()).await;
+    assert_eq!(strays.len(), 2);
+    member.upload(1).finish().await.unwrap();
+    for slices in &strays {
+        member.store.drop_stray_slices(slices).await;
+    }
+    assert!(!member.has_slices_of(2).await);
+    assert_eq!(member.sources().await, [1, 1, 0, 0]);
+}
+
+#[tokio::test]
 async fn neither_an_import_nor_a_census_relies_on_slices_that_a_fill_is_about_to_discard() {
     let member = Member::new().await;
     let _transient = member.store.transient.add(slices(1));

@@ -62,6 +62,7 @@ where
             | MemberCall::LastChecks(_)
             | MemberCall::Fingerprint(_)
             | MemberCall::DropWrong(..)
+            | MemberCall::DropStrays(_)
     ) {
         return Err(UNKNOWN_QUESTION.into());
     }
@@ -92,6 +93,7 @@ where
         | MemberCall::LastChecks(_)
         | MemberCall::Fingerprint(_)
         | MemberCall::DropWrong(..)
+        | MemberCall::DropStrays(_)
         | MemberCall::LedgerStatus
         | MemberCall::LedgerCopy => return Err(UNKNOWN_QUESTION.into()),
     })
@@ -164,6 +166,7 @@ pub(super) async fn encode_answer(
         | MemberAnswer::LastChecks(_)
         | MemberAnswer::Fingerprint(_)
         | MemberAnswer::DropWrong
+        | MemberAnswer::DropStrays
         | MemberAnswer::LedgerStatus(_)
         | MemberAnswer::LedgerCopy(_) => return Err(UNKNOWN_QUESTION.into()),
     };

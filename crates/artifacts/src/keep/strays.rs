@@ -1,0 +1,82 @@
+//! Frees the slices under kept stems that will never get a head, as after a node was killed during an import.
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use straightway_ledger::{File, Text};
+use straightway_proxy::keep::StraySlices;
+
+use super::lease::CommandLease;
+use super::members::batches;
+use super::replicas::StemCensus;
+use super::service::Keeps;
+use crate::cluster::{ANSWER_TIMEOUT, MemberCall};
+
+impl Keeps {
+    /// Has all members spare the slices under a stem, until the result is dropped.
+    #[must_use]
+    pub(crate) fn announce_import(&self, stem: &str) -> Arc<str> {
+        let stem = Arc::from(stem);
+        let mut imported = self.members.imported_stems.lock();
+        imported.retain(|stem| stem.strong_count() > 0);
+        imported.push(Arc::downgrade(&stem));
+        stem
+    }
+
+    /// Has all members free those under the stems of a lease.
+    pub(super) async fn drop_leased_strays(&self, lease: &CommandLease) {
+        let slice_len = self.storage().responses.slice_len();
+        let stems: Vec<_> = {
+            let ledger = self.ledger.copy.read();
+            let Some(lease) = ledger.leases().get(&lease.id) else { return };
+            let sliced = lease.files().flat_map(File::keys).filter(|(_, bytes)| *bytes > slice_len);
+            sliced.map(|(stem, _)| stem.to_string()).collect()
+        };
+        for stems in batches(&stems) {
+            let ask =
+                |member| self.call(member, MemberCall::DropStrays(stems.to_vec()), ANSWER_TIMEOUT);
+            if join_all(self.answering().into_iter().map(ask)).await.iter().any(Result::is_err) {
+                return;
+            }
+        }
+    }
+
+    /// Frees those of this node under all held stems.
+    pub(super) async fn drop_held_strays(&self) {
+        let slice_len = self.storage().responses.slice_len();
+        let is_sliced = |stem: &Text| self.ledger.copy.read().claim(stem) > Some(slice_len);
+        for stem in self.held_stems() {
+            if is_sliced(&stem) {
+                self.drop_strays(&stem).await;
+            }
+            tokio::task::consume_budget().await;
+        }
+    }
+
+    /// Frees those of this node under one stem. Cancel-safe.
+    pub(super) async fn drop_strays(&self, stem: &str) {
+        let responses = &self.storage().responses;
+        // Before the census, so that an import which has sent any of them is either announced or over.
+        let strays = responses.stray_slices(stem).await;
+        if strays.is_empty() {
+            return;
+        }
+        let census = self.census(stem).await;
+        let members =
+            self.cluster().map_or_else(|| vec![self.local_id()], |cluster| cluster.members());
+        for slices in &strays {
+            if !may_get_head(slices, &census, &members) {
+                responses.drop_stray_slices(slices).await;
+            }
+        }
+    }
+}
+
+/// An import stores its heads last, and a pass may copy that of another member.
+fn may_get_head(slices: &StraySlices, census: &StemCensus, members: &[u64]) -> bool {
+    members.iter().any(|member| {
+        census.0.get(member).is_none_or(|holding| {
+            holding.is_importing != Some(false)
+                || holding.replicas.iter().any(|replica| slices.belong_to(replica))
+        })
+    })
+}

@@ -1,0 +1,96 @@
+//! [`StraySlices`]: slices to which no head in this cache leads. A keep of their stem would protect them for good.
+use super::inspect::MAX_SLICES;
+use super::kept::StoredPart;
+use super::replica::Replica;
+use super::responses::ResponseStore;
+use super::stored_response::StoredResponse;
+use crate::key::ResponseKey;
+
+/// The slices of one body, whose head was lost or replaced, or has not come yet.
+#[derive(Debug)]
+pub struct StraySlices {
+    head_key: String,
+    number: u64,
+    keys: Vec<String>,
+}
+
+impl StraySlices {
+    /// Whether a copy of this replica's head would lead to them.
+    pub fn belong_to(&self, replica: &Replica) -> bool {
+        replica.slices.as_ref().is_some_and(|slices| slices.number == self.number)
+    }
+
+    fn lie_under(&self, head: &StoredResponse) -> bool {
+        head.slices.is_some_and(|slices| slices.number == self.number)
+    }
+}
+
+impl ResponseStore {
+    /// Those under a stem. Empty if the cache cannot tell now.
+    pub async fn stray_slices(&self, stem: &str) -> Vec<StraySlices> {
+        let store = self.uncounted();
+        let most = usize::try_from(MAX_SLICES).unwrap_or(usize::MAX);
+        let keys = store.cache.try_sorted_keys(&format!("{stem}#"), most).await.unwrap_or_default();
+        let mut strays = Vec::new();
+        for slices in by_body(keys) {
+            if let Ok(head) = store.reopen(&slices.head_key).await
+                && !head.is_some_and(|head| slices.lie_under(&head))
+            {
+                strays.push(slices);
+            }
+        }
+        strays
+    }
+
+    /// Removes slices for which no head is on its way. They stay if theirs has come since they were listed, or if it may lie on a disk
+    /// that is away and no whole body has replaced it. A failure is ignored.
+    pub async fn drop_stray_slices(&self, slices: &StraySlices) {
+        let store = self.uncounted();
+        let _turn = store.turn_at(&slices.head_key).await;
+        let is_useless = match store.reopen(&slices.head_key).await {
+            Ok(Some(head)) => {
+                !slices.lie_under(&head) && (self.has_body(&head) || !self.may_lack_disk())
+            }
+            Ok(None) => !self.may_hold(&slices.head_key) && !self.may_lack_disk(),
+            Err(_) => false,
+        };
+        if is_useless {
+            drop(store.cache.discard(&slices.keys).await);
+        }
+    }
+
+    /// Removes the slices under a stem beside the head of another body: theirs was replaced while their disk was away, or never came.
+    ///
+    /// They stay unless the stored head has its whole body, or is striped and `is_settled` says that no further slices are on their way.
+    pub async fn drop_replaced_slices(&self, stem: &str, is_settled: impl Fn() -> bool) {
+        let store = self.uncounted();
+        for slices in self.stray_slices(stem).await {
+            if let Ok(Some(head)) = store.reopen(&slices.head_key).await
+                && !slices.lie_under(&head)
+                && (self.has_body(&head) || head.is_striped() && is_settled())
+            {
+                // Otherwise the next call tries again.
+                drop(store.cache.discard(&slices.keys).await);
+            }
+        }
+    }
+
+    fn has_body(&self, head: &StoredResponse) -> bool {
+        self.content_in(head).part == StoredPart::Body
+    }
+}
+
+/// Groups the slices among sorted keys.
+fn by_body(keys: Vec<String>) -> Vec<StraySlices> {
+    let mut bodies = Vec::<StraySlices>::new();
+    for key in keys {
+        let ResponseKey { head, sliced_body: Some(number), .. } = ResponseKey::parse(&key) else {
+            continue;
+        };
+        match bodies.last_mut().filter(|last| last.number == number && last.head_key == head) {
+            Some(last) => last.keys.push(key),
+            None => bodies.push(StraySlices { head_key: head.to_owned(), number, keys: vec![key] }),
+        }
+    }
+    bodies
+}
