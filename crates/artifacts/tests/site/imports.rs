@@ -147,3 +147,20 @@ fn a_member_claims_room_for_its_surplus_before_it_fetches_its_share() {
     site.network.holds_copies.send_replace(false);
     assert!(site.timeline.run_until(10 * MOMENT, || claimed() + LEN as u64 <= while_fetching));
 }
+
+#[test]
+fn an_import_drops_no_body_that_another_one_has_completed_since_its_census() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let version = Repository::Large.version(0);
+    let site = sites_with(3, version).find(|site| !site.slices(2).is_empty()).expect("a slice");
+    site.lose_keys(2, site.slices(2).pop_first());
+    let hold = &site.network.holds_lists_for;
+    hold.send_replace(site.machines[0].cluster.as_ref().map(|member| member.id));
+    import_half(&site, version);
+    site.succeeds(1, Command::Import(version, None));
+    assert_ne!(hold.receiver_count(), 0, "no census is waiting");
+    hold.send_replace(None);
+    site.timeline.pass(MOMENT);
+    assert_eq!(site.download(1, version), Ok(()));
+}

@@ -40,6 +40,8 @@ pub(crate) struct Network {
     pub(crate) fails_read_backs: AtomicBool,
     /// While it is set, the bytes of each replica wait for its next change. Their receiver has a half-written object until then.
     pub(crate) holds_copies: watch::Sender<bool>,
+    /// The lists of replicas that this member has asked for reach it only once that changes.
+    pub(crate) holds_lists_for: watch::Sender<Option<u64>>,
     /// What happens to the next message.
     pub(crate) next_fate: Mutex<Fate>,
     random: Mutex<Random>,
@@ -69,6 +71,7 @@ impl Network {
             is_slow: AtomicBool::new(false),
             fails_read_backs: AtomicBool::new(false),
             holds_copies: watch::Sender::new(false),
+            holds_lists_for: watch::Sender::new(None),
             next_fate: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
         }
@@ -209,6 +212,10 @@ impl SimulatedLink {
             receiver.answer(call).await.map(|answer| sent_by_task(answer, &network))
         });
         let answer = answering.await.map_err(|_| UNREACHABLE)?;
+        if matches!(answer, Ok(MemberAnswer::Holdings(_))) {
+            let mut hold = self.network.holds_lists_for.subscribe();
+            drop(hold.wait_for(|member| *member != Some(self.id)).await);
+        }
         if fate == Fate::AnswerLost || !self.log.connects(self.id, member) {
             return Err(UNREACHABLE.into());
         }
