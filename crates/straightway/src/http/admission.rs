@@ -5,7 +5,7 @@ use http::header::{HOST, RETRY_AFTER};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, StatusCode};
 use straightway_cluster::Cluster;
-use straightway_mirrors::XET_FOLDER;
+use straightway_mirrors::{Preset, XET_FOLDER};
 
 use super::authorize::{authorize, authorize_aliases, is_listed};
 use super::client::Forwarded;
@@ -85,7 +85,9 @@ pub(super) fn check_reader(exchange: &Exchange, parts: &Parts) -> Option<Problem
     let problem = match private(node, parts) {
         Ok(has_token) if has_token || is_listed.is_none() => return None,
         Ok(_) => not_listed(exchange),
-        Err(_) if asks_about_its_token(node, parts) => return None,
+        Err(_) if asks_about_its_token(node, parts) || is_relayed_hub_read(node, parts) => {
+            return None;
+        }
         Err(problem) => problem,
     };
     let is_health = parts.uri.path() == health::PATH
@@ -101,6 +103,14 @@ fn asks_about_its_token(node: &NodeState, parts: &Parts) -> bool {
     node.tokens.name_in(&parts.headers).is_some()
         && route_of(node, parts)
             .is_some_and(|route| route.is_whoami(&parts.method, parts.uri.path()))
+}
+
+/// The member that a client asks has checked its rights. It may need other paths of a hub for the answer, such as the commit of a
+/// branch, which a single node would not check either.
+fn is_relayed_hub_read(node: &NodeState, parts: &Parts) -> bool {
+    matches!(parts.method, Method::GET | Method::HEAD)
+        && is_member(&parts.headers, node.cluster())
+        && route_of(node, parts).and_then(|route| route.preset()).is_some_and(Preset::is_hub)
 }
 
 /// The route that takes a valid request.

@@ -1,4 +1,6 @@
 //! An S3 client whose requests go to different members, as behind a load balancer.
+use straightway_testing::http::Client;
+
 use crate::nodes::Nodes;
 use crate::scripted::publisher::Publisher;
 use crate::scripted::s3::S3Client;
@@ -26,4 +28,47 @@ fn a_reader_keeps_its_commit_at_another_member() {
         hub.push_model(&model, &[("a", b"new")]);
         [first, read(1, "bob"), read(1, "ann"), read(2, "ann")] == ["old", "new", "old", "old"]
     });
+}
+
+#[test]
+fn a_token_for_one_branch_works_at_each_member_of_a_private_cluster() {
+    const SECRET: &str = "team-0123456789abcdef";
+    let mut hub = Publisher::start();
+    let commit = hub.push_model("org/m", &[("a", b"old")]);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("node.toml");
+    let token = folder.path().join("team.token");
+    let open = format!("s3 = '127.0.0.1:0'\n{}", hub.routes());
+    std::fs::write(&file, &open).unwrap();
+    std::fs::write(&token, SECRET).unwrap();
+    let nodes = Nodes::start_with(2, &["--config", file.to_str().unwrap()]);
+    // Only now, because a ticket would need a token too.
+    let private = format!(
+        "private = ['/']\n{open}[[token]]\nfile = '{}'\npath = '/huggingface/org/m/resolve/main/'",
+        token.display()
+    );
+    std::fs::write(&file, private).unwrap();
+    for at in 0..2 {
+        let mut admin = Client::connect(nodes.node(at).admin).unwrap();
+        assert_eq!(admin.request("POST", "/api/config", &[], None).unwrap().status, 200);
+    }
+    // Whichever member owns a response, the other one has to ask it.
+    for at in 0..2 {
+        if at == 1 {
+            // A member that the owner refuses would otherwise ask the hub.
+            hub.origin.stop();
+        }
+        let team = S3Client::signing(nodes.node(at), "team", SECRET);
+        let mut answers = Vec::new();
+        nodes.wait_for("the member has a majority", |_| {
+            answers = team.list("org/m/");
+            answers.push(team.read("org/m/a"));
+            answers.iter().all(|answer| answer != "ServiceUnavailable")
+        });
+        assert_eq!(answers, ["org/m/a", "old"], "at {at}");
+        assert_eq!(team.read(&format!("org/m@{commit}/a")), "AccessDenied");
+        assert_eq!(S3Client::anonymous(nodes.node(at)).read("org/m/a"), "AccessDenied");
+        let claim = [("straightway-member", "1")];
+        assert_eq!(nodes.get(at, "/huggingface/org/m/resolve/main/a", &claim).status, 401);
+    }
 }
