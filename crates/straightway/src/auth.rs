@@ -137,6 +137,15 @@ impl Tokens {
         named.map(|token| token.secret.clone()).collect()
     }
 
+    /// The decoded paths at which the rights of a request's token can begin: the private ones, and those that it is limited to.
+    pub(crate) fn boundaries(&self, headers: &HeaderMap) -> Vec<String> {
+        let Some(secret) = credentials::secret(headers) else { return Vec::new() };
+        let digest = digest(&secret);
+        let rules = self.rules.read();
+        let limits = rules.matching(&digest).filter_map(|token| token.paths.as_ref());
+        limits.chain([&rules.private]).flat_map(Paths::iter).map(String::from).collect()
+    }
+
     /// Whether this secret allows this.
     pub(crate) fn allow(&self, secret: &[u8], act: Act<'_>) -> bool {
         self.rules.read().judge(secret, act).is_ok()

@@ -25,6 +25,10 @@ impl Paths {
         self.all.is_empty()
     }
 
+    pub(super) fn iter(&self) -> impl Iterator<Item = &str> {
+        self.all.iter().map(PathPrefix::as_str)
+    }
+
     /// Whether any reading of a request path begins with one of the prefixes, or is such a folder without its last slash.
     pub(super) fn may_hold(&self, path: &str) -> bool {
         if reading::is_literal(path, self.longest) {

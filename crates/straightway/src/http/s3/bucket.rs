@@ -1,17 +1,19 @@
 //! [`Bucket`]: a mirror as one S3 client sees it. It makes the client's requests to the mirror, and checks its rights.
+use std::iter::once;
 use std::sync::Arc;
 
 use http::header::{AUTHORIZATION, HOST, LOCATION};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
-use straightway_mirrors::{HubQuestion, HubRequest, Place, Preset};
+use straightway_mirrors::{HubQuestion, HubRepository, HubRequest, Place, Preset};
 use straightway_proxy::{Proxy, ProxyRequest, Route};
-use straightway_s3::{ErrorCode, S3Error};
+use straightway_s3::{ErrorCode, ModelFolder, S3Error};
 
 use super::login::Login;
 use super::refusal;
+use crate::auth::Act;
 use crate::http::exchange::Exchange;
-use crate::http::{admission, proxied};
+use crate::http::{admission, proxied, text};
 
 /// Without its hub, a mirror redirects the former names of a model.
 const MAX_REDIRECTS: usize = 3;
@@ -64,10 +66,35 @@ impl<'a> Bucket<'a> {
         found.ok_or_else(|| S3Error::new(ErrorCode::NoSuchBucket, NO_BUCKET))
     }
 
-    /// Whether the client may know of the bucket. If the node has private paths, any of its tokens is enough.
+    /// The client may know of the bucket if it may read any part of it.
     pub(super) fn check_visible(&self) -> Result<(), S3Error> {
-        let token_counts = self.exchange.node().tokens.guard_reads();
-        if token_counts && self.login.bearer.is_ok() { Ok(()) } else { self.check_reader("") }
+        let Err(refusal) = self.check_reader("") else { return Ok(()) };
+        let paths = self.exchange.node().tokens.boundaries(&self.parts(Method::GET, "")?.headers);
+        let is_open = |path: &str| {
+            let target = text::path(path).to_string();
+            self.parts(Method::GET, &target).is_ok_and(|parts| self.route_of(&parts).is_ok())
+                && self.check_reader(&target).is_ok()
+        };
+        let mut inside =
+            paths.iter().filter_map(|path| path.strip_prefix(&self.route.settings.path));
+        if inside.any(is_open) { Ok(()) } else { Err(refusal) }
+    }
+
+    /// Checks the right to list a folder.
+    pub(super) fn check_folder(&self, folder: &ModelFolder) -> Result<(), S3Error> {
+        self.check_list(&HubRepository::named(folder.repository()), &folder.encoded_revision())
+    }
+
+    /// A list needs the right to the files. If the hub's list is private, it also needs a token for that or for the files.
+    fn check_list(&self, repository: &HubRepository, revision: &str) -> Result<(), S3Error> {
+        let files = format!("{}{revision}/", repository.files_path());
+        self.check_reader(&files)?;
+        let Err(refusal) = self.check_reader(&repository.list_path(revision)) else {
+            return Ok(());
+        };
+        let Parts { uri, headers, .. } = self.parts(Method::GET, &files)?;
+        let tokens = &self.exchange.node().tokens;
+        tokens.judge_any(&headers, once(Act::Read(uri.path()))).map_err(|_| refusal)
     }
 
     /// Applies the node's private paths and lists of clients.
@@ -128,10 +155,13 @@ impl<'a> Bucket<'a> {
             if response.status() == StatusCode::OK {
                 return Ok((response, target));
             }
-            let Some((moved, guarded)) = self.redirect(response.headers()) else {
+            let Some((moved, asked)) = self.redirect(response.headers()) else {
                 return Err(refusal::of_response(response.status(), response.headers()));
             };
-            self.check_reader(&guarded)?;
+            match asked.question {
+                HubQuestion::File(_) => self.check_reader(&moved)?,
+                _ => self.check_list(&asked.repository, &asked.revision)?,
+            }
             target = moved;
         }
         Err(refusal::unavailable("the hub redirects too often; use the model's present name"))
@@ -148,19 +178,14 @@ impl<'a> Bucket<'a> {
         (of_mirror.is_some() && hit.status == StatusCode::OK).then_some(head)
     }
 
-    /// The target of a redirect within the mirror, and the path whose rights count for it.
-    fn redirect(&self, fields: &HeaderMap) -> Option<(String, String)> {
+    /// The target of a redirect within the mirror, and its meaning.
+    fn redirect(&self, fields: &HeaderMap) -> Option<(String, HubRequest)> {
         let location: Uri = fields.get(LOCATION)?.to_str().ok()?.parse().ok()?;
         if location.authority().is_some_and(|host| host.as_str() != self.host) {
             return None;
         }
         let target = location.path_and_query()?.as_str().strip_prefix(&self.route.settings.path)?;
         let place = Place { host: None, path: target.split('?').next()?.to_owned(), query: None };
-        let asked = HubRequest::of(self.preset, &place)?;
-        let guarded = match asked.question {
-            HubQuestion::File(_) => place.path,
-            _ => format!("{}{}/", asked.repository.files_path(), asked.revision),
-        };
-        Some((target.to_owned(), guarded))
+        Some((target.to_owned(), HubRequest::of(self.preset, &place)?))
     }
 }

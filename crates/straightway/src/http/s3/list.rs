@@ -35,7 +35,6 @@ struct StoredVersion {
 pub(super) async fn page(bucket: &Bucket<'_>, request: &ListRequest) -> Result<Page, S3Error> {
     bucket.check_visible()?;
     let scope = PrefixScope::of(request.prefix());
-    let is_above = matches!(scope, PrefixScope::Above(_));
     let folders = match &scope {
         PrefixScope::Inside(folder) => BTreeSet::from([folder.clone()]),
         PrefixScope::Above(named) => folders_below(bucket, request, named.clone()).await?,
@@ -45,8 +44,8 @@ pub(super) async fn page(bucket: &Bucket<'_>, request: &ListRequest) -> Result<P
         let is_unnamed =
             matches!(&scope, PrefixScope::Above(named) if named.as_ref() != Some(&folder));
         match add_files(bucket, &folder, &mut pager).await {
-            Err(error) if is_above && error.code == ErrorCode::AccessDenied => {}
-            Err(error) if is_unnamed && error.code == ErrorCode::NoSuchKey => {}
+            Err(S3Error { code: ErrorCode::AccessDenied | ErrorCode::NoSuchKey, .. })
+                if is_unnamed => {}
             added => added?,
         }
     }
@@ -133,7 +132,7 @@ async fn folders_below(
 
 /// The inventory also has the private models that other clients have pulled with their logins at the hub.
 async fn is_readable(bucket: &Bucket<'_>, version: &StoredVersion) -> bool {
-    if bucket.check_reader(&version.folder.hub_path("")).is_err() {
+    if bucket.check_folder(&version.folder).is_err() {
         return false;
     }
     for target in &version.proofs {

@@ -37,7 +37,10 @@ impl<'a> PinnedModel<'a> {
         folder: &ModelFolder,
         file: Option<&str>,
     ) -> Result<Self, S3Error> {
-        bucket.check_reader(&folder.hub_path(file.unwrap_or_default()))?;
+        match file {
+            Some(file) => bucket.check_reader(&folder.hub_path(file))?,
+            None => bucket.check_folder(folder)?,
+        }
         let repository = HubRepository::named(folder.repository());
         if let Some(commit) = Commit::named(folder.revision()) {
             return Ok(Self { bucket, repository, commit, pin: None });

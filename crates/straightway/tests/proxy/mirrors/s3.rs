@@ -1,5 +1,6 @@
 //! The mirror of a hub as a bucket of the S3 listener.
 use straightway_testing::{random_bytes, wait_until};
+use tempfile::TempDir;
 
 use super::node::{ALWAYS_ASKS, Mirror};
 use crate::origins::publisher::Publisher;
@@ -21,6 +22,13 @@ fn hub_with(models: &[&str]) -> Publisher {
         hub.push_model(model, &[("a", b"old")]);
     }
     hub
+}
+
+/// The table of the token `team`, whose file is in this folder. Further keys may follow.
+fn token_in(folder: &TempDir) -> String {
+    let file = folder.path().join("team.token");
+    std::fs::write(&file, SECRET).unwrap();
+    format!("[[token]]\nfile = '{}'\n", file.display())
 }
 
 #[test]
@@ -153,13 +161,8 @@ fn the_reader_of_a_removed_commit_of_an_own_model_gets_errors() {
 fn a_private_model_needs_the_signature_of_its_token() {
     let hub = hub_with(&["open/m", "team/m", "other/m"]);
     let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("team.token");
-    std::fs::write(&file, SECRET).unwrap();
     let private = "private = ['/huggingface/team/', '/huggingface/other/']";
-    let token = format!(
-        "[[token]]\nfile = '{}'\naccess = 'read'\npath = ['/huggingface/team/']",
-        file.display()
-    );
+    let token = token_in(&folder) + "path = ['/huggingface/team/']";
     let site = Site::connected(&format!("{private}\n{}{token}", settings(&hub)));
     let team = S3Client::signing(&site.node, "team", SECRET);
     assert_eq!(["open/m/a", "team/m/a"].map(|key| team.read(key)), ["old"; 2]);
@@ -185,6 +188,7 @@ fn a_private_model_needs_the_signature_of_its_token() {
 fn a_list_hides_denied_models_and_those_of_a_login_at_the_hub() {
     let models = ["org/denied", "org/open", "org/personal"];
     let hub = hub_with(&models);
+    let at_commit = format!("org/denied@{:040}", 1);
     hub.intercept(|asked| {
         let is_refused =
             asked.target.contains("personal") && asked.field("authorization").is_none();
@@ -199,6 +203,7 @@ fn a_list_hides_denied_models_and_those_of_a_login_at_the_hub() {
     mirror.reload(&(settings(&hub) + "deny = ['org/denied']\n"));
     let client = S3Client::anonymous(&mirror.node);
     assert_eq!(client.list("org/&delimiter=/"), ["org/open/"]);
+    assert_eq!(client.list(&at_commit), ["AccessDenied"]);
     assert_eq!(
         models.map(|model| client.read(&format!("{model}/a"))),
         ["AccessDenied", "old", "NoSuchKey"]
@@ -227,15 +232,39 @@ fn no_signature_at_the_data_listener_reaches_the_hub() {
 }
 
 #[test]
-fn a_token_opens_no_public_bucket_to_an_unlisted_client() {
+fn a_token_shows_only_the_buckets_that_it_opens_a_part_of() {
     let hub = Publisher::start();
     let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("team.token");
-    std::fs::write(&file, SECRET).unwrap();
-    let keys = format!("allow_clients = '10.0.0.0/8'\n[[token]]\nfile = '{}'", file.display());
-    let site = Site::connected(&(settings(&hub) + &keys));
+    let url = hub.origin.url();
+    let routes = ["closed", "partly", "public"].map(|name| {
+        format!("[[route]]\nmirror = 'huggingface'\norigin = '{url}/{name}/'\npath = '/{name}/'\n")
+    });
+    let site = Site::connected(&format!(
+        "allow_clients = '10.0.0.0/8'\nprivate = ['/closed/', '/partly/team/', '/huggingface/']\n{}{}{}\
+         path = ['/huggingface/team/', '/partly/', '/public/']",
+        settings(&hub),
+        routes.concat(),
+        token_in(&folder),
+    ));
     let team = S3Client::signing(&site.node, "team", SECRET);
-    assert_eq!(team.list(""), ["AccessDenied"]);
+    assert_eq!(elements(&team.request("GET", "/", &[]), "Name"), ["huggingface", "partly"]);
+    assert_eq!(team.request("GET", "/public/", &[]).status, 403);
+}
+
+#[test]
+fn a_private_api_closes_lists_but_no_files() {
+    let hub = hub_with(&["open/m", "team/m"]);
+    let folder = tempfile::tempdir().unwrap();
+    let token = token_in(&folder) + "path = '/huggingface/team/'";
+    let site =
+        Site::connected(&format!("private = ['/huggingface/api/']\n{}{token}", settings(&hub)));
+    let anonymous = S3Client::anonymous(&site.node);
+    assert_eq!(anonymous.read("open/m/a"), "old");
+    assert_eq!(anonymous.list("open/m/"), ["AccessDenied"]);
+    assert!(anonymous.list("&delimiter=/").is_empty());
+    let team = S3Client::signing(&site.node, "team", SECRET);
+    assert_eq!(team.list("team/m/"), ["team/m/a"]);
+    assert_eq!(team.list("open/m/"), ["AccessDenied"]);
 }
 
 #[test]

@@ -22,9 +22,11 @@ impl S3Client {
         Self { login: Some((key_id, secret)), ..Self::anonymous(node) }
     }
 
+    /// A target that begins with a slash names its bucket itself.
     pub fn request(&self, method: &str, target: &str, fields: &[&str]) -> Answer {
         let (key, query) = target.split_once('?').unwrap_or((target, "x-id=GetObject"));
-        let path = format!("/huggingface/{key}");
+        let path =
+            if key.starts_with('/') { key.to_owned() } else { format!("/huggingface/{key}") };
         let signature = self.login.map(|(key_id, secret)| {
             let expires = straightway_proxy::clock::now_ms() / 1000 + 3600;
             let secret = hmac::Key::new(hmac::HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
