@@ -1,7 +1,7 @@
 //! [`S3Error`]: a refusal in the form that clients of S3 understand.
 use std::borrow::Cow;
 
-use http::header::{ALLOW, CONTENT_RANGE};
+use http::header::{ALLOW, CONTENT_RANGE, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
 
 use crate::xml::Document;
@@ -13,6 +13,7 @@ pub struct S3Error {
     pub code: ErrorCode,
     message: Cow<'static, str>,
     object_bytes: Option<u64>,
+    retry_after: Option<HeaderValue>,
 }
 
 /// The codes of S3. The name of a variant is sent as it is.
@@ -63,13 +64,19 @@ pub enum ErrorCode {
 impl S3Error {
     /// An error with a message, which clients show to their users.
     pub fn new(code: ErrorCode, message: impl Into<Cow<'static, str>>) -> Self {
-        Self { code, message: message.into(), object_bytes: None }
+        Self { code, message: message.into(), object_bytes: None, retry_after: None }
     }
 
     /// The error for a range outside a file of this length. The AWS Common Runtime recognises an empty file by it.
     pub fn invalid_range(object_bytes: u64) -> Self {
         let message = format!("the range lies outside the file, which has {object_bytes} bytes");
         Self { object_bytes: Some(object_bytes), ..Self::new(ErrorCode::InvalidRange, message) }
+    }
+
+    /// The same error with this value of `Retry-After`.
+    #[must_use]
+    pub fn with_retry_after(self, retry_after: Option<HeaderValue>) -> Self {
+        Self { retry_after, ..self }
     }
 
     /// The response, whose body the server leaves out for `HEAD`.
@@ -84,6 +91,7 @@ impl S3Error {
         *response.status_mut() = self.code.status();
         let range = self.object_bytes.and_then(|bytes| format!("bytes */{bytes}").try_into().ok());
         response.headers_mut().extend(range.map(|range| (CONTENT_RANGE, range)));
+        response.headers_mut().extend(self.retry_after.map(|value| (RETRY_AFTER, value)));
         if self.code == ErrorCode::MethodNotAllowed {
             response.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         }

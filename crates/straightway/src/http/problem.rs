@@ -161,6 +161,11 @@ impl Problem {
         self.status
     }
 
+    /// The value of its `Retry-After`.
+    pub(super) fn retry_after(&self) -> Option<HeaderValue> {
+        self.extra.iter().find(|(name, _)| name == RETRY_AFTER).map(|(_, value)| value.clone())
+    }
+
     /// The explanation.
     pub(super) fn into_detail(self) -> String {
         self.detail

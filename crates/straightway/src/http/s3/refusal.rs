@@ -1,6 +1,7 @@
 //! The errors of the node and of the hub, as errors of S3.
 use std::borrow::Cow;
 
+use http::header::RETRY_AFTER;
 use http::{HeaderMap, StatusCode};
 use straightway_proxy::{PinError, ProxyError};
 use straightway_s3::{ErrorCode, S3Error};
@@ -14,7 +15,9 @@ pub(super) fn unavailable(message: impl Into<Cow<'static, str>>) -> S3Error {
 }
 
 pub(super) fn of_problem(problem: Problem) -> S3Error {
+    let retry_after = problem.retry_after();
     S3Error::new(code_of(problem.status(), None), problem.into_detail())
+        .with_retry_after(retry_after)
 }
 
 pub(super) fn of_proxy(error: &ProxyError) -> S3Error {
@@ -35,6 +38,7 @@ pub(super) fn of_response(status: StatusCode, fields: &HeaderMap) -> S3Error {
     let message =
         text("x-error-message").map_or_else(|| format!("the hub answers {status}"), str::to_owned);
     S3Error::new(code_of(status, text("x-error-code")), message)
+        .with_retry_after(fields.get(RETRY_AFTER).cloned())
 }
 
 fn code_of(status: StatusCode, hub_code: Option<&str>) -> ErrorCode {
@@ -45,5 +49,18 @@ fn code_of(status: StatusCode, hub_code: Option<&str>) -> ErrorCode {
         (412, _) => ErrorCode::PreconditionFailed,
         (429, _) => ErrorCode::SlowDown,
         _ => ErrorCode::ServiceUnavailable,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_of_the_node_or_the_hub_is_passed_on() {
+        let fields = HeaderMap::from_iter([(RETRY_AFTER, 7.into())]);
+        let of_hub = of_response(StatusCode::TOO_MANY_REQUESTS, &fields);
+        assert_eq!(of_hub.into_response().headers()[RETRY_AFTER], "7");
+        assert_eq!(of_problem(Problem::busy("")).into_response().headers()[RETRY_AFTER], "1");
     }
 }
