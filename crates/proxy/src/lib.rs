@@ -43,6 +43,7 @@ pub use cache::response::{CacheResult, ProxyBody, ProxyResponse, StoredBody};
 pub use changes::{ChangeCounter, ChangeWatch};
 pub use error::ProxyError;
 pub use mirror::commit_pins::{Commit, CommitPins, PinError, PinName};
+pub use mirror::document_reader::DocumentError;
 pub use mirror::hot::MirrorHit;
 pub use mirror::lfs::ReadOnlyClient;
 pub use mirror::transfer;

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
+use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use http::request::Parts;
@@ -27,6 +28,7 @@ use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{CheckReport, RequestExplainer, RequestFinding, check};
 use crate::mirror::commit_pins::CommitPins;
+use crate::mirror::document_reader::DocumentError;
 use crate::mirror::hot::MirrorHit;
 use crate::mirror::lfs::{self, ReadOnlyClient};
 use crate::mirror::query::is_query;
@@ -300,16 +302,17 @@ impl Proxy {
         Ok(page)
     }
 
-    /// As [`Self::get`], for a `HEAD` or a document of a hub that the node reads itself. Only a 200 has a body.
+    /// As [`Self::get`], for a `HEAD` or a document of a hub that the node reads itself. Only a 200 has a body. To bound the
+    /// memory, the caller must drop that before it waits again.
     pub fn read_document<'a>(
         &'a self,
         request: &'a ProxyRequest,
-    ) -> BoxFuture<'a, Result<Response<Vec<u8>>, ProxyError>> {
+    ) -> BoxFuture<'a, Result<Response<Bytes>, DocumentError>> {
         Box::pin(async move {
-            self.mirrors
-                .read_document(request)
-                .await
-                .map_err(|error| self.explained(request, error))
+            self.mirrors.read_document(request).await.map_err(|error| match error {
+                DocumentError::Proxy(error) => self.explained(request, error).into(),
+                other => other,
+            })
         })
     }
 

@@ -1,38 +1,42 @@
 //! What the S3 listener asks of a hub's mirror, besides the bytes of files.
-use std::mem::take;
 use std::sync::Arc;
 
+use bytes::Bytes;
+use http::header::CONTENT_LENGTH;
 use http::{Method, Response, StatusCode};
-use straightway_mirrors::ListSearch;
 
-use super::reader::{OwnReader, read_body};
+use super::document_reader::DocumentError;
+use super::reader::OwnReader;
 use super::service::MirrorService;
 use super::steps::StepSource;
+use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::request::ProxyRequest;
-use crate::request::mirrored::MirrorStep;
-use crate::upstream::OriginError;
+use crate::request::mirrored::{MirrorStep, parsed};
 
 impl MirrorService {
     /// See [`Proxy::read_document`](crate::Proxy::read_document).
     pub(crate) async fn read_document(
         self: &Arc<Self>,
         client: &ProxyRequest,
-    ) -> Result<Response<Vec<u8>>, ProxyError> {
+    ) -> Result<Response<Bytes>, DocumentError> {
         let preset = client.preset().ok_or(ProxyError::NotStored)?;
         let mut request = client.derived(client.method.clone(), client.headers.clone());
         // This thread reads the bytes, and must not touch the mapping.
         request.client.takes_mapped = false;
-        let mut response = self.get_for_client(&Arc::new(request), preset).await?;
-        let head = take(&mut response.head);
-        let mut bytes = Vec::new();
-        if client.method == Method::GET && head.status() == StatusCode::OK {
-            let reading = read_body(response, ListSearch::MAX_PAGE_BYTES, |piece| {
-                bytes.extend_from_slice(piece);
-            });
-            let why = "the list or description of the model is too long, or incomplete";
-            reading.await.map_err(|_| OriginError::Broken(why.into()))?;
-        }
+        let ProxyResponse { head, body, .. } =
+            self.get_for_client(&Arc::new(request), preset).await?;
+        let bytes = match body {
+            _ if client.method != Method::GET || head.status() != StatusCode::OK => Bytes::new(),
+            // A list that is made from a record has one page of any length.
+            ProxyBody::Bytes(bytes) => bytes,
+            body => match body.into_delivery() {
+                Some(body) => {
+                    self.documents.read(parsed(head.headers(), &CONTENT_LENGTH), body).await?
+                }
+                None => Bytes::new(),
+            },
+        };
         Ok(head.map(|()| bytes))
     }
 

@@ -22,6 +22,7 @@
 mod ask;
 pub(crate) mod commit_pins;
 mod document;
+pub(crate) mod document_reader;
 mod fields;
 mod for_buckets;
 mod former;

@@ -1,6 +1,7 @@
 //! [`MirrorService`]: the top layer of the proxy, which turns a client's request into requests of the cache.
 use std::sync::Arc;
 
+use super::document_reader::DocumentReader;
 use super::lessons::Lessons;
 use super::lfs_links::RecentLinks;
 use super::pulls::PullTable;
@@ -20,6 +21,7 @@ pub(crate) struct MirrorService {
     pub(super) recent: RecentAnswers,
     pub(super) tokens: Tokens,
     pub(super) denials: DeniedLogins,
+    pub(super) documents: DocumentReader,
     pub(super) lessons: Lessons,
     pub(super) lfs_links: RecentLinks,
     pub(super) redirects: BodyRedirects,
@@ -35,6 +37,7 @@ impl MirrorService {
             tokens: Tokens::default(),
             redirects: BodyRedirects::default(),
             denials: DeniedLogins::default(),
+            documents: DocumentReader::new(),
             lessons: Lessons::default(),
             lfs_links: RecentLinks::default(),
             versions: VersionTables::default(),

@@ -2,6 +2,7 @@
 use std::iter::once;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use http::header::{AUTHORIZATION, HOST, LOCATION};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
@@ -143,7 +144,7 @@ impl<'a> Bucket<'a> {
         &self,
         method: Method,
         mut target: String,
-    ) -> Result<(Response<Vec<u8>>, String), S3Error> {
+    ) -> Result<(Response<Bytes>, String), S3Error> {
         for _ in 0..=MAX_REDIRECTS {
             let parts = self.parts(method.clone(), &target)?;
             if let Some(head) = self.remembered_head(&parts) {
@@ -151,7 +152,7 @@ impl<'a> Bucket<'a> {
             }
             let request = self.request(parts)?;
             let response = self.proxy.read_document(&request).await;
-            let response = response.map_err(|error| refusal::of_proxy(&error))?;
+            let response = response.map_err(|error| refusal::of_document(&error))?;
             if response.status() == StatusCode::OK {
                 return Ok((response, target));
             }
@@ -168,12 +169,12 @@ impl<'a> Bucket<'a> {
     }
 
     /// Each range needs the head of its file, which the thread usually remembers.
-    fn remembered_head(&self, parts: &Parts) -> Option<Response<Vec<u8>>> {
+    fn remembered_head(&self, parts: &Parts) -> Option<Response<Bytes>> {
         if parts.method != Method::HEAD {
             return None;
         }
         let (hit, of_mirror) = self.proxy.find_hot(parts, self.exchange.is_https())?;
-        let mut head = Response::new(Vec::new());
+        let mut head = Response::new(Bytes::new());
         *head.headers_mut() = hit.fields;
         (of_mirror.is_some() && hit.status == StatusCode::OK).then_some(head)
     }

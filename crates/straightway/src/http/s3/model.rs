@@ -131,6 +131,7 @@ impl<'a> PinnedModel<'a> {
                 return Ok(());
             };
             target = next;
+            drop(page);
             tokio::task::yield_now().await;
         }
         Err(S3Error::new(

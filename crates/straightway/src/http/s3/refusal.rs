@@ -3,7 +3,7 @@ use std::borrow::Cow;
 
 use http::header::RETRY_AFTER;
 use http::{HeaderMap, StatusCode};
-use straightway_proxy::{PinError, ProxyError};
+use straightway_proxy::{DocumentError, PinError};
 use straightway_s3::{ErrorCode, S3Error};
 
 use crate::http::problem::Problem;
@@ -20,8 +20,12 @@ pub(super) fn of_problem(problem: Problem) -> S3Error {
         .with_retry_after(retry_after)
 }
 
-pub(super) fn of_proxy(error: &ProxyError) -> S3Error {
-    of_problem(proxied::problem(error))
+pub(super) fn of_document(error: &DocumentError) -> S3Error {
+    match error {
+        DocumentError::Proxy(error) => of_problem(proxied::problem(error)),
+        DocumentError::TooLong => S3Error::new(ErrorCode::InvalidRequest, error.to_string()),
+        DocumentError::Busy => S3Error::new(ErrorCode::SlowDown, error.to_string()),
+    }
 }
 
 pub(super) fn of_pin(error: PinError) -> S3Error {

@@ -1,0 +1,95 @@
+//! [`DocumentReader`]: reads the lists and descriptions of a hub into bounded memory, for any number of S3 clients.
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _};
+use straightway_mirrors::ListSearch;
+use thiserror::Error;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::error::ProxyError;
+
+/// The documents of most models are shorter. They need no permit, so a hub that stalls in long ones does not hold them up.
+const SHORT_BYTES: usize = 64 << 10;
+/// Longer documents that are read at a time.
+const MAX_LONG: usize = 4;
+const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why a document of a hub was not read.
+#[derive(Debug, Error)]
+pub enum DocumentError {
+    /// The mirror has no response, or not all of it.
+    #[error(transparent)]
+    Proxy(#[from] ProxyError),
+    /// It is beyond the limit.
+    #[error(
+        "the hub's description or list of this repository is too long; use ORG/MODEL@COMMIT, or read files by their keys"
+    )]
+    TooLong,
+    /// No permit came in time.
+    #[error("too many clients list large repositories; try again")]
+    Busy,
+}
+
+#[derive(Debug)]
+pub(super) struct DocumentReader {
+    permits: Semaphore,
+}
+
+impl DocumentReader {
+    pub(super) fn new() -> Self {
+        Self { permits: Semaphore::new(MAX_LONG) }
+    }
+
+    /// The permit ends with the call, so the caller must drop the bytes before it waits again.
+    pub(super) async fn read(
+        &self,
+        stated_len: Option<usize>,
+        mut body: impl Stream<Item = Result<Bytes, ProxyError>> + Unpin,
+    ) -> Result<Bytes, DocumentError> {
+        let mut document = Vec::new();
+        let mut permit = None;
+        loop {
+            // A stated length counts before the first piece, which may be the whole document.
+            let len = document.len().max(stated_len.unwrap_or_default());
+            if len > ListSearch::MAX_PAGE_BYTES {
+                return Err(DocumentError::TooLong);
+            }
+            if len > SHORT_BYTES && permit.is_none() {
+                let acquired = timeout(PERMIT_TIMEOUT, self.permits.acquire()).await;
+                permit = Some(acquired.map_err(|_| DocumentError::Busy)?);
+            }
+            let Some(piece) = body.next().await else { return Ok(document.into()) };
+            document.extend_from_slice(&piece?);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::{FutureExt as _, stream};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_few_long_documents_are_in_memory_at_a_time() {
+        let reader = DocumentReader::new();
+        let body = |len: usize| stream::iter([Ok(Bytes::from(vec![0; len]))]);
+        let mut stalled = Vec::new();
+        for _ in 0..MAX_LONG {
+            let mut reading =
+                Box::pin(reader.read(None, body(SHORT_BYTES + 1).chain(stream::pending())));
+            assert!(reading.as_mut().now_or_never().is_none());
+            stalled.push(reading);
+        }
+        assert!(reader.read(None, body(SHORT_BYTES)).await.is_ok());
+        assert!(matches!(reader.read(None, body(SHORT_BYTES + 1)).await, Err(DocumentError::Busy)));
+        let stated = reader.read(Some(SHORT_BYTES + 1), body(0)).await;
+        assert!(matches!(stated, Err(DocumentError::Busy)));
+        stalled.pop();
+        assert!(reader.read(None, body(SHORT_BYTES + 1)).await.is_ok());
+        let too_long = reader.read(None, body(ListSearch::MAX_PAGE_BYTES + 1)).await;
+        assert!(matches!(too_long, Err(DocumentError::TooLong)));
+    }
+}
