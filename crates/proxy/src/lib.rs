@@ -46,6 +46,7 @@ pub use mirror::commit_pins::{Commit, CommitPins, PinError, PinName};
 pub use mirror::document_reader::DocumentError;
 pub use mirror::hot::MirrorHit;
 pub use mirror::lfs::ReadOnlyClient;
+pub use mirror::page_spans::{PageSpan, PageSpans};
 pub use mirror::transfer;
 pub use origin::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 pub use origin::peers::FROM_MEMBER;

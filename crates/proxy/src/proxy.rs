@@ -31,6 +31,7 @@ use crate::mirror::commit_pins::CommitPins;
 use crate::mirror::document_reader::DocumentError;
 use crate::mirror::hot::MirrorHit;
 use crate::mirror::lfs::{self, ReadOnlyClient};
+use crate::mirror::page_spans::PageSpans;
 use crate::mirror::query::is_query;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
@@ -330,6 +331,11 @@ impl Proxy {
     pub fn open_journals(&self, data_dir: &Path) {
         self.commit_pins.open_journal(data_dir.join("commit-pins"));
         self.cache.range_ledgers.open_journal(data_dir.join("range-sums"));
+    }
+
+    /// The pages of lists that the S3 listener has read.
+    pub fn page_spans(&self) -> &PageSpans {
+        &self.mirrors.page_spans
     }
 
     /// This node's part of the inventory.

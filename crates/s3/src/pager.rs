@@ -65,13 +65,18 @@ impl<'a> Pager<'a> {
         None
     }
 
-    /// Whether a file lies in the range of the page so far. If not, the caller need not check the right to it.
-    pub fn wants(&self, folder: &ModelFolder, path: &str) -> bool {
-        let key = [folder.as_str(), path].concat();
-        let name = self.request.common_prefix(&key).unwrap_or(&key);
-        let fits = self.entries.len() <= self.request.max_keys
-            || self.entries.last_key_value().is_some_and(|(last, _)| name < last.as_str());
-        fits && key.starts_with(&self.request.prefix) && name > self.position()
+    /// Whether a file with a path from `lowest` to `highest` could change the page. If not, the caller need not read or check such files.
+    pub fn wants(&self, folder: &ModelFolder, lowest: &str, highest: &str) -> bool {
+        let ListRequest { prefix, max_keys, .. } = self.request;
+        let [lowest, highest] = [lowest, highest].map(|path| [folder.as_str(), path].concat());
+        let meets_prefix = highest >= *prefix && (lowest < *prefix || lowest.starts_with(prefix));
+        // Entries have the order of their keys.
+        let first = self.request.common_prefix(&lowest).unwrap_or(&lowest);
+        let last = self.request.common_prefix(&highest).unwrap_or(&highest);
+        let fits = self.entries.len() <= *max_keys
+            || self.entries.last_key_value().is_some_and(|(end, _)| first < end.as_str());
+        let is_known = first == last && self.entries.contains_key(first);
+        meets_prefix && fits && !is_known && last > self.position()
     }
 
     /// Adds a file by its decoded path in a folder, in any order. A path that no key can name, such as `../x`, is left out.

@@ -34,6 +34,7 @@ mod lessons;
 pub(crate) mod lfs;
 mod lfs_links;
 mod lists;
+pub(crate) mod page_spans;
 mod paths_info;
 pub(crate) mod pulls;
 pub(crate) mod query;

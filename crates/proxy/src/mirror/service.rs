@@ -4,6 +4,7 @@ use std::sync::Arc;
 use super::document_reader::DocumentReader;
 use super::lessons::Lessons;
 use super::lfs_links::RecentLinks;
+use super::page_spans::PageSpans;
 use super::pulls::PullTable;
 use super::recent::{RecentAnswers, Reuse, StoredRevision};
 use super::redirects::BodyRedirects;
@@ -17,6 +18,7 @@ use crate::upstream::Tokens;
 #[derive(Debug)]
 pub(crate) struct MirrorService {
     pub(crate) cache: Arc<HttpCache>,
+    pub(crate) page_spans: PageSpans,
     pub(crate) pulls: PullTable,
     pub(super) recent: RecentAnswers,
     pub(super) tokens: Tokens,
@@ -32,6 +34,7 @@ impl MirrorService {
     pub(crate) fn new(cache: Arc<HttpCache>) -> Self {
         Self {
             cache,
+            page_spans: PageSpans::default(),
             pulls: PullTable::default(),
             recent: RecentAnswers::default(),
             tokens: Tokens::default(),

@@ -23,8 +23,14 @@ fn list(keys: &[impl AsRef<str>], query: &str) -> Listed {
     while let Some(folder) = pager.next_folder() {
         fetched.push(folder.repository().to_owned());
         pager.add_file(&folder, "../never-listed", file_info());
-        for key in keys.iter().filter(|key| *key.folder() == folder) {
-            pager.add_file(&folder, key.file(), file_info());
+        let files: Vec<_> =
+            keys.iter().filter(|key| *key.folder() == folder).map(ObjectKey::file).collect();
+        for paths in files.chunks(2) {
+            if pager.wants(&folder, paths.iter().min().unwrap(), paths.iter().max().unwrap()) {
+                for path in paths {
+                    pager.add_file(&folder, path, file_info());
+                }
+            }
         }
     }
     let page = pager.finish();
@@ -72,7 +78,7 @@ fn the_document_has_the_fields_of_s3() {
 proptest! {
     #[test]
     fn the_pages_together_are_the_whole_listing(
-        keys in vec("[ab]-?/[ab]-?(@a|@refs/pr/1)?(/[ab +｡😀]{1,2}){1,2}", 0..24),
+        keys in vec("(a/a|[ab]-?/[ab]-?(@a|@refs/pr/1)?)(/[ab +｡😀]{1,2}){1,2}", 0..24),
         prefix in "(a(/(a(/a?)?)?)?)?",
         delimiter in "[/a-]{0,2}",
         after in "(a/[ab/]{0,3})?",

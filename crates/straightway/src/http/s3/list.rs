@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use http::Method;
 use straightway_artifacts::inventory::Artifact;
-use straightway_mirrors::ArtifactName;
+use straightway_mirrors::{ArtifactName, ListedFile};
 use straightway_s3::{
     ErrorCode, FileInfo, ListEntry, ListRequest, ModelFolder, ObjectKey, Page, Pager, PrefixScope,
     S3Error,
@@ -66,23 +66,25 @@ async fn add_files(
     };
     let has_private_paths = bucket.exchange.node().tokens.guard_reads();
     let modified_seconds = i64::from(model.commit.date_seconds);
-    let listing = model.each_file(|file| {
-        if pager.wants(folder, &file.path)
-            && (!has_private_paths || bucket.check_reader(&folder.hub_path(&file.path)).is_ok())
+    let mut list = model.files();
+    loop {
+        let files = match list
+            .next_page(|lowest, highest| pager.wants(folder, lowest, highest))
+            .await
         {
-            let etag =
-                file.digest.map(|digest| format!("\"{}\"", digest.hex())).unwrap_or_default();
-            pager.add_file(
-                folder,
-                &file.path,
-                FileInfo { size_bytes: file.len, etag, modified_seconds },
-            );
+            Ok(Some(files)) => files,
+            Ok(None) => return model.confirm().await,
+            Err(error) if error.code == ErrorCode::NoSuchKey && !model.may_move() => return Ok(()),
+            Err(error) => return Err(model.explained(error)),
+        };
+        for ListedFile { path, len, digest } in files {
+            if pager.wants(folder, &path, &path)
+                && (!has_private_paths || bucket.check_reader(&folder.hub_path(&path)).is_ok())
+            {
+                let etag = digest.map(|digest| format!("\"{}\"", digest.hex())).unwrap_or_default();
+                pager.add_file(folder, &path, FileInfo { size_bytes: len, etag, modified_seconds });
+            }
         }
-    });
-    match listing.await {
-        Ok(()) => model.confirm().await,
-        Err(error) if error.code == ErrorCode::NoSuchKey && !model.may_move() => Ok(()),
-        Err(error) => Err(error),
     }
 }
 

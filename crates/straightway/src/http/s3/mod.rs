@@ -3,6 +3,7 @@
 //! It translates a request into those that a client of the hub would send. So storage, outages, rights and the zero-copy path are the
 //! mirror's. The crate `straightway-s3` has the protocol.
 mod bucket;
+mod file_list;
 mod list;
 mod login;
 mod model;

@@ -1,16 +1,14 @@
 //! [`PinnedModel`]: the one commit that a folder of a bucket stands for, for one reader.
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, HeaderValue, Method};
-use straightway_mirrors::{HubRepository, HubRequest, ListedFile};
+use straightway_mirrors::{HubRepository, HubRequest};
 use straightway_proxy::{Commit, CommitPins, PinName};
 use straightway_s3::{ErrorCode, ModelFolder, ObjectKey, S3Error};
 use tokio::time::timeout;
 
 use super::bucket::Bucket;
+use super::file_list::FileList;
 use super::refusal::{self, unavailable};
-
-/// Most pages of the hub's list of one commit.
-const MAX_PAGES: usize = 1000;
 
 /// A model that the client may read, as far as the node's rights go.
 pub(super) struct PinnedModel<'a> {
@@ -96,12 +94,7 @@ impl<'a> PinnedModel<'a> {
         let mut len =
             fields.get(CONTENT_LENGTH).and_then(|len| len.to_str().ok()?.parse::<u64>().ok());
         if len.is_none() {
-            self.each_file(|file| {
-                if file.path == key.file() {
-                    len = Some(file.len);
-                }
-            })
-            .await?;
+            len = self.listed_len(key.file()).await.map_err(|error| self.explained(error))?;
         }
         let Some((etag, len)) = etag_in(fields).zip(len) else {
             return Err(unavailable("the hub states no ETag or no length for this file"));
@@ -114,33 +107,24 @@ impl<'a> PinnedModel<'a> {
         })
     }
 
-    /// Visits the files of the commit, stored or not.
-    pub(super) async fn each_file(&self, mut visit: impl FnMut(ListedFile)) -> Result<(), S3Error> {
-        let mut target = self.repository.list_path(&self.commit.id);
-        for number in 0..MAX_PAGES {
-            let fetched = self.bucket.fetch(Method::GET, target).await;
-            if number > 0 && fetched.as_ref().is_err_and(|error| error.code == ErrorCode::NoSuchKey)
-            {
-                return Err(unavailable("the hub lacks a page of the model's list; try again"));
-            }
-            let (page, _) = fetched.map_err(|error| self.explained(error))?;
-            let files =
-                ListedFile::all_in(page.body()).map_err(|error| unavailable(error.to_string()))?;
-            files.into_iter().for_each(&mut visit);
-            let Some(next) = self.repository.next_page(&self.commit.id, page.headers()) else {
-                return Ok(());
-            };
-            target = next;
-            drop(page);
-            tokio::task::yield_now().await;
-        }
-        Err(S3Error::new(
-            ErrorCode::InvalidRequest,
-            "the repository has too many files to list; read them by their keys",
-        ))
+    pub(super) fn files(&self) -> FileList<'_> {
+        FileList::new(self.bucket, &self.repository, &self.commit.id)
     }
 
-    fn explained(&self, error: S3Error) -> S3Error {
+    async fn listed_len(&self, path: &str) -> Result<Option<u64>, S3Error> {
+        let mut list = self.files();
+        while let Some(files) =
+            list.next_page(|lowest, highest| (lowest..=highest).contains(&path)).await?
+        {
+            if let Some(file) = files.iter().find(|file| file.path == path) {
+                return Ok(Some(file.len));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Names the pinned commit in the error for a missing file or list.
+    pub(super) fn explained(&self, error: S3Error) -> S3Error {
         if error.code == ErrorCode::NoSuchKey && self.may_move() { self.absence() } else { error }
     }
 

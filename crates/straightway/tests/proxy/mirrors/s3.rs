@@ -283,3 +283,25 @@ fn a_list_fails_if_the_hub_lacks_a_later_page() {
     let client = S3Client::anonymous(&site.node);
     assert_eq!(client.list(&format!("org/m@{commit}/")), ["ServiceUnavailable"]);
 }
+
+#[test]
+fn a_page_reads_only_the_pages_of_the_hub_that_it_needs() {
+    let hub = Publisher::start();
+    let files = ["a", "b", "c/1", "c/2", "e", "d", "f", "g"].map(|path| (path, &b"old"[..]));
+    let commit = hub.push_model("org/m", &files);
+    let site = Site::connected(&settings(&hub));
+    let client = S3Client::anonymous(&site.node);
+    let folder = format!("org/m@{commit}/");
+    assert_eq!(client.list(&folder).len(), files.len());
+    site.run(&["purge", "--prefix", "/huggingface/api/"]);
+    hub.intercept(|asked| {
+        ["cursor=1", "cursor=3"]
+            .iter()
+            .any(|end| asked.target.ends_with(end))
+            .then(|| Reply::status(404))
+    });
+    for query in ["d".to_owned(), format!("&start-after={folder}c/2&max-keys=1")] {
+        assert_eq!(client.list(&format!("{folder}{query}")), [format!("{folder}d")], "{query}");
+    }
+    assert_eq!(client.list(&folder), ["ServiceUnavailable"], "the other pages are gone");
+}

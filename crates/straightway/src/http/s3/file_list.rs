@@ -1,0 +1,71 @@
+//! [`FileList`]: reads the hub's list of one commit, without the pages that the caller does not need.
+use http::Method;
+use straightway_mirrors::{HubRepository, ListedFile};
+use straightway_s3::{ErrorCode, S3Error};
+
+use super::bucket::Bucket;
+use super::refusal::unavailable;
+
+/// Most pages of the hub's list of one commit.
+const MAX_PAGES: usize = 1000;
+
+/// The files of a commit, stored or not.
+pub(super) struct FileList<'a> {
+    bucket: &'a Bucket<'a>,
+    repository: &'a HubRepository,
+    commit: &'a str,
+    /// The target of the next page.
+    next: Option<String>,
+    pages: usize,
+}
+
+impl<'a> FileList<'a> {
+    pub(super) fn new(
+        bucket: &'a Bucket<'a>,
+        repository: &'a HubRepository,
+        commit: &'a str,
+    ) -> Self {
+        Self { bucket, repository, commit, next: Some(repository.list_path(commit)), pages: 0 }
+    }
+
+    /// The files of the next page, which the caller must drop before it waits again. `wants` gets the lowest and the highest path of
+    /// a known page. The first page is always read, because it shows that the mirror still serves the commit.
+    pub(super) async fn next_page(
+        &mut self,
+        wants: impl Fn(&str, &str) -> bool,
+    ) -> Result<Option<Vec<ListedFile>>, S3Error> {
+        while let Some(target) = self.next.take() {
+            self.pages += 1;
+            if self.pages == 1 {
+                return self.read(target).await.map(Some);
+            }
+            if self.pages > MAX_PAGES {
+                let message = "the repository has too many files to list; read them by their keys";
+                return Err(S3Error::new(ErrorCode::InvalidRequest, message));
+            }
+            let spans = self.bucket.proxy.page_spans();
+            if let Some(span) = spans.find(&self.bucket.route, &target)
+                && !span.paths.as_ref().is_some_and(|paths| wants(paths.start(), paths.end()))
+            {
+                self.next.clone_from(&span.next);
+                continue;
+            }
+            tokio::task::yield_now().await;
+            let files = match self.read(target.clone()).await {
+                Err(error) if error.code == ErrorCode::NoSuchKey => {
+                    return Err(unavailable("the hub lacks a page of the model's list; try again"));
+                }
+                read => read?,
+            };
+            spans.note(&self.bucket.route, &target, &files, self.next.as_deref());
+            return Ok(Some(files));
+        }
+        Ok(None)
+    }
+
+    async fn read(&mut self, target: String) -> Result<Vec<ListedFile>, S3Error> {
+        let (page, _) = self.bucket.fetch(Method::GET, target).await?;
+        self.next = self.repository.next_page(self.commit, page.headers());
+        ListedFile::all_in(page.body()).map_err(|error| unavailable(error.to_string()))
+    }
+}
