@@ -23,7 +23,7 @@ use straightway_mirrors::record::RecordKind;
 
 use crate::body::service::BodyService;
 use crate::cache::hot::HotHit;
-use crate::cache::response::{ProxyResponse, StoredBody};
+use crate::cache::response::{CacheResult, ProxyResponse, StoredBody};
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::explain::{CheckReport, RequestExplainer, RequestFinding, check};
@@ -308,7 +308,7 @@ impl Proxy {
     pub fn read_document<'a>(
         &'a self,
         request: &'a ProxyRequest,
-    ) -> BoxFuture<'a, Result<Response<Bytes>, DocumentError>> {
+    ) -> BoxFuture<'a, Result<(Response<Bytes>, CacheResult), DocumentError>> {
         Box::pin(async move {
             self.mirrors.read_document(request).await.map_err(|error| match error {
                 DocumentError::Proxy(error) => self.explained(request, error).into(),

@@ -9,7 +9,7 @@ use super::document_reader::DocumentError;
 use super::reader::OwnReader;
 use super::service::MirrorService;
 use super::steps::StepSource;
-use crate::cache::response::{ProxyBody, ProxyResponse};
+use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, parsed};
@@ -19,12 +19,12 @@ impl MirrorService {
     pub(crate) async fn read_document(
         self: &Arc<Self>,
         client: &ProxyRequest,
-    ) -> Result<Response<Bytes>, DocumentError> {
+    ) -> Result<(Response<Bytes>, CacheResult), DocumentError> {
         let preset = client.preset().ok_or(ProxyError::NotStored)?;
         let mut request = client.derived(client.method.clone(), client.headers.clone());
         // This thread reads the bytes, and must not touch the mapping.
         request.client.takes_mapped = false;
-        let ProxyResponse { head, body, .. } =
+        let ProxyResponse { head, body, result } =
             self.get_for_client(&Arc::new(request), preset).await?;
         let bytes = match body {
             _ if client.method != Method::GET || head.status() != StatusCode::OK => Bytes::new(),
@@ -37,7 +37,7 @@ impl MirrorService {
                 None => Bytes::new(),
             },
         };
-        Ok(head.map(|()| bytes))
+        Ok((head.map(|()| bytes), result))
     }
 
     /// See [`Proxy::is_stored_for_all`](crate::Proxy::is_stored_for_all).

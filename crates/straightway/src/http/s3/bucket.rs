@@ -7,7 +7,7 @@ use http::header::{AUTHORIZATION, HOST, LOCATION};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use straightway_mirrors::{HubQuestion, HubRepository, HubRequest, Place, Preset};
-use straightway_proxy::{Proxy, ProxyRequest, Route};
+use straightway_proxy::{Proxy, ProxyRequest, Reason, Route};
 use straightway_s3::{ErrorCode, ModelFolder, S3Error};
 
 use super::login::Login;
@@ -15,6 +15,7 @@ use super::refusal;
 use crate::auth::Act;
 use crate::http::exchange::Exchange;
 use crate::http::{admission, proxied, text};
+use crate::served::{Outcome, Served};
 
 /// Without its hub, a mirror redirects the former names of a model.
 const MAX_REDIRECTS: usize = 3;
@@ -152,7 +153,11 @@ impl<'a> Bucket<'a> {
             }
             let request = self.request(parts)?;
             let response = self.proxy.read_document(&request).await;
-            let response = response.map_err(|error| refusal::of_document(&error))?;
+            let (response, result) = response.map_err(|error| {
+                self.note_step(Served::Failed, Some(Reason::OriginError));
+                refusal::of_document(&error)
+            })?;
+            self.note_step(result.served, result.reason);
             if response.status() == StatusCode::OK {
                 return Ok((response, target));
             }
@@ -168,15 +173,21 @@ impl<'a> Bucket<'a> {
         Err(refusal::unavailable("the hub redirects too often; use the model's present name"))
     }
 
+    pub(super) fn note_step(&self, how: Served, reason: Option<Reason>) {
+        self.exchange.note_s3_step(Outcome { route: self.route.id(), how, reason });
+    }
+
     /// Each range needs the head of its file, which the thread usually remembers.
     fn remembered_head(&self, parts: &Parts) -> Option<Response<Bytes>> {
         if parts.method != Method::HEAD {
             return None;
         }
         let (hit, of_mirror) = self.proxy.find_hot(parts, self.exchange.is_https())?;
+        let result = of_mirror.filter(|_| hit.status == StatusCode::OK)?.result;
+        self.note_step(result.served, result.reason);
         let mut head = Response::new(Bytes::new());
         *head.headers_mut() = hit.fields;
-        (of_mirror.is_some() && hit.status == StatusCode::OK).then_some(head)
+        Some(head)
     }
 
     /// The target of a redirect within the mirror, and its meaning.

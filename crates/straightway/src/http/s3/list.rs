@@ -16,6 +16,7 @@ use tokio::time::timeout;
 use super::bucket::Bucket;
 use super::model::PinnedModel;
 use super::refusal;
+use crate::served::Served;
 
 /// Most files of a version that are tried as a proof that it is stored for all clients.
 const MAX_PROOFS: usize = 4;
@@ -51,6 +52,8 @@ pub(super) async fn page(bucket: &Bucket<'_>, request: &ListRequest) -> Result<P
     }
     let mut page = pager.finish();
     add_hidden_tags(bucket, &mut page).await;
+    // A list of the stored models may need no document.
+    bucket.note_step(Served::Hit, None);
     Ok(page)
 }
 

@@ -34,6 +34,7 @@ pub(super) fn respond<'a>(
 ) -> BoxFuture<'a, Response<Body>> {
     Box::pin(async move {
         let answer = answer(exchange, is_first, parts).await;
+        exchange.count_s3_steps();
         let mut response =
             answer.unwrap_or_else(|error| document(exchange, parts, error.into_response()));
         // Each reader has its rights and its commit, so no cache in between may share an answer.

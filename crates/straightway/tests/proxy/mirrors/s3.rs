@@ -305,3 +305,19 @@ fn a_page_reads_only_the_pages_of_the_hub_that_it_needs() {
     }
     assert_eq!(client.list(&folder), ["ServiceUnavailable"], "the other pages are gone");
 }
+
+#[test]
+fn each_list_and_read_counts_once_under_the_route() {
+    let hub = hub_with(&["org/m"]);
+    let site = Site::connected(&settings(&hub));
+    let client = S3Client::anonymous(&site.node);
+    let counts = || site.node.stats()["routes"]["by_route"]["huggingface"]["requests"].take();
+    client.list("org/m/");
+    assert_eq!(counts()["hit"], 0);
+    client.list("&delimiter=/");
+    client.request("HEAD", "org/m/a", &[]);
+    client.read("org/m/a");
+    let total: u64 =
+        counts().as_object().unwrap().values().filter_map(serde_json::Value::as_u64).sum();
+    assert_eq!(total, 4);
+}
