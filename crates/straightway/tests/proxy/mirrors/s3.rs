@@ -1,4 +1,6 @@
 //! The mirror of a hub as a bucket of the S3 listener.
+use std::process::Command;
+
 use straightway_testing::{random_bytes, wait_until};
 use tempfile::TempDir;
 
@@ -320,4 +322,39 @@ fn each_list_and_read_counts_once_under_the_route() {
     let total: u64 =
         counts().as_object().unwrap().values().filter_map(serde_json::Value::as_u64).sum();
     assert_eq!(total, 4);
+}
+
+#[test]
+fn curl_signs_its_headers_with_version_4_over_tls() {
+    let hub = hub_with(&["org/m"]);
+    let folder = tempfile::tempdir().unwrap();
+    let [cert, key] = ["cert", "key"]
+        .map(|name| format!("{}/tests/fixtures/tls-{name}.pem", env!("CARGO_MANIFEST_DIR")));
+    let flags = ["--size", "64MiB", "--private", "/", "--tls-cert", &cert, "--tls-key", &key];
+    let mirror = Mirror::start(&(settings(&hub) + &token_in(&folder)), &flags);
+    let address =
+        mirror.node.lines.iter().find_map(|line| line.strip_prefix("listening s3 https://"));
+    let url = format!("https://{}/huggingface/org/m/a", address.unwrap());
+    for version in ["--http1.1", "--http2"] {
+        let read = |secret: &str| {
+            let mut curl = Command::new("curl");
+            curl.args([
+                "-q",
+                "-sS",
+                "--noproxy",
+                "*",
+                "--cacert",
+                &cert,
+                "--range",
+                "1-",
+                version,
+                &url,
+            ]);
+            curl.args(["--aws-sigv4", "aws:amz:any:s3", "--user", &format!("team:{secret}")]);
+            let output = curl.output().unwrap();
+            String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+        };
+        assert_eq!(read(SECRET), "ld", "{version}");
+        assert!(read("wrong").contains("SignatureDoesNotMatch"), "{version}");
+    }
 }
