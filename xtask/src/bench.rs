@@ -20,6 +20,8 @@ pub(crate) enum Benchmark {
     Ledger,
     /// A model of 4 GiB behind a mirror: eight clients at once, a second pull, the cost of verification, and a cold pull from a slow origin
     Mirror,
+    /// The time until a model's tensors are in memory, beside `SeaweedFS` and `hf download`, and the gain by Xet
+    Weights,
     /// Latency of hits while the scrubber reads kept files
     Scrub,
     /// Acquiring and releasing buffers, beside malloc, mimalloc and other pools
@@ -46,9 +48,13 @@ impl Benchmark {
     /// The arguments by which cargo finds the benchmark's package, and builds no other one.
     fn package(self) -> [&'static str; 2] {
         let manifest = match self {
-            Self::Node | Self::Cold | Self::Keys | Self::Ledger | Self::Mirror | Self::Scrub => {
-                "bench/servers/Cargo.toml"
-            }
+            Self::Node
+            | Self::Cold
+            | Self::Keys
+            | Self::Ledger
+            | Self::Mirror
+            | Self::Weights
+            | Self::Scrub => "bench/servers/Cargo.toml",
             Self::Lookup => "bench/cache/Cargo.toml",
             Self::Pool => "bench/buffer/Cargo.toml",
             Self::Packet | Self::Udp => "bench/packet/Cargo.toml",
@@ -71,6 +77,7 @@ impl Benchmark {
                 | Self::Keys
                 | Self::Ledger
                 | Self::Mirror
+                | Self::Weights
                 | Self::Scrub
                 | Self::Cluster
         )

@@ -2,6 +2,8 @@
 use std::path::PathBuf;
 use std::{fs, io};
 
+use bench_servers::size_in_bytes;
+
 const USAGE: &str = "usage: cargo xtask bench mirror [--binary PATH] [--size 4GiB] [--rounds N] [--only large-model|cold-pull]";
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -26,7 +28,7 @@ impl Options {
         while let Some(argument) = arguments.next() {
             let understood = arguments.next().and_then(|value| match argument.as_str() {
                 "--binary" => value.parse().ok().map(|path| options.binary = path),
-                "--size" => bytes(&value).map(|bytes| options.model_bytes = bytes),
+                "--size" => size_in_bytes(&value).map(|bytes| options.model_bytes = bytes),
                 "--rounds" => value.parse().ok().filter(|n| *n > 0).map(|n| options.rounds = n),
                 "--only" => part(&value).map(|part| options.only = Some(part)),
                 _ => None,
@@ -46,11 +48,4 @@ fn part(name: &str) -> Option<Part> {
         "cold-pull" => Some(Part::ColdPull),
         _ => None,
     }
-}
-
-/// Such as `64MiB` or `4GiB`.
-fn bytes(text: &str) -> Option<u64> {
-    let in_unit =
-        |(unit, shift)| Some(u64::from(text.strip_suffix(unit)?.parse::<u32>().ok()?) << shift);
-    [("MiB", 20), ("GiB", 30)].into_iter().find_map(in_unit).filter(|bytes| *bytes > 0)
 }

@@ -1,0 +1,44 @@
+//! The time until the tensors of a model are in memory, and the gain of `hf download` by Xet, with the real clients.
+//!
+//! bench/README.md has the method and the goals.
+mod client;
+mod hub;
+mod load;
+mod model;
+mod options;
+mod programs;
+mod servers;
+mod xet;
+
+use std::io;
+use std::process::ExitCode;
+
+use options::{Options, Part};
+
+fn main() -> ExitCode {
+    match Options::parse(std::env::args().skip(1)).and_then(|options| run(&options)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(options: &Options) -> io::Result<()> {
+    let python = programs::python()?;
+    bench_servers::sys::catch_interrupts();
+    for bytes in options.sizes(Part::Load) {
+        load::run(options, &python, *bytes)?;
+    }
+    for bytes in options.sizes(Part::Xet) {
+        xet::run(options, &python, *bytes)?;
+    }
+    Ok(())
+}
+
+/// The indexes of the contestants of all rounds. Each round begins with the next contestant.
+fn turns(rounds: usize, contestants: usize) -> impl Iterator<Item = usize> {
+    (0..rounds)
+        .flat_map(move |round| (round..round + contestants).map(move |turn| turn % contestants))
+}
