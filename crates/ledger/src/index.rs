@@ -160,6 +160,11 @@ impl KeyUses {
         self.index.get(key).next()?.claim.0
     }
 
+    pub(crate) fn is_held(&self, key: &Text) -> bool {
+        let mut protecting = self.index.get(key).take_while(|usage| usage.claim.0.is_some());
+        protecting.any(|usage| !matches!(usage.user, User::Lease(_)))
+    }
+
     /// Each protected key with its bytes.
     pub(crate) fn claims(&self) -> impl Iterator<Item = (&Text, u64)> {
         let mut previous_key = None;

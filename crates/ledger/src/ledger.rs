@@ -255,6 +255,11 @@ impl Ledger {
         self.catalog.indexes().keys.claim(key)
     }
 
+    /// Whether a hold protects a key, and not only a lease.
+    pub fn is_held(&self, key: &Text) -> bool {
+        self.catalog.indexes().keys.is_held(key)
+    }
+
     /// Each key that a hold or a lease protects from eviction, with its bytes.
     pub fn protected_keys(&self) -> impl Iterator<Item = (&Text, u64)> {
         self.catalog.indexes().keys.claims()

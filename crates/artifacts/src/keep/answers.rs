@@ -106,9 +106,7 @@ impl Keeps {
                 MemberAnswer::DropWrong
             }
             MemberCall::DropStrays(stems) => {
-                for stem in stems {
-                    self.drop_strays(&stem).await;
-                }
+                self.drop_strays(&stems).await.map_err(failed)?;
                 MemberAnswer::DropStrays
             }
             MemberCall::Inventory(question) => {

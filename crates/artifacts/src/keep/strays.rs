@@ -1,8 +1,10 @@
-//! Frees the slices under kept stems that will never get a head, as after a node was killed during an import.
+//! Frees the slices under leased stems that will never get a head, as after a node was killed during an import.
+//!
+//! Those of held files stay: their head may only be unreadable for a while, or lie on a disk that is away.
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use straightway_ledger::{File, Text};
+use straightway_ledger::File;
 use straightway_proxy::keep::StraySlices;
 
 use super::lease::CommandLease;
@@ -10,6 +12,7 @@ use super::members::batches;
 use super::replicas::StemCensus;
 use super::service::Keeps;
 use crate::cluster::{ANSWER_TIMEOUT, MemberCall};
+use crate::error::KeepError;
 
 impl Keeps {
     /// Has all members spare the slices under a stem, until the result is dropped.
@@ -40,20 +43,20 @@ impl Keeps {
         }
     }
 
-    /// Frees those of this node under all held stems.
-    pub(super) async fn drop_held_strays(&self) {
-        let slice_len = self.storage().responses.slice_len();
-        let is_sliced = |stem: &Text| self.ledger.copy.read().claim(stem) > Some(slice_len);
-        for stem in self.held_stems() {
-            if is_sliced(&stem) {
-                self.drop_strays(&stem).await;
-            }
-            tokio::task::consume_budget().await;
+    /// Frees those of this node. Cancel-safe.
+    ///
+    /// # Errors
+    /// The cache cannot list its keys in time.
+    pub(super) async fn drop_strays(&self, stems: &[String]) -> Result<(), KeepError> {
+        for stem in stems {
+            // Waits for the list of keys, which a node collects anew after the crash that has left the slices.
+            self.storage().sorted_keys(stem, None, 1).await?;
+            self.drop_strays_under(stem).await;
         }
+        Ok(())
     }
 
-    /// Frees those of this node under one stem. Cancel-safe.
-    pub(super) async fn drop_strays(&self, stem: &str) {
+    async fn drop_strays_under(&self, stem: &str) {
         let responses = &self.storage().responses;
         // Before the census, so that an import which has sent any of them is either announced or over.
         let strays = responses.stray_slices(stem).await;
@@ -64,7 +67,8 @@ impl Keeps {
         let members =
             self.cluster().map_or_else(|| vec![self.local_id()], |cluster| cluster.members());
         for slices in &strays {
-            if !may_get_head(slices, &census, &members) {
+            let is_held = self.ledger.copy.read().is_held(&stem.into());
+            if !is_held && !self.ledger.is_behind() && !may_get_head(slices, &census, &members) {
                 responses.drop_stray_slices(slices).await;
             }
         }

@@ -66,16 +66,14 @@ fn slices_stay_while_another_member_has_their_head_or_is_away() {
 }
 
 #[test]
-fn the_slices_of_a_kept_file_whose_head_is_lost_go_without_a_command() {
+fn the_slices_of_a_kept_file_stay_although_its_head_is_missing() {
     let _alone = ONE_TEST.lock();
     bundles::prepare();
     let site = Site::start(offline_site(1)).expect("a node");
-    let sound = Repository::Large.version(2);
-    site.import(sound);
-    let needed = site.slices(0);
     site.import(LARGE);
+    let stored = site.slices(0);
+    assert!(!stored.is_empty());
     lose_head(&site, 0);
-    site.timeline.pass(Duration::from_hours(1));
-    assert!(site.timeline.run_until(Duration::from_hours(1), || site.slices(0) == needed));
-    assert_eq!(site.download(0, sound), Ok(()));
+    lease(&site);
+    assert_eq!(site.slices(0), stored);
 }

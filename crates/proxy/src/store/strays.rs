@@ -42,16 +42,13 @@ impl ResponseStore {
         strays
     }
 
-    /// Removes slices for which no head is on its way. They stay if theirs has come since they were listed, or if it may lie on a disk
-    /// that is away and no whole body has replaced it. A failure is ignored.
+    /// Removes slices for which no head is on its way. They stay if theirs has come since they were listed. A failure is ignored.
     pub async fn drop_stray_slices(&self, slices: &StraySlices) {
         let store = self.uncounted();
         let _turn = store.turn_at(&slices.head_key).await;
         let is_useless = match store.reopen(&slices.head_key).await {
-            Ok(Some(head)) => {
-                !slices.lie_under(&head) && (self.has_body(&head) || !self.may_lack_disk())
-            }
-            Ok(None) => !self.may_hold(&slices.head_key) && !self.may_lack_disk(),
+            Ok(Some(head)) => !slices.lie_under(&head),
+            Ok(None) => !self.may_hold(&slices.head_key),
             Err(_) => false,
         };
         if is_useless {

@@ -99,7 +99,6 @@ async fn run(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: Job) -> Out
         }
         Job::Scrub => {
             let listing = keeps.scrubber.round(keeps.held_stems()).await;
-            keeps.drop_held_strays().await;
             let postponed =
                 |error: &_| tracing::debug!(%error, "some kept files are checked later");
             Outcome::Scrub { listing: listing.inspect_err(postponed).ok(), took: began.elapsed() }
