@@ -73,14 +73,6 @@ impl MemberClaims {
         self.member = Some(member);
     }
 
-    /// Retains the bytes that the member has beyond its share, unless it knows whether it is needed for them.
-    pub(crate) fn note_stored(&mut self, stem: &str, member: u64, bytes: u64) {
-        if bytes > self.placement.share(stem, member).unwrap_or(0) && !self.released.contains(stem)
-        {
-            self.retained.entry(stem.into()).or_insert(bytes);
-        }
-    }
-
     /// Notes the bytes that the member is needed for. `None`: it is not. Returns whether that changes its claim.
     pub(crate) fn note_needed(&mut self, stem: &str, member: u64, bytes: Option<u64>) -> bool {
         let share = self.placement.share(stem, member);

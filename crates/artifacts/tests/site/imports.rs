@@ -2,11 +2,9 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use bytes::Bytes;
 use straightway_testing::random_bytes;
 
 use crate::node::commands::Outcome;
-use crate::node::machine::Machine;
 use crate::scenario::{Command, Setup, Variety};
 use crate::site::Site;
 use crate::world::catalog::{Repository, Version};
@@ -36,10 +34,6 @@ fn import_files(site: &Site, index: usize, files: &[Vec<u8>]) {
 /// Leaves an `import --keep` waiting in the middle of its bundle.
 fn import_half(site: &Site, version: Version) {
     let bundle = bundles::for_command(Command::Import(version, None)).expect("a bundle");
-    import_half_of(site, bundle);
-}
-
-fn import_half_of(site: &Site, bundle: Bytes) {
     let _import = site.machines[0].spawn(|node| async move { node.import_half(bundle).await });
     site.timeline.run_until(MOMENT, || false);
 }
@@ -128,24 +122,6 @@ fn warming_with_a_keep_first_moves_even_a_body_that_lacks_slices() {
         counts().filter(|count| *count == all).count() == 3
     });
     assert!(has_moved);
-}
-
-#[test]
-fn a_member_claims_room_for_its_surplus_before_it_fetches_its_share() {
-    const LEN: usize = 60_000;
-    let _alone = ONE_TEST.lock();
-    let site = Site::start(offline_site(5)).expect("a cluster");
-    // So many that some lie on members that are not to hold them.
-    let files: Vec<_> = (0..40).map(|seed| random_bytes(seed, LEN)).collect();
-    import_files(&site, 0, &files);
-    let nodes = || site.machines.iter().filter_map(Machine::node);
-    let claimed = || nodes().map(|node| node.kept_bytes()).sum::<u64>();
-    site.network.holds_copies.send_replace(true);
-    import_half_of(&site, bundles::with_files(Repository::Own.version(0), &files));
-    assert!(site.network.holds_a_copy());
-    let while_fetching = claimed();
-    site.network.holds_copies.send_replace(false);
-    assert!(site.timeline.run_until(10 * MOMENT, || claimed() + LEN as u64 <= while_fetching));
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use straightway_ledger::{File, FileParts, Item, Text};
-use straightway_proxy::keep::{Replica, ReplicaError};
+use straightway_proxy::keep::ReplicaError;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
@@ -53,9 +53,8 @@ impl Replicator {
             return unsettled;
         }
         let Ok(placement) = self.replace_placement(listing).await else { return unsettled };
-        let stems = self.stems_for(&placement, names);
-        self.claim_surplus(&stems, &placement).await;
         self.apply_claims().await;
+        let stems = self.stems_for(&placement, names);
         let mut others = self.others();
         let mut report = PassReport::default();
         let asked = others.len();
@@ -149,25 +148,6 @@ impl Replicator {
         let in_order: BTreeSet<_> =
             due.map(|stem| (!claims.retained.contains_key(stem), stem)).collect();
         in_order.into_iter().map(|(_, stem)| stem.to_string()).collect()
-    }
-
-    /// Claims the bytes that this member has beyond its share under stems that no pass has counted. They may be the only copy, and the
-    /// replicas that it fetches would otherwise evict them.
-    async fn claim_surplus(&self, stems: &[String], placement: &Placement) {
-        let me = self.cluster.id();
-        let is_uncounted = |stem: &&String| {
-            !self.state.lock().short_stems.contains_key(*stem)
-                && placement.is_worth_moving(stem)
-                && placement.duties(stem, me).contains(&false)
-        };
-        let uncounted: Vec<_> = stems.iter().filter(is_uncounted).cloned().collect();
-        for stems in batches(&uncounted) {
-            let Some(held) = self.store().replicas(stems).await else { return };
-            for (stem, replicas) in stems.iter().zip(held) {
-                let bytes = replicas.iter().map(Replica::stored_bytes).max().unwrap_or(0);
-                self.claims().write().note_stored(stem, me, bytes);
-            }
-        }
     }
 
     /// The task that stores the ledger repeats a write that fails, and reports that.
