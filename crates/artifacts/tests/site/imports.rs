@@ -5,9 +5,10 @@ use std::time::Duration;
 use straightway_testing::random_bytes;
 
 use crate::node::commands::Outcome;
+use crate::node::machine::Machine;
 use crate::scenario::{Command, Setup, Variety};
 use crate::site::Site;
-use crate::world::catalog::{Repository, Version};
+use crate::world::catalog::{Repository, Version, sha256};
 use crate::{ONE_TEST, bundles, offline_site};
 
 const MOMENT: Duration = Duration::from_secs(2);
@@ -122,6 +123,30 @@ fn warming_with_a_keep_first_moves_even_a_body_that_lacks_slices() {
         counts().filter(|count| *count == all).count() == 3
     });
     assert!(has_moved);
+}
+
+#[test]
+fn after_such_a_move_all_members_still_protect_a_file_that_has_yet_to_arrive() {
+    let _alone = ONE_TEST.lock();
+    let site = Site::start(offline_site(5)).expect("a cluster");
+    // So many that some lie on members that are not to hold them.
+    let mut files: Vec<_> = (0..30).map(|seed| random_bytes(seed, 20_000)).collect();
+    import_files(&site, 0, &files);
+    let stored_digest = sha256(&files[0]);
+    let mut keys = (0..5).flat_map(|index| site.keys(index));
+    let stored_key = keys.find(|key| key.ends_with(&stored_digest)).expect("a body");
+    // Larger than all others together, so half of the bundle cannot contain it.
+    let arriving = random_bytes(99, 1 << 20);
+    let arriving_key = stored_key.replace(&stored_digest, &sha256(&arriving));
+    files.push(arriving);
+    let bundle = bundles::with_files(Repository::Own.version(0), &files);
+    let _import = site.machines[0].spawn(|node| async move { node.import_half(bundle).await });
+    site.timeline.run_until(MOMENT, || false);
+    let protectors = |key: &str| {
+        site.machines.iter().filter_map(Machine::node).filter(|node| node.protects(key)).count()
+    };
+    assert!(site.timeline.run_until(10 * MOMENT, || protectors(&stored_key) == 3));
+    assert_eq!(protectors(&arriving_key), 5);
 }
 
 #[test]

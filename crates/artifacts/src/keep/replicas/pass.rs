@@ -192,7 +192,14 @@ impl PassBatch<'_> {
         let _placing = replicator.placing.read().await;
         let placement = replicator.placement();
         // An older census may name a holder that relies on this member by now.
-        if self.ended.elapsed() < CENSUS_LIFETIME && placement.duties(stem, me) == duties {
+        let is_current =
+            self.ended.elapsed() < CENSUS_LIFETIME && placement.duties(stem, me) == duties;
+        let is_awaited = census.0.values().all(|holding| holding.replicas.is_empty())
+            && !ledger.read().is_held(&stem.into());
+        if is_current && is_awaited {
+            // Any member may yet have to store it for a command, so none releases it.
+            report.has_changed |= replicator.claims().write().retained.remove(stem).is_some();
+        } else if is_current {
             let needed = self.give_up(stem, &census, &placement).await;
             report.has_changed |= replicator.claims().write().note_needed(stem, me, needed);
             report.is_unsettled |=

@@ -108,6 +108,11 @@ impl Node {
         self.disks.protected_bytes()
     }
 
+    /// Whether its cache would spare a response under this key.
+    pub(crate) fn protects(&self, key: &str) -> bool {
+        self.disks.is_kept(key)
+    }
+
     /// The most bytes that its cache takes.
     pub(crate) fn largest_possible(&self) -> u64 {
         self.disks.largest_possible()
