@@ -29,7 +29,13 @@ pub(super) fn chart(tally: &mut Tally) {
     super::install(tally, "chart", PROGRAMS);
     pip_install(&["PyYAML>=6,<7", "ruff>=0.14,<0.15"]);
     let mut lint = Command::new(place.join("python/bin/ruff"));
-    lint.args(["check", "--no-cache", "--extend-select=ANN,B", "packaging/helm/test"]);
+    lint.args([
+        "check",
+        "--no-cache",
+        "--extend-select=ANN,B",
+        "packaging/helm/test",
+        "bench/servers/src",
+    ]);
     tally.note("chart", succeeds(&mut lint));
     let path = format!("{}:{}", std::env::var("PATH").unwrap_or_default(), helm_folder.display());
     let mut test = Command::new(place.join("python/bin/python"));
