@@ -66,7 +66,7 @@ fn slices_stay_while_another_member_has_their_head_or_is_away() {
 }
 
 #[test]
-fn the_slices_of_a_kept_file_stay_although_its_head_is_missing() {
+fn the_slices_of_a_kept_file_without_a_head_stay_until_a_whole_body_replaces_them() {
     let _alone = ONE_TEST.lock();
     bundles::prepare();
     let site = Site::start(offline_site(1)).expect("a node");
@@ -76,4 +76,10 @@ fn the_slices_of_a_kept_file_stay_although_its_head_is_missing() {
     lose_head(&site, 0);
     lease(&site);
     assert_eq!(site.slices(0), stored);
+
+    site.import(LARGE);
+    site.timeline.pass(Duration::from_hours(1));
+    let has_one_body = || site.slices(0).len() == stored.len();
+    assert!(site.timeline.run_until(Duration::from_mins(1), has_one_body));
+    assert_eq!(site.download(0, LARGE), Ok(()));
 }

@@ -141,7 +141,10 @@ pub(super) async fn drop_replaced_slices(keeps: &Keeps) {
     while let Some(item) = next {
         let bodies = item.files.iter().flat_map(File::keys).filter(|(_, bytes)| *bytes > 0);
         for stem in bodies.map(|(stem, _)| stem).collect::<BTreeSet<_>>() {
-            keeps.storage().responses.drop_replaced_slices(stem, || false).await;
+            if !keeps.members.is_importing(stem) {
+                keeps.storage().responses.drop_replaced_slices(stem, || false).await;
+            }
+            tokio::task::consume_budget().await;
         }
         next = keeps.held_after(&ItemSelection::All, Some(&item.id));
     }

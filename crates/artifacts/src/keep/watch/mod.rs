@@ -99,6 +99,10 @@ async fn run(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: Job) -> Out
         }
         Job::Scrub => {
             let listing = keeps.scrubber.round(keeps.held_stems()).await;
+            // A member's passes do this.
+            if listing.is_ok() && keeps.cluster().is_none() {
+                census::drop_replaced_slices(keeps).await;
+            }
             let postponed =
                 |error: &_| tracing::debug!(%error, "some kept files are checked later");
             Outcome::Scrub { listing: listing.inspect_err(postponed).ok(), took: began.elapsed() }
