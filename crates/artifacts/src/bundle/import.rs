@@ -418,14 +418,10 @@ impl Import {
             return Ok(false);
         }
         let check = Box::pin(self.keeps.read_back(request.key(), &|_| ())).await;
-        // A member that cannot read its replica stops no import, as one that is away does not.
-        if let Some(why) = check.failures.get(&self.keeps.local_id()) {
-            return Err(TransferError::Unchecked(destination.path.clone(), why.to_string()));
-        }
-        if check.failures.is_empty() {
-            self.is_stored(destination).await
-        } else {
-            self.holds(destination, false).await
+        match check.covers_all(self.keeps.local_id()) {
+            Ok(true) => self.is_stored(destination).await,
+            Ok(false) => self.holds(destination, false).await,
+            Err(why) => Err(TransferError::Unchecked(destination.path.clone(), why.to_string())),
         }
     }
 

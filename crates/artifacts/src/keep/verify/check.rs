@@ -38,6 +38,14 @@ impl StemCheck {
             && !self.has_gaps
             && !self.lacks_replicas
     }
+
+    /// Whether the copies of all members that answer were read back. Another member's failure stops no command, as its absence does not.
+    ///
+    /// # Errors
+    /// Why `local_member` could not read its copy.
+    pub(crate) fn covers_all(&self, local_member: u64) -> Result<bool, &CallError> {
+        self.failures.get(&local_member).map_or(Ok(self.failures.is_empty()), Err)
+    }
 }
 
 impl Keeps {
@@ -191,6 +199,23 @@ impl Keeps {
         for parts in parts.chunks(PARTS_AT_ONCE) {
             let call = MemberCall::DropWrong(Box::new(replica.clone()), parts.to_vec());
             drop(self.call(member, call, ANSWER_TIMEOUT).await);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_failure_of_the_local_member_is_an_error() {
+        let error = CallError::from("its disk fails");
+        let table: [(&[u64], _); 4] =
+            [(&[], Ok(true)), (&[2], Ok(false)), (&[1], Err(&error)), (&[1, 2], Err(&error))];
+        for (failed, expected) in table {
+            let failures = failed.iter().map(|member| (*member, error.clone())).collect();
+            let check = StemCheck { failures, ..StemCheck::default() };
+            assert_eq!(check.covers_all(1), expected, "{failed:?}");
         }
     }
 }
