@@ -62,6 +62,8 @@ pub(crate) struct PlacedStem {
     is_indivisible: bool,
     /// For each extent, one bit for each voter that holds it.
     extents: Vec<u64>,
+    /// Likewise for the voters that may own the response, and thus get all of a body that cannot be striped.
+    owners: u64,
 }
 
 /// Each stem once, in the order of the items, so that whole artifacts get a further replica if not all can.
@@ -137,6 +139,9 @@ impl Placement {
                 load.fill(stem, placed, count, worst);
             }
         }
+        for (_, placed) in &mut stems {
+            placed.owners = load.owners(placed);
+        }
         let unplaced = stems.iter().map(|(_, placed)| placed.bytes_where(|holders| holders == 0));
         let unplaced_bytes = unplaced.fold(0, u64::saturating_add);
         Self { stems: stems.into_iter().collect(), voters, copies, unplaced_bytes }
@@ -168,8 +173,8 @@ impl Placement {
         Some(ids.filter(|id| bits & self.bit_of(*id) != 0).collect())
     }
 
-    /// The voters that have set room aside for a body. `owner_key` is its stem, or `STEM#INDEX` for a slice. Empty for any other key,
-    /// also for a name or a head, which fit anywhere.
+    /// The voters that have room for a body. `owner_key` is its stem, or `STEM#INDEX` for a slice. Empty for any other key, also for a
+    /// name, which fits anywhere.
     pub(crate) fn receivers(
         &self,
         owner_key: &str,
@@ -178,13 +183,12 @@ impl Placement {
         let slice = owner_key
             .rsplit_once('#')
             .and_then(|(stem, index)| Some((stem, u64::from_str_radix(index, 16).ok()?)));
-        let (stem, index) = slice.unwrap_or((owner_key, 0));
-        let body = self
-            .stems
-            .get(stem)
-            .filter(|placed| placed.bytes > 0 && (slice.is_some() || placed.extents.len() == 1));
-        let bits =
-            body.and_then(|placed| at_offset(&placed.extents, index.saturating_mul(slice_len)));
+        let stem = slice.map_or(owner_key, |(stem, _)| stem);
+        let body = self.stems.get(stem).filter(|placed| placed.bytes > 0);
+        let bits = body.and_then(|placed| match slice {
+            Some((_, index)) => at_offset(&placed.extents, index.saturating_mul(slice_len)),
+            None => Some(placed.owners),
+        });
         self.voters_in(bits.unwrap_or(0)).map(|voter| voter.id)
     }
 
@@ -256,6 +260,22 @@ struct VoterLoad<'a> {
 }
 
 impl VoterLoad<'_> {
+    /// The holders of a body that is placed as a whole. For a longer one, the voters with room for all of it, or else for much.
+    fn owners(&self, placed: &PlacedStem) -> u64 {
+        if let [holders] = placed.extents[..] {
+            return holders;
+        }
+        let room = |at: usize| {
+            let free = self.voters[at].capacity.bytes.saturating_sub(self.used[at]);
+            let share = placed.bytes_where(|holders| holders >> at & 1 == 1);
+            share.saturating_add(free)
+        };
+        let most = (0..self.voters.len()).map(room).max().unwrap_or(0);
+        // Full voters of one size differ by chance, and each new keep would move the owner among them.
+        let enough = if most >= placed.bytes { placed.bytes } else { most / 2 };
+        (0..self.voters.len()).filter(|at| room(*at) >= enough).fold(0, |bits, at| bits | 1 << at)
+    }
+
     /// Gives each extent `count` holders among the voters that are at least as present as `worst`.
     fn fill(&mut self, stem: &str, placed: &mut PlacedStem, count: usize, worst: Presence) {
         let voters = self.voters;
@@ -350,11 +370,25 @@ mod tests {
     #[test]
     fn only_bodies_and_slices_have_receivers() {
         let placement = place(&[20, 200, 0], &[4, 400, 4].map(|mib| (mib, Presence::Answering)));
-        for key in ["0", "0#1", "1#0", "1#a"] {
+        for key in ["0", "0#1", "1", "1#0", "1#a"] {
             assert!(placement.receivers(key, EXTENT_BYTES).eq([2]), "{key}");
         }
-        for key in ["1", "2", "3", "0#name"] {
+        for key in ["2", "3", "0#name"] {
             assert_eq!(placement.receivers(key, EXTENT_BYTES).next(), None, "{key}");
+        }
+    }
+
+    #[test]
+    fn a_spread_body_is_owned_by_the_voters_with_room_for_all_or_much_of_it() {
+        let table: [(_, &[u64]); 4] = [
+            ([400, 400, 400], &[1, 2, 3]),
+            ([400, 50, 300], &[1, 3]),
+            ([60, 150, 60], &[2]),
+            ([100, 110, 90], &[1, 2, 3]),
+        ];
+        for (sizes, owners) in table {
+            let placement = place(&[200], &sizes.map(|mib| (mib, Presence::Answering)));
+            assert_eq!(placement.receivers("0", EXTENT_BYTES).collect::<Vec<_>>(), owners);
         }
     }
 

@@ -28,8 +28,8 @@ impl ProxyView {
         Self { cluster, responses: ledger.copy.storage.responses.clone(), ledger }
     }
 
-    /// The voter that owns a kept body or slice: `preferred` if that is to hold it, or else the highest holder that answers. Other members
-    /// may have no room for it. `None`: the hash alone decides.
+    /// The voter that owns a kept body or slice: `preferred` if that has room for it, or else the highest such voter that answers.
+    /// `None`: the hash alone decides.
     fn receiver(&self, key: &str, preferred: u64) -> Option<u64> {
         // Members of the previous release would choose another one.
         if self.ledger.standing() == Standing::Unswitched {
