@@ -73,6 +73,27 @@ fn a_run_that_is_refused_or_fails_changes_no_keep() {
 }
 
 #[test]
+fn a_file_that_is_too_large_takes_no_slices_for_which_keeps_leave_no_room() {
+    const LEN: usize = 20 * MIB;
+    let site = Site::start("", &[]);
+    site.publish("a/kept", &[("w", 1, 7 * MIB)]);
+    assert_ran(site.warm(&["--keep", "forever", "huggingface:a/kept"]), 0, "kept");
+    site.publish("a/huge", &[("w", 2, LEN)]);
+    let digest = sha256(&vec![2; LEN]);
+    let path = format!("/a/huge/resolve/{COMMIT}/w");
+    site.hub.decides(&path, move |asked| {
+        Reply::ranged(asked.field("range"), LEN, |part| vec![2; part.len()])
+            .with("accept-ranges: bytes")
+            .with(format!("etag: \"{digest}\""))
+            .with(format!("x-repo-commit: {COMMIT}"))
+    });
+    let answer = Client::connect(site.node.data).unwrap().get(&format!("/hf{path}")).unwrap();
+    assert_eq!(answer.body.len(), LEN);
+    let (_, stats) = site.admin("GET", "/api/stats", "", &Value::Null);
+    assert_eq!(stats["cache"]["no_space"], 0);
+}
+
+#[test]
 fn a_job_protects_its_files_under_a_lease_until_it_keeps_them() {
     let site = Site::start("", &[]);
     site.publish("a/m", &[("w", 1, 4)]);

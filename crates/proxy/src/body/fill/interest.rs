@@ -21,8 +21,9 @@ use crate::store::transient::TransientBody;
 const WINDOW: u64 = 32;
 /// Most slices that a fill keeps pinned ahead of a reader.
 const MAX_PINNED: u64 = 128;
-/// The window of a body that is too large is at most this part of the cache. Twice as much is held for slower readers.
+/// The window of a body that is too large is at most this part of the cache without its keeps.
 const TRANSIENT_PART: u64 = 8;
+const MIN_TRANSIENT_WINDOW: u64 = 2;
 /// Most interests without a client in one fill.
 const MAX_BACKGROUND: usize = 64;
 
@@ -175,6 +176,17 @@ fn has_room_for_rest(store: &ResponseStore, request: &ProxyRequest, body: &Slice
     }
 }
 
+/// Whether keeps leave room for the slices that the readers of an unstored body share. Without it, each slice would wait for space.
+pub(crate) fn has_room_for_transient(store: &ResponseStore) -> bool {
+    let needed = transient_reach(MIN_TRANSIENT_WINDOW) * store.slice_len();
+    !store.has_keeps() || needed <= store.unkept_capacity()
+}
+
+/// The slices that such a fill pins: twice its window, for slower readers.
+fn transient_reach(window: u64) -> u64 {
+    2 * window + 1
+}
+
 fn new_fill(
     bodies: &BodyService,
     request: &ProxyRequest,
@@ -182,7 +194,8 @@ fn new_fill(
     transient: Option<TransientBody>,
 ) -> SliceFill {
     let window = if transient.is_some() {
-        (bodies.store.capacity() / TRANSIENT_PART / body.slices.len).clamp(2, WINDOW)
+        let room = bodies.store.capacity().saturating_sub(bodies.store.kept_bytes());
+        (room / TRANSIENT_PART / body.slices.len).clamp(MIN_TRANSIENT_WINDOW, WINDOW)
     } else {
         WINDOW
     };
@@ -195,7 +208,7 @@ fn new_fill(
         check: DigestCheck::NotBegun,
         has_unhashed_slice: false,
     };
-    let reach = if transient.is_some() { 2 * window + 1 } else { MAX_PINNED };
+    let reach = if transient.is_some() { transient_reach(window) } else { MAX_PINNED };
     SliceFill {
         body: body.clone(),
         transient,

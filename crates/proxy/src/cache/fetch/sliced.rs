@@ -35,7 +35,8 @@ impl OriginFetch {
             return false;
         }
         let is_asked_in_slices = part.is_some() && request.range().is_none();
-        if is_too_long && !is_asked_in_slices && !self.shares_excess() {
+        let shares_slices = || self.shares_excess() && fill::has_room_for_transient(store);
+        if is_too_long && !is_asked_in_slices && !shares_slices() {
             return false;
         }
         if part.is_some() {
