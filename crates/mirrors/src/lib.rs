@@ -34,8 +34,8 @@ mod xet;
 pub use digest::{Algorithm, Digest, Hasher};
 pub use document::{DocumentError, DocumentFilter, LinkMap, Rewrite, Rewriter};
 pub use hub::{
-    HubQuestion, HubRepository, HubRequest, ListError, ListSearch, ListedFile, file_of_raw,
-    raw_pointer,
+    HubQuestion, HubRepository, HubRequest, ListError, ListSearch, ListedFile, SortedFiles,
+    file_of_raw, raw_pointer,
 };
 pub use lfs::{GitPost, LFS_JSON, LfsBatch, LfsLinks, LfsObject};
 pub use lookup::{Entry, Lookup, Search};

@@ -305,6 +305,8 @@ impl Proxy {
 
     /// As [`Self::get`], for a `HEAD` or a document of a hub that the node reads itself. Only a 200 has a body. To bound the
     /// memory, the caller must drop that before it waits again.
+    ///
+    /// A long list that is made from a record has the extension [`SortedFiles`](straightway_mirrors::SortedFiles) in place of a body.
     pub fn read_document<'a>(
         &'a self,
         request: &'a ProxyRequest,

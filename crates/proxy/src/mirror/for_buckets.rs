@@ -2,15 +2,21 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use http::header::CONTENT_LENGTH;
+use http::header::{AUTHORIZATION, CONTENT_LENGTH};
 use http::{Method, Response, StatusCode};
+use straightway_caching::CacheStatus;
+use straightway_mirrors::{HubQuestion, HubRequest, SortedFiles};
 
 use super::document_reader::DocumentError;
 use super::reader::OwnReader;
+use super::recorded::RecordReader;
 use super::service::MirrorService;
 use super::steps::StepSource;
+use super::visit::known::FromList;
 use crate::cache::response::{CacheResult, ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
+use crate::reason::Reason;
+use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{MirrorStep, parsed};
 
@@ -21,6 +27,12 @@ impl MirrorService {
         client: &ProxyRequest,
     ) -> Result<(Response<Bytes>, CacheResult), DocumentError> {
         let preset = client.preset().ok_or(ProxyError::NotStored)?;
+        let list_key = self.recorded_list_key(client).await;
+        if let Some(files) = list_key.and_then(|key| self.recorded_lists.find(key)) {
+            let hit =
+                CacheResult { status: CacheStatus::hit(0), served: Served::Hit, reason: None };
+            return Ok((response_with(files), hit));
+        }
         let mut request = client.derived(client.method.clone(), client.headers.clone());
         // This thread reads the bytes, and must not touch the mapping.
         request.client.takes_mapped = false;
@@ -37,7 +49,28 @@ impl MirrorService {
                 None => Bytes::new(),
             },
         };
-        Ok((head.map(|()| bytes), result))
+        let is_made = result.reason == Some(Reason::OwnAnswer)
+            || head.extensions().get::<FromList>().is_some();
+        let files =
+            list_key.filter(|_| is_made).and_then(|key| self.recorded_lists.note(key, &bytes));
+        Ok((files.map_or_else(|| head.map(|()| bytes), response_with), result))
+    }
+
+    /// `None`: the request is not for the list of a recorded commit, or has a login at the hub.
+    async fn recorded_list_key(self: &Arc<Self>, client: &ProxyRequest) -> Option<u64> {
+        if client.method != Method::GET || client.headers.contains_key(AUTHORIZATION) {
+            return None;
+        }
+        let target = client.original.path_and_query.as_str();
+        let source = StepSource::Cache;
+        let reader =
+            OwnReader { mirrors: self, client, host: None, credentials: None, source: &source };
+        let path = reader.locate(target.strip_prefix(&client.route.settings.path)?)?;
+        let asked = HubRequest::of(client.preset()?, &path.located.place)?;
+        let HubQuestion::Tree { .. } = asked.question else { return None };
+        let records = RecordReader::of_model(reader, &asked.repository).await?;
+        let state = (records.state(), client.route.name(), target);
+        records.has_version(asked.commit()?).then(|| self.recorded_lists.key(state))
     }
 
     /// See [`Proxy::is_stored_for_all`](crate::Proxy::is_stored_for_all).
@@ -51,4 +84,10 @@ impl MirrorService {
         client.route.refusal(target, false).is_none()
             && reader.known(&path, MirrorStep::Name).await.is_some()
     }
+}
+
+fn response_with(files: SortedFiles) -> Response<Bytes> {
+    let mut response = Response::default();
+    response.extensions_mut().insert(files);
+    response
 }

@@ -41,6 +41,7 @@ pub(crate) mod query;
 mod reader;
 mod recent;
 mod recorded;
+mod recorded_lists;
 mod redirects;
 mod renamed;
 mod revoked;

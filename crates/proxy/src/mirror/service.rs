@@ -7,6 +7,7 @@ use super::lfs_links::RecentLinks;
 use super::page_spans::PageSpans;
 use super::pulls::PullTable;
 use super::recent::{RecentAnswers, Reuse, StoredRevision};
+use super::recorded_lists::RecordedLists;
 use super::redirects::BodyRedirects;
 use super::revoked::DeniedLogins;
 use super::served::VersionTables;
@@ -21,6 +22,7 @@ pub(crate) struct MirrorService {
     pub(crate) page_spans: PageSpans,
     pub(crate) pulls: PullTable,
     pub(super) recent: RecentAnswers,
+    pub(super) recorded_lists: RecordedLists,
     pub(super) tokens: Tokens,
     pub(super) denials: DeniedLogins,
     pub(super) documents: DocumentReader,
@@ -37,6 +39,7 @@ impl MirrorService {
             page_spans: PageSpans::default(),
             pulls: PullTable::default(),
             recent: RecentAnswers::default(),
+            recorded_lists: RecordedLists::new(),
             tokens: Tokens::default(),
             redirects: BodyRedirects::default(),
             denials: DeniedLogins::default(),

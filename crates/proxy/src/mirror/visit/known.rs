@@ -24,7 +24,7 @@ const MAX_TRIES: usize = 32;
 
 /// The extension of a response that is made from a list.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct FromList;
+pub(in crate::mirror) struct FromList;
 
 impl Visit<'_> {
     /// `None`: the node does not know the answer.

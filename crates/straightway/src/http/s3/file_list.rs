@@ -1,6 +1,6 @@
 //! [`FileList`]: reads the hub's list of one commit, without the pages that the caller does not need.
 use http::Method;
-use straightway_mirrors::{HubRepository, ListedFile};
+use straightway_mirrors::{HubRepository, ListedFile, SortedFiles};
 use straightway_s3::{ErrorCode, S3Error};
 
 use super::bucket::Bucket;
@@ -17,6 +17,8 @@ pub(super) struct FileList<'a> {
     /// The target of the next page.
     next: Option<String>,
     pages: usize,
+    /// The rest of a long list that the mirror has made from a record.
+    recorded: Option<SortedFiles>,
 }
 
 impl<'a> FileList<'a> {
@@ -25,7 +27,14 @@ impl<'a> FileList<'a> {
         repository: &'a HubRepository,
         commit: &'a str,
     ) -> Self {
-        Self { bucket, repository, commit, next: Some(repository.list_path(commit)), pages: 0 }
+        Self {
+            bucket,
+            repository,
+            commit,
+            next: Some(repository.list_path(commit)),
+            pages: 0,
+            recorded: None,
+        }
     }
 
     /// The files of the next page, which the caller must drop before it waits again. `wants` gets the lowest and the highest path of
@@ -60,11 +69,15 @@ impl<'a> FileList<'a> {
             spans.note(&self.bucket.route, &target, &files, self.next.as_deref());
             return Ok(Some(files));
         }
-        Ok(None)
+        Ok(self.recorded.as_mut().and_then(|files| files.next_batch(wants)).map(<[_]>::to_vec))
     }
 
     async fn read(&mut self, target: String) -> Result<Vec<ListedFile>, S3Error> {
-        let (page, _) = self.bucket.fetch(Method::GET, target).await?;
+        let (mut page, _) = self.bucket.fetch(Method::GET, target).await?;
+        self.recorded = page.extensions_mut().remove();
+        if self.recorded.is_some() {
+            return Ok(Vec::new());
+        }
         self.next = self.repository.next_page(self.commit, page.headers());
         ListedFile::all_in(page.body()).map_err(|error| unavailable(error.to_string()))
     }

@@ -1,0 +1,78 @@
+//! [`SortedFiles`]: finds a few files in a long list without reading the others.
+use std::ops::Range;
+use std::sync::Arc;
+
+use super::list::ListedFile;
+
+/// Most files that are returned at a time.
+const BATCH_FILES: usize = 8;
+
+/// A position in the files of a commit, in the order of their paths. Clones share the files.
+#[derive(Debug, Clone)]
+pub struct SortedFiles {
+    files: Arc<[ListedFile]>,
+    /// The parts that lie ahead, the nearest one last.
+    ahead: Vec<Range<usize>>,
+}
+
+impl SortedFiles {
+    /// The position before the first file.
+    pub fn new(mut files: Vec<ListedFile>) -> Self {
+        files.sort_by(|left, right| left.path.cmp(&right.path));
+        let all = 0..files.len();
+        Self { files: files.into(), ahead: vec![all] }
+    }
+
+    /// The memory of the shared files.
+    pub fn memory_bytes(&self) -> usize {
+        self.files.iter().map(|file| size_of::<ListedFile>() + file.path.len()).sum()
+    }
+
+    /// The next few files. `wants` gets the lowest and the highest path of a part, which is skipped if it returns `false`.
+    pub fn next_batch(&mut self, wants: impl Fn(&str, &str) -> bool) -> Option<&[ListedFile]> {
+        loop {
+            let part = self.ahead.pop()?;
+            let files = &self.files[part.clone()];
+            if !wants(&files.first()?.path, &files.last()?.path) {
+                continue;
+            }
+            if files.len() <= BATCH_FILES {
+                return Some(files);
+            }
+            let middle = part.start.midpoint(part.end);
+            self.ahead.extend([middle..part.end, part.start..middle]);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    #[test]
+    fn the_steps_for_a_page_hardly_depend_on_the_length_of_the_list() {
+        for count in [0, 1, 9, 5003] {
+            let paths: Vec<_> = (0..count).map(|number| format!("{number:04}")).collect();
+            let file = |path: &String| ListedFile { path: path.clone(), len: 0, digest: None };
+            let start = SortedFiles::new(paths.iter().rev().map(file).collect());
+            assert_eq!(start.clone().next_batch(|_, _| true).is_some(), count > 0);
+            for page in paths.chunks(100) {
+                let steps = Cell::new(0);
+                let wants = |lowest: &str, highest: &str| {
+                    steps.set(steps.get() + 1);
+                    highest >= page[0].as_str() && lowest <= page[page.len() - 1].as_str()
+                };
+                let mut list = start.clone();
+                let mut found = Vec::new();
+                while let Some(files) = list.next_batch(wants) {
+                    found.extend(files.iter().map(|file| file.path.clone()));
+                }
+                found.retain(|path| wants(path, path));
+                assert_eq!(found, page);
+                assert!(steps.get() < 250, "{steps:?} at {}", page[0]);
+            }
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! [`RecordedLists`]: the long lists that were made from records. Each is one document, which S3 clients read in many pages.
+use std::hash::{BuildHasher as _, Hash, RandomState};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quick_cache::Weighter;
+use quick_cache::unsync::Cache;
+use straightway_mirrors::{ListedFile, SortedFiles};
+use tokio::time::Instant;
+
+/// A shorter document is cheap enough to make for each request.
+const MIN_DOCUMENT_BYTES: usize = 16 << 10;
+/// Enough for the 200,000 files that a bundle can have.
+const MAX_BYTES: u64 = 64 << 20;
+/// A key changes neither with an eviction nor with the end of an outage.
+const LIFETIME: Duration = Duration::from_mins(1);
+
+#[derive(Debug)]
+pub(super) struct RecordedLists {
+    hasher: RandomState,
+    lists: Mutex<Cache<u64, RecordedList, ByBytes>>,
+}
+
+#[derive(Debug)]
+struct RecordedList {
+    files: SortedFiles,
+    bytes: u64,
+    made: Instant,
+}
+
+#[derive(Debug, Clone)]
+struct ByBytes;
+
+impl RecordedLists {
+    pub(super) fn new() -> Self {
+        Self {
+            hasher: RandomState::new(),
+            lists: Cache::with_weighter(64, MAX_BYTES, ByBytes).into(),
+        }
+    }
+
+    /// `state` has to change with each import, purge and reload.
+    pub(super) fn key(&self, state: impl Hash) -> u64 {
+        self.hasher.hash_one(state)
+    }
+
+    pub(super) fn find(&self, key: u64) -> Option<SortedFiles> {
+        let lists = self.lists.lock();
+        lists.get(&key).filter(|list| list.made.elapsed() < LIFETIME).map(|list| list.files.clone())
+    }
+
+    /// Remembers the files in a document. `None`: it is short or no list.
+    pub(super) fn note(&self, key: u64, document: &[u8]) -> Option<SortedFiles> {
+        if document.len() < MIN_DOCUMENT_BYTES {
+            return None;
+        }
+        let files = SortedFiles::new(ListedFile::all_in(document).ok()?);
+        let bytes = files.memory_bytes() as u64;
+        let mut lists = self.lists.lock();
+        lists.retain(|_, list| list.made.elapsed() < LIFETIME);
+        lists.insert(key, RecordedList { files: files.clone(), bytes, made: Instant::now() });
+        Some(files)
+    }
+}
+
+impl Weighter<u64, RecordedList> for ByBytes {
+    fn weight(&self, _key: &u64, list: &RecordedList) -> u64 {
+        list.bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_a_long_list_is_remembered_and_only_for_its_lifetime() {
+        let lists = RecordedLists::new();
+        for (key, len) in [(1, 1), (2, MIN_DOCUMENT_BYTES)] {
+            lists.note(
+                key,
+                format!(r#"[{{"type":"file","path":"{}"}}]"#, "a".repeat(len)).as_bytes(),
+            );
+        }
+        assert!(lists.find(1).is_none() && lists.find(2).is_some());
+        tokio::time::advance(LIFETIME).await;
+        assert!(lists.find(2).is_none());
+    }
+}
