@@ -3,6 +3,7 @@ use data_encoding::BASE64URL_NOPAD;
 use percent_encoding::utf8_percent_encode;
 
 use crate::error::S3Error;
+use crate::key::{ModelFolder, PrefixScope};
 use crate::query::{IN_PATH, Query};
 
 /// Most entries of a page, as in S3.
@@ -31,6 +32,15 @@ impl ListRequest {
     /// The prefix as a part of a URL's path.
     pub fn encoded_prefix(&self) -> String {
         utf8_percent_encode(&self.prefix, IN_PATH).collect()
+    }
+
+    /// The model in which the previous page has ended. `start-after` does not count, because no page has named it.
+    pub fn continued_folder(&self) -> Option<ModelFolder> {
+        let last = if self.is_v2 { self.continued_after.as_ref()? } else { &self.start_after };
+        match PrefixScope::of(last) {
+            PrefixScope::Inside(folder) => Some(folder),
+            PrefixScope::Above(_) => None,
+        }
     }
 
     pub(crate) fn of(query: &Query) -> Result<Self, S3Error> {

@@ -35,26 +35,50 @@ struct StoredVersion {
 
 pub(super) async fn page(bucket: &Bucket<'_>, request: &ListRequest) -> Result<Page, S3Error> {
     bucket.check_visible()?;
-    let scope = PrefixScope::of(request.prefix());
-    let folders = match &scope {
-        PrefixScope::Inside(folder) => BTreeSet::from([folder.clone()]),
-        PrefixScope::Above(named) => folders_below(bucket, request, named.clone()).await?,
-    };
-    let mut pager = Pager::new(request, folders);
-    while let Some(folder) = pager.next_folder() {
-        let is_unnamed =
-            matches!(&scope, PrefixScope::Above(named) if named.as_ref() != Some(&folder));
-        match add_files(bucket, &folder, &mut pager).await {
-            Err(S3Error { code: ErrorCode::AccessDenied | ErrorCode::NoSuchKey, .. })
-                if is_unnamed => {}
-            added => added?,
+    let mut page = match PrefixScope::of(request.prefix()) {
+        PrefixScope::Inside(folder) => {
+            page_of(bucket, request, [folder.clone()].into(), Some(&folder)).await?
         }
-    }
-    let mut page = pager.finish();
+        PrefixScope::Above(named) => page_above(bucket, request, named.as_ref()).await?,
+    };
     add_hidden_tags(bucket, &mut page).await;
     // A list of the stored models may need no document.
     bucket.note_step(Served::Hit, None);
     Ok(page)
+}
+
+/// Reading the inventory takes time for each stored file. A page that lies within one model does without it.
+async fn page_above(
+    bucket: &Bucket<'_>,
+    request: &ListRequest,
+    named: Option<&ModelFolder>,
+) -> Result<Page, S3Error> {
+    if let Some(folder) = request.continued_folder()
+        && let Ok(page) = page_of(bucket, request, [folder].into(), named).await
+        && page.is_truncated
+    {
+        return Ok(page);
+    }
+    let folders = folders_below(bucket, request, named.cloned()).await?;
+    page_of(bucket, request, folders, named).await
+}
+
+/// Leaves out the models that are closed or removed, except for the one that the prefix names.
+async fn page_of(
+    bucket: &Bucket<'_>,
+    request: &ListRequest,
+    folders: BTreeSet<ModelFolder>,
+    named: Option<&ModelFolder>,
+) -> Result<Page, S3Error> {
+    let mut pager = Pager::new(request, folders);
+    while let Some(folder) = pager.next_folder() {
+        match add_files(bucket, &folder, &mut pager).await {
+            Err(S3Error { code: ErrorCode::AccessDenied | ErrorCode::NoSuchKey, .. })
+                if named != Some(&folder) => {}
+            added => added?,
+        }
+    }
+    Ok(pager.finish())
 }
 
 /// A model that does not exist has no files. It is an error if the reader's pinned commit has gone.

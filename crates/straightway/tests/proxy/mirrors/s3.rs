@@ -347,6 +347,32 @@ fn the_list_of_a_record_is_not_made_again_for_each_page() {
 }
 
 #[test]
+fn a_page_within_one_model_needs_the_right_to_it_but_no_inventory() {
+    let hub = Publisher::start();
+    for model in ["open/m", "team/m"] {
+        hub.push_model(model, &["a", "b", "c"].map(|path| (path, &b"old"[..])));
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let site = Site::connected(&format!(
+        "private = ['/huggingface/team/']\n{}{}",
+        settings(&hub),
+        token_in(&folder)
+    ));
+    let client = S3Client::anonymous(&site.node);
+    let page = |query: &str| client.request("GET", &format!("?max-keys=1&{query}"), &[]);
+    // No file is stored, so the inventory has neither model.
+    let token = elements(&page("list-type=2&prefix=open/m/"), "NextContinuationToken").concat();
+    for query in ["marker=open/m/a", &format!("list-type=2&continuation-token={token}")] {
+        assert_eq!(elements(&page(query), "Key"), ["open/m/b"]);
+    }
+    for query in
+        ["marker=team/m/a", "marker=open/m/a&prefix=other", "list-type=2&start-after=open/m/a"]
+    {
+        assert!(elements(&page(query), "Key").is_empty(), "{query}");
+    }
+}
+
+#[test]
 fn each_list_and_read_counts_once_under_the_route() {
     let hub = hub_with(&["org/m"]);
     let site = Site::connected(&settings(&hub));
