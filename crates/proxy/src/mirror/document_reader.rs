@@ -9,10 +9,11 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use crate::error::ProxyError;
+use crate::reason::served::Served;
 
 /// The documents of most models are shorter. They need no permit, so a hub that stalls in long ones does not hold them up.
 const SHORT_BYTES: usize = 64 << 10;
-/// Longer documents that are read at a time.
+/// Longer documents that are read at a time, from each source.
 const MAX_LONG: usize = 4;
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -34,20 +35,24 @@ pub enum DocumentError {
 
 #[derive(Debug)]
 pub(super) struct DocumentReader {
-    permits: Semaphore,
+    from_hub: Semaphore,
+    /// Separate, so that a hub that stalls does not hold up stored lists.
+    from_cache: Semaphore,
 }
 
 impl DocumentReader {
     pub(super) fn new() -> Self {
-        Self { permits: Semaphore::new(MAX_LONG) }
+        Self { from_hub: Semaphore::new(MAX_LONG), from_cache: Semaphore::new(MAX_LONG) }
     }
 
     /// The permit ends with the call, so the caller must drop the bytes before it waits again.
     pub(super) async fn read(
         &self,
+        served: Served,
         stated_len: Option<usize>,
         mut body: impl Stream<Item = Result<Bytes, ProxyError>> + Unpin,
     ) -> Result<Bytes, DocumentError> {
+        let permits = if served.is_from_cache() { &self.from_cache } else { &self.from_hub };
         let mut document = Vec::new();
         let mut permit = None;
         loop {
@@ -57,7 +62,7 @@ impl DocumentReader {
                 return Err(DocumentError::TooLong);
             }
             if len > SHORT_BYTES && permit.is_none() {
-                let acquired = timeout(PERMIT_TIMEOUT, self.permits.acquire()).await;
+                let acquired = timeout(PERMIT_TIMEOUT, permits.acquire()).await;
                 permit = Some(acquired.map_err(|_| DocumentError::Busy)?);
             }
             let Some(piece) = body.next().await else { return Ok(document.into()) };
@@ -78,18 +83,25 @@ mod tests {
         let body = |len: usize| stream::iter([Ok(Bytes::from(vec![0; len]))]);
         let mut stalled = Vec::new();
         for _ in 0..MAX_LONG {
-            let mut reading =
-                Box::pin(reader.read(None, body(SHORT_BYTES + 1).chain(stream::pending())));
+            let mut reading = Box::pin(reader.read(
+                Served::Miss,
+                None,
+                body(SHORT_BYTES + 1).chain(stream::pending()),
+            ));
             assert!(reading.as_mut().now_or_never().is_none());
             stalled.push(reading);
         }
-        assert!(reader.read(None, body(SHORT_BYTES)).await.is_ok());
-        assert!(matches!(reader.read(None, body(SHORT_BYTES + 1)).await, Err(DocumentError::Busy)));
-        let stated = reader.read(Some(SHORT_BYTES + 1), body(0)).await;
+        assert!(reader.read(Served::Miss, None, body(SHORT_BYTES)).await.is_ok());
+        assert!(matches!(
+            reader.read(Served::Miss, None, body(SHORT_BYTES + 1)).await,
+            Err(DocumentError::Busy)
+        ));
+        let stated = reader.read(Served::Miss, Some(SHORT_BYTES + 1), body(0)).await;
         assert!(matches!(stated, Err(DocumentError::Busy)));
+        assert!(reader.read(Served::Hit, None, body(SHORT_BYTES + 1)).await.is_ok());
         stalled.pop();
-        assert!(reader.read(None, body(SHORT_BYTES + 1)).await.is_ok());
-        let too_long = reader.read(None, body(ListSearch::MAX_PAGE_BYTES + 1)).await;
+        assert!(reader.read(Served::Miss, None, body(SHORT_BYTES + 1)).await.is_ok());
+        let too_long = reader.read(Served::Miss, None, body(ListSearch::MAX_PAGE_BYTES + 1)).await;
         assert!(matches!(too_long, Err(DocumentError::TooLong)));
     }
 }

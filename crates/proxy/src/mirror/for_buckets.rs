@@ -44,7 +44,8 @@ impl MirrorService {
             ProxyBody::Bytes(bytes) => bytes,
             body => match body.into_delivery() {
                 Some(body) => {
-                    self.documents.read(parsed(head.headers(), &CONTENT_LENGTH), body).await?
+                    let stated_len = parsed(head.headers(), &CONTENT_LENGTH);
+                    self.documents.read(result.served, stated_len, body).await?
                 }
                 None => Bytes::new(),
             },
