@@ -114,10 +114,7 @@ impl Claim {
     fn canonical_request(&self, request: &Parts, query: &Query) -> Option<String> {
         let mut headers = HeaderMap::new();
         for name in &self.signed_headers {
-            // HTTP/2 has the host only in the target.
-            let authority = request.uri.authority().filter(|_| name == "host");
-            let value = joined(&request.headers, name.as_str())
-                .or_else(|| authority.map(Authority::to_string))?;
+            let value = joined(&request.headers, name.as_str())?;
             let words: Vec<&str> = value.split_ascii_whitespace().collect();
             headers.insert(name, words.join(" ").try_into().ok()?);
         }

@@ -23,9 +23,8 @@ fn refusal(text: &str, secret: &str, now: i64) -> Option<ErrorCode> {
 fn a_signature_fits_its_secret_in_each_form_of_the_target() {
     for text in vectors() {
         let absolute = text.replacen(" /", " http://127.0.0.1:8085/", 1);
-        let http2 = absolute.replace("\nHost: 127.0.0.1:8085", "");
         let forwarded = format!("{text}\nVia: 1.1 proxy");
-        for text in [text, &absolute, &http2, &forwarded] {
+        for text in [text, &absolute, &forwarded] {
             assert_eq!(refusal(text, "secret", NOW), None, "{text}");
             assert_eq!(refusal(text, "wrong", NOW), Some(ErrorCode::SignatureDoesNotMatch));
         }

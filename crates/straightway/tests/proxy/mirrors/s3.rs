@@ -399,26 +399,17 @@ fn curl_signs_its_headers_with_version_4_over_tls() {
     let address =
         mirror.node.lines.iter().find_map(|line| line.strip_prefix("listening s3 https://"));
     let url = format!("https://{}/huggingface/org/m/a", address.unwrap());
-    for version in ["--http1.1", "--http2"] {
+    // curl signs `host`, which the server has to make from the `:authority` of HTTP/2.
+    for version in ["1.1", "2"] {
         let read = |secret: &str| {
             let mut curl = Command::new("curl");
-            curl.args([
-                "-q",
-                "-sS",
-                "--noproxy",
-                "*",
-                "--cacert",
-                &cert,
-                "--range",
-                "1-",
-                version,
-                &url,
-            ]);
+            curl.args(["-q", "-sS", "--noproxy", "*", "--cacert", &cert, "--range", "1-", &url]);
+            curl.args([&format!("--http{version}"), "--write-out", " by %{http_version}"]);
             curl.args(["--aws-sigv4", "aws:amz:any:s3", "--user", &format!("team:{secret}")]);
             let output = curl.output().unwrap();
             String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
         };
-        assert_eq!(read(SECRET), "ld", "{version}");
+        assert_eq!(read(SECRET), format!("ld by {version}"));
         assert!(read("wrong").contains("SignatureDoesNotMatch"), "{version}");
     }
 }
