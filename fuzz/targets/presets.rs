@@ -8,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 use serde_json::Value;
 use straightway_mirrors::{
     Client, Entry, GitPost, HubRepository, HubRequest, LfsBatch, LfsLinks, LfsObject, ListSearch,
-    Origin, PRESETS, Preset, XetFile, XetRequest, announce_xet,
+    ListedFile, Origin, PRESETS, Preset, XetFile, XetRequest, announce_xet,
 };
 
 const HEADERS: [&str; 8] = [
@@ -39,6 +39,7 @@ fn search(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> Entr
 fn answer_from_list(request: HubRequest, head: &HeaderMap, document: &[u8]) {
     let request = request.clone().with_body(document).unwrap_or(request);
     let (repository, commit) = (&request.repository, "0".repeat(40));
+    drop(ListedFile::all_in(document));
     HubRepository::commit_in(document, &request.revision);
     let list = format!("{}/tree/{commit}?", repository.api_path());
     assert!(repository.next_page(&commit, head).is_none_or(|next| next.starts_with(&list)));

@@ -52,3 +52,24 @@ fn without_signature(uri: &Uri) -> Option<Uri> {
 fn begins_with(text: &[u8], start: &str) -> bool {
     text.get(..start.len()).is_some_and(|text| text.eq_ignore_ascii_case(start.as_bytes()))
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn only_the_signature_leaves_a_query(
+            before in "([a-c%=?/]{1,4}&){0,2}",
+            signature in "([Xx]-[Aa]mz-Signature|Expires=1&Signature=a&AWSAccessKeyId)=[a%=?/]{0,4}",
+            after in "[a-c%=?/&]{1,6}",
+        ) {
+            let unsigned: Uri = format!("/a?{before}{after}").parse().unwrap();
+            let signed = format!("/a?{before}{signature}&{after}").parse().unwrap();
+            prop_assert_eq!(without_signature(&unsigned), None);
+            prop_assert_eq!(without_signature(&signed), Some(unsigned));
+        }
+    }
+}

@@ -34,6 +34,10 @@ pub(crate) fn check(text: &str) {
             let Some(key) = object.key else { return };
             let path = format!("/{}", key.hub_path(key.folder().revision()));
             assert!(path.parse::<http::Uri>().is_ok_and(|uri| uri.path() == path));
+            let folder = key.folder();
+            assert_eq!(folder.hub_path(key.file()), path[1..]);
+            let respelled = ModelFolder::new(folder.repository(), Some(folder.revision()));
+            assert!(respelled.is_none_or(|same| same.revision() == folder.revision()));
             let path = path.replace("%2F", "/").replace("%5C", "/");
             assert!(path.split('/').skip(1).all(|part| !matches!(part, "" | "." | "..")));
         }
@@ -42,12 +46,20 @@ pub(crate) fn check(text: &str) {
                 PrefixScope::Inside(folder) => Some(folder),
                 PrefixScope::Above(folder) => folder,
             };
-            let mut pager =
-                Pager::new(&list, named.into_iter().chain(ModelFolder::new("org/model", None)));
-            while let Some(folder) = pager.next_folder() {
-                text.lines().for_each(|path| pager.add_file(&folder, path, file_info()));
-            }
-            let page = pager.finish();
+            let folders = [named, list.continued_folder(), ModelFolder::new("org/model", None)];
+            let [page, of_wanted_files] = [true, false].map(|adds_all| {
+                let mut pager = Pager::new(&list, folders.iter().flatten().cloned());
+                while let Some(folder) = pager.next_folder() {
+                    for path in text.lines() {
+                        if adds_all || pager.wants(&folder, path, path) {
+                            pager.add_file(&folder, path, file_info());
+                        }
+                    }
+                }
+                pager.finish()
+            });
+            assert_eq!(page, of_wanted_files);
+            assert!(!list.encoded_prefix().contains(['?', '#']));
             assert!(page.entries.keys().all(|name| name.starts_with(list.prefix())));
             let xml = object_list(&bucket, &list, &page).into_body();
             assert_eq!(xml.matches('<').count(), 1 + 2 * xml.matches("</").count());
