@@ -44,6 +44,12 @@ impl BucketProbe {
     }
 }
 
+/// The `ETag` of a file with this digest, which may be in quotes. It ends like that of an upload in one part, because clients such as
+/// s3cmd take a tag without a hyphen for an MD5, and check the file against it.
+pub fn object_tag(digest: &str) -> String {
+    format!("\"{}-1\"", digest.trim_matches('"'))
+}
+
 /// The answer to ListBuckets.
 pub fn bucket_list<'a>(names: impl IntoIterator<Item = &'a str>) -> Response<String> {
     let mut xml = Document::new("ListAllMyBucketsResult", NAMESPACE);

@@ -13,7 +13,7 @@ mod query;
 mod signature;
 mod xml;
 
-pub use answer::{BucketProbe, bucket_list, object_list};
+pub use answer::{BucketProbe, bucket_list, object_list, object_tag};
 pub use error::{ErrorCode, S3Error};
 pub use key::{ModelFolder, ObjectKey, PrefixScope};
 pub use listing::ListRequest;

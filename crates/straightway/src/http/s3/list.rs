@@ -8,7 +8,7 @@ use straightway_artifacts::inventory::Artifact;
 use straightway_mirrors::{ArtifactName, ListedFile};
 use straightway_s3::{
     ErrorCode, FileInfo, ListEntry, ListRequest, ModelFolder, ObjectKey, Page, Pager, PrefixScope,
-    S3Error,
+    S3Error, object_tag,
 };
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -108,7 +108,7 @@ async fn add_files(
             if pager.wants(folder, &path, &path)
                 && (!has_private_paths || bucket.check_reader(&folder.hub_path(&path)).is_ok())
             {
-                let etag = digest.map(|digest| format!("\"{}\"", digest.hex())).unwrap_or_default();
+                let etag = digest.map(|digest| object_tag(&digest.hex())).unwrap_or_default();
                 pager.add_file(folder, &path, FileInfo { size_bytes: len, etag, modified_seconds });
             }
         }

@@ -3,7 +3,7 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, HeaderValue, Method};
 use straightway_mirrors::{HubRepository, HubRequest};
 use straightway_proxy::{Commit, CommitPins, PinName};
-use straightway_s3::{ErrorCode, ModelFolder, ObjectKey, S3Error};
+use straightway_s3::{ErrorCode, ModelFolder, ObjectKey, S3Error, object_tag};
 use tokio::time::timeout;
 
 use super::bucket::Bucket;
@@ -99,12 +99,7 @@ impl<'a> PinnedModel<'a> {
         let Some((etag, len)) = etag_in(fields).zip(len) else {
             return Err(unavailable("the hub states no ETag or no length for this file"));
         };
-        Ok(FileHead {
-            target,
-            etag: etag.to_owned(),
-            len,
-            media_type: fields.get(CONTENT_TYPE).cloned(),
-        })
+        Ok(FileHead { target, etag, len, media_type: fields.get(CONTENT_TYPE).cloned() })
     }
 
     pub(super) fn files(&self) -> FileList<'_> {
@@ -138,9 +133,9 @@ impl<'a> PinnedModel<'a> {
     }
 }
 
-/// The tag of a file, which is its digest even if the hub marks it as weak.
-pub(super) fn etag_in(fields: &HeaderMap) -> Option<&str> {
-    Some(fields.get(ETAG)?.to_str().ok()?.trim_start_matches("W/"))
+/// The tag of a file in a bucket. That of the hub is a digest even if it is marked as weak.
+pub(super) fn etag_in(fields: &HeaderMap) -> Option<String> {
+    Some(object_tag(fields.get(ETAG)?.to_str().ok()?.trim_start_matches("W/")))
 }
 
 /// The commit that a client of the hub would get now.

@@ -122,7 +122,7 @@ async fn bytes_of(
     // Clients write whatever they get at the offset that they have asked for.
     let expected = is_part.then(|| content_range(range, file.len));
     if head.headers.get(CONTENT_RANGE) != expected.as_ref()
-        || etag_in(&head.headers) != Some(file.etag.as_str())
+        || etag_in(&head.headers).as_ref() != Some(&file.etag)
     {
         return Err(refusal::unavailable(
             "the hub sends another range or version of the file; try again",

@@ -65,6 +65,8 @@ fn ranges_and_conditions_fit_the_list() {
     let client = S3Client::anonymous(&site.node);
     let etag = elements(&client.request("GET", "?prefix=org/m/", &[]), "ETag").concat();
     let whole = client.request("GET", "org/m/a", &[]);
+    assert_eq!(whole.header("etag"), Some(etag.as_str()));
+    assert!(etag.ends_with("-1\""), "clients would take {etag} for an MD5");
     let date = whole.header("last-modified").unwrap();
     wait_until_idle(&site.node);
     for (field, status, range) in [
