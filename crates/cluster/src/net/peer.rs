@@ -287,7 +287,11 @@ impl Peer {
             Some(Action::Ping) => self.control.doubted.notify_one(),
             Some(Action::Disconnect) => {
                 tracing::info!(peer = self.id, "closing the connections of a silent member");
-                self.disconnect(CloseCode::Superseded);
+                // Earlier releases would take a new code for a refusal.
+                self.disconnect(
+                    CloseCode::Done,
+                    "the member closed the connection, because this node did not answer",
+                );
             }
             None => {}
         }
@@ -295,13 +299,12 @@ impl Peer {
 
     /// Ends its tasks and closes everything that connects to it.
     pub(crate) fn close(&self, code: CloseCode) {
-        self.disconnect(code);
+        self.disconnect(code, &code.to_string());
         self.stop.send_replace(true);
         self.calls.fail_all("the connection was closed");
     }
 
-    fn disconnect(&self, code: CloseCode) {
-        let reason = code.to_string();
+    fn disconnect(&self, code: CloseCode, reason: &str) {
         let close = |connection: Option<Connection>| {
             if let Some(connection) = connection {
                 connection.close(code.var_int(), reason.as_bytes());
