@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use iroh::endpoint::{
-    AfterHandshakeOutcome, ConnectOptions, Connection, ConnectionError, EndpointHooks, IdleTimeout,
-    QuicTransportConfig, Side, TransportErrorCode, VarInt, presets,
+    AckFrequencyConfig, AfterHandshakeOutcome, ConnectOptions, Connection, ConnectionError,
+    EndpointHooks, IdleTimeout, QuicTransportConfig, Side, TransportErrorCode, VarInt, presets,
 };
 use iroh::{Endpoint, EndpointAddr, PublicKey, RelayMode, SecretKey};
 use straightway_wire::raft::Lane;
@@ -62,7 +62,12 @@ fn transport(limits: &NetLimits, side: Side, window: u32, send_window: u32) -> Q
     let idle = IdleTimeout::try_from(limits.idle).ok();
     // Later than a lane's ping, and later on one side, because keep-alives that are due together would all be sent.
     let delay = limits.keep_alive / if side == Side::Client { 8 } else { 4 };
+    // A lane's answers take another connection, so a delayed acknowledgement cannot join them, and only wakes both sides once more.
+    let mut at_once = AckFrequencyConfig::default();
+    at_once.ack_eliciting_threshold(VarInt::from_u32(0));
+    let sends_objects = send_window == BULK_WINDOW;
     QuicTransportConfig::builder()
+        .ack_frequency_config((!sends_objects).then_some(at_once))
         .max_idle_timeout(idle)
         .keep_alive_interval(limits.keep_alive.saturating_add(delay))
         .initial_rtt(FIRST_ROUND_TRIP)
