@@ -20,7 +20,8 @@ pub mod net;
 pub mod node;
 pub mod store;
 mod sys;
-mod timer;
+#[doc(hidden)]
+pub mod timer;
 pub mod transfer;
 
 #[doc(hidden)]

@@ -1,15 +1,43 @@
 //! Periodic timers that expire together, because waking a thread costs more than most periodic checks do.
-use std::sync::LazyLock;
-use std::time::{Duration, Instant};
+//!
+//! Periods are counted from the Unix epoch, so members with synchronised clocks also send at the same moments, and one wake-up receives
+//! the datagrams of many peers. The wall clock is read only once. A wrong one costs wake-ups, and can leave one side of an idle lane
+//! without a measured round trip.
+use std::sync::OnceLock;
+use std::time::{Duration, SystemTime};
 
-static EPOCH: LazyLock<Instant> = LazyLock::new(Instant::now);
+use tokio::time::{Instant, sleep_until};
 
-/// Sleeps until the next multiple of `period`, counted from one moment for the whole process.
-pub(crate) async fn next_period(period: Duration) {
-    tokio::time::sleep(rest_of_period(EPOCH.elapsed(), period)).await;
+/// The moment of a member's first timer, and the Unix time then.
+static START: OnceLock<(Instant, Duration)> = OnceLock::new();
+
+/// The Unix time at `now`, without the steps that the wall clock has made since the first call.
+pub(crate) fn steady_time(now: Instant) -> Duration {
+    let read_clocks = || (Instant::now(), SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default());
+    let (start, time) = START.get_or_init(read_clocks);
+    time.saturating_add(now.saturating_duration_since(*start))
 }
 
-fn rest_of_period(elapsed: Duration, period: Duration) -> Duration {
+/// Sleeps until the next multiple of `period`.
+pub(crate) async fn next_period(period: Duration) {
+    let now = Instant::now();
+    sleep_until(now + rest_of_period(steady_time(now), period)).await;
+}
+
+/// When a periodic check is due next: together with the timers of the member, or after a whole `period` in a process that runs none.
+/// So a simulation does not depend on the wall clock.
+pub fn next_check(period: Duration) -> Instant {
+    let now = Instant::now();
+    now + if START.get().is_some() { rest_of_period(steady_time(now), period) } else { period }
+}
+
+/// The number of the present period.
+pub(crate) fn period_number(period: Duration) -> u128 {
+    steady_time(Instant::now()).as_nanos().checked_div(period.as_nanos()).unwrap_or(0)
+}
+
+/// The time until the next multiple of `period`.
+pub(crate) fn rest_of_period(elapsed: Duration, period: Duration) -> Duration {
     let passed = elapsed.as_nanos().checked_rem(period.as_nanos()).unwrap_or(0);
     period.saturating_sub(Duration::from_nanos(u64::try_from(passed).unwrap_or(0)))
 }

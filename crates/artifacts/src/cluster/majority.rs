@@ -2,7 +2,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use tokio::time::sleep;
+use straightway_cluster::timer::next_check;
+use tokio::time::sleep_until;
 
 use super::link::ClusterLink;
 
@@ -21,7 +22,7 @@ impl MajorityWatch {
         loop {
             let has_failed = seems_cut_off(cluster) && !cluster.ready(PROBE_TIMEOUT).await;
             self.has_probe_failed.store(has_failed, Ordering::Relaxed);
-            sleep(TICK).await;
+            sleep_until(next_check(TICK)).await;
         }
     }
 

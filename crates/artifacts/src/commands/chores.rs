@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use straightway_cluster::timer::next_check;
 use straightway_ledger::{Action, Command, Expiry, ExpiryWatch, ItemId};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{RecordKind, RecordReason};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::BundleOperator;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::records::Additions;
 use crate::error::KeepError;
@@ -52,7 +53,7 @@ impl Artifacts {
             while !ledger.copy.read().has_deadlines() {
                 drop(changed.changed().await);
             }
-            sleep(EXPIRY_TICK).await;
+            sleep_until(next_check(EXPIRY_TICK)).await;
             if let Err(error) = self.keeps.end_abandoned_leases().await {
                 tracing::debug!(%error, "the lease of a command that has left has not ended yet");
             }
@@ -102,7 +103,7 @@ impl Artifacts {
         let unnamed_blobs = &self.keeps.ledger.copy.unnamed_blobs;
         let mut pause = REMOVAL_TICK;
         loop {
-            sleep(pause).await;
+            sleep_until(next_check(REMOVAL_TICK) + pause.saturating_sub(REMOVAL_TICK)).await;
             if !cluster.members().into_iter().all(|member| cluster.answers(member)) {
                 continue;
             }

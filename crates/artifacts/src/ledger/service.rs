@@ -5,6 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use straightway_cache::{CacheError, Purge};
+use straightway_cluster::timer::next_check;
 use straightway_ledger::{
     Action, Change, Command, Effects, Ledger, LedgerError, MirrorId, RepositoryId, Stamp,
 };
@@ -12,7 +13,7 @@ use straightway_mirrors::Preset;
 use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::age::MemberFolder;
 use super::catch_up::{self, MemberLedger, Peer};
@@ -161,10 +162,8 @@ impl SiteLedger {
                 standing.mark_unchanged();
                 self.catch_up().await;
                 // With very many keeps, an attempt takes long.
-                drop(
-                    timeout((began.elapsed() * 4).clamp(TICK, UPKEEP_INTERVAL), standing.changed())
-                        .await,
-                );
+                let rested = Instant::now() + (began.elapsed() * 4).min(UPKEEP_INTERVAL);
+                drop(timeout_at(next_check(TICK).max(rested), standing.changed()).await);
             }
         };
         let storing = async {
@@ -172,7 +171,7 @@ impl SiteLedger {
             let mut arrangement = self.copy.storage.disks.arrangement();
             let mut last_upkeep = Instant::now();
             loop {
-                let has_changed = timeout(TICK, changed.changed()).await.is_ok();
+                let has_changed = timeout_at(next_check(TICK), changed.changed()).await.is_ok();
                 let earlier =
                     std::mem::replace(&mut arrangement, self.copy.storage.disks.arrangement());
                 if has_changed || earlier != arrangement || last_upkeep.elapsed() >= UPKEEP_INTERVAL

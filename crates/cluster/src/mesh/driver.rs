@@ -10,12 +10,12 @@ use straightway_packet::batch::{BatchReceiver, BatchSender, Offload, ReceiveOpti
 use tokio::io::Interest;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
-use tokio::time::MissedTickBehavior;
 
 use super::{Datagram, Event, Mesh, MeshConfig, Out, PeerStatus, Rejected};
 use crate::error::ClusterError;
 use crate::ids::{NodeKey, RaftId};
 use crate::lease::{BootTime, boot_clock};
+use crate::timer::{next_period, period_number};
 
 /// Events that may wait to be received; more are dropped and counted.
 const MAX_EVENTS: usize = 256;
@@ -98,10 +98,14 @@ impl Pump {
 
     /// A period has passed.
     pub fn tick(&mut self, now: BootTime) {
+        self.send_with(|mesh, out| mesh.tick(now, out));
+    }
+
+    fn send_with(&mut self, act: impl FnOnce(&mut Mesh, &mut Sending<'_>)) {
         {
             let Driven { mesh, stats } = &mut *self.shared.lock();
             let (sender, events) = (&mut self.sender, &self.events);
-            mesh.tick(now, &mut Sending { sender, events, stats });
+            act(mesh, &mut Sending { sender, events, stats });
         }
         self.flush();
     }
@@ -197,12 +201,13 @@ pub fn start(
 }
 
 async fn run(mut pump: Pump, socket: tokio::net::UdpSocket, period: Duration) {
-    let mut ticks = tokio::time::interval(period.max(Duration::from_millis(1)));
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let period = period.max(Duration::from_millis(1));
+    let mut tick = std::pin::pin!(next_period(period));
     loop {
         tokio::select! {
-            _ = ticks.tick() => {
-                pump.tick(boot_clock());
+            () = &mut tick => {
+                tick.set(next_period(period));
+                pump.send_with(|mesh, out| mesh.tick_in_period(period_number(period), boot_clock(), out));
                 // After an error of the socket, datagrams may still be waiting.
                 let _more = pump.receive(boot_clock());
             }

@@ -31,6 +31,8 @@ pub struct Mesh {
     rejected: Rejected,
     next_id: u32,
     ticks: usize,
+    /// The number of the period of the last tick.
+    period_number: u128,
     passed_on: u32,
     started: Option<BootTime>,
     last_tick: Option<BootTime>,
@@ -48,6 +50,7 @@ impl Mesh {
             rejected: Rejected::default(),
             next_id: 0,
             ticks: 0,
+            period_number: 0,
             passed_on: 0,
             started: None,
             last_tick: None,
@@ -98,6 +101,11 @@ impl Mesh {
 
     /// Sends heartbeats and finds silent peers. Call it every period.
     pub fn tick(&mut self, now: BootTime, out: &mut impl Out) {
+        self.tick_in_period(self.period_number + 1, now, out);
+    }
+
+    /// As [`Self::tick`]. Members that number their periods alike send to all peers in the same ones.
+    pub(super) fn tick_in_period(&mut self, number: u128, now: BootTime, out: &mut impl Out) {
         let two = self.config.period.saturating_mul(2);
         let gap = self.last_tick.is_none_or(|last| now.since(last) > two);
         if gap {
@@ -110,7 +118,9 @@ impl Mesh {
         self.passed_on = 0;
         let limit = self.limit();
         let ticks_apart = ((self.peers.len() + 1) / MEMBERS_PER_TICK).clamp(1, MAX_TICKS_APART);
-        let is_for_all = self.ticks.is_multiple_of(ticks_apart);
+        let round = |number: u128| number / ticks_apart as u128;
+        let is_for_all = ticks_apart == 1 || round(number) != round(self.period_number);
+        self.period_number = number;
         for place in 0..self.peers.len() {
             self.peers[place].expire(now, limit);
             self.judge(place, now, out);

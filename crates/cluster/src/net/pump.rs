@@ -14,7 +14,9 @@ use super::endpoint::{self, NotDialled};
 use super::lane::{OutLane, add};
 use super::peer::Peer;
 use super::queue::Outgoing;
+use super::silence::until_ping;
 use super::state::NetworkState;
+use crate::timer::steady_time;
 
 /// After a connection that lasted this long, the wait before the next dial is short again.
 const GOOD: Duration = Duration::from_secs(1);
@@ -175,7 +177,7 @@ async fn pump(
     let encoder = Encoder::new(hello.max_message);
     let mut writer = Writer { out, stream, redial, encoder, sent: Sent::default() };
     let (mut batch, mut passing) = (Vec::with_capacity(64), Vec::new());
-    let mut has_pinged = shared.node.raft_id > peer.id;
+    let goes_first = shared.node.raft_id < peer.id;
     loop {
         out.drain_into(&mut batch, limits.batch_bytes);
         if batch.is_empty() {
@@ -183,8 +185,7 @@ async fn pump(
                 () = out.wake.notified() => {}
                 error = connection.closed() => return error.into(),
                 _ = writer.redial.changed() => return Lost::Restarted,
-                () = ping_due(out, limits.keep_alive, has_pinged) => {
-                    has_pinged = true;
+                () = ping_due(out, limits.keep_alive, goes_first) => {
                     let id = shared.ids.next_id();
                     // Sent even if an earlier ping is still being timed, because QUIC's acknowledgement is a sign of life.
                     out.pinged(id);
@@ -200,7 +201,6 @@ async fn pump(
         if let Some(agreed) = peer.agreed(out.lane, &hello) {
             writer.encoder.agree(agreed, out.lane == Lane::Append);
         }
-        has_pinged = false;
         let messages = batch.len();
         if let Err(lost) = writer.send(shared, &mut batch, &mut passing).await {
             // Some of them may have arrived.
@@ -211,9 +211,9 @@ async fn pump(
     }
 }
 
-/// Waits until a lane is to send a ping. A ping and its echo keep the connections of both directions alive, so the two sides take turns.
-async fn ping_due(out: &OutLane, keep_alive: Duration, has_pinged: bool) {
-    let quiet = if has_pinged { keep_alive.saturating_add(keep_alive / 16) } else { keep_alive };
+/// Waits until a lane is to send a ping.
+async fn ping_due(out: &OutLane, keep_alive: Duration, goes_first: bool) {
+    let quiet = until_ping(steady_time(tokio::time::Instant::now()), keep_alive, goes_first);
     let _ = tokio::time::timeout(quiet, out.doubted.notified()).await;
 }
 

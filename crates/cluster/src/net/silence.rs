@@ -5,6 +5,8 @@
 //! It counts checks and not time, so a pause of this node does not count against its peers.
 use std::time::Duration;
 
+use crate::timer::rest_of_period;
+
 /// A member's [`super::NetLimits::keep_alive`]. The QUIC library pings by itself after five seconds.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(4);
 /// A member's [`super::NetLimits::idle`]. If a peer has a shorter one, that applies, and the peer's keep-alives sustain the connection.
@@ -17,6 +19,17 @@ const PING_CHECKS: u32 = 2;
 const MESH_CHECKS: u32 = 4;
 /// Checks after which a silent peer is disconnected.
 const LOST_CHECKS: u32 = 12;
+
+/// How long a lane that has become quiet at `time` waits with its ping. All lanes ping at the same moments, so that they share wake-ups.
+/// A ping and its echo keep the connections of both directions alive, so the two sides take turns. QUIC's keep-alives fill any gap.
+pub(super) fn until_ping(time: Duration, keep_alive: Duration, goes_first: bool) -> Duration {
+    let least = keep_alive / 4;
+    // Apart from the heartbeats of a large mesh, whose round trips the pings would lengthen.
+    let shift = keep_alive / 16;
+    let turn = if goes_first { shift } else { shift.saturating_add(keep_alive) };
+    let shifted = time.saturating_add(least).saturating_add(turn);
+    least.saturating_add(rest_of_period(shifted, keep_alive.saturating_mul(2)))
+}
 
 /// The signs of life of a peer at one check.
 #[derive(Debug, Clone, Copy, Default)]
@@ -66,6 +79,17 @@ impl Silence {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn all_lanes_ping_at_the_same_moments_and_the_two_sides_take_turns() {
+        for (goes_first, expected) in [(true, [7750, 15_750]), (false, [3750, 11_750])] {
+            let times = (0..8000).map(Duration::from_millis);
+            let mut pings: Vec<_> =
+                times.map(|time| time + until_ping(time, KEEP_ALIVE, goes_first)).collect();
+            pings.dedup();
+            assert_eq!(pings, expected.map(Duration::from_millis));
+        }
+    }
 
     #[test]
     fn only_a_doubtful_peer_is_pinged_and_only_a_silent_one_is_disconnected() {

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use straightway_cache::{DiskReport, Presence};
+use straightway_cluster::timer::next_check;
 use tokio::sync::watch;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{MissedTickBehavior, interval, timeout_at};
 
 use crate::state::NodeState;
 
@@ -23,7 +24,7 @@ pub(super) const STALLED: &str = "the disk of the cache file does not answer: re
 /// Checks that the disk answers until `stop` changes, and logs changes. A task of its own, because [`watch()`] waits for that disk.
 pub(super) async fn watch_disk(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
     let mut stalled = None;
-    while timeout(DISK_PERIOD, stop.changed()).await.is_err() {
+    while timeout_at(next_check(DISK_PERIOD), stop.changed()).await.is_err() {
         node.storage.check().await;
         let disks = node.storage.reports();
         let now = disks.iter().find(|disk| disk.is_stalled).map(|disk| disk.path.clone());

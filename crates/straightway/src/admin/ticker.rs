@@ -3,6 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use straightway_buffer::PoolStats;
+use straightway_cluster::timer::next_check;
 use straightway_codec::event::Stats;
 use tokio::sync::watch;
 
@@ -14,7 +15,7 @@ const PERIOD: Duration = Duration::from_secs(1);
 
 /// Runs until `stop` changes.
 pub(super) async fn run(node: Arc<NodeState>, mut stop: watch::Receiver<bool>) {
-    let mut ticks = tokio::time::interval(PERIOD);
+    let mut ticks = tokio::time::interval_at(next_check(PERIOD), PERIOD);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {

@@ -162,7 +162,7 @@ async fn sweep(pool: Arc<Pool>) {
         for exchange in pool.open.lock().values() {
             exchange.check(now_ms, period_ms);
         }
-        tokio::time::sleep(period).await;
+        tokio::time::sleep_until(straightway_cluster::timer::next_check(period)).await;
     }
 }
 

@@ -23,7 +23,8 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use futures_util::future::{AbortHandle, abortable};
 use futures_util::stream::FuturesUnordered;
-use tokio::time::{Instant, sleep};
+use straightway_cluster::timer::next_check;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use self::census::CompleteAmong;
 use self::plan::{Circumstances, Job, Outcome, Plan, Surroundings, TICK};
@@ -57,7 +58,7 @@ pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
         let pause = async {
             match () {
                 () if copy.protects_any() && !is_idle => sleep(TICK).await,
-                () if keeps.cluster().is_some() => sleep(IDLE_TICK).await,
+                () if keeps.cluster().is_some() => sleep_until(next_check(IDLE_TICK)).await,
                 () => copy.until_protecting().await,
             }
         };

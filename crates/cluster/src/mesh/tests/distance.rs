@@ -183,6 +183,25 @@ fn the_heartbeats_of_a_member_do_not_grow_with_the_cluster() {
 }
 
 #[test]
+fn members_send_to_all_in_the_same_periods_and_make_up_for_a_missed_one() {
+    for first in 801..808 {
+        let mut network = complete(24);
+        let mut rounds = Vec::new();
+        for number in (first..830).filter(|number| *number != 816) {
+            let now = network.now;
+            network.act(1, |mesh, kept| {
+                mesh.tick_in_period(number, now, kept);
+                if !kept.datagrams.is_empty() {
+                    rounds.push(number);
+                }
+            });
+            network.deliver(now.after(crate::mesh::PERIOD));
+        }
+        assert_eq!(rounds, [first, 808, 817, 824]);
+    }
+}
+
+#[test]
 fn a_large_cluster_suspects_a_silent_member_after_four_lost_heartbeats() {
     let mut network = complete(24);
     network.paused = vec![3];

@@ -122,7 +122,7 @@ impl Network {
         self.now = until;
     }
 
-    fn act(&mut self, id: RaftId, act: impl FnOnce(&mut Mesh, &mut Kept)) {
+    pub(super) fn act(&mut self, id: RaftId, act: impl FnOnce(&mut Mesh, &mut Kept)) {
         let mut kept = Kept::default();
         act(self.mesh(id), &mut kept);
         self.events.extend(kept.events.into_iter().map(|event| (id, event)));

@@ -3,7 +3,6 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval};
 
 use crate::error::ClusterError;
 use crate::lease::{ASK_EVERY, Ask, Grant, LENGTH, boot_clock};
@@ -11,6 +10,7 @@ use crate::node::agreement::leader::LeaderClient;
 use crate::node::peers::methods;
 use crate::node::threads::inbox::Input;
 use crate::node::threads::lease::ServeLease;
+use crate::timer::next_period;
 
 /// Timeout of a request. A later answer would bring too short a lease. The next request does not wait for it, because members may be far
 /// apart.
@@ -20,13 +20,13 @@ const ASKS: usize = 3;
 
 /// Requests leases until the node stops.
 pub(crate) async fn ask(client: Weak<LeaderClient>, lease: Arc<ServeLease>) {
-    let mut turns = interval(ASK_EVERY);
-    turns.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let Some(mut leaders) = client.upgrade().map(|client| client.progress.watch()) else { return };
+    // The first request does not wait.
+    leaders.mark_changed();
     let mut asks = JoinSet::new();
     loop {
         tokio::select! {
-            _ = turns.tick() => {}
+            () = next_period(ASK_EVERY) => {}
             // Ask the new leader at once.
             changed = leaders.changed() => match changed {
                 Ok(()) => asks.abort_all(),

@@ -1,11 +1,10 @@
 //! The leader removes expired objects by a command, so that each of them causes one event and all members delete its bytes.
 use std::time::Duration;
 
-use tokio::time::sleep;
-
 use crate::catalogue::{Expire, Op};
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::clock::now_ms;
+use crate::timer::next_period;
 
 /// How often a leader checks for expired objects. Expired objects are not served meanwhile.
 const LOOK: Duration = Duration::from_secs(1);
@@ -17,7 +16,7 @@ pub(crate) async fn run(leader: std::sync::Weak<LeaderClient>) {
     let mut more = false;
     loop {
         if !more {
-            sleep(LOOK).await;
+            next_period(LOOK).await;
         }
         more = false;
         let Some(leader) = leader.upgrade() else { return };

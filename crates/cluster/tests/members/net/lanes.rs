@@ -67,7 +67,7 @@ async fn entries_are_compressed_where_both_sides_have_said_so() {
         let mut start = Start::new(id);
         start.limits.compress = (id < 3).then_some(Compression::Zstd);
         // Pings would be counted too, so there are none.
-        (start.limits.idle, start.limits.keep_alive) = (LONG * 4, LONG * 2);
+        (start.limits.idle, start.limits.keep_alive) = (LONG * 32, LONG * 16);
         start
     };
     let mut nodes = cluster((1..=3).map(start)).await;
@@ -198,8 +198,8 @@ async fn both_sides_have_the_same_key_and_no_other_pair_has() {
 async fn a_peer_that_stops_reading_is_bounded_and_delays_no_other() {
     let limits = NetLimits {
         // Echoes would wait and be replaced in the queues that are counted here.
-        idle: LONG * 8,
-        keep_alive: LONG * 4,
+        idle: LONG * 32,
+        keep_alive: LONG * 16,
         inbound_bytes: 64 << 10,
         append_queue: QueueLimits { messages: 32, bytes: 1 << 20 },
         control_queue: QueueLimits { messages: 64, bytes: 1 << 20 },

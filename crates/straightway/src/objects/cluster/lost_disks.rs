@@ -2,7 +2,8 @@
 use std::time::Duration;
 
 use straightway_cluster::Cluster;
-use tokio::time::sleep;
+use straightway_cluster::timer::next_check;
+use tokio::time::{sleep, sleep_until};
 
 use crate::objects::names::object_key;
 use crate::storage::Storage;
@@ -23,7 +24,7 @@ pub(crate) async fn run(cluster: Cluster, storage: Storage) {
             report(&cluster, &storage).await;
             checked = now;
         }
-        sleep(PERIOD).await;
+        sleep_until(next_check(PERIOD)).await;
     }
 }
 
