@@ -15,7 +15,8 @@ impl OriginFetch {
         let (bodies, request) = (&self.cache.bodies, &self.request);
         let limit = bodies.max_object(request, len);
         if len.map_or(limit == 0, |len| len > limit) {
-            if let Some(len) = len.filter(|_| may_store) {
+            // The owner may be larger, and warns by itself if it is not.
+            if let Some(len) = len.filter(|_| may_store && !is_left_to_owner) {
                 bodies.note_too_large(request, len, limit);
             }
             return Some(Reason::TooLarge);
