@@ -12,6 +12,8 @@ use crate::world::catalog::{Repository, Version, sha256};
 use crate::{ONE_TEST, bundles, offline_site};
 
 const MOMENT: Duration = Duration::from_secs(2);
+/// More than a member claims for all other files of [`site_that_awaits_a_file`].
+const AWAITED_BYTES: usize = 2 << 20;
 
 /// New sites that have imported a version without a keep. Its slices have other owners in each, because keys contain the service's port.
 pub(crate) fn sites_with(members: usize, version: Version) -> impl Iterator<Item = Site> {
@@ -125,9 +127,8 @@ fn warming_with_a_keep_first_moves_even_a_body_that_lacks_slices() {
     assert!(has_moved);
 }
 
-#[test]
-fn after_such_a_move_all_members_still_protect_a_file_that_has_yet_to_arrive() {
-    let _alone = ONE_TEST.lock();
+/// Five members that have moved the stored files of an import, and the key of a file that has yet to arrive.
+fn site_that_awaits_a_file() -> (Site, String) {
     let site = Site::start(offline_site(5)).expect("a cluster");
     // So many that some lie on members that are not to hold them.
     let mut files: Vec<_> = (0..30).map(|seed| random_bytes(seed, 20_000)).collect();
@@ -136,17 +137,48 @@ fn after_such_a_move_all_members_still_protect_a_file_that_has_yet_to_arrive() {
     let mut keys = (0..5).flat_map(|index| site.keys(index));
     let stored_key = keys.find(|key| key.ends_with(&stored_digest)).expect("a body");
     // Larger than all others together, so half of the bundle cannot contain it.
-    let arriving = random_bytes(99, 1 << 20);
+    let arriving = random_bytes(99, AWAITED_BYTES);
     let arriving_key = stored_key.replace(&stored_digest, &sha256(&arriving));
     files.push(arriving);
     let bundle = bundles::with_files(Repository::Own.version(0), &files);
     let _import = site.machines[0].spawn(|node| async move { node.import_half(bundle).await });
     site.timeline.run_until(MOMENT, || false);
-    let protectors = |key: &str| {
-        site.machines.iter().filter_map(Machine::node).filter(|node| node.protects(key)).count()
+    assert!(site.timeline.run_until(10 * MOMENT, || protectors(&site, &stored_key) == 3));
+    (site, arriving_key)
+}
+
+fn protectors(site: &Site, key: &str) -> usize {
+    site.machines.iter().filter_map(Machine::node).filter(|node| node.protects(key)).count()
+}
+
+#[test]
+fn after_such_a_move_all_members_still_protect_a_file_that_has_yet_to_arrive() {
+    let _alone = ONE_TEST.lock();
+    let (site, key) = site_that_awaits_a_file();
+    assert_eq!(protectors(&site, &key), 5);
+}
+
+#[test]
+fn a_member_that_stood_in_for_the_holders_of_such_a_file_frees_its_room_when_they_return() {
+    let _alone = ONE_TEST.lock();
+    let (mut site, key) = site_that_awaits_a_file();
+    let claimants = |site: &Site| {
+        let claimed = |index: usize| site.machines[index].node().expect("a node").kept_bytes();
+        (0..5).filter(|index| claimed(*index) >= AWAITED_BYTES as u64).collect::<Vec<_>>()
     };
-    assert!(site.timeline.run_until(10 * MOMENT, || protectors(&stored_key) == 3));
-    assert_eq!(protectors(&arriving_key), 5);
+    let holders = claimants(&site);
+    assert_eq!(holders.len(), 3);
+    // The first one may be the importer.
+    for index in &holders[1..] {
+        site.set_cut_off(*index, true);
+    }
+    assert!(site.timeline.run_until(10 * MOMENT, || claimants(&site).len() == 4));
+    for index in &holders[1..] {
+        site.set_cut_off(*index, false);
+    }
+    site.timeline.run_until(10 * MOMENT, || claimants(&site) == holders);
+    assert_eq!(claimants(&site), holders);
+    assert_eq!(protectors(&site, &key), 5);
 }
 
 #[test]
