@@ -3,8 +3,8 @@ use std::collections::BTreeSet;
 use std::fs;
 
 use serde_json::json;
-use straightway_artifacts::keep::messages::LeaseRequest;
-use straightway_artifacts::warm::Keeper as _;
+use straightway_artifacts::keep::messages::{LeaseAnswer, LeaseRequest};
+use straightway_artifacts::warm::{Keeper as _, WarmError};
 
 use crate::bundles;
 use crate::node::commands::Outcome;
@@ -12,6 +12,7 @@ use crate::node::machine::replace_file;
 use crate::scenario::{Command, HoldTime};
 use crate::site::Site;
 use crate::world::catalog::{File, Repository, Version};
+use crate::world::time::Task;
 
 impl Site {
     pub(crate) fn run(&self, index: usize, command: Command) -> Outcome {
@@ -65,6 +66,14 @@ impl Site {
 
     /// The step of `warm --keep` before its downloads.
     pub(crate) fn lease(&self, repository: Repository, file: &File) {
+        self.finish(self.begin_lease(repository, file)).expect("an end").expect("a lease");
+    }
+
+    pub(crate) fn begin_lease(
+        &self,
+        repository: Repository,
+        file: &File,
+    ) -> Task<Result<LeaseAnswer, WarmError>> {
         let wanted = json!({
             "path": repository.at_node(&file.path),
             "digest": format!("sha256:{}", file.digest),
@@ -72,8 +81,7 @@ impl Site {
         });
         let files = vec![serde_json::from_value(wanted).expect("a file")];
         let request = LeaseRequest { files, ..LeaseRequest::default() };
-        let leasing = self.machines[0].spawn(|node| async move { node.lease(request).await });
-        self.finish(leasing).expect("an end").expect("a lease");
+        self.machines[0].spawn(|node| async move { node.lease(request).await })
     }
 
     /// Changes the last file of a version while a node is down.

@@ -6,6 +6,7 @@ use crate::imports::sites_with;
 use crate::scenario::Command;
 use crate::site::Site;
 use crate::world::catalog::{Repository, Version};
+use crate::world::key_collection::KEY_COLLECTION;
 use crate::{ONE_TEST, bundles, offline_site};
 
 const LARGE: Version = Version { repository: Repository::Large, number: 0 };
@@ -46,6 +47,26 @@ fn a_new_keep_frees_the_slices_of_a_killed_import_but_not_those_of_a_running_one
         lease(&site);
         assert_eq!(all_slices(&site), BTreeSet::new(), "{members} members");
     }
+}
+
+#[test]
+fn a_new_keep_waits_for_the_keys_that_are_collected_after_the_crash() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let mut site = Site::start(offline_site(1)).expect("a node");
+    let bundle = bundles::for_command(Command::Import(LARGE, None)).expect("a bundle");
+    let _import = site.machines[0].spawn(|node| async move { node.import_half(bundle).await });
+    site.timeline.run_until(MOMENT, || false);
+    site.kill(0);
+    let delay = KEY_COLLECTION.lock();
+    site.start_machine(0).expect("a start");
+    let leasing = site.begin_lease(LARGE.repository, &LARGE.files()[1]);
+    site.timeline.run_until(MOMENT, || false);
+    assert!(!site.slices(0).is_empty(), "the keys were not missing");
+
+    drop(delay);
+    site.finish(leasing).expect("an end").expect("a lease");
+    assert_eq!(site.slices(0), BTreeSet::new());
 }
 
 #[test]

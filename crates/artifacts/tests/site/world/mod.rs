@@ -1,5 +1,6 @@
 //! What surrounds a site: the published versions, the service that has them, and time.
 pub(crate) mod catalog;
+pub(crate) mod key_collection;
 pub(crate) mod service;
 pub(crate) mod time;
 pub(crate) mod wall_clock;
