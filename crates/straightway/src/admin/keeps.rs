@@ -139,3 +139,53 @@ fn lasting_turn(
 ) -> Option<SemaphorePermit<'static>> {
     SHORT_BODIES.try_acquire().ok().filter(|_| paths <= SHORT_PATHS).or(turn)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+    use std::net::SocketAddr;
+
+    use tokio::runtime::Builder;
+    use tokio::time::timeout;
+
+    use super::*;
+    use crate::admin::{LIFETIME, Scope, serve};
+    use crate::config::settings::NodeSettings;
+    use crate::node::Node;
+
+    const REQUEST: &[u8] = b"POST /api/leases HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: 2\r\n\r\n{}";
+
+    #[test]
+    fn a_connection_stays_open_while_its_lease_is_being_prepared() {
+        let folder = tempfile::tempdir().expect("a folder");
+        let any_port = SocketAddr::from(([127, 0, 0, 1], 0));
+        let settings = NodeSettings {
+            listen: vec![any_port],
+            admin: any_port,
+            cache: folder.path().join("cache"),
+            size: 64 << 20,
+            workers: 1,
+            data_dir: folder.path().join("data"),
+            ..NodeSettings::default()
+        };
+        // The ledger writes on this runtime, so a lease waits for as long as that does not run.
+        let of_node = Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let node = of_node.block_on(Node::start(settings)).expect("a node");
+        let paused = Builder::new_current_thread().enable_all().start_paused(true).build();
+        paused.expect("a runtime").block_on(async {
+            let listener = tokio::net::TcpListener::bind(any_port).await.expect("a port");
+            let address = listener.local_addr().expect("an address");
+            let mut client = std::net::TcpStream::connect(address).expect("connected");
+            client.write_all(REQUEST).expect("sent");
+            let (stream, _) = listener.accept().await.expect("accepted");
+            // Paused time would jump to the next timeout during this wait.
+            stream.readable().await.expect("a request");
+            let (_stop, stopped) = tokio::sync::watch::channel(false);
+            let serving =
+                serve(node.state().clone(), Arc::default(), stream, Scope::Admin, stopped);
+            let is_open = timeout(3 * LIFETIME, Box::pin(serving)).await.is_err();
+            assert!(is_open, "it was closed after {:?}", std::io::read_to_string(client));
+        });
+        of_node.block_on(node.stop()).expect("stopped");
+    }
+}

@@ -28,18 +28,25 @@ pub(super) async fn with_pulse<T>(request: &http::Extensions, work: impl Future<
     const BEAT: std::time::Duration = std::time::Duration::from_secs(30);
     let mut work = Box::pin(work);
     loop {
-        if let Ok(done) = tokio::time::timeout(BEAT, work.as_mut()).await {
-            return done;
-        }
+        // First, because the request may have come just before the end of a lifetime.
         if let Some(pulse) = request.get::<std::sync::Arc<Pulse>>() {
             pulse.beat();
+        }
+        if let Ok(done) = tokio::time::timeout(BEAT, work.as_mut()).await {
+            return done;
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use tokio::time::sleep;
+
     use super::*;
+    use crate::admin::LIFETIME;
 
     #[tokio::test]
     async fn a_connection_lives_on_while_its_event_stream_is_taken() {
@@ -53,5 +60,20 @@ mod tests {
         };
         outlived(&pulse, lifetime).await;
         assert_eq!(lifetimes, 4);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_that_begins_in_the_last_second_of_a_lifetime_is_not_cut_off() {
+        let pulse = Arc::new(Pulse::default());
+        let mut request = http::Extensions::new();
+        request.insert(pulse.clone());
+        let work = async {
+            sleep(LIFETIME.saturating_sub(Duration::from_secs(1))).await;
+            with_pulse(&request, sleep(3 * LIFETIME)).await;
+        };
+        tokio::select! {
+            () = outlived(&pulse, || sleep(LIFETIME)) => panic!("the connection was closed"),
+            () = work => {}
+        }
     }
 }
