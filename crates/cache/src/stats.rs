@@ -89,6 +89,8 @@ pub(crate) struct Counters {
     pub(crate) reinsertions: Counter,
     pub(crate) checksum_failures: Counter,
     pub(crate) io_errors: Counter,
+    /// Failed reads that have not shown whether their bytes are damaged.
+    pub(crate) inconclusive_reads: Counter,
     pub(crate) no_space: Counter,
     pub(crate) checkpoints: Counter,
     pub(crate) journal_flushes: Counter,

@@ -3,6 +3,7 @@ use bytes::Bytes;
 
 use crate::cache::RawDiskCache;
 use crate::check::read_back::ReadBack;
+use crate::error::CacheError;
 use crate::format::location::Role;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::list::measure::each_key;
@@ -51,19 +52,29 @@ impl RawDiskCache {
     /// The object of a key, also if it has expired, with a verified copy of its body if that has 1 to `max_len` bytes. Blocks.
     #[doc(hidden)]
     pub fn inspect(&self, key: &str, max_len: u64) -> Option<(Object, Option<Bytes>)> {
-        let (catalog, reads) = (&self.engine().catalog, &self.engine().reads);
-        let hash = catalog.hash(key);
-        let object = Object::pin_latest(reads, hash, catalog.index.find(hash)?)?;
-        let is_purged =
-            catalog.rules.is_removal_overdue(hash) || catalog.rules.is_purged(object.description());
-        if is_purged || object.meta().key != key {
-            return None;
-        }
+        let object = self.try_inspect(key).ok()??;
         if !(1..=max_len).contains(&object.len()) {
             return Some((object, None));
         }
         let object = object.holding();
         let body = object.read_blocking(&(0..object.len())).ok()?;
         Some((object, Some(body)))
+    }
+
+    /// As [`Self::inspect`], without the body.
+    ///
+    /// # Errors
+    /// The disk fails, so it is not known whether the key has an object.
+    #[doc(hidden)]
+    pub fn try_inspect(&self, key: &str) -> Result<Option<Object>, CacheError> {
+        let catalog = &self.engine().catalog;
+        let hash = catalog.hash(key);
+        let Some(location) = catalog.index.find(hash) else { return Ok(None) };
+        let object = Object::try_pin_latest(&self.engine().reads, hash, location)?;
+        Ok(object.filter(|object| {
+            !catalog.rules.is_removal_overdue(hash)
+                && !catalog.rules.is_purged(object.description())
+                && object.meta().key == key
+        }))
     }
 }

@@ -13,7 +13,7 @@ use crate::format::crc32c;
 use crate::format::extent::ExtentHeader;
 use crate::format::location::Location;
 use crate::format::part::Divided;
-use crate::format::units::{BLOCK, BLOCK_BYTES, CHUNK_BYTES, LONG_BUFFER_BYTES, UNIT_BYTES};
+use crate::format::units::{BLOCK_BYTES, CHUNK_BYTES, LONG_BUFFER_BYTES, UNIT_BYTES};
 use crate::meta::Version;
 use crate::observe::Removal;
 use crate::read::ReadSide;
@@ -117,7 +117,7 @@ impl ReadBack {
     }
 
     fn step_blocking(&mut self) -> Result<u64, CacheError> {
-        let trusts_disk = self.drops_unreadable && self.reads_superblock();
+        let trusts_disk = self.drops_unreadable && self.reads.reads_superblock();
         let outcome = self.try_step();
         let key = || self.key.to_string();
         match outcome {
@@ -125,7 +125,7 @@ impl ReadBack {
             Err(StepFailure::Gone) => Err(CacheError::PreconditionFailed { key: key() }),
             Err(StepFailure::Other(error)) => Err(error),
             Err(StepFailure::Unreadable(source))
-                if !(trusts_disk && may_be_bad_sector(&source) && self.reads_superblock()) =>
+                if !(trusts_disk && self.reads.is_bad_sector(&source)) =>
             {
                 Err(self.reads.disk.io_error("checking an object", source))
             }
@@ -138,15 +138,6 @@ impl ReadBack {
                 Err(CacheError::Corrupt { key: key() })
             }
         }
-    }
-
-    /// Tells a bad sector from a disk that fails as a whole.
-    fn reads_superblock(&self) -> bool {
-        let disk = &self.reads.disk;
-        disk.aligned(BLOCK).is_ok_and(|mut block| {
-            block.set_len(BLOCK).is_ok()
-                && disk.device.read_direct(&mut [IoSliceMut::new(&mut block)], 0).is_ok()
-        })
     }
 
     fn try_step(&mut self) -> Result<u64, StepFailure> {
@@ -260,11 +251,6 @@ impl<'a> ExtentReader<'a> {
         let wanted = index(range.start - self.start)..index(range.end - self.start);
         self.blocks.get(wanted).ok_or(StepFailure::Damaged)
     }
-}
-
-fn may_be_bad_sector(error: &io::Error) -> bool {
-    use io::ErrorKind::{Interrupted, InvalidInput, OutOfMemory, TimedOut, WouldBlock};
-    !matches!(error.kind(), Interrupted | InvalidInput | OutOfMemory | TimedOut | WouldBlock)
 }
 
 #[cfg(test)]

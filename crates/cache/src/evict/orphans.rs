@@ -60,7 +60,12 @@ impl Search {
     fn go_on(mut self, eviction: &Arc<Eviction>) -> Option<Self> {
         let some = self.records.len().saturating_sub(TOGETHER);
         for (hash, location) in self.records.drain(some..) {
-            let Some(record) = Object::pin_latest(&eviction.reads, hash, location) else {
+            let Ok(record) = Object::try_pin_latest(&eviction.reads, hash, location) else {
+                // Any part may belong to this record.
+                eviction.catalog.orphans.end_search(false);
+                return None;
+            };
+            let Some(record) = record else {
                 continue;
             };
             if let Some((body, parts)) = parts_of(record.description()) {

@@ -327,16 +327,22 @@ impl<'a> Reclaimer<'a> {
         // Copies that take the last free regions and do not empty the segment would leave no room for those of any other.
         let free = u64::from(segments.space.lock().map.free_regions().max(1));
         let has_room = turn.kept_bytes <= free * self.eviction.disk.layout.region_size;
-        if has_room {
+        let may_empty = has_room && !turn.may_hide_kept;
+        if may_empty {
             segments.pins.drain(turn.segment.first);
             segments.space.lock().map.copy_live(turn.is_compaction);
             self.evacuation.run(turn);
             segments.space.lock().map.copy_live(false);
         }
-        let is_stuck = !has_room || turn.is_stuck();
+        let is_stuck = !may_empty || turn.is_stuck();
         if is_stuck {
             self.leave(&turn.segment);
-            self.survey.note_stuck(turn.segment.first);
+            if has_room && turn.may_hide_kept {
+                // Others go first, but it can be compacted as soon as the disk reads again.
+                segments.space.lock().map.renew(turn.segment.first);
+            } else {
+                self.survey.note_stuck(turn.segment.first);
+            }
         }
         !is_stuck
     }

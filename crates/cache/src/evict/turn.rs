@@ -37,6 +37,10 @@ pub(super) struct Turn<'a> {
     owners: HashMap<u64, Owner>,
     /// Parts whose objects are not known yet.
     unread: Vec<Extent>,
+    /// The count of the cache's inconclusive reads when the turn began.
+    inconclusive_reads: u64,
+    /// Whether a failed read may have hidden a kept object.
+    pub(super) may_hide_kept: bool,
 }
 
 /// An object that competes for a copy.
@@ -81,6 +85,8 @@ impl<'a> Turn<'a> {
             is_compaction: false,
             owners,
             unread,
+            inconclusive_reads: catalog.counters.inconclusive_reads.read(),
+            may_hide_kept: false,
         })
     }
 
@@ -108,6 +114,8 @@ impl<'a> Turn<'a> {
         self.kept = kept.iter().map(|(hash, _)| *hash).collect();
         self.required.extend(kept.iter().filter(|(_, at)| at.role() != Role::Internal));
         self.kept_bytes = footprint(&kept).bytes;
+        self.may_hide_kept = self.kept.len() < self.extents.len()
+            && self.eviction.catalog.counters.inconclusive_reads.read() != self.inconclusive_reads;
     }
 
     /// Whether the segment has kept objects and no others.

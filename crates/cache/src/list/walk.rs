@@ -23,7 +23,7 @@ const DENSE_READ_BYTES: usize = 256 * 1024;
 
 /// An object whose header cannot be read is dropped. After this many in a row the disk is at fault, and the walk ends.
 const MAX_LOST: u32 = 8;
-/// Keeps the next walk from dropping further objects at once.
+/// Keeps the next walk from failing, or dropping further objects, at once.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
 /// What a walk tells of an object.
@@ -92,7 +92,11 @@ fn visit_pinned(
     location: Location,
     visit: &mut impl FnMut(&Header<'_>) -> bool,
 ) -> bool {
-    let Some(object) = Object::pin_latest(reads, hash, location) else {
+    let Ok(object) = Object::try_pin_latest(reads, hash, location) else {
+        std::thread::sleep(FAILURE_PAUSE);
+        return false;
+    };
+    let Some(object) = object else {
         return reads.catalog.is_gone(hash, location);
     };
     let (meta, generation) = (object.meta(), object.description().generation);

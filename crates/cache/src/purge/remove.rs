@@ -18,8 +18,14 @@ pub(crate) async fn remove_if(
     let begin = |only_at| Attempt::removal(purging, Target::Key { hash, only_at });
     let failed = || CacheError::PreconditionFailed { key: key.to_owned() };
     let unconditional = (expect == Expect::Any).then(|| begin(None));
-    let live = purging.reads.peek(key).await?;
-    let (attempt, current) = match (unconditional, expect, &live) {
+    let found = purging.reads.peek(key).await;
+    let live = !matches!(found, Ok(None));
+    let found = match found {
+        // A kept object that cannot be read now.
+        Err(CacheError::Io { .. }) if unconditional.is_some() => None,
+        found => found?,
+    };
+    let (attempt, current) = match (unconditional, expect, &found) {
         (Some(attempt), ..) => (attempt, Current::Any),
         (None, Expect::Absent, None) => return Ok(false),
         (None, Expect::Version(version), Some(description)) if description.version == version => {
@@ -28,7 +34,6 @@ pub(crate) async fn remove_if(
         }
         _ => return Err(failed()),
     };
-    let live = live.is_some();
     let why = Why::Removed { key: key.to_owned(), live };
     let committed = purging.committer.commit(Change::Remove { hash, current, why }, None).await?;
     attempt.decided();
@@ -43,7 +48,11 @@ pub(super) async fn purge_key(purging: &Purging, key: String) -> Result<bool, Ca
     check_key(&key)?;
     let hash = purging.catalog.hash(&key);
     let attempt = Attempt::purge(purging, Target::Key { hash, only_at: None });
-    let live = purging.reads.is_listed(&key).await?;
+    let live = match purging.reads.is_listed(&key).await {
+        // A kept object that cannot be read now.
+        Err(CacheError::Io { .. }) => true,
+        is_listed => is_listed?,
+    };
     let change = Change::Remove { hash, current: Current::Any, why: Why::Purged { key, live } };
     let committed = purging.committer.commit(change, None).await?;
     attempt.decided();

@@ -124,7 +124,7 @@ impl Object {
     ///
     /// # Errors
     /// [`CacheError::Corrupt`] when the bytes fail their checksum, [`CacheError::Io`] when they cannot be read; the
-    /// object is dropped from the cache in both cases.
+    /// object is dropped from the cache in both cases, unless it is kept and the disk fails as a whole.
     pub async fn prepare(&self, range: Range<u64>) -> Result<(), CacheError> {
         self.check(&range)?;
         match self.divided() {
@@ -211,7 +211,8 @@ impl Object {
         let pinned = of_part.as_ref().map_or(&self.0, |part| &part.0);
         let read = pinned.warm(&pinned.range_at(part).ok_or(CacheError::Closed)?);
         if of_part.is_some()
-            && matches!(read, Err(CacheError::Corrupt { .. } | CacheError::Io { .. }))
+            && let Err(error) = &read
+            && self.reads().drops_object(error, Some(&self.meta().key))
         {
             // If a part is damaged, the whole object is.
             self.give_up(Removal::Corrupt);

@@ -113,7 +113,14 @@ impl ReadSide {
         let version = Version { unit: location.unit(), seq };
         let guard = Unpin::new(self, leader);
         let known = self.catalog.descriptions.find(version);
-        let description = if known.is_some() { known } else { self.load(version).await? };
+        let description = if known.is_some() {
+            known
+        } else {
+            match self.load(version).await {
+                Err(error) if self.drops_object(&error, Some(key)) => None,
+                loaded => loaded?,
+            }
+        };
         let Some(description) = description else {
             self.catalog.forget_unreadable(hash, location);
             return Ok(None);

@@ -62,26 +62,39 @@ impl ReadSide {
             match read {
                 Ok(buffer) => match self.disk.longer_header(&buffer, offset) {
                     Some(longer) => len = longer,
-                    None => break buffer,
+                    None => break Some(buffer),
                 },
                 Err(error) => {
                     self.catalog.counters.io_errors.add(1);
-                    tracing::warn!(%error, offset, "a header could not be read; the object is dropped");
-                    return Ok(None);
+                    tracing::warn!(%error, offset, "a header could not be read");
+                    break None;
                 }
             }
         };
-        let description = self.parse_header(&buffer, version);
+        let description = match buffer {
+            Some(buffer) => self.parse_header(&buffer, version),
+            None => Box::pin(self.load_again(version)).await?,
+        };
         Ok(description.map(|description| self.catalog.descriptions.share(description)))
+    }
+
+    /// Repeats a failed read on a thread that can examine the disk.
+    async fn load_again(
+        self: &Arc<Self>,
+        version: Version,
+    ) -> Result<Option<Arc<Description>>, CacheError> {
+        let reads = self.clone();
+        let job = self.disk.blocking.run(move || reads.load_blocking(version));
+        match job.await.ok_or(CacheError::Closed)? {
+            Err(error) if self.drops_object(&error, None) => Ok(None),
+            loaded => loaded.map(Some),
+        }
     }
 
     /// As [`Self::load`], on a thread that may block. A description read here is not kept in memory.
     pub(crate) fn load_blocking(&self, version: Version) -> Result<Arc<Description>, CacheError> {
         let offset = version.unit * UNIT_BYTES;
-        let buffer = self
-            .disk
-            .read_header(offset)
-            .map_err(|source| self.disk.io_error("reading a header", source))?;
+        let buffer = self.read_with_retry("reading a header", || self.disk.read_header(offset))?;
         self.parse_header(&buffer, version)
             .ok_or_else(|| CacheError::Corrupt { key: String::new() })
     }

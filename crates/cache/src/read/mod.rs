@@ -8,6 +8,7 @@
 //! ahead            a long body in runs, ahead of its reader
 //! inline           a body in one extent
 //! verify           the way from the disk to a reader through the page cache
+//! failure          whether a failed read is repeated, and drops its object
 //! folios           when the disk is read in large folios
 //! lent             the object behind a mapped slice
 //! side             what all readers share
@@ -16,6 +17,7 @@
 //! ```
 mod ahead;
 mod body;
+mod failure;
 mod find;
 mod folios;
 pub(crate) mod follow;

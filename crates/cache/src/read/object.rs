@@ -135,25 +135,37 @@ impl Object {
         let version = Version { unit: location.unit(), seq };
         let description = match reads.catalog.descriptions.find(version) {
             Some(description) => description,
-            None => reads
-                .load_blocking(version)
-                .inspect_err(|_| reads.catalog.forget_unreadable(hash, location))?,
+            None => reads.load_blocking(version).inspect_err(|error| {
+                if reads.drops_object(error, None) {
+                    reads.catalog.forget_unreadable(hash, location);
+                }
+            })?,
         };
         Ok(guard.into_object(description, location, None))
     }
 
     /// Pins the object of a hash, at `location` or where it was moved since. `None`: there is no readable object. A
     /// damaged one is dropped from the index.
-    pub(crate) fn pin_latest(
+    pub(crate) fn pin_latest(reads: &Arc<ReadSide>, hash: u64, location: Location) -> Option<Self> {
+        Self::try_pin_latest(reads, hash, location).ok()?
+    }
+
+    /// As [`Self::pin_latest`], but an object that stays although it cannot be read now is an error.
+    pub(crate) fn try_pin_latest(
         reads: &Arc<ReadSide>,
         hash: u64,
         mut location: Location,
-    ) -> Option<Self> {
+    ) -> Result<Option<Self>, CacheError> {
         loop {
-            if let Ok(object) = Self::pin_blocking(reads, hash, location) {
-                return Some(object);
+            let error = match Self::pin_blocking(reads, hash, location) {
+                Ok(object) => return Ok(Some(object)),
+                Err(error) => error,
+            };
+            match reads.catalog.index.find(hash) {
+                Some(now) if !now.same_place(location) => location = now,
+                Some(_) if matches!(error, CacheError::Io { .. }) => return Err(error),
+                _ => return Ok(None),
             }
-            location = reads.catalog.index.find(hash).filter(|now| !now.same_place(location))?;
         }
     }
 

@@ -301,7 +301,7 @@ impl Object {
                 self.give_up(Removal::Corrupt);
                 self.corrupt()
             }
-            CacheError::Io { .. } => {
+            CacheError::Io { .. } if self.reads().drops_object(&error, Some(&self.meta().key)) => {
                 self.give_up(Removal::Corrupt);
                 error
             }

@@ -6,7 +6,6 @@
 //! - Pages are sent, or copied without that comparison, only while they are the very pages that passed ([`crate::device::verified`]).
 //!
 //! Other readers of the file need no care, because the pages that they bring into memory do not count as verified.
-use std::io;
 use std::num::NonZeroU64;
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -138,10 +137,11 @@ impl Pinned {
     fn read(&self, buffer: &mut [u8], start: u64, wait: Wait) -> Result<bool, CacheError> {
         let (device, offset) = (&self.reads.disk.device, self.description.body + start);
         if wait == Wait::ForDisk {
-            device.read_at(buffer, offset).map_err(|source| self.unreadable(source))?;
+            self.read_from_disk(buffer, offset)?;
             return Ok(true);
         }
-        let had = device.read_now(buffer, offset).map_err(|source| self.unreadable(source))?;
+        // After an error, the read that may wait finds out what it means.
+        let had = device.read_now(buffer, offset).unwrap_or(None);
         if had.is_some_and(|had| had < buffer.len()) {
             if self.reads.disk.mapped_file().is_some() {
                 // `warm` counts the read, but may find the pages back in memory.
@@ -256,8 +256,7 @@ impl Pinned {
     fn load_sums(&self) -> Result<&[[u8; 4]], CacheError> {
         let description = &self.description;
         let mut trailer = vec![0; description.trailer_len()];
-        let read = self.reads.disk.device.read_at(&mut trailer, description.trailer);
-        read.map_err(|source| self.unreadable(source))?;
+        self.read_from_disk(&mut trailer, description.trailer)?;
         self.accept_sums(&trailer)
     }
 
@@ -271,9 +270,17 @@ impl Pinned {
         CacheError::Corrupt { key: self.description.meta.key.clone() }
     }
 
-    fn unreadable(&self, source: io::Error) -> CacheError {
-        self.drop_damaged();
-        self.reads.disk.io_error("reading an object", source)
+    /// Fills a buffer from a file offset in this extent. Blocks.
+    fn read_from_disk(&self, buffer: &mut [u8], offset: u64) -> Result<(), CacheError> {
+        let read = || self.reads.disk.device.read_at(buffer, offset);
+        let key = (!self.location.is_internal()).then_some(self.description.meta.key.as_str());
+        match self.reads.read_with_retry("reading an object", read) {
+            Err(error) if self.reads.drops_object(&error, key) => {
+                self.drop_damaged();
+                Err(error)
+            }
+            outcome => outcome,
+        }
     }
 
     /// Drops the object, so that the next reader gets a miss.

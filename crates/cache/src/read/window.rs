@@ -62,8 +62,10 @@ impl Object {
             segments.push((end_at, &mut end[..end_len.min(2 * BLOCK)]));
         }
         self.reads().zero_copy.count_cold();
-        let read = read_segments(&*disk.device, segments);
-        read.map_err(|source| self.spoiled(disk.io_error("reading an object", source)))?;
+        let read = || read_segments(&*disk.device, &mut segments);
+        self.reads()
+            .read_with_retry("reading an object", read)
+            .map_err(|error| self.spoiled(error))?;
         let is_sound = split(&pieces, memory, &mut around)
             .all(|(piece, bytes, around)| self.complete_and_check(piece, bytes, around).is_some());
         if is_sound { Ok(()) } else { Err(self.spoiled(self.corrupt())) }
@@ -118,13 +120,13 @@ fn split<'a>(
 }
 
 /// Reads into buffers from their offsets, with one call for each run of adjacent ones.
-fn read_segments(device: &dyn Device, segments: Vec<(u64, &mut [u8])>) -> io::Result<()> {
+fn read_segments(device: &dyn Device, segments: &mut [(u64, &mut [u8])]) -> io::Result<()> {
     let (mut run, mut place) = (Vec::with_capacity(segments.len()), 0..0);
-    for (offset, buffer) in segments.into_iter().filter(|(_, buffer)| !buffer.is_empty()) {
-        if offset != place.end {
+    for (offset, buffer) in segments.iter_mut().filter(|(_, buffer)| !buffer.is_empty()) {
+        if *offset != place.end {
             device.read_direct(&mut run, place.start)?;
             run.clear();
-            place = offset..offset;
+            place = *offset..*offset;
         }
         place.end += buffer.len() as u64;
         run.push(IoSliceMut::new(buffer));

@@ -37,7 +37,8 @@ fn stored_again_for_good(mut world: World) {
 #[test]
 fn an_unreadable_object_does_not_return_after_its_key_is_stored_again() {
     let mut world = world();
-    arm(&mut world, Effect::ReadError, 1);
+    // The second failure is that of the superblock, so the read is not repeated.
+    arm(&mut world, Effect::ReadError, 2);
     assert!(!world.read_whole(KEY));
     stored_again_for_good(world);
 }

@@ -394,8 +394,18 @@ impl ObjectWriter {
     async fn judge(&self) -> Result<(Current, bool), CacheError> {
         let seen = self.writes.catalog.index.find(self.hash);
         // Boxed, because most keys are new.
-        let live =
-            if seen.is_some() { Box::pin(self.writes.reads.peek(&self.key)).await? } else { None };
+        let found = if seen.is_some() {
+            Box::pin(self.writes.reads.peek(&self.key)).await
+        } else {
+            Ok(None)
+        };
+        let live = match found {
+            // A kept object that cannot be read now.
+            Err(CacheError::Io { .. }) if self.options.expect == Expect::Any => {
+                return Ok((Current::Any, true));
+            }
+            found => found?,
+        };
         let failed = || Err(CacheError::PreconditionFailed { key: self.key.clone() });
         match self.options.expect {
             Expect::Any => Ok((Current::Any, live.is_some())),

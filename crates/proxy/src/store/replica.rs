@@ -109,19 +109,21 @@ impl ResponseStore {
             );
         };
         self.each_key(&[prefix], add).then_some(())?;
-        // A purge of its list leaves a variant behind.
-        keys.retain(|key| {
-            as_variant(key).is_none_or(|(of_list, number, _)| {
-                let list = self
-                    .cache
-                    .untimed()
-                    .disk_of(of_list)
-                    .inspect(of_list, 0)
-                    .and_then(|(object, _)| describe(&object));
-                matches!(list, Some(DecodedAttributes::Variants(own)) if own.number == number)
-            })
-        });
-        Some(keys.iter().filter_map(|key| self.replica_of(&self.inspect(key, 0)?.0)).collect())
+        let inspect = |key: &str| self.cache.untimed().disk_of(key).try_inspect(key);
+        let mut replicas = Vec::new();
+        for key in &keys {
+            // A purge of its list leaves a variant behind.
+            if let Some((of_list, number, _)) = as_variant(key) {
+                let list = inspect(of_list).ok()?.as_ref().and_then(describe);
+                if !matches!(list, Some(DecodedAttributes::Variants(list)) if list.number == number)
+                {
+                    continue;
+                }
+            }
+            let entry = inspect(key).ok()?.and_then(StoredResponse::of);
+            replicas.extend(entry.and_then(|entry| self.replica_of(&entry)));
+        }
+        Some(replicas)
     }
 
     /// Removes parts that other members have. Clients get them from there.

@@ -1,0 +1,63 @@
+//! What a failed read costs. A kept object may have no other source, so it outlasts a disk that fails for a while.
+use std::io::{self, IoSliceMut};
+
+use crate::error::CacheError;
+use crate::format::units::BLOCK;
+use crate::read::side::ReadSide;
+
+/// The operation in a [`CacheError::Io`] whose bytes are lost for good.
+const READING_BAD_SECTOR: &str = "reading a bad sector";
+
+impl ReadSide {
+    /// Runs a read, and repeats it after a failure unless the disk fails as a whole. Blocks.
+    ///
+    /// # Errors
+    /// In a cache with keeps, only an error of [`READING_BAD_SECTOR`] says something about the object.
+    pub(super) fn read_with_retry<T>(
+        &self,
+        what: &'static str,
+        mut read: impl FnMut() -> io::Result<T>,
+    ) -> Result<T, CacheError> {
+        let source = match read() {
+            Ok(value) => return Ok(value),
+            Err(source) => source,
+        };
+        self.catalog.counters.io_errors.add(1);
+        let is_bad_sector = match self.reads_superblock().then(read) {
+            Some(Ok(value)) => return Ok(value),
+            Some(Err(source)) => self.is_bad_sector(&source),
+            None => false,
+        };
+        self.catalog.counters.inconclusive_reads.add(u64::from(!is_bad_sector));
+        let has_keeps = self.catalog.keep_table().is_some();
+        let what = if is_bad_sector && has_keeps { READING_BAD_SECTOR } else { what };
+        Err(CacheError::Io { what, path: self.disk.path.clone(), source })
+    }
+
+    /// Whether an error of a read drops the object. An extent whose key is not known may belong to any keep.
+    pub(super) fn drops_object(&self, error: &CacheError, key: Option<&str>) -> bool {
+        match (error, key) {
+            (CacheError::Corrupt { .. } | CacheError::Io { what: READING_BAD_SECTOR, .. }, _) => {
+                true
+            }
+            (CacheError::Io { .. }, Some(key)) => self.catalog.kept_until(key).is_none(),
+            (CacheError::Io { .. }, None) => self.catalog.keep_table().is_none(),
+            _ => false,
+        }
+    }
+
+    /// Judges the error of a read before which the disk has [read its superblock](Self::reads_superblock). Blocks.
+    pub(crate) fn is_bad_sector(&self, error: &io::Error) -> bool {
+        use io::ErrorKind::{Interrupted, InvalidInput, OutOfMemory, TimedOut, WouldBlock};
+        !matches!(error.kind(), Interrupted | InvalidInput | OutOfMemory | TimedOut | WouldBlock)
+            && self.reads_superblock()
+    }
+
+    /// Tells a bad sector from a disk that fails as a whole. Blocks.
+    pub(crate) fn reads_superblock(&self) -> bool {
+        self.disk.aligned(BLOCK).is_ok_and(|mut block| {
+            block.set_len(BLOCK).is_ok()
+                && self.disk.device.read_direct(&mut [IoSliceMut::new(&mut block)], 0).is_ok()
+        })
+    }
+}
