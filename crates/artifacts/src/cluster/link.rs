@@ -35,8 +35,8 @@ pub trait ClusterLink: Debug + Send + Sync {
     /// Whether a member is this one, or its heartbeats arrive.
     fn answers(&self, member: u64) -> bool;
 
-    /// The members that vote now.
-    fn voters(&self) -> Vec<u64>;
+    /// The members that vote now, and the outgoing voters of a joint configuration.
+    fn voter_sets(&self) -> [Vec<u64>; 2];
 
     /// Whether a member votes or has joined to do so. Any other one may be removed without an operator.
     fn is_lasting(&self, member: u64) -> bool;

@@ -97,9 +97,9 @@ impl Membership for ProxyView {
         self.ledger.copy.read().uses(key)
     }
 
-    fn voters(&self) -> Vec<Option<u64>> {
-        let voters = self.cluster.voters().into_iter();
-        voters.map(|voter| (voter != self.cluster.id()).then_some(voter)).collect()
+    fn voter_sets(&self) -> [Vec<Option<u64>>; 2] {
+        let if_other = |voter| (voter != self.cluster.id()).then_some(voter);
+        self.cluster.voter_sets().map(|voters| voters.into_iter().map(if_other).collect())
     }
 
     fn lacks_member(&self) -> bool {

@@ -313,10 +313,11 @@ impl Cluster {
         self.0.replicas.transfers.pull_unlogged(member, question).await
     }
 
-    /// The members that vote now.
+    /// The members that vote now, and the outgoing voters of a joint configuration.
     #[doc(hidden)]
-    pub fn voters(&self) -> Vec<RaftId> {
-        self.0.leader.progress.detail().conf_state.voters
+    pub fn voter_sets(&self) -> [Vec<RaftId>; 2] {
+        let state = self.0.leader.progress.detail().conf_state;
+        [state.voters, state.voters_outgoing]
     }
 
     /// Whether a member votes or has joined to do so. Any other one may be removed without an operator.

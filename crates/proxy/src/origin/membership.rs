@@ -80,9 +80,9 @@ pub trait Membership: std::fmt::Debug + Send + Sync {
     fn is_in_ledger(&self, _key: &str) -> bool {
         false
     }
-    /// The members that vote now, also those that do not answer. `None` stands for this one.
-    fn voters(&self) -> Vec<Option<u64>> {
-        self.others().iter().map(|member| Some(member.id)).chain([None]).collect()
+    /// The voters, and the outgoing ones of a joint configuration, whether they answer or not. `None` stands for this one.
+    fn voter_sets(&self) -> [Vec<Option<u64>>; 2] {
+        [self.others().iter().map(|member| Some(member.id)).chain([None]).collect(), Vec::new()]
     }
     /// Whether a member does not answer.
     fn lacks_member(&self) -> bool {

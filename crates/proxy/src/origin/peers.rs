@@ -121,10 +121,16 @@ impl Peers {
         way_to(&self.cluster.keeper(key)?, route)
     }
 
-    /// Whether these members include more than half of the voters. `None` stands for this one.
-    pub(crate) fn is_majority(&self, members: impl Iterator<Item = Option<u64>>) -> bool {
-        let voters = self.cluster.voters();
-        members.filter(|member| voters.contains(member)).count() > voters.len() / 2
+    /// Whether these members may decide for the cluster. `None` stands for this one. They need most voters of both sets of a joint
+    /// configuration, unless the operator has this member serve without a majority.
+    pub(crate) fn is_quorum(&self, members: impl Iterator<Item = Option<u64>>) -> bool {
+        let members: Vec<_> = members.collect();
+        let has_most = |voters: &[Option<u64>]| {
+            voters.iter().filter(|voter| members.contains(voter)).count() > voters.len() / 2
+        };
+        let [voters, outgoing] = self.cluster.voter_sets();
+        has_most(&voters) && (outgoing.is_empty() || has_most(&outgoing))
+            || self.serves_without_majority()
     }
 
     /// Whether a member does not answer.

@@ -270,8 +270,8 @@ impl ClusterLink for SimulatedLink {
         self.read(|state| state.hears(self.id, member))
     }
 
-    fn voters(&self) -> Vec<u64> {
-        self.members()
+    fn voter_sets(&self) -> [Vec<u64>; 2] {
+        [self.members(), Vec::new()]
     }
 
     fn is_lasting(&self, _member: u64) -> bool {

@@ -160,9 +160,7 @@ impl CommitPins {
     /// Whether the members with these holdings may decide on a pin.
     fn suffices(&self, holdings: &[Holding]) -> bool {
         let ids = holdings.iter().map(|holding| holding.member);
-        self.members
-            .as_ref()
-            .is_none_or(|members| members.is_majority(ids) || members.serves_without_majority())
+        self.members.as_ref().is_none_or(|members| members.is_quorum(ids))
     }
 
     fn confirmed(&self, name: &PinName) -> Option<Commit> {

@@ -27,7 +27,7 @@ fn reader() -> PinName {
 #[derive(Debug)]
 struct Network {
     members: Mutex<BTreeMap<u64, Arc<CommitPins>>>,
-    voters: Mutex<Vec<u64>>,
+    voters: Mutex<[Vec<u64>; 2]>,
     cut_off: Mutex<Option<u64>>,
     random: Mutex<Random>,
 }
@@ -42,7 +42,7 @@ impl Network {
     fn new(seed: u64) -> Arc<Self> {
         let network = Arc::new(Self {
             members: Mutex::default(),
-            voters: Mutex::new((0..=MEMBERS).collect()),
+            voters: Mutex::new([(0..=MEMBERS).collect(), Vec::new()]),
             cut_off: Mutex::default(),
             random: Mutex::new(Random::new(seed)),
         });
@@ -115,8 +115,9 @@ impl Membership for MemberView {
         (0..=MEMBERS).filter(|id| *id != self.id).map(member).collect()
     }
 
-    fn voters(&self) -> Vec<Option<u64>> {
-        self.network.voters.lock().iter().map(|id| (*id != self.id).then_some(*id)).collect()
+    fn voter_sets(&self) -> [Vec<Option<u64>>; 2] {
+        let sets = self.network.voters.lock().clone();
+        sets.map(|voters| voters.into_iter().map(|id| (id != self.id).then_some(id)).collect())
     }
 
     fn ask(&self, member: u64, call: ProxyCall, _: Duration) -> BoxFuture<'_, Option<Value>> {
@@ -277,9 +278,23 @@ async fn a_member_that_is_cut_off_uses_a_pin_only_while_the_others_hold_it() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_joint_configuration_needs_a_majority_of_both_sets() {
+    for (sets, expected) in [
+        ([vec![0, 1, 2], vec![0, 3, MEMBERS]], Err(PinError::NoMajority)),
+        ([vec![0, 3, MEMBERS], vec![0, 1, 2]], Err(PinError::NoMajority)),
+        ([vec![0, 1, 3], vec![0, 2, MEMBERS]], Ok(commit(1))),
+    ] {
+        let network = Network::new(1);
+        *network.voters.lock() = sets;
+        *network.cut_off.lock() = Some(3);
+        assert_eq!(network.read(0, 1).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn only_voters_count_towards_the_majority() {
     let network = Network::new(1);
-    *network.voters.lock() = vec![0];
+    *network.voters.lock() = [vec![0], Vec::new()];
     *network.cut_off.lock() = Some(0);
     assert_eq!(network.read(0, 1).await, Ok(commit(1)));
     assert_eq!(network.read(1, 2).await, Err(PinError::NoMajority));

@@ -48,8 +48,8 @@ impl ClusterLink for RaftLink {
         self.cluster.answers(member)
     }
 
-    fn voters(&self) -> Vec<u64> {
-        self.cluster.voters()
+    fn voter_sets(&self) -> [Vec<u64>; 2] {
+        self.cluster.voter_sets()
     }
 
     fn is_lasting(&self, member: u64) -> bool {
