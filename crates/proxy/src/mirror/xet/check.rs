@@ -77,12 +77,12 @@ struct ReadingTask {
 }
 
 impl FileCheck {
-    /// `started_ms` is the start of the node.
+    /// `lost_ms`: when the node may last have lost a ledger of the file.
     pub(super) fn new(
         name: String,
         layout: TermLayout,
         bodies: Arc<BodyService>,
-        started_ms: u64,
+        lost_ms: u64,
     ) -> Self {
         let files = bodies.store.xet_ledgers.as_ref();
         let content = files.and_then(|files| files.take(&saved_name(&name, layout)));
@@ -90,29 +90,25 @@ impl FileCheck {
             content.and_then(|bytes| serde_json::from_slice(&bytes).ok()).unwrap_or_default();
         let writer = if files.is_some() { WriterState::Idle } else { WriterState::Off };
         let ledger = TermLedger::restore(&saved);
-        let state = CheckState {
-            ledger,
-            file: SaveState::new(saved, writer),
-            loss: LedgerLoss::new(started_ms),
-            task: None,
-        };
+        let loss = LedgerLoss::new(lost_ms, &ledger);
+        let state = CheckState { ledger, file: SaveState::new(saved, writer), loss, task: None };
         Self { name, layout, bodies, state: watch::Sender::new(state) }
     }
 
     /// The number for new URLs. `None`: the file has just been found wrong, or its ledger cannot be saved.
-    pub(super) async fn number(self: &Arc<Self>) -> Option<u64> {
-        let first = || self.state.borrow().ledger.numbers.first().copied();
+    /// `starter_ms` is the time of a token that asks for the first byte.
+    pub(super) async fn number(self: &Arc<Self>, starter_ms: Option<u64>) -> Option<u64> {
         self.exchange().await;
-        if first().is_none() {
-            let new = getrandom::u64().ok()?;
-            self.state.send_modify(|CheckState { ledger, .. }| {
-                if ledger.numbers.is_empty() {
-                    ledger.numbers.insert(new);
-                }
-            });
+        let new = getrandom::u64().ok()?;
+        let has_changed = self.state.send_if_modified(|CheckState { ledger, .. }| {
+            let is_new_token = starter_ms.is_some_and(|issued_ms| ledger.tokens.insert(issued_ms));
+            let is_new_number = ledger.numbers.is_empty() && ledger.numbers.insert(new);
+            is_new_token || is_new_number
+        });
+        if has_changed {
             self.exchange().await;
         }
-        let number = first()?;
+        let number = self.state.borrow().ledger.numbers.first().copied()?;
         self.save(number, 0).await;
         self.has(number).then_some(number)
     }
@@ -145,7 +141,7 @@ impl FileCheck {
             let mut round = None;
             self.state.send_modify(|CheckState { ledger, loss, .. }| {
                 loss.observe(ledger, now_ms());
-                round = loss.allows(ledger, issued_ms, now_ms()).then_some(ledger.round);
+                round = ledger.tokens.contains(issued_ms).then_some(ledger.round);
             });
             if let Some(round) = round {
                 return Ok(round);
@@ -219,7 +215,7 @@ impl FileCheck {
 
     /// Merges the ledger with those of the other members. Returns whether all have answered.
     async fn exchange(self: &Arc<Self>) -> bool {
-        self.state.send_modify(|state| state.loss.observe(&state.ledger, now_ms()));
+        self.state.send_modify(|state| state.loss.observe(&mut state.ledger, now_ms()));
         let lacks_member = self.bodies.origins.members.as_ref().is_some_and(Peers::lacks_member);
         let others = self.other_members();
         let calls: Vec<_> = others.iter().map(|id| self.exchange_with(*id)).collect();
@@ -271,7 +267,7 @@ impl FileCheck {
     }
 
     fn follow_ledger(self: &Arc<Self>) {
-        self.state.send_modify(|state| state.loss.observe(&state.ledger, now_ms()));
+        self.state.send_modify(|state| state.loss.observe(&mut state.ledger, now_ms()));
         self.write_if_due();
     }
 

@@ -10,6 +10,8 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+use super::tokens::CoveredTokens;
+
 /// Checksums in one page, so that its JSON fits into a call between members.
 const PAGE_SUMS: usize = 2048;
 /// A ledger has several numbers only if members have begun it at the same time.
@@ -19,8 +21,10 @@ const MAX_NUMBERS: usize = 64;
 pub(super) struct TermLedger {
     pub(super) round: u64,
     pub(super) numbers: BTreeSet<u64>,
-    /// The numbers of the saved ledger that this one was restored from.
+    pub(super) tokens: CoveredTokens,
+    /// The numbers and tokens of the saved ledger that this one was restored from.
     dormant: BTreeSet<u64>,
+    dormant_tokens: CoveredTokens,
     /// The other members when that was saved.
     former_members: Vec<u64>,
     /// Each checksum is mixed with the entry before it, so one equal entry shows that all earlier ones are equal.
@@ -49,6 +53,8 @@ pub(super) struct LedgerPage {
     /// Earlier versions save nothing.
     #[serde(default)]
     dormant: BTreeSet<u64>,
+    #[serde(default)]
+    tokens: CoveredTokens,
     /// The length of the whole chain.
     known: usize,
     from: usize,
@@ -62,6 +68,8 @@ pub(super) struct LedgerPage {
 pub(super) struct SavedLedger {
     pub(super) round: u64,
     pub(super) numbers: BTreeSet<u64>,
+    #[serde(default)]
+    pub(super) tokens: CoveredTokens,
     /// The other members that answered.
     pub(super) members: Vec<u64>,
     chain: Vec<u64>,
@@ -79,6 +87,7 @@ impl TermLedger {
         Self {
             round: saved.round,
             dormant: saved.numbers.clone(),
+            dormant_tokens: saved.tokens.clone(),
             former_members: saved.members.clone(),
             chain: saved.chain.clone(),
             ..Self::default()
@@ -89,6 +98,7 @@ impl TermLedger {
         SavedLedger {
             round: self.round,
             numbers: self.numbers.clone(),
+            tokens: self.tokens.clone(),
             members,
             chain: self.chain.clone(),
         }
@@ -105,6 +115,13 @@ impl TermLedger {
         let common = self.dormant.iter().copied().filter(is_common);
         self.numbers.extend(common.take(MAX_NUMBERS.saturating_sub(before)));
         self.numbers.len() > before
+    }
+
+    /// Covers the saved tokens once a saved number is in use again.
+    pub(super) fn wake_tokens(&mut self) {
+        if !self.numbers.is_disjoint(&self.dormant) {
+            self.tokens.merge(&std::mem::take(&mut self.dormant_tokens));
+        }
     }
 
     /// The number of terms that have a checksum.
@@ -145,6 +162,7 @@ impl TermLedger {
             round: *round,
             numbers,
             dormant: self.dormant.clone(),
+            tokens: self.tokens.clone(),
             known,
             from,
             chain,
@@ -172,6 +190,7 @@ impl TermLedger {
         let new = page.chain.iter().skip(common.len());
         self.chain.extend(new);
         if page.is_last() {
+            self.tokens.merge(&page.tokens);
             self.numbers = self.numbers.union(&page.numbers).take(MAX_NUMBERS).copied().collect();
         }
     }

@@ -1,41 +1,51 @@
-//! [`LedgerLoss`]: keeps a download from going on under a new ledger, which knows nothing of its earlier terms. No I/O.
+//! [`LedgerLoss`]: when this node may last have lost checksums of a file. Its ledger covers all later tokens. No I/O.
 //!
-//! Clients ask for the terms of a large file in several lists, and send only their token with each. So a list that does not begin at the
-//! first byte is suspect if its token is older than the loss of a ledger. Times are in milliseconds since the Unix epoch.
+//! Times are in milliseconds since the Unix epoch.
 use super::ledger::TermLedger;
+use super::tokens::CoveredTokens;
 
-/// How long such lists are refused after wrong bytes. There is a limit, because a client may begin again with the same token.
-const REFUSAL_MS: u64 = 120_000;
+/// A token that is issued this soon after wrong bytes may be the renewed one of a client that has them.
+const RENEWAL_MS: u64 = 120_000;
+/// One byte each.
+const FILE_SLOTS: usize = 1 << 18;
 
 #[derive(Debug)]
 pub(super) struct LedgerLoss {
-    /// When the node started, or the last round ended.
     lost_ms: u64,
-    refuses_until_ms: u64,
-    /// The round, if it has had a number.
-    used_round: Option<u64>,
+    round: u64,
+}
+
+/// The files that have had a ledger since the node started. It forgets none, but may mistake a new file for one of them.
+#[derive(Debug)]
+pub(super) struct SeenFiles {
+    started_ms: u64,
+    slots: Vec<bool>,
 }
 
 impl LedgerLoss {
-    pub(super) fn new(started_ms: u64) -> Self {
-        Self { lost_ms: started_ms, refuses_until_ms: 0, used_round: None }
+    pub(super) fn new(lost_ms: u64, ledger: &TermLedger) -> Self {
+        Self { lost_ms, round: ledger.round }
     }
 
     /// To be called after changes of the ledger.
-    pub(super) fn observe(&mut self, ledger: &TermLedger, now_ms: u64) {
-        if self.used_round.take_if(|round| *round != ledger.round).is_some() {
-            self.lost_ms = now_ms;
-            self.refuses_until_ms = now_ms + REFUSAL_MS;
+    pub(super) fn observe(&mut self, ledger: &mut TermLedger, now_ms: u64) {
+        if self.round != ledger.round {
+            *self = Self::new(now_ms + RENEWAL_MS, ledger);
         }
-        if !ledger.numbers.is_empty() {
-            self.used_round = Some(ledger.round);
-        }
+        ledger.tokens.merge(&CoveredTokens::after(self.lost_ms));
+        ledger.wake_tokens();
+    }
+}
+
+impl SeenFiles {
+    pub(super) fn new(started_ms: u64) -> Self {
+        Self { started_ms, slots: vec![false; FILE_SLOTS] }
     }
 
-    /// Whether a token gets a further list. A ledger with a number was restored, or begun by the first list of a download.
-    pub(super) fn allows(&self, ledger: &TermLedger, issued_ms: u64, now_ms: u64) -> bool {
-        issued_ms > self.lost_ms
-            || now_ms >= self.refuses_until_ms && self.used_round == Some(ledger.round)
+    /// Notes a new ledger for the file with this hash. Returns the latest time at which an earlier one may have been lost.
+    pub(super) fn note(&mut self, hash: u64, now_ms: u64) -> u64 {
+        let slot = usize::try_from(hash % FILE_SLOTS as u64).unwrap_or_default();
+        if std::mem::replace(&mut self.slots[slot], true) { now_ms } else { self.started_ms }
     }
 }
 
@@ -44,17 +54,37 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_earlier_token_neither_begins_a_ledger_nor_joins_the_one_after_wrong_bytes() {
+    fn after_wrong_bytes_an_old_or_renewed_token_has_to_begin_again() {
         let mut ledger = TermLedger::default();
-        let mut loss = LedgerLoss::new(10);
-        assert!(!loss.allows(&ledger, 9, 20) && loss.allows(&ledger, 11, 20));
-        ledger.numbers.insert(1);
-        loss.observe(&ledger, 20);
-        assert!(loss.allows(&ledger, 9, 20));
+        let mut loss = LedgerLoss::new(10, &ledger);
+        loss.observe(&mut ledger, 20);
+        assert!(!ledger.tokens.contains(9) && ledger.tokens.contains(11));
         ledger.void();
-        ledger.numbers.insert(2);
-        loss.observe(&ledger, 30);
-        assert!(!loss.allows(&ledger, 11, 40) && loss.allows(&ledger, 31, 40));
-        assert!(loss.allows(&ledger, 11, 30 + REFUSAL_MS));
+        loss.observe(&mut ledger, 30);
+        ledger.tokens.insert(11);
+        loss.observe(&mut ledger, 9 * RENEWAL_MS);
+        let covered = [11, 12, 31, 31 + RENEWAL_MS].map(|token| ledger.tokens.contains(token));
+        assert_eq!(covered, [true, false, false, true]);
+    }
+
+    #[test]
+    fn tokens_outlast_a_restart_only_with_their_number() {
+        let mut before = TermLedger::default();
+        before.numbers.insert(1);
+        before.tokens.insert(5);
+        for number in [1, 2] {
+            let mut ledger = TermLedger::restore(&before.to_saved(Vec::new()));
+            ledger.numbers.insert(number);
+            LedgerLoss::new(10, &ledger).observe(&mut ledger, 20);
+            let mut other = TermLedger::default();
+            other.merge(&ledger.page(None));
+            assert_eq!(other.tokens.contains(5), number == 1);
+        }
+    }
+
+    #[test]
+    fn a_second_ledger_of_a_file_follows_a_loss() {
+        let mut seen = SeenFiles::new(10);
+        assert_eq!([1, 2, 1].map(|hash| seen.note(hash, 20)), [10, 10, 20]);
     }
 }

@@ -8,7 +8,7 @@
 //!      +------> holder --> MirrorService::get: the head, a range for each term, the whole file for check
 //!      +------> term ----> check (compares each term with a verified read of the whole file) --> ledger (shared by the members)
 //!                           +----> saved (when the ledger is written, so that it outlasts a restart)
-//!                           +----> loss (whether a download may go on with a further list of terms)
+//!                           +----> loss, tokens (whether a download may go on with a further list of terms)
 //! ```
 mod check;
 mod holder;
@@ -18,3 +18,4 @@ mod saved;
 pub(crate) mod service;
 mod term;
 mod ticket;
+mod tokens;

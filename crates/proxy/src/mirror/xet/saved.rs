@@ -76,6 +76,7 @@ impl SaveState {
             return ledger.round != self.saved.round;
         }
         ledger.numbers != self.saved.numbers
+            || ledger.tokens != self.saved.tokens
             || members != self.saved.members
             || self.written.is_none_or(|then| now.duration_since(then) >= REWRITE_AFTER)
     }

@@ -14,6 +14,7 @@ use straightway_mirrors::{TermLayout, XET_FOLDER, XetRequest, XetRevision};
 
 use super::check::{FileCheck, MissingLedger};
 use super::holder::{TicketHolder, XetRefusal};
+use super::loss::SeenFiles;
 use super::term::framed;
 use super::ticket::{TicketKey, TicketLogin, TicketScope, XetTicket};
 use crate::body::delivery::stream::Delivery;
@@ -64,7 +65,7 @@ pub(crate) struct XetService {
     mirrors: Arc<MirrorService>,
     /// By the route, the tag and the length. The lock lets the first requests of a download find the same check.
     checks: Mutex<BoundedTable<Arc<FileCheck>, MAX_CHECKS>>,
-    started_ms: u64,
+    seen: Mutex<SeenFiles>,
 }
 
 /// What a request asks of Xet, if its route speaks that.
@@ -79,7 +80,7 @@ pub(crate) fn xet_request<'a>(
 
 impl XetService {
     pub(crate) fn new(mirrors: Arc<MirrorService>) -> Self {
-        Self { mirrors, checks: Mutex::default(), started_ms: now_ms() }
+        Self { mirrors, checks: Mutex::default(), seen: Mutex::new(SeenFiles::new(now_ms())) }
     }
 
     /// The target and the node's token that a request with a ticket stands for. The ticket may have expired, which the answer says.
@@ -196,9 +197,9 @@ impl XetService {
                     MissingLedger::Lost => UNVERIFIED,
                     MissingLedger::Unreachable => UNKNOWN_DOWNLOAD,
                 })?;
-                check.number().await.filter(|_| check.round() == round)
+                check.number(None).await.filter(|_| check.round() == round)
             }
-            None => check.number().await,
+            None => check.number(issued_ms).await,
         };
         let check = number.ok_or(INTERRUPTED)?;
         let scope = TicketScope::Terms { tag: file.tag, len, check };
@@ -263,7 +264,7 @@ impl XetService {
             key.0.clone(),
             layout,
             self.mirrors.cache.bodies.clone(),
-            self.started_ms,
+            self.seen.lock().note(checks.hash_of(&key), now_ms()),
         ));
         checks.insert(&key, check.clone());
         check

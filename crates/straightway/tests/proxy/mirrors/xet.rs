@@ -78,7 +78,10 @@ fn a_file_is_served_from_its_stored_body_also_in_an_outage() {
         std::fs::remove_dir_all(cache.with_extension("data").join("xet")).unwrap();
     });
     assert_eq!(mirror.get(&first[1], &[]).status, 410, "its first term was never verified");
-    assert_eq!(further_list(&mirror), 410);
+    terms(&mirror, READER);
+    assert_eq!(further_list(&mirror), 410, "only another client has begun again");
+    assert_eq!(list_terms(&mirror, &token, XET_HASH, "0-9").status, 200);
+    assert_eq!(further_list(&mirror), 200);
 }
 
 /// Kills a node after the first of five terms. Afterwards the storage sends the right bytes.
