@@ -25,6 +25,9 @@ use crate::upstream::OriginError;
 const REFUSAL: HeaderValue = HeaderValue::from_static(
     "the origin has sent wrong bytes of this file, so earlier ranges may be wrong; read all of it again in two minutes",
 );
+const NO_QUORUM: HeaderValue = HeaderValue::from_static(
+    "this member cannot reach most of its cluster to verify earlier ranges; ask another one, or read the file without a range",
+);
 
 impl HttpCache {
     /// Answers a mirror's request for a body. `None`: its client needs no check, or the file has no digest.
@@ -55,11 +58,15 @@ impl HttpCache {
             {
                 return Ok(file.with_fallback(response, bytes));
             }
+            if !is_whole && !file.is_informed(bytes.end == len).await {
+                return Ok(refusal(&file.request, StatusCode::SERVICE_UNAVAILABLE, NO_QUORUM));
+            }
             if file.cut_if_wrong().await.is_err() {
                 return if is_whole {
                     Box::pin(file.verified_first()).await
                 } else {
-                    Ok(refusal(&file.request))
+                    // Clients do not repeat a request after this status.
+                    Ok(refusal(&file.request, StatusCode::PRECONDITION_FAILED, REFUSAL))
                 };
             }
             Box::pin(NotedRange::respond(file, bytes)).await
@@ -135,10 +142,9 @@ impl CheckedFile {
     }
 }
 
-/// Clients do not repeat a request after this status.
-fn refusal(request: &ProxyRequest) -> ProxyResponse {
+fn refusal(request: &ProxyRequest, status: StatusCode, why: HeaderValue) -> ProxyResponse {
     let mut response = ProxyResponse::without_content(request);
-    *response.head.status_mut() = StatusCode::PRECONDITION_FAILED;
-    response.head.headers_mut().insert("x-error-message", REFUSAL);
+    *response.head.status_mut() = status;
+    response.head.headers_mut().insert("x-error-message", why);
     response
 }

@@ -8,13 +8,14 @@ use http::header::{IF_RANGE, RANGE};
 use http::{Extensions, Method, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::blocks::BlockReader;
 use crate::cache::response::ProxyResponse;
 use crate::cache::service::HttpCache;
 use crate::error::ProxyError;
 use crate::origin::membership::ProxyCall;
+use crate::origin::peers::Peers;
 use crate::ranges::range_field;
 use crate::request::{CONDITIONS, ProxyRequest};
 use crate::shared::transfer::range_ledger::{
@@ -25,6 +26,8 @@ use crate::upstream::OriginError;
 
 /// How often a member asks whether another one still reads the file.
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
+/// The pause before each attempt to reach a quorum, which a member lacks just after its start.
+const QUORUM_PAUSES_MS: [u64; 5] = [0, 50, 200, 750, 2000];
 
 /// A body with a digest, as one client may read it.
 #[derive(Clone)]
@@ -104,12 +107,23 @@ impl CheckedFile {
     }
 
     /// To be called before unverified blocks are sent, because a client may keep the start of a response that breaks off.
+    /// They wait for the digest unless a quorum has their checksums.
     pub(super) async fn record(&self, list: &BlockSums) -> Result<(), ProxyError> {
         let is_new = self.stage() == LedgerStage::Unused
             || !(list.first..).take(list.sums.len()).all(|block| self.has_sum(block));
-        if is_new {
+        let informed = if is_new {
             self.ledger.send_modify(RangeLedger::open);
-            self.exchange(list).await;
+            self.exchange(list).await
+        } else {
+            // The checksums may be from a member that is cut off together with this one.
+            self.members().map(Peers::other_ids).unwrap_or_default()
+        };
+        if self.stage() == LedgerStage::Open && !self.is_quorum_with(informed) {
+            self.settle().await;
+            if self.stage() != LedgerStage::Settled {
+                self.cut_if_wrong().await?;
+                return Err(unverified());
+            }
         }
         // Only now, because other responses send a block at once if the ledger has its checksum.
         self.ledger.send_modify(|ledger| ledger.note_all(list, Instant::now()));
@@ -117,10 +131,21 @@ impl CheckedFile {
     }
 
     /// Has checksums and the state of the ledger outlast this process, in the journal and at the other members.
-    async fn exchange(&self, sums: &BlockSums) {
-        self.call_members(sums).await;
+    /// Returns the members that have answered.
+    async fn exchange(&self, sums: &BlockSums) -> Vec<u64> {
+        let answers = self.call_members(sums).await;
         self.save(sums);
         self.cache.range_ledgers.written().await;
+        answers.into_iter().map(|(id, _)| id).collect()
+    }
+
+    fn members(&self) -> Option<&Peers> {
+        self.cache.bodies.origins.members.as_ref()
+    }
+
+    fn is_quorum_with(&self, others: impl IntoIterator<Item = u64>) -> bool {
+        let ids = others.into_iter().map(Some).chain([None]);
+        self.members().is_none_or(|members| members.is_quorum(ids))
     }
 
     fn save(&self, sums: &BlockSums) {
@@ -130,21 +155,51 @@ impl CheckedFile {
     /// Whether a range whose bytes are verified or recorded may end now. `has_end`: it has the file's last byte.
     pub(super) async fn admit(&self, has_end: bool) -> bool {
         let is_first_end = has_end && !self.ledger.borrow().has_sent_end;
-        let is_restored = self.ledger.borrow().is_restored;
-        // This member may have started after another one has sent unverified bytes.
-        if is_restored || is_first_end && self.stage() == LedgerStage::Unused {
-            self.call_members(&BlockSums::default()).await;
-        }
-        if !self.ledger.send_if_modified(|ledger| ledger.admit(has_end)) {
+        let admit = || self.ledger.send_if_modified(|ledger| ledger.admit(has_end));
+        if !self.is_informed(has_end).await || !admit() {
             return false;
+        }
+        if has_end {
+            self.save(&BlockSums::default());
         }
         // The client keeps the end even if this member stops.
         if is_first_end {
-            self.exchange(&BlockSums::default()).await;
-        } else if has_end {
-            self.save(&BlockSums::default());
+            self.cache.range_ledgers.written().await;
+            return Box::pin(self.consult_quorum()).await && admit();
         }
         true
+    }
+
+    /// Whether this member knows enough to decide on a range. It asks the others if it has to.
+    pub(super) async fn is_informed(&self, has_end: bool) -> bool {
+        let needs_quorum = self.ledger.borrow().needs_quorum(has_end, Instant::now());
+        !needs_quorum || Box::pin(self.consult_quorum()).await
+    }
+
+    /// Merges the states of a quorum, which has the checksum of every unverified block that was sent. `false`: none answers.
+    async fn consult_quorum(&self) -> bool {
+        for pause_ms in QUORUM_PAUSES_MS {
+            let is_repeated = pause_ms > 0;
+            if is_repeated {
+                sleep(Duration::from_millis(pause_ms)).await;
+            }
+            let asked_at = Instant::now();
+            let answers = self.call_members(&BlockSums::default()).await;
+            // A settled ledger holds nothing back, so an open one counts only once it has compared the right checksums.
+            let is_settled = self.stage() == LedgerStage::Settled;
+            let (behind, current): (Vec<_>, Vec<_>) =
+                answers.into_iter().partition(|(_, news)| is_settled && news.is_open);
+            if self.is_quorum_with(current.into_iter().map(|(id, _)| id)) {
+                self.ledger.send_modify(|ledger| ledger.note_quorum(asked_at));
+                return true;
+            }
+            // At the first attempt, they are usually on their way already.
+            if is_repeated && !behind.is_empty() {
+                let right = self.ledger.borrow().right_sums();
+                self.publish(&right.unwrap_or_default()).await;
+            }
+        }
+        false
     }
 
     /// Reads the file as a client that is cut off if the digest is wrong.
@@ -178,16 +233,19 @@ impl CheckedFile {
     }
 
     /// Sends checksums and the state of the ledger to the members that answer, and merges their states.
-    async fn call_members(&self, sums: &BlockSums) {
-        let Some(members) = &self.cache.bodies.origins.members else { return };
+    async fn call_members(&self, sums: &BlockSums) -> Vec<(u64, LedgerNews)> {
+        let Some(members) = self.members() else { return Vec::new() };
         let news = self.ledger.borrow().news(Instant::now());
-        let call = ProxyCall::RangeSums(json!([self.name, news, sums]));
-        let calls = members.other_ids().into_iter().map(|id| members.ask(id, call.clone()));
-        for answer in join_all(calls).await.into_iter().flatten() {
-            if let Ok(news) = serde_json::from_value::<LedgerNews>(answer) {
-                self.ledger.send_modify(|ledger| ledger.merge(&news, Instant::now()));
-            }
+        let call = &ProxyCall::RangeSums(json!([self.name, news, sums]));
+        let calls = members.other_ids().into_iter().map(|id| async move {
+            let answer = members.ask(id, call.clone()).await?;
+            Some((id, serde_json::from_value::<LedgerNews>(answer).ok()?))
+        });
+        let answers: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
+        for (_, news) in &answers {
+            self.ledger.send_modify(|ledger| ledger.merge(news, Instant::now()));
         }
+        answers
     }
 
     /// Waits until the ledger is no longer open, or the file could not be read. The timeouts of the origin limit that.
@@ -208,6 +266,14 @@ impl CheckedFile {
             |ledger: &RangeLedger| ledger.stage != LedgerStage::Open || ledger.claim.is_none();
         drop(self.ledger.subscribe().wait_for(is_over).await);
     }
+}
+
+/// Cuts a range that may be right.
+pub(super) fn unverified() -> ProxyError {
+    OriginError::Broken(
+        "the file could not be verified, because it broke off or most members do not answer".into(),
+    )
+    .into()
 }
 
 impl SettlingTask {

@@ -6,6 +6,8 @@
 //! checksums. So it does not matter where bytes come from, or whether they are stored. If the last byte has gone out before the first
 //! unverified one, each range waits.
 //!
+//! A member may miss calls. So a checksum has to reach a quorum, and the last byte needs the answers of one.
+//!
 //! ```text
 //!   answer --> cache/get.rs, for verified slices only
 //!      +-----> range --> cache/get.rs, for whole blocks

@@ -10,7 +10,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, timeout_at};
 
 use super::blocks::BlockReader;
-use super::file::CheckedFile;
+use super::file::{CheckedFile, unverified};
 use super::trickle::trickling;
 use crate::cache::response::{ProxyBody, ProxyResponse};
 use crate::error::ProxyError;
@@ -133,10 +133,7 @@ impl NotedRange {
         let is_admitted = file.admit(has_end).await;
         file.cut_if_wrong().await?;
         if !is_admitted {
-            return Err(OriginError::Broken(
-                "the file broke off before it could be verified".into(),
-            )
-            .into());
+            return Err(unverified());
         }
         Ok(())
     }

@@ -20,6 +20,8 @@ pub(super) const IDLE: Duration = Duration::from_mins(10);
 pub(super) const PAGE_SUMS: u8 = 64;
 /// An unchanged ledger is saved again after this time, so that a restart knows it to be in use.
 const RESAVE_AFTER: Duration = Duration::from_mins(1);
+/// How long the answers of a quorum let further clients have the file's end. A call that misses this member takes longer to time out.
+const ANSWERS_LAST: Duration = Duration::from_secs(1);
 /// The claim of a member that has begun to read the file.
 pub(crate) const READING: u64 = u64::MAX;
 
@@ -30,8 +32,10 @@ pub(crate) struct RangeLedger {
     pub(crate) claim: Option<u64>,
     /// Whether a client has got the file's last byte by a range, so that any other range may complete its download.
     pub(crate) has_sent_end: bool,
-    /// Set from a restart until the first range ends. The journal lacks what other members have sent meanwhile.
-    pub(crate) is_restored: bool,
+    /// Set from a restart until a quorum has answered. The journal lacks what other members have sent meanwhile.
+    is_restored: bool,
+    /// When the last call began that a quorum has answered.
+    consulted_at: Option<Instant>,
     blocks: u64,
     /// The checksums by block. Zero stands for none.
     pages: BTreeMap<u64, Box<[u64; PAGE_SUMS as usize]>>,
@@ -66,7 +70,7 @@ pub(crate) struct BlockSums {
 /// What a member tells the others about its ledger.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct LedgerNews {
-    is_open: bool,
+    pub(crate) is_open: bool,
     has_sent_end: bool,
     /// The rest of the refusal, or zero.
     refusal: Duration,
@@ -80,6 +84,7 @@ impl RangeLedger {
             claim: None,
             has_sent_end: false,
             is_restored: false,
+            consulted_at: None,
             blocks: len.div_ceil(BLOCK_BYTES),
             pages: BTreeMap::new(),
             confirmed: 0,
@@ -141,9 +146,25 @@ impl RangeLedger {
         self.stage == LedgerStage::Open && (has_end || self.has_sent_end)
     }
 
+    /// Whether a range could complete a download with bytes of which only other members know.
+    pub(crate) fn needs_quorum(&self, has_end: bool, now: Instant) -> bool {
+        (has_end || self.is_restored && self.has_sent_end)
+            && self.consulted_at.is_none_or(|then| now - then >= ANSWERS_LAST)
+    }
+
+    pub(crate) fn note_quorum(&mut self, asked_at: Instant) {
+        self.is_restored = false;
+        self.consulted_at = Some(asked_at);
+    }
+
+    /// The checksums of all blocks, if they are known to be right.
+    pub(crate) fn right_sums(&self) -> Option<Vec<u64>> {
+        let sums = self.pages.values().flat_map(|page| **page).take_while(|sum| *sum != 0);
+        (self.stage == LedgerStage::Settled).then(|| sums.collect())
+    }
+
     /// Whether a range of verified or noted bytes may end at once. If so, it counts as sent.
     pub(crate) fn admit(&mut self, has_end: bool) -> bool {
-        self.is_restored = false;
         let is_admitted = !self.is_refusing() && !self.holds_back(has_end);
         self.has_sent_end |= is_admitted && has_end;
         is_admitted

@@ -27,6 +27,7 @@ enum Outcome {
     Right,
     Wrong,
     Refused,
+    Unavailable,
 }
 
 /// Reads ranges in order. Each request goes to the next member, and keeps the bytes of one that was cut.
@@ -38,10 +39,11 @@ async fn read(site: &Site, mut at: usize, ranges: &[Range<usize>]) -> Outcome {
             assert!(at < 20, "{range:?} is cut again and again");
             let mut response =
                 site.get(at, Some(&(range.start + got.len()..range.end)), true).await;
-            if response.status() == StatusCode::PRECONDITION_FAILED {
-                return Outcome::Refused;
+            match response.status() {
+                StatusCode::PRECONDITION_FAILED => return Outcome::Refused,
+                StatusCode::SERVICE_UNAVAILABLE => return Outcome::Unavailable,
+                status => assert_eq!(status, StatusCode::PARTIAL_CONTENT),
             }
-            assert_eq!(response.status(), StatusCode::PARTIAL_CONTENT);
             while let Some(Ok(frame)) = response.frame().await {
                 got.extend_from_slice(frame.data_ref().expect("bytes"));
             }
@@ -297,19 +299,43 @@ fn a_member_copies_a_file_that_is_often_read_whole() {
 }
 
 #[test]
-fn a_restored_ledger_learns_of_the_wrong_bytes_that_it_has_missed() {
+fn a_member_that_has_missed_wrong_bytes_does_not_complete_their_download() {
+    for is_restarted in [false, true] {
+        Site::run(3, SHORT_SLICE, async |site| {
+            *site.cut_off.lock() = Some(1);
+            *site.fault.lock() = Fault::Once;
+            assert_eq!(read(site, 0, &[FAULTY]).await, Outcome::Wrong);
+            lose_faulty_slice(site, SHORT_SLICE).await;
+            // This settles only the ledger of the member that is cut off.
+            assert_eq!(read(site, 1, &[START]).await, Outcome::Right);
+            read_whole(site, 1).await;
+            finish_checks(site).await;
+            assert_eq!(read(site, 1, &[END]).await, Outcome::Unavailable);
+            *site.cut_off.lock() = None;
+            if is_restarted {
+                site.restart(1);
+            }
+            assert_eq!(read(site, 1, &[END]).await, Outcome::Refused, "{is_restarted}");
+        });
+    }
+}
+
+#[test]
+fn a_member_without_a_quorum_sends_no_unverified_byte() {
     Site::run(3, SHORT_SLICE, async |site| {
-        *site.fault.lock() = Fault::Once;
-        assert_eq!(read(site, 1, &[FAULTY]).await, Outcome::Wrong);
-        lose_faulty_slice(site, SHORT_SLICE).await;
-        read_plainly(site, 0, None).await;
-        finish_checks(site).await;
-        // The member gets a journal that knows only of a sent end.
-        site.restart_without_data(1);
-        *site.loses_sums.lock() = true;
+        *site.cut_off.lock() = Some(1);
+        *site.fault.lock() = Fault::Always;
+        let mut response = site.get(1, Some(&FAULTY), true).await;
+        assert!(response.frame().await.expect("a cut").is_err());
+    });
+}
+
+#[test]
+fn a_right_download_completes_at_a_member_that_was_cut_off() {
+    Site::run(3, SHORT_SLICE, async |site| {
+        *site.cut_off.lock() = Some(1);
+        assert_eq!(read(site, 0, &[START, FAULTY, MIDDLE]).await, Outcome::Right);
+        *site.cut_off.lock() = None;
         assert_eq!(read(site, 1, &[END]).await, Outcome::Right);
-        *site.loses_sums.lock() = false;
-        site.restart(1);
-        assert_eq!(read(site, 1, &[END]).await, Outcome::Refused);
     });
 }

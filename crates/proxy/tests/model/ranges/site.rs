@@ -61,8 +61,8 @@ pub(super) struct Site {
     pub(super) fault: Mutex<Fault>,
     /// The hub stalls before the file's last byte, and breaks off once this is cleared.
     pub(super) withholds_end: watch::Sender<bool>,
-    /// The calls about ledgers get lost.
-    pub(super) loses_sums: Mutex<bool>,
+    /// The calls about ledgers from and to this member get lost.
+    pub(super) cut_off: Mutex<Option<u64>>,
     /// The bytes of the hub's bodies.
     pub(super) sent: Mutex<usize>,
     pub(super) disks: Vec<(RawDiskCache, Arc<StoredSlices>)>,
@@ -120,7 +120,7 @@ impl Site {
             file,
             fault: Mutex::new(Fault::Never),
             withholds_end: watch::Sender::new(false),
-            loses_sums: Mutex::new(false),
+            cut_off: Mutex::default(),
             sent: Mutex::default(),
             disks,
             folder: folder.to_owned(),
@@ -323,7 +323,8 @@ impl Membership for View {
     ) -> BoxFuture<'_, Option<Value>> {
         Box::pin(async move {
             tokio::task::yield_now().await;
-            if matches!(call, ProxyCall::RangeSums(_)) && *self.0.loses_sums.lock() {
+            let is_cut = self.0.cut_off.lock().is_some_and(|id| id == member || id == self.1);
+            if matches!(call, ProxyCall::RangeSums(_)) && is_cut {
                 return None;
             }
             self.0.proxy(member.try_into().ok()?).answer_member(call).await
