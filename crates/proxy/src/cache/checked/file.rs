@@ -102,6 +102,16 @@ impl CheckedFile {
         Err(OriginError::WrongDigest.into())
     }
 
+    /// To be called before a response is cut. Its client may be slow to get there, and has to meet the refusal when it resumes.
+    pub(super) async fn renew_refusal(mut self) {
+        if self.ledger.borrow().is_refusing() {
+            let now = Instant::now();
+            self.ledger = self.cache.range_ledgers.of(self.name, now);
+            self.ledger.send_modify(|ledger| ledger.refuse(now));
+            self.exchange(&BlockSums::default()).await;
+        }
+    }
+
     pub(super) fn has_sum(&self, block: u64) -> bool {
         self.ledger.borrow().has_sum(block)
     }

@@ -66,7 +66,13 @@ impl NotedRange {
             permits: Vec::new(),
         };
         let pieces = stream::try_unfold(range, |mut range| async move {
-            Ok(range.next().await?.map(|pieces| (pieces, range)))
+            match range.next().await {
+                Ok(pieces) => Ok(pieces.map(|pieces| (pieces, range))),
+                Err(error) => {
+                    range.file.renew_refusal().await;
+                    Err(error)
+                }
+            }
         });
         Ok(ProxyResponse { head, body: ProxyBody::Stream(trickling(pieces.boxed(), len)), result })
     }

@@ -14,6 +14,8 @@ pub(crate) const BLOCK_BYTES: u64 = 256 << 10;
 pub(crate) const MAX_SUMS: usize = 2048;
 /// How long ranges are refused after wrong bytes. Clients give up at the first refusal, and ask again sooner than this after a cut.
 pub(super) const REFUSAL: Duration = Duration::from_mins(2);
+/// A refusal is only extended by more than this, because the delay of calls would let members prolong each other's without end.
+const MIN_EXTENSION: Duration = Duration::from_secs(30);
 /// After this time without a range, no client is taken to be reading the file.
 pub(super) const IDLE: Duration = Duration::from_mins(10);
 /// The checksums that are allocated together.
@@ -107,12 +109,12 @@ impl RangeLedger {
         matches!(self.stage, LedgerStage::Refusing(until) if until <= now)
     }
 
-    /// A client may resume its download at any time, so unproven checksums stay.
+    /// A client may resume its download at any time, so checksums stay while there is room.
     pub(super) fn is_needed(&self, now: Instant) -> bool {
         match self.stage {
-            LedgerStage::Open => true,
+            LedgerStage::Open | LedgerStage::Settled => true,
             LedgerStage::Unused if !self.has_sent_end && self.pages.is_empty() => false,
-            LedgerStage::Unused | LedgerStage::Settled => !self.is_idle(now),
+            LedgerStage::Unused => !self.is_idle(now),
             LedgerStage::Refusing(until) => now < until,
         }
     }
@@ -181,9 +183,8 @@ impl RangeLedger {
         self.refuse_until(now + REFUSAL);
     }
 
-    /// A refusal is never extended, because members would prolong each other's without end.
     fn refuse_until(&mut self, until: Instant) {
-        if !self.is_refusing() {
+        if !matches!(self.stage, LedgerStage::Refusing(end) if until <= end + MIN_EXTENSION) {
             self.stage = LedgerStage::Refusing(until);
         }
     }

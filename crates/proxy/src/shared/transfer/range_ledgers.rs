@@ -19,8 +19,8 @@ const MAX_PAGES: usize = 65_536;
 const MAX_LEDGERS: usize = 8192;
 /// The limits are enforced after this many new pages or ledgers.
 const SWEEP_AFTER: usize = 512;
-/// Older entries of the journal are of clients that have given up.
-const MAX_AGE: Duration = Duration::from_hours(2);
+/// No download of one file lasts longer, so a start need not parse older entries of the journal.
+const MAX_AGE: Duration = Duration::from_hours(24);
 
 /// A hash of a file's key, and the file's length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -164,7 +164,7 @@ mod tests {
         let then = Instant::now();
         let now = then + IDLE;
         for (max_pages, max_ledgers, expected) in [
-            (9, 9, [Open, Settled, Open, Unused]),
+            (9, 9, [Open, Settled, Open, Settled]),
             (2, 9, [Open, Settled, Unused, Unused]),
             (1, 9, [Open, Unused, Unused, Unused]),
             (9, 1, [Open, Unused, Unused, Unused]),

@@ -187,6 +187,23 @@ fn a_wrong_byte_ends_the_download_and_a_later_one_succeeds() {
 }
 
 #[test]
+fn a_slow_client_meets_the_refusal_after_its_cut() {
+    for delay in [100, 180].map(Duration::from_secs) {
+        Site::run(1, SHORT_SLICE, async |site| {
+            *site.fault.lock() = Fault::Once;
+            assert_eq!(read(site, 0, &[FAULTY]).await, Outcome::Wrong);
+            let slow = site.get(0, Some(&START), true).await;
+            assert_eq!(read(site, 0, &[END]).await, Outcome::Refused);
+            lose_faulty_slice(site, SHORT_SLICE).await;
+            tokio::time::advance(delay).await;
+            assert!(slow.collect().await.is_err());
+            tokio::time::advance(Duration::from_mins(1)).await;
+            assert_eq!(read(site, 0, &[START]).await, Outcome::Refused, "{delay:?}");
+        });
+    }
+}
+
+#[test]
 fn a_wrong_range_that_was_never_stored_ends_the_download() {
     Site::run(1, LONG_SLICE, async |site| {
         *site.fault.lock() = Fault::ShortRanges;
