@@ -5,12 +5,12 @@ use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use bench_servers::install;
+use bench_servers::options::Options;
 
 use crate::client;
 use crate::hub::{Hub, VERIFIED};
 use crate::model::Model;
 use crate::node::{Node, mirrored};
-use crate::options::Options;
 use crate::rivals::Rival;
 
 const MODEL_BYTES: u64 = 256 << 20;

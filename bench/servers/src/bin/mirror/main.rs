@@ -7,7 +7,6 @@ mod head;
 mod hub;
 mod model;
 mod node;
-mod options;
 mod rivals;
 
 use std::process::ExitCode;
@@ -15,13 +14,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
+use bench_servers::options::Options;
 use bench_servers::processes::median;
 use bench_servers::sys;
 use client::{Body, Pulled};
 use hub::{Hub, UNVERIFIED, VERIFIED};
 use model::Model;
 use node::{Node, PLAIN, mirrored};
-use options::{Options, Part};
 
 const CLIENTS: usize = 8;
 /// The ratio up to which two hits cost the same. Differences below a tenth are noise.
@@ -42,7 +41,8 @@ struct Row {
 }
 
 fn main() -> ExitCode {
-    match Options::parse(std::env::args().skip(1)).and_then(run) {
+    match Options::parse("mirror", &["large-model", "cold-pull"]).and_then(|options| run(&options))
+    {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");
@@ -51,19 +51,21 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(options: Options) -> io::Result<()> {
+fn run(options: &Options) -> io::Result<()> {
     sys::catch_interrupts();
-    if options.only != Some(Part::ColdPull) {
-        large_model(options.clone())?;
+    if options.includes("large-model") {
+        for bytes in options.sizes_or(&[4 << 30]) {
+            large_model(options.clone(), *bytes)?;
+        }
     }
-    if options.only != Some(Part::LargeModel) {
-        cold_pull::run(&options)?;
+    if options.includes("cold-pull") {
+        cold_pull::run(options)?;
     }
     Ok(())
 }
 
-fn large_model(options: Options) -> io::Result<()> {
-    let model = Arc::new(Model::new(options.model_bytes)?);
+fn large_model(options: Options, bytes: u64) -> io::Result<()> {
+    let model = Arc::new(Model::new(bytes)?);
     let rig = Rig { hub: Hub::start(&model, None)?, model, options };
     let node = Node::start(&rig.options, &rig.hub, rig.model.len)?;
     let mut rows = Vec::from(rig.herd(&node)?);

@@ -4,11 +4,11 @@ use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Command};
 
+use bench_servers::options::Options;
 use bench_servers::{processes, sys};
 use tempfile::TempDir;
 
 use crate::hub::{self, Hub};
-use crate::options::Options;
 
 /// The model behind the plain route.
 pub const PLAIN: &str = "/plain/model";

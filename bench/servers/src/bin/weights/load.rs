@@ -2,10 +2,11 @@
 use std::io;
 use std::path::Path;
 
+use bench_servers::options::Options;
+
 use crate::client::{Action, Client, Times};
 use crate::hub::Hub;
 use crate::model::Model;
-use crate::options::Options;
 use crate::servers::Server;
 use crate::{programs, turns};
 

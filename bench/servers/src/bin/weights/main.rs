@@ -5,7 +5,6 @@ mod client;
 mod hub;
 mod load;
 mod model;
-mod options;
 mod programs;
 mod servers;
 mod xet;
@@ -13,10 +12,10 @@ mod xet;
 use std::io;
 use std::process::ExitCode;
 
-use options::{Options, Part};
+use bench_servers::options::Options;
 
 fn main() -> ExitCode {
-    match Options::parse(std::env::args().skip(1)).and_then(|options| run(&options)) {
+    match Options::parse("weights", &["load", "xet"]).and_then(|options| run(&options)) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("error: {error}");
@@ -28,11 +27,15 @@ fn main() -> ExitCode {
 fn run(options: &Options) -> io::Result<()> {
     let python = programs::python()?;
     bench_servers::sys::catch_interrupts();
-    for bytes in options.sizes(Part::Load) {
-        load::run(options, &python, *bytes)?;
+    if options.includes("load") {
+        for bytes in options.sizes_or(&[1 << 30]) {
+            load::run(options, &python, *bytes)?;
+        }
     }
-    for bytes in options.sizes(Part::Xet) {
-        xet::run(options, &python, *bytes)?;
+    if options.includes("xet") {
+        for bytes in options.sizes_or(&[16 << 20, 64 << 20, 256 << 20, 1 << 30]) {
+            xet::run(options, &python, *bytes)?;
+        }
     }
     Ok(())
 }
