@@ -9,7 +9,7 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -41,9 +41,12 @@ def sha256_of(tensors: dict[str, "Tensor"]) -> str:
     return digest.hexdigest()
 
 
-def hf_download(model: str) -> list[Path]:
+def hf_download(model: str) -> None:
     hf = [sys.executable, "-m", "huggingface_hub.cli.hf"]
     subprocess.run([*hf, "download", model], check=True, stdout=subprocess.DEVNULL)
+
+
+def downloaded_shards() -> list[Path]:
     return sorted(Path(os.environ["HF_HOME"]).glob("hub/*/snapshots/*/*.safetensors"))
 
 
@@ -52,26 +55,34 @@ def stream(model: str, server_pid: int) -> None:
     import runai_model_streamer_s3.files.files  # noqa: F401
     from runai_model_streamer import SafetensorsStreamer, list_safetensors
 
-    with SafetensorsStreamer() as streamer, measured(server_pid):
+    with measured(server_pid), SafetensorsStreamer() as streamer:
         streamer.stream_files(list_safetensors(f"s3://{BUCKET}/{model}/"), owned=True)
         tensors = dict(streamer.get_tensors())
     print(sha256_of(tensors))
 
 
-def load(model: str, server_pid: int) -> None:
+def load(model: str, server_pid: int, fetch: Callable[[str], object] = hf_download) -> None:
     from safetensors.torch import load_file
 
     tensors = {}
     with measured(server_pid):
-        for shard in hf_download(model):
+        fetch(model)
+        for shard in downloaded_shards():
             # `load_file` only maps the file, and reads no tensor.
             tensors.update((name, tensor.clone()) for name, tensor in load_file(shard).items())
     print(sha256_of(tensors))
 
 
+def load_in_process(model: str, server_pid: int) -> None:
+    from huggingface_hub import snapshot_download
+
+    load(model, server_pid, snapshot_download)
+
+
 def download(model: str, server_pid: int) -> None:
     with measured(server_pid):
-        [shard] = hf_download(model)
+        hf_download(model)
+    [shard] = downloaded_shards()
     with shard.open("rb") as file:
         print(hashlib.file_digest(file, "sha256").hexdigest())
 
@@ -89,5 +100,5 @@ def upload(model: str, _server_pid: int) -> None:
 
 
 if __name__ == "__main__":
-    actions = {"stream": stream, "load": load, "download": download, "upload": upload}
+    actions = {action.__name__: action for action in (stream, load, load_in_process, download, upload)}
     actions[sys.argv[1]](sys.argv[2], int(sys.argv[3]))

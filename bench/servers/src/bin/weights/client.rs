@@ -35,6 +35,8 @@ pub enum Action {
     Stream,
     /// `hf download` without Xet, and then all tensors are read into memory.
     Load,
+    /// The same by the hub's library. As for the streamer, the time leaves out Python's start.
+    LoadInProcess,
     /// `hf download` of a model with one shard, without Xet.
     Download,
     /// The same by Xet.
@@ -70,6 +72,7 @@ impl Client<'_> {
         let (name, sha256) = match action {
             Action::Stream => ("stream", &self.model.tensors_sha256),
             Action::Load => ("load", &self.model.tensors_sha256),
+            Action::LoadInProcess => ("load_in_process", &self.model.tensors_sha256),
             Action::Download | Action::DownloadByXet => ("download", &self.model.shards[0].sha256),
         };
         let home = bench_servers::folder(self.model.bytes());

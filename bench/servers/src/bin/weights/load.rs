@@ -21,6 +21,7 @@ pub fn run(options: &Options, python: &Path, bytes: u64) -> io::Result<()> {
     let mut ways = vec![
         ("streamer, Straightway", Action::Stream, &node),
         ("`hf download` without Xet and a load, Straightway", Action::Load, &node),
+        ("`snapshot_download` without Xet and a load, Straightway", Action::LoadInProcess, &node),
     ];
     if let Some(seaweedfs) = &seaweedfs {
         client.upload(seaweedfs)?;
@@ -44,17 +45,21 @@ pub fn run(options: &Options, python: &Path, bytes: u64) -> io::Result<()> {
     for ((name, ..), Times { wall, server_cpu, client_cpu }) in ways.iter().zip(&medians) {
         println!("| {name} | {wall:.2} | {server_cpu:.3} | {client_cpu:.2} |");
     }
-    print_ratios(medians[0], medians[1], medians.get(2).copied());
+    print_ratios(medians[0], medians[1], medians[2], medians.get(3).copied());
     Ok(())
 }
 
-fn print_ratios(node: Times, hf: Times, seaweedfs: Option<Times>) {
+fn print_ratios(node: Times, hf: Times, library: Times, seaweedfs: Option<Times>) {
     let row = |what: &str, ratio: f64, goal: f64| {
         let verdict = if ratio <= goal { "met" } else { "**missed**" };
         println!("| {what} | {ratio:.3} | at most {goal} | {verdict} |");
     };
     println!("\n| the streamer from Straightway | ratio | goal | |\n|---|---|---|---|");
     row("wall time / that of `hf download` and a load", node.wall / hf.wall, 0.6);
+    println!(
+        "| wall time / that of `snapshot_download` and a load | {:.3} | | |",
+        node.wall / library.wall
+    );
     if let Some(seaweedfs) = seaweedfs {
         row("wall time / that from SeaweedFS", node.wall / seaweedfs.wall, 1.0);
         row("server's CPU time / that of SeaweedFS", node.server_cpu / seaweedfs.server_cpu, 0.1);
