@@ -1,4 +1,5 @@
 //! Gives up a disk that fails or does not answer while the others work.
+use std::io;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -62,7 +63,7 @@ impl Disks {
     }
 }
 
-/// Only a disk that has had trouble gets a write to do.
+/// Only a disk that has had trouble gets a read and a write to do.
 async fn examine(slot: &Slot) -> Result<(), CacheError> {
     let watch = slot.cache.disk_watch();
     // One operation must stay unfinished through all checks. A disk that is only slow finishes each of them.
@@ -71,8 +72,25 @@ async fn examine(slot: &Slot) -> Result<(), CacheError> {
         return Err(CacheError::Stalled);
     }
     let errors = slot.catalog().counters.io_errors.read();
-    if errors == slot.flushed_errors.load(Ordering::Relaxed) && !slot.has_unflushed_drops() {
+    if errors != slot.flushed_errors.load(Ordering::Relaxed) {
+        // Before the flush, which marks the errors as dealt with.
+        watch.limit(STALL, || probe(slot)).await?;
+    } else if !slot.has_unflushed_drops() {
         return Ok(());
     }
     watch.limit(STALL, || slot.flush()).await
+}
+
+/// A disk that fails all reads may still flush.
+async fn probe(slot: &Slot) -> Result<(), CacheError> {
+    let engine = slot.cache.engine();
+    let reads = engine.reads.clone();
+    let job = engine.disk.blocking.run(move || reads.probe_disk());
+    match job.await.ok_or(CacheError::Closed)? {
+        // A lack of buffers is no fault of the disk.
+        Err(source) if source.kind() != io::ErrorKind::OutOfMemory => {
+            Err(engine.disk.io_error("reading the superblock", source))
+        }
+        _ => Ok(()),
+    }
 }

@@ -55,9 +55,13 @@ impl ReadSide {
 
     /// Tells a bad sector from a disk that fails as a whole. Blocks.
     pub(crate) fn reads_superblock(&self) -> bool {
-        self.disk.aligned(BLOCK).is_ok_and(|mut block| {
-            block.set_len(BLOCK).is_ok()
-                && self.disk.device.read_direct(&mut [IoSliceMut::new(&mut block)], 0).is_ok()
-        })
+        self.probe_disk().is_ok()
+    }
+
+    /// Reads the superblock past the page cache. Blocks.
+    pub(crate) fn probe_disk(&self) -> io::Result<()> {
+        let mut block = self.disk.aligned(BLOCK)?;
+        block.set_len(BLOCK).map_err(io::Error::other)?;
+        self.disk.device.read_direct(&mut [IoSliceMut::new(&mut block)], 0)
     }
 }

@@ -12,6 +12,7 @@ use tempfile::TempDir;
 use super::Disks;
 use super::failure::MAX_FAILED_CHECKS;
 use super::set::Slot;
+use crate::device::faulty::Faulty;
 use crate::format::hash::hash_key;
 use crate::{
     CacheBuilder, CacheError, Expect, IoMode, Keep, KeepStem, ObjectMeta, Observer, Purge,
@@ -134,8 +135,8 @@ async fn the_objects_of_another_cache_are_neither_served_nor_erased_unasked() {
     assert_eq!(objects(&disks), [60, 0]);
 }
 
-#[tokio::test]
-async fn a_disk_that_keeps_failing_is_given_up_and_emptied_when_it_returns() {
+/// Two filled disks, and the device of the second.
+async fn with_faulty_disk() -> (TempDir, Disks, Arc<Faulty>) {
     let (dir, disks) = filled("ab").await;
     disks.close().await.expect("closed");
     drop(disks);
@@ -144,6 +145,27 @@ async fn a_disk_that_keeps_failing_is_given_up_and_emptied_when_it_returns() {
     let roster = super::roster::Roster::read(&cache).expect("read").expect("a roster");
     let disks = Disks::new(sound, roster, Arc::default(), None, rank, super::DiskPolicy::default());
     disks.join(Slot::new(cache, 1));
+    (dir, disks, device)
+}
+
+#[tokio::test]
+async fn a_disk_that_flushes_but_does_not_read_is_given_up() {
+    let (_dir, disks, device) = with_faulty_disk().await;
+    device.refuse_reads(0..u64::MAX);
+    for slot in disks.active() {
+        slot.catalog().counters.io_errors.add(1);
+    }
+    // A check at which the sound disk stalls starts the count again.
+    for _ in 0..3 * MAX_FAILED_CHECKS {
+        disks.check().await;
+    }
+    assert_eq!(disks.each().count(), 1);
+    assert!(disks.reports(Duration::MAX)[1].fault.is_some());
+}
+
+#[tokio::test]
+async fn a_disk_that_keeps_failing_is_given_up_and_emptied_when_it_returns() {
+    let (dir, disks, device) = with_faulty_disk().await;
     let share = objects(&disks)[0];
     device.refuse(0..u64::MAX);
     assert!(disks.purge(Purge::Prefix("other/".into())).await.is_err());
