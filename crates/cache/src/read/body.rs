@@ -124,7 +124,7 @@ impl Object {
     ///
     /// # Errors
     /// [`CacheError::Corrupt`] when the bytes fail their checksum, [`CacheError::Io`] when they cannot be read; the
-    /// object is dropped from the cache in both cases, unless it is kept and the disk fails as a whole.
+    /// object is dropped from the cache in both cases, unless it is kept and the disk fails as a whole or in many places.
     pub async fn prepare(&self, range: Range<u64>) -> Result<(), CacheError> {
         self.check(&range)?;
         match self.divided() {

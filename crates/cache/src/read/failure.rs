@@ -1,5 +1,6 @@
 //! What a failed read costs. A kept object may have no other source, so it outlasts a disk that fails for a while.
 use std::io::{self, IoSliceMut};
+use std::time::Instant;
 
 use crate::error::CacheError;
 use crate::format::units::BLOCK;
@@ -25,7 +26,10 @@ impl ReadSide {
         self.catalog.counters.io_errors.add(1);
         let is_bad_sector = match self.reads_superblock().then(read) {
             Some(Ok(value)) => return Ok(value),
-            Some(Err(source)) => self.is_bad_sector(&source),
+            Some(Err(source)) => {
+                self.is_bad_sector(&source)
+                    && self.bad_sectors.lock().admit(self.up_ms(Instant::now()))
+            }
             None => false,
         };
         self.catalog.counters.inconclusive_reads.add(u64::from(!is_bad_sector));

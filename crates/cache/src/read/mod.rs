@@ -9,6 +9,7 @@
 //! inline           a body in one extent
 //! verify           the way from the disk to a reader through the page cache
 //! failure          whether a failed read is repeated, and drops its object
+//! bad_sectors      how many kept objects failed reads may drop
 //! folios           when the disk is read in large folios
 //! lent             the object behind a mapped slice
 //! side             what all readers share
@@ -16,6 +17,7 @@
 //! pin, kept        pins without an object; copies of small objects while memory is short
 //! ```
 mod ahead;
+mod bad_sectors;
 mod body;
 mod failure;
 mod find;

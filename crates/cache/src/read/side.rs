@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use parking_lot::Mutex;
 
+use super::bad_sectors::BadSectors;
 use super::joined::JoinedMaps;
 use super::kept::Kept;
 use super::pressure::Pressure;
@@ -25,6 +26,7 @@ pub(crate) struct ReadSide {
     pub(super) lent: Mutex<Vec<Weak<dyn Any + Send + Sync>>>,
     pub(super) kept: Kept,
     pub(super) pressure: Pressure,
+    pub(super) bad_sectors: Mutex<BadSectors>,
     /// Where the last part lies whose header was read from the disk: see `folios.rs`.
     pub(super) last_cold_part: AtomicU64,
     /// Objects of up to this many bytes are verified whole when they are opened.
@@ -50,6 +52,7 @@ impl ReadSide {
             lent,
             kept,
             pressure,
+            bad_sectors: Mutex::default(),
             last_cold_part,
             verify_ahead,
             opened,

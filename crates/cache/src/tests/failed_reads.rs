@@ -67,13 +67,20 @@ struct Fixture {
 
 impl Fixture {
     async fn new(len: usize) -> Self {
+        Self::with_others(len, &["other".to_owned()]).await
+    }
+
+    /// Also stores a small object under each of `keys`.
+    async fn with_others(len: usize, keys: &[String]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("cache");
         let builder = RawDiskCache::builder(&path).size(16 << 20);
         let cache = builder.clone().open().await.expect("opens");
         let body = random_bytes(1, len);
         cache.store(KEY, body.clone().into()).await.expect("stored");
-        cache.store("other", "body".into()).await.expect("stored");
+        for key in keys {
+            cache.store(key, "body".into()).await.expect("stored");
+        }
         let stems = vec![KeepStem { stem: KEY.to_owned(), bytes: len as u64 }];
         let keep = Keep { name: "name".into(), until_ms: Keep::FOREVER, stems, note: "".into() };
         cache.keep(keep).await.expect("kept");
@@ -216,4 +223,16 @@ async fn a_kept_object_that_cannot_be_read_can_be_removed_and_purged() {
         fixture.fail(0..0, 0);
         assert!(!fixture.is_served().await);
     }
+}
+
+#[tokio::test]
+async fn an_unreadable_area_costs_only_a_few_kept_objects() {
+    let keys: Vec<_> = (0..16).map(|number| format!("{KEY}#{number}")).collect();
+    let fixture = Fixture::with_others(LENGTHS[0], &keys).await;
+    fixture.fail(fixture.cache.engine().catalog.layout.data_offset..u64::MAX, ALWAYS);
+    let is_readable = |key: &str| fixture.cache.inspect(key, 0).is_some();
+    let is_any_readable = || keys.iter().map(String::as_str).chain([KEY]).any(is_readable);
+    assert!(!is_any_readable());
+    fixture.fail(0..0, 0);
+    assert!(is_any_readable(), "all 17 are dropped");
 }

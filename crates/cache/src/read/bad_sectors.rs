@@ -1,0 +1,37 @@
+//! [`BadSectors`]: limits the kept objects that failed reads may drop.
+
+/// With more bad sectors than this in a period, a whole area of the disk fails, and it may come back.
+const MAX_BAD_SECTORS: u32 = 16;
+const PERIOD_MS: u64 = 3_600_000;
+
+/// The bad sectors that reads have found on one disk in a period, which begins with the first of them.
+#[derive(Debug, Default)]
+pub(super) struct BadSectors {
+    count: u32,
+    period_end_ms: u64,
+}
+
+impl BadSectors {
+    /// Counts one, and returns whether it is within the limit.
+    pub(super) fn admit(&mut self, now_ms: u64) -> bool {
+        if now_ms >= self.period_end_ms {
+            *self = Self { count: 0, period_end_ms: now_ms.saturating_add(PERIOD_MS) };
+        }
+        self.count = self.count.saturating_add(1);
+        self.count <= MAX_BAD_SECTORS
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_period_admits_a_few_bad_sectors() {
+        let mut sectors = BadSectors::default();
+        for start in [5, 5 + PERIOD_MS] {
+            assert!((0..MAX_BAD_SECTORS).all(|_| sectors.admit(start)));
+            assert!(!sectors.admit(start + PERIOD_MS - 1));
+        }
+    }
+}
