@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use crate::durable::DurableState;
 use crate::durable::queue::Committer;
+use crate::error::CacheError;
 use crate::evict::Eviction;
 use crate::list::Listing;
 use crate::purge::Purging;
@@ -35,7 +36,7 @@ pub(crate) struct Engine {
 
 impl Engine {
     /// Makes the parts that need nothing but these two, and reads the keeps. Blocks.
-    pub(crate) fn new(writes: WriteSide, durable: DurableState) -> Self {
+    pub(crate) fn new(writes: WriteSide, durable: DurableState) -> Result<Self, CacheError> {
         let (writes, durable) = (Arc::new(writes), Arc::new(durable));
         let WriteSide { disk, catalog, reads, committer, .. } = &*writes;
         let listing = Arc::new(Listing {
@@ -57,17 +58,17 @@ impl Engine {
             listing: listing.clone(),
             committer: committer.clone(),
         });
-        Self {
+        Ok(Self {
             disk: disk.clone(),
             catalog: catalog.clone(),
             committer: committer.clone(),
             reads: reads.clone(),
-            keep_records: Arc::new(KeepRecords::load(&writes).into()),
+            keep_records: Arc::new(KeepRecords::load(&writes)?.into()),
             writes,
             durable,
             listing,
             eviction,
             purging,
-        }
+        })
     }
 }

@@ -533,7 +533,7 @@ fn assemble(
     };
     let keys = Arc::new(KeyIndex::new(recovered.stored));
     let durable = DurableState { disk, catalog, committer, keys, checkpointing: Mutex::default() };
-    let engine = Engine::new(writes, durable);
+    let engine = Engine::new(writes, durable)?;
     if recovered.journal.gap {
         // Both slots, because neither checkpoint may start before the gap.
         for _ in 0..2 {

@@ -28,6 +28,7 @@ struct Failing {
     file: CacheFile,
     range: Mutex<Range<u64>>,
     failures_left: AtomicU64,
+    kind: io::ErrorKind,
 }
 
 impl Device for Failing {
@@ -41,7 +42,7 @@ impl Device for Failing {
             && range.start < offset + buffer.len() as u64
             && self.failures_left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)).is_ok()
         {
-            return Err(io::Error::other("refused by the test"));
+            return Err(io::Error::new(self.kind, "refused by the test"));
         }
         self.file.read_at(buffer, offset)
     }
@@ -89,7 +90,12 @@ impl Fixture {
 
         let in_body = offset_of(&path, &body[10_000..10_032]);
         let file = CacheFile::open_existing(&path, Access { portable: true }).expect("a file");
-        let device = Arc::new(Failing { file, range: Mutex::default(), failures_left: 0.into() });
+        let device = Arc::new(Failing {
+            file,
+            range: Mutex::default(),
+            failures_left: 0.into(),
+            kind: io::ErrorKind::Other,
+        });
         let opened = open_on(builder.pin_wait(Duration::from_millis(200)), device.clone());
         let cache = opened.and_then(RawDiskCache::start).expect("opens");
         let catalog = &cache.engine().catalog;
@@ -235,4 +241,31 @@ async fn an_unreadable_area_costs_only_a_few_kept_objects() {
     assert!(!is_any_readable());
     fixture.fail(0..0, 0);
     assert!(is_any_readable(), "all 17 are dropped");
+}
+
+#[tokio::test]
+async fn a_start_goes_on_without_a_keep_only_if_its_record_has_a_bad_sector() {
+    for (kind, in_force) in [(io::ErrorKind::TimedOut, 1), (io::ErrorKind::Other, 0)] {
+        let folder = tempfile::tempdir().expect("a folder");
+        let path = folder.path().join("cache");
+        let builder = RawDiskCache::builder(&path).size(16 << 20);
+        let cache = builder.clone().open().await.expect("opens");
+        let name = "the name in the record";
+        let stems = vec![KeepStem { stem: KEY.to_owned(), bytes: 1 }];
+        let keep = Keep { name: name.into(), until_ms: Keep::FOREVER, stems, note: "".into() };
+        cache.keep(keep).await.expect("kept");
+        cache.close().await.expect("closed");
+        drop(cache);
+
+        let offset = offset_of(&path, name.as_bytes());
+        let file = CacheFile::open_existing(&path, Access { portable: true }).expect("a file");
+        let range = Mutex::new(offset..offset + 1);
+        let device = Arc::new(Failing { file, range, failures_left: ALWAYS.into(), kind });
+        let start = || open_on(builder.clone(), device.clone()).and_then(RawDiskCache::start);
+        if kind == io::ErrorKind::TimedOut {
+            assert!(matches!(start(), Err(CacheError::Io { what: "reading the keeps", .. })));
+            device.failures_left.store(0, SeqCst);
+        }
+        assert_eq!(start().expect("opens").keeps().len(), in_force, "{kind}");
+    }
 }

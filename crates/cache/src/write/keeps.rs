@@ -44,10 +44,17 @@ pub(crate) fn used_slots(index: &Table, layout: &Layout, secret: &[u8; 16]) -> V
 
 impl KeepRecords {
     /// Puts the keeps of the file in force. To be called before the reclaimer starts.
-    pub(crate) fn load(writes: &Arc<WriteSide>) -> Self {
+    ///
+    /// # Errors
+    /// A record that may be sound cannot be read. Without it, its objects would be evicted.
+    pub(crate) fn load(writes: &Arc<WriteSide>) -> Result<Self, CacheError> {
         let catalog = &writes.catalog;
         let slots = used_slots(&catalog.index, &catalog.layout, &catalog.secret);
         let mut entries = read_entries(writes, &slots);
+        if is_disk_failing(writes) {
+            let source = io::Error::other("the disk fails reads; check it, and start again");
+            return Err(writes.disk.io_error("reading the keeps", source));
+        }
         entries.sort_unstable_by_key(|it| (it.sequence, it.slot));
         let below_last = 0..slots.last().copied().unwrap_or(0);
         let mut records = Self {
@@ -72,7 +79,7 @@ impl KeepRecords {
             }
             catalog.free_ahead_if_low();
         }
-        records
+        Ok(records)
     }
 
     pub(crate) fn put(
@@ -190,12 +197,18 @@ fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), C
     disk.flush_since(failed_flushes).map_err(failed)
 }
 
+/// Whether a read since the start has failed for another reason than a bad sector.
+fn is_disk_failing(writes: &WriteSide) -> bool {
+    writes.catalog.counters.inconclusive_reads.read() > 0
+}
+
 /// The keeps of those slots whose records are whole.
 fn read_entries(writes: &Arc<WriteSide>, slots: &[u32]) -> Vec<Arc<KeepEntry>> {
     let read_one = |slot: &u32| match read_slot(writes, *slot) {
         Ok((keep, sequence)) => {
             Some(KeepEntry::new(&keep, *slot, sequence, &writes.catalog.secret))
         }
+        Err(_) if is_disk_failing(writes) => None,
         Err(error) => {
             tracing::warn!(%error, "the record of a keep is damaged or was not written to its end, and is ignored; check the list of keeps");
             None
