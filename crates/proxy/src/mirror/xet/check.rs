@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::ledger::{LedgerPage, ReaderClaim, SavedLedger, TermLedger};
 use super::loss::LedgerLoss;
 use super::saved::{SaveState, SaveStep, WriterState};
+use super::tokens::TokenId;
 use crate::body::delivery::stream::Delivery;
 use crate::body::progress::new_checksum;
 use crate::body::service::BodyService;
@@ -96,12 +97,12 @@ impl FileCheck {
     }
 
     /// The number for new URLs. `None`: the file has just been found wrong, or its ledger cannot be saved.
-    /// `starter_ms` is the time of a token that asks for the first byte.
-    pub(super) async fn number(self: &Arc<Self>, starter_ms: Option<u64>) -> Option<u64> {
+    /// `starter` is a token that asks for the first byte.
+    pub(super) async fn number(self: &Arc<Self>, starter: Option<TokenId>) -> Option<u64> {
         self.exchange().await;
         let new = getrandom::u64().ok()?;
         let has_changed = self.state.send_if_modified(|CheckState { ledger, .. }| {
-            let is_new_token = starter_ms.is_some_and(|issued_ms| ledger.tokens.insert(issued_ms));
+            let is_new_token = starter.is_some_and(|token| ledger.tokens.insert(token));
             let is_new_number = ledger.numbers.is_empty() && ledger.numbers.insert(new);
             is_new_token || is_new_number
         });
@@ -132,16 +133,16 @@ impl FileCheck {
         self.state.borrow().ledger.round
     }
 
-    /// The round in which a token of this time gets a list that does not begin at the first byte. A refusal waits, because the first
+    /// The round in which a token gets a list that does not begin at the first byte. A refusal waits, because the first
     /// list may be under way.
-    pub(super) async fn round_for(self: &Arc<Self>, issued_ms: u64) -> Result<u64, MissingLedger> {
+    pub(super) async fn round_for(self: &Arc<Self>, token: TokenId) -> Result<u64, MissingLedger> {
         let began = Instant::now();
         loop {
             let is_complete = self.exchange().await;
             let mut round = None;
             self.state.send_modify(|CheckState { ledger, loss, .. }| {
                 loss.observe(ledger, now_ms());
-                round = ledger.tokens.contains(issued_ms).then_some(ledger.round);
+                round = ledger.tokens.contains(token).then_some(ledger.round);
             });
             if let Some(round) = round {
                 return Ok(round);

@@ -52,18 +52,23 @@ impl SeenFiles {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::mirror::xet::tokens::TokenId;
+
+    fn token(issued_ms: u64) -> TokenId {
+        TokenId::new(issued_ms, 0)
+    }
 
     #[test]
     fn after_wrong_bytes_an_old_or_renewed_token_has_to_begin_again() {
         let mut ledger = TermLedger::default();
         let mut loss = LedgerLoss::new(10, &ledger);
         loss.observe(&mut ledger, 20);
-        assert!(!ledger.tokens.contains(9) && ledger.tokens.contains(11));
+        assert!(!ledger.tokens.contains(token(9)) && ledger.tokens.contains(token(11)));
         ledger.void();
         loss.observe(&mut ledger, 30);
-        ledger.tokens.insert(11);
+        ledger.tokens.insert(token(11));
         loss.observe(&mut ledger, 9 * RENEWAL_MS);
-        let covered = [11, 12, 31, 31 + RENEWAL_MS].map(|token| ledger.tokens.contains(token));
+        let covered = [11, 12, 31, 31 + RENEWAL_MS].map(|ms| ledger.tokens.contains(token(ms)));
         assert_eq!(covered, [true, false, false, true]);
     }
 
@@ -71,14 +76,14 @@ mod tests {
     fn tokens_outlast_a_restart_only_with_their_number() {
         let mut before = TermLedger::default();
         before.numbers.insert(1);
-        before.tokens.insert(5);
+        before.tokens.insert(token(5));
         for number in [1, 2] {
             let mut ledger = TermLedger::restore(&before.to_saved(Vec::new()));
             ledger.numbers.insert(number);
             LedgerLoss::new(10, &ledger).observe(&mut ledger, 20);
             let mut other = TermLedger::default();
             other.merge(&ledger.page(None));
-            assert_eq!(other.tokens.contains(5), number == 1);
+            assert_eq!(other.tokens.contains(token(5)), number == 1);
         }
     }
 

@@ -171,7 +171,7 @@ impl XetService {
         ticket: Option<XetTicket>,
         hash: &str,
     ) -> Answer {
-        let XetTicket { target, scope, login, issued_ms, .. } =
+        let XetTicket { target, scope, login, id, .. } =
             ticket.filter(|ticket| !ticket.has_expired()).ok_or(UNKNOWN_TOKEN)?;
         let holder = self.holder(request, login);
         let file = match (scope, XetRevision::of(&target)) {
@@ -191,15 +191,15 @@ impl XetService {
             }
         };
         let check = self.check(file_name(&request.route, &file.tag), file.layout);
-        let number = match issued_ms.filter(|_| bytes.start > 0) {
-            Some(issued_ms) => {
-                let round = check.round_for(issued_ms).await.map_err(|gap| match gap {
+        let number = match id.filter(|_| bytes.start > 0) {
+            Some(id) => {
+                let round = check.round_for(id).await.map_err(|gap| match gap {
                     MissingLedger::Lost => UNVERIFIED,
                     MissingLedger::Unreachable => UNKNOWN_DOWNLOAD,
                 })?;
                 check.number(None).await.filter(|_| check.round() == round)
             }
-            None => check.number(issued_ms).await,
+            None => check.number(id).await,
         };
         let check = number.ok_or(INTERRUPTED)?;
         let scope = TicketScope::Terms { tag: file.tag, len, check };

@@ -6,6 +6,7 @@ use ring::aead::{Aad, CHACHA20_POLY1305, LessSafeKey, NONCE_LEN, Nonce, UnboundK
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
+use super::tokens::TokenId;
 use crate::clock::now_ms;
 
 /// As long as the hub's own tokens last. Clients renew both kinds.
@@ -23,7 +24,7 @@ pub(super) struct XetTicket {
     /// In seconds since the Unix epoch.
     pub(super) expires: u64,
     /// `None` in the tickets of earlier versions.
-    pub(super) issued_ms: Option<u64>,
+    pub(super) id: Option<TokenId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,7 +55,7 @@ impl XetTicket {
             scope,
             login,
             expires: issued_ms / 1000 + LIFETIME_SECONDS,
-            issued_ms: Some(issued_ms),
+            id: Some(TokenId::new(issued_ms, getrandom::u32().unwrap_or_default())),
         }
     }
 

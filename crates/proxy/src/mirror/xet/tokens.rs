@@ -1,20 +1,31 @@
 //! [`CoveredTokens`]: the tokens whose downloads a ledger has seen from their start. No I/O.
 //!
 //! Clients ask for the terms of a large file in several lists, and send only their token with each. So only these tokens get a list that
-//! does not begin at the first byte. A token is known by its time of issue, in milliseconds since the Unix epoch.
+//! does not begin at the first byte.
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
 /// They have to fit into a call between members. The oldest is dropped, which ends its download.
 const MAX_EARLIER: usize = 512;
+const RANDOM_BITS: u32 = 22;
+
+/// A token's time of issue in milliseconds since the Unix epoch, followed by random bits.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct TokenId(u64);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CoveredTokens {
     /// All later tokens are covered.
     after_ms: Option<u64>,
     /// The other tokens that have asked for the first byte.
-    earlier: BTreeSet<u64>,
+    earlier: BTreeSet<TokenId>,
+}
+
+impl TokenId {
+    pub(super) fn new(issued_ms: u64, random: u32) -> Self {
+        Self((issued_ms << RANDOM_BITS) | (u64::from(random) % (1 << RANDOM_BITS)))
+    }
 }
 
 impl CoveredTokens {
@@ -22,14 +33,14 @@ impl CoveredTokens {
         Self { after_ms: Some(time_ms), earlier: BTreeSet::new() }
     }
 
-    pub(super) fn contains(&self, issued_ms: u64) -> bool {
-        self.after_ms.is_some_and(|after_ms| issued_ms > after_ms)
-            || self.earlier.contains(&issued_ms)
+    pub(super) fn contains(&self, token: TokenId) -> bool {
+        self.after_ms.is_some_and(|after_ms| (token.0 >> RANDOM_BITS) > after_ms)
+            || self.earlier.contains(&token)
     }
 
     /// Returns whether the token is new.
-    pub(super) fn insert(&mut self, issued_ms: u64) -> bool {
-        let is_new = !self.contains(issued_ms) && self.earlier.insert(issued_ms);
+    pub(super) fn insert(&mut self, token: TokenId) -> bool {
+        let is_new = !self.contains(token) && self.earlier.insert(token);
         if self.earlier.len() > MAX_EARLIER {
             self.earlier.pop_first();
         }
@@ -38,8 +49,21 @@ impl CoveredTokens {
 
     pub(super) fn merge(&mut self, other: &Self) {
         self.after_ms = self.after_ms.into_iter().chain(other.after_ms).min();
-        for issued_ms in &other.earlier {
-            self.insert(*issued_ms);
+        for token in &other.earlier {
+            self.insert(*token);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_of_one_millisecond_do_not_cover_each_other() {
+        let mut tokens = CoveredTokens::after(10);
+        tokens.insert(TokenId::new(10, 1));
+        let covered = [1, 2, u32::MAX].map(|random| tokens.contains(TokenId::new(10, random)));
+        assert_eq!(covered, [true, false, false]);
     }
 }
