@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, join_all};
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri};
@@ -109,6 +110,11 @@ impl Peers {
     /// As [`Self::is_current`], without waiting for the other members.
     pub(crate) fn is_surely_current(&self) -> bool {
         self.cluster.may_serve()
+    }
+
+    /// Whether this member knows that it lacks a majority. Does not wait.
+    pub(crate) fn is_cut_off(&self) -> bool {
+        self.cluster.ready(MAJORITY_TIMEOUT).now_or_never() == Some(false)
     }
 
     /// See [`Membership::serves_without_majority`].

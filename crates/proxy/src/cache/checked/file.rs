@@ -3,7 +3,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::StreamExt as _;
+use futures_util::future::{BoxFuture, join_all};
+use futures_util::stream::FuturesUnordered;
 use http::header::{IF_RANGE, RANGE};
 use http::{Extensions, Method, StatusCode};
 use serde_json::{Value, json};
@@ -28,6 +30,9 @@ use crate::upstream::OriginError;
 const CLAIM_PAUSE: Duration = Duration::from_secs(1);
 /// The pause before each attempt to reach a quorum, which a member lacks just after its start.
 const QUORUM_PAUSES_MS: [u64; 5] = [0, 50, 200, 750, 2000];
+
+/// Yields a member's ID and its state, if it answers.
+type LedgerCall = BoxFuture<'static, Option<(u64, LedgerNews)>>;
 
 /// A body with a digest, as one client may read it.
 #[derive(Clone)]
@@ -112,45 +117,63 @@ impl CheckedFile {
         }
     }
 
-    pub(super) fn has_sum(&self, block: u64) -> bool {
-        self.ledger.borrow().has_sum(block)
+    pub(super) fn is_shared(&self, block: u64) -> bool {
+        self.ledger.borrow().is_shared(block)
     }
 
     /// To be called before unverified blocks are sent, because a client may keep the start of a response that breaks off.
     /// They wait for the digest unless a quorum has their checksums.
     pub(super) async fn record(&self, list: &BlockSums) -> Result<(), ProxyError> {
-        let is_new = self.stage() == LedgerStage::Unused
-            || !(list.first..).take(list.sums.len()).all(|block| self.has_sum(block));
-        let informed = if is_new {
-            self.ledger.send_modify(RangeLedger::open);
-            self.exchange(list).await
-        } else {
-            // The checksums may be from a member that is cut off together with this one.
-            self.members().map(Peers::other_ids).unwrap_or_default()
-        };
-        if self.stage() == LedgerStage::Open && !self.is_quorum_with(informed) {
+        let is_shared = (list.first..).take(list.sums.len()).all(|block| self.is_shared(block));
+        let has_quorum = is_shared || self.share(list).await;
+        if self.stage() == LedgerStage::Open && !has_quorum {
             self.settle().await;
             if self.stage() != LedgerStage::Settled {
                 self.cut_if_wrong().await?;
                 return Err(unverified());
             }
         }
-        // Only now, because other responses send a block at once if the ledger has its checksum.
-        self.ledger.send_modify(|ledger| ledger.note_all(list, Instant::now()));
+        self.ledger.send_modify(|ledger| {
+            ledger.note_all(list, Instant::now());
+            if has_quorum {
+                ledger.note_shared(list);
+            }
+        });
         self.cut_if_wrong().await
     }
 
+    /// Opens the ledger, and returns whether the checksums have reached a quorum.
+    async fn share(&self, list: &BlockSums) -> bool {
+        self.ledger.send_modify(RangeLedger::open);
+        for pause_ms in QUORUM_PAUSES_MS {
+            if pause_ms > 0 {
+                if self.stage() != LedgerStage::Open || self.is_cut_off() {
+                    break;
+                }
+                sleep(Duration::from_millis(pause_ms)).await;
+            }
+            if self.is_quorum_with(self.exchange(list).await) {
+                return true;
+            }
+        }
+        false
+    }
+
     /// Has checksums and the state of the ledger outlast this process, in the journal and at the other members.
-    /// Returns the members that have answered.
+    /// Returns the members that have answered. It waits for all, because one that it misses may still rely on earlier answers.
     async fn exchange(&self, sums: &BlockSums) -> Vec<u64> {
-        let answers = self.call_members(sums).await;
+        let answers = join_all(self.calls(sums)).await;
         self.save(sums);
         self.cache.range_ledgers.written().await;
-        answers.into_iter().map(|(id, _)| id).collect()
+        answers.into_iter().flatten().map(|(id, _)| id).collect()
     }
 
     fn members(&self) -> Option<&Peers> {
         self.cache.bodies.origins.members.as_ref()
+    }
+
+    fn is_cut_off(&self) -> bool {
+        self.members().is_some_and(Peers::is_cut_off)
     }
 
     fn is_quorum_with(&self, others: impl IntoIterator<Item = u64>) -> bool {
@@ -191,25 +214,53 @@ impl CheckedFile {
         for pause_ms in QUORUM_PAUSES_MS {
             let is_repeated = pause_ms > 0;
             if is_repeated {
+                if self.is_cut_off() {
+                    break;
+                }
                 sleep(Duration::from_millis(pause_ms)).await;
             }
             let asked_at = Instant::now();
-            let answers = self.call_members(&BlockSums::default()).await;
-            // A settled ledger holds nothing back, so an open one counts only once it has compared the right checksums.
-            let is_settled = self.stage() == LedgerStage::Settled;
-            let (behind, current): (Vec<_>, Vec<_>) =
-                answers.into_iter().partition(|(_, news)| is_settled && news.is_open);
-            if self.is_quorum_with(current.into_iter().map(|(id, _)| id)) {
+            let answers = self.first_answers().await;
+            if self.are_enough(&answers) {
                 self.ledger.send_modify(|ledger| ledger.note_quorum(asked_at));
                 return true;
             }
             // At the first attempt, they are usually on their way already.
-            if is_repeated && !behind.is_empty() {
+            if is_repeated && answers.iter().any(|(_, news)| self.is_behind(news)) {
                 let right = self.ledger.borrow().right_sums();
                 self.publish(&right.unwrap_or_default()).await;
             }
         }
         false
+    }
+
+    /// Calls the members until their answers are enough. The other calls go on in the background.
+    async fn first_answers(&self) -> Vec<(u64, LedgerNews)> {
+        let mut calls: FuturesUnordered<_> =
+            self.calls(&BlockSums::default()).into_iter().collect();
+        let needs_all = self.members().is_some_and(Peers::serves_without_majority);
+        let mut answers = Vec::new();
+        while needs_all || !self.are_enough(&answers) {
+            let Some(answer) = calls.next().await else { break };
+            answers.extend(answer);
+        }
+        if !calls.is_empty() {
+            self.cache
+                .bodies
+                .background
+                .spawn(async move { while calls.next().await.is_some() {} });
+        }
+        answers
+    }
+
+    fn are_enough(&self, answers: &[(u64, LedgerNews)]) -> bool {
+        let current = answers.iter().filter(|(_, news)| !self.is_behind(news));
+        self.is_quorum_with(current.map(|(id, _)| *id))
+    }
+
+    /// A settled ledger holds nothing back, so an open one counts only once it has compared the right checksums.
+    fn is_behind(&self, news: &LedgerNews) -> bool {
+        news.is_open && self.stage() == LedgerStage::Settled
     }
 
     /// Reads the file as a client that is cut off if the digest is wrong.
@@ -242,20 +293,21 @@ impl CheckedFile {
         self.exchange(&list).await;
     }
 
-    /// Sends checksums and the state of the ledger to the members that answer, and merges their states.
-    async fn call_members(&self, sums: &BlockSums) -> Vec<(u64, LedgerNews)> {
+    /// One for each member that answers. It sends checksums and the state of the ledger, and merges that member's state.
+    fn calls(&self, sums: &BlockSums) -> Vec<LedgerCall> {
         let Some(members) = self.members() else { return Vec::new() };
         let news = self.ledger.borrow().news(Instant::now());
-        let call = &ProxyCall::RangeSums(json!([self.name, news, sums]));
-        let calls = members.other_ids().into_iter().map(|id| async move {
-            let answer = members.ask(id, call.clone()).await?;
-            Some((id, serde_json::from_value::<LedgerNews>(answer).ok()?))
-        });
-        let answers: Vec<_> = join_all(calls).await.into_iter().flatten().collect();
-        for (_, news) in &answers {
-            self.ledger.send_modify(|ledger| ledger.merge(news, Instant::now()));
-        }
-        answers
+        let call = ProxyCall::RangeSums(json!([self.name, news, sums]));
+        members.other_ids().into_iter().map(|id| self.clone().ask(id, call.clone())).collect()
+    }
+
+    fn ask(self, id: u64, call: ProxyCall) -> LedgerCall {
+        Box::pin(async move {
+            let answer = self.members()?.ask(id, call).await?;
+            let news: LedgerNews = serde_json::from_value(answer).ok()?;
+            self.ledger.send_modify(|ledger| ledger.merge(&news, Instant::now()));
+            Some((id, news))
+        })
     }
 
     /// Waits until the ledger is no longer open, or the file could not be read. The timeouts of the origin limit that.

@@ -111,7 +111,7 @@ impl NotedRange {
         let (sum, mut pieces) = blocks.next(&self.wanted).await?;
         let mut sums = vec![sum];
         let deadline = Instant::now() + BATCH_DELAY;
-        while sums.len() < BATCH_BLOCKS && self.wants(blocks.block) && !self.file.has_sum(first) {
+        while sums.len() < BATCH_BLOCKS && self.wants(blocks.block) && !self.file.is_shared(first) {
             let Ok(permit) = self.file.cache.spare_blocks.clone().try_acquire_owned() else {
                 break;
             };

@@ -41,6 +41,8 @@ pub(crate) struct RangeLedger {
     blocks: u64,
     /// The checksums by block. Zero stands for none.
     pages: BTreeMap<u64, Box<[u64; PAGE_SUMS as usize]>>,
+    /// For each page, a bit for each checksum that this member has brought to a quorum.
+    shared: BTreeMap<u64, u64>,
     /// The blocks before this one have their right checksums.
     confirmed: u64,
     pub(super) used_at: Instant,
@@ -89,6 +91,7 @@ impl RangeLedger {
             consulted_at: None,
             blocks: len.div_ceil(BLOCK_BYTES),
             pages: BTreeMap::new(),
+            shared: BTreeMap::new(),
             confirmed: 0,
             used_at: now,
             saved: (LedgerStage::Unused, false, now),
@@ -133,6 +136,7 @@ impl RangeLedger {
 
     fn clear(&mut self) {
         self.pages.clear();
+        self.shared.clear();
         self.confirmed = 0;
         if !self.is_refusing() {
             self.stage = LedgerStage::Unused;
@@ -189,10 +193,22 @@ impl RangeLedger {
         }
     }
 
-    /// Whether a block has a checksum. The other members have then been sent it.
-    pub(crate) fn has_sum(&self, block: u64) -> bool {
+    /// Whether a block's checksum is right, or known to a quorum. One from another member may have reached only this one.
+    pub(crate) fn is_shared(&self, block: u64) -> bool {
         let (page, slot) = place_of(block);
-        self.pages.get(&page).is_some_and(|sums| sums[slot] != 0)
+        match self.stage {
+            LedgerStage::Open => {
+                self.shared.get(&page).is_some_and(|bits| *bits & (1 << slot) != 0)
+            }
+            LedgerStage::Settled => true,
+            LedgerStage::Unused | LedgerStage::Refusing(_) => false,
+        }
+    }
+
+    pub(crate) fn note_shared(&mut self, list: &BlockSums) {
+        for (page, slot) in (list.first..self.blocks).take(list.sums.len()).map(place_of) {
+            *self.shared.entry(page).or_default() |= 1 << slot;
+        }
     }
 
     fn note(&mut self, block: u64, sum: u64, now: Instant) {

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use http::StatusCode;
 use http_body_util::BodyExt as _;
 use site::{Fault, LEN, Site, WRONG_AT};
@@ -319,7 +319,7 @@ fn a_member_copies_a_file_that_is_often_read_whole() {
 fn a_member_that_has_missed_wrong_bytes_does_not_complete_their_download() {
     for is_restarted in [false, true] {
         Site::run(3, SHORT_SLICE, async |site| {
-            *site.cut_off.lock() = Some(1);
+            *site.cut_off.lock() = vec![1];
             *site.fault.lock() = Fault::Once;
             assert_eq!(read(site, 0, &[FAULTY]).await, Outcome::Wrong);
             lose_faulty_slice(site, SHORT_SLICE).await;
@@ -328,7 +328,7 @@ fn a_member_that_has_missed_wrong_bytes_does_not_complete_their_download() {
             read_whole(site, 1).await;
             finish_checks(site).await;
             assert_eq!(read(site, 1, &[END]).await, Outcome::Unavailable);
-            *site.cut_off.lock() = None;
+            site.cut_off.lock().clear();
             if is_restarted {
                 site.restart(1);
             }
@@ -340,7 +340,7 @@ fn a_member_that_has_missed_wrong_bytes_does_not_complete_their_download() {
 #[test]
 fn a_member_without_a_quorum_sends_no_unverified_byte() {
     Site::run(3, SHORT_SLICE, async |site| {
-        *site.cut_off.lock() = Some(1);
+        *site.cut_off.lock() = vec![1];
         *site.fault.lock() = Fault::Always;
         let mut response = site.get(1, Some(&FAULTY), true).await;
         assert!(response.frame().await.expect("a cut").is_err());
@@ -350,9 +350,58 @@ fn a_member_without_a_quorum_sends_no_unverified_byte() {
 #[test]
 fn a_right_download_completes_at_a_member_that_was_cut_off() {
     Site::run(3, SHORT_SLICE, async |site| {
-        *site.cut_off.lock() = Some(1);
+        *site.cut_off.lock() = vec![1];
         assert_eq!(read(site, 0, &[START, FAULTY, MIDDLE]).await, Outcome::Right);
-        *site.cut_off.lock() = None;
+        site.cut_off.lock().clear();
         assert_eq!(read(site, 1, &[END]).await, Outcome::Right);
+    });
+}
+
+#[test]
+fn a_frozen_member_does_not_delay_the_end_of_a_verified_file() {
+    Site::run(3, SHORT_SLICE, async |site| {
+        read_whole(site, 0).await;
+        finish_checks(site).await;
+        *site.frozen.lock() = Some(1);
+        assert_eq!(read(site, 0, &[END]).await, Outcome::Right);
+    });
+}
+
+#[test]
+fn a_checksum_from_a_member_of_the_same_minority_releases_no_byte() {
+    Site::run(5, SHORT_SLICE, async |site| {
+        *site.cut_off.lock() = vec![0, 1];
+        site.withholds_end.send_replace(true);
+        for at in 0..2 {
+            let mut response = site.get(at, Some(&FAULTY), true).await;
+            let first = tokio::time::timeout(Duration::from_secs(5), response.frame()).await;
+            assert!(!matches!(first, Ok(Some(Ok(_)))), "{at}");
+        }
+    });
+}
+
+#[test]
+fn a_range_does_not_wait_for_the_whole_file_after_one_missed_round() {
+    Site::run(3, SHORT_SLICE, async |site| {
+        *site.cut_off.lock() = vec![1];
+        site.withholds_end.send_replace(true);
+        let mut lost_calls = site.lost_calls.subscribe();
+        let reconnect = async {
+            drop(lost_calls.wait_for(|count| *count >= 2).await);
+            site.cut_off.lock().clear();
+        };
+        let response = site.get(1, Some(&FAULTY), true).await;
+        let (body, ()) = join(response.collect(), reconnect).await;
+        assert!(body.expect("no cut").to_bytes() == site.file[FAULTY]);
+    });
+}
+
+#[test]
+fn a_member_that_knows_it_is_cut_off_refuses_the_end_without_pauses() {
+    Site::run(3, SHORT_SLICE, async |site| {
+        *site.cut_off.lock() = vec![1];
+        *site.is_cut_known.lock() = true;
+        assert_eq!(read(site, 1, &[END]).await, Outcome::Unavailable);
+        assert!(*site.lost_calls.borrow() < 2 * 5, "it has called both others in all five rounds");
     });
 }

@@ -1,6 +1,6 @@
 //! [`Site`]: a hub with one file, and the proxies of its mirror. Their clock moves only while the threads of the caches rest.
 use std::convert::Infallible;
-use std::future::ready;
+use std::future::{pending, ready};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -61,8 +61,13 @@ pub(super) struct Site {
     pub(super) fault: Mutex<Fault>,
     /// The hub stalls before the file's last byte, and breaks off once this is cleared.
     pub(super) withholds_end: watch::Sender<bool>,
-    /// The calls about ledgers from and to this member get lost.
-    pub(super) cut_off: Mutex<Option<u64>>,
+    /// The calls about ledgers between these members and the others get lost.
+    pub(super) cut_off: Mutex<Vec<u64>>,
+    /// Whether the members that are cut off know it.
+    pub(super) is_cut_known: Mutex<bool>,
+    pub(super) lost_calls: watch::Sender<usize>,
+    /// This member takes calls about ledgers, which then never end.
+    pub(super) frozen: Mutex<Option<u64>>,
     /// The bytes of the hub's bodies.
     pub(super) sent: Mutex<usize>,
     pub(super) disks: Vec<(RawDiskCache, Arc<StoredSlices>)>,
@@ -121,6 +126,9 @@ impl Site {
             fault: Mutex::new(Fault::Never),
             withholds_end: watch::Sender::new(false),
             cut_off: Mutex::default(),
+            is_cut_known: Mutex::default(),
+            lost_calls: watch::Sender::new(0),
+            frozen: Mutex::default(),
             sent: Mutex::default(),
             disks,
             folder: folder.to_owned(),
@@ -302,7 +310,8 @@ impl Membership for View {
     }
 
     fn ready(&self, _timeout: Duration) -> BoxFuture<'_, bool> {
-        Box::pin(ready(true))
+        let knows_cut = *self.0.is_cut_known.lock() && self.0.cut_off.lock().contains(&self.1);
+        Box::pin(ready(!knows_cut))
     }
 
     fn keeper(&self, key: &str) -> Option<PeerMember> {
@@ -323,9 +332,16 @@ impl Membership for View {
     ) -> BoxFuture<'_, Option<Value>> {
         Box::pin(async move {
             tokio::task::yield_now().await;
-            let is_cut = self.0.cut_off.lock().is_some_and(|id| id == member || id == self.1);
-            if matches!(call, ProxyCall::RangeSums(_)) && is_cut {
-                return None;
+            if matches!(call, ProxyCall::RangeSums(_)) {
+                let cut_off = self.0.cut_off.lock().clone();
+                if cut_off.contains(&member) != cut_off.contains(&self.1) {
+                    self.0.lost_calls.send_modify(|count| *count += 1);
+                    return None;
+                }
+                let is_frozen = *self.0.frozen.lock() == Some(member);
+                if is_frozen {
+                    pending::<()>().await;
+                }
             }
             self.0.proxy(member.try_into().ok()?).answer_member(call).await
         })
