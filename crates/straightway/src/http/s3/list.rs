@@ -53,13 +53,18 @@ async fn page_above(
     request: &ListRequest,
     named: Option<&ModelFolder>,
 ) -> Result<Page, S3Error> {
+    let mut unfinished = None;
     if let Some(folder) = request.continued_folder()
-        && let Ok(page) = page_of(bucket, request, [folder].into(), named).await
-        && page.is_truncated
+        && let Ok(page) = page_of(bucket, request, [folder.clone()].into(), named).await
     {
-        return Ok(page);
+        if page.is_truncated {
+            return Ok(page);
+        }
+        unfinished = (!page.entries.is_empty()).then_some(folder);
     }
-    let folders = folders_below(bucket, request, named.cloned()).await?;
+    let mut folders = folders_below(bucket, request, named.cloned()).await?;
+    // It may have been evicted since its first page, and would then seem to have fewer files.
+    folders.extend(unfinished);
     page_of(bucket, request, folders, named).await
 }
 

@@ -367,6 +367,7 @@ fn a_page_within_one_model_needs_the_right_to_it_but_no_inventory() {
     for query in ["marker=open/m/a", &format!("list-type=2&continuation-token={token}")] {
         assert_eq!(elements(&page(query), "Key"), ["open/m/b"]);
     }
+    assert_eq!(elements(&page("marker=open/m/b"), "Key"), ["open/m/c"]);
     for query in
         ["marker=team/m/a", "marker=open/m/a&prefix=other", "list-type=2&start-after=open/m/a"]
     {
