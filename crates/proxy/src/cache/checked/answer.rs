@@ -52,14 +52,14 @@ impl HttpCache {
         let ledger = self.range_ledgers.of(name, Instant::now());
         let file = CheckedFile { cache: self.clone(), request: request.clone(), len, name, ledger };
         Some(Box::pin(async move {
+            if !is_whole && !file.is_informed(bytes.end == len).await {
+                return Ok(refusal(&file.request, StatusCode::SERVICE_UNAVAILABLE, NO_QUORUM));
+            }
             if trusts_disk
                 && (is_whole || !file.is_wrong())
                 && let Some(response) = file.verified(&bytes).await
             {
                 return Ok(file.with_fallback(response, bytes));
-            }
-            if !is_whole && !file.is_informed(bytes.end == len).await {
-                return Ok(refusal(&file.request, StatusCode::SERVICE_UNAVAILABLE, NO_QUORUM));
             }
             if file.cut_if_wrong().await.is_err() {
                 return if is_whole {

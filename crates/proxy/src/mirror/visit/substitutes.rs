@@ -148,6 +148,10 @@ impl Visit<'_> {
         let (status, fields) = (response.head.status(), response.head.headers());
         let is_offline = self.client.route.settings.offline;
         let plain = match () {
+            // The node itself refuses, and would refuse a substitute after the same wait.
+            () if status.is_server_error() && response.result.reason == Some(Reason::OwnAnswer) => {
+                None
+            }
             () if status == StatusCode::NOT_ACCEPTABLE => Some(Shortfall::NotAcceptable),
             () if is_refusal(answer)
                 && (self.own.credentials.is_some() || !has_failed(response)) =>

@@ -398,10 +398,16 @@ fn a_range_does_not_wait_for_the_whole_file_after_one_missed_round() {
 
 #[test]
 fn a_member_that_knows_it_is_cut_off_refuses_the_end_without_pauses() {
-    Site::run(3, SHORT_SLICE, async |site| {
-        *site.cut_off.lock() = vec![1];
-        *site.is_cut_known.lock() = true;
-        assert_eq!(read(site, 1, &[END]).await, Outcome::Unavailable);
-        assert!(*site.lost_calls.borrow() < 2 * 5, "it has called both others in all five rounds");
-    });
+    for is_stored in [false, true] {
+        Site::run(3, SHORT_SLICE, async |site| {
+            if is_stored {
+                read_whole(site, 0).await;
+                finish_checks(site).await;
+            }
+            *site.cut_off.lock() = vec![1];
+            *site.is_cut_known.lock() = true;
+            assert_eq!(read(site, 1, &[END]).await, Outcome::Unavailable);
+            assert_eq!(*site.lost_calls.borrow(), 2, "one call to each other member: {is_stored}");
+        });
+    }
 }
