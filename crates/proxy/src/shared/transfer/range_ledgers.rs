@@ -148,6 +148,7 @@ impl LedgerTable {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::clock::now_ms;
     use crate::shared::transfer::range_ledger::{IDLE, REFUSAL};
 
     fn name(number: usize) -> LedgerName {
@@ -197,6 +198,23 @@ mod tests {
             ledger.send_modify(|ledger| ledger.note_all(&list, now));
         }
         assert!(ledger.borrow().page_count() < MAX_PAGES);
+    }
+
+    #[test]
+    fn a_restart_restores_only_the_checksums_of_the_last_day() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("journal");
+        let now = Instant::now();
+        let mut ledger = RangeLedger::new(1, now);
+        ledger.open();
+        let entry = serde_json::to_string(&(name(0), ledger.news(now), one_sum(0))).unwrap();
+        for (hours, pages) in [(23, 1), (25, 0)] {
+            let written_ms = now_ms() - hours * 3_600_000;
+            std::fs::write(&path, format!("{written_ms} {entry}")).unwrap();
+            let restarted = RangeLedgers::default();
+            restarted.open_journal(path.clone());
+            assert_eq!(restarted.of(name(0), now).borrow().page_count(), pages, "{hours}");
+        }
     }
 
     #[test]
