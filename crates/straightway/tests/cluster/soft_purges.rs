@@ -53,6 +53,10 @@ impl Scene {
         }
     }
 
+    fn downloads(&self) -> usize {
+        self.origin.count(|asked| asked.target == "/r/a" && asked.field("if-none-match").is_none())
+    }
+
     /// Gives the origin this version, and purges by way of a member.
     fn purge(&self, at: usize, version: usize, what: &str) {
         self.version.store(version, Ordering::SeqCst);
@@ -73,6 +77,8 @@ impl Scene {
 #[test]
 fn each_member_revalidates_its_copy() {
     let mut scene = Scene::start(Vec::new());
+    // Without a copy, a member that misses the owner's heartbeats fetches the body itself.
+    let downloads = scene.downloads();
     // This member has proposed nothing before.
     scene.purge(2, 2, r#""tag": "t""#);
     scene.check(&[0, 1, 2], "2");
@@ -83,8 +89,7 @@ fn each_member_revalidates_its_copy() {
     scene.check(&[0, 1, 2], "2");
     scene.version.store(3, Ordering::SeqCst);
     scene.check(&[2, 1, 0], "3");
-    let asked = scene.origin.asked("/r/a");
-    assert_eq!(asked.iter().filter(|one| one.field("if-none-match").is_none()).count(), 1);
+    assert_eq!(scene.downloads(), downloads);
 
     scene.wait_for_copies();
     let down = if scene.nodes.wait_for_leader() == 1 { 2 } else { 1 };

@@ -279,8 +279,9 @@ fn a_member_that_joins_takes_its_share_from_the_former_owners() {
     pull_all(&nodes, 0);
     let (asked, ticket) = (files.requests(), nodes.ticket(0));
     let new = nodes.push(&["--join", &ticket]);
-    nodes.wait_until_all_hear_each_other();
     nodes.wait_for("it is ready", |nodes| nodes.ready(new) == Some(200));
+    // Until it is ready, its list of members may be incomplete.
+    nodes.wait_until_all_hear_each_other();
     pull_all(&nodes, new);
     assert_eq!(files.requests(), asked, "{:?}", files.origin.lines());
     assert!(stored_bytes(&nodes)[new] > LEN / 16);
