@@ -10,6 +10,7 @@
 //! replay tries its seed several times.
 mod crash;
 mod disk;
+mod eviction;
 mod failed_reads;
 mod faults;
 mod found;
