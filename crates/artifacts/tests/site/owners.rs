@@ -2,7 +2,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use straightway_testing::origin::Origin;
+use straightway_testing::origin::{Asked, Origin, Reply};
 
 use crate::node::machine::Machine;
 use crate::node::start::MirrorSettings;
@@ -37,16 +37,25 @@ fn a_lost_file_is_fetched_again_by_the_member_that_has_room_for_it() {
     }
 }
 
-#[test]
-fn a_leased_file_is_striped_although_most_members_have_no_room_for_an_equal_share() {
-    let _alone = ONE_TEST.lock();
-    // Only a file above 32 MiB has its head at a member that need not be a holder.
-    let bytes = vec![1; 40 << 20];
+fn pull(site: &Site, index: usize, layer: &File) -> Vec<u8> {
+    let path = layer.path.clone();
+    let pulling = site.machines[index]
+        .spawn(|node| async move { node.download(Repository::Image, &path, None).await });
+    site.finish(pulling).expect("an end").expect("a file")
+}
+
+/// Four small members and a large one, which have pulled a leased file from the registry.
+fn site_with_leased_layer(
+    byte: u8,
+    answer: fn(&Asked, &File) -> Reply,
+) -> (Site, Origin, Arc<File>) {
+    // Only a file above 32 MiB is placed in parts.
+    let bytes = vec![byte; 40 << 20];
     let digest = sha256(&bytes);
     let path = format!("/v2/team/app/blobs/sha256:{digest}");
     let layer = Arc::new(File { name: "blob", path, bytes: bytes.into(), digest });
     let served = layer.clone();
-    let registry = Origin::unrecorded(move |asked| download(asked, &served));
+    let registry = Origin::answering(move |asked| answer(asked, &served));
     let mut site = Site::start(offline_site(4)).expect("a cluster");
     site.add(Machine::new(5, 80 << 20)).expect("a member");
     let mirrors = MirrorSettings { service_url: registry.url(), is_offline: false };
@@ -56,10 +65,32 @@ fn a_leased_file_is_striped_although_most_members_have_no_room_for_an_equal_shar
     site.timeline.pass(Duration::from_secs(2));
 
     site.lease(Repository::Image, &layer);
-    let path = layer.path.clone();
-    let pulling = site.machines[4]
-        .spawn(|node| async move { node.download(Repository::Image, &path, None).await });
-    assert!(site.finish(pulling).expect("an end").expect("a file") == layer.bytes);
+    assert!(pull(&site, 1, &layer) == layer.bytes);
     site.timeline.rest();
+    (site, registry, layer)
+}
+
+#[test]
+fn a_leased_file_is_striped_although_most_members_have_no_room_for_an_equal_share() {
+    let _alone = ONE_TEST.lock();
+    let (site, ..) = site_with_leased_layer(1, download);
     assert_eq!([0, 1, 2, 3, 4].map(|index| site.slices(index).len()), [0, 0, 0, 0, 160]);
+}
+
+#[test]
+fn a_leased_file_that_cannot_be_striped_goes_to_the_member_with_room_for_all_of_it() {
+    let _alone = ONE_TEST.lock();
+    // The hash may choose the large member for one content.
+    for byte in [2, 3] {
+        // With neither this field nor a tag, the body would not be stored under its digest.
+        let (site, registry, layer) = site_with_leased_layer(byte, |_, file| {
+            Reply::ok(file.bytes.clone())
+                .with(format!("docker-content-digest: sha256:{}", file.digest))
+        });
+        registry.otherwise(|_| Reply::status(503));
+        let downloads = || registry.count(|asked| asked.method == "GET");
+        let before = downloads();
+        assert!(pull(&site, 1, &layer) == layer.bytes);
+        assert_eq!(downloads(), before, "the small member has not asked the owner again");
+    }
 }

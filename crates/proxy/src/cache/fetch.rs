@@ -352,6 +352,8 @@ impl OriginFetch {
         let is_admitted = request.stripe.is_slice() && part.is_some();
         let excess =
             if is_admitted { None } else { self.excess(len, storable.is_ok(), is_left_to_owner) };
+        // A larger owner may store it, and the next request must then go there again.
+        let excess = excess.filter(|_| !is_left_to_owner || response.is_too_large_for_sender());
         let is_too_long = excess.is_some();
         let (response, obstacle) = match storable {
             Ok(Storable::Whole(head) | Storable::Part(head, _))

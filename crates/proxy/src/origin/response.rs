@@ -2,11 +2,15 @@
 use http::header::CONTENT_LENGTH;
 use http::response;
 use http_body::Body as _;
-use straightway_caching::{ContentRange, Stored, Times, Timestamp, remove_hop_by_hop};
+use straightway_caching::structured::split;
+use straightway_caching::{
+    CACHE_STATUS, ContentRange, Stored, Times, Timestamp, remove_hop_by_hop,
+};
 
 use super::verdict::AnswerVerdict;
 use crate::checksums::RightSums;
 use crate::extent::part_of;
+use crate::reason::Reason;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::VERIFIED;
 use crate::request::stripe::{STRIPED, Stripes};
@@ -59,6 +63,15 @@ impl OriginResponse {
     /// Whether it came over a connection that the origin has signed in, so that it is for one client whatever it says.
     pub(crate) fn is_signed_in(&self) -> bool {
         self.head.extensions.get::<SignedIn>().is_some()
+    }
+
+    /// Whether the member that has sent it says that it is too large to be stored there.
+    pub(crate) fn is_too_large_for_sender(&self) -> bool {
+        let status = self.head.headers.get_all(CACHE_STATUS).iter().next_back();
+        let parameters = status.into_iter().flat_map(|line| split(line.as_bytes(), b';'));
+        parameters
+            .filter_map(|parameter| parameter.trim_ascii().strip_prefix(b"detail="))
+            .any(|detail| detail == Reason::TooLarge.name().as_bytes())
     }
 
     /// What it means for the response that is stored for the request.
