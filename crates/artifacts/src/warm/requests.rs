@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use straightway_caching::{CACHE_STATUS, resolve_reference};
 use straightway_mirrors::Preset;
-use straightway_proxy::explain::{CHECK, CheckReport, CheckedResponse, QUESTION};
+use straightway_proxy::explain::{CHECK, CheckReport, CheckedResponse, QUESTION, WITH_SIZES};
 use straightway_proxy::extent::is_part;
 use straightway_proxy::{BucketPage, FOR_ANY_HOST, Reason, WARMING};
 
@@ -162,8 +162,20 @@ impl Requests<'_> {
         self,
         request: &ClientRequest,
     ) -> Result<Option<CheckReport>, WarmError> {
+        self.survey(request, false).await
+    }
+
+    /// As [`Self::check`]. `with_sizes`: the report is to have the sizes of all members.
+    pub(super) async fn survey(
+        self,
+        request: &ClientRequest,
+        with_sizes: bool,
+    ) -> Result<Option<CheckReport>, WarmError> {
         let (path, mut headers) = (&request.path, request.headers());
         headers.insert(QUESTION.0, HeaderValue::from_static(CHECK));
+        if with_sizes {
+            headers.insert(WITH_SIZES, HeaderValue::from_static("?1"));
+        }
         let reply = self.send(Method::OPTIONS, path, headers).await?;
         match reply.status() {
             StatusCode::NO_CONTENT => Ok(None),

@@ -11,6 +11,8 @@ use crate::units::human_bytes;
 #[derive(Debug, Default)]
 pub(super) struct CacheRooms {
     caches: HashMap<Option<String>, CacheRoom>,
+    /// The room of each member that has told it.
+    sizes: Vec<u64>,
     /// 0: the node is alone.
     members: u64,
 }
@@ -19,6 +21,13 @@ impl CacheRooms {
     pub(super) fn learn(&mut self, report: &CheckReport) {
         self.members = report.members;
         self.caches.extend(report.caches.iter().map(|own| (own.member.clone(), own.clone())));
+        if report.sizes.len() > self.sizes.len() {
+            self.sizes.clone_from(&report.sizes);
+        }
+        // A single node or one of an earlier version reports no sizes.
+        if self.caches.len() > self.sizes.len() {
+            self.sizes = self.caches.values().map(|cache| cache.bytes).collect();
+        }
     }
 
     pub(super) fn kept_bytes(&self) -> u64 {
@@ -27,9 +36,10 @@ impl CacheRooms {
 
     /// Fails if files of `bytes` cannot fit beside what is kept. `kept_bytes` of them are kept themselves.
     pub(super) fn hold(&self, bytes: u64, kept_bytes: u64) -> Result<(), WarmError> {
-        let (room, of_others) = (self.bytes(), self.kept_bytes().saturating_sub(kept_bytes));
+        let room = self.bytes();
+        let of_others = self.kept_bytes().saturating_sub(kept_bytes);
         let needed = bytes.saturating_add(of_others);
-        if self.caches.is_empty() || needed <= room {
+        if needed <= room {
             return Ok(());
         }
         let holder = if self.members > 1 { "cluster" } else { "cache" };
@@ -46,14 +56,17 @@ impl CacheRooms {
 
     /// Fails if one file of `len` bytes is too large. `limit` is that of its route on the node that was asked.
     pub(super) fn hold_file(&self, path: &str, len: u64, limit: u64) -> Result<(), WarmError> {
-        let own = self.caches.get(&None).map_or(0, |own| own.bytes);
+        let room = self.bytes();
+        let is_set = self.caches.get(&None).is_some_and(|asked| limit < asked.bytes);
         // Without a setting, the slices of a file may take all members.
-        let limit = if limit < own { limit } else { self.bytes() };
-        if self.caches.is_empty() || len <= limit {
+        let limit = if is_set { limit } else { room };
+        if len <= limit {
             return Ok(());
         }
-        let size = format!("--size {}", size_to_hold(len.max(own)));
-        let advice = match (limit < own, len > own) {
+        let holder = if self.members > 1 && !is_set { "cluster" } else { "node" };
+        // Its owner needs room for all of it, unless it can be striped.
+        let size = self.size_of_each(len);
+        let advice = match (is_set, len > room) {
             (true, true) => {
                 format!("{size} and a larger --max-object, or max_object of its route,")
             }
@@ -62,18 +75,36 @@ impl CacheRooms {
         };
         let (len, limit) = (human_bytes(len), human_bytes(limit));
         let why = format!(
-            "has {len}, but the node stores files of up to {limit}; {advice} would hold it"
+            "has {len}, but the {holder} stores files of up to {limit}; {advice} would hold it"
         );
         Err(WarmError::unusable(path, why))
     }
 
     /// Why a delivered file of `len` bytes is missing, and what helps. All files together have `bytes`.
-    pub(super) fn why_missing(&self, reason: Option<Reason>, len: u64, bytes: u64) -> String {
+    pub(super) fn why_missing(
+        &self,
+        reason: Option<Reason>,
+        len: u64,
+        bytes: u64,
+        is_for_keep: bool,
+    ) -> String {
         match reason {
             None => format!(
                 "it was evicted or purged, or the disk failed (see the node's log); {} would leave more room, and --keep prevents eviction",
                 self.size(bytes.saturating_add(self.kept_bytes())),
             ),
+            Some(Reason::TooLarge) if self.members > 1 => {
+                let has_choice = self.sizes.iter().any(|size| *size < len) && len <= self.largest();
+                let keep = if has_choice && !is_for_keep {
+                    ", and --keep chooses a voter with room"
+                } else {
+                    ""
+                };
+                format!(
+                    "it is too large for the member that owns it; at least {} would hold it, unless --max-object is set{keep}",
+                    self.size_of_each(len.saturating_mul(2)),
+                )
+            }
             // Its length was not stated, and such a file may take only a quarter of the cache.
             Some(Reason::TooLarge) => format!(
                 "it is too large; --size {} would hold it, unless --max-object is set",
@@ -83,19 +114,77 @@ impl CacheRooms {
         }
     }
 
-    /// A member that no check has reached counts as much as the largest one, so that nothing is refused that may fit.
+    /// The room of all caches. It has no limit while the size of one is unknown, so that nothing is refused that may fit.
     fn bytes(&self) -> u64 {
-        let unknown = self.members.saturating_sub(self.caches.len() as u64);
-        self.caches.values().map(|own| own.bytes).sum::<u64>() + unknown * self.largest()
+        if (self.sizes.len() as u64) < self.members.max(1) {
+            return u64::MAX;
+        }
+        self.sizes.iter().copied().fold(0, u64::saturating_add)
     }
 
     fn largest(&self) -> u64 {
-        self.caches.values().map(|own| own.bytes).max().unwrap_or_default()
+        self.sizes.iter().copied().max().unwrap_or_default()
     }
 
     /// The flag for caches that hold these bytes together. It is always above their present size.
     fn size(&self, bytes: u64) -> String {
-        let each = size_to_hold(bytes.div_ceil(self.members.max(1)).max(self.largest()));
+        self.size_of_each(bytes.div_ceil(self.members.max(1)).max(self.largest()))
+    }
+
+    /// The flag for caches that hold these bytes each.
+    fn size_of_each(&self, bytes: u64) -> String {
+        let each = size_to_hold(bytes);
         format!("--size {each}{}", if self.members > 1 { " on each member" } else { "" })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const GIB: u64 = 1 << 30;
+
+    /// Three members, of which the asked one has room for 1 GiB. Only the first report has sizes.
+    fn rooms(sizes: &[u64]) -> CacheRooms {
+        let mut rooms = CacheRooms::default();
+        for sizes in [sizes.to_vec(), Vec::new()] {
+            let caches = vec![CacheRoom { bytes: GIB, ..CacheRoom::default() }];
+            rooms.learn(&CheckReport { caches, sizes, members: 3, ..CheckReport::default() });
+        }
+        rooms
+    }
+
+    #[test]
+    fn the_sizes_of_all_members_decide_what_fits() {
+        let rooms = rooms(&[20 * GIB, GIB, GIB]);
+        rooms.hold(22 * GIB, 0).unwrap();
+        rooms.hold_file("/a", 22 * GIB, GIB).unwrap();
+        rooms.hold(23 * GIB, 0).unwrap_err();
+        assert_eq!(
+            rooms.hold_file("/a", 23 * GIB, GIB).unwrap_err().to_string(),
+            "/a has 23.0 GiB, but the cluster stores files of up to 22.0 GiB; --size 46GiB on each member would hold it"
+        );
+        let by_setting = rooms.hold_file("/a", 4 * GIB, GIB / 2).unwrap_err().to_string();
+        assert!(by_setting.contains("512 MiB; a larger --max-object"), "{by_setting}");
+    }
+
+    #[test]
+    fn only_a_setting_refuses_a_file_while_the_size_of_a_member_is_unknown() {
+        for rooms in [rooms(&[]), rooms(&[GIB, GIB])] {
+            rooms.hold(99 * GIB, 0).unwrap();
+            rooms.hold_file("/a", 99 * GIB, GIB).unwrap();
+            rooms.hold_file("/a", GIB, GIB / 2).unwrap_err();
+        }
+    }
+
+    #[test]
+    fn a_keep_is_advised_if_it_would_choose_a_larger_owner() {
+        let rooms = rooms(&[20 * GIB, GIB, GIB]);
+        for (gib, is_for_keep, is_advised) in
+            [(4, false, true), (4, true, false), (21, false, false)]
+        {
+            let why = rooms.why_missing(Some(Reason::TooLarge), gib * GIB, 0, is_for_keep);
+            assert_eq!(why.contains("--keep"), is_advised, "{why}");
+        }
     }
 }

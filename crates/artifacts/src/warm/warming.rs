@@ -167,7 +167,7 @@ impl<'a> Warming<'a> {
             before = left;
         }
         self.warn_of_logins().await?;
-        self.report_missing();
+        self.report_missing(lease.is_some());
         self.warn_of_needs().await
     }
 
@@ -325,8 +325,12 @@ impl<'a> Warming<'a> {
 
     /// Asks what the node has already, and how much it can hold. The node then evicts other objects before the ones that it has found.
     async fn survey(&mut self) -> Result<(), WarmError> {
-        let check = |at: usize| self.requests.check(&self.items[at].wanted.request).boxed();
-        for (at, report) in self.for_items(self.chosen(|_| true), check).await? {
+        let all = self.chosen(|_| true);
+        let first = all.first().copied();
+        let check = |at: usize| {
+            self.requests.survey(&self.items[at].wanted.request, Some(at) == first).boxed()
+        };
+        for (at, report) in self.for_items(all, check).await? {
             let Some(report) = report else { continue };
             self.rooms.learn(&report);
             let CheckReport { stored, max_object, is_kept, .. } = report;
@@ -451,7 +455,7 @@ impl<'a> Warming<'a> {
     }
 
     /// Fails the targets that lack a response, each with one message.
-    fn report_missing(&self) {
+    fn report_missing(&self, is_for_keep: bool) {
         let missing = self.chosen(Item::is_missing);
         if let Err(error) = self.check_room() {
             let targets = missing.iter().flat_map(|at| &self.items[*at].targets);
@@ -461,7 +465,8 @@ impl<'a> Warming<'a> {
         let mut counts = vec![0; self.targets.len()];
         missing.iter().flat_map(|at| &self.items[*at].targets).for_each(|at| counts[*at] += 1);
         for item in missing.iter().map(|at| &self.items[*at]) {
-            let why = self.rooms.why_missing(item.reason(), item.wanted.len.unwrap_or(0), bytes);
+            let len = item.wanted.len.unwrap_or(0);
+            let why = self.rooms.why_missing(item.reason(), len, bytes, is_for_keep);
             for at in &item.targets {
                 let (path, target) = (shown(&item.wanted.request.path), &self.targets[*at].target);
                 let more = counts[*at] - 1;

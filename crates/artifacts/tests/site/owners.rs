@@ -2,6 +2,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
+use futures_util::TryStreamExt as _;
+use http::{HeaderMap, HeaderValue, Method};
+use straightway_artifacts::warm::Transport as _;
+use straightway_proxy::explain::{CHECK, CheckReport, QUESTION, WITH_SIZES};
 use straightway_testing::origin::{Asked, Origin, Reply};
 
 use crate::node::machine::Machine;
@@ -35,6 +40,27 @@ fn a_lost_file_is_fetched_again_by_the_member_that_has_room_for_it() {
         site.timeline.run_until(Duration::from_mins(1), || site.slices(0).len() == all);
         assert_eq!([0, 1, 2].map(|index| site.slices(index).len()), [all, 0, 0], "{repair:?}");
     }
+}
+
+#[test]
+fn a_small_member_tells_warm_the_sizes_of_all_members() {
+    let _alone = ONE_TEST.lock();
+    let setup = Setup { variety: Variety::OneLarge, ..offline_site(3) };
+    let site = Site::start(setup).expect("a cluster");
+    site.timeline.pass(Duration::from_secs(2));
+    let mut fields = HeaderMap::new();
+    fields.insert(QUESTION.0, HeaderValue::from_static(CHECK));
+    fields.insert(WITH_SIZES, HeaderValue::from_static("?1"));
+    let checking = site.machines[1].spawn(|node| async move {
+        let reply = node.send(Method::OPTIONS, "/v2/team/app/manifests/latest", fields).await;
+        let body = reply.expect("a reply").into_body();
+        let chunks: Vec<Bytes> = body.try_collect().await.expect("a body");
+        serde_json::from_slice::<CheckReport>(&chunks.concat()).expect("a report")
+    });
+    let mut sizes = site.finish(checking).expect("an end").sizes;
+    sizes.sort_unstable();
+    let size = |index: usize| site.machines[index].node().expect("a node").largest_possible();
+    assert_eq!(sizes, [2, 1, 0].map(size));
 }
 
 fn pull(site: &Site, index: usize, layer: &File) -> Vec<u8> {

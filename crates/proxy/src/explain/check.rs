@@ -26,6 +26,8 @@ use crate::store::stored_response::StoredResponse;
 
 /// The value of the field of [`QUESTION`](super::QUESTION) with which an `OPTIONS` asks for a [`CheckReport`].
 pub const CHECK: &str = "check";
+/// The field with which a check also asks for [`CheckReport::sizes`], which takes a call to each member.
+pub const WITH_SIZES: &str = "straightway-with-sizes";
 /// How long one check waits for stores under way.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long it may take in all. The commands give a node a minute.
@@ -45,6 +47,9 @@ pub struct CheckReport {
     pub max_object: u64,
     /// The caches that were asked.
     pub caches: Vec<CacheRoom>,
+    /// The [`CacheRoom::bytes`] of all members that have told theirs. Empty without [`WITH_SIZES`], or if the node is alone.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub sizes: Vec<u64>,
     /// The number of caches in the cluster. 0: the node is alone.
     pub members: u64,
 }
@@ -103,11 +108,19 @@ pub(crate) async fn check(
     let mut caches = std::mem::take(&mut *visit.others.lock());
     let (bytes, kept_bytes) = (bodies.store.largest_possible(), bodies.store.kept_bytes());
     caches.push(CacheRoom { member: None, bytes, kept_bytes });
+    let sizes = match &bodies.origins.members {
+        Some(members) if request.headers.contains_key(WITH_SIZES) && !request.client.is_member => {
+            let offers = members.offers().await;
+            offers.into_iter().flatten().map(|offer| offer.room_bytes).chain([bytes]).collect()
+        }
+        _ => Vec::new(),
+    };
     CheckReport {
         stored,
         is_kept: visit.is_kept.load(Relaxed),
         max_object: bodies.max_object(request, Some(0)),
         caches,
+        sizes,
         members: 0,
     }
 }

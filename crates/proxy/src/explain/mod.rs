@@ -12,7 +12,7 @@ use http::{HeaderMap, StatusCode};
 use straightway_caching::structured::members;
 use straightway_caching::{Answer, Failure, Forward};
 
-pub use self::check::{CHECK, CacheRoom, CheckReport, CheckedResponse};
+pub use self::check::{CHECK, CacheRoom, CheckReport, CheckedResponse, WITH_SIZES};
 pub use self::finding::{OwnerFacts, RequestFinding, SliceCount, StoredFacts};
 pub use self::owner::QUESTION;
 use crate::body::service::BodyService;

@@ -200,16 +200,24 @@ impl Peers {
     /// The number of members that answer, and the least room that another one has for its share of a body. `None`: this member is
     /// alone, or one of them does not take slices of this length.
     pub(crate) async fn room(&self, slice_len: u64) -> Option<(u64, u64)> {
-        let others = self.cluster.others();
-        let asked =
-            others.iter().map(|own| self.cluster.ask(own.id, ProxyCall::Stripes, OFFER_TIMEOUT));
-        let room = |answer: Option<Value>| {
-            let offer: StripeOffer = serde_json::from_value(answer?).ok()?;
-            (offer.slice_len == slice_len).then_some(offer.room_bytes)
+        let offers = self.offers().await;
+        let members = offers.len() as u64 + 1;
+        let room = |offer: Option<StripeOffer>| {
+            offer.filter(|offer| offer.slice_len == slice_len).map(|offer| offer.room_bytes)
         };
         // `None` is the least.
-        let least = join_all(asked).await.into_iter().map(room).min()??;
-        Some((others.len() as u64 + 1, least))
+        let least = offers.into_iter().map(room).min()??;
+        Some((members, least))
+    }
+
+    /// The offer of each other member that answers. `None`: it has made none in time.
+    pub(crate) async fn offers(&self) -> Vec<Option<StripeOffer>> {
+        let others = self.cluster.others();
+        let asked = others
+            .iter()
+            .map(|member| self.cluster.ask(member.id, ProxyCall::Stripes, OFFER_TIMEOUT));
+        let answers = join_all(asked).await;
+        answers.into_iter().map(|answer| serde_json::from_value(answer?).ok()).collect()
     }
 
     /// The name of the member that owns the responses with this key; `None`: this one does.
