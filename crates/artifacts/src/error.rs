@@ -52,7 +52,7 @@ pub enum KeepError {
     NewerLedger,
     /// A member cannot start.
     #[error(
-        "the cache is not the one that has kept files for this member, and no other member has sent the ledger. Mount its disk, or start another member first. If all their disks are gone for good, start once with --format, which ends all keeps"
+        "the cache is not the one that has kept files for this member, and no other member has sent the ledger. Mount its disk, or start another member first. If all their disks are gone for good, see docs/guides/disks.md#start-empty"
     )]
     LedgerAtStake,
 }

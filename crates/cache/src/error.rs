@@ -96,14 +96,14 @@ pub enum CacheError {
         path: PathBuf,
     },
     /// The file holds something else; it was left untouched.
-    #[error("{} is not a Straightway cache; name another file, or pass --format to overwrite it", path.display())]
+    #[error("{} is not a Straightway cache; name another file. To overwrite it, see docs/guides/disks.md#start-empty", path.display())]
     Foreign {
         /// The file.
         path: PathBuf,
     },
     /// One of several disks has objects, and does not belong to the others. It was left untouched.
     #[doc(hidden)]
-    #[error("{} has been used without the other disks, or is a copy of one; leave it out, or erase all that it stores and keeps: delete it, or pass --format", path.display())]
+    #[error("{} has been used without the other disks, or is a copy of one; leave it out. To erase all that it stores, delete the file or zero the first MiB of the device", path.display())]
     OtherCache {
         /// The cache file.
         path: PathBuf,
@@ -116,7 +116,7 @@ pub enum CacheError {
         reason: String,
     },
     /// The file was written by a newer version.
-    #[error("{} has {found}, which this version does not know; use one that does, or --format to overwrite it, which erases kept content too", path.display())]
+    #[error("{} has {found}, which this version does not know; start the version that wrote it, or a later one", path.display())]
     NewerFormat {
         /// The cache file.
         path: PathBuf,
@@ -124,7 +124,7 @@ pub enum CacheError {
         found: String,
     },
     /// The file's superblocks are both damaged.
-    #[error("{} has no readable superblock; restore it, or pass --format to start empty, which erases kept content too", path.display())]
+    #[error("{} has no readable superblock; check its disk, or restore it from a backup. To give up all that it stores and keeps, see docs/guides/disks.md#start-empty", path.display())]
     Damaged {
         /// The cache file.
         path: PathBuf,

@@ -303,7 +303,7 @@ fn matching(found: Superblock, builder: &CacheBuilder) -> Result<Superblock, Cac
     let differs = |what, value: u64, on_disk: u64| {
         let path = builder.path.display();
         let reason = format!(
-            "{path} was made with {on_disk}; give that value, name another file, or pass --format to start empty, which erases kept content too"
+            "{path} was made with {on_disk}; give that value, which preserves all that it stores and keeps. To change it, see docs/guides/disks.md#start-empty"
         );
         Err(CacheError::Geometry { what, value, reason })
     };

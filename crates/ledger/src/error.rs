@@ -23,7 +23,7 @@ pub enum LedgerError {
     OwnNameConflict(RepositoryId),
     /// A copy cannot be merged, because the two sides have stored the files of one route under different keys.
     #[error(
-        "the {} mirror has stored its files for {} in the cluster, and for {joiner} on this node, and it can serve only one of the two; start this node alone, export its artifacts, import them into the cluster, and then join with --format",
+        "the {} mirror has stored its files for {} in the cluster, and for {joiner} on this node, and it can serve only one of the two; start this node alone, export its artifacts, import them into the cluster, and then join with a new cache file",
         .cluster.kind, .cluster.root
     )]
     MirrorConflict {

@@ -384,6 +384,28 @@ fn get_writes_to_devices_and_never_mixes_versions() {
     );
 }
 
+#[tokio::test]
+async fn no_error_about_a_file_that_may_have_keeps_advises_format() {
+    use straightway::cache::{CacheError, RawDiskCache};
+
+    let dir = tempfile::TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a scratch folder");
+    let path = || dir.path().join("kept.cache");
+    let cache = RawDiskCache::builder(path()).size(16 << 20).open().await.expect("a cache");
+    cache.close().await.expect("closed");
+    drop(cache);
+    let smaller = RawDiskCache::builder(path()).size(8 << 20).open().await.expect_err("refused");
+    assert!(smaller.to_string().contains("made with 16777216; give that value"), "{smaller}");
+    for error in [
+        smaller,
+        CacheError::Foreign { path: path() },
+        CacheError::OtherCache { path: path() },
+        CacheError::Damaged { path: path() },
+        CacheError::NewerFormat { path: path(), found: "version 99".to_owned() },
+    ] {
+        assert!(!error.to_string().contains("--format"), "{error}");
+    }
+}
+
 #[test]
 fn format_keeps_a_sound_cache() {
     let dir = tempfile::TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).expect("a scratch folder");

@@ -90,7 +90,7 @@ pub(crate) async fn check_keeps(
     }
     let what = format!(
         "kept content is at stake: {} is not the cache file that keeps {:?}. Mount its disk, or start another member first. If all \
-         their disks are gone for good, start once with --format, which ends all keeps",
+         their disks are gone for good, see docs/guides/disks.md#start-empty",
         files.path.display(),
         lost.key.trim_start_matches(KEEP_PREFIX)
     );
