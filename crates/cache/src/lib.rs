@@ -94,6 +94,9 @@ pub use scope::Purge;
 #[doc(hidden)]
 pub use state::keeps::KeepSummary;
 pub use stats::{CacheStats, ZeroCopyStats};
+#[cfg(unix)]
+#[doc(hidden)]
+pub use sys::socket::unacknowledged_bytes;
 #[doc(hidden)]
 pub use write::object::BodyBuffers;
 pub use write::object::{Expect, ObjectWriter, StoreOptions, Stored};

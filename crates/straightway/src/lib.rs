@@ -20,6 +20,7 @@ pub mod cli;
 pub mod client;
 pub mod config;
 pub mod counters;
+mod deliveries;
 pub mod feed;
 pub mod http;
 mod mirror_list;

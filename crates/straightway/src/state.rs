@@ -21,6 +21,7 @@ use crate::certificate::ServedCertificate;
 use crate::config::groups::{Limits, Listeners, Requests, Routing, Settings};
 use crate::config::settings::{MoreSettings, NodeSettings, RouteSettings};
 use crate::counters::{HttpStats, ServedStats, Shard};
+use crate::deliveries::Deliveries;
 use crate::feed::Feed;
 use crate::objects::Objects;
 use crate::rates::Rates;
@@ -73,6 +74,7 @@ pub struct NodeState {
     pub(crate) rates: Option<Box<Rates>>,
     shards: Box<[Shard]>,
     draining: AtomicBool,
+    pub(crate) deliveries: Deliveries,
     pub(crate) troubles: RecentTroubles,
     pub(crate) warm_jobs: warm_jobs::WarmJobs,
     /// The event loop of the first network thread, for the node's own requests. Its tasks end with that thread.
@@ -128,6 +130,7 @@ impl NodeState {
             reloads,
             shards: (0..workers.max(1)).map(|_| Shard::default()).collect(),
             draining: AtomicBool::new(false),
+            deliveries: Deliveries::new(),
             troubles: RecentTroubles::default(),
             warm_jobs: warm_jobs::WarmJobs::default(),
             first_thread: OnceLock::new(),

@@ -34,6 +34,7 @@ mod verify;
 mod warm;
 
 use std::convert::Infallible;
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +50,7 @@ use self::history::History;
 use self::limits::{BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS, PAUSE};
 use self::pulse::{Pulse, outlived};
 pub(crate) use self::starting::Starting;
+use crate::deliveries::set_reset_on_close;
 use crate::state::NodeState;
 
 /// How long open admin connections may take to finish once the node stops.
@@ -139,6 +141,9 @@ async fn serve(
     let peer = stream.peer_addr().ok().map(|peer| peer.ip());
     let pulse = Arc::new(Pulse::default());
     let beating = pulse.clone();
+    // hyper does not give the socket back.
+    let socket = stream.as_fd().try_clone_to_owned().ok();
+    let state = node.clone();
     let service = service_fn(move |mut request| {
         let (node, history) = (node.clone(), history.clone());
         request.extensions_mut().insert(beating.clone());
@@ -159,7 +164,16 @@ async fn serve(
         }
         _ = stop.changed() => {
             connection.as_mut().graceful_shutdown();
-            tokio::time::timeout(STOP_TIMEOUT, connection).await
+            if let Some(socket) = &socket {
+                // The client of an unfinished response must get an error, even if the process ends before this task.
+                set_reset_on_close(socket.as_fd(), true);
+            }
+            let result = tokio::time::timeout(STOP_TIMEOUT, connection).await;
+            if let (Some(socket), Ok(_)) = (&socket, &result) {
+                set_reset_on_close(socket.as_fd(), false);
+                state.deliveries.add(socket.as_fd());
+            }
+            result
         }
     };
     match result {

@@ -2,6 +2,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::available_parallelism;
+use std::time::Instant;
 
 use futures_util::future::{self, FutureExt as _, OptionFuture};
 use straightway_artifacts::cluster::{ClusterLink, ReplicationSettings};
@@ -211,10 +212,14 @@ impl Node {
         &self.state
     }
 
-    /// Stops accepting, finishes running requests within the drain limit, and closes the cache.
+    /// Stops accepting, finishes running requests and delivers their bytes within the drain limit, and closes the cache.
     pub async fn stop(self) -> Result<(), NodeError> {
         self.keeping.abort();
+        let began = Instant::now();
+        let drain_timeout = self.state.limits().drain_timeout;
+        let time_left = || drain_timeout.saturating_sub(began.elapsed());
         self.data.stop().await;
+        self.state.deliveries.finish(time_left()).await;
         if let Some(pulls) = self.pulls {
             pulls.close().await;
         }
@@ -226,6 +231,7 @@ impl Node {
         // Closes the connections of subscribers, which takes at most a second.
         drop(tokio::task::spawn_blocking(move || state.feed.stop()).await);
         self.admin.stop().await;
+        self.state.deliveries.finish(time_left()).await;
         self.state
             .storage
             .close()

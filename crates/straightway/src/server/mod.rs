@@ -37,7 +37,8 @@ use crate::state::NodeState;
 pub(crate) struct DataServer {
     node: Arc<NodeState>,
     stop: watch::Sender<Stop>,
-    acceptors: JoinSet<()>,
+    /// The acceptors and the sweep of deliveries, which end when the node begins to drain.
+    tasks: JoinSet<()>,
     workers: Vec<Worker>,
 }
 
@@ -55,16 +56,12 @@ impl DataServer {
             .collect::<io::Result<Vec<_>>>()?;
         let queues: Arc<[mpsc::Sender<Accepted>]> =
             workers.iter().map(|worker| worker.queue.clone()).collect();
-        let mut acceptors = JoinSet::new();
+        let mut tasks = JoinSet::new();
         for listener in listeners {
-            acceptors.spawn(listen::accept(
-                listener,
-                queues.clone(),
-                node.clone(),
-                stopped.clone(),
-            ));
+            tasks.spawn(listen::accept(listener, queues.clone(), node.clone(), stopped.clone()));
         }
-        Ok(Self { node: node.clone(), stop, acceptors, workers })
+        tasks.spawn(sweep_deliveries(node.clone(), stopped));
+        Ok(Self { node: node.clone(), stop, tasks, workers })
     }
 
     /// The clock of each network thread. A thread whose clock stands still does not answer.
@@ -76,7 +73,7 @@ impl DataServer {
     pub(crate) async fn stop(mut self) {
         self.node.start_draining();
         let _ = self.stop.send(Stop::Drain);
-        while self.acceptors.join_next().await.is_some() {}
+        while self.tasks.join_next().await.is_some() {}
         let workers = std::mem::take(&mut self.workers);
         let finished = async {
             for worker in workers {
@@ -92,6 +89,14 @@ impl DataServer {
             let _ = self.stop.send(Stop::Now);
             finished.await;
         }
+    }
+}
+
+async fn sweep_deliveries(node: Arc<NodeState>, mut stop: watch::Receiver<Stop>) {
+    let send_timeout = || node.limits().send_timeout;
+    tokio::select! {
+        () = node.deliveries.sweep(send_timeout) => {}
+        _ = stop.changed() => {}
     }
 }
 

@@ -21,14 +21,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::{Buf as _, Bytes};
 use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt;
-use straightway_cache::{ReadPath, Sending};
+use straightway_cache::{ReadPath, Sending, unacknowledged_bytes};
 use tokio::io::{Interest, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -38,6 +38,7 @@ use super::cork::Cork;
 use super::pace::{self, Pace};
 use super::transport::{Transport, in_steps};
 use crate::counters::{Cut, bump};
+use crate::deliveries::set_reset_on_close;
 use crate::http::exchange::{Exchange, Phase, Reading};
 
 /// The longest slice that is a head or a part's framing. A longer one outside the mapping, in a body that was handed over
@@ -45,6 +46,9 @@ use crate::http::exchange::{Exchange, Phase, Reading};
 const LONGEST_FRAMING_BYTES: usize = 16 * 1024;
 /// A longer slice comes from the cache or from a fast origin, so the next one follows at once.
 const BULK_BYTES: usize = 256 * 1024;
+/// This many bytes fit a client's receive buffer, so they arrive even if it reads slowly. A running node closes a connection that has sent
+/// no more without asking the kernel about its queue.
+const SHORT_CONNECTION_BYTES: u64 = 64 * 1024;
 
 /// Where the long slices of a write lie.
 #[derive(Default)]
@@ -68,6 +72,8 @@ pub(crate) struct Socket<T: Transport> {
     early: Bytes,
     ack: Ack,
     cork: Cork,
+    /// Bytes that were sent since the send queue was last seen empty.
+    unconfirmed_bytes: u64,
     /// Whether the kernel resets the connection when it is closed, even by the end of the process.
     resets_on_close: bool,
     /// Whether the connection speaks HTTP/2, which reads all the time.
@@ -86,6 +92,7 @@ impl<T: Transport> Socket<T> {
             early: Bytes::new(),
             ack: Ack::Sent,
             cork: Cork::default(),
+            unconfirmed_bytes: 0,
             resets_on_close: false,
             is_http2: false,
         }
@@ -138,6 +145,13 @@ impl<T: Transport> Socket<T> {
         writable != Ok(0)
     }
 
+    /// Whether the client has acknowledged all bytes.
+    #[cold]
+    fn is_acknowledged(&self) -> bool {
+        let transport = self.io.inner();
+        !transport.has_unsent() && unacknowledged_bytes(transport.tcp().as_fd()) == 0
+    }
+
     /// Whether the client of a silent request is gone. If it has closed its half before the head, it is sent an interim response, which
     /// a closed socket answers with a reset. A body has no place for that, so there the closed half counts.
     #[cold]
@@ -166,7 +180,7 @@ impl<T: Transport> Socket<T> {
         // The client would take any close for the end of such a body, so only a shutdown after its last byte may close.
         if self.exchange.ends_with_close.load(Ordering::Relaxed) && !self.resets_on_close {
             self.resets_on_close = true;
-            self.set_linger(Some(Duration::ZERO));
+            set_reset_on_close(self.io.inner().tcp().as_fd(), true);
         }
         let Some(tcp) = self.io.inner().bare() else {
             ready!(self.poll_records(cx))?;
@@ -212,6 +226,7 @@ impl<T: Transport> Socket<T> {
                 return Poll::Pending;
             };
             self.exchange.sent(sent, 0);
+            self.unconfirmed_bytes += sent as u64;
             if self.pace.is_some() {
                 pace::count(&self.exchange, sent);
             }
@@ -328,6 +343,7 @@ impl<T: Transport> Write for Socket<T> {
         match &result {
             Poll::Ready(Ok(bytes)) => {
                 this.exchange.sent(*bytes, cost_ns);
+                this.unconfirmed_bytes += *bytes as u64;
                 if long.are_framed
                     && let Some(tcp) = this.io.inner().bare()
                     && *bytes < slices.iter().map(|slice| slice.len()).sum()
@@ -391,9 +407,13 @@ impl<T: Transport> Write for Socket<T> {
         let this = self.get_mut();
         if this.exchange.phase() != Phase::Lingering {
             ready!(this.poll_backlog(cx))?;
+            if this.exchange.node().is_draining() && this.is_acknowledged() {
+                // The node need not wait for the alert that ends TLS, which a client that is gone never acknowledges.
+                this.unconfirmed_bytes = 0;
+            }
             ready!(Pin::new(&mut this.io).poll_shutdown(cx))?;
             if std::mem::take(&mut this.resets_on_close) {
-                this.set_linger(None);
+                set_reset_on_close(this.io.inner().tcp().as_fd(), false);
             }
             if !this.exchange.lingers() {
                 return Poll::Ready(Ok(()));
@@ -436,20 +456,22 @@ impl<T: Transport> Read for Socket<T> {
     }
 }
 
-impl<T: Transport> Socket<T> {
-    /// With a time of zero, the connection ends with a reset.
-    fn set_linger(&self, time: Option<Duration>) {
-        if let Err(error) = sockopt::set_socket_linger(self.io.inner().tcp(), time) {
-            tracing::debug!(%error, "SO_LINGER could not be set");
-        }
-    }
-}
-
 impl<T: Transport> Drop for Socket<T> {
     fn drop(&mut self) {
+        let node = self.exchange.node();
+        let socket = self.io.inner().tcp().as_fd();
         // A client that does not read leaves megabytes in the kernel; a reset gives them back at once.
         if matches!(self.exchange.cut(), Some(Cut::Stalled | Cut::Revoked)) {
-            self.set_linger(Some(Duration::ZERO));
+            set_reset_on_close(socket, true);
+            return;
+        }
+        let is_watched = if node.is_draining() {
+            self.unconfirmed_bytes > 0
+        } else {
+            self.unconfirmed_bytes > SHORT_CONNECTION_BYTES && node.deliveries.has_room()
+        };
+        if is_watched && !self.resets_on_close {
+            node.deliveries.add(socket);
         }
     }
 }

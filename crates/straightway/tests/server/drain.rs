@@ -1,12 +1,67 @@
 //! Stopping a node: running requests finish, new ones are refused, and stored objects are there after the next start.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use straightway::config::settings::NodeSettings;
 use straightway::node::{Node, run};
-use tokio::net::TcpStream;
+use tokio::net::{TcpSocket, TcpStream};
 
 use crate::support::{Addresses, Client, TestNode, pattern, settings, within};
+
+/// A body of this length fits the node's send queue, but not the buffer of a [`slow_download`].
+const QUEUED_BYTES: usize = 100_000;
+
+/// Asks for `/k` with a small receive buffer, and waits until the response begins.
+async fn slow_download(address: SocketAddr, connection: &str) -> Client<TcpStream> {
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(16 * 1024).unwrap();
+    let mut client = Client::new(socket.connect(address).await.unwrap());
+    client.send(format!("GET /k HTTP/1.1\r\nhost: t\r\nconnection: {connection}\r\n\r\n")).await;
+    assert_eq!(within(client.stream().peek(&mut [0])).await.unwrap(), 1);
+    client
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn queued_bytes_arrive_although_their_clients_send_more_while_the_node_stops() {
+    let node = TestNode::start().await;
+    let body = pattern(1, QUEUED_BYTES);
+    node.put("k", &body).await;
+    let closed = slow_download(node.address(), "close").await;
+    node.settled().await;
+    let idle = slow_download(node.address(), "keep-alive").await;
+    let state = node.node().state().clone();
+    let stopping = tokio::spawn(node.stop());
+    straightway_testing::until("all connections end", || {
+        state.http_stats().connections_open() == 0
+    })
+    .await;
+    for mut client in [closed, idle] {
+        assert!(!stopping.is_finished());
+        client.send("\r\n").await;
+        assert!(client.reply().await.body == body);
+    }
+    stopping.await.unwrap();
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn clients_that_lack_bytes_at_the_drain_limit_are_reset() {
+    use tokio::io::AsyncReadExt as _;
+
+    let node =
+        TestNode::start_with(|settings| settings.drain_timeout = Duration::from_millis(50)).await;
+    node.put("k", &pattern(1, QUEUED_BYTES)).await;
+    let closed = slow_download(node.address(), "close").await;
+    node.settled().await;
+    let idle = slow_download(node.address(), "keep-alive").await;
+    node.stop().await;
+    for mut client in [closed, idle] {
+        let error = within(client.stream().read_to_end(&mut Vec::new())).await.unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
+    }
+}
 
 #[tokio::test]
 async fn a_running_put_finishes_and_survives_the_restart() {

@@ -34,6 +34,8 @@ pub fn settings(dir: &TempDir) -> NodeSettings {
         // On a busy machine, a ping could arrive between the messages that a test expects, and the node disconnects a subscriber that does
         // not answer it. Tests of pings set their own interval.
         feed: FeedLimits { heartbeat: Duration::from_hours(1), ..FeedLimits::default() },
+        // Longer than a test waits, so that a stop fails if it waits for a response that the test has left unread.
+        drain_timeout: Duration::from_mins(5),
         ..NodeSettings::default()
     }
 }
@@ -127,7 +129,7 @@ impl TestNode {
     }
 
     pub async fn stop(mut self) {
-        self.node.take().unwrap().stop().await.unwrap();
+        within(self.node.take().unwrap().stop()).await.unwrap();
     }
 
     pub fn into_node(mut self) -> (Node, TempDir) {

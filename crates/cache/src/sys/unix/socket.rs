@@ -31,6 +31,17 @@ const FLAG_NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
 #[cfg(target_vendor = "apple")]
 const FLAG_NO_SIGNAL: SendFlags = SendFlags::empty();
 
+/// The bytes in the send queue of a TCP socket that the peer has not acknowledged. A FIN counts as one, and a reset does not lower the
+/// number. It is 0 on systems that do not report it.
+#[doc(hidden)]
+#[must_use]
+pub fn unacknowledged_bytes(socket: BorrowedFd<'_>) -> usize {
+    let mut bytes: libc::c_int = 0;
+    // SAFETY: tcp(7): SIOCOUTQ, a synonym of TIOCOUTQ, writes one int, which outlives the call. So does TIOCOUTQ for a terminal.
+    let result = unsafe { libc::ioctl(socket.as_raw_fd(), libc::TIOCOUTQ, &raw mut bytes) };
+    if result == 0 { usize::try_from(bytes).unwrap_or(0) } else { 0 }
+}
+
 /// A duplicate of a socket that is known only by its number. The caller must keep that descriptor open during the call.
 pub(crate) fn duplicate_raw(raw: RawFd) -> io::Result<OwnedFd> {
     if raw < 0 {

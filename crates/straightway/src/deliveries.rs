@@ -1,0 +1,194 @@
+//! The sockets of ended connections whose clients have not acknowledged all bytes yet.
+//!
+//! The kernel goes on sending after a socket is closed, but the network of a container ends with its process. The client then gets neither
+//! the rest nor a reset, and hangs. A closed socket also discards its queue if the client sends anything. So the node keeps such sockets
+//! open, and waits for them when it stops.
+use std::io::{self, Read as _};
+use std::net::{Shutdown, TcpStream};
+use std::os::fd::{AsFd as _, BorrowedFd};
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use rustix::net::sockopt;
+use rustix::process::{Resource, getrlimit};
+use straightway_cache::unacknowledged_bytes;
+use tokio::sync::Notify;
+
+/// Most sockets that a running node keeps. It leaves further ones to the kernel.
+const MAX_SOCKETS: usize = 4096;
+/// They take at most one in this many of the files that the process may open.
+const FILES_PER_SOCKET: u64 = 8;
+/// The time between two checks. The kernel has no event for an empty queue.
+const PERIOD: Duration = Duration::from_millis(100);
+/// The same while the node stops.
+const STOP_PERIOD: Duration = Duration::from_millis(10);
+/// Most bytes of a client that one check discards.
+const DISCARDED_BYTES: u64 = 64 * 1024;
+/// The length of a FIN in the queue. The node does not wait for it, because the client of an idle connection may be gone.
+const FIN_BYTES: usize = 1;
+
+/// The sockets of all listeners that still deliver bytes.
+#[derive(Debug)]
+pub(crate) struct Deliveries {
+    pending: Mutex<Vec<Delivery>>,
+    added: Notify,
+    capacity: usize,
+}
+
+impl Deliveries {
+    pub(crate) fn new() -> Self {
+        let files = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX);
+        let capacity = usize::try_from(files / FILES_PER_SOCKET).unwrap_or(usize::MAX);
+        Self {
+            pending: Mutex::default(),
+            added: Notify::new(),
+            capacity: capacity.min(MAX_SOCKETS),
+        }
+    }
+
+    /// Whether a running node may add a socket. One that stops adds all, which the limit on connections bounds.
+    pub(crate) fn has_room(&self) -> bool {
+        self.pending.lock().len() < self.capacity
+    }
+
+    /// Keeps a duplicate of a non-blocking socket that is about to be closed, unless its client has all bytes.
+    pub(crate) fn add(&self, socket: BorrowedFd<'_>) {
+        let queued_bytes = unacknowledged_bytes(socket);
+        if queued_bytes <= FIN_BYTES {
+            return;
+        }
+        match half_closed(socket) {
+            Ok(tcp) => {
+                self.pending.lock().push(Delivery {
+                    tcp,
+                    queued_bytes,
+                    progressed: Instant::now(),
+                });
+                self.added.notify_one();
+            }
+            Err(error) => tracing::debug!(%error, "a connection is closed with bytes in its queue"),
+        }
+    }
+
+    /// Closes sockets as they are done, and those without progress for `send_timeout`. Never returns.
+    pub(crate) async fn sweep(&self, send_timeout: impl Fn() -> Duration) {
+        loop {
+            self.added.notified().await;
+            tokio::time::sleep(PERIOD).await;
+            if self.check(send_timeout()) > 0 {
+                self.added.notify_one();
+            }
+        }
+    }
+
+    /// Waits until all clients have their bytes. After `timeout`, resets the remaining connections so that their clients get an error.
+    /// [`Self::sweep`] must have ended.
+    pub(crate) async fn finish(&self, timeout: Duration) {
+        let began = Instant::now();
+        while self.check(Duration::MAX) > 0 && began.elapsed() < timeout {
+            tokio::time::sleep(STOP_PERIOD).await;
+        }
+        let remaining = std::mem::take(&mut *self.pending.lock());
+        if !remaining.is_empty() {
+            tracing::warn!(
+                connections = remaining.len(),
+                "responses were cut off at the drain limit; raise --drain-timeout for slow clients"
+            );
+        }
+        for delivery in remaining {
+            set_reset_on_close(delivery.tcp.as_fd(), true);
+        }
+    }
+
+    /// Closes the sockets that are done or stalled, and returns the number of the others.
+    fn check(&self, send_timeout: Duration) -> usize {
+        // Taken out, so that no network thread waits for these system calls.
+        let mut checked = std::mem::take(&mut *self.pending.lock());
+        checked.retain_mut(|delivery| delivery.continues(send_timeout));
+        let mut pending = self.pending.lock();
+        pending.append(&mut checked);
+        pending.len()
+    }
+}
+
+/// Sets whether the kernel resets a connection when it is closed, even by the end of the process.
+pub(crate) fn set_reset_on_close(socket: BorrowedFd<'_>, resets: bool) {
+    if let Err(error) = sockopt::set_socket_linger(socket, resets.then_some(Duration::ZERO)) {
+        tracing::debug!(%error, "SO_LINGER could not be set");
+    }
+}
+
+fn half_closed(socket: BorrowedFd<'_>) -> io::Result<TcpStream> {
+    let tcp = TcpStream::from(socket.try_clone_to_owned()?);
+    tcp.shutdown(Shutdown::Write)?;
+    Ok(tcp)
+}
+
+#[derive(Debug)]
+struct Delivery {
+    tcp: TcpStream,
+    queued_bytes: usize,
+    /// When the queue last became shorter.
+    progressed: Instant,
+}
+
+impl Delivery {
+    fn continues(&mut self, send_timeout: Duration) -> bool {
+        // Unread bytes would turn the close into a reset.
+        let mut received = (&self.tcp).take(DISCARDED_BYTES);
+        while matches!(received.read(&mut [0; 4096]), Ok(1..)) {}
+        let queued_bytes = unacknowledged_bytes(self.tcp.as_fd());
+        if queued_bytes < self.queued_bytes {
+            self.queued_bytes = queued_bytes;
+            self.progressed = Instant::now();
+        }
+        // A socket that was reset has no peer.
+        queued_bytes > FIN_BYTES
+            && self.tcp.peer_addr().is_ok()
+            && self.progressed.elapsed() < send_timeout
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::io::Write as _;
+    use std::net::TcpListener;
+
+    use straightway_testing::within;
+
+    use super::*;
+
+    /// Ends a connection whose queue is full. Returns its client, and the number of bytes that were sent.
+    fn end_connection(deliveries: &Deliveries) -> (TcpStream, usize) {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let address = listener.local_addr().expect("an address");
+        let client = TcpStream::connect(address).expect("connected");
+        let (mut server, _) = listener.accept().expect("accepted");
+        server.set_nonblocking(true).expect("set");
+        let mut sent = 0;
+        while let Ok(bytes) = server.write(&[7; 8192]) {
+            sent += bytes;
+        }
+        deliveries.add(server.as_fd());
+        assert_eq!(deliveries.check(Duration::MAX), 1);
+        (client, sent)
+    }
+
+    #[tokio::test]
+    async fn a_client_that_has_left_is_not_waited_for() {
+        let deliveries = Deliveries::new();
+        drop(end_connection(&deliveries));
+        within(deliveries.finish(Duration::MAX)).await;
+    }
+
+    #[test]
+    fn a_running_node_leaves_a_stalled_delivery_to_the_kernel() {
+        let deliveries = Deliveries { capacity: 1, ..Deliveries::new() };
+        let (mut client, sent) = end_connection(&deliveries);
+        assert!(!deliveries.has_room());
+        assert_eq!(deliveries.check(Duration::ZERO), 0);
+        assert!(deliveries.has_room());
+        assert_eq!(client.read_to_end(&mut Vec::new()).expect("no reset"), sent);
+    }
+}
