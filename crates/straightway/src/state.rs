@@ -73,7 +73,8 @@ pub struct NodeState {
     /// The rate limits for each client, if any.
     pub(crate) rates: Option<Box<Rates>>,
     shards: Box<[Shard]>,
-    draining: AtomicBool,
+    /// Set when the node begins to drain.
+    reuse_grace: OnceLock<Duration>,
     pub(crate) deliveries: Deliveries,
     pub(crate) troubles: RecentTroubles,
     pub(crate) warm_jobs: warm_jobs::WarmJobs,
@@ -129,7 +130,7 @@ impl NodeState {
             proxied: OnceLock::new(),
             reloads,
             shards: (0..workers.max(1)).map(|_| Shard::default()).collect(),
-            draining: AtomicBool::new(false),
+            reuse_grace: OnceLock::new(),
             deliveries: Deliveries::new(),
             troubles: RecentTroubles::default(),
             warm_jobs: warm_jobs::WarmJobs::default(),
@@ -271,11 +272,16 @@ impl NodeState {
 
     /// Whether the node is shutting down.
     pub fn is_draining(&self) -> bool {
-        self.draining.load(Ordering::Relaxed)
+        self.reuse_grace.get().is_some()
     }
 
-    pub(crate) fn start_draining(&self) {
-        self.draining.store(true, Ordering::Relaxed);
+    /// How long a draining node keeps a connection open after its last response. `None`: the node does not drain.
+    pub(crate) fn reuse_grace(&self) -> Option<Duration> {
+        self.reuse_grace.get().copied()
+    }
+
+    pub(crate) fn start_draining(&self, reuse_grace: Duration) {
+        self.reuse_grace.get_or_init(|| reuse_grace);
     }
 
     /// A delimiter for a multipart body.

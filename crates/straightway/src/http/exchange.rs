@@ -5,6 +5,7 @@
 //! (see `server::worker`) reads it to find connections that exceed a time limit, so requests need no timers.
 //!
 //! Only the thread of the connection writes these fields. They are atomic because the type must be `Sync`.
+mod drain;
 mod event;
 mod pin;
 mod record;
@@ -266,13 +267,11 @@ impl Exchange {
         }
     }
 
-    /// A request head is complete. Whether it is the first one of its connection.
-    pub(crate) fn start_request(&self) -> bool {
+    /// A request head is complete.
+    pub(crate) fn start_request(&self) {
         self.enter(Phase::Handling);
         self.linger.store(false, Ordering::Relaxed);
-        let is_first = self.started_ns.load(Ordering::Relaxed) == 0;
         self.started_ns.store(self.node.now_ns().max(1), Ordering::Relaxed);
-        is_first
     }
 
     /// Whether any request has begun on the connection.
@@ -525,6 +524,7 @@ impl Exchange {
             // Its task closes it.
             Phase::Head if self.node.is_draining() && lasts(since_ms, NEW) => return self.wake(),
             Phase::Idle | Phase::Waiting if lasts(since_ms, limits.idle_timeout) => Cut::Idle,
+            Phase::Idle if self.node.is_draining() => return self.wake(),
             // Its task parks it.
             Phase::Idle if lasts(since_ms, PAUSE) && self.parking.set_busy(false) => {
                 return self.wake();

@@ -41,11 +41,11 @@ pub(crate) fn handle(
             status = tracing::field::Empty,
         );
         let span = (!span.is_disabled()).then_some(span);
-        let is_first = exchange.start_request();
+        exchange.start_request();
         let record = exchange.begin_record(&parts);
         let (method, is_http10) = (parts.method.clone(), parts.version == http::Version::HTTP_10);
         let page = Page::of(exchange.node(), &parts);
-        let mut responding = pin!(respond(exchange, is_first, &mut parts, &mut body));
+        let mut responding = pin!(respond(exchange, &mut parts, &mut body));
         let result = poll_fn(|cx| {
             let _entered = span.as_ref().map(Span::enter);
             responding.as_mut().poll(cx)
@@ -68,7 +68,6 @@ pub(crate) fn handle(
 
 async fn respond(
     exchange: &Arc<Exchange>,
-    is_first: bool,
     parts: &mut Parts,
     body: &mut RequestBody,
 ) -> Result<Response<Body>, Problem> {
@@ -76,14 +75,9 @@ async fn respond(
         if !body.is_end_stream() {
             exchange.linger();
         }
-        return Ok(s3::respond(exchange, is_first, parts).await);
+        return Ok(s3::respond(exchange, parts).await);
     }
-    // The client of a new connection could not know that the node stops.
-    let refused = if !is_first && exchange.node().is_draining() {
-        Some(stopping())
-    } else {
-        admission::examine(exchange, parts)
-    };
+    let refused = admission::examine(exchange, parts);
     let refused = match (refused, exchange.node().proxied()) {
         (Some(problem), _) => Some(problem),
         (None, None) => refuse(exchange, parts),
@@ -169,7 +163,7 @@ fn finish(
     record: Option<Box<Record>>,
     response: &mut Response<Body>,
 ) {
-    // The network thread may not know yet that the connection is to end.
+    // The client must take its next request to another node.
     if exchange.node().is_draining() && response.status() != StatusCode::SWITCHING_PROTOCOLS {
         response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
     }
@@ -182,11 +176,6 @@ fn finish(
     if !matches!(response.body(), Body::Object(_) | Body::Arriving(_)) {
         exchange.enter(Phase::Flushing);
     }
-}
-
-/// 503 for another request on an existing connection while the node stops. Another node, or the next process, can answer it.
-fn stopping() -> Problem {
-    Problem::busy("the node is stopping; send the request again")
 }
 
 /// Why no method may answer a request.

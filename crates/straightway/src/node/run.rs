@@ -1,4 +1,6 @@
 //! A node as a process: it serves until a signal ends it.
+use std::time::Duration;
+
 use futures_util::FutureExt as _;
 use futures_util::future::Fuse;
 
@@ -10,6 +12,9 @@ use crate::config::settings::{MoreSettings, NodeSettings};
 use crate::config::sources::{Loaded, Sources};
 use crate::server::drain::{Asked, Signals};
 use crate::server::inherited::Inherited;
+
+/// A client whose connection has been idle for less than this may be about to use it again, so a stop waits for that request.
+const REUSE_GRACE: Duration = Duration::from_secs(2);
 
 /// Runs a node until SIGTERM or SIGINT, then drains it. `ready` is called once it serves. SIGHUP has it read its certificate again.
 pub async fn run(settings: NodeSettings, ready: impl FnOnce(&Ready)) -> Result<(), NodeError> {
@@ -66,7 +71,7 @@ async fn run_until_stopped(
     notify::ready();
     let reason = wait_for_end(&node, &mut signals).await;
     notify::stopping();
-    notify::while_running(node.stop()).await?;
+    notify::while_running(node.stop_with(REUSE_GRACE)).await?;
     reason.map_or(Ok(()), |reason| Err(NodeError::Expelled { reason }))
 }
 

@@ -2,7 +2,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::thread::available_parallelism;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures_util::future::{self, FutureExt as _, OptionFuture};
 use straightway_artifacts::cluster::{ClusterLink, ReplicationSettings};
@@ -214,11 +214,16 @@ impl Node {
 
     /// Stops accepting, finishes running requests and delivers their bytes within the drain limit, and closes the cache.
     pub async fn stop(self) -> Result<(), NodeError> {
+        Box::pin(self.stop_with(Duration::ZERO)).await
+    }
+
+    /// As [`Self::stop`], but a connection stays open for one more request until it has been idle for `reuse_grace`.
+    pub(super) async fn stop_with(self, reuse_grace: Duration) -> Result<(), NodeError> {
         self.keeping.abort();
         let began = Instant::now();
         let drain_timeout = self.state.limits().drain_timeout;
         let time_left = || drain_timeout.saturating_sub(began.elapsed());
-        self.data.stop().await;
+        self.data.stop(reuse_grace.min(drain_timeout / 2)).await;
         self.state.deliveries.finish(time_left()).await;
         if let Some(pulls) = self.pulls {
             pulls.close().await;

@@ -56,7 +56,7 @@ pub(super) async fn serve<T: Transport>(pool: &Arc<Pool>, transport: T, exchange
     while let Some(mut socket) = parked {
         poll_fn(|cx| {
             let is_needed =
-                exchange.cut().is_some() || is_to_drain(exchange) || socket.has_work(cx);
+                exchange.cut().is_some() || exchange.node().is_draining() || socket.has_work(cx);
             if is_needed { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;
@@ -64,11 +64,6 @@ pub(super) async fn serve<T: Transport>(pool: &Arc<Pool>, transport: T, exchange
         parked = Box::pin(answer(pool, socket, exchange)).await;
         pool.unparked.fetch_sub(1, Ordering::Relaxed);
     }
-}
-
-/// Whether the node drains, and the connection is to end. A new one gets an answer to its first request.
-fn is_to_drain(exchange: &Exchange) -> bool {
-    exchange.node().is_draining() && !exchange.is_new()
 }
 
 /// Why hyper is not needed any more.
@@ -97,7 +92,7 @@ async fn answer<T: Transport>(
             return Poll::Ready(End::Cut);
         }
         let mut progress = Pin::new(&mut connection).poll(cx);
-        if progress.is_pending() && !draining && is_to_drain(exchange) {
+        if progress.is_pending() && !draining && exchange.is_to_drain() {
             draining = true;
             // Only now, because a request that has arrived by now gets an answer.
             Pin::new(&mut connection).graceful_shutdown();
@@ -116,7 +111,9 @@ async fn answer<T: Transport>(
             {
                 Poll::Ready(End::Closed)
             }
-            Poll::Pending if exchange.is_to_be_parked() && !draining => Poll::Ready(End::Parked),
+            Poll::Pending if exchange.is_to_be_parked() && !exchange.node().is_draining() => {
+                Poll::Ready(End::Parked)
+            }
             Poll::Pending => Poll::Pending,
         }
     })

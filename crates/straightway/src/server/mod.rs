@@ -23,6 +23,7 @@ pub(crate) mod worker;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -70,8 +71,8 @@ impl DataServer {
     }
 
     /// Stops accepting, lets running requests finish within the drain limit, then ends what is left.
-    pub(crate) async fn stop(mut self) {
-        self.node.start_draining();
+    pub(crate) async fn stop(mut self, reuse_grace: Duration) {
+        self.node.start_draining(reuse_grace);
         let _ = self.stop.send(Stop::Drain);
         while self.tasks.join_next().await.is_some() {}
         let workers = std::mem::take(&mut self.workers);

@@ -398,6 +398,13 @@ impl<T: Transport> Write for Socket<T> {
             this.cork.release(this.io.inner().tcp());
         }
         this.exchange.flushed();
+        if this.exchange.node().is_draining()
+            && this.exchange.phase() == Phase::Idle
+            && !this.is_acknowledged()
+        {
+            // The time for the client's next request begins when it has this response.
+            this.exchange.enter(Phase::Idle);
+        }
         Poll::Ready(Ok(()))
     }
 

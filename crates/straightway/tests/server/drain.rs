@@ -1,4 +1,4 @@
-//! Stopping a node: running requests finish, new ones are refused, and stored objects are there after the next start.
+//! Stopping a node: running requests finish, their bytes are delivered, and stored objects are there after the next start.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test stops at the first surprise")]
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -204,10 +204,21 @@ async fn sigterm_drains_and_ends_well() {
     let running = tokio::spawn(run(settings(&dir), move |ready| tell.send(ready.clone()).unwrap()));
     let ready = within(told).await.unwrap();
     let mut client = Client::new(TcpStream::connect(ready.data[0]).await.unwrap());
-    assert_eq!(client.put("k", "", b"body").await.status, 201);
+    let body = pattern(1, QUEUED_BYTES);
+    assert_eq!(client.put("k", "", &body).await.status, 201);
+    let mut slow = slow_download(ready.data[0], "keep-alive").await;
+    assert_eq!(client.get("other", "").await.status, 404);
     // The handler is in place before `ready` is called: this does not end the test.
     rustix::process::kill_process(rustix::process::getpid(), rustix::process::Signal::TERM)
         .unwrap();
-    assert!(client.rest().await.is_empty());
+    assert!(client.rest().await.is_empty(), "an idle connection is closed");
+    if cfg!(target_os = "linux") {
+        // This one is not idle yet, because its client still lacks bytes.
+        slow.send("GET /other HTTP/1.1\r\nhost: t\r\n\r\n").await;
+        assert!(slow.reply().await.body == body);
+        let reply = slow.reply().await;
+        assert_eq!((reply.status, reply.header("connection")), (404, Some("close")));
+    }
+    drop(slow);
     within(running).await.unwrap().unwrap();
 }

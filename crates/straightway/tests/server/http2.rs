@@ -179,7 +179,7 @@ async fn a_stopping_node_finishes_streams() {
 }
 
 #[tokio::test]
-async fn a_stopping_node_refuses_further_requests() {
+async fn a_stopping_node_answers_requests_that_cross_its_goaway() {
     let node = TestNode::start().await;
     let mut first = connect(&node).await;
     let mut second = first.clone();
@@ -194,13 +194,11 @@ async fn a_stopping_node_refuses_further_requests() {
         }
     })
     .await;
-    // The client of a new connection could not know that the node stops, so its first request is answered.
     let (first, second) = tokio::join!(
         send(&mut first, Method::GET, "/k", &[], Vec::new()),
         send(&mut second, Method::GET, "/k", &[], Vec::new()),
     );
-    assert_eq!((first.status().as_u16(), second.status().as_u16()), (404, 503));
-    assert_eq!(second.headers()["retry-after"], "1");
+    assert_eq!((first.status().as_u16(), second.status().as_u16()), (404, 404));
     drop((first, second));
     within(stopping).await.unwrap().unwrap();
 }

@@ -29,11 +29,10 @@ use super::exchange::Exchange;
 /// Answers one request. Boxed, so that connections of the data listener do not carry its state.
 pub(super) fn respond<'a>(
     exchange: &'a Arc<Exchange>,
-    is_first: bool,
     parts: &'a Parts,
 ) -> BoxFuture<'a, Response<Body>> {
     Box::pin(async move {
-        let answer = answer(exchange, is_first, parts).await;
+        let answer = answer(exchange, parts).await;
         exchange.count_s3_steps();
         let mut response =
             answer.unwrap_or_else(|error| document(exchange, parts, error.into_response()));
@@ -46,14 +45,7 @@ pub(super) fn respond<'a>(
     })
 }
 
-async fn answer(
-    exchange: &Arc<Exchange>,
-    is_first: bool,
-    parts: &Parts,
-) -> Result<Response<Body>, S3Error> {
-    if !is_first && exchange.node().is_draining() {
-        return Err(refusal::unavailable("the node is stopping; send the request again"));
-    }
+async fn answer(exchange: &Arc<Exchange>, parts: &Parts) -> Result<Response<Body>, S3Error> {
     if let Some(problem) = admission::examine_client(exchange, parts) {
         return Err(refusal::of_problem(problem));
     }

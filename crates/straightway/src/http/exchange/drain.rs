@@ -1,0 +1,44 @@
+//! When a stopping node closes an HTTP/1 connection.
+//!
+//! A close can cross the client's next request, which then fails. Only `Connection: close` in a response is safe. So a connection that was
+//! just used stays open for one more request, as with nginx's `keepalive_min_timeout`.
+use std::time::Duration;
+
+use super::{Exchange, Phase};
+
+impl Exchange {
+    /// Whether the node drains, and the connection is to take no further request.
+    pub(crate) fn is_to_drain(&self) -> bool {
+        let Some(grace) = self.node.reuse_grace() else { return false };
+        // A member repeats a request that fails.
+        let grace = if self.client.is_member() { Duration::ZERO } else { grace };
+        !self.is_new() && is_grace_over(self.phase(), self.time_in_phase(), grace)
+    }
+}
+
+/// The grace begins after a running response, because its head may have promised to keep the connection.
+fn is_grace_over(phase: Phase, time_in_phase: Duration, grace: Duration) -> bool {
+    grace.is_zero() || matches!(phase, Phase::Idle | Phase::Head) && time_in_phase >= grace
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_time_between_requests_counts_against_the_grace() {
+        for (phase, seconds, grace, is_over) in [
+            (Phase::Idle, 1, 2, false),
+            (Phase::Idle, 2, 2, true),
+            (Phase::Head, 1, 2, false),
+            (Phase::Head, 2, 2, true),
+            (Phase::Handling, 9, 2, false),
+            (Phase::Flushing, 9, 2, false),
+            (Phase::Handling, 0, 0, true),
+        ] {
+            let found =
+                is_grace_over(phase, Duration::from_secs(seconds), Duration::from_secs(grace));
+            assert_eq!(found, is_over, "{phase:?} for {seconds} of {grace} seconds");
+        }
+    }
+}
