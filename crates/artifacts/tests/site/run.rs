@@ -44,6 +44,8 @@ pub(crate) struct Run {
     backup: Option<Backup>,
     /// Whether the site may have stored files for another URL than a joining node has.
     has_had_new_url: bool,
+    /// The number of a machine that is never absent or removed.
+    needed_machine: Option<usize>,
     /// Counts the observations.
     turn: usize,
     /// A line for each step and each command that has ended.
@@ -88,12 +90,24 @@ pub(crate) fn run(scenario: &Scenario) -> Result<(), Failure> {
         versions: BTreeSet::new(),
         backup: None,
         has_had_new_url: false,
+        needed_machine: needed_machine(scenario),
         turn: 0,
         history: Vec::new(),
     };
     let verdict = scenario.steps.iter().try_for_each(|step| run.take(*step));
     let verdict = verdict.and_then(|()| run.clean_up());
     verdict.map_err(|violation| Failure { violation, history: run.history })
+}
+
+/// The only machine with room for the large file, if a command stores that.
+///
+/// Without it, leased slices fill the small caches, whose regions are shorter than a part, until even the ledger finds no room. Each of
+/// its writes then waits for seconds of real time, during which every simulated limit passes.
+fn needed_machine(scenario: &Scenario) -> Option<usize> {
+    let commands = scenario.steps.iter().copied().flat_map(Step::commands);
+    let has_large_file =
+        commands.flat_map(Command::stores).any(|version| version.repository == Repository::Large);
+    (scenario.setup.variety == Variety::OneLarge && has_large_file).then_some(1)
 }
 
 impl Run {
@@ -286,19 +300,12 @@ impl Run {
             Outcome::NoRoom => {
                 command.stores().iter().any(|version| version.repository == Repository::Large)
             }
-            Outcome::Failed(_) => self.may_fail(command) || self.lacks_large_member(command),
+            Outcome::Failed(_) => self.may_fail(command),
         };
         if has_succeeded {
             return Ok(());
         }
         Err(Invariant::Sound.broken("a command has no effect, although nothing hinders it"))
-    }
-
-    /// Whether the only machine with room for the files of a command is away or removed.
-    fn lacks_large_member(&self, command: Command) -> bool {
-        self.site.setup.variety == Variety::OneLarge
-            && command.stores().iter().any(|version| version.repository == Repository::Large)
-            && !self.site.machines.iter().any(|machine| machine.number == 1 && machine.is_present())
     }
 
     /// Whether a command may lack the service, or content that it builds on.

@@ -29,7 +29,7 @@ const NOTICE_TIME: Duration = Duration::from_secs(3);
 impl Run {
     pub(super) fn kill(&mut self, pick: Pick) -> Result<(), Violation> {
         let index = self.site.pick_present(pick);
-        let stays_down = self.site.can_spare_member();
+        let stays_down = self.can_spare(index);
         self.site.kill(index);
         if !stays_down {
             self.site.start_machine(index)?;
@@ -38,9 +38,15 @@ impl Run {
     }
 
     pub(super) fn cut_off(&mut self, pick: Pick) {
-        if self.site.can_spare_member() {
-            self.site.set_cut_off(self.site.pick_present(pick), true);
+        let index = self.site.pick_present(pick);
+        if self.can_spare(index) {
+            self.site.set_cut_off(index, true);
         }
+    }
+
+    fn can_spare(&self, index: usize) -> bool {
+        self.site.can_spare_member()
+            && self.needed_machine != Some(self.site.machines[index].number)
     }
 
     /// Each member must answer at once: with 503, or with the right bytes of a file that it may serve.
@@ -153,7 +159,7 @@ impl Run {
         let number = machine.number;
         let is_present = machine.is_present();
         let remaining = self.site.present().len() - usize::from(is_present);
-        if 2 * remaining < self.site.machines.len() {
+        if 2 * remaining < self.site.machines.len() || self.needed_machine == Some(number) {
             return Ok(());
         }
         let draining = self.download_during(|site| {

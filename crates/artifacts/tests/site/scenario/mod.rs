@@ -51,7 +51,7 @@ pub(crate) enum Step {
     Overtake(Pick, Pick, Version, LateAnswer),
     Wait(Duration),
 
-    /// The member stays down if the others are a majority, and otherwise starts again at once.
+    /// The member stays down if the others are a majority with room for the files, and otherwise starts again at once.
     Kill(Pick),
     CutOff(Pick),
     /// All members lose each other for a while, with or without `--serve-without-majority`.
