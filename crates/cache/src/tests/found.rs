@@ -86,6 +86,19 @@ fn a_removal_in_a_journal_block_that_cannot_be_read_is_not_undone() {
 }
 
 #[test]
+fn an_outage_of_the_disk_during_recovery_does_not_empty_the_cache() {
+    let mut world = world();
+    // The first two reads are those of the superblocks.
+    for after in 2..8 {
+        world.crash(Crash::Kill, 8);
+        let area = 0..world.layout.size;
+        world.start(Some(Fault { effect: Effect::ReadError, area, after, times: 20 }));
+        world.disk.heal();
+        assert!(world.read_whole(KEY), "after {after} reads");
+    }
+}
+
+#[test]
 fn an_extent_whose_record_was_lost_does_not_pass_for_the_next_one_in_its_place() {
     let mut world = world();
     assert!(world.store_plain("a/1", 3000));

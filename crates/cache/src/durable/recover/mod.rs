@@ -2,7 +2,7 @@
 //! objects.
 mod shrink;
 
-use std::io;
+use std::io::{self, IoSliceMut};
 
 use crate::config::{LEAST_INDEX_MEMORY, default_index_memory};
 use crate::device::Device;
@@ -138,18 +138,33 @@ struct State<'a> {
     layout: &'a Layout,
 }
 
-/// `None`: a sector cannot be read. That counts as damage to this copy, and there is a second one.
+/// `None`: a sector fails twice. That counts as damage to this copy, and there is a second one.
+///
+/// # Errors
+/// The disk fails as a whole. It may come back, and to go on would empty the cache for good.
 fn read_block(device: &dyn Device, offset: u64) -> io::Result<Option<Block>> {
     let mut block = BLANK;
-    match device.read_at(&mut block, offset) {
-        // The file is shorter than when it was formatted.
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Err(error),
-        Err(error) => {
-            tracing::warn!(offset, %error, "metadata cannot be read");
-            Ok(None)
+    for _ in 0..2 {
+        match device.read_at(&mut block, offset) {
+            Ok(()) => return Ok(Some(block)),
+            // The file is shorter than when it was formatted.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Err(error),
+            Err(error) if !reads_a_superblock(device) => return Err(error),
+            Err(error) => tracing::warn!(offset, %error, "metadata cannot be read"),
         }
-        Ok(()) => Ok(Some(block)),
     }
+    Ok(None)
+}
+
+/// Reads past the page cache, which has both copies since the file was opened.
+fn reads_a_superblock(device: &dyn Device) -> bool {
+    #[repr(align(4096))]
+    struct AlignedBlock(Block);
+
+    let mut block = AlignedBlock(BLANK);
+    [0, BLOCK_BYTES]
+        .into_iter()
+        .any(|offset| device.read_direct(&mut [IoSliceMut::new(&mut block.0)], offset).is_ok())
 }
 
 /// Loads a whole checkpoint, or returns a description of its damage.
