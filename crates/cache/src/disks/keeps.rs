@@ -116,8 +116,8 @@ impl Disks {
         let mut changed = Vec::new();
         for (slot, charge) in slots.into_iter().zip(charges) {
             let own = charge.applied_to(keep.clone());
-            let earlier = slot.cache.settled_keep(&keep.name).await.unwrap_or_default();
-            if earlier.as_ref() == Some(&own) {
+            let earlier = slot.cache.settled_keep(&keep.name).await;
+            if matches!(&earlier, Ok(Some(earlier)) if *earlier == own) {
                 continue;
             }
             let limit = match slot.cache.keep_limit() {
@@ -130,7 +130,10 @@ impl Disks {
                 undo(&keep.name, changed).await;
                 return Err(for_all(error, capacity, slot.capacity()));
             }
-            changed.push((&slot.cache, earlier));
+            // An unreadable keep cannot be put back, and a release would leave its objects to eviction.
+            if let Ok(earlier) = earlier {
+                changed.push((&slot.cache, earlier));
+            }
         }
         Ok(())
     }

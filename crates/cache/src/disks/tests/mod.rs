@@ -261,6 +261,24 @@ async fn a_keep_may_be_larger_than_each_disk_and_one_that_is_refused_changes_not
 }
 
 #[tokio::test]
+async fn a_change_that_fails_releases_no_keep_that_could_not_be_read() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let [(first, unreadable), (second, unwritable)] = ['a', 'b'].map(|name| {
+        let builder = builder(dir.path(), name).io(IoMode::Portable);
+        RawDiskCache::on_faulty_device(builder).expect("opens")
+    });
+    let roster = super::roster::Roster::default();
+    let policy = super::DiskPolicy::default();
+    let disks = Disks::new(Slot::new(first, 0), roster, Arc::default(), None, rank, policy);
+    disks.join(Slot::new(second, 1));
+    disks.keep(keep_of("kept", 0)).await.expect("kept");
+    unreadable.refuse_reads(0..u64::MAX);
+    unwritable.refuse(0..u64::MAX);
+    assert!(disks.amend(Keep { note: "changed".into(), ..keep_of("kept", 0) }).await.is_err());
+    assert!(disks.each().all(|disk| disk.kept_until("kept").is_some()));
+}
+
+#[tokio::test]
 async fn any_disk_may_take_all_frames_and_together_they_take_no_more() {
     let dir = tempfile::tempdir().expect("a folder");
     let disks = open(dir.path(), "ab").await;
