@@ -7,6 +7,8 @@ use straightway_cache::{CacheError, DiskWatch, Disks, Keep, Purge, Purged};
 use straightway_proxy::ResponseStore;
 use tokio::time::{Instant, sleep};
 
+use crate::error::KeepError;
+
 /// How long a list waits for the keys after a crash, and how often it looks.
 const COLLECTION_TIMEOUT: Duration = Duration::from_mins(1);
 const COLLECTION_CHECK: Duration = Duration::from_millis(100);
@@ -37,6 +39,15 @@ impl KeepStorage {
 
     pub(crate) async fn amend(&self, keep: Keep) -> Result<(), CacheError> {
         self.watch.limit(self.timeout, || self.disks.amend(keep)).await
+    }
+
+    /// Reads a keep at a start. The cache has left out the damaged ones, so the node must not go on without one that fails here.
+    pub(crate) async fn read_keep(&self, name: &str) -> Result<Option<Keep>, KeepError> {
+        self.disks.read_keep(name).await.map_err(|error| {
+            KeepError::MemberAway(format!(
+                "the ledger cannot be read ({error}); check the disk, and start again"
+            ))
+        })
     }
 
     /// Waits while the keys are being collected after a crash.

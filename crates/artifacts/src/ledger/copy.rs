@@ -481,22 +481,22 @@ async fn read_keeps(storage: &KeepStorage) -> Result<(FoundKeeps, FoundLedger), 
     let (record_names, other_names): (Vec<_>, Vec<_>) =
         storage.disks.keep_names().into_iter().partition(|name| StoredRecords::is_record(name));
     let replaying = async {
-        let records = StoredRecords::read(storage, record_names).await;
+        let records = StoredRecords::read(storage, record_names).await?;
         blocking(|| (replay(&records), records)).await
     };
     let reading = async {
         let mut found = FoundKeeps::default();
         found.protection.reserve_for(&other_names);
         for name in &other_names {
-            if let Ok(Some(keep)) = storage.disks.read_keep(name).await {
+            if let Some(keep) = storage.read_keep(name).await? {
                 found.add(keep);
             }
         }
-        found
+        Ok::<_, KeepError>(found)
     };
     let (replayed, found) = tokio::join!(replaying, reading);
     let (stored, records) = replayed?;
-    let found = FoundKeeps { records, ..found };
+    let found = FoundKeeps { records, ..found? };
     let (ledger, found) = blocking(|| (found.ledger_from(stored), found)).await?;
     Ok((found, ledger.ok_or(KeepError::NewerLedger)?))
 }

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use straightway_cache::{CacheError, Keep};
 use straightway_proxy::keep::KeySecret;
 
+use crate::error::KeepError;
 use crate::storage::KeepStorage;
 
 /// The version of the head and of the stream.
@@ -113,17 +114,16 @@ impl StoredRecords {
         None
     }
 
-    /// Leaves out the copies that are damaged.
-    pub(super) async fn read(storage: &KeepStorage, names: Vec<String>) -> Self {
+    pub(super) async fn read(storage: &KeepStorage, names: Vec<String>) -> Result<Self, KeepError> {
         let mut records = Self::default();
         for name in names {
             if !records.has_twin_of(&name)
-                && let Ok(Some(keep)) = storage.disks.read_keep(&name).await
+                && let Some(keep) = storage.read_keep(&name).await?
             {
                 records.0.insert(name, keep.note);
             }
         }
-        records
+        Ok(records)
     }
 
     /// Whether a record need not be read, because it is the second copy of a piece that is here.

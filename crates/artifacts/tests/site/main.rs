@@ -22,6 +22,8 @@ mod operator;
 mod oracle;
 mod overtaken;
 mod owners;
+#[cfg(target_env = "gnu")]
+mod read_errors;
 mod repeats;
 mod run;
 mod scenario;

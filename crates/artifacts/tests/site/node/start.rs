@@ -86,6 +86,20 @@ impl Node {
         Ok(Arc::new(node))
     }
 
+    /// Repeats the step of a start that follows the opening of the cache.
+    #[cfg(target_env = "gnu")]
+    pub(crate) async fn open_ledger(&self) -> Result<(), StartError> {
+        let storage = KeepStorage {
+            watch: self.disks.watch().clone(),
+            disks: self.disks.clone(),
+            timeout: TIMEOUT,
+            responses: ResponseStore::new(self.disks.clone()),
+            checks_file: PathBuf::new(),
+        };
+        Box::pin(SiteLedger::open(storage, None)).await?;
+        Ok(())
+    }
+
     pub(crate) fn set_serve_without_majority(&self, is_allowed: bool) {
         self.artifacts.set_serve_without_majority(is_allowed);
     }
