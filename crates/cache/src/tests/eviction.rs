@@ -1,7 +1,8 @@
 //! Which objects stay when space runs out.
 //!
 //! The policy adapts, so one lost or late ghost can change all later evictions. Every run is the same here: the secret of the hashes is
-//! fixed, and the reclaimer works only between the stores. `SIM_SEED` sets another secret, for which the bounds need not hold.
+//! fixed, no sorted keys are written, and the reclaimer works only between the stores. `SIM_SEED` sets another secret, for which the
+//! bounds need not hold.
 use std::ops::Range;
 use std::time::Instant;
 
@@ -17,7 +18,7 @@ const OBJECT: usize = 500 << 10;
 fn world() -> World {
     let seed = std::env::var("SIM_SEED").map_or(1, |seed| seed.parse().expect("a number"));
     let mut world = World::new(seed, SIZE as u64, Vec::new());
-    world.start(None);
+    world.start_without_sorted_keys();
     world
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake};
 use std::time::Duration;
 
-use straightway_testing::{PATIENCE, Random};
+use straightway_testing::{PATIENCE, Random, wait_until};
 use tokio::runtime::Runtime;
 
 use super::crash;
@@ -248,6 +248,17 @@ impl World {
         }
         self.cache().set_memory(self.memory);
         self.threads.wait_until_idle();
+    }
+
+    /// Starts the cache without the threads of the sorted keys, which take space at any time after a checkpoint.
+    pub(super) fn start_without_sorted_keys(&mut self) {
+        let opened = open_on(self.builder.clone(), self.disk.clone()).expect("opens");
+        let listing = opened.engine.listing.clone();
+        listing.keys.stop();
+        // Each of the threads holds the listing until it ends.
+        let holders = Arc::strong_count(&listing);
+        self.cache = Some(RawDiskCache::start(opened).expect("starts"));
+        wait_until("the threads of the keys end", || Arc::strong_count(&listing) == holders);
     }
 }
 
