@@ -1,4 +1,5 @@
 //! The certificate that the data listeners serve. Metrics and other members read it, and `server::tls` replaces it.
+use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
@@ -29,6 +30,11 @@ impl ServedCertificate {
         self.load().cert.first().map(|leaf| Bytes::from(leaf.to_vec()))
     }
 
+    /// The hosts that it is valid for, as URLs have them. A wildcard begins with `*.`.
+    pub(crate) fn names(&self) -> Vec<String> {
+        self.load().cert.first().and_then(|leaf| alternative_names(leaf)).unwrap_or_default()
+    }
+
     /// The earliest expiry in the chain as a Unix time, because clients also refuse an expired issuer.
     pub(crate) fn expires_s(&self) -> Option<u64> {
         self.load().cert.iter().filter_map(|certificate| not_after_s(certificate)).min()
@@ -48,7 +54,50 @@ fn not_after_s(certificate: &[u8]) -> Option<u64> {
     Some(since_epoch.as_secs())
 }
 
+/// Reads the DNS names and IP addresses in the extension `subjectAltName` (RFC 5280, 4.2.1.6).
+fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
+    /// The identifier 2.5.29.17.
+    const SUBJECT_ALT_NAME: &[u8] = &[0x55, 0x1d, 0x11];
+    const DNS_NAME: u32 = 2;
+    const IP_ADDRESS: u32 = 7;
+    let signed = fields(AnyRef::from_der(certificate).ok()?).next()?;
+    let extensions = AnyRef::from_der(fields(signed).last()?.value()).ok()?;
+    let extension = fields(extensions).find(|extension| {
+        fields(*extension).next().is_some_and(|id| id.value() == SUBJECT_ALT_NAME)
+    })?;
+    let names = AnyRef::from_der(fields(extension).last()?.value()).ok()?;
+    let hosts =
+        fields(names).filter_map(|name| match (name.tag().number().value(), name.value()) {
+            (DNS_NAME, text) => std::str::from_utf8(text).ok().map(str::to_ascii_lowercase),
+            (IP_ADDRESS, &[a, b, c, d]) => Some(Ipv4Addr::new(a, b, c, d).to_string()),
+            (IP_ADDRESS, bytes) => {
+                Some(format!("[{}]", Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?)))
+            }
+            _ => None,
+        });
+    Some(hosts.collect())
+}
+
 /// The fields of a sequence. Any other value has none.
 fn fields(sequence: AnyRef<'_>) -> impl Iterator<Item = AnyRef<'_>> {
     sequence.decode_as::<Vec<AnyRef<'_>>>().unwrap_or_default().into_iter()
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls_pki_types::CertificateDer;
+    use rustls_pki_types::pem::PemObject as _;
+
+    use super::alternative_names;
+
+    #[test]
+    fn the_names_and_addresses_of_a_certificate_are_read() {
+        let names =
+            |pem: &str| alternative_names(&CertificateDer::from_pem_slice(pem.as_bytes()).unwrap());
+        assert_eq!(
+            names(include_str!("../tests/fixtures/tls-cert.pem")).unwrap(),
+            ["localhost", "127.0.0.1"]
+        );
+        assert_eq!(names(include_str!("../tests/fixtures/tls-nameless.pem")), None);
+    }
 }

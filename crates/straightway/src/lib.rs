@@ -27,6 +27,7 @@ mod mirror_list;
 pub mod node;
 mod objects;
 pub mod probe;
+mod public_address;
 mod rates;
 mod served;
 pub mod server;

@@ -1,6 +1,6 @@
 //! The mirrors of a node with the setting that a client needs, for the start, `GET /` and `/api/mirrors`.
 use serde::Serialize;
-use straightway_proxy::redacted;
+use straightway_proxy::{PublicUrl, redacted};
 
 use crate::auth::Tokens;
 use crate::config::settings::{HostPattern, OriginAddress, RouteSettings};
@@ -22,22 +22,24 @@ pub(crate) struct ListedMirror {
 }
 
 impl ListedMirror {
-    /// `authority` is the host and port by which the client reaches the node. `None`: the route is no mirror.
-    pub(crate) fn of(
-        route: &RouteSettings,
-        tokens: &Tokens,
-        scheme: &str,
-        authority: &str,
-    ) -> Option<Self> {
+    /// `node` is the address by which the client reaches the node. `None`: the route is no mirror.
+    pub(crate) fn of(route: &RouteSettings, tokens: &Tokens, node: &PublicUrl) -> Option<Self> {
         let preset = route.mirror.as_ref()?.preset;
-        let (host, port) = split_port(authority);
+        let (host, port) = split_port(node.authority());
+        let has_other_host = route.host.as_ref().is_some_and(|pattern| !pattern.fits(host));
+        let base = if has_other_host || needs_root(route) {
+            node.without_prefix()
+        } else {
+            node.before(&route.path)
+        };
         let host = match &route.host {
             Some(own) if own.fits(host) => host.to_owned(),
             Some(HostPattern::Exact(own)) => own.clone(),
             Some(HostPattern::Below(end)) => format!("mirror{end}"),
             None => host.to_owned(),
         };
-        let url = format!("{scheme}://{host}{port}{}", route.path.trim_end_matches('/'));
+        let path = route.path.trim_end_matches('/');
+        let url = format!("{}://{host}{port}{}{path}", base.scheme(), base.prefix());
         Some(Self {
             kind: preset.about().name,
             path: route.path.clone(),
@@ -56,6 +58,11 @@ impl ListedMirror {
             .chain(login)
             .collect()
     }
+}
+
+/// Whether the usual clients of a route cannot put a prefix before its path, as with the `/v2/` of a registry.
+pub(crate) fn needs_root(route: &RouteSettings) -> bool {
+    route.mirror.as_ref().is_some_and(|mirror| mirror.preset.about().has_fixed_path)
 }
 
 /// The routes that requests can reach.
@@ -106,7 +113,8 @@ mod tests {
             ("*.cache.example", "a.cache.example:80", "a.cache.example:80"),
         ] {
             route.host = host.parse().ok();
-            let listed = ListedMirror::of(&route, &tokens, "http", authority).expect("a mirror");
+            let node = PublicUrl::of_host(false, authority).expect("a host");
+            let listed = ListedMirror::of(&route, &tokens, &node).expect("a mirror");
             assert_eq!(listed.url, format!("http://{expected}/github"));
         }
     }

@@ -13,7 +13,6 @@ mod start;
 pub(crate) use checks::check_start;
 pub use error::NodeError;
 pub use member::Membership;
-pub(crate) use names::host_name;
 pub(crate) use run::run_from;
 pub use run::{run, run_with};
 pub use start::{Node, Ready};

@@ -1,6 +1,7 @@
 //! Decodes and rewrites a document as it arrives from the origin.
 use std::sync::Arc;
 
+use futures_util::{StreamExt as _, stream};
 use http::header::{
     ACCEPT_ENCODING, ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, ETAG,
     IF_NONE_MATCH, IF_RANGE, RANGE,
@@ -10,6 +11,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode, percent_encode};
 use straightway_caching::resolve_reference;
 use straightway_mirrors::{DocumentFilter, LinkMap, Rewrite, Rewriter};
 
+use crate::body::delivery::stream::Delivery;
 use crate::request::ProxyRequest;
 use crate::route::Route;
 use crate::upstream::{OriginBody, OriginError};
@@ -75,6 +77,26 @@ pub(super) fn link_map(request: &ProxyRequest, rewrite: Rewrite, url: Uri) -> Li
         let path = route.path_for_client(&resolve_reference(&url, link.as_bytes())?)?;
         Some(format!("{node}{path}{fragment}"))
     })
+}
+
+/// A body that is rewritten on its way to one client.
+pub(super) fn rewriting(body: Delivery, rewriter: Rewriter) -> Delivery {
+    let state = Some((body, rewriter));
+    let chunks = stream::try_unfold(state, |state| async move {
+        let Some((mut body, mut rewriter)) = state else { return Ok(None) };
+        let mut out = Vec::new();
+        while let Some(bytes) = body.next().await {
+            rewriter.push(&bytes?, &mut out);
+            // A long document must not hold up the thread's other clients.
+            tokio::task::coop::consume_budget().await;
+            if !out.is_empty() {
+                return Ok(Some((out.into(), Some((body, rewriter)))));
+            }
+        }
+        rewriter.finish(&mut out);
+        Ok((!out.is_empty()).then(|| (out.into(), None)))
+    });
+    Delivery::of_stream(chunks, None)
 }
 
 /// The tag for a body that the node has changed. It is weak, and holds the origin's.

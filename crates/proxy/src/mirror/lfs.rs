@@ -69,7 +69,7 @@ pub(crate) async fn answer_batch(
     };
     let (route, own) = (&request.route, request.headers.get(AUTHORIZATION));
     let login = own.or(request.client.token.as_ref()).and_then(|login| login.to_str().ok());
-    let url = format!("{}{}{repository}", request.node_url(), route.settings.path);
+    let url = format!("{}{}{repository}", request.public_url(), route.settings.path);
     if batch.count() * (url.len() + login.map_or(0, str::len)) > MAX_REPEATED_BYTES {
         return Ok(too_long());
     }

@@ -15,7 +15,8 @@
 //!
 //! A network thread remembers its answers ([`hot`]), so a repeated request takes none of these steps.
 //!
-//! A document is rewritten before it is stored (`document.rs`), so a hit copies nothing. `learn.rs` stores the lists and names that the
+//! A document is rewritten before it is stored (`document.rs`), so a hit copies nothing, unless its client
+//! needs other links (`public_links.rs`). `learn.rs` stores the lists and names that the
 //! next outage needs, and `visit/substitutes.rs` answers from them and from the records of artifacts (`recorded.rs`).
 //! They are read under the client's own keys (`reader.rs`), so they open
 //! nothing that the client could not ask for.
@@ -36,6 +37,7 @@ mod lfs_links;
 mod lists;
 pub(crate) mod page_spans;
 mod paths_info;
+mod public_links;
 pub(crate) mod pulls;
 pub(crate) mod query;
 mod reader;

@@ -4,6 +4,8 @@ use std::sync::Arc;
 
 use http::HeaderValue;
 
+use crate::public_url::PublicUrl;
+
 /// What the server knows about the client of a request.
 #[derive(Debug, Clone, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "independent facts")]
@@ -12,6 +14,8 @@ pub struct ClientInfo {
     pub address: Option<IpAddr>,
     /// Whether the client uses HTTPS, by the same report.
     pub is_https: bool,
+    /// The address by which the client reaches the node, if that is not the scheme and host of its request.
+    pub public_url: Option<Arc<PublicUrl>>,
     /// Whether another member of the cluster asks, because this one owns the response.
     pub is_member: bool,
     /// Whether the host of a `POST` is an address that the node listens on, so that the client has not made it up.

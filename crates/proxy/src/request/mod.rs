@@ -3,6 +3,7 @@ mod client;
 pub(crate) mod listed;
 pub(crate) mod mirrored;
 mod own_fields;
+mod public;
 mod s3_signature;
 pub(crate) mod stripe;
 
@@ -135,7 +136,7 @@ impl ProxyRequest {
         } else {
             Uri::try_from(&*route.url_of(&target.key)).unwrap_or(uri)
         };
-        Self {
+        let mut request = Self {
             route,
             target,
             original,
@@ -152,7 +153,9 @@ impl ProxyRequest {
             origin: None,
             redirect: LastRedirect::default(),
             upstream: OnceLock::new(),
-        }
+        };
+        request.prepare_public_rewrite();
+        request
     }
 
     /// The route that takes it.
@@ -308,7 +311,7 @@ impl ProxyRequest {
         redacted(url.split('?').next().unwrap_or(url))
     }
 
-    /// The scheme and host by which the client reaches the node.
+    /// The scheme and host that the request names. Links have them until the response is sent.
     pub(crate) fn node_url(&self) -> String {
         let host =
             self.original.host.to_str().ok().filter(|host| {

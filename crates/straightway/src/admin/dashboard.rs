@@ -58,6 +58,15 @@ mod tests {
     use straightway_proxy::{Reason, Served};
 
     #[test]
+    fn the_page_loads_its_files_below_any_prefix() {
+        assert!(
+            ["href=\"/", "src=\"/"]
+                .iter()
+                .all(|link| !include_str!("dashboard/index.html").contains(link))
+        );
+    }
+
+    #[test]
     fn the_page_knows_each_reason_and_result() {
         let reasons = include_str!("dashboard/reasons.js");
         for name in Reason::ALL.map(Reason::name) {

@@ -5,11 +5,12 @@ use super::query::{bad, parameters, unknown};
 use crate::config::settings::has_host_characters;
 use crate::http::problem::Problem;
 use crate::mirror_list::{ListedMirror, reachable, split_port};
+use crate::public_address;
 use crate::state::NodeState;
 
 /// A host without a port gets that of the first data listener.
 pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
-    let (scheme, listener) = node.url.split_once("://").unwrap_or(("http", "localhost"));
+    let listener = node.url.split_once("://").map_or("localhost", |(_, listener)| listener);
     let mut authority = listener.to_owned();
     for parameter in parameters(query) {
         match parameter? {
@@ -24,10 +25,12 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
             (name, _) => return Err(unknown(name, "host")),
         }
     }
+    let url = public_address::suggested(node, &authority);
     let routes = node.proxied().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
     let routes = reachable(routes.iter().map(|route| &route.settings));
-    let listed = routes
-        .into_iter()
-        .filter_map(|route| ListedMirror::of(route, &node.tokens, scheme, &authority));
-    Ok(json!({ "mirrors": listed.collect::<Vec<_>>() }))
+    let listed =
+        routes.into_iter().filter_map(|route| ListedMirror::of(route, &node.tokens, url.as_ref()?));
+    Ok(
+        json!({ "url": url.as_ref().map(ToString::to_string), "mirrors": listed.collect::<Vec<_>>() }),
+    )
 }

@@ -13,8 +13,8 @@ const GROUPS: &[(&str, &str)] = &[
     ),
     (
         "Listeners and connections",
-        "listen listen-plain admin monitor s3 tls-cert tls-key http2 host workers max-connections header-timeout send-timeout idle-timeout \
-         drain-timeout",
+        "listen listen-plain admin monitor s3 tls-cert tls-key http2 host public-url workers max-connections header-timeout send-timeout \
+         idle-timeout drain-timeout",
     ),
     (
         "The cache",

@@ -1,13 +1,11 @@
 //! What the start of a node says about its mirrors.
-use std::net::SocketAddr;
-
 use straightway_mirrors::Preset;
+use straightway_proxy::PublicUrl;
 
 use crate::auth::Tokens;
 use crate::config::settings::RouteSettings;
 use crate::config::units::human_bytes;
 use crate::mirror_list::{self, ListedMirror};
-use crate::node::host_name;
 
 /// A mirror of models or images should store files of this size.
 const LARGE_FILE_BYTES: u64 = 8 << 30;
@@ -21,16 +19,9 @@ fn reachable(routes: &[RouteSettings]) -> impl Iterator<Item = (&RouteSettings, 
         .filter_map(|route| Some((route, route.mirror.as_ref()?.preset)))
 }
 
-/// The lines for each mirror: its origins, and the setting of a client that reaches the node at `listener`.
-pub(super) fn lines(
-    routes: &[RouteSettings],
-    tokens: &Tokens,
-    scheme: &str,
-    listener: SocketAddr,
-) -> Vec<String> {
-    let authority = authority(listener);
-    let listed = reachable(routes)
-        .filter_map(|(route, _)| ListedMirror::of(route, tokens, scheme, &authority));
+/// The lines for each mirror: its origins, and the setting of a client that reaches the node at `url`.
+pub(super) fn lines(routes: &[RouteSettings], tokens: &Tokens, url: &PublicUrl) -> Vec<String> {
+    let listed = reachable(routes).filter_map(|(route, _)| ListedMirror::of(route, tokens, url));
     listed.flat_map(|mirror| mirror.lines()).collect()
 }
 
@@ -54,28 +45,5 @@ pub(super) fn warn_of_small_cache(routes: &[RouteSettings], max_object: u64, is_
             human_bytes(limit),
             human_bytes(LARGE_FILE_BYTES),
         );
-    }
-}
-
-/// The host and port that a client has to name.
-fn authority(listener: SocketAddr) -> String {
-    if listener.ip().is_unspecified() {
-        format!("{}:{}", host_name(), listener.port())
-    } else {
-        listener.to_string()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn clients_are_given_a_host_that_they_can_use() {
-        let named = |address: &str| authority(address.parse().expect("good"));
-        assert_eq!(named("[::1]:80"), "[::1]:80");
-        for all in ["0.0.0.0:80", "[::]:80"] {
-            assert_eq!(named(all), format!("{}:80", host_name()));
-        }
     }
 }

@@ -297,9 +297,8 @@ fn announce(
     for line in super::routes::lines(routes) {
         writeln!(out, "{}", harmless(&straightway_proxy::redacted(&line)))?;
     }
-    let listener = ready.data.first().map(|address| (scheme, address));
-    if let Some((scheme, address)) = listener.or(ready.plain.first().map(|plain| ("http", plain))) {
-        for line in mirrors::lines(routes, tokens, scheme, *address) {
+    if let Some(url) = &ready.public_url {
+        for line in mirrors::lines(routes, tokens, url) {
             writeln!(out, "{line}")?;
         }
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use straightway_cache::{IoMode, ZeroCopyConfig};
 use straightway_cluster::Start;
 use straightway_codec::OptimizerMode;
+use straightway_proxy::PublicUrl;
 use straightway_proxy::route::{NoProxy, OutgoingProxy, RouteTls};
 
 use super::settings::{
@@ -51,6 +52,7 @@ pub(crate) struct Listeners {
 #[derive(Debug, Clone)]
 pub(crate) struct Requests {
     pub(crate) hosts: Vec<ServedHost>,
+    pub(crate) public_url: Option<PublicUrl>,
     pub(crate) keep_headers: KeptHeaders,
     pub(crate) trust_proxy: Vec<Network>,
     pub(crate) client_limits: ClientLimits,
@@ -209,6 +211,7 @@ impl Settings {
             s3,
             http1_only,
             hosts,
+            public_url,
             keep_headers,
             keep_size,
             size_share,
@@ -259,7 +262,7 @@ impl Settings {
                 http1_only,
                 proxy_protocol,
             },
-            requests: Requests { hosts, keep_headers, trust_proxy, client_limits },
+            requests: Requests { hosts, public_url, keep_headers, trust_proxy, client_limits },
             storage: Storage {
                 path: cache,
                 disks,

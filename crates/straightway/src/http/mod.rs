@@ -35,6 +35,7 @@ pub mod problem;
 mod protocol_rules;
 mod protocols;
 pub(crate) mod proxied;
+mod public;
 pub(crate) mod purge;
 mod put;
 pub(crate) mod request_body;

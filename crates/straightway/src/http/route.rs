@@ -18,7 +18,8 @@ use super::exchange::{Exchange, Phase};
 use super::problem::Problem;
 use super::request_body::RequestBody;
 use super::{
-    admission, command, date, delete, get, host, protocols, proxied, purge, put, s3, welcome,
+    admission, command, date, delete, get, host, protocols, proxied, public, purge, put, s3,
+    welcome,
 };
 use crate::access_log::Record;
 use crate::boxed;
@@ -77,12 +78,15 @@ async fn respond(
         }
         return Ok(s3::respond(exchange, parts).await);
     }
+    let had_prefix = public::strip_prefix(exchange.node(), parts);
     let refused = admission::examine(exchange, parts);
+    let changes_links = public::note(exchange, parts, had_prefix);
     let refused = match (refused, exchange.node().proxied()) {
         (Some(problem), _) => Some(problem),
         (None, None) => refuse(exchange, parts),
         (None, Some(origins)) => {
             if body.is_end_stream()
+                && !changes_links
                 && let Some(response) = proxied::plain::answer(exchange, origins, parts).await
             {
                 return Ok(response);

@@ -3,12 +3,12 @@ use bytes::Bytes;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, Uri};
+use straightway_proxy::PublicUrl;
 
 use super::body::Body;
 use super::exchange::Exchange;
 use super::problem::Problem;
-use super::{admission, proxied};
-use crate::config::settings::has_host_characters;
+use super::{admission, proxied, public};
 use crate::mirror_list::{ListedMirror, origins, reachable};
 
 /// The page, with the mirrors that this client may read. `refused` is the answer that the path would get by itself. `None`: the
@@ -27,18 +27,17 @@ pub(super) fn answer(
     let is_wanted = matches!(parts.method, Method::GET | Method::HEAD)
         && parts.uri.query().is_none()
         && refused.is_none_or(is_about_rights)
-        && !host.is_empty()
-        && has_host_characters(host)
         && !node.manner("").web
         && routes.iter().all(|route| route.settings.mirror.is_some());
     if !is_wanted {
         return None;
     }
-    let scheme = if exchange.is_https() { "https" } else { "http" };
+    let named = PublicUrl::of_host(exchange.is_https(), host)?;
+    let url = public::noted(parts).unwrap_or(&named);
     let (mut text, mut anonymous) = (String::new(), parts.clone());
     anonymous.headers.remove(AUTHORIZATION);
     for route in reachable(routes.iter().map(|route| &route.settings)) {
-        let mut mirror = ListedMirror::of(route, &node.tokens, scheme, host)?;
+        let mut mirror = ListedMirror::of(route, &node.tokens, url)?;
         if may_read(exchange, parts, &mirror) == Some(true) {
             mirror.origin = origins(route, !node.tokens.exist());
             // A client in `allow_clients` needs no token.

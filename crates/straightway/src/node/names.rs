@@ -1,6 +1,12 @@
 //! The name and the address by which others know a node.
 use std::net::SocketAddr;
 
+use straightway_proxy::PublicUrl;
+
+use crate::config::settings::ServedHost;
+use crate::public_address;
+use crate::state::NodeState;
+
 /// The address of the first data listener.
 pub(super) fn url(data: &[SocketAddr], tls: bool) -> String {
     let scheme = if tls { "https" } else { "http" };
@@ -8,6 +14,36 @@ pub(super) fn url(data: &[SocketAddr], tls: bool) -> String {
 }
 
 /// The name of a node whose settings have none: that of the machine.
-pub(crate) fn host_name() -> String {
+pub(super) fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
+}
+
+/// The address that the start suggests to the clients of the first listener.
+pub(super) fn public_url(node: &NodeState, listener: Option<&SocketAddr>) -> Option<PublicUrl> {
+    public_address::suggested(node, &authority(*listener?, &node.requests.hosts))
+}
+
+/// The host and port by which a client probably reaches a listener. `hosts` are the names of `--host`.
+fn authority(listener: SocketAddr, hosts: &[ServedHost]) -> String {
+    if !listener.ip().is_unspecified() {
+        // The zone of an IPv6 address means nothing on another machine.
+        return SocketAddr::new(listener.ip(), listener.port()).to_string();
+    }
+    let host = hosts.first().map_or_else(host_name, |host| host.as_str().to_owned());
+    format!("{host}:{}", listener.port())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clients_are_given_a_host_that_they_can_use() {
+        let service = [ServedHost::new("service").unwrap()];
+        assert_eq!(authority("[::1]:80".parse().unwrap(), &service), "[::1]:80");
+        for all in ["0.0.0.0:80", "[::]:80"] {
+            assert_eq!(authority(all.parse().unwrap(), &[]), format!("{}:80", host_name()));
+            assert_eq!(authority(all.parse().unwrap(), &service), "service:80");
+        }
+    }
 }

@@ -9,6 +9,7 @@ use straightway_artifacts::cluster::{ClusterLink, ReplicationSettings};
 use straightway_artifacts::{Artifacts, KeepError, MemberFolder, SiteLedger, spared_on_disk};
 use straightway_cache::{CacheError, CacheInfo, MemoryStats, Observer};
 use straightway_cluster::Cluster;
+use straightway_proxy::PublicUrl;
 use straightway_proxy::tls_config;
 use tokio::task::JoinHandle;
 
@@ -16,7 +17,7 @@ use super::checks::check_exposure;
 use super::error::NodeError;
 use super::first_share::FirstShare;
 use super::member::{ClusterRuntime, Membership, cluster_config, join, limit_catalogue};
-use super::names::{host_name, url};
+use super::names::{host_name, public_url, url};
 use super::reload::Reloader;
 use super::sockets::{EarlyListeners, Sockets, local};
 use crate::access_log::AccessLogger;
@@ -42,6 +43,8 @@ use crate::storage::Storage;
 pub struct Ready {
     /// Data listeners, with the ports that were taken for port 0.
     pub data: Vec<SocketAddr>,
+    /// The address for the clients' settings.
+    pub(crate) public_url: Option<PublicUrl>,
     /// Admin listener.
     pub admin: SocketAddr,
     /// The listener with only the health checks and the metrics.
@@ -174,6 +177,7 @@ impl Node {
             pulls = Some(SavedTables::open(origins.clone(), &data_dir).await);
         }
         let ready = Ready {
+            public_url: public_url(&state, data_addresses.first().or(plain_addresses.first())),
             data: data_addresses,
             admin: local(&admin_listener)?,
             monitor: monitor.as_ref().map(local).transpose()?,

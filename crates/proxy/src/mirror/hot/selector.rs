@@ -37,7 +37,7 @@ impl<'a> RequestSelector<&'a [u8]> {
         let token = client.shown_token.as_ref().map(HeaderValue::as_bytes);
         // Each pull notes the name of its token.
         let is_told_apart = client.token_name.is_none() || token.is_some();
-        (is_told_apart && !client.is_member)
+        (is_told_apart && !client.is_member && client.public_url.is_none())
             .then(|| Self { authorization: token.or(selector.authorization), ..selector })
     }
 

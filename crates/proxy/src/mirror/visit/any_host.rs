@@ -2,15 +2,13 @@
 //! the service's own text stored. In an outage, that is rewritten for each client.
 use std::sync::Arc;
 
-use futures_util::{StreamExt as _, stream};
 use http::header::{CONTENT_LENGTH, ETAG, LAST_MODIFIED};
 use http::{HeaderMap, Method, StatusCode};
 use straightway_mirrors::{Form, Resource, Rewriter};
 
 use super::{Answer, Visit};
-use crate::body::delivery::stream::Delivery;
 use crate::cache::response::{ProxyBody, ProxyResponse};
-use crate::mirror::document::link_map;
+use crate::mirror::document::{link_map, rewriting};
 use crate::mirror::reader::NodePath;
 use crate::request::mirrored::{MirrorStep, Mirrored};
 use crate::request::{FOR_ANY_HOST, ProxyRequest, WARMING};
@@ -59,22 +57,8 @@ impl Visit<'_> {
         let url =
             located.url_of(&self.client.route, &located.target.key).parse().unwrap_or_default();
         let links = link_map(self.client, rewrite, url);
-        let state = Some((body, Rewriter::new(rewrite, "application/json", links)));
-        let chunks = stream::try_unfold(state, |state| async move {
-            let Some((mut body, mut rewriter)) = state else { return Ok(None) };
-            let mut out = Vec::new();
-            while let Some(bytes) = body.next().await {
-                rewriter.push(&bytes?, &mut out);
-                // A long document must not hold up the thread's other clients.
-                tokio::task::coop::consume_budget().await;
-                if !out.is_empty() {
-                    return Ok(Some((out.into(), Some((body, rewriter)))));
-                }
-            }
-            rewriter.finish(&mut out);
-            Ok((!out.is_empty()).then(|| (out.into(), None)))
-        });
-        response.body = ProxyBody::Stream(Delivery::of_stream(chunks, None));
+        let rewriter = Rewriter::new(rewrite, "application/json", links);
+        response.body = ProxyBody::Stream(rewriting(body, rewriter));
         response
     }
 }

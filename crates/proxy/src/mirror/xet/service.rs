@@ -323,7 +323,7 @@ fn route_name(route: &Route) -> String {
 }
 
 fn mirror_url(request: &ProxyRequest) -> String {
-    format!("{}{}", request.node_url(), request.route.settings.path)
+    format!("{}{}", request.public_url(), request.route.settings.path)
 }
 
 fn login_of(request: &ProxyRequest) -> TicketLogin {

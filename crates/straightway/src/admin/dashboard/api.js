@@ -14,7 +14,8 @@ export function withQuery(path, params) {
 export async function ask(path, { method = "GET", body, signal } = {}) {
   const shown = token();
   const headers = { "Content-Type": "application/json", ...(shown && { Authorization: `Bearer ${shown}` }) };
-  const answer = await fetch(path, { method, headers, body: body && JSON.stringify(body), signal }).catch(() => null);
+  // Relative to the page, which may be below a prefix of a proxy.
+  const answer = await fetch(`.${path}`, { method, headers, body: body && JSON.stringify(body), signal }).catch(() => null);
   const json = await answer?.json().catch(() => null);
   if (answer?.ok && json) return json;
   if (answer?.status === 401 && shown === token()) {

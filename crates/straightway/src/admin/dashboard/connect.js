@@ -3,14 +3,19 @@ import { ask, dataUrl, withQuery } from "./api.js";
 import { $, breakable, button, element, tell, update } from "./dom.js";
 
 let askedFor = null;
+let suggestedUrl = null;
 
-// Asks again only if the node's address or its routes have changed.
+// The address for clients, with a slash at its end.
+export const publicUrl = (stats) => (suggestedUrl ? `${suggestedUrl}/` : dataUrl(stats).href);
+
+// Asks again only if the node's address, certificate or routes have changed.
 export async function showMirrors(stats) {
   const { host } = dataUrl(stats);
-  const wanted = JSON.stringify([host, Object.entries(stats.routes.by_route).map(([name, { kind, origins }]) => [name, kind, origins])]);
+  const wanted = JSON.stringify([host, stats.tls, Object.entries(stats.routes.by_route).map(([name, { kind, origins }]) => [name, kind, origins])]);
   if (wanted === askedFor) return;
   askedFor = wanted;
   const answer = await ask(withQuery("/api/mirrors", { host })).catch(() => null);
+  suggestedUrl = answer?.url;
   if (!answer) askedFor = null;
   else update($("mirrors"), answer.mirrors.map(item));
 }

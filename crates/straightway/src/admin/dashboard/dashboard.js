@@ -71,7 +71,7 @@ function onFeedState(state) {
 function listen() {
   feed?.close();
   const onEvent = (event) => (event.kind === "stats" ? say($("node"), event.node) : logEvent(event));
-  feed = new Feed("/events", { token: token(), onEvent, onState: onFeedState });
+  feed = new Feed("./events", { token: token(), onEvent, onState: onFeedState });
 }
 
 for (const name in VIEWS) aim($(`tab-${name}`), name);

@@ -1,5 +1,6 @@
 // The tiles of the overview, the space of the cache and its disks, and the first steps for an empty cache.
-import { dataUrl, isOffline } from "./api.js";
+import { isOffline } from "./api.js";
+import { publicUrl } from "./connect.js";
 import { $, badge, breakable, element, meter, row, say, update } from "./dom.js";
 import { bytes, count, micros, number, percent, rate } from "./format.js";
 import { RESULTS, hitRatio, share, sum } from "./results.js";
@@ -67,7 +68,7 @@ export function showFirstSteps(stats, routed) {
   const routes = Object.entries(stats.routes.by_route);
   // These steps need an origin.
   $("first").hidden = isOffline(stats) || stats.cache.objects > 0 || stats.cluster?.objects > 0 || routes.some(([, { requests }]) => sum(requests) > 0);
-  const { href } = dataUrl(stats);
+  const href = publicUrl(stats);
   if (!routed) {
     say($("first-why"), "The cache is empty, and the node has no routes. Store a file:");
     say($("first-how"), `curl -T notes.txt ${href}notes.txt`);

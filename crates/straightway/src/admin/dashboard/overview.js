@@ -31,8 +31,8 @@ function draw() {
   showSpace(history, stats, routed ? countedObjects() : stats.cache.objects, range.textContent);
   showDisks(stats);
   showCharts(history, routed);
-  if (!routed) return;
   showMirrors(stats);
+  if (!routed) return;
   showRoutes(history, stats);
   showReasons(history.routes);
 }

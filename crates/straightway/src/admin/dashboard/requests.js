@@ -22,7 +22,7 @@ function subscribe() {
   feed = null;
   $("live-pause").textContent = isPaused ? "Resume" : "Pause";
   if (isPaused) say($("live-said"), "Paused. Requests are not recorded meanwhile.");
-  if (isOpen && !isPaused && !document.hidden) feed = new Feed(path, { token: token(), onEvent: take, onState: tell });
+  if (isOpen && !isPaused && !document.hidden) feed = new Feed(`.${path}`, { token: token(), onEvent: take, onState: tell });
 }
 
 async function tell(state) {

@@ -63,6 +63,9 @@ options! {
         /// Further name of this node in absolute request targets (`GET http://NAME/KEY`); repeatable
         #[arg(env = "STRAIGHTWAY_HOST", value_name = "NAME", value_delimiter = ',')]
         host: Vec<String>, Restart => more.hosts.push(ServedHost::new(clean(text))?),
+        /// Address by which clients reach this node, such as `https://mirror.example/prefix`, for links and the clients' settings
+        #[arg(env = "STRAIGHTWAY_PUBLIC_URL", value_name = "URL")]
+        public_url: Option<String>, Restart => more.public_url = Some(clean(text).parse()?),
         /// Further header of a PUT that is stored and returned to readers; repeatable
         #[arg(env = "STRAIGHTWAY_KEEP_HEADER", value_name = "NAME", value_delimiter = ',')]
         keep_header: Vec<String>, Restart => more.keep_headers.add(clean(text))?,

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use http::HeaderName;
+use straightway_proxy::PublicUrl;
 use straightway_proxy::route::{NoProxy, OutgoingProxy, RouteTls};
 
 use super::{
@@ -26,6 +27,8 @@ pub struct MoreSettings {
     pub http1_only: bool,
     /// Names of this node in absolute request targets, besides its addresses, `localhost` and the machine's name.
     pub hosts: Vec<ServedHost>,
+    /// The address by which clients reach the node.
+    pub(crate) public_url: Option<PublicUrl>,
     /// Headers of a PUT that are kept, besides the usual ones.
     pub keep_headers: KeptHeaders,
     /// Whether an existing cache keeps its size: [`NodeSettings::size`](super::NodeSettings::size) is then that of a new

@@ -19,6 +19,7 @@ use crate::http::digest::{self, REPR_DIGEST};
 use crate::http::exchange::Exchange;
 use crate::http::key;
 use crate::http::problem::Problem;
+use crate::http::public;
 use crate::http::request_body::RequestBody;
 use crate::http::text::sha256;
 
@@ -111,7 +112,9 @@ impl Place {
         }
         let scheme = if exchange.is_https() { "https" } else { "http" };
         let path = parts.uri.path().strip_suffix(BATCH).unwrap_or_default();
-        Ok(Self { node: format!("{scheme}://{host}"), path: format!("{path}/") })
+        let node =
+            public::noted(parts).map_or_else(|| format!("{scheme}://{host}"), ToString::to_string);
+        Ok(Self { node, path: format!("{path}/") })
     }
 
     /// The entry for one object in the answer.

@@ -8,6 +8,7 @@ use http::header::{ALLOW, HeaderName};
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use straightway_cache::ObjectMeta;
+use straightway_proxy::PublicUrl;
 
 use super::messages::{document, keys_of, read};
 use crate::auth::Act;
@@ -18,6 +19,7 @@ use crate::http::conditional::format_date;
 use crate::http::etag;
 use crate::http::exchange::Exchange;
 use crate::http::problem::Problem;
+use crate::http::public;
 use crate::http::request_body::RequestBody;
 use crate::http::text::{escaped, path};
 use crate::objects::Objects;
@@ -54,7 +56,7 @@ pub(super) async fn propfind(
     let node = exchange.node();
     read(exchange, body, MAX_BODY_BYTES).await?;
     for key in keys {
-        if let Some(answer) = describe(node, &parts.headers, key, depth).await? {
+        if let Some(answer) = describe(node, parts, key, depth).await? {
             return Ok(answer);
         }
     }
@@ -64,12 +66,13 @@ pub(super) async fn propfind(
 /// Describes an object or a folder; `None`: there is neither.
 async fn describe(
     node: &NodeState,
-    headers: &HeaderMap,
+    parts: &Parts,
     mut key: String,
     depth: Depth,
 ) -> Result<Option<Response<Body>>, Problem> {
     let objects = &node.objects;
-    let mut answer = Answer::new();
+    let headers = &parts.headers;
+    let mut answer = Answer::new(public::noted(parts).map_or("", PublicUrl::prefix));
     if !key.is_empty() && !key.ends_with('/') {
         if let Some(object) = objects.stat(&key).await? {
             answer.add(&key, Some(&object));
@@ -126,7 +129,7 @@ pub(super) async fn make_collection(
     }
     for key in keys_of(parts.uri.path())? {
         let key = key.strip_suffix('/').unwrap_or(&key).to_owned();
-        if describe(exchange.node(), &parts.headers, key, Depth::Zero).await?.is_some() {
+        if describe(exchange.node(), parts, key, Depth::Zero).await?.is_some() {
             // The status for an existing resource (RFC 4918 §9.3.1).
             return Err(Problem::method(METHODS));
         }
@@ -137,17 +140,26 @@ pub(super) async fn make_collection(
 }
 
 /// A multi-status document.
-struct Answer(String);
+struct Answer {
+    xml: String,
+    /// That of the public address.
+    prefix: String,
+}
 
 impl Answer {
-    fn new() -> Self {
-        Self("<?xml version=\"1.0\" encoding=\"utf-8\"?>\n<D:multistatus xmlns:D=\"DAV:\">".into())
+    fn new(prefix: &str) -> Self {
+        let xml = "<?xml version=\"1.0\" encoding=\"utf-8\"?>\n<D:multistatus xmlns:D=\"DAV:\">";
+        Self { xml: xml.to_owned(), prefix: prefix.to_owned() }
     }
 
     /// Adds an object, or the folder with this key.
     fn add(&mut self, key: &str, object: Option<&ObjectMeta>) {
-        let xml = &mut self.0;
-        let _ = write!(xml, "\n<D:response><D:href>/{}</D:href><D:propstat><D:prop>", path(key));
+        let Self { xml, prefix } = self;
+        let _ = write!(
+            xml,
+            "\n<D:response><D:href>{prefix}/{}</D:href><D:propstat><D:prop>",
+            path(key)
+        );
         match object {
             None => {
                 // sccache stops writing if a folder has no date. It has none of its own: its list is made now.
@@ -196,7 +208,7 @@ impl Answer {
                     self.add(&key, child.object.as_ref());
                 }
             }
-            if self.0.len() > MAX_ANSWER_BYTES {
+            if self.xml.len() > MAX_ANSWER_BYTES {
                 // A client that got a partial list would treat the missing entries as deleted.
                 let detail = "the folder has more objects than one answer holds; list a folder below it, or use --web";
                 return Err(Problem::new(StatusCode::INSUFFICIENT_STORAGE, detail));
@@ -209,7 +221,7 @@ impl Answer {
     }
 
     fn finish(mut self) -> Response<Body> {
-        self.0.push_str("\n</D:multistatus>\n");
-        document(StatusCode::MULTI_STATUS, "application/xml; charset=utf-8", self.0)
+        self.xml.push_str("\n</D:multistatus>\n");
+        document(StatusCode::MULTI_STATUS, "application/xml; charset=utf-8", self.xml)
     }
 }

@@ -29,8 +29,11 @@ pub(super) async fn respond(
     response: Result<ProxyResponse, ProxyError>,
 ) -> Result<Option<Response<Body>>, Problem> {
     exchange.interim.sent().await;
-    let ProxyResponse { head, body, result } =
-        response.map_err(|error| failed(exchange, request, &error))?;
+    let ProxyResponse { head, body, result } = {
+        let mut response = response.map_err(|error| failed(exchange, request, &error))?;
+        response.use_public_links(request);
+        response
+    };
     let response = match body {
         ProxyBody::Empty => head.map(|()| Body::Empty),
         ProxyBody::Unsatisfiable(len) => {

@@ -50,7 +50,7 @@ pub(in crate::http) fn request(
     parts: Parts,
 ) -> Arc<ProxyRequest> {
     let is_websocket = tunnel::is_asked_for(&parts);
-    let Parts { method, uri, mut headers, .. } = parts;
+    let Parts { method, uri, mut headers, mut extensions, .. } = parts;
     remove_hop_by_hop(&mut headers);
     if is_websocket {
         tunnel::add_fields(&mut headers);
@@ -72,6 +72,7 @@ pub(in crate::http) fn request(
         names_listener: method == Method::POST && host.parse().is_ok_and(is_listener),
         address: exchange.peer(),
         is_https: exchange.is_https(),
+        public_url: extensions.remove(),
         is_member: exchange.client.is_member(),
         token: shown_token.clone().filter(|_| tokens.guard_reads()),
         shown_token,

@@ -1,0 +1,126 @@
+//! Puts a client's public address into the links of a response, as the last step before it is sent.
+//!
+//! Stored responses, other members and the node's own requests never see that address. So one stored page serves every prefix.
+use std::sync::Arc;
+
+use http::header::{
+    ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, VARY, WWW_AUTHENTICATE,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
+use straightway_mirrors::Rewriter;
+
+use super::document::rewriting;
+use super::fields::map_links;
+use crate::cache::response::{ProxyBody, ProxyResponse};
+use crate::public_url::PublicUrl;
+use crate::request::ProxyRequest;
+
+impl ProxyResponse {
+    /// Makes its links lead to the public address of the request's client, if that has one. To be called once.
+    pub fn use_public_links(&mut self, request: &ProxyRequest) {
+        let Some(public) = &request.client.public_url else { return };
+        let settings = &request.route.settings;
+        let links = PublicLinks {
+            node: request.node_url(),
+            path: settings.path.clone(),
+            public: public.clone(),
+        };
+        let is_whole = self.head.status() == StatusCode::OK;
+        let fields = self.head.headers_mut();
+        if !public.prefix().is_empty() {
+            // A caching proxy may pass on a prefix that its client has made up.
+            fields.append(VARY, HeaderValue::from_static("x-forwarded-prefix"));
+        }
+        if settings.mirror.is_some() {
+            links.map_fields(fields);
+        } else if settings.rewrite_location {
+            map_field(fields, &LOCATION, |location| {
+                // An application that writes a whole URL or the prefix knows its public address.
+                let lacks_prefix =
+                    location.starts_with('/') && public.strip_prefix(location).is_none();
+                links.map(location).filter(|_| lacks_prefix)
+            });
+        }
+        let is_text = is_whole && !fields.contains_key(CONTENT_ENCODING);
+        let Some(rewrite) = request.public_rewrite().filter(|_| is_text) else { return };
+        fields.remove(CONTENT_LENGTH);
+        fields.remove(ACCEPT_RANGES);
+        let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+        let map = Box::new(move |link: &str| links.map(link));
+        let rewriter = Rewriter::new(rewrite, content_type.unwrap_or_default(), map);
+        if let Some(body) = std::mem::replace(&mut self.body, ProxyBody::Empty).into_delivery() {
+            self.body = ProxyBody::Stream(rewriting(body, rewriter));
+        }
+    }
+}
+
+/// Maps the links of one route.
+struct PublicLinks {
+    /// The scheme and host in the node's absolute links.
+    node: String,
+    /// The route's path.
+    path: String,
+    public: Arc<PublicUrl>,
+}
+
+impl PublicLinks {
+    /// A path stays a path, because Hugging Face's client follows only such redirects. `None`: the link leaves the route.
+    fn map(&self, link: &str) -> Option<String> {
+        let is_inside = |path: &str| {
+            path.starts_with('/') && !path.starts_with("//") && path.starts_with(&self.path)
+        };
+        match link.strip_prefix(&self.node) {
+            Some(path) => is_inside(path).then(|| format!("{}{path}", self.public)),
+            None => is_inside(link).then(|| format!("{}{link}", self.public.prefix())),
+        }
+    }
+
+    fn map_fields(&self, fields: &mut HeaderMap) {
+        map_links(fields, |link| self.map(link));
+        map_field(fields, &LOCATION, |location| self.map(location));
+        map_field(fields, &WWW_AUTHENTICATE, |challenge| {
+            let realm = challenge.strip_prefix("Bearer realm=\"")?;
+            Some(format!("Bearer realm=\"{}", self.map(realm)?))
+        });
+    }
+}
+
+fn map_field(fields: &mut HeaderMap, name: &HeaderName, map: impl FnOnce(&str) -> Option<String>) {
+    if let Some(value) = fields.get_mut(name)
+        && let Some(text) = value.to_str().ok().and_then(map)
+        && let Ok(mapped) = HeaderValue::try_from(text)
+    {
+        *value = mapped;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use http::header::LINK;
+
+    use super::*;
+
+    #[test]
+    fn only_links_into_the_route_get_the_public_address() {
+        let public = Arc::new("https://a/p".parse().unwrap());
+        let links = PublicLinks { node: "http://n".to_owned(), path: "/v2/".to_owned(), public };
+        for (name, made, expected) in [
+            (LOCATION, "/v2/x?y", "/p/v2/x?y"),
+            (LOCATION, "http://n/v2/x", "https://a/p/v2/x"),
+            (LINK, "<http://n/v2/x>; rel=next", "<https://a/p/v2/x>; rel=next"),
+            (
+                WWW_AUTHENTICATE,
+                "Bearer realm=\"http://n/v2/token\"",
+                "Bearer realm=\"https://a/p/v2/token\"",
+            ),
+        ] {
+            let mut fields = HeaderMap::from_iter([(name.clone(), HeaderValue::from_static(made))]);
+            links.map_fields(&mut fields);
+            assert_eq!(fields[name], expected);
+        }
+        for other in ["http://n:81/v2/x", "http://n.example/v2/x", "//n/v2/x", "/x", "../x", "#top"]
+        {
+            assert_eq!(links.map(other), None, "{other}");
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! [`PublicUrl`]: the address by which clients reach a node, which may be below a path of a reverse proxy.
+use std::fmt;
+use std::str::FromStr;
+
+use http::uri::Authority;
+
+use crate::route::has_host_characters;
+
+/// Longest prefix, and longest host with its port. Each link of a page repeats them.
+const MAX_PART_BYTES: usize = 260;
+
+/// A scheme, a host and a prefix. It is shown without a slash at its end.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PublicUrl {
+    is_https: bool,
+    authority: String,
+    prefix: String,
+}
+
+impl PublicUrl {
+    /// The root of a host, which may have a port. `None`: that is no host.
+    pub fn of_host(is_https: bool, authority: &str) -> Option<Self> {
+        let is_host =
+            (1..=MAX_PART_BYTES).contains(&authority.len()) && has_host_characters(authority);
+        let authority = authority.to_ascii_lowercase();
+        is_host.then_some(Self { is_https, authority, prefix: String::new() })
+    }
+
+    /// The same host with this prefix. `None`: it is no plain path, so HTML, JSON, a header or a shell might read it as something else.
+    pub fn with_prefix(&self, prefix: &str) -> Option<Self> {
+        let prefix = prefix.trim_end_matches('/');
+        let is_plain = |segment: &str| {
+            !matches!(segment, "" | "." | "..")
+                && segment
+                    .bytes()
+                    .all(|byte| byte.is_ascii_alphanumeric() || b"-._~:@".contains(&byte))
+        };
+        let mut segments = prefix.split('/');
+        let is_path = segments.next() == Some("") && segments.all(is_plain);
+        (is_path && prefix.len() <= MAX_PART_BYTES)
+            .then(|| Self { prefix: prefix.to_owned(), ..self.clone() })
+    }
+
+    /// The root of its host.
+    #[must_use]
+    pub fn without_prefix(&self) -> Self {
+        Self { prefix: String::new(), ..self.clone() }
+    }
+
+    /// What stands before a path of the node. A path that begins with the prefix does not get it twice.
+    #[must_use]
+    pub fn before(&self, path: &str) -> Self {
+        if self.strip_prefix(path).is_some() { self.without_prefix() } else { self.clone() }
+    }
+
+    /// The rest of a path below the prefix, from its slash on.
+    pub fn strip_prefix<'a>(&self, path: &'a str) -> Option<&'a str> {
+        path.strip_prefix(&self.prefix).filter(|rest| rest.starts_with('/'))
+    }
+
+    /// `http` or `https`.
+    pub fn scheme(&self) -> &'static str {
+        if self.is_https { "https" } else { "http" }
+    }
+
+    /// The host in lower case, with its port if it names one.
+    pub fn authority(&self) -> &str {
+        &self.authority
+    }
+
+    /// A path without a slash at its end. It is empty at the root.
+    pub fn prefix(&self) -> &str {
+        &self.prefix
+    }
+}
+
+impl FromStr for PublicUrl {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        // The text is not repeated, because it may hold a password.
+        parse(text).ok_or_else(|| {
+            "this is not an address for clients; write it as https://HOST or https://HOST:PORT/PREFIX, with only letters, digits and -._~:@/ in the prefix".to_owned()
+        })
+    }
+}
+
+fn parse(text: &str) -> Option<PublicUrl> {
+    let (scheme, rest) = text.split_once("://")?;
+    let is_https = match scheme.to_ascii_lowercase().as_str() {
+        "https" => true,
+        "http" => false,
+        _ => return None,
+    };
+    let (typed, prefix) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    let parsed: Authority = typed.parse().ok()?;
+    let host = parsed.host();
+    if host.is_empty() || !has_host_characters(typed) {
+        return None;
+    }
+    let default_port = if is_https { 443 } else { 80 };
+    let port = if typed == host { default_port } else { parsed.port_u16()? };
+    let authority = if port == default_port { host } else { typed };
+    PublicUrl::of_host(is_https, authority)?.with_prefix(prefix)
+}
+
+impl fmt::Display for PublicUrl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}://{}{}", self.scheme(), self.authority, self.prefix)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    #[test]
+    fn an_address_has_one_spelling() {
+        for (typed, expected) in [
+            ("HTTPS://Mirror.Example:443/Team/a/", "https://mirror.example/Team/a"),
+            ("http://a:80/", "http://a"),
+            ("http://a:443", "http://a:443"),
+            ("http://[::1]:8080/p", "http://[::1]:8080/p"),
+        ] {
+            assert_eq!(parse(typed).unwrap().to_string(), expected);
+        }
+        for rest in ["", ":80", "a:x", "a:65536", "u:p@a", "a?q", "a/p#f", "a//p", "a/../p", "a/\""]
+        {
+            assert_eq!(parse(&format!("http://{rest}")), None, "{rest}");
+        }
+        assert_eq!([parse("a/p"), parse("ftp://a")], [None, None]);
+    }
+
+    proptest! {
+        #[test]
+        fn a_prefix_needs_no_escapes_and_names_no_host(prefix in "(/?[a.]{0,2}[ -~]?){0,3}") {
+            if let Some(url) = parse("http://a").unwrap().with_prefix(&prefix) {
+                let has_syntax = url.prefix().chars().any(|one| "\"'<>\\&%?#,;$ ".contains(one));
+                prop_assert!(!has_syntax && !url.prefix().contains("//"));
+                let again = parse(&url.to_string());
+                prop_assert_eq!(again, Some(url));
+            }
+        }
+    }
+}

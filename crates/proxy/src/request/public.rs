@@ -1,0 +1,39 @@
+//! What the public address of a client means for its request.
+use http::Method;
+use http::header::{ACCEPT, RANGE};
+use straightway_mirrors::Rewrite;
+
+use super::ProxyRequest;
+use crate::route::Routed;
+
+impl ProxyRequest {
+    /// What stands before the node's paths in a text that is made for this client and never stored.
+    pub(crate) fn public_url(&self) -> String {
+        self.client.public_url.as_ref().map_or_else(|| self.node_url(), ToString::to_string)
+    }
+
+    /// Where the links of the requested document are, if the stored ones do not work for this client.
+    pub(crate) fn public_rewrite(&self) -> Option<Rewrite> {
+        let public = self.client.public_url.as_ref()?;
+        if !matches!(self.method, Method::GET | Method::HEAD) {
+            return None;
+        }
+        let accept = self.headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
+        let Routed::Cached(located) = self.route.locate(&self.uri, accept.unwrap_or_default())
+        else {
+            return None;
+        };
+        located.resource.rewrite().filter(|rewrite| match rewrite {
+            Rewrite::Paths(_) => !public.prefix().is_empty(),
+            other => other.names_node(),
+        })
+    }
+
+    /// To change the links of a document, this thread needs all its bytes, and must not get them from the mapping.
+    pub(super) fn prepare_public_rewrite(&mut self) {
+        if self.public_rewrite().is_some() {
+            self.headers.remove(RANGE);
+            self.client.takes_mapped = false;
+        }
+    }
+}

@@ -1,0 +1,74 @@
+//! Applies the node's public address to a request: takes its prefix off, and notes the address for the links of the answer.
+use std::sync::Arc;
+
+use http::request::Parts;
+use http::{Method, Uri};
+use straightway_proxy::{FROM_MEMBER, PublicUrl};
+
+use super::admission::route_of;
+use super::exchange::Exchange;
+use super::proxied::host_of;
+use crate::public_address::{RequestAddress, X_FORWARDED_PREFIX};
+use crate::state::NodeState;
+
+/// Takes off the prefix of `public_url` that a proxy has left before the path of a route, and returns whether there was one. Rights
+/// must be checked afterwards.
+pub(super) fn strip_prefix(node: &NodeState, parts: &mut Parts) -> bool {
+    let Some(uri) = without_prefix(node, parts) else { return false };
+    parts.uri = uri;
+    true
+}
+
+fn without_prefix(node: &NodeState, parts: &Parts) -> Option<Uri> {
+    let url = node.requests.public_url.as_ref().filter(|url| !url.prefix().is_empty())?;
+    let rest = url.strip_prefix(parts.uri.path_and_query()?.as_str())?;
+    let mut pieces = parts.uri.clone().into_parts();
+    pieces.path_and_query = Some(rest.parse().ok()?);
+    let shorter = Uri::from_parts(pieces).ok()?;
+    let routes = node.proxied()?.routes.load();
+    let host = host_of(&parts.uri, &parts.headers);
+    // A route for all paths fits either way, so it does not show what the proxy does.
+    let names_route = |uri: &Uri| matches!(routes.choose(host, uri.path()), Ok(Some(route)) if route.settings.path.len() > 1);
+    let is_welcome = rest == "/"
+        && parts.method == Method::GET
+        && routes.iter().all(|route| route.settings.mirror.is_some());
+    let has_prefix = !names_route(&parts.uri) && (names_route(&shorter) || is_welcome);
+    has_prefix.then_some(shorter)
+}
+
+/// Adds the public address to the request's extensions, unless it is the one that the request names. Returns whether a mirror's
+/// answer has to be changed for it, so that a remembered one will not do.
+pub(super) fn note(exchange: &Exchange, parts: &mut Parts, had_prefix: bool) -> bool {
+    let node = exchange.node();
+    let setting = node.requests.public_url.as_ref();
+    let proxies = &node.requests.trust_proxy;
+    let may_differ =
+        setting.is_some() || !proxies.is_empty() && parts.headers.contains_key(X_FORWARDED_PREFIX);
+    // A member stores the answer, and changes its links for each client.
+    if !may_differ || parts.headers.contains_key(FROM_MEMBER) {
+        return false;
+    }
+    let host = host_of(&parts.uri, &parts.headers);
+    let Some(named) = PublicUrl::of_host(exchange.is_https(), host) else { return false };
+    if setting == Some(&named) {
+        return false;
+    }
+    let route = route_of(node, parts);
+    let is_trusted = |peer| proxies.iter().any(|network| network.contains(peer));
+    let request = RequestAddress {
+        named,
+        path: parts.uri.path(),
+        headers: &parts.headers,
+        route: route.as_ref().map(|route| &route.settings),
+        is_trusted: exchange.client.connected().is_some_and(is_trusted),
+        had_prefix,
+    };
+    let Some(url) = request.public_url(setting) else { return false };
+    parts.extensions.insert(Arc::new(url));
+    route.is_some_and(|route| route.preset().is_some())
+}
+
+/// The address that [`note`] has found.
+pub(super) fn noted(parts: &Parts) -> Option<&PublicUrl> {
+    parts.extensions.get::<Arc<PublicUrl>>().map(Arc::as_ref)
+}

@@ -1,0 +1,142 @@
+//! Decides the node's public address: the one that it suggests to clients, and the one in the links for a request.
+use http::HeaderMap;
+use straightway_proxy::PublicUrl;
+
+use crate::certificate::ServedCertificate;
+use crate::config::settings::RouteSettings;
+use crate::mirror_list::{needs_root, split_port};
+use crate::state::NodeState;
+
+pub(crate) const X_FORWARDED_PREFIX: &str = "x-forwarded-prefix";
+
+/// The address for the clients' settings: `public_url`, or else `guess`, a host and port of the first data listener, under a name that
+/// the present certificate has. `None`: the guess is no host.
+pub(crate) fn suggested(node: &NodeState, guess: &str) -> Option<PublicUrl> {
+    if let Some(url) = &node.requests.public_url {
+        return Some(url.clone());
+    }
+    let is_https = node.url.starts_with("https:");
+    let certificate = node.certificate.as_ref().filter(|_| is_https);
+    let names = certificate.map(ServedCertificate::names).unwrap_or_default();
+    let (host, port) = split_port(guess);
+    PublicUrl::of_host(is_https, &(certified(&host.to_ascii_lowercase(), &names) + port))
+}
+
+/// `host` if a certificate with these names is valid for it, or else the most useful one for which it is.
+fn certified(host: &str, names: &[String]) -> String {
+    let is_address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
+    let label = host.split('.').next().filter(|_| !is_address).unwrap_or("mirror");
+    let filled = |name: &String| name.replacen('*', label, 1);
+    let is_local = |name: &str| matches!(name, "localhost" | "127.0.0.1" | "[::1]");
+    let best = names.iter().min_by_key(|name| {
+        (filled(name) != host, is_local(name) != is_local(host), name.starts_with('*'))
+    });
+    best.map_or_else(|| host.to_owned(), filled)
+}
+
+/// How a request has reached the node.
+pub(crate) struct RequestAddress<'a> {
+    /// The scheme and host that it names.
+    pub(crate) named: PublicUrl,
+    pub(crate) path: &'a str,
+    pub(crate) headers: &'a HeaderMap,
+    pub(crate) route: Option<&'a RouteSettings>,
+    /// Whether a proxy of `trust_proxy` has sent it.
+    pub(crate) is_trusted: bool,
+    /// Whether the node has taken the prefix of `public_url` off its path.
+    pub(crate) had_prefix: bool,
+}
+
+impl RequestAddress<'_> {
+    /// The address for its links, given the setting `public_url`. `None`: the one that it names.
+    pub(crate) fn public_url(&self, setting: Option<&PublicUrl>) -> Option<PublicUrl> {
+        let shows_prefix = self.had_prefix || self.headers.contains_key(X_FORWARDED_PREFIX);
+        let url = match setting.filter(|url| self.came_by(url)) {
+            Some(url) if self.route.is_some_and(needs_root) && !shows_prefix => {
+                url.without_prefix()
+            }
+            Some(url) => url.clone(),
+            None => self.named.with_prefix(self.forwarded_prefix()?)?,
+        };
+        let url = url.before(self.route.map_or(self.path, |route| route.path.as_str()));
+        (url != self.named).then_some(url)
+    }
+
+    /// A client that connects directly under another name, as through a forwarded port, may be unable to reach the public address.
+    /// The signs of a proxy need no trust, because they only select the operator's setting for this one response.
+    fn came_by(&self, url: &PublicUrl) -> bool {
+        let host = split_port(url.authority()).0;
+        let pattern = self.route.and_then(|route| route.host.as_ref());
+        let is_proxied = self.headers.keys().any(|name| {
+            name.as_str().starts_with("x-forwarded-")
+                || matches!(name.as_str(), "forwarded" | "x-real-ip")
+        });
+        // Some proxies leave out the port.
+        let is_named = [url.authority(), host].contains(&self.named.authority());
+        pattern.is_none_or(|pattern| pattern.fits(host))
+            && (self.had_prefix || is_proxied || is_named)
+    }
+
+    fn forwarded_prefix(&self) -> Option<&str> {
+        let mut lines = self.headers.get_all(X_FORWARDED_PREFIX).iter();
+        let first = lines.next()?.to_str().ok()?;
+        (self.is_trusted && lines.next().is_none()).then_some(first)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_suggested_name_is_one_that_the_certificate_has() {
+        for (host, names, expected) in [
+            ("box", "", "box"),
+            ("box", "a.example box", "box"),
+            ("box", "localhost *.example a.example", "a.example"),
+            ("box", "localhost *.b.example", "box.b.example"),
+            ("box.b.example", "a.example *.b.example", "box.b.example"),
+            ("192.0.2.1", "*.b.example", "mirror.b.example"),
+            ("box", "127.0.0.1 [2001:db8::1]", "[2001:db8::1]"),
+            ("127.0.0.1", "a.example localhost", "localhost"),
+        ] {
+            let names: Vec<String> = names.split_whitespace().map(str::to_owned).collect();
+            assert_eq!(certified(host, &names), expected, "{host} {names:?}");
+        }
+    }
+
+    #[test]
+    fn links_follow_the_way_that_a_request_came() {
+        let direct = ("accept", "*/*");
+        let proxied = ("x-forwarded-for", "192.0.2.1");
+        let prefixed = (X_FORWARDED_PREFIX, "/x/");
+        for (setting, kind, field, is_trusted, expected) in [
+            ("", "github", prefixed, true, "http://n/x"),
+            ("", "github", prefixed, false, ""),
+            ("", "github", (X_FORWARDED_PREFIX, "//b.example"), true, ""),
+            ("", "github", (X_FORWARDED_PREFIX, "/github"), true, ""),
+            ("https://a/p", "github", direct, true, ""),
+            ("https://a/p", "github", proxied, false, "https://a/p"),
+            ("https://a/p", "github", prefixed, true, "https://a/p"),
+            ("https://n:8443/git", "github", direct, false, "https://n:8443/git"),
+            ("http://n", "github", proxied, false, ""),
+            ("https://a/p", "docker", proxied, false, "https://a"),
+            ("https://a/p", "docker", prefixed, false, "https://a/p"),
+        ] {
+            let preset = straightway_mirrors::named(kind).unwrap();
+            let route = RouteSettings::for_mirror(preset, Vec::new()).unwrap();
+            let mut headers = HeaderMap::new();
+            headers.insert(field.0, http::HeaderValue::from_static(field.1));
+            let request = RequestAddress {
+                named: "http://n".parse().unwrap(),
+                path: &route.path,
+                headers: &headers,
+                route: Some(&route),
+                is_trusted,
+                had_prefix: false,
+            };
+            let found = request.public_url(setting.parse::<PublicUrl>().ok().as_ref());
+            assert_eq!(found, expected.parse::<PublicUrl>().ok(), "{setting} {kind} {field:?}");
+        }
+    }
+}
