@@ -1,6 +1,6 @@
 //! Which objects stay when space runs out.
 //!
-//! The policy adapts, so one lost or late ghost can change all later evictions. Every run is the same here: the secret of the hashes is
+//! The policy adapts, so one lost or late ghost can change all later evictions. So that runs repeat, the secret of the hashes is
 //! fixed, no sorted keys are written, and the reclaimer works only between the stores. `SIM_SEED` sets another secret, for which the
 //! bounds need not hold.
 use std::ops::Range;
