@@ -5,6 +5,7 @@ COPY . .
 RUN cargo build --release --locked -p straightway
 RUN cargo xtask dist --notices >THIRD-PARTY-NOTICES
 
+# xtask/src/dist/image.rs has the same settings, and a test there compares them.
 FROM debian:bookworm-slim
 # Certificates of https origins are checked against these.
 RUN apt-get update \

@@ -1,15 +1,19 @@
-//! `cargo xtask dist`: an archive, a wheel and a Debian package for Linux, all with the same program.
+//! `cargo xtask dist`: an archive, a wheel, a Debian package and a container image for Linux, all with the same program.
+mod files;
+mod image;
 mod notices;
 mod packages;
 mod program;
+mod symbols;
 mod tools;
 
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
+use self::files::{GENERATED, NOTICES, STAGE, empty};
 use self::program::{Program, Target};
 
 pub(crate) use self::tools::install_from_pypi;
@@ -30,9 +34,20 @@ pub(crate) struct Options {
     /// Pack this program instead of building one. A relative path starts at the top of the repository
     #[arg(long, value_name = "PATH", conflicts_with = "profile")]
     binary: Option<PathBuf>,
+    /// Make only this part, which needs fewer tools
+    #[arg(long, value_enum, value_name = "PART")]
+    only: Option<Part>,
     /// Only print the licence notices of the dependencies
-    #[arg(long, conflicts_with_all = ["profile", "binary"])]
+    #[arg(long, conflicts_with_all = ["profile", "binary", "only"])]
     notices: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// The archive, the wheel and the Debian package
+    Packages,
+    /// The container image
+    Image,
 }
 
 pub(crate) fn run(options: &Options) -> bool {
@@ -45,16 +60,37 @@ fn make(options: &Options) -> Result<()> {
     if options.notices {
         return Ok(std::io::stdout().write_all(notices.as_bytes())?);
     }
+    let wants = |part| options.only.is_none_or(|only| only == part);
     // Before the build, which takes long.
     target.check_machine()?;
-    let tools = Tools::install()?;
+    empty(Path::new(STAGE))?;
+    let base = wants(Part::Image).then(|| image::make_base(target)).transpose()?;
+    let tools = Tools::new()?;
+    if wants(Part::Packages) || options.binary.is_none() {
+        install_from_pypi()?;
+    }
+    if wants(Part::Packages) {
+        tools.install_cargo_deb()?;
+    }
     let path = match &options.binary {
         Some(path) => path.clone(),
         None => program::build(&tools, target, &options.profile)?,
     };
-    let program = Program::inspect(&path, target)?;
+    let built = Program::inspect(&path, target)?;
     let output = Path::new(OUTPUT).join(target.triple());
-    packages::make(&tools, &program, &notices, &output)?;
+    empty(&output)?;
+    let program = Program { path: Path::new(STAGE).join("straightway"), ..built };
+    let symbols = output.join(format!("{}.debug", target.file_stem()));
+    symbols::split(target, &built.path, &program.path, &symbols)?;
+    fs::create_dir_all(GENERATED)?;
+    fs::write(Path::new(GENERATED).join(NOTICES), notices)?;
+    if let Some(base) = base {
+        image::make(&base, &program, &output)?;
+    }
+    if wants(Part::Packages) {
+        packages::make(&tools, &program, &output)?;
+    }
+    fs::remove_dir_all(STAGE)?;
     let sums = checksums(&output)?;
     fs::write(output.join("SHA256SUMS"), &sums)?;
     print!("{}, for glibc 2.{} or later:\n{sums}", output.display(), program.glibc_minor);

@@ -85,7 +85,7 @@ enum Task {
     Soak(soak::Options),
     /// Count the instructions and system calls of several kinds of requests, and compare them with the baseline
     Ratchet(ratchet::Options),
-    /// Build an archive, a wheel and a Debian package for Linux with glibc 2.17 or later (packaging/README.md)
+    /// Build an archive, a wheel, a Debian package and a container image for Linux (packaging/README.md)
     Dist(dist::Options),
     /// Run the benchmarks, each beside other programs or libraries
     Bench {

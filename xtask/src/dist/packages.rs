@@ -1,47 +1,36 @@
 //! Lays out the files of each package. tar, wheel and cargo-deb pack them.
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
+use super::files::{GENERATED, LICENSES, NOTICES, STAGE, VERSION, copy, copy_licenses, empty, tar};
 use super::program::{OLD_GLIBC_MINOR, Program};
 use super::tools::{self, Result, Tools, run};
 
-const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Holds the files until they are packed.
-const STAGE: &str = "target/dist-stage";
-/// Where the Debian assets in the program's manifest expect the manual pages, the completions and the notices.
-const GENERATED: &str = "target/package";
 /// Each shell with the path of its completions below `share`.
 const COMPLETIONS: [(&str, &str); 3] = [
     ("bash", "bash-completion/completions/straightway"),
     ("fish", "fish/vendor_completions.d/straightway.fish"),
     ("zsh", "zsh/site-functions/_straightway"),
 ];
-const LICENSES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
-/// The file with the licence notices of the dependencies.
-const NOTICES: &str = "THIRD-PARTY-NOTICES";
 /// They keep their paths in the archive, so that the links between them work.
-const DOCUMENTS: [&str; 8] = [
+const DOCUMENTS: [&str; 9] = [
     "README.md",
     "CHANGELOG.md",
     "SECURITY.md",
     "docs",
     "packaging/README.md",
     "packaging/helm",
+    "packaging/read-backtrace",
     "packaging/straightway.toml",
     "packaging/systemd",
 ];
 
-/// Replaces the content of `output` with the three packages.
-pub(super) fn make(tools: &Tools, program: &Program, notices: &str, output: &Path) -> Result<()> {
-    empty(Path::new(STAGE))?;
-    empty(output)?;
+/// Writes the three packages into `output`.
+pub(super) fn make(tools: &Tools, program: &Program, output: &Path) -> Result<()> {
     generate_help(program)?;
-    fs::write(Path::new(GENERATED).join(NOTICES), notices)?;
     archive(program, output)?;
     wheel(tools, program, output)?;
-    debian(tools, program, output)?;
-    Ok(fs::remove_dir_all(STAGE)?)
+    debian(tools, program, output)
 }
 
 /// Has the program write its manual pages and completions.
@@ -64,14 +53,9 @@ fn copy_help(share: &Path) -> Result<()> {
     Ok(())
 }
 
-fn copy_licenses(directory: &Path) -> Result<()> {
-    LICENSES.iter().try_for_each(|name| copy(name, &directory.join(name)))?;
-    copy(Path::new(GENERATED).join(NOTICES), &directory.join(NOTICES))
-}
-
 /// The archive has the layout of a prefix such as `/usr/local`, so unpacking it there installs it.
 fn archive(program: &Program, output: &Path) -> Result<()> {
-    let name = format!("straightway-{VERSION}-{}", program.target.triple());
+    let name = program.target.file_stem();
     let top = Path::new(STAGE).join(&name);
     copy(&program.path, &top.join("bin/straightway"))?;
     copy_help(&top.join("share"))?;
@@ -80,10 +64,7 @@ fn archive(program: &Program, output: &Path) -> Result<()> {
     for path in DOCUMENTS {
         copy(path, &documents.join(path))?;
     }
-    let mut tar = Command::new("tar");
-    // Unpacked by root, the files would otherwise get the user and the umask of the build.
-    tar.args(["--owner=0", "--group=0", "--numeric-owner", "--mode=u=rwX,go=rX", "--sort=name"]);
-    run(tar.arg("-czf").arg(output.join(format!("{name}.tar.gz"))).args(["-C", STAGE, &name]))
+    run(tar().arg("-czf").arg(output.join(format!("{name}.tar.gz"))).args(["-C", STAGE, &name]))
 }
 
 /// The wheel has no Python code. Installers put the files of `scripts` on the `PATH`.
@@ -130,19 +111,6 @@ fn debian(tools: &Tools, program: &Program, output: &Path) -> Result<()> {
         command.args(["--variant", "old-glibc"]);
     }
     run(command.env("CARGO_TARGET_DIR", top).arg("--output").arg(output))
-}
-
-/// Creates a directory, or deletes its content.
-fn empty(directory: &Path) -> Result<()> {
-    let removed = if directory.exists() { fs::remove_dir_all(directory) } else { Ok(()) };
-    let made = removed.and_then(|()| fs::create_dir_all(directory));
-    made.map_err(|error| format!("{} cannot be emptied: {error}", directory.display()).into())
-}
-
-/// Copies a file or a directory to a path that does not exist yet.
-fn copy(from: impl AsRef<Path>, to: &Path) -> Result<()> {
-    to.parent().map(fs::create_dir_all).transpose()?;
-    run(Command::new("cp").arg("-RL").arg(from.as_ref()).arg(to))
 }
 
 #[cfg(test)]

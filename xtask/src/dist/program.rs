@@ -5,6 +5,7 @@ use std::process::Command;
 
 use clap::ValueEnum;
 
+use super::files::VERSION;
 use super::tools::{Result, Tools, output, require, run};
 
 /// glibc 2.17 is the oldest that Rust supports. The Debian variant `old-glibc` names it too.
@@ -27,22 +28,42 @@ impl Target {
         }
     }
 
+    /// The name that Debian and container images use.
+    pub(super) fn debian_architecture(self) -> &'static str {
+        match self {
+            Self::Amd64 => "amd64",
+            Self::Arm64 => "arm64",
+        }
+    }
+
+    /// The name of the archive, the image and the symbols, without the extension.
+    pub(super) fn file_stem(self) -> String {
+        format!("straightway-{VERSION}-{}", self.triple())
+    }
+
+    /// The objcopy for the target. Each one reads only programs of its architecture.
+    pub(super) fn objcopy(self) -> String {
+        match self.architecture() {
+            env::consts::ARCH => "objcopy".to_owned(),
+            other => format!("{other}-linux-gnu-objcopy"),
+        }
+    }
+
     pub(super) fn triple(self) -> String {
         format!("{}-unknown-linux-gnu", self.architecture())
     }
 
-    /// Fails unless this machine can inspect and run a program for the target.
+    /// Fails unless this machine can inspect, strip and run a program for the target.
     pub(super) fn check_machine(self) -> Result<()> {
         require("readelf", "binutils")?;
+        let binutils = format!("binutils-{}-linux-gnu", self.architecture().replace('_', "-"));
+        require(&self.objcopy(), &binutils)?;
         let Some((emulator, libraries)) = self.emulator() else { return Ok(()) };
         require(&emulator, "qemu-user")?;
         if libraries.join("lib").exists() {
             return Ok(());
         }
-        let package = match self {
-            Self::Amd64 => "libc6-amd64-cross",
-            Self::Arm64 => "libc6-arm64-cross",
-        };
+        let package = format!("libc6-{}-cross", self.debian_architecture());
         let place = libraries.display();
         Err(format!("{place} has no C library; install {package}, or set QEMU_LD_PREFIX").into())
     }

@@ -17,15 +17,20 @@ pub(super) struct Tools {
 }
 
 impl Tools {
-    /// Installs the missing tools. Needs no network if all are there.
-    pub(super) fn install() -> Result<Self> {
-        let own = install_from_pypi()?;
+    /// Finds the tools in their directory first, and then on the `PATH`.
+    pub(super) fn new() -> Result<Self> {
+        let installed = std::path::absolute(PLACE)?.join("bin");
         let others = env::var_os("PATH").unwrap_or_default();
-        let search_path = env::join_paths([own].into_iter().chain(env::split_paths(&others)))?;
-        let tools = Self { search_path };
-        if output(tools.command("cargo-deb").arg("--version")).is_err() {
+        let search_path =
+            env::join_paths([installed].into_iter().chain(env::split_paths(&others)))?;
+        Ok(Self { search_path })
+    }
+
+    /// Installs cargo-deb if it is missing.
+    pub(super) fn install_cargo_deb(&self) -> Result<()> {
+        if output(self.command("cargo-deb").arg("--version")).is_err() {
             println!("installing cargo-deb in {PLACE} by cargo");
-            run(tools.command("cargo").args([
+            run(self.command("cargo").args([
                 "install",
                 "--locked",
                 "--root",
@@ -33,7 +38,7 @@ impl Tools {
                 "cargo-deb@^3",
             ]))?;
         }
-        Ok(tools)
+        Ok(())
     }
 
     /// A command that finds the tools.
