@@ -105,6 +105,9 @@ impl HttpCache {
         // A mirror has no long polls, and a client that gave up waiting would fetch a large file once more.
         let settings = &request.route.settings;
         let max_wait = if request.is_step() { settings.response_timeout } else { MAX_WAIT };
+        // A request that has come back through a loop of origins would wait for itself.
+        let is_alone = !request.client.is_member
+            && self.bodies.origins.client_for(request).is_loop(&request.headers);
         let (cache, request, deadline) = (self.clone(), request.clone(), Instant::now() + max_wait);
         let miss = Miss {
             cache,
@@ -112,7 +115,7 @@ impl HttpCache {
             extensions: extensions(),
             waits: 0,
             deadline,
-            is_alone: false,
+            is_alone,
             owner: OwnerRole::Supplies,
         };
         boxed::in_place(|| miss.run(found, decision)).await

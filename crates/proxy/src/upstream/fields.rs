@@ -70,14 +70,19 @@ pub(crate) fn is_host_in_key(host: &HeaderValue, settings: &RouteSettings) -> bo
         || matches!(&settings.host, Some(HostPattern::Exact(only)) if host.as_bytes().eq_ignore_ascii_case(only.as_bytes()))
 }
 
-/// Adds this node to `Via`, unless the request has passed it already.
-pub(super) fn add_via(headers: &mut HeaderMap, own_via: &HeaderValue) -> Result<(), OriginError> {
+/// Whether `Via` names this node.
+pub(super) fn has_via(headers: &HeaderMap, own_via: &HeaderValue) -> bool {
     let own_name = own_via.as_bytes().rsplit(|byte| *byte == b' ').next().unwrap_or_default();
     let mut passed = headers
         .get_all(VIA)
         .iter()
         .flat_map(|line| line.as_bytes().split(|byte| b", \t".contains(byte)));
-    if passed.any(|word| word == own_name) {
+    passed.any(|word| word == own_name)
+}
+
+/// Adds this node to `Via`, unless the request has passed it already.
+pub(super) fn add_via(headers: &mut HeaderMap, own_via: &HeaderValue) -> Result<(), OriginError> {
+    if has_via(headers, own_via) {
         return Err(OriginError::Loop);
     }
     headers.append(VIA, own_via.clone());

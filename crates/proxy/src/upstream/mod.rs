@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use http::uri::PathAndQuery;
-use http::{Request, Response, Version};
+use http::{HeaderMap, Request, Response, Version};
 use rustls::ClientConfig;
 
 pub use body::OriginBody;
@@ -109,6 +109,11 @@ impl OriginClient {
     pub fn prepare(&self, routes: &[RouteSettings], tls: &Arc<ClientConfig>) {
         self.pool.prepare(routes, tls);
         self.members.prepare(&[], tls);
+    }
+
+    /// Whether a request with these fields has passed this node before.
+    pub(crate) fn is_loop(&self, headers: &HeaderMap) -> bool {
+        fields::has_via(headers, &self.pool.via)
     }
 
     /// The statistics of the origins, without members of the cluster.
