@@ -285,6 +285,11 @@ pub trait Preset: fmt::Debug + Sync {
         format!("-/{host}/{path}")
     }
 
+    /// As [`Self::path_on`] for a path with its query, in a form that a mirror cannot take for a name at its origin.
+    fn target_on(&self, host: &str, target: &str) -> String {
+        self.path_on(host, target)
+    }
+
     /// The documents that describe a file, in the order in which they are read until one has the link. `wanted` is the whole path of
     /// the file at the node, as rewritten links have it.
     fn lookups(&self, _path: &str, _wanted: &str) -> Vec<Lookup> {

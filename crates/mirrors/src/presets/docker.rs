@@ -100,6 +100,11 @@ impl Preset for Docker {
         format!("{host}/{path}")
     }
 
+    fn target_on(&self, host: &str, target: &str) -> String {
+        let separator = if target.contains('?') { '&' } else { '?' };
+        format!("{target}{separator}ns={host}")
+    }
+
     fn other_repositories(&self, place: &Place) -> Vec<String> {
         // The origin may be a mirror of Docker Hub.
         let name = endpoint(&place.path).map(|(name, ..)| name).filter(|name| !name.contains('/'));

@@ -16,6 +16,7 @@ use serde_json::json;
 use straightway_caching::Forward;
 use straightway_mirrors::{LFS_JSON, LfsBatch, LfsLinks, LfsObject};
 
+use super::centre_probe::send_and_learn;
 use super::fields::is_outage;
 use super::keys::only;
 use super::lfs_links::LinkScope;
@@ -178,7 +179,7 @@ async fn ask(
     let mut request = Request::new(whole(text.into()));
     (*request.method_mut(), *request.headers_mut()) = (Method::POST, fields);
     *request.uri_mut() = target.path_and_query.into();
-    let (head, body) = client.send(route, request).await?.into_parts();
+    let (head, body) = send_and_learn(client, route, request).await?.into_parts();
     let body = read_all(body, MAX_LINKS_BYTES).await.map_err(OriginError::Broken)?;
     let links = head.status.is_success().then(|| LfsLinks::of(&body)).flatten();
     Ok(Response::from_parts(head, links))

@@ -21,6 +21,7 @@
 //! They are read under the client's own keys (`reader.rs`), so they open
 //! nothing that the client could not ask for.
 mod ask;
+mod centre_probe;
 pub(crate) mod commit_pins;
 mod document;
 pub(crate) mod document_reader;

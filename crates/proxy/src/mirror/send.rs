@@ -4,6 +4,7 @@ use std::sync::Arc;
 use http::header::HOST;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 
+use super::centre_probe::{is_origin_centre, send_and_learn};
 use super::lfs_links::LinkScope;
 use super::service::MirrorService;
 use super::{former, lfs, seeded};
@@ -151,6 +152,8 @@ impl<'a> ServiceCall<'a> {
         mut sent: HeaderMap,
     ) -> Result<Followed, OriginError> {
         let route = &*self.request.route;
+        let at_centre = self.at_centre(destination).await;
+        let destination = at_centre.as_ref().unwrap_or(destination);
         let elsewhere = match destination {
             Destination::Url(url) if !route.is_origin(url) && !self.mirrored.is_login_linked() => {
                 Some(url)
@@ -174,6 +177,21 @@ impl<'a> ServiceCall<'a> {
             .await;
         }
         self.client.follow(route, method, sent, response, RedirectRights::Login(&self.login)).await
+    }
+
+    /// The destination that takes the place of a URL, if the origin is a centre.
+    async fn at_centre(&self, destination: &Destination) -> Option<Destination> {
+        let Destination::Url(url) = destination else { return None };
+        let route = &*self.request.route;
+        if route.is_origin(url) {
+            return Some(Destination::Url(route.with_configured_address(url.clone())));
+        }
+        let credentials =
+            self.mirrored.credentials.as_ref().or(route.settings.credentials.as_ref());
+        if !is_origin_centre(self.client, route, credentials).await {
+            return None;
+        }
+        route.target_at_centre(url).map(Destination::Origin)
     }
 
     /// Turns a redirect that confirms the stored name into the answer that it would lead to.
@@ -200,7 +218,10 @@ impl<'a> ServiceCall<'a> {
                 self.client.send_to(route, url, method.clone(), sent, true).await
             }
             Destination::Origin(target) => {
-                if let Some(object) = route.lfs_object(&self.mirrored.located.place.path) {
+                let place = &self.mirrored.located.place;
+                if place.host.is_none()
+                    && let Some(object) = route.lfs_object(&place.path)
+                {
                     if let Some(link) = lfs_link {
                         return Ok(lfs::redirect(
                             route,
@@ -215,7 +236,7 @@ impl<'a> ServiceCall<'a> {
                 let mut request = Request::new(no_body());
                 (*request.method_mut(), *request.headers_mut()) = (method.clone(), sent);
                 *request.uri_mut() = target.path_and_query.clone().into();
-                self.client.send(route, request).await
+                send_and_learn(self.client, route, request).await
             }
         }
     }

@@ -21,7 +21,7 @@ use straightway_mirrors::{Class, Client, Form, Origin, Preset};
 
 use self::passed::PassedVisit;
 use self::response::{as_client, finish, joined, opens, own_answer, set_body};
-use super::fields::{is_outage, stale_seconds};
+use super::fields::{forbid_storing, is_outage, stale_seconds};
 use super::former;
 use super::hot::{AnswerBasis, MirrorHit};
 use super::keys::{self, only};
@@ -36,9 +36,9 @@ use crate::reason::Reason;
 use crate::reason::served::Served;
 use crate::request::ProxyRequest;
 use crate::request::mirrored::{
-    BodyName, COMPARED, LENGTH, MirrorStep, Mirrored, ONLY_VERIFIED, name_opens,
+    BodyName, COMPARED, LENGTH, MirrorStep, Mirrored, ONLY_VERIFIED, name_opens, set,
 };
-use crate::route::{Located, Routed, spelling};
+use crate::route::{CENTRE_PROBE, Located, MIRROR_URL, Routed, spelling};
 use crate::shared::collapse::hints::UrlHint;
 use crate::upstream::{FromBackup, OriginError, StatusClass};
 
@@ -183,6 +183,13 @@ pub(crate) fn answer_without_origin(
     let preset = request.preset()?;
     let node = request.node_url();
     let client = as_client(request, &node);
+    if client.path == CENTRE_PROBE {
+        let mut answer = Response::new(String::new());
+        let url = format!("{}{}", request.public_url(), request.route.settings.path);
+        set(answer.headers_mut(), MIRROR_URL, url);
+        forbid_storing(answer.headers_mut());
+        return Some(own_answer(request, preset, answer, Reason::OwnAnswer));
+    }
     if let Some(answer) = preset.answer(&Client { path: &spelling::path(client.path), ..client }) {
         return Some(own_answer(request, preset, answer, Reason::OwnAnswer));
     }

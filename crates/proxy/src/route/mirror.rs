@@ -349,6 +349,7 @@ impl Route {
     pub(crate) fn path_for(&self, url: &Uri) -> Option<String> {
         let preset = self.settings.mirror.as_ref()?.preset;
         let own = &self.settings.path;
+        let url = &self.with_configured_address(url.clone());
         if let Some(rest) = self.below_origin(url) {
             // Two slashes would begin a host.
             return Some(format!("{own}{rest}")).filter(|path| !path.starts_with("//"));

@@ -7,6 +7,7 @@ mod aliases;
 mod allow;
 mod bucket;
 mod bypass;
+mod centre;
 mod hosts;
 mod identity;
 mod keys;
@@ -47,6 +48,8 @@ use crate::signing::KeyCache;
 pub(crate) use allow::{Reach, is_public};
 pub use bucket::NoObject;
 pub(crate) use bucket::{FolderQuery, path_of_name};
+use centre::OriginFinding;
+pub(crate) use centre::{CENTRE_PROBE, Centre, MIRROR_URL};
 pub use hosts::{AllowedHost, HostPattern, ServedHost, has_host_characters};
 pub use keys::MirrorKeys;
 pub(crate) use listing::{FileListing, IndexPage, LifetimeRule};
@@ -120,6 +123,8 @@ pub struct Route {
     inherited_keys: Option<MirrorKeys>,
     /// The servers to which the log has said that clients are sent past the node.
     bypassed: parking_lot::Mutex<Vec<String>>,
+    /// Whether the origin of a mirror is another node.
+    finding: parking_lot::Mutex<OriginFinding>,
     /// The key for its buckets, if that comes from the environment.
     pub(crate) bucket_key: KeyCache,
 }
@@ -273,6 +278,7 @@ impl Route {
             key_start,
             inherited_keys: None,
             bypassed: parking_lot::Mutex::default(),
+            finding: parking_lot::Mutex::default(),
             bucket_key: KeyCache::default(),
         }
     }

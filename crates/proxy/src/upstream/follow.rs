@@ -248,6 +248,7 @@ impl OriginClient {
                 let followed = target.followed(response);
                 return Ok(Followed { target: has_body.then(|| Arc::new(target)), ..followed });
             };
+            next = route.with_configured_address(next);
             if let Some(refusal) = route.refusal_of_redirect(&next) {
                 response = refusal.map(|()| OriginBody::empty());
                 continue;

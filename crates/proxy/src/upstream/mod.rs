@@ -42,9 +42,8 @@ pub use body::OriginBody;
 pub use bucket::{BucketObject, BucketPage};
 pub use error::OriginError;
 pub(crate) use fields::ForwardedFor;
-use follow::AskedUrl;
 pub(crate) use follow::{
-    Followed, NoToken, RedirectRights, as_head, ask_for_first_byte, refuses_first_byte,
+    AskedUrl, Followed, NoToken, RedirectRights, as_head, ask_for_first_byte, refuses_first_byte,
 };
 pub(crate) use last_redirect::LastRedirect;
 pub(crate) use lifetime::{FOREVER, keep_refusal_private, make_immutable};

@@ -93,7 +93,9 @@ impl<'a> TokenLogin<'a> {
         challenge: &HeaderMap,
         sent: Option<&HeaderValue>,
     ) -> Result<LoginOutcome, OriginError> {
-        let (key, service) = (self.key(elsewhere), token_url(challenge, self.scope));
+        let key = self.key(elsewhere);
+        let service =
+            token_url(challenge, self.scope).map(|url| route.with_configured_address(url));
         let (count, earlier) = {
             let granted = self.granted.lock();
             let same = granted.iter().find(|one| one.key == key && one.service == service);

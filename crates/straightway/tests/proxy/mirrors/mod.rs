@@ -29,6 +29,7 @@ mod rights;
 mod s3;
 mod signed_links;
 mod site;
+mod tiers;
 mod transfers;
 mod versions;
 mod xet;

@@ -1,0 +1,104 @@
+//! Finds out whether the origin of a mirror is a [`Centre`].
+//!
+//! `Cache-Status` alone does not prove that, because a node may also be a plain cache in front of a service. But its absence spares most
+//! services the probe.
+use std::time::Duration;
+
+use http::header::{AUTHORIZATION, HOST, USER_AGENT, WWW_AUTHENTICATE};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
+use straightway_caching::CACHE_STATUS;
+
+use super::fields::is_outage;
+use crate::cache::response::CACHE_NAME;
+use crate::route::{CENTRE_PROBE, Centre, MIRROR_URL, Route};
+use crate::upstream::{
+    AskedUrl, OWN_AGENT, OriginBody, OriginClient, OriginError, RequestBody, no_body,
+};
+
+/// How long a probe may delay a request. Some clients give up after ten seconds.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
+
+/// As [`OriginClient::send`]. If a node answers, the route learns its public address before any link of the response is read.
+pub(super) async fn send_and_learn(
+    client: &OriginClient,
+    route: &Route,
+    request: Request<RequestBody>,
+) -> Result<Response<OriginBody>, OriginError> {
+    let credentials = request.headers().get(AUTHORIZATION).cloned();
+    let response = client.send(route, request).await?;
+    if route.needs_centre_probe() {
+        if has_passed_node(response.headers()) {
+            Box::pin(probe(client, route, credentials.as_ref())).await;
+        } else if response.status().is_success() {
+            route.note_centre(None);
+        }
+    }
+    Ok(response)
+}
+
+/// Whether a request for another host goes to the origin. `credentials` are those for the origin.
+pub(super) async fn is_origin_centre(
+    client: &OriginClient,
+    route: &Route,
+    credentials: Option<&HeaderValue>,
+) -> bool {
+    route.has_centre()
+        || route.needs_centre_probe() && Box::pin(probe(client, route, credentials)).await
+}
+
+/// Asks the origin, and notes a conclusive answer. Returns whether it counts as a centre for this request.
+async fn probe(client: &OriginClient, route: &Route, credentials: Option<&HeaderValue>) -> bool {
+    let Some(mut head) = ask(client, route, None).await else { return false };
+    if wants_node_token(head.headers()) {
+        let is_admitted = |head: &Response<()>| {
+            !matches!(head.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
+        };
+        // A missing or wrong token must not send a request past the centre.
+        let Some(admitted) = ask(client, route, credentials).await.filter(is_admitted) else {
+            return true;
+        };
+        head = admitted;
+    }
+    if !is_outage(head.status()) {
+        route.note_centre(centre_in(&head));
+    }
+    route.has_centre()
+}
+
+/// `None`: the origin does not answer.
+async fn ask(
+    client: &OriginClient,
+    route: &Route,
+    credentials: Option<&HeaderValue>,
+) -> Option<Response<()>> {
+    let target = route.target_below(CENTRE_PROBE)?;
+    let mut request = Request::new(no_body());
+    *request.method_mut() = Method::HEAD;
+    *request.uri_mut() = target.path_and_query.into();
+    request.headers_mut().extend([(HOST, target.host), (USER_AGENT, OWN_AGENT)]);
+    request.headers_mut().extend(credentials.map(|value| (AUTHORIZATION, value.clone())));
+    let Ok(answer) = tokio::time::timeout(PROBE_TIMEOUT, client.send(route, request)).await else {
+        // A silent origin must not delay every request for another host.
+        route.note_centre(None);
+        return None;
+    };
+    Some(answer.ok()?.map(drop))
+}
+
+fn centre_in(head: &Response<()>) -> Option<Centre> {
+    let public: Uri = head.headers().get(MIRROR_URL)?.to_str().ok()?.parse().ok()?;
+    let AskedUrl(asked) = head.extensions().get::<AskedUrl>()?;
+    let origin: Uri = asked.to_string().strip_suffix(CENTRE_PROBE)?.parse().ok()?;
+    let is_folder = public.scheme().is_some() && public.path().ends_with('/');
+    is_folder.then_some(Centre { origin, public })
+}
+
+fn has_passed_node(fields: &HeaderMap) -> bool {
+    let mut lines = fields.get_all(CACHE_STATUS).iter();
+    lines.any(|line| line.to_str().is_ok_and(|text| text.contains(CACHE_NAME)))
+}
+
+fn wants_node_token(fields: &HeaderMap) -> bool {
+    let mut lines = fields.get_all(WWW_AUTHENTICATE).iter();
+    lines.any(|line| line.as_bytes().ends_with(b" realm=\"straightway\""))
+}

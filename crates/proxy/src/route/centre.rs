@@ -1,0 +1,161 @@
+//! A mirror whose origin is the mirror of another node, its *centre*. Only the way of requests changes: keys, paths and the hosts that
+//! clients may name are the same as with any other origin.
+use std::time::{Duration, Instant};
+
+use http::{HeaderName, Uri};
+
+use super::{Route, Target, without_default_port};
+
+/// The path below a mirror's at which the node itself answers, with [`MIRROR_URL`].
+pub(crate) const CENTRE_PROBE: &str = "-/straightway";
+/// The URL with which the links of a mirror begin.
+pub(crate) const MIRROR_URL: HeaderName = HeaderName::from_static("straightway-mirror");
+/// How long the origin is not probed again.
+const FINDING_LIFETIME: Duration = Duration::from_mins(1);
+
+/// The two addresses of a centre's mirror. Both end with a slash.
+#[derive(Debug)]
+pub(crate) struct Centre {
+    /// The origin that has answered the probe.
+    pub(crate) origin: Uri,
+    /// How its links begin. The node never connects to this address.
+    pub(crate) public: Uri,
+}
+
+/// The knowledge of a route about its origin.
+#[derive(Debug, Default)]
+pub(super) struct OriginFinding {
+    centre: Option<Centre>,
+    noted: Option<Instant>,
+}
+
+impl Centre {
+    /// The URL at the origin for a link to the public address. A link that was only a path has the origin's host.
+    fn at_origin(&self, link: &Uri) -> Option<Uri> {
+        let target = link.path_and_query()?.as_str();
+        let rest = target.strip_prefix(self.public.path())?;
+        let is_public = if host_of(link) == host_of(&self.origin) {
+            // One path may begin with the other, and the longer one decides.
+            target.strip_prefix(self.origin.path()).is_none_or(|below| below.len() >= rest.len())
+        } else {
+            host_of(link) == host_of(&self.public)
+        };
+        if !is_public {
+            return None;
+        }
+        format!("{}{rest}", self.origin).parse().ok()
+    }
+}
+
+impl Route {
+    /// Whether the origin is known to be a centre.
+    pub(crate) fn has_centre(&self) -> bool {
+        self.finding.lock().centre.is_some()
+    }
+
+    /// Whether the origin may be a centre, and no recent answer has settled that. A preset's public service is never one.
+    pub(crate) fn needs_centre_probe(&self) -> bool {
+        self.settings.mirror.as_ref().is_some_and(|mirror| !mirror.is_public)
+            && self.finding.lock().noted.is_none_or(|noted| noted.elapsed() >= FINDING_LIFETIME)
+    }
+
+    /// Notes what an answer has shown. A centre stays one, because a proxy in front of it may answer while it is down.
+    pub(crate) fn note_centre(&self, centre: Option<Centre>) {
+        let mut finding = self.finding.lock();
+        finding.noted = Some(Instant::now());
+        if centre.is_some() {
+            finding.centre = centre;
+        }
+    }
+
+    /// A URL that the origin has named, with the configured address in place of a centre's public one.
+    pub(crate) fn with_configured_address(&self, url: Uri) -> Uri {
+        self.finding.lock().centre.as_ref().and_then(|centre| centre.at_origin(&url)).unwrap_or(url)
+    }
+
+    /// The target at which a centre serves a URL of another host, or one of its public address.
+    pub(crate) fn target_at_centre(&self, url: &Uri) -> Option<Target> {
+        let url = self.with_configured_address(url.clone());
+        if let Some(rest) = self.below_origin(&url) {
+            return self.target_below(rest);
+        }
+        let preset = self.settings.mirror.as_ref()?.preset;
+        let rest = url.path_and_query()?.as_str().strip_prefix(preset.base_of_others())?;
+        self.target_below(&preset.target_on(&host_of(&url)?, rest))
+    }
+
+    /// The target at the origin for a path and query below the mirror's path.
+    pub(crate) fn target_below(&self, rest: &str) -> Option<Target> {
+        let uri: Uri = format!("{}{rest}", self.settings.path).parse().ok()?;
+        Some(self.target("", &uri))
+    }
+}
+
+fn host_of(url: &Uri) -> Option<String> {
+    Some(without_default_port(url.authority()?.as_str(), url.scheme_str()?).to_ascii_lowercase())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::route::RouteSettings;
+
+    fn office(kind: &str, origin: &str, public: &str) -> Route {
+        let preset = straightway_mirrors::named(kind).unwrap();
+        let settings = RouteSettings::for_mirror(preset, vec![origin.parse().unwrap()]).unwrap();
+        let route = Route::new(settings);
+        let centre = Centre { origin: origin.parse().unwrap(), public: public.parse().unwrap() };
+        route.note_centre(Some(centre));
+        route
+    }
+
+    #[test]
+    fn only_links_below_the_public_address_move_to_the_origin() {
+        for (origin, public, link, expected) in [
+            ("http://c/npm/", "https://p/x/npm/", "https://P:443/x/npm/a?b", "http://c/npm/a?b"),
+            ("http://c/npm/", "https://p/x/npm/", "http://c/x/npm/a", "http://c/npm/a"),
+            ("http://c/npm/", "https://p/x/npm/", "https://p/x/a", "https://p/x/a"),
+            ("http://c/npm/", "https://p/x/npm/", "https://q/x/npm/a", "https://q/x/npm/a"),
+            ("https://c/npm/", "http://c/npm/", "http://c/npm/a", "https://c/npm/a"),
+            ("http://c/x/npm/", "http://c/npm/", "http://c/npm/a", "http://c/x/npm/a"),
+            ("http://c/x/", "http://c/", "http://c/x/a", "http://c/x/a"),
+        ] {
+            let moved =
+                office("npm", origin, public).with_configured_address(link.parse().unwrap());
+            assert_eq!(moved.to_string(), expected, "{link} of {public}");
+        }
+    }
+
+    #[test]
+    fn a_centre_is_asked_for_other_hosts_below_its_path() {
+        for (kind, origin, url, expected) in [
+            (
+                "pypi",
+                "http://c/x/",
+                "https://f.example/a%2B.whl?s=1",
+                "/x/-/f.example/a%2B.whl?s=1",
+            ),
+            ("crates", "http://c/x/", "https://p/y/-/crates/a", "/x/-/crates/a"),
+            ("docker", "http://c/v2/", "http://r:81/v2/a/tags/list", "/v2/a/tags/list?ns=r:81"),
+            ("docker", "http://c/v2/", "https://r/v2/a/tags/list?n=1", "/v2/a/tags/list?n=1&ns=r"),
+        ] {
+            let target =
+                office(kind, origin, "https://p/y/").target_at_centre(&url.parse().unwrap());
+            assert_eq!(target.unwrap().path_and_query.as_str(), expected);
+        }
+    }
+
+    #[test]
+    fn a_centre_stays_one_when_another_server_answers_for_it() {
+        let route = office("npm", "http://c/npm/", "http://c/npm/");
+        route.note_centre(None);
+        assert!(route.has_centre());
+    }
+
+    #[test]
+    fn a_public_service_is_never_probed() {
+        let preset = straightway_mirrors::named("docker").unwrap();
+        let route = Route::new(RouteSettings::for_mirror(preset, Vec::new()).unwrap());
+        assert!(!route.needs_centre_probe());
+    }
+}

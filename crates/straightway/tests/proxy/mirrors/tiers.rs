@@ -1,0 +1,167 @@
+//! An office whose origins are the mirrors of a centre asks no other server.
+use super::node::{LEN, Mirror};
+use super::site::{Site, link_on, page};
+use crate::origins::kinds::{Kind, sha256};
+use crate::origins::service::Service;
+use crate::origins::{Origin, Reply};
+use crate::support::pattern;
+
+const SIZE: [&str; 2] = ["--size", "64MiB"];
+const KINDS: [Kind; 10] = [
+    Kind::Apt,
+    Kind::Conda,
+    Kind::Crates,
+    Kind::Docker,
+    Kind::GitHub,
+    Kind::Go,
+    Kind::HuggingFace,
+    Kind::Maven,
+    Kind::Npm,
+    Kind::PyPi,
+];
+
+/// The route of an office, whose clients may name `other`.
+fn route_to(centre: &Mirror, kind: Kind, other: &Origin) -> String {
+    format!(
+        "[[route]]\nmirror = '{}'\norigin = 'http://{}{}'\nallow_hosts = ['{}']\n",
+        kind.preset(),
+        centre.node.data,
+        kind.at_node("/"),
+        other.address
+    )
+}
+
+/// An office in front of a stand-in for a centre that has these files, and whose links begin with `/outer/` at `public`.
+fn office_of(kind: &str, public: &Origin, files: Vec<(&'static str, Vec<u8>)>) -> (Mirror, Origin) {
+    let announced = format!("straightway-mirror: {}/outer/", public.url());
+    let centre = Origin::answering(move |asked| {
+        let path = asked.target.strip_prefix("/inner/").unwrap_or_default();
+        let reply = match files.iter().find(|(name, _)| *name == path) {
+            Some((_, body)) if path.ends_with('/') => {
+                Reply::ok(body.clone()).with("content-type: text/html")
+            }
+            Some((_, body)) => Reply::ok(body.clone()),
+            None if path == "-/straightway" => Reply::status(200).with(announced.clone()),
+            None => Reply::status(404),
+        };
+        reply.with("cache-status: straightway; hit")
+    });
+    let route = format!(
+        "[[route]]\nmirror = '{kind}'\norigin = '{}/inner/'\nallow_hosts = ['{}']\n",
+        centre.url(),
+        public.address
+    );
+    (Mirror::start(&route, &SIZE), centre)
+}
+
+#[test]
+fn the_files_of_all_kinds_pass_the_centre() {
+    let body = pattern(1, 2000);
+    let services = KINDS.map(|kind| Service::start(kind, &body));
+    let public = Origin::start();
+    let to_services = services.each_ref().map(Service::route).concat();
+    let settings = format!("public_url = '{}/outer'\n{to_services}", public.url());
+    let centre = Mirror::start(&settings, &SIZE);
+    let routes = services.each_ref().map(|service| route_to(&centre, service.kind, &service.files));
+    // The centre uses its public address for requests that have passed a proxy.
+    let routes = routes.map(|route| route + "request_headers = { x-real-ip = '127.0.0.1' }\n");
+    let office = Mirror::start(&routes.concat(), &SIZE);
+    for service in &services {
+        let index = office.text(&service.index(), &[]);
+        assert!(index.contains(&service.mention(0)), "{index}");
+        office.check(&service.path(0), &[], &body);
+        centre.wait_until_idle();
+        centre.check(&service.path(0), &[], &body);
+        assert_eq!(service.downloads(), ["whole"], "{:?}", service.kind);
+    }
+    assert_eq!(public.lines(), [""; 0]);
+}
+
+#[test]
+fn a_second_registry_is_reached_through_three_tiers_and_never_sees_the_token() {
+    let registry = Site::start();
+    let vendor = Site::start();
+    let stranger = Origin::start();
+    vendor.put("/v2/app/tags/list", "{}");
+    let token = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&token, "t0ken").unwrap();
+    let file = token.path().display();
+    let host = vendor.origin.address;
+    let settings = format!(
+        "private = ['/']\n[[token]]\nfile = '{file}'\naccess = 'read'\n{}allow_hosts = ['{host}']",
+        registry.route("docker")
+    );
+    let centre = Mirror::start(&settings, &SIZE);
+    let to_centre = route_to(&centre, Kind::Docker, &vendor.origin);
+    let region = Mirror::start(&to_centre, &SIZE);
+    let office = Mirror::start(&route_to(&region, Kind::Docker, &vendor.origin), &SIZE);
+    let tags = format!("/v2/{host}/app/tags/list");
+    assert_eq!(office.get(&tags, &[]).status, 401);
+
+    region.reload(&format!("{to_centre}credentials_file = '{file}'"));
+    assert_eq!(office.text(&tags, &[]), "{}");
+    assert_eq!(vendor.origin.count(|asked| asked.field("authorization").is_some()), 0);
+    let unlisted = format!("/v2/app/tags/list?ns={}", stranger.address);
+    assert_eq!(office.get(&unlisted, &[]).status, 404);
+    assert_eq!(stranger.lines(), [""; 0]);
+    assert_eq!(vendor.origin.lines(), ["GET /v2/app/tags/list"]);
+}
+
+#[test]
+fn a_link_with_the_prefix_of_the_centre_leads_to_the_office_which_verifies_the_file() {
+    let public = Origin::start();
+    let index = page("/outer/files/a-1.0.tar.gz", "other bytes");
+    let files = vec![("simple/a/", index.into_bytes()), ("files/a-1.0.tar.gz", pattern(1, LEN))];
+    let (office, _centre) = office_of("pypi", &public, files);
+    let link = link_on(&office, "/pypi/simple/a/", &[]);
+    assert_eq!(link, "/pypi/files/a-1.0.tar.gz");
+    office.check_cut(&link);
+}
+
+#[test]
+fn the_public_address_of_the_centre_is_not_asked() {
+    let public = Origin::start();
+    let config = format!(r#"{{"dl":"{}/outer/-/crates"}}"#, public.url());
+    let index = format!(r#"{{"vers":"1.0.0","cksum":"{}"}}"#, sha256(b"crate"));
+    let files = vec![
+        ("config.json", config.into_bytes()),
+        ("1/a", index.into_bytes()),
+        ("moved", b"crate".to_vec()),
+    ];
+    let (office, centre) = office_of("crates", &public, files);
+    let redirect = Reply::status(307).with(format!("location: {}/outer/moved", public.url()));
+    centre.answers("/inner/-/crates/a/1.0.0/download", [redirect]);
+    office.check("/crates/-/crates/a/1.0.0/download", &[], b"crate");
+    assert_eq!(public.lines(), [""; 0]);
+}
+
+#[test]
+fn an_office_does_not_go_past_a_centre_that_is_down() {
+    let other = Origin::start();
+    let (office, mut centre) = office_of("go", &other, vec![("a/@v/list", b"v1.0.0".to_vec())]);
+    office.check("/go/a/@v/list", &[], b"v1.0.0");
+    centre.stop();
+    office.check("/go/a/@v/list", &[], b"v1.0.0");
+    assert_eq!(office.get(&format!("/go/-/{}/b/@v/list", other.address), &[]).status, 502);
+    assert_eq!(other.lines(), [""; 0]);
+}
+
+#[test]
+fn a_plain_cache_in_front_of_a_service_is_no_centre() {
+    let files = Site::start();
+    files.put("/a/@v/list", "v1.0.0");
+    let cache = Origin::answering(|_| Reply::status(404).with("cache-status: straightway; hit"));
+    let host = files.origin.address;
+    let route =
+        format!("[[route]]\nmirror = 'go'\norigin = '{}'\nallow_hosts = ['{host}']", cache.url());
+    let mirror = Mirror::start(&route, &SIZE);
+    assert_eq!(mirror.text(&format!("/go/-/{host}/a/@v/list"), &[]), "v1.0.0");
+}
+
+#[test]
+fn a_request_in_a_loop_does_not_wait_for_itself() {
+    let site = Site::start();
+    let mirror = site.mirror("go", "");
+    mirror.reload(&route_to(&mirror, Kind::Go, &site.origin));
+    assert_eq!(mirror.get("/go/a/@v/list", &[]).status, 502);
+}
