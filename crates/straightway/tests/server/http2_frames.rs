@@ -51,7 +51,11 @@ struct Frames(TcpStream);
 
 impl Frames {
     async fn connect(node: &TestNode) -> Self {
-        let mut this = Self(TcpStream::connect(node.address()).await.unwrap());
+        Self::greet(TcpStream::connect(node.address()).await.unwrap()).await
+    }
+
+    async fn greet(stream: TcpStream) -> Self {
+        let mut this = Self(stream);
         this.send(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(SETTINGS, 0, 0, &[])])
             .await;
         this
@@ -210,6 +214,24 @@ async fn a_stop_waits_for_the_end_of_a_response_but_not_for_an_idle_client() {
     slow.send(&[frame(WINDOW_UPDATE, 0, 1, &[0, 0, 0, 1])]).await;
     assert_eq!(slow.next(DATA, 1).await, b"b");
     within(stopping).await.unwrap().unwrap();
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_client_that_lacks_frames_at_the_drain_limit_is_reset() {
+    let node =
+        TestNode::start_with(|settings| settings.drain_timeout = Duration::from_millis(50)).await;
+    node.put("k", &vec![1; 60_000]).await;
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(2048).unwrap();
+    let mut client = Frames::greet(socket.connect(node.address()).await.unwrap()).await;
+    client.send(&[head(1, "GET", "/k", END_STREAM)]).await;
+    client.next(HEADERS, 1).await;
+    // The first frame of the body has begun, and is longer than the client's buffer.
+    within(client.0.read_exact(&mut [0; 100])).await.unwrap();
+    node.stop().await;
+    let error = within(client.0.read_to_end(&mut Vec::new())).await.unwrap_err();
+    assert_eq!(error.kind(), std::io::ErrorKind::ConnectionReset);
 }
 
 #[tokio::test]

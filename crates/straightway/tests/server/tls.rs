@@ -41,6 +41,12 @@ async fn connect_after(
     cert: &str,
     first: &str,
 ) -> std::io::Result<Client<TlsStream<TcpStream>>> {
+    let mut stream = TcpStream::connect(node.address()).await.unwrap();
+    stream.write_all(first.as_bytes()).await.unwrap();
+    handshake(stream, cert).await
+}
+
+async fn handshake(stream: TcpStream, cert: &str) -> std::io::Result<Client<TlsStream<TcpStream>>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(fixture(cert)).unwrap()).unwrap();
     let config =
@@ -49,8 +55,6 @@ async fn connect_after(
             .unwrap()
             .with_root_certificates(roots)
             .with_no_client_auth();
-    let mut stream = TcpStream::connect(node.address()).await.unwrap();
-    stream.write_all(first.as_bytes()).await.unwrap();
     let name = ServerName::try_from("localhost").unwrap();
     within(TlsConnector::from(Arc::new(config)).connect(name, stream)).await.map(Client::new)
 }
@@ -65,6 +69,31 @@ async fn a_body_in_frames_is_encrypted_without_a_copy() {
     let paths = cache.zero_copy_stats_now();
     assert_eq!((paths.bytes_copied, paths.bytes_served), (0, body.len() as u64));
     node.stop().await;
+}
+
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn queued_records_arrive_although_their_client_sends_more_while_the_node_stops() {
+    let node = TestNode::start_with(|settings| settings.tls = Some(paths())).await;
+    let state = node.node().state().clone();
+    // It fits the node's send queue, but not the client's buffers.
+    let body = pattern(1, 100_000);
+    state.cache().store("k", body.clone().into()).await.unwrap();
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.set_recv_buffer_size(16 * 1024).unwrap();
+    let stream = socket.connect(node.address()).await.unwrap();
+    let mut client = handshake(stream, "tls-cert.pem").await.unwrap();
+    client.send("GET /k HTTP/1.1\r\nhost: t\r\n\r\n").await;
+    within(client.stream().read_u8()).await.unwrap();
+    let stopping = tokio::spawn(node.stop());
+    straightway_testing::until("the connection ends", || {
+        state.http_stats().connections_open() == 0
+    })
+    .await;
+    assert!(!stopping.is_finished());
+    client.send("\r\n").await;
+    assert!(client.rest().await.ends_with(&body));
+    stopping.await.unwrap();
 }
 
 #[tokio::test]
