@@ -93,7 +93,7 @@ impl Proxy {
     pub fn set_routes(&self, routes: Vec<RouteSettings>, tls: &Arc<rustls::ClientConfig>) {
         self.bodies().origins.prepare(&routes, tls);
         let _routing = self.routing.lock();
-        let routes: Vec<_> = routes.into_iter().map(Route::new).collect();
+        let routes: Vec<_> = routes.into_iter().map(|settings| self.new_route(settings)).collect();
         let keys = self.mirror_keys(&routes.iter().collect::<Vec<_>>());
         let routes = self.routes.load().followed_by(routes, keys);
         warn_of_limits(&routes, &self.bodies().store);
@@ -106,9 +106,16 @@ impl Proxy {
         let present = self.routes.load_full();
         let keys = self.mirror_keys(&present.iter().map(Arc::as_ref).collect::<Vec<_>>());
         if !present.have_keys(&keys) {
-            let routes = present.iter().map(|route| Route::new(route.settings.clone())).collect();
+            let routes =
+                present.iter().map(|route| self.new_route(route.settings.clone())).collect();
             self.routes.store(Arc::new(present.followed_by(routes, keys)));
         }
+    }
+
+    fn new_route(&self, settings: RouteSettings) -> Route {
+        let route = Route::new(settings);
+        route.restore_centre(&self.bodies().store.centres.addresses());
+        route
     }
 
     fn mirror_keys(&self, routes: &[&Route]) -> Vec<Option<MirrorKeys>> {

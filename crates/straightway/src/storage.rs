@@ -128,6 +128,7 @@ impl Storage {
         let responses = responses.with_soft_purges(files.data_dir.join(SOFT_PURGES)).await;
         let responses = responses.with_secrets(files.data_dir.join("key-secrets")).await;
         let responses = responses.with_xet_ledgers(files.data_dir.join("xet")).await;
+        let responses = responses.with_centres(files.data_dir.join("centres")).await;
         let responses = responses.with_marker(files.data_dir.join(PURGE_MARKER)).await;
         let storage = Self { watch: disks.watch().clone(), disks, responses, opener };
         storage.set_memory(live.memory);

@@ -2,14 +2,17 @@
 //!
 //! `Cache-Status` alone does not prove that, because a node may also be a plain cache in front of a service. But its absence spares most
 //! services the probe.
-use std::time::Duration;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use http::header::{AUTHORIZATION, HOST, USER_AGENT, WWW_AUTHENTICATE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use straightway_caching::CACHE_STATUS;
 
 use super::fields::is_outage;
+use super::service::MirrorService;
 use crate::cache::response::CACHE_NAME;
+use crate::request::ProxyRequest;
 use crate::route::{CENTRE_PROBE, Centre, MIRROR_URL, Route};
 use crate::upstream::{
     AskedUrl, OWN_AGENT, OriginBody, OriginClient, OriginError, RequestBody, no_body,
@@ -17,9 +20,12 @@ use crate::upstream::{
 
 /// How long a probe may delay a request. Some clients give up after ten seconds.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(8);
+/// After a probe that has failed so slowly, no request waits for another one.
+const SLOW_PROBE: Duration = Duration::from_secs(1);
 
 /// As [`OriginClient::send`]. If a node answers, the route learns its public address before any link of the response is read.
 pub(super) async fn send_and_learn(
+    mirrors: &MirrorService,
     client: &OriginClient,
     route: &Route,
     request: Request<RequestBody>,
@@ -27,9 +33,15 @@ pub(super) async fn send_and_learn(
     let credentials = request.headers().get(AUTHORIZATION).cloned();
     let response = client.send(route, request).await?;
     if route.needs_centre_probe() {
-        if has_passed_node(response.headers()) {
-            Box::pin(probe(client, route, credentials.as_ref())).await;
-        } else if response.status().is_success() {
+        let is_serving = response.status().is_success();
+        if has_passed_node(response.headers()) || is_serving && route.has_centre() {
+            let is_centre =
+                Box::pin(probe(mirrors, client, route, credentials.as_ref(), is_serving)).await;
+            // An origin that serves files but fails the probe must not delay each of them.
+            if is_serving && !is_centre {
+                route.note_centre(None);
+            }
+        } else if is_serving {
             route.note_centre(None);
         }
     }
@@ -38,16 +50,45 @@ pub(super) async fn send_and_learn(
 
 /// Whether a request for another host goes to the origin. `credentials` are those for the origin.
 pub(super) async fn is_origin_centre(
-    client: &OriginClient,
-    route: &Route,
+    mirrors: &Arc<MirrorService>,
+    request: &ProxyRequest,
     credentials: Option<&HeaderValue>,
 ) -> bool {
-    route.has_centre()
-        || route.needs_centre_probe() && Box::pin(probe(client, route, credentials)).await
+    let route = &*request.route;
+    if route.has_centre() || !route.needs_centre_probe() {
+        return route.has_centre();
+    }
+    if route.waits_for_probe() {
+        let client = mirrors.cache.bodies.origins.client_for(request);
+        let began = Instant::now();
+        let is_centre = Box::pin(probe(mirrors, client, route, credentials, false)).await;
+        if !is_centre && began.elapsed() >= SLOW_PROBE {
+            route.note_probe_attempt();
+        }
+        return is_centre;
+    }
+    if route.note_probe_attempt() {
+        let service = mirrors.clone();
+        let request = request.derived(Method::HEAD, HeaderMap::new());
+        let credentials = credentials.cloned();
+        mirrors.cache.bodies.background.spawn(async move {
+            let client = service.cache.bodies.origins.client_for(&request);
+            Box::pin(probe(&service, client, &request.route, credentials.as_ref(), false)).await;
+        });
+    }
+    false
 }
 
 /// Asks the origin, and notes a conclusive answer. Returns whether it counts as a centre for this request.
-async fn probe(client: &OriginClient, route: &Route, credentials: Option<&HeaderValue>) -> bool {
+///
+/// `is_serving`: it has just sent content, so a refusal does not come from a proxy whose centre is down.
+async fn probe(
+    mirrors: &MirrorService,
+    client: &OriginClient,
+    route: &Route,
+    credentials: Option<&HeaderValue>,
+    is_serving: bool,
+) -> bool {
     let Some(mut head) = ask(client, route, None).await else { return false };
     if wants_node_token(head.headers()) {
         let is_admitted = |head: &Response<()>| {
@@ -60,7 +101,17 @@ async fn probe(client: &OriginClient, route: &Route, credentials: Option<&Header
         head = admitted;
     }
     if !is_outage(head.status()) {
-        route.note_centre(centre_in(&head));
+        let file = &mirrors.cache.bodies.store.centres;
+        let centre = centre_in(&head);
+        if let Some(Centre { origin, public }) = &centre {
+            file.set(origin.to_string(), Some(public.to_string())).await;
+        } else if is_serving
+            && head.status().is_client_error()
+            && let Some(former) = route.take_centre()
+        {
+            file.set(former.origin.to_string(), None).await;
+        }
+        route.note_centre(centre);
     }
     route.has_centre()
 }
@@ -77,11 +128,7 @@ async fn ask(
     *request.uri_mut() = target.path_and_query.into();
     request.headers_mut().extend([(HOST, target.host), (USER_AGENT, OWN_AGENT)]);
     request.headers_mut().extend(credentials.map(|value| (AUTHORIZATION, value.clone())));
-    let Ok(answer) = tokio::time::timeout(PROBE_TIMEOUT, client.send(route, request)).await else {
-        // A silent origin must not delay every request for another host.
-        route.note_centre(None);
-        return None;
-    };
+    let answer = tokio::time::timeout(PROBE_TIMEOUT, client.send(route, request)).await.ok()?;
     Some(answer.ok()?.map(drop))
 }
 
@@ -93,7 +140,8 @@ fn centre_in(head: &Response<()>) -> Option<Centre> {
     is_folder.then_some(Centre { origin, public })
 }
 
-fn has_passed_node(fields: &HeaderMap) -> bool {
+/// Whether a node has sent or passed on the response with these fields.
+pub(super) fn has_passed_node(fields: &HeaderMap) -> bool {
     let mut lines = fields.get_all(CACHE_STATUS).iter();
     lines.any(|line| line.to_str().is_ok_and(|text| text.contains(CACHE_NAME)))
 }

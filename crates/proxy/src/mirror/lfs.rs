@@ -111,7 +111,7 @@ async fn ask_and_note(
     let mut fields = only(&request.headers, &["user-agent", "via"]);
     fields.extend(scope.credentials().map(|value| (AUTHORIZATION, value.clone())));
     let client = mirrors.cache.bodies.origins.client_for(request);
-    let asking = Box::pin(ask(client, scope.route, scope.repository, batch, fields));
+    let asking = Box::pin(ask(mirrors, client, scope.route, scope.repository, batch, fields));
     let answer = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, asking).await.ok()?.ok();
     let answer = answer.filter(|answer| !is_outage(answer.status()))?;
     mirrors.lfs_links.note(scope, batch, answer.body().as_ref());
@@ -140,6 +140,7 @@ fn lead_to(fields: &mut HeaderMap, oid: &str, link: &str) -> StatusCode {
 /// The response that the service would give if it had the path of an object: a redirect with its digest. `sent` are the fields of the
 /// request for it.
 pub(super) async fn locate(
+    mirrors: &MirrorService,
     client: &OriginClient,
     route: &Route,
     (repository, object): (&str, LfsObject),
@@ -147,7 +148,8 @@ pub(super) async fn locate(
 ) -> Result<Response<OriginBody>, OriginError> {
     let (oid, batch) = (object.oid.clone(), LfsBatch::of_object(object));
     let fields = only(sent, &["authorization", "user-agent", "via"]);
-    let (mut head, links) = ask(client, route, repository, &batch, fields).await?.into_parts();
+    let (mut head, links) =
+        ask(mirrors, client, route, repository, &batch, fields).await?.into_parts();
     let mut kept = only(&head.headers, &OF_REFUSAL);
     kept.extend(advice_in(&head.headers));
     head.headers = kept;
@@ -164,6 +166,7 @@ pub(super) async fn locate(
 
 /// Sends a batch to the service. The body of the response is `None` unless it has links.
 async fn ask(
+    mirrors: &MirrorService,
     client: &OriginClient,
     route: &Route,
     repository: &str,
@@ -179,7 +182,7 @@ async fn ask(
     let mut request = Request::new(whole(text.into()));
     (*request.method_mut(), *request.headers_mut()) = (Method::POST, fields);
     *request.uri_mut() = target.path_and_query.into();
-    let (head, body) = send_and_learn(client, route, request).await?.into_parts();
+    let (head, body) = send_and_learn(mirrors, client, route, request).await?.into_parts();
     let body = read_all(body, MAX_LINKS_BYTES).await.map_err(OriginError::Broken)?;
     let links = head.status.is_success().then(|| LfsLinks::of(&body)).flatten();
     Ok(Response::from_parts(head, links))

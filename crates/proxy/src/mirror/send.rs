@@ -4,7 +4,7 @@ use std::sync::Arc;
 use http::header::HOST;
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 
-use super::centre_probe::{is_origin_centre, send_and_learn};
+use super::centre_probe::{has_passed_node, is_origin_centre, send_and_learn};
 use super::lfs_links::LinkScope;
 use super::service::MirrorService;
 use super::{former, lfs, seeded};
@@ -163,6 +163,15 @@ impl<'a> ServiceCall<'a> {
         let send = |fields| self.send_once(destination, lfs_link, method, fields);
         let mut response =
             self.client.send_with_login(route, (&self.login, elsewhere), &mut sent, send).await?;
+        // A registry that stands in for the centre ignores `ns`, and would send its image of the same name.
+        if matches!(at_centre, Some(Destination::Origin(_)))
+            && response.status().is_success()
+            && !has_passed_node(response.headers())
+        {
+            let why =
+                "it is for another host, but no node has sent it; let proxies pass on Cache-Status";
+            return Err(OriginError::Refused(why.into()));
+        }
         if self.has_name && method == Method::HEAD {
             response = Box::pin(self.confirm(response)).await;
         }
@@ -188,7 +197,7 @@ impl<'a> ServiceCall<'a> {
         }
         let credentials =
             self.mirrored.credentials.as_ref().or(route.settings.credentials.as_ref());
-        if !is_origin_centre(self.client, route, credentials).await {
+        if !is_origin_centre(self.mirrors, self.request, credentials).await {
             return None;
         }
         route.target_at_centre(url).map(Destination::Origin)
@@ -230,13 +239,14 @@ impl<'a> ServiceCall<'a> {
                             link,
                         ));
                     }
-                    return Box::pin(lfs::locate(self.client, route, object, &sent)).await;
+                    return Box::pin(lfs::locate(self.mirrors, self.client, route, object, &sent))
+                        .await;
                 }
                 sent.insert(HOST, target.host.clone());
                 let mut request = Request::new(no_body());
                 (*request.method_mut(), *request.headers_mut()) = (method.clone(), sent);
                 *request.uri_mut() = target.path_and_query.clone().into();
-                send_and_learn(self.client, route, request).await
+                send_and_learn(self.mirrors, self.client, route, request).await
             }
         }
     }

@@ -1,5 +1,6 @@
 //! A mirror whose origin is the mirror of another node, its *centre*. Only the way of requests changes: keys, paths and the hosts that
 //! clients may name are the same as with any other origin.
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use http::{HeaderName, Uri};
@@ -26,7 +27,10 @@ pub(crate) struct Centre {
 #[derive(Debug, Default)]
 pub(super) struct OriginFinding {
     centre: Option<Centre>,
+    /// When an answer has last been conclusive.
     noted: Option<Instant>,
+    /// When a probe has last been slow, or has begun in the background.
+    attempted: Option<Instant>,
 }
 
 impl Centre {
@@ -66,6 +70,40 @@ impl Route {
         if centre.is_some() {
             finding.centre = centre;
         }
+    }
+
+    /// Takes its centre from the known public addresses, which are listed by origin.
+    pub(crate) fn restore_centre(&self, addresses: &BTreeMap<String, String>) {
+        let mut centres = addresses.iter().filter_map(|(origin, public)| {
+            Some(Centre { origin: origin.parse().ok()?, public: public.parse().ok()? })
+        });
+        let centre = centres.find(|Centre { origin, .. }| {
+            self.needs_centre_probe()
+                && self.is_origin(origin)
+                && self.below_origin(origin) == Some("")
+        });
+        self.finding.lock().centre = centre;
+    }
+
+    /// Ends the use of its centre, in whose place a service now answers.
+    pub(crate) fn take_centre(&self) -> Option<Centre> {
+        self.finding.lock().centre.take()
+    }
+
+    /// Whether a request for another host waits for a probe: only until the origin has answered, or has been slow.
+    pub(crate) fn waits_for_probe(&self) -> bool {
+        let finding = self.finding.lock();
+        finding.noted.is_none() && finding.attempted.is_none()
+    }
+
+    /// Notes an attempt to probe the origin. `false`: there has been a recent one.
+    pub(crate) fn note_probe_attempt(&self) -> bool {
+        let mut finding = self.finding.lock();
+        let is_due = finding.attempted.is_none_or(|last| last.elapsed() >= FINDING_LIFETIME);
+        if is_due {
+            finding.attempted = Some(Instant::now());
+        }
+        is_due
     }
 
     /// A URL that the origin has named, with the configured address in place of a centre's public one.
@@ -150,6 +188,36 @@ mod tests {
         let route = office("npm", "http://c/npm/", "http://c/npm/");
         route.note_centre(None);
         assert!(route.has_centre());
+    }
+
+    fn unprobed(origin: &str) -> Route {
+        let preset = straightway_mirrors::named("npm").unwrap();
+        Route::new(RouteSettings::for_mirror(preset, vec![origin.parse().unwrap()]).unwrap())
+    }
+
+    #[test]
+    fn a_centre_is_restored_only_for_its_origin() {
+        let addresses = BTreeMap::from([("http://c/npm/".into(), "https://p/".into())]);
+        for (origin, expected) in [
+            ("http://c/npm", "http://c/npm/a"),
+            ("http://c/", "https://p/a"),
+            ("https://c/npm", "https://p/a"),
+            ("http://d/npm", "https://p/a"),
+        ] {
+            let route = unprobed(origin);
+            route.restore_centre(&addresses);
+            let link = route.with_configured_address(Uri::from_static("https://p/a"));
+            assert_eq!(link.to_string(), expected, "{origin}");
+        }
+    }
+
+    #[test]
+    fn a_silent_origin_is_awaited_once_and_may_still_be_a_centre() {
+        let route = unprobed("http://c/npm");
+        assert!(route.waits_for_probe());
+        assert!(route.note_probe_attempt());
+        assert!(!route.waits_for_probe());
+        assert!(route.needs_centre_probe());
     }
 
     #[test]

@@ -2,6 +2,7 @@
 mod admission;
 mod adopt;
 pub(crate) mod attributes;
+pub(crate) mod centre_file;
 pub(crate) mod complete;
 pub(crate) mod find;
 pub(crate) mod held;

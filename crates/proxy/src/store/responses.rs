@@ -19,6 +19,7 @@ use crate::bounded_table::BoundedTable;
 use crate::key::ResponseKey;
 use crate::request::ProxyRequest;
 use crate::store::attributes::{self, ALIAS, DecodedAttributes, Slices, describe};
+use crate::store::centre_file::CentreFile;
 use crate::store::key_locks::KeyLocks;
 use crate::store::key_secret::SharedSecrets;
 use crate::store::ledger_files::LedgerFiles;
@@ -52,6 +53,7 @@ pub struct ResponseStore {
     pub(super) secrets: Arc<SharedSecrets>,
     /// `None`: a restart ends the downloads by Xet.
     pub(crate) xet_ledgers: Option<Arc<LedgerFiles>>,
+    pub(crate) centres: Arc<CentreFile>,
     oversized: Arc<OversizeWarnings>,
     pub(super) refusal_times: Arc<RefusalTimes>,
     /// When the last successful flush began. Locked during a flush, so that the requests which wait meanwhile share the next one.
@@ -78,6 +80,7 @@ impl ResponseStore {
             doubt: Arc::default(),
             secrets: Arc::default(),
             xet_ledgers: None,
+            centres: Arc::default(),
             soft_purges,
             oversized,
             refusal_times: Arc::default(),
@@ -107,6 +110,13 @@ impl ResponseStore {
     pub async fn with_xet_ledgers(self, folder: PathBuf) -> Self {
         let files = tokio::task::spawn_blocking(move || LedgerFiles::open(folder)).await;
         Self { xet_ledgers: files.ok().map(Arc::new), ..self }
+    }
+
+    /// Reads from the file at `path` which origins are other nodes, and records further ones there.
+    #[must_use]
+    pub async fn with_centres(self, path: PathBuf) -> Self {
+        let centres = Arc::new(CentreFile::open(path).await);
+        Self { centres, ..self }
     }
 
     pub(crate) fn has_default_limit(&self) -> bool {

@@ -61,6 +61,17 @@ fn an_object_is_the_stored_body_of_its_file_for_those_who_may_read_it() {
 }
 
 #[test]
+fn an_object_passes_two_tiers() {
+    let hub = Hub::start();
+    let centre = Mirror::start(&hub.route(), &SIZE);
+    let origin = format!("http://{}/huggingface", centre.node.data);
+    let route = format!("[[route]]\nmirror = 'huggingface'\norigin = '{origin}'");
+    let office = Mirror::start(&route, &SIZE);
+    let (target, login) = link(&office, READER);
+    office.check(&target, &[&login], &BODY);
+}
+
+#[test]
 fn a_login_page_opens_no_stored_object() {
     let hub = Hub::start();
     let mirror = Mirror::start(&hub.route(), &SIZE);

@@ -138,12 +138,40 @@ fn the_public_address_of_the_centre_is_not_asked() {
 #[test]
 fn an_office_does_not_go_past_a_centre_that_is_down() {
     let other = Origin::start();
-    let (office, mut centre) = office_of("go", &other, vec![("a/@v/list", b"v1.0.0".to_vec())]);
+    let (mut office, mut centre) = office_of("go", &other, vec![("a/@v/list", b"v1.0.0".to_vec())]);
     office.check("/go/a/@v/list", &[], b"v1.0.0");
     centre.stop();
     office.check("/go/a/@v/list", &[], b"v1.0.0");
-    assert_eq!(office.get(&format!("/go/-/{}/b/@v/list", other.address), &[]).status, 502);
+    let elsewhere = format!("/go/-/{}/b/@v/list", other.address);
+    assert_eq!(office.get(&elsewhere, &[]).status, 502);
+    office.restart();
+    assert_eq!(office.get(&elsewhere, &[]).status, 502);
     assert_eq!(other.lines(), [""; 0]);
+}
+
+#[test]
+fn a_service_in_the_place_of_the_centre_does_not_answer_for_other_hosts() {
+    let other = Site::start();
+    other.put("/c/@v/list", "v2.0.0");
+    let (mut office, centre) =
+        office_of("go", &other.origin, vec![("a/@v/list", b"v1.0.0".to_vec())]);
+    office.check("/go/a/@v/list", &[], b"v1.0.0");
+    centre.otherwise(|asked| {
+        if asked.target.ends_with("/list") { Reply::ok("v6.6.6") } else { Reply::status(404) }
+    });
+    office.restart();
+    let host = other.origin.address;
+    assert_ne!(office.get(&format!("/go/-/{host}/b/@v/list"), &[]).status, 200);
+    assert_eq!(office.text(&format!("/go/-/{host}/c/@v/list"), &[]), "v2.0.0");
+}
+
+#[test]
+fn the_checksum_database_of_go_passes_the_centre() {
+    let site = Site::start();
+    site.put("/sumdb/sum.example/latest", "tree");
+    let centre = site.mirror("go", "");
+    let office = Mirror::start(&route_to(&centre, Kind::Go, &site.origin), &SIZE);
+    assert_eq!(office.text("/go/sumdb/sum.example/latest", &[]), "tree");
 }
 
 #[test]

@@ -1,0 +1,63 @@
+//! [`CentreFile`]: carries over a reload or a restart which origins are other nodes, because they may be down at that time.
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use super::replace::replace_file;
+use super::timed::DISK_TIMEOUT;
+
+/// Most entries. Only an origin in the settings adds one.
+const MAX_CENTRES: usize = 1024;
+
+/// The public address of each centre, by its URL as an origin.
+#[derive(Debug, Default)]
+pub(crate) struct CentreFile {
+    addresses: Mutex<BTreeMap<String, String>>,
+    /// Locked during a write. `None`: a restart loses the entries.
+    path: Mutex<Option<PathBuf>>,
+}
+
+impl CentreFile {
+    /// A damaged file counts as empty, because each centre is found again when it answers.
+    pub(super) async fn open(path: PathBuf) -> Self {
+        let text = tokio::fs::read(&path).await.unwrap_or_default();
+        let addresses = Mutex::new(serde_json::from_slice(&text).unwrap_or_default());
+        Self { addresses, path: Mutex::new(Some(path)) }
+    }
+
+    pub(crate) fn addresses(&self) -> BTreeMap<String, String> {
+        self.addresses.lock().clone()
+    }
+
+    /// Sets or removes the entry of an origin, and writes the file if that is a change.
+    pub(crate) async fn set(self: &Arc<Self>, origin: String, public: Option<String>) {
+        if self.change(origin, public) {
+            let file = self.clone();
+            drop(timeout(DISK_TIMEOUT, spawn_blocking(move || file.write())).await);
+        }
+    }
+
+    fn change(&self, origin: String, public: Option<String>) -> bool {
+        let mut addresses = self.addresses.lock();
+        let is_changed = addresses.remove(&origin) != public;
+        if addresses.len() >= MAX_CENTRES {
+            addresses.pop_first();
+        }
+        addresses.extend(public.map(|public| (origin, public)));
+        is_changed
+    }
+
+    fn write(&self) {
+        // A stalled disk must not collect threads.
+        let Some(locked) = self.path.try_lock_for(DISK_TIMEOUT) else { return };
+        let Some(path) = locked.as_deref() else { return };
+        let text = serde_json::to_vec(&self.addresses()).unwrap_or_default();
+        if let Err(error) = replace_file(path, &text) {
+            tracing::warn!(%error, "the list of origins that are nodes is not saved; check --data-dir");
+        }
+    }
+}
