@@ -1,6 +1,7 @@
 //! Decides the node's public address: the one that it suggests to clients, and the one in the links for a request.
 use http::HeaderMap;
-use straightway_proxy::PublicUrl;
+use http::header::VIA;
+use straightway_proxy::{PublicUrl, WARMING};
 
 use crate::certificate::ServedCertificate;
 use crate::config::settings::RouteSettings;
@@ -34,6 +35,11 @@ fn certified(host: &str, names: &[String]) -> String {
     best.map_or_else(|| host.to_owned(), filled)
 }
 
+/// Whether `warm` itself asks. With `Via`, the sender is another node that is being warmed.
+pub(crate) fn is_warm_command(headers: &HeaderMap) -> bool {
+    headers.contains_key(WARMING) && !headers.contains_key(VIA)
+}
+
 /// How a request has reached the node.
 pub(crate) struct RequestAddress<'a> {
     /// The scheme and host that it names.
@@ -51,7 +57,7 @@ impl RequestAddress<'_> {
     /// The address for its links, given the setting `public_url`. `None`: the one that it names.
     pub(crate) fn public_url(&self, setting: Option<&PublicUrl>) -> Option<PublicUrl> {
         let shows_prefix = self.had_prefix || self.headers.contains_key(X_FORWARDED_PREFIX);
-        let url = match setting.filter(|url| self.came_by(url)) {
+        let url = match setting.filter(|url| self.uses(url)) {
             Some(url) if self.route.is_some_and(needs_root) && !shows_prefix => {
                 url.without_prefix()
             }
@@ -62,19 +68,14 @@ impl RequestAddress<'_> {
         (url != self.named).then_some(url)
     }
 
-    /// A client that connects directly under another name, as through a forwarded port, may be unable to reach the public address.
-    /// The signs of a proxy need no trust, because they only select the operator's setting for this one response.
-    fn came_by(&self, url: &PublicUrl) -> bool {
+    /// A proxy may leave no sign in a request, so the setting is for all clients. The exceptions are a route for another host, and `warm`
+    /// at another address, because it follows only links to the address that it was given.
+    fn uses(&self, url: &PublicUrl) -> bool {
         let host = split_port(url.authority()).0;
         let pattern = self.route.and_then(|route| route.host.as_ref());
-        let is_proxied = self.headers.keys().any(|name| {
-            name.as_str().starts_with("x-forwarded-")
-                || matches!(name.as_str(), "forwarded" | "x-real-ip")
-        });
-        // Some proxies leave out the port.
-        let is_named = [url.authority(), host].contains(&self.named.authority());
-        pattern.is_none_or(|pattern| pattern.fits(host))
-            && (self.had_prefix || is_proxied || is_named)
+        let is_direct_command =
+            is_warm_command(self.headers) && url.authority() != self.named.authority();
+        pattern.is_none_or(|pattern| pattern.fits(host)) && !is_direct_command
     }
 
     fn forwarded_prefix(&self) -> Option<&str> {
@@ -115,7 +116,9 @@ mod tests {
             ("", "github", prefixed, false, ""),
             ("", "github", (X_FORWARDED_PREFIX, "//b.example"), true, ""),
             ("", "github", (X_FORWARDED_PREFIX, "/github"), true, ""),
-            ("https://a/p", "github", direct, true, ""),
+            ("https://a/p", "github", direct, true, "https://a/p"),
+            ("https://a/p", "github", (WARMING, "?1"), false, ""),
+            ("https://n", "github", (WARMING, "?1"), false, "https://n"),
             ("https://a/p", "github", proxied, false, "https://a/p"),
             ("https://a/p", "github", prefixed, true, "https://a/p"),
             ("https://n:8443/git", "github", direct, false, "https://n:8443/git"),

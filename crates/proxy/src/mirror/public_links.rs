@@ -3,6 +3,7 @@
 //! Stored responses, other members and the node's own requests never see that address. So one stored page serves every prefix.
 use std::sync::Arc;
 
+use futures_util::StreamExt as _;
 use http::header::{
     ACCEPT_RANGES, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, LOCATION, VARY, WWW_AUTHENTICATE,
 };
@@ -12,13 +13,52 @@ use straightway_mirrors::Rewriter;
 use super::document::rewriting;
 use super::fields::map_links;
 use crate::cache::response::{ProxyBody, ProxyResponse};
+use crate::error::ProxyError;
 use crate::public_url::PublicUrl;
 use crate::request::ProxyRequest;
 
+/// Marks a response whose links have been changed.
+#[derive(Clone)]
+struct HasPublicLinks;
+
+/// Marks a response whose bytes differ from its stored body only in their links.
+#[derive(Clone)]
+pub(super) struct RewrittenFromStore;
+
 impl ProxyResponse {
-    /// Makes its links lead to the public address of the request's client, if that has one. To be called once.
+    /// As [`Self::use_public_links`], but rewrites a page of up to `max_bytes` at once, so that the thread can remember the result.
+    pub(super) async fn use_public_links_now(
+        &mut self,
+        request: &ProxyRequest,
+        max_bytes: usize,
+    ) -> Result<(), ProxyError> {
+        let is_stored = matches!(self.body, ProxyBody::Stored(_));
+        let is_short = match &self.body {
+            ProxyBody::Stored(body) => body.range.end - body.range.start <= max_bytes as u64,
+            ProxyBody::Bytes(bytes) => bytes.len() <= max_bytes,
+            _ => false,
+        };
+        self.use_public_links(request);
+        if is_short && let ProxyBody::Stream(chunks) = &mut self.body {
+            let mut page = Vec::new();
+            while let Some(chunk) = chunks.next().await {
+                page.extend_from_slice(&chunk?);
+            }
+            self.head.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(page.len()));
+            self.body = ProxyBody::Bytes(page.into_boxed_slice().into());
+            if is_stored {
+                self.head.extensions_mut().insert(RewrittenFromStore);
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes its links lead to the public address of the request's client, if that has one. A second call does nothing.
     pub fn use_public_links(&mut self, request: &ProxyRequest) {
         let Some(public) = &request.client.public_url else { return };
+        if self.head.extensions_mut().insert(HasPublicLinks).is_some() {
+            return;
+        }
         let settings = &request.route.settings;
         let links = PublicLinks {
             node: request.node_url(),

@@ -23,7 +23,7 @@ use self::passed::PassedVisit;
 use self::response::{as_client, finish, joined, opens, own_answer, set_body};
 use super::fields::{forbid_storing, is_outage, stale_seconds};
 use super::former;
-use super::hot::{AnswerBasis, MirrorHit};
+use super::hot::{AnswerBasis, MAX_MADE_BYTES, MirrorHit};
 use super::keys::{self, only};
 use super::pulls::Pull;
 use super::reader::OwnReader;
@@ -69,6 +69,9 @@ impl MirrorService {
         let before = self.node_counters();
         let mut response = self.get(request, preset, StepSource::Cache).await?;
         if let Some(before) = before {
+            if request.client.public_url.is_some() && AnswerBasis::of(&mut response).is_some() {
+                Box::pin(response.use_public_links_now(request, MAX_MADE_BYTES)).await?;
+            }
             self.note_hot(request, before, &mut response);
         }
         Ok(response)

@@ -1,14 +1,15 @@
 //! Applies the node's public address to a request: takes its prefix off, and notes the address for the links of the answer.
 use std::sync::Arc;
 
+use http::header::VARY;
 use http::request::Parts;
-use http::{Method, Uri};
+use http::{HeaderMap, HeaderValue, Method, Uri};
 use straightway_proxy::{FROM_MEMBER, PublicUrl};
 
 use super::admission::route_of;
 use super::exchange::Exchange;
 use super::proxied::host_of;
-use crate::public_address::{RequestAddress, X_FORWARDED_PREFIX};
+use crate::public_address::{RequestAddress, X_FORWARDED_PREFIX, is_warm_command};
 use crate::state::NodeState;
 
 /// Takes off the prefix of `public_url` that a proxy has left before the path of a route, and returns whether there was one. Rights
@@ -36,22 +37,19 @@ fn without_prefix(node: &NodeState, parts: &Parts) -> Option<Uri> {
     has_prefix.then_some(shorter)
 }
 
-/// Adds the public address to the request's extensions, unless it is the one that the request names. Returns whether a mirror's
-/// answer has to be changed for it, so that a remembered one will not do.
-pub(super) fn note(exchange: &Exchange, parts: &mut Parts, had_prefix: bool) -> bool {
+/// Adds the public address to the request's extensions, unless it is the one that the request names.
+pub(super) fn note(exchange: &Exchange, parts: &mut Parts, had_prefix: bool) {
     let node = exchange.node();
     let setting = node.requests.public_url.as_ref();
     let proxies = &node.requests.trust_proxy;
-    let may_differ =
-        setting.is_some() || !proxies.is_empty() && parts.headers.contains_key(X_FORWARDED_PREFIX);
     // A member stores the answer, and changes its links for each client.
-    if !may_differ || parts.headers.contains_key(FROM_MEMBER) {
-        return false;
+    if !may_differ(node, &parts.headers) || parts.headers.contains_key(FROM_MEMBER) {
+        return;
     }
     let host = host_of(&parts.uri, &parts.headers);
-    let Some(named) = PublicUrl::of_host(exchange.is_https(), host) else { return false };
+    let Some(named) = PublicUrl::of_host(exchange.is_https(), host) else { return };
     if setting == Some(&named) {
-        return false;
+        return;
     }
     let route = route_of(node, parts);
     let is_trusted = |peer| proxies.iter().any(|network| network.contains(peer));
@@ -63,9 +61,23 @@ pub(super) fn note(exchange: &Exchange, parts: &mut Parts, had_prefix: bool) -> 
         is_trusted: exchange.client.connected().is_some_and(is_trusted),
         had_prefix,
     };
-    let Some(url) = request.public_url(setting) else { return false };
+    let Some(url) = request.public_url(setting) else { return };
     parts.extensions.insert(Arc::new(url));
-    route.is_some_and(|route| route.preset().is_some())
+}
+
+fn may_differ(node: &NodeState, headers: &HeaderMap) -> bool {
+    node.requests.public_url.is_some()
+        || !node.requests.trust_proxy.is_empty() && headers.contains_key(X_FORWARDED_PREFIX)
+}
+
+/// Whether a request claims to be of a member or of `warm`, and so may get links without the public address.
+pub(super) fn may_be_skipped(node: &NodeState, headers: &HeaderMap) -> bool {
+    may_differ(node, headers) && (headers.contains_key(FROM_MEMBER) || is_warm_command(headers))
+}
+
+/// Keeps a caching proxy from giving such links to other clients.
+pub(super) fn vary_by_sender(fields: &mut HeaderMap) {
+    fields.append(VARY, HeaderValue::from_static("straightway-member, straightway-warm"));
 }
 
 /// The address that [`note`] has found.

@@ -46,6 +46,7 @@ pub(crate) fn handle(
         let record = exchange.begin_record(&parts);
         let (method, is_http10) = (parts.method.clone(), parts.version == http::Version::HTTP_10);
         let page = Page::of(exchange.node(), &parts);
+        let may_skip_address = public::may_be_skipped(exchange.node(), &parts.headers);
         let mut responding = pin!(respond(exchange, &mut parts, &mut body));
         let result = poll_fn(|cx| {
             let _entered = span.as_ref().map(Span::enter);
@@ -54,6 +55,9 @@ pub(crate) fn handle(
         let mut response = result.await.unwrap_or_else(Problem::into_response);
         if let Some(page) = page {
             page.add_to(&mut response);
+        }
+        if may_skip_address && !exchange.client.is_member() {
+            public::vary_by_sender(response.headers_mut());
         }
         finish(exchange, &method, record, &mut response);
         if is_http10 {
@@ -80,13 +84,12 @@ async fn respond(
     }
     let had_prefix = public::strip_prefix(exchange.node(), parts);
     let refused = admission::examine(exchange, parts);
-    let changes_links = public::note(exchange, parts, had_prefix);
+    public::note(exchange, parts, had_prefix);
     let refused = match (refused, exchange.node().proxied()) {
         (Some(problem), _) => Some(problem),
         (None, None) => refuse(exchange, parts),
         (None, Some(origins)) => {
             if body.is_end_stream()
-                && !changes_links
                 && let Some(response) = proxied::plain::answer(exchange, origins, parts).await
             {
                 return Ok(response);

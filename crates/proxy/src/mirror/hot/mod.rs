@@ -31,6 +31,7 @@ use straightway_caching::{CACHE_STATUS, Timestamp};
 
 pub(super) use self::basis::AnswerBasis;
 use self::selector::{OwnedSelector, RequestSelector};
+use super::public_links::RewrittenFromStore;
 use super::pulls::Pull;
 use super::recent::StoredRevision;
 use super::served::ServedIndex;
@@ -47,7 +48,7 @@ use crate::route::{RouteId, Routes};
 use crate::store::responses::now;
 
 /// A longer page would push many answers out of a thread's table, and sending it costs more than finding it.
-const MAX_MADE_BYTES: usize = 256 << 10;
+pub(super) const MAX_MADE_BYTES: usize = 256 << 10;
 
 thread_local! {
     static ANSWERS: RefCell<Option<HotTable<HotAnswer>>> = const { RefCell::new(None) };
@@ -101,6 +102,8 @@ enum AnswerSource {
 enum KnownBody {
     Stored(Known, Range<u64>),
     Made(Bytes),
+    /// A stored page, and its text with the links for a public address.
+    Rewritten(Known, Bytes),
 }
 
 impl MirrorService {
@@ -136,6 +139,10 @@ impl MirrorService {
                     HotBody::Stored(bodies.store.find_again(known, name)?, range.clone())
                 }
                 KnownBody::Made(bytes) => HotBody::Made(bytes.clone()),
+                KnownBody::Rewritten(known, bytes) => {
+                    bodies.store.find_again(known, name)?;
+                    HotBody::Made(bytes.clone())
+                }
             };
             let fields = answer.fields.clone();
             let hit = HotHit { status: answer.status, fields, body, route: answer.route, hash };
@@ -177,7 +184,9 @@ impl MirrorService {
         let step = step.map(|asked| (asked.step.clone(), asked.credentials.is_some()));
         let (body_len, made_bytes) = match &body {
             KnownBody::Stored(_, range) => (range.end - range.start, 0),
-            KnownBody::Made(bytes) => (bytes.len() as u64, bytes.len()),
+            KnownBody::Made(bytes) | KnownBody::Rewritten(_, bytes) => {
+                (bytes.len() as u64, bytes.len())
+            }
         };
         let status = answer.head.status();
         let fields = answer.head.headers();
@@ -269,15 +278,20 @@ fn source_and_body(
         };
         return Some((AnswerSource::Derived(revision?), body));
     };
-    let range = match &answer.body {
+    let known = basis.body.as_ref().unwrap_or(head).known.clone();
+    let body = match &answer.body {
         _ if answer.result.served != Served::Hit => return None,
-        ProxyBody::Stored(body) => body.range.clone(),
-        ProxyBody::Empty => 0..0,
+        ProxyBody::Stored(body) => KnownBody::Stored(known, body.range.clone()),
+        ProxyBody::Empty => KnownBody::Stored(known, 0..0),
+        ProxyBody::Bytes(bytes)
+            if answer.head.extensions().get::<RewrittenFromStore>().is_some() =>
+        {
+            KnownBody::Rewritten(known, bytes.clone())
+        }
         _ => return None,
     };
-    let known = basis.body.as_ref().unwrap_or(head).known.clone();
     let source = AnswerSource::Fresh { head: head.clone(), is_name: basis.body.is_some() };
-    Some((source, KnownBody::Stored(known, range)))
+    Some((source, body))
 }
 
 /// When an answer ends at the latest, whatever the lifetime of its head.

@@ -1,9 +1,12 @@
 //! [`RequestSelector`]: all that a mirror reads of a request whose answer may be remembered.
+use std::sync::Arc;
+
 use http::header::{ACCEPT, HOST, HeaderMap};
 use http::request::Parts;
 use http::{HeaderValue, Method, Uri};
 
 use crate::cache::hot::url_hash;
+use crate::public_url::PublicUrl;
 use crate::request::ProxyRequest;
 
 /// Two requests with equal selectors get the same answer from the same stored responses. `T` holds the value of a field.
@@ -12,6 +15,7 @@ pub(super) struct RequestSelector<T> {
     is_head: bool,
     is_https: bool,
     host: T,
+    public_url: Option<Arc<PublicUrl>>,
     target: T,
     accept: Option<T>,
     /// A login at the service, or a token of the node.
@@ -24,10 +28,12 @@ pub(super) struct RequestSelector<T> {
 pub(super) type OwnedSelector = RequestSelector<Box<[u8]>>;
 
 impl<'a> RequestSelector<&'a [u8]> {
-    /// For a request as it has arrived. `None`: the answer may depend on more.
+    /// For a request as it has arrived, with its client's public address as an extension. `None`: the answer may depend on more.
     pub(super) fn of_parts(request: &'a Parts, is_https: bool) -> Option<Self> {
         let Parts { method, uri, headers, .. } = request;
-        Self::new(method, uri, headers.get(HOST)?, headers, is_https)
+        let mut selector = Self::new(method, uri, headers.get(HOST)?, headers, is_https)?;
+        selector.public_url = request.extensions.get::<Arc<PublicUrl>>().cloned();
+        Some(selector)
     }
 
     /// As [`Self::of_parts`], after the server has taken out a token of the node.
@@ -37,8 +43,11 @@ impl<'a> RequestSelector<&'a [u8]> {
         let token = client.shown_token.as_ref().map(HeaderValue::as_bytes);
         // Each pull notes the name of its token.
         let is_told_apart = client.token_name.is_none() || token.is_some();
-        (is_told_apart && !client.is_member && client.public_url.is_none())
-            .then(|| Self { authorization: token.or(selector.authorization), ..selector })
+        (is_told_apart && !client.is_member).then(|| Self {
+            authorization: token.or(selector.authorization),
+            public_url: client.public_url.clone(),
+            ..selector
+        })
     }
 
     fn new(
@@ -61,6 +70,7 @@ impl<'a> RequestSelector<&'a [u8]> {
             is_head: method == Method::HEAD,
             is_https,
             host: host.as_bytes(),
+            public_url: None,
             target: uri.path_and_query()?.as_str().as_bytes(),
             accept: None,
             authorization: None,
@@ -106,6 +116,7 @@ impl<'a> RequestSelector<&'a [u8]> {
         self.target == &*other.target
             && (self.is_head, self.is_https) == (other.is_head, other.is_https)
             && self.host == &*other.host
+            && self.public_url == other.public_url
             && self.accept == other.accept.as_deref()
             && self.if_none_match == other.if_none_match.as_deref()
             && self.if_modified_since == other.if_modified_since.as_deref()
@@ -117,6 +128,7 @@ impl<'a> RequestSelector<&'a [u8]> {
             is_head: self.is_head,
             is_https: self.is_https,
             host: self.host.into(),
+            public_url: self.public_url.clone(),
             target: self.target.into(),
             accept: self.accept.map(Box::from),
             authorization: self.authorization.map(Box::from),
@@ -129,7 +141,10 @@ impl<'a> RequestSelector<&'a [u8]> {
     pub(super) fn text_len(&self) -> usize {
         let optional =
             [self.accept, self.authorization, self.if_none_match, self.if_modified_since];
-        optional.into_iter().flatten().chain([self.host, self.target]).map(<[u8]>::len).sum()
+        let texts = optional.into_iter().flatten().chain([self.host, self.target]);
+        let public_len =
+            self.public_url.as_ref().map_or(0, |url| url.authority().len() + url.prefix().len());
+        texts.map(<[u8]>::len).sum::<usize>() + public_len
     }
 }
 
@@ -187,6 +202,22 @@ mod tests {
         );
         assert_eq!(is_like_plain_get(Method::HEAD, &[("accept", "a")]), Some(false));
         assert_eq!(is_like_plain_get(Method::POST, &[("accept", "a")]), None);
+    }
+
+    #[test]
+    fn an_answer_is_repeated_only_for_the_same_public_address() {
+        let at = |url: &str| {
+            let mut parts = request(Method::GET, &[]);
+            if let Ok(url) = url.parse::<PublicUrl>() {
+                parts.extensions.insert(Arc::new(url));
+            }
+            parts
+        };
+        let first = RequestSelector::of_parts(&at("http://a/p"), false).unwrap().to_owned();
+        for (url, expected) in [("http://a/p", true), ("http://a/q", false), ("", false)] {
+            let parts = at(url);
+            assert_eq!(RequestSelector::of_parts(&parts, false).unwrap().matches(&first), expected);
+        }
     }
 
     #[test]

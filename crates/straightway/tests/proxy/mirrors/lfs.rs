@@ -164,3 +164,12 @@ fn a_link_ends_when_the_storage_or_the_hub_refuses() {
     mirror.check(&target, &[&login], &BODY);
     assert!(!hub.storage.asked("/expired").is_empty());
 }
+
+#[test]
+fn the_link_of_an_object_has_the_public_prefix() {
+    let hub = Hub::start();
+    let mirror = Mirror::start(&format!("public_url = 'http://node/team'\n{}", hub.route()), &SIZE);
+    let (target, login) = link(&mirror, READER);
+    assert!(target.starts_with("/team/huggingface/"), "{target}");
+    mirror.check(&target, &[&login], &BODY);
+}

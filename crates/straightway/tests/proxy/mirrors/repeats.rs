@@ -219,3 +219,20 @@ fn an_offline_mirror_repeats_its_stale_answers_and_its_own_pages() {
         assert_ne!(client.once("GET", &index, &[]).status, 200, "{kind:?}");
     }
 }
+
+#[test]
+fn a_page_is_repeated_for_its_prefix_until_it_is_purged() {
+    let service = Service::start(Kind::Npm, b"file");
+    let settings = format!("trust_proxy = '127.0.0.1'\n{}", service.route());
+    let mirror = Mirror::start(&settings, &["--size", "64MiB"]);
+    let mut client = RepeatingClient::of(&mirror);
+    let index = service.index();
+    for prefix in ["/one", "/two"] {
+        let answer = client.repeat("GET", &index, &[&format!("x-forwarded-prefix: {prefix}")]);
+        assert!(answer.text().contains(&format!("{prefix}/npm/")), "{answer:?}");
+        assert!(answer.header("content-length").is_some(), "{answer:?}");
+        assert!(!client.once("GET", &index, &[]).text().contains(&format!("{prefix}/npm/")));
+    }
+    assert_eq!(client.once("PURGE", &index, &[]).status, 200);
+    assert!(!is_hit(&client.once("GET", &index, &["x-forwarded-prefix: /one"])));
+}

@@ -63,8 +63,6 @@ fn the_files_of_all_kinds_pass_the_centre() {
     let settings = format!("public_url = '{}/outer'\n{to_services}", public.url());
     let centre = Mirror::start(&settings, &SIZE);
     let routes = services.each_ref().map(|service| route_to(&centre, service.kind, &service.files));
-    // The centre uses its public address for requests that have passed a proxy.
-    let routes = routes.map(|route| route + "request_headers = { x-real-ip = '127.0.0.1' }\n");
     let office = Mirror::start(&routes.concat(), &SIZE);
     for service in &services {
         let index = office.text(&service.index(), &[]);

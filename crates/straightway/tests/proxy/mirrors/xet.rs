@@ -224,3 +224,16 @@ fn a_client_that_may_copy_files_gets_all_their_hashes() {
     let described = client.request("POST", path, login.as_slice(), Some(b"paths=small"));
     assert_eq!(described.unwrap().json()[0]["xetHash"], "small");
 }
+
+#[test]
+fn the_links_of_a_download_have_the_public_prefix() {
+    let hub = Hub::start();
+    let mirror = Mirror::start(&format!("public_url = 'http://node/team'\n{}", hub.route()), &SIZE);
+    let path = token_path(&mirror, READER);
+    let token = mirror.get(&path, &[READER]).json();
+    let terms = terms_by(&mirror, &path, READER);
+    for link in [path.as_str(), at_node(token["casUrl"].as_str().unwrap()), terms[0].as_str()] {
+        assert!(link.starts_with("/team/huggingface/"), "{link}");
+    }
+    check(&mirror, &terms);
+}
