@@ -2,6 +2,8 @@
 
 # 1 for a single node, or at least 3 for a cluster. Read the guide before you change it in a running release.
 replicaCount: 1
+# With Argo CD or `helm template`, set this while you raise replicaCount from 1. `helm upgrade` finds that out by itself.
+growFromOne: false
 
 image:
   # No image is published. Build packaging/docker/Dockerfile, and push it to your registry.
@@ -16,9 +18,19 @@ fullnameOverride: ""
 
 # The keys of straightway.toml (docs/reference/settings.md). `route` and `token` are lists of maps.
 # The chart itself sets the listeners, the paths of the data, the admin token, TLS, the members and drain_timeout.
-# This becomes a ConfigMap, so put credentials into secretMounts or env.
+# This becomes an annotation of the pods, so put credentials into secretMounts or env.
 config:
   mirror: [huggingface, docker]
+
+# Models, images and packages to fetch and keep. Each is a name as for `straightway warm`, or a map with `name` and any of
+# `include`, `exclude`, `platform` (lists) and `withNeeded`. Removing an entry does not release it.
+models: []
+
+# A Job that refuses an upgrade or a rollback with wrong settings, a missing image or Secret, or too few pods for the members.
+check:
+  enabled: true
+  # For Argo CD: run it before each sync. The Secrets must exist by then.
+  everySync: false
 
 auth:
   # A Secret with the keys `token` (the admin token) and, for a cluster, `cluster-secret` (at least 32 characters).
@@ -48,6 +60,9 @@ resources:
   limits:
     memory: 2Gi
 
+# For the containers of `check`, `models` and `containerd`. The default requests 10m and 32Mi, with limits of 1 CPU and 512Mi.
+scriptResources: {}
+
 service:
   type: ClusterIP
   port: 8080
@@ -62,6 +77,36 @@ service:
   loadBalancerSourceRanges: []
   annotations: {}
 
+ingress:
+  enabled: false
+  host: ""
+  className: ""
+  # A Secret with the certificate for that host.
+  tlsSecret: ""
+  annotations: {}
+
+# Closes the members' ports to other pods. Outgoing traffic stays open.
+networkPolicy:
+  enabled: false
+  # Who may download and who may read the metrics, each as the `from` of a rule. An empty list allows all.
+  clients: []
+  monitoring: []
+
+# A DaemonSet that makes containerd ask the mirror first, and undoes that when it stops. It runs as root, with a hostPath.
+containerd:
+  enabled: false
+  # The config_path of containerd's settings.
+  configPath: /etc/containerd/certs.d
+  # For containerd before 1.7, which has no default for all registries.
+  registries: [docker.io]
+  # How the machines reach the mirror. The default is the Service's address.
+  url: ""
+  # With TLS, the certificate of the authority as PEM, unless the machines trust it.
+  ca: ""
+  nodeSelector: {}
+  tolerations:
+    - operator: Exists
+
 # The members' DNS names end with this domain.
 clusterDomain: cluster.local
 
@@ -70,6 +115,18 @@ serviceMonitor:
   enabled: false
   interval: 30s
   labels: {}
+
+# The alerts of docs/alerts.yml. They cover all releases that a Prometheus scrapes, so enable them in one.
+prometheusRule:
+  enabled: false
+  labels: {}
+
+# docs/grafana.json as a ConfigMap for Grafana's sidecar.
+grafanaDashboard:
+  enabled: false
+  # The default is grafana_dashboard: "1".
+  labels: {}
+  annotations: {}
 
 # Lets a drain evict one member at a time. A single node gets no budget.
 podDisruptionBudget:

@@ -39,16 +39,23 @@ def wait_until(what: str, holds: Callable[[], object]) -> None:
         time.sleep(0.3)
 
 
-def helm(values: Json, *arguments: str) -> str:
+def helm(values: Json, *arguments: str, chart: Path = CHART) -> str:
     with tempfile.NamedTemporaryFile("w") as file:
         json.dump(values, file)
         file.flush()
-        return run("helm", *arguments, CHART, "--namespace", NAMESPACE, "--values", file.name)
+        return run("helm", *arguments, chart, "--namespace", NAMESPACE, "--values", file.name)
 
 
-def render(values: Json, name: str = NAME) -> dict[tuple[str, str], Json]:
+def render(values: Json, name: str = NAME, chart: Path = CHART) -> dict[tuple[str, str], Json]:
     """Returns the objects by kind and name."""
-    return {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(helm(values, "template", name)) if item}
+    text = helm(values, "template", name, chart=chart)
+    return {(item["kind"], item["metadata"]["name"]): item for item in yaml.safe_load_all(text) if item}
+
+
+def find(objects: dict[tuple[str, str], Json], kind: str) -> Json:
+    """Returns the only object of a kind."""
+    (item,) = (item for item in objects.values() if item["kind"] == kind)
+    return item
 
 
 def project(folder: Path, files: dict[str, str]) -> None:
@@ -86,12 +93,17 @@ class Release:
             elif kind == "Secret" and not (self.folder / kind / name).exists():
                 self.set_secret(name, {key: base64.b64decode(value).decode() for key, value in item["data"].items()})
 
+    def check(self, **values: object) -> None:
+        """Runs the hook of a revision with these values, in the network of the first pod."""
+        template = find(render(self.values | values), "Job")["spec"]["template"]
+        run(*self.pods[0].command_of(template["spec"]["containers"][0], self.volumes(0, template)))
+
     def set_secret(self, name: str, files: dict[str, str]) -> None:
         project(self.folder / "Secret" / name, files)
 
-    def volumes(self, ordinal: int) -> dict[str, Path]:
+    def volumes(self, ordinal: int, template: Json) -> dict[str, Path]:
         """Returns the folders of a pod's volumes. A claim is an ext4 file system of the requested size."""
-        spec, (claim,) = self.stateful_set["template"]["spec"], self.stateful_set["volumeClaimTemplates"]
+        spec, (claim,) = template["spec"], self.stateful_set["volumeClaimTemplates"]
         disk = self.folder / f"claim-{ordinal}"
         if not disk.is_mount():
             image = disk.with_suffix(".ext4")
@@ -99,10 +111,13 @@ class Release:
             run("mkfs.ext4", "-q", "-E", "lazy_journal_init=1", image, size)
             run("mount", "-o", "loop,noinit_itable,X-mount.mkdir", image, disk)
             image.unlink()
+            (disk / "tmp").mkdir()
         # At every start, because some storage drivers ignore fsGroupChangePolicy.
         for path in [disk, *disk.rglob("*")]:
-            os.chown(path, -1, spec["securityContext"]["fsGroup"])
-            path.chmod(path.stat().st_mode | (0o2770 if path.is_dir() else 0o660))
+            # The node may be running, if the volumes are for a hook.
+            with contextlib.suppress(FileNotFoundError):
+                os.chown(path, -1, spec["securityContext"]["fsGroup"])
+                path.chmod(path.stat().st_mode | (0o2770 if path.is_dir() else 0o660))
         folders = {claim["metadata"]["name"]: disk}
         for volume in spec["volumes"]:
             if "secret" in volume:
@@ -110,8 +125,10 @@ class Release:
             elif "configMap" in volume:
                 folder = self.folder / "ConfigMap" / volume["configMap"]["name"]
             else:
-                folder = Path(tempfile.mkdtemp(prefix="emptyDir-", dir=self.folder))
-                folder.chmod(0o777)
+                folder = Path(tempfile.mkdtemp(prefix="downwardAPI-", dir=self.folder))
+                folder.chmod(0o755)
+                fields = {f"metadata.annotations['{key}']": text for key, text in template["metadata"]["annotations"].items()}
+                project(folder, {item["path"]: fields[item["fieldRef"]["fieldPath"]] for item in volume["downwardAPI"]["items"]})
             folders[volume["name"]] = folder
         return folders
 
@@ -165,40 +182,50 @@ class Pod:
         self.name, self._network = f"{NAME}-{ordinal}", release.network
         template, headless = release.stateful_set["template"], release.stateful_set["serviceName"]
         self._labels, self._spec = template["metadata"]["labels"], template["spec"]
-        (self._container,) = self._spec["containers"]
+        self._container, *sidecars = self._spec["containers"]
         self.ports = {port["name"]: port["containerPort"] for port in self._container["ports"]}
         self._namespace, self._addresses = self._network.attach(release.ip_versions)
         self.address = self._addresses[0]
         self._dns_name = f"{self.name}.{headless}.{NAMESPACE}.svc.cluster.local"
-        self._description = self._describe(release, ordinal)
+        self._release = release
+        self._volumes = release.volumes(ordinal, template)
         self._passes = {"startupProbe": False, "livenessProbe": True, "readinessProbe": False}
         self._deleted_at = math.inf
         if self.is_endpoint(release.objects["Service", headless]["spec"]):
             self._network.records[self._dns_name] = self.address
         self.log = release.folder / f"{self.name}.{self._namespace}.log"
         with self.log.open("w") as log:
-            command = self._in_container(self._container["command"] + self._container["args"])
-            self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True)
+            self.process, *self._sidecars = (
+                subprocess.Popen(
+                    self.command_of(container, self._volumes), stdin=subprocess.DEVNULL, stdout=log, stderr=log, start_new_session=True
+                )
+                for container in [self._container, *sidecars]
+            )
         for kind in self._passes:
             threading.Thread(target=self._keep_probing, args=[kind], daemon=True).start()
 
-    def _describe(self, release: Release, ordinal: int) -> Json:
-        """Returns the argument of container.py, without a command."""
+    def _describe(self, container: Json, volumes: dict[str, Path]) -> Json:
+        """Returns the argument of container.py."""
         assert self._spec["enableServiceLinks"] is False
-        volumes = release.volumes(ordinal)
-        mounts = [(volumes[mount["name"]], mount["mountPath"], mount.get("readOnly")) for mount in self._container["volumeMounts"]]
+        release = self._release
+        mounts = [
+            (volumes[mount["name"]] / mount.get("subPath", ""), mount["mountPath"], mount.get("readOnly"))
+            for mount in container["volumeMounts"]
+        ]
         hosts = ["127.0.0.1 localhost", "::1 localhost", *(f"{address} {self._dns_name} {self.name}" for address in self._addresses)]
         search = f"{NAMESPACE}.svc.cluster.local svc.cluster.local cluster.local"
         (release.folder / "image").mkdir(exist_ok=True)
         return {
             "root": release.folder / "image",
+            "command": container["command"] + container["args"],
             "hostname": self.name,
             "mounts": [(release.program, "/opt/straightway", True), *mounts],
-            "security": self._spec["securityContext"] | self._container["securityContext"],
+            "security": self._spec["securityContext"] | container["securityContext"],
             # The directory and STRAIGHTWAY_LISTEN are those of the Dockerfile.
-            "directory": "/var/lib/straightway",
+            "directory": container.get("workingDir", "/var/lib/straightway"),
             "env": {"PATH": "/opt:/usr/bin:/bin", "STRAIGHTWAY_LISTEN": "0.0.0.0:8080"}
-            | {variable["name"]: variable["value"] for variable in self._container["env"]},
+            # The only variable without a value is the pod's name.
+            | {variable["name"]: variable.get("value", self.name) for variable in container["env"]},
             "etc": {
                 "hosts": "\n".join(hosts) + "\n",
                 "nsswitch.conf": "hosts: files dns\n",
@@ -206,12 +233,12 @@ class Pod:
             },
         }
 
-    def _in_container(self, command: list[str]) -> list[str]:
+    def command_of(self, container: Json, volumes: dict[str, Path]) -> list[str]:
         enter = ["nsenter", f"--net=/run/netns/{self._namespace}", "unshare", "--mount", "--uts", "--pid", "--fork"]
-        return [*enter, sys.executable, str(HERE / "container.py"), json.dumps(self._description | {"command": command}, default=str)]
+        return [*enter, sys.executable, str(HERE / "container.py"), json.dumps(self._describe(container, volumes), default=str)]
 
     def exec(self, *command: str) -> str:
-        return run(*self._in_container(list(command)))
+        return run(*self.command_of(self._container | {"command": list(command), "args": []}, self._volumes))
 
     def get(self, port: str, path: str, timeout: float = 60) -> tuple[int, str]:
         with contextlib.closing(http.client.HTTPConnection(self.address, self.ports[port], timeout=timeout)) as connection:
@@ -222,8 +249,11 @@ class Pod:
     def probe(self, kind: str) -> bool:
         probe = self._container[kind]
         try:
+            if "exec" in probe:
+                self.exec(*probe["exec"]["command"])
+                return True
             return self.get(probe["httpGet"]["port"], probe["httpGet"]["path"], probe["timeoutSeconds"])[0] < 400
-        except (OSError, http.client.HTTPException):
+        except (OSError, RuntimeError, http.client.HTTPException):
             return False
 
     def _keep_probing(self, kind: str) -> None:
@@ -252,14 +282,17 @@ class Pod:
         self._signal(signal.SIGTERM)
         status = self.process.wait(self._deleted_at + self._spec["terminationGracePeriodSeconds"] - time.monotonic())
         assert status == 0, f"{self.name} exited with {status} after SIGTERM"
+        assert all(sidecar.wait(60) == 0 for sidecar in self._sidecars)
 
     def remove(self) -> None:
         self._signal(signal.SIGKILL)
-        self.process.wait(60)
+        for process in [self.process, *self._sidecars]:
+            process.wait(60)
         self._network.records.pop(self._dns_name, None)
         self._network.detach(self._namespace)
 
     def _signal(self, number: int) -> None:
-        """Signals the container's first process, which is the child of unshare."""
-        with contextlib.suppress(ProcessLookupError, RuntimeError):
-            os.kill(int(run("pgrep", "--parent", str(self.process.pid))), number)
+        """Signals each container's first process, which is the child of unshare."""
+        for process in [self.process, *self._sidecars]:
+            with contextlib.suppress(ProcessLookupError, RuntimeError):
+                os.kill(int(run("pgrep", "--parent", str(process.pid))), number)

@@ -21,12 +21,23 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import yaml
+from containerd import Containerd  # noqa: F401 (unittest runs the classes of this module)
 from hub import COMMIT, FILES, MODEL, Hub
 from network import DNS_CACHE_SECONDS, GATEWAY, Network, run
-from release import CHART, NAME, SERVICE_HOST, Json, Release, helm, render, wait_until
+from release import CHART, NAME, SERVICE_HOST, Json, Release, find, helm, render, wait_until
+from upgrades import Upgrades  # noqa: F401
 
 TOP = CHART.parents[2]
+OPTIONS: Json = {
+    "models": [f"huggingface:{MODEL}"],
+    "containerd": {"enabled": True},
+    "ingress": {"enabled": True, "host": "mirror.example"},
+    "networkPolicy": {"enabled": True},
+    "prometheusRule": {"enabled": True},
+    "grafanaDashboard": {"enabled": True},
+}
 OTHER_VALUES: Json = {
+    **OPTIONS,
     "replicaCount": 5,
     "auth": {"existingSecret": "auth"},
     "tls": {"existingSecret": "tls"},
@@ -57,6 +68,11 @@ class Rendering(unittest.TestCase):
             ({"terminationGracePeriodSeconds": 10}, "terminationGracePeriodSeconds"),
             ({"config": {"admin": ":8081"}}, "config.admin is managed by the chart"),
             ({"replicaCount": 3, "persistence": {"enabled": False}}, "a cluster needs persistence"),
+            ({"ingress": {"enabled": True}}, "needs ingress.host"),
+            ({"models": ["acme/model"]}, "models"),
+            ({"models": ["huggingface:acme/model\n--keep=0"]}, "models"),
+            ({"containerd": {"registries": ["../other"]}}, "registries"),
+            ({"containerd": {"url": 'http://mirror.example"]'}}, "url"),
         ]
         for values, message in cases:
             with self.subTest(values), self.assertRaisesRegex(RuntimeError, message):
@@ -65,7 +81,7 @@ class Rendering(unittest.TestCase):
     def test_settings_keep_their_types(self) -> None:
         route = {"fill_connections": 4, "request_headers": {"x.y": 'é "1.0" <\\>\n'}}
         config = {"size": 10**12, "mirror": [], "http2": False, "memory": 0, "route": [route, route]}
-        text = render({"config": config})["ConfigMap", NAME]["data"]["straightway.toml"]
+        text = render({"config": config})["StatefulSet", NAME]["spec"]["template"]["metadata"]["annotations"]["straightway/config"]
         self.assertEqual(tomllib.loads(text, parse_float=str), config)
 
     def test_an_upgrade_changes_the_pods_and_no_immutable_field(self) -> None:
@@ -92,6 +108,52 @@ class Rendering(unittest.TestCase):
         labels = monitor["selector"]["matchLabels"].items()
         (service,) = (item for item in objects.values() if labels <= item["metadata"]["labels"].items())
         self.assertEqual([port["name"] for port in service["spec"]["ports"]], [monitor["endpoints"][0]["port"]])
+
+    def test_reused_values_may_lack_the_newer_keys(self) -> None:
+        defaults = yaml.safe_load((CHART / "values.yaml").read_text())
+        # Helm removes the keys whose value is null.
+        absent = dict.fromkeys([*OPTIONS, "check", "growFromOne", "scriptResources"])
+        sparse = {key: dict.fromkeys(defaults[key]) | value if isinstance(value, dict) else value for key, value in OPTIONS.items()}
+        for reused, fresh in ((absent, {}), (absent | sparse, OPTIONS)):
+            self.assertEqual(*([item.get("spec") for item in render(values).values()] for values in (reused, fresh)))
+
+    def test_the_pods_have_no_shared_settings_and_no_local_storage(self) -> None:
+        volumes = render({})["StatefulSet", NAME]["spec"]["template"]["spec"]["volumes"]
+        self.assertEqual({key for volume in volumes for key in volume}, {"name", "downwardAPI", "secret"})
+
+    def test_the_check_precedes_upgrades_and_rollbacks(self) -> None:
+        self.assertIn("hook: pre-rollback\n", helm({}, "template"))
+        self.assertIn("hook: pre-rollback,pre-upgrade\n", helm({}, "template", "--is-upgrade"))
+        self.assertIn("hook: pre-rollback,pre-upgrade\n", helm({"check": {"everySync": True}}, "template"))
+        self.assertNotIn("helm.sh/hook", helm({"check": {"enabled": False}}, "template"))
+
+    def test_the_service_selects_only_the_nodes(self) -> None:
+        objects = render(OTHER_VALUES)
+        selector = objects["Service", NAME]["spec"]["selector"].items()
+        for kind in ("StatefulSet", "DaemonSet", "Job"):
+            self.assertEqual(selector <= find(objects, kind)["spec"]["template"]["metadata"]["labels"].items(), kind == "StatefulSet")
+
+    def test_the_ingress_and_the_policy_lead_to_the_data_port(self) -> None:
+        peers = [{"ipBlock": {"cidr": "192.0.2.0/24"}}]
+        for values in (OPTIONS, OTHER_VALUES):
+            objects = render(values | {"networkPolicy": {"enabled": True, "clients": peers, "monitoring": peers}})
+            (port,) = objects["Service", NAME]["spec"]["ports"]
+            (path,) = objects["Ingress", NAME]["spec"]["rules"][0]["http"]["paths"]
+            self.assertEqual(path["backend"]["service"], {"name": NAME, "port": {"name": port["name"]}})
+            members, clients, monitoring = objects["NetworkPolicy", NAME]["spec"]["ingress"]
+            self.assertEqual(members, {"from": [{"podSelector": {"matchLabels": objects["Service", NAME]["spec"]["selector"]}}]})
+            target = objects["StatefulSet", NAME]["spec"]["template"]["spec"]["containers"][0]["ports"][0]
+            self.assertIn({"port": target["containerPort"], "protocol": "TCP"}, clients["ports"])
+            self.assertEqual(clients["from"], peers)
+            hook_labels = find(objects, "Job")["spec"]["template"]["metadata"]["labels"]
+            self.assertLessEqual(monitoring["from"][0]["podSelector"]["matchLabels"].items(), hook_labels.items())
+
+    def test_the_alerts_and_the_dashboard_are_those_of_the_manual(self) -> None:
+        objects = render(OPTIONS)
+        advice = f"copy the file from docs to {CHART / 'files'}"
+        self.assertEqual(objects["PrometheusRule", NAME]["spec"], yaml.safe_load((TOP / "docs/alerts.yml").read_text()), advice)
+        dashboard = objects["ConfigMap", f"{NAME}-grafana"]["data"]["straightway.json"]
+        self.assertEqual(json.loads(dashboard), json.loads((TOP / "docs/grafana.json").read_text()), advice)
 
 
 class Running(unittest.TestCase):
@@ -206,13 +268,38 @@ class Running(unittest.TestCase):
         self.install(persistence={})
         self.start(0)
         self.keep_model_and_stop_hub()
-        self.pods[0].exec("straightway", "export", f"huggingface:{MODEL}", "-o", "/tmp/bundle.tar")
+        self.pods[0].exec("sh", "-c", "straightway export --partial huggingface: -o - >/tmp/bundle.tar")
         self.pods[0].exec("straightway", "rm", f"huggingface:{MODEL}")
         self.pods[0].exec("sh", "-c", "cat /tmp/bundle.tar | straightway import --keep forever -")
         self.release.restart(0)
         self.pull()
         with self.assertRaises(ConnectionRefusedError, msg="other pods can reach the admin listener"):
             socket.create_connection((self.pods[0].address, 8081), timeout=60)
+
+    def test_a_wrong_setting_is_refused_and_spares_the_old_revision(self) -> None:
+        self.install()
+        self.start(0)
+        self.release.check()
+        wrong = self.release.values["config"] | {"max_objekt": "1GiB"}
+        self.assertRaisesRegex(RuntimeError, "max_objekt", self.release.check, config=wrong)
+        revision = self.release.stateful_set
+        self.release.apply(config=wrong, persistence={"size": "9Gi"})
+        self.release.stateful_set = revision
+        self.release.restart(0)
+        self.pull()
+
+    def test_a_listed_model_is_kept_although_another_one_fails(self) -> None:
+        missing = "huggingface:acme/missing"
+        self.install(models=[missing])
+        self.start(0)
+        wait_until("the model has failed", lambda: "trying the failed models again" in self.pods[0].log.read_text())
+        revision = self.release.stateful_set
+        self.release.apply(models=[missing, {"name": f"huggingface:{MODEL}", "include": ["*"], "exclude": ["it's $(no) `file`; \""]}])
+        self.assertEqual(self.release.stateful_set, revision)
+        wait_until("the model is kept", lambda: "forever" in self.pods[0].exec("straightway", "ls", "huggingface:"))
+        self.hub.stop()
+        self.release.restart(0)
+        self.pull()
 
     def test_one_node_with_the_secrets_of_the_guide(self) -> None:
         blocks = (TOP / "docs/guides/kubernetes.md").read_text().split("```")
@@ -227,6 +314,7 @@ class Running(unittest.TestCase):
         self.install(**values | {"tls": {"existingSecret": "tls"}, "persistence": {"size": "1Gi"}})
         self.start(0)
         self.keep_model_and_stop_hub()
+        self.release.check()
         self.headers = {}
         self.assertRaisesRegex(AssertionError, "401", self.pull)
 
@@ -339,16 +427,22 @@ class Running(unittest.TestCase):
         self.install()
         self.start(0)
         self.keep_model_and_stop_hub()
-        self.release.apply(replicaCount=3)
-        self.release.start(1, 2)
-        self.assert_waiting(1, 2)
+        self.release.apply(replicaCount=3, growFromOne=True)
+        self.release.start(1)
+        self.assert_waiting(1)
+        self.release.check(replicaCount=1)
+        # Kubernetes replaces the first pod only when the others are ready.
+        self.start(2)
         self.release.restart(0)
+        wait_until("all pods serve", lambda: all(pod.get("monitor", "/health/ready")[0] == 200 for pod in self.pods.values()))
+        self.assertRaisesRegex(RuntimeError, "is a member", self.release.check, replicaCount=1)
         with self.pulling():
             self.wait_for_one_healthy_cluster()
-            self.release.apply(replicaCount=5)
+            self.release.apply(replicaCount=5, growFromOne=False)
             self.start(3, 4)
             self.release.restart(2, 1, 0)
             self.wait_for_one_healthy_cluster()
+        self.assertRaisesRegex(RuntimeError, "is a member", self.release.check, replicaCount=3)
         for ordinal in (4, 3):
             self.pods[0].exec("straightway", "cluster", "remove", str(self.status(ordinal)["node"]))
             self.assertEqual(self.pods[ordinal].process.wait(120), 1)
@@ -357,6 +451,7 @@ class Running(unittest.TestCase):
             self.release.start(ordinal)
             self.assertEqual(self.pods[ordinal].process.wait(120), 1)
             self.release.kill(ordinal)
+        self.release.check(replicaCount=3)
         self.release.apply(replicaCount=3)
         with self.pulling():
             self.release.restart(2, 1, 0)

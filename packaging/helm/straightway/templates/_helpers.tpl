@@ -29,18 +29,24 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 {{ if .Values.tls.existingSecret }}https{{ else }}http{{ end }}
 {{- end }}
 
-{{/* The number of pods before this upgrade, or 0 if it is not known. */}}
-{{- define "straightway.installedReplicas" -}}
-{{ lookup "apps/v1" "StatefulSet" .Release.Namespace (include "straightway.fullname" .) | dig "spec" "replicas" 0 }}
+{{/* The DNS name of a pod. Takes a list of the context and the ordinal. */}}
+{{- define "straightway.podHost" -}}
+{{- $top := first . }}
+{{- $name := include "straightway.fullname" $top }}
+{{- printf "%s-%d.%s-headless.%s.svc.%s" $name (last .) $name $top.Release.Namespace $top.Values.clusterDomain }}
 {{- end }}
 
 {{/* The DNS names of all pods, with commas. */}}
 {{- define "straightway.peers" -}}
-{{- $name := include "straightway.fullname" . }}
 {{- range $ordinal := until (int .Values.replicaCount) }}
 {{- if $ordinal }},{{ end }}
-{{- printf "%s-%d.%s-headless.%s.svc.%s" $name $ordinal $name $.Release.Namespace $.Values.clusterDomain }}
+{{- include "straightway.podHost" (list $ $ordinal) }}
 {{- end }}
+{{- end }}
+
+{{/* The MiB of a size in Gi or Ti. */}}
+{{- define "straightway.mebibytes" -}}
+{{ mul (regexFind "[0-9]+" .) (hasSuffix "Ti" . | ternary 1048576 1024) }}
 {{- end }}
 
 {{/*
@@ -48,8 +54,7 @@ Leaves room for the file system and the data directory. It is no share such as "
 may be a folder on a larger disk. Never lower the result: a node refuses a size below that of its file.
 */}}
 {{- define "straightway.cacheSize" -}}
-{{- $size := .Values.persistence.size }}
-{{- $mebibytes := mul (regexFind "[0-9]+" $size) (hasSuffix "Ti" $size | ternary 1048576 1024) }}
+{{- $mebibytes := include "straightway.mebibytes" .Values.persistence.size }}
 {{- sub (div (mul $mebibytes 85) 100) 512 }}MiB
 {{- end }}
 

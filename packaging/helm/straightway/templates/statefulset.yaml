@@ -1,12 +1,13 @@
 {{- $isCluster := gt (int .Values.replicaCount) 1 }}
 {{- $tls := .Values.tls.existingSecret }}
 {{- $port := empty $tls | ternary 8080 8443 }}
-{{- if and $isCluster (not .Values.persistence.enabled) }}
-{{- fail "a cluster needs persistence.enabled, because it stops for good when most members lose their data" }}
+{{- $probes := pick .Values "startupProbe" "livenessProbe" "readinessProbe" }}
+{{- if and .Values.readinessProbe (include "straightway.isGrowing" .) }}
+{{- $command := concat (include "straightway.script" (list . "monitor" "growing") | fromYamlArray) (include "straightway.peers" . | splitList ",") }}
+{{- $timing := omit .Values.readinessProbe "httpGet" "tcpSocket" "grpc" "exec" }}
+{{- $_ := set $probes "readinessProbe" (merge (dict "exec" (dict "command" $command) "timeoutSeconds" 15) $timing) }}
 {{- end }}
-{{- if and (not $isCluster) (gt (include "straightway.installedReplicas" . | int) 1) }}
-{{- fail "this release has several pods, and a cluster cannot become a single node. Set replicaCount, or pass --reuse-values" }}
-{{- end -}}
+{{- include "straightway.guards" . -}}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -27,10 +28,9 @@ spec:
       labels:
         {{- merge (include "straightway.labels" . | fromYaml) (.Values.podLabels | default dict) | toYaml | nindent 8 }}
       annotations:
-        checksum/config: {{ include "straightway.config" . | sha256sum | quote }}
-        {{- with .Values.podAnnotations }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- $annotations := dict "straightway/config" (include "straightway.config" .) }}
+        {{- $defaults := dict "kubectl.kubernetes.io/default-container" "straightway" }}
+        {{- merge $annotations (.Values.podAnnotations | default dict) $defaults | toYaml | nindent 8 }}
     spec:
       # Service links would define STRAIGHTWAY_* variables, which the node reads as settings.
       enableServiceLinks: false
@@ -43,8 +43,7 @@ spec:
         {{- toYaml .Values.podSecurityContext | nindent 8 }}
       containers:
         - name: straightway
-          image: "{{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}"
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          {{- include "straightway.image" . | nindent 10 }}
           command: [straightway]
           args:
             - serve
@@ -68,12 +67,7 @@ spec:
             - --cluster-secret-file=/etc/straightway/auth/cluster-secret
             {{- end }}
           env:
-            # A variable, so that commands in `kubectl exec` find the token too.
-            - name: STRAIGHTWAY_TOKEN_FILE
-              value: /etc/straightway/auth/token
-            {{- with .Values.env }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            {{- include "straightway.env" . | nindent 12 }}
           ports:
             - {name: {{ include "straightway.scheme" . }}, containerPort: {{ $port }}, protocol: TCP}
             - {name: monitor, containerPort: 8084, protocol: TCP}
@@ -89,48 +83,45 @@ spec:
               exec:
                 command: [sleep, "5"]
           terminationMessagePolicy: FallbackToLogsOnError
-          {{- range $key, $value := pick .Values "startupProbe" "livenessProbe" "readinessProbe" "resources" "securityContext" }}
+          {{- range $key, $value := merge $probes (pick .Values "resources" "securityContext") }}
           {{- if $value }}
           {{- dict $key $value | toYaml | nindent 10 }}
           {{- end }}
           {{- end }}
           volumeMounts:
             - {name: data, mountPath: /var/lib/straightway}
-            # `straightway import` may need a temporary file.
-            - {name: tmp, mountPath: /tmp}
-            - {name: config, mountPath: /etc/straightway/config, readOnly: true}
-            - {name: auth, mountPath: /etc/straightway/auth, readOnly: true}
-            {{- if $tls }}
-            - {name: tls, mountPath: /etc/straightway/tls, readOnly: true}
-            {{- end }}
-            {{- range $index, $secret := .Values.secretMounts }}
-            - {name: secret-{{ $index }}, mountPath: /etc/straightway/secrets/{{ $secret }}, readOnly: true}
-            {{- end }}
-            {{- with .Values.volumeMounts }}
-            {{- toYaml . | nindent 12 }}
-            {{- end }}
+            # `straightway import` may need a temporary file. An emptyDir would make `kubectl drain` refuse the pod.
+            - {name: data, mountPath: /tmp, subPath: tmp}
+            {{- include "straightway.mounts" . | nindent 12 }}
+        {{- if .Values.models }}
+        # Not a Job, because a keep needs the admin listener, which only the pod itself can reach.
+        - name: models
+          {{- include "straightway.image" . | nindent 10 }}
+          command:
+            {{- include "straightway.script" (list . "monitor" "models") | nindent 12 }}
+          args: [/etc/straightway/models]
+          workingDir: /
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {apiVersion: v1, fieldPath: metadata.name}}
+            {{- include "straightway.env" . | nindent 12 }}
+          resources: {{ include "straightway.scriptResources" . }}
+          securityContext: {{ toJson .Values.securityContext }}
+          volumeMounts:
+            - {name: straightway-models, mountPath: /etc/straightway/models, readOnly: true}
+            {{- include "straightway.mounts" . | nindent 12 }}
+        {{- end }}
       volumes:
+        {{- if .Values.models }}
+        # Optional, so that the pod can restart after an upgrade has removed the list.
+        - name: straightway-models
+          configMap: {name: {{ include "straightway.fullname" . }}-models, optional: true}
+        {{- end }}
         {{- if not .Values.persistence.enabled }}
         - name: data
           emptyDir: {sizeLimit: {{ .Values.persistence.size }}}
         {{- end }}
-        - name: tmp
-          emptyDir: {}
-        - name: config
-          configMap: {name: {{ include "straightway.fullname" . }}}
-        - name: auth
-          secret: {secretName: {{ include "straightway.authSecret" . | quote }}}
-        {{- if $tls }}
-        - name: tls
-          secret: {secretName: {{ quote $tls }}}
-        {{- end }}
-        {{- range $index, $secret := .Values.secretMounts }}
-        - name: secret-{{ $index }}
-          secret: {secretName: {{ quote $secret }}}
-        {{- end }}
-        {{- with .Values.volumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
+        {{- include "straightway.volumes" . | nindent 8 }}
       {{- range $key, $value := pick .Values "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" "topologySpreadConstraints" }}
       {{- if $value }}
       {{- dict $key $value | toYaml | nindent 6 }}
