@@ -48,6 +48,7 @@ pub use mirror::document_reader::DocumentError;
 pub use mirror::hot::MirrorHit;
 pub use mirror::lfs::ReadOnlyClient;
 pub use mirror::page_spans::{PageSpan, PageSpans};
+pub use mirror::public_links::use_public_links;
 pub use mirror::transfer;
 pub use origin::membership::{Membership, PeerMember, ProxyCall, PurgeScope};
 pub use origin::peers::FROM_MEMBER;

@@ -38,7 +38,7 @@ mod lfs_links;
 mod lists;
 pub(crate) mod page_spans;
 mod paths_info;
-mod public_links;
+pub(crate) mod public_links;
 pub(crate) mod pulls;
 pub(crate) mod query;
 mod reader;

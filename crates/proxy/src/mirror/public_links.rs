@@ -25,72 +25,69 @@ struct HasPublicLinks;
 #[derive(Clone)]
 pub(super) struct RewrittenFromStore;
 
-impl ProxyResponse {
-    /// As [`Self::use_public_links`], but rewrites a page of up to `max_bytes` at once, so that the thread can remember the result.
-    pub(super) async fn use_public_links_now(
-        &mut self,
-        request: &ProxyRequest,
-        max_bytes: usize,
-    ) -> Result<(), ProxyError> {
-        let is_stored = matches!(self.body, ProxyBody::Stored(_));
-        let is_short = match &self.body {
-            ProxyBody::Stored(body) => body.range.end - body.range.start <= max_bytes as u64,
-            ProxyBody::Bytes(bytes) => bytes.len() <= max_bytes,
-            _ => false,
-        };
-        self.use_public_links(request);
-        if is_short && let ProxyBody::Stream(chunks) = &mut self.body {
-            let mut page = Vec::new();
-            while let Some(chunk) = chunks.next().await {
-                page.extend_from_slice(&chunk?);
-            }
-            self.head.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(page.len()));
-            self.body = ProxyBody::Bytes(page.into_boxed_slice().into());
-            if is_stored {
-                self.head.extensions_mut().insert(RewrittenFromStore);
-            }
+/// As [`use_public_links`], but rewrites a page of up to `max_bytes` at once, so that the thread can remember the result.
+pub(super) async fn use_public_links_now(
+    response: &mut ProxyResponse,
+    request: &ProxyRequest,
+    max_bytes: usize,
+) -> Result<(), ProxyError> {
+    let is_stored = matches!(response.body, ProxyBody::Stored(_));
+    let is_short = match &response.body {
+        ProxyBody::Stored(body) => body.range.end - body.range.start <= max_bytes as u64,
+        ProxyBody::Bytes(bytes) => bytes.len() <= max_bytes,
+        _ => false,
+    };
+    use_public_links(response, request);
+    if is_short && let ProxyBody::Stream(chunks) = &mut response.body {
+        let mut page = Vec::new();
+        while let Some(chunk) = chunks.next().await {
+            page.extend_from_slice(&chunk?);
         }
-        Ok(())
+        response.head.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from(page.len()));
+        response.body = ProxyBody::Bytes(page.into_boxed_slice().into());
+        if is_stored {
+            response.head.extensions_mut().insert(RewrittenFromStore);
+        }
     }
+    Ok(())
+}
 
-    /// Makes its links lead to the public address of the request's client, if that has one. A second call does nothing.
-    pub fn use_public_links(&mut self, request: &ProxyRequest) {
-        let Some(public) = &request.client.public_url else { return };
-        if self.head.extensions_mut().insert(HasPublicLinks).is_some() {
-            return;
-        }
-        let settings = &request.route.settings;
-        let links = PublicLinks {
-            node: request.node_url(),
-            path: settings.path.clone(),
-            public: public.clone(),
-        };
-        let is_whole = self.head.status() == StatusCode::OK;
-        let fields = self.head.headers_mut();
-        if !public.prefix().is_empty() {
-            // A caching proxy may pass on a prefix that its client has made up.
-            fields.append(VARY, HeaderValue::from_static("x-forwarded-prefix"));
-        }
-        if settings.mirror.is_some() {
-            links.map_fields(fields);
-        } else if settings.rewrite_location {
-            map_field(fields, &LOCATION, |location| {
-                // An application that writes a whole URL or the prefix knows its public address.
-                let lacks_prefix =
-                    location.starts_with('/') && public.strip_prefix(location).is_none();
-                links.map(location).filter(|_| lacks_prefix)
-            });
-        }
-        let is_text = is_whole && !fields.contains_key(CONTENT_ENCODING);
-        let Some(rewrite) = request.public_rewrite().filter(|_| is_text) else { return };
-        fields.remove(CONTENT_LENGTH);
-        fields.remove(ACCEPT_RANGES);
-        let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
-        let map = Box::new(move |link: &str| links.map(link));
-        let rewriter = Rewriter::new(rewrite, content_type.unwrap_or_default(), map);
-        if let Some(body) = std::mem::replace(&mut self.body, ProxyBody::Empty).into_delivery() {
-            self.body = ProxyBody::Stream(rewriting(body, rewriter));
-        }
+/// Makes the links of a response lead to the public address of the request's client, if that has one. A second call does nothing.
+pub fn use_public_links(response: &mut ProxyResponse, request: &ProxyRequest) {
+    let Some(public) = &request.client.public_url else { return };
+    if response.head.extensions_mut().insert(HasPublicLinks).is_some() {
+        return;
+    }
+    let settings = &request.route.settings;
+    let links = PublicLinks {
+        node: request.node_url(),
+        path: settings.path.clone(),
+        public: public.clone(),
+    };
+    let is_whole = response.head.status() == StatusCode::OK;
+    let fields = response.head.headers_mut();
+    if !public.prefix().is_empty() {
+        // A caching proxy may pass on a prefix that its client has made up.
+        fields.append(VARY, HeaderValue::from_static("x-forwarded-prefix"));
+    }
+    if settings.mirror.is_some() {
+        links.map_fields(fields);
+    } else if settings.rewrite_location {
+        map_field(fields, &LOCATION, |location| {
+            // An application that writes a whole URL or the prefix knows its public address.
+            let lacks_prefix = location.starts_with('/') && public.strip_prefix(location).is_none();
+            links.map(location).filter(|_| lacks_prefix)
+        });
+    }
+    let is_text = is_whole && !fields.contains_key(CONTENT_ENCODING);
+    let Some(rewrite) = request.public_rewrite().filter(|_| is_text) else { return };
+    fields.remove(CONTENT_LENGTH);
+    fields.remove(ACCEPT_RANGES);
+    let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let map = Box::new(move |link: &str| links.map(link));
+    let rewriter = Rewriter::new(rewrite, content_type.unwrap_or_default(), map);
+    if let Some(body) = std::mem::replace(&mut response.body, ProxyBody::Empty).into_delivery() {
+        response.body = ProxyBody::Stream(rewriting(body, rewriter));
     }
 }
 

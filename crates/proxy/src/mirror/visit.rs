@@ -25,6 +25,7 @@ use super::fields::{forbid_storing, is_outage, stale_seconds};
 use super::former;
 use super::hot::{AnswerBasis, MAX_MADE_BYTES, MirrorHit};
 use super::keys::{self, only};
+use super::public_links::use_public_links_now;
 use super::pulls::Pull;
 use super::reader::OwnReader;
 use super::recorded::RecordReader;
@@ -70,7 +71,7 @@ impl MirrorService {
         let mut response = self.get(request, preset, StepSource::Cache).await?;
         if let Some(before) = before {
             if request.client.public_url.is_some() && AnswerBasis::of(&mut response).is_some() {
-                Box::pin(response.use_public_links_now(request, MAX_MADE_BYTES)).await?;
+                Box::pin(use_public_links_now(&mut response, request, MAX_MADE_BYTES)).await?;
             }
             self.note_hot(request, before, &mut response);
         }

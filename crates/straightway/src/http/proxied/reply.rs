@@ -11,7 +11,7 @@ use straightway_artifacts::warm::TRANSIENT;
 use straightway_cache::{CacheError, Object, ReadPath};
 use straightway_proxy::{
     DISK_TIMEOUT, Delivery, OriginError, ProxyBody, ProxyError, ProxyRequest, ProxyResponse,
-    StoredBody, url_hash,
+    StoredBody, url_hash, use_public_links,
 };
 
 use crate::http::arriving::ArrivingBody;
@@ -31,7 +31,7 @@ pub(super) async fn respond(
     exchange.interim.sent().await;
     let ProxyResponse { head, body, result } = {
         let mut response = response.map_err(|error| failed(exchange, request, &error))?;
-        response.use_public_links(request);
+        use_public_links(&mut response, request);
         response
     };
     let response = match body {
