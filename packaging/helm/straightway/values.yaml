@@ -6,7 +6,7 @@ replicaCount: 1
 growFromOne: false
 
 image:
-  # No image is published. Build packaging/docker/Dockerfile, and push it to your registry.
+  # No image is published. Build one with `cargo xtask dist --only image`, and copy it to your registry (packaging/docker/README.md).
   repository: straightway
   # The default is the chart's appVersion. TAG@sha256:DIGEST pins the image.
   tag: ""
@@ -81,7 +81,7 @@ ingress:
   enabled: false
   host: ""
   className: ""
-  # A Secret with the certificate for that host.
+  # A Secret with the certificate for that host. Set config.trust_proxy with it, or links lead all clients through the Ingress.
   tlsSecret: ""
   annotations: {}
 
@@ -132,7 +132,7 @@ grafanaDashboard:
 podDisruptionBudget:
   enabled: true
 
-# Running downloads get this time less 15 seconds to finish.
+# Running downloads get this time less 15 seconds to finish. Longer ones end with an error.
 terminationGracePeriodSeconds: 60
 
 startupProbe:

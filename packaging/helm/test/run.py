@@ -50,6 +50,11 @@ OTHER_VALUES: Json = {
 }
 
 
+def settings(values: Json) -> Json:
+    annotations = render(values)["StatefulSet", NAME]["spec"]["template"]["metadata"]["annotations"]
+    return tomllib.loads(annotations["straightway/config"], parse_float=str)
+
+
 class Rendering(unittest.TestCase):
     def test_lint(self) -> None:
         for values in ({}, OTHER_VALUES, {"persistence": {"enabled": False}}):
@@ -81,8 +86,23 @@ class Rendering(unittest.TestCase):
     def test_settings_keep_their_types(self) -> None:
         route = {"fill_connections": 4, "request_headers": {"x.y": 'é "1.0" <\\>\n'}}
         config = {"size": 10**12, "mirror": [], "http2": False, "memory": 0, "route": [route, route]}
-        text = render({"config": config})["StatefulSet", NAME]["spec"]["template"]["metadata"]["annotations"]["straightway/config"]
-        self.assertEqual(tomllib.loads(text, parse_float=str), config)
+        self.assertEqual(settings({"config": config}), config | {"host": [SERVICE_HOST]})
+
+    def test_the_service_is_the_first_host(self) -> None:
+        for hosts in (["a", "b"], "a,b"):
+            self.assertEqual(settings({"config": {"host": hosts}})["host"], [SERVICE_HOST, "a", "b"])
+
+    def test_the_ingress_is_the_public_address_only_if_links_would_lack_tls(self) -> None:
+        ingress = OPTIONS["ingress"] | {"tlsSecret": "tls"}
+        cases: list[tuple[Json, str | None]] = [
+            ({}, "https://mirror.example"),
+            ({"config": {"public_url": "https://other.example"}}, "https://other.example"),
+            ({"config": {"trust_proxy": ["192.0.2.1"]}}, None),
+            ({"tls": {"existingSecret": "tls"}}, None),
+            ({"ingress": OPTIONS["ingress"]}, None),
+        ]
+        for values, url in cases:
+            self.assertEqual(settings({"ingress": ingress} | values).get("public_url"), url)
 
     def test_an_upgrade_changes_the_pods_and_no_immutable_field(self) -> None:
         before, same, after = (render(values)["StatefulSet", NAME]["spec"] for values in ({}, {}, OTHER_VALUES))
@@ -286,6 +306,17 @@ class Running(unittest.TestCase):
         self.release.apply(config=wrong, persistence={"size": "9Gi"})
         self.release.stateful_set = revision
         self.release.restart(0)
+        self.pull()
+
+    def test_the_cache_keeps_its_size_and_its_model_after_a_rollback(self) -> None:
+        self.install(persistence={"size": "1Gi"})
+        config = self.release.values["config"]
+        self.start(0)
+        self.keep_model_and_stop_hub()
+        for size in ("0.5G", "520 MB", None):
+            self.release.apply(config=config | {"size": size})
+            self.release.restart(0)
+            self.assertEqual((self.release.folder / "claim-0/straightway.cache").stat().st_size, 512 << 20)
         self.pull()
 
     def test_a_listed_model_is_kept_although_another_one_fails(self) -> None:

@@ -51,7 +51,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" | 
 
 {{/*
 Leaves room for the file system and the data directory. It is no share such as "85%", because a volume
-may be a folder on a larger disk. Never lower the result: a node refuses a size below that of its file.
+may be a folder on a larger disk.
 */}}
 {{- define "straightway.cacheSize" -}}
 {{- $mebibytes := include "straightway.mebibytes" .Values.persistence.size }}
@@ -76,9 +76,29 @@ may be a folder on a larger disk. Never lower the result: a node refuses a size 
 {{- end }}
 {{- end }}
 
+{{/*
+The address of the Ingress, if links would otherwise have the wrong scheme. Only then, because pods get links to that address too.
+A trusted proxy names the scheme in each request.
+*/}}
+{{- define "straightway.publicUrl" -}}
+{{- $ingress := .Values.ingress | default dict }}
+{{- $endsTls := and $ingress.enabled $ingress.tlsSecret (not .Values.tls.existingSecret) }}
+{{- if and $endsTls (not (.Values.config).trust_proxy) (not (hasPrefix "*" (toString $ingress.host))) }}https://{{ $ingress.host }}{{ end }}
+{{- end }}
+
 {{/* The text of straightway.toml. */}}
 {{- define "straightway.config" -}}
-{{- $config := .Values.config | default dict }}
+{{- $config := .Values.config | default dict | deepCopy }}
+{{- /* The log suggests the first host to clients. The node serves other names as before. */}}
+{{- $service := printf "%s.%s.svc" (include "straightway.fullname" .) .Release.Namespace }}
+{{- $hosts := $config.host | default list }}
+{{- if not (kindIs "slice" $hosts) }}
+{{- $hosts = toString $hosts | splitList "," }}
+{{- end }}
+{{- $_ := set $config "host" (prepend $hosts $service) }}
+{{- with $config.public_url | default (include "straightway.publicUrl" .) }}
+{{- $_ := set $config "public_url" . }}
+{{- end }}
 {{- $reserved := list "listen" "listen_plain" "admin" "monitor" "s3" "cache" "data_dir" "token_file" "tls_cert" "tls_key"
   "drain_timeout" "cluster" "join" "cluster_listen" "cluster_advertise" "cluster_peers" "cluster_secret_file" -}}
 size = {{ $config.size | default (include "straightway.cacheSize" .) | toJson }}

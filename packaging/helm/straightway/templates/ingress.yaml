@@ -25,6 +25,7 @@ spec:
     - host: {{ quote $host }}
       http:
         paths:
+          # The whole host, because registry clients need /v2/ at its root.
           - path: /
             pathType: Prefix
             backend:

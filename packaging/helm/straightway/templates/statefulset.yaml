@@ -44,7 +44,8 @@ spec:
       containers:
         - name: straightway
           {{- include "straightway.image" . | nindent 10 }}
-          command: [straightway]
+          command:
+            {{- include "straightway.script" (list . "start") | nindent 12 }}
           args:
             - serve
             - --config=/etc/straightway/config/straightway.toml
