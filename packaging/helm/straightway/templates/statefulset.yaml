@@ -20,6 +20,8 @@ spec:
   serviceName: {{ include "straightway.fullname" . }}-headless
   # No member becomes ready alone. A single node has this policy too, because it cannot be changed later.
   podManagementPolicy: Parallel
+  # Without this, Kubernetes adds `partition: 0`, and then recreates every evicted pod from the revision on which a rollout has halted.
+  updateStrategy: {type: RollingUpdate}
   selector:
     matchLabels:
       {{- include "straightway.selectorLabels" . | nindent 6 }}
