@@ -26,6 +26,8 @@ pub(super) struct KeptSegments<'a> {
     weights: HashMap<u64, u64>,
     /// The sum of the weights beyond what was declared.
     excess: u64,
+    /// The weight by which stems exceed their declared bytes without an excess. It counts only once the cache has run out of room.
+    used_margins: u64,
 }
 
 /// The kept objects of one segment.
@@ -41,7 +43,7 @@ pub(super) struct KeptContent {
 impl<'a> KeptSegments<'a> {
     pub(super) fn new(catalog: &'a Catalog) -> Self {
         let (by_leader, weights) = Default::default();
-        Self { catalog, table: None, by_leader, weights, excess: 0 }
+        Self { catalog, table: None, by_leader, weights, excess: 0, used_margins: 0 }
     }
 
     /// Looks at the keeps, and gives those segments a turn again whose objects may have lost theirs.
@@ -58,6 +60,37 @@ impl<'a> KeptSegments<'a> {
         self.excess += self.excess_of_all(&changed);
         let released: HashSet<u64> =
             changed.into_iter().filter(|stem| now.declared(*stem).is_none()).collect();
+        if self.used_margins > 0 {
+            self.used_margins = if released.is_empty() { self.sum_of_margins() } else { 0 };
+        }
+        self.forget_doubtful(&released);
+    }
+
+    /// Takes back the room that stems of unknown size have borrowed and the margins of others need. For a writer that waits in vain.
+    pub(super) fn shed_excess(&mut self) {
+        // Readers that pin all other segments are no reason to give up an object.
+        if self.excess > self.catalog.keeps.limits.bytes / 16 && self.fill_file() {
+            self.used_margins = self.sum_of_margins();
+            self.forget_doubtful(&HashSet::new());
+        }
+    }
+
+    /// Whether these segments take five sixths of the file, which is well above what keeps may claim.
+    fn fill_file(&self) -> bool {
+        let map = &self.catalog.segments.space.lock().map;
+        let segments = self.by_leader.keys().filter_map(|leader| map.segment(*leader));
+        let regions: u64 = segments.map(|segment| u64::from(segment.regions)).sum();
+        regions * 6 > u64::from(self.catalog.layout.regions) * 5
+    }
+
+    fn sum_of_margins(&self) -> u64 {
+        let used_margin = |(&stem, &weight): (&u64, &u64)| {
+            (weight - self.excess_of(stem, weight)).saturating_sub(self.declared_weight(stem))
+        };
+        self.weights.iter().map(used_margin).sum()
+    }
+
+    fn forget_doubtful(&mut self, released: &HashSet<u64>) {
         let is_overrun = self.excess > self.tolerated_excess();
         // Changes of keeps wait for the reclaimer, so it looks at all segments only if one may be affected.
         if released.is_empty() && !is_overrun && self.table.is_some() {
@@ -178,11 +211,15 @@ impl<'a> KeptSegments<'a> {
         self.excess = self.excess - self.excess_of(stem, before) + self.excess_of(stem, weight);
     }
 
+    fn declared_weight(&self, stem: u64) -> u64 {
+        let declared = self.table.as_ref().and_then(|table| table.declared(stem));
+        self.weight(self.catalog.keeps.limits.footprint(declared.unwrap_or(0)))
+    }
+
     /// How far a weight is beyond a quarter more than the stem's declared bytes, and a few small objects.
     fn excess_of(&self, stem: u64, weight: u64) -> u64 {
-        let declared = self.table.as_ref().and_then(|table| table.declared(stem));
-        let expected = |len| self.weight(self.catalog.keeps.limits.footprint(len));
-        weight.saturating_sub(expected(declared.unwrap_or(0)) / 4 * 5 + 4 * expected(0))
+        let small_object = self.weight(self.catalog.keeps.limits.footprint(0));
+        weight.saturating_sub(self.declared_weight(stem) / 4 * 5 + 4 * small_object)
     }
 
     fn excess_of_all(&self, stems: &[u64]) -> u64 {
@@ -191,6 +228,9 @@ impl<'a> KeptSegments<'a> {
 
     fn tolerated_excess(&self) -> u64 {
         let claimed = self.table.as_ref().map_or(0, |table| self.weight(table.claimed()));
-        (self.catalog.keeps.limits.bytes / 16 * 17).saturating_sub(claimed)
+        let limit = self.catalog.keeps.limits.bytes;
+        // The margins leave a sixteenth, as claims up to the limit do.
+        let margins = self.used_margins.min(limit.saturating_sub(claimed));
+        (limit / 16 * 17).saturating_sub(claimed + margins)
     }
 }

@@ -112,6 +112,7 @@ impl<'a> Reclaimer<'a> {
         // On a slow disk, a few compactions that do gain space take longer than that.
         let is_vain = turns > IN_VAIN_TURNS && since.elapsed() > IN_VAIN;
         if !made || is_vain {
+            self.survey.kept.shed_excess();
             self.eviction.unpin_unfinished(true);
             self.eviction.catalog.segments.demand.set_pressed(true);
         }

@@ -196,6 +196,20 @@ async fn a_stem_that_covers_far_more_than_was_declared_does_not_take_the_cache()
 }
 
 #[tokio::test]
+async fn a_stem_of_unknown_size_leaves_room_for_the_margin_of_another() {
+    let fixture = Fixture::new(64 * MIB).await;
+    fixture.cache.keep(keep("sized", "sized", 29 * MIB)).await.expect("kept");
+    fixture.cache.keep(keep("unknown", "unknown", 0)).await.expect("kept");
+    for (stem, count) in [("unknown", 56), ("sized", 32)] {
+        for number in 0..count {
+            fixture.store(&format!("{stem}#{number}"), MIB).await;
+        }
+    }
+    fixture.traffic(8, MIB).await;
+    assert_eq!(fixture.found("sized#", 0..32).await, 32);
+}
+
+#[tokio::test]
 async fn every_slot_holds_a_keep_and_is_reused_after_a_release_or_an_end() {
     let it = Fixture::new(8 * MIB).await;
     let most = it.cache.engine().catalog.layout.capacity() / (16 << 10);
