@@ -3,6 +3,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::durable::change::Change;
+use crate::error::CacheError;
 use crate::format::crc32c;
 use crate::format::extent::{self, Annex, ExtentHeader};
 use crate::format::hash::hash_key;
@@ -10,6 +11,7 @@ use crate::format::location::{Location, Role};
 use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
 use crate::meta::ObjectMeta;
 use crate::read::Object;
+use crate::segment::reserve::Held;
 use crate::segment::space::Kind;
 use crate::state::claim::NewPart;
 use crate::write::side::WriteSide;
@@ -27,6 +29,30 @@ pub(crate) fn blob_hash(secret: &[u8; 16], number: u64) -> u64 {
 impl WriteSide {
     /// Stores a blob of at most 1 MiB, or replaces one. When this returns it is on the medium. Blocks.
     pub(crate) fn write_blob(self: &Arc<Self>, number: u64, bytes: &[u8]) -> io::Result<()> {
+        self.write_blob_in(number, bytes, |len| self.reserve_for_blob(len))
+    }
+
+    /// As [`Self::write_blob`], for a piece of a keep. As a last resort it takes a region that is reserved for the reclaimer, because
+    /// only a change of keeps makes room in a cache that is full of kept objects.
+    pub(crate) fn write_keep_blob(self: &Arc<Self>, number: u64, bytes: &[u8]) -> io::Result<()> {
+        let segments = &self.catalog.segments;
+        self.write_blob_in(number, bytes, |len| {
+            self.reserve_for_blob(len).or_else(|error| {
+                segments.try_reserve_but(1, Kind::LargeMain, len, self.disk.align).ok_or(error)
+            })
+        })
+    }
+
+    fn reserve_for_blob(&self, len: u64) -> Result<Held, CacheError> {
+        self.reserve_blocking(self.pin_wait, Kind::LargeMain, len, self.disk.align)
+    }
+
+    fn write_blob_in(
+        &self,
+        number: u64,
+        bytes: &[u8],
+        reserve: impl FnOnce(u64) -> Result<Held, CacheError>,
+    ) -> io::Result<()> {
         let now_ms = self.catalog.clock.now_ms();
         let meta = ObjectMeta {
             key: key(number),
@@ -42,9 +68,7 @@ impl WriteSide {
         let annex = Annex::default();
         let header = ExtentHeader::new(&meta, hash, self.catalog.rules.generation(), &annex);
         let shape = header.large_shape();
-        let (len, align) = (shape.extent_len, self.disk.align);
-        let held = self.reserve_blocking(self.pin_wait, Kind::LargeMain, len, align);
-        let held = held.map_err(io::Error::other)?;
+        let held = reserve(shape.extent_len).map_err(io::Error::other)?;
         let len = usize::try_from(shape.extent_len).map_err(io::Error::other)?;
         let mut buffer = self.disk.aligned(len)?;
         buffer.set_len(len).map_err(io::Error::other)?;
@@ -97,7 +121,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::RawDiskCache;
+    use crate::{Keep, RawDiskCache};
 
     /// Numbers that the sorted keys do not use.
     const ONE: u64 = u64::MAX;
@@ -140,6 +164,22 @@ mod tests {
         let remove = || engine.writes.remove_blob(ONE).expect("removed");
         assert_eq!(tokio::task::block_in_place(|| (remove(), remove())), (true, false));
         assert_eq!(read(ONE, 0, 1).expect_err("gone").kind(), io::ErrorKind::NotFound);
+    }
+
+    #[tokio::test]
+    async fn a_keep_can_be_changed_although_no_body_finds_room() {
+        let dir = tempfile::tempdir().expect("a folder");
+        let builder = RawDiskCache::builder(dir.path().join("c")).size(16 << 20);
+        let cache = builder.pin_wait(Duration::ZERO).open().await.expect("opens");
+        let segments = &cache.engine().catalog.segments;
+        let reserve = || segments.try_reserve(Kind::LargeMain, BLOCK as u64, BLOCK as u64);
+        let _all_space: Vec<Held> = std::iter::from_fn(reserve).collect();
+        cache.store("body", vec![1; CHUNK_BYTES].into()).await.expect_err("no room");
+
+        let name = "ledger".to_owned();
+        let keep = Keep { name, until_ms: Keep::FOREVER, stems: Vec::new(), note: "rm".into() };
+        cache.keep(keep.clone()).await.expect("written");
+        assert!(cache.read_keep("ledger").await.expect("read") == Some(keep));
     }
 
     /// Each search for a prefix reads two blocks of each run, so its cost must not depend on the size of their blobs.

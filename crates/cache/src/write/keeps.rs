@@ -187,7 +187,7 @@ fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), C
     let failed_flushes = *disk.failed_flushes.lock();
     for (piece, bytes) in (0..).zip(record.chunks(piece_bytes(writes))) {
         let number = keep::blob_number(slot, piece);
-        writes.write_blob(number, bytes).map_err(failed)?;
+        writes.write_keep_blob(number, bytes).map_err(failed)?;
         if catalog.index.find(blob_hash(&catalog.secret, number)).is_none() {
             // The index was full.
             return Err(writes.no_space(record.len() as u64));
