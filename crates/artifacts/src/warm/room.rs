@@ -11,7 +11,7 @@ use crate::units::human_bytes;
 #[derive(Debug, Default)]
 pub(super) struct CacheRooms {
     caches: HashMap<Option<String>, CacheRoom>,
-    /// The room of each member that has told it.
+    /// The room of each member that is up. Empty while one of them is unknown.
     sizes: Vec<u64>,
     /// 0: the node is alone.
     members: u64,
@@ -25,7 +25,7 @@ impl CacheRooms {
             self.sizes.clone_from(&report.sizes);
         }
         // A single node or one of an earlier version reports no sizes.
-        if self.caches.len() > self.sizes.len() {
+        if self.caches.len() > self.sizes.len() && self.caches.len() as u64 >= self.members {
             self.sizes = self.caches.values().map(|cache| cache.bytes).collect();
         }
     }
@@ -46,10 +46,11 @@ impl CacheRooms {
         let kept =
             (of_others > 0).then(|| format!(", of which {} are kept", human_bytes(of_others)));
         Err(WarmError::NoRoom(format!(
-            "the files take {}, but the {holder} has room for {}{}; {} would hold them",
+            "the files take {}, but the {holder} has room for {}{}{}; {} would hold them",
             human_bytes(bytes),
             human_bytes(room),
             kept.unwrap_or_default(),
+            self.absence(),
             self.size(needed),
         )))
     }
@@ -73,9 +74,10 @@ impl CacheRooms {
             (true, false) => "a larger --max-object, or max_object of its route,".to_owned(),
             (false, _) => size,
         };
+        let absence = if is_set { String::new() } else { self.absence() };
         let (len, limit) = (human_bytes(len), human_bytes(limit));
         let why = format!(
-            "has {len}, but the {holder} stores files of up to {limit}; {advice} would hold it"
+            "has {len}, but the {holder} stores files of up to {limit}{absence}; {advice} would hold it"
         );
         Err(WarmError::unusable(path, why))
     }
@@ -90,8 +92,9 @@ impl CacheRooms {
     ) -> String {
         match reason {
             None => format!(
-                "it was evicted or purged, or the disk failed (see the node's log); {} would leave more room, and --keep prevents eviction",
+                "it was evicted or purged, or the disk failed (see the node's log); {} would leave more room{}",
                 self.size(bytes.saturating_add(self.kept_bytes())),
+                if is_for_keep { "" } else { ", and --keep prevents eviction" },
             ),
             Some(Reason::TooLarge) if self.members > 1 => {
                 let has_choice = self.sizes.iter().any(|size| *size < len) && len <= self.largest();
@@ -114,21 +117,32 @@ impl CacheRooms {
         }
     }
 
-    /// The room of all caches. It has no limit while the size of one is unknown, so that nothing is refused that may fit.
+    /// The room of the caches that are up. It has no limit while the size of one is unknown, so that nothing is refused that may fit.
     fn bytes(&self) -> u64 {
-        if (self.sizes.len() as u64) < self.members.max(1) {
+        if self.sizes.is_empty() {
             return u64::MAX;
         }
         self.sizes.iter().copied().fold(0, u64::saturating_add)
     }
 
     fn largest(&self) -> u64 {
-        self.sizes.iter().copied().max().unwrap_or_default()
+        let asked = self.caches.values().map(|cache| cache.bytes);
+        asked.chain(self.sizes.iter().copied()).max().unwrap_or_default()
+    }
+
+    /// The end of a sentence on the cluster's room.
+    fn absence(&self) -> String {
+        let present = self.sizes.len() as u64;
+        if present == 0 || present >= self.members {
+            return String::new();
+        }
+        format!(" while only {present} of its {} members answer", self.members)
     }
 
     /// The flag for caches that hold these bytes together. It is always above their present size.
     fn size(&self, bytes: u64) -> String {
-        self.size_of_each(bytes.div_ceil(self.members.max(1)).max(self.largest()))
+        let present = if self.sizes.is_empty() { self.members } else { self.sizes.len() as u64 };
+        self.size_of_each(bytes.div_ceil(present.max(1)).max(self.largest()))
     }
 
     /// The flag for caches that hold these bytes each.
@@ -170,10 +184,19 @@ mod tests {
 
     #[test]
     fn only_a_setting_refuses_a_file_while_the_size_of_a_member_is_unknown() {
-        for rooms in [rooms(&[]), rooms(&[GIB, GIB])] {
-            rooms.hold(99 * GIB, 0).unwrap();
-            rooms.hold_file("/a", 99 * GIB, GIB).unwrap();
-            rooms.hold_file("/a", GIB, GIB / 2).unwrap_err();
+        let rooms = rooms(&[]);
+        rooms.hold(99 * GIB, 0).unwrap();
+        rooms.hold_file("/a", 99 * GIB, GIB).unwrap();
+        rooms.hold_file("/a", GIB, GIB / 2).unwrap_err();
+    }
+
+    #[test]
+    fn a_member_that_is_down_has_no_room() {
+        let rooms = rooms(&[GIB, GIB]);
+        rooms.hold(2 * GIB, 0).unwrap();
+        for refused in [rooms.hold(3 * GIB, 0), rooms.hold_file("/a", 3 * GIB, GIB)] {
+            let why = refused.unwrap_err().to_string();
+            assert!(why.contains("2.00 GiB while only 2 of its 3 members answer;"), "{why}");
         }
     }
 

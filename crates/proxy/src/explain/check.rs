@@ -47,7 +47,7 @@ pub struct CheckReport {
     pub max_object: u64,
     /// The caches that were asked.
     pub caches: Vec<CacheRoom>,
-    /// The [`CacheRoom::bytes`] of all members that have told theirs. Empty without [`WITH_SIZES`], or if the node is alone.
+    /// The [`CacheRoom::bytes`] of all members that are up. Empty without [`WITH_SIZES`], if the node is alone, or if one is unknown.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sizes: Vec<u64>,
     /// The number of caches in the cluster. 0: the node is alone.
@@ -111,7 +111,8 @@ pub(crate) async fn check(
     let sizes = match &bodies.origins.members {
         Some(members) if request.headers.contains_key(WITH_SIZES) && !request.client.is_member => {
             let offers = members.offers().await;
-            offers.into_iter().flatten().map(|offer| offer.room_bytes).chain([bytes]).collect()
+            let others = offers.into_iter().map(|offer| Some(offer?.room_bytes));
+            others.chain([Some(bytes)]).collect::<Option<_>>().unwrap_or_default()
         }
         _ => Vec::new(),
     };
