@@ -133,9 +133,12 @@ impl LfsBatch {
             if let Some(error) = granted.and_then(|one| one.error.as_ref()) {
                 return json!({ "oid": oid, "size": size, "error": error }).to_string();
             }
-            let download = match granted.and_then(|one| one.download()) {
+            let path = format!("{OBJECTS}{oid}/{size}");
+            // The link of another node needs only the login, which this one sends too.
+            let is_of_service = |action: &&Action| !action.href.ends_with(&path);
+            let download = match granted.and_then(|one| one.download()).filter(is_of_service) {
                 Some(action) if may_see_links && action.needs_fields() => json!(action),
-                _ => json!({ "href": format!("{url}{OBJECTS}{oid}/{size}"), "header": header }),
+                _ => json!({ "href": format!("{url}{path}"), "header": header }),
             };
             let actions: Value = json!({ "download": download });
             json!({ "oid": oid, "size": size, "actions": actions }).to_string()
