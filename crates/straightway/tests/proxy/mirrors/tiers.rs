@@ -1,8 +1,11 @@
 //! An office whose origins are the mirrors of a centre asks no other server.
+use serde_json::json;
+
 use super::node::{LEN, Mirror};
 use super::site::{Site, link_on, page};
 use crate::origins::kinds::{Kind, sha256};
 use crate::origins::service::Service;
+use crate::origins::site::Site as Tier;
 use crate::origins::{Origin, Reply};
 use crate::support::pattern;
 
@@ -103,6 +106,46 @@ fn a_second_registry_is_reached_through_three_tiers_and_never_sees_the_token() {
     assert_eq!(office.get(&unlisted, &[]).status, 404);
     assert_eq!(stranger.lines(), [""; 0]);
     assert_eq!(vendor.origin.lines(), ["GET /v2/app/tags/list"]);
+}
+
+#[test]
+fn an_office_exports_the_files_of_other_hosts() {
+    const WHEEL: &str = "/a-1.0-py3-none-any.whl";
+    let service = Site::start();
+    let other = Site::start();
+    let host = other.origin.address;
+    service.put("/simple/a/", &page(&format!("http://{host}{WHEEL}"), "wheel"));
+    other.put(WHEEL, "wheel");
+    let digest = format!("sha256:{}", sha256(b"{}"));
+    let config = json!({ "mediaType": "text/plain", "digest": digest, "size": 2 });
+    let manifest = json!({ "schemaVersion": 2, "config": config, "layers": [] }).to_string();
+    let revision = format!("sha256:{}", sha256(manifest.as_bytes()));
+    other.put(&format!("/v2/app/manifests/{revision}"), &manifest);
+    other.put(&format!("/v2/app/blobs/{digest}"), "{}");
+    let route = |kind: &str| format!("{}allow_hosts = ['{host}']\n", service.route(kind));
+    let to_services = ["pypi", "docker"].map(route).concat();
+    let centre = Mirror::start(&to_services, &SIZE);
+    let to_centre = [Kind::PyPi, Kind::Docker].map(|kind| route_to(&centre, kind, &other.origin));
+    let office = Tier::connected(&to_centre.concat());
+    let image = format!("docker:{host}/app@{revision}");
+    let names = ["pypi:a@1.0", image.as_str()];
+    for name in names {
+        office.warm(name, &["--keep", "forever"]);
+    }
+
+    let offline = Tier::offline(&to_services);
+    offline.run(&["import", &office.export(&names)]);
+    let text = |path: &str| String::from_utf8(offline.get(path).body).unwrap();
+    let link = format!("/pypi/-/{host}{WHEEL}");
+    let index = text("/pypi/simple/a/");
+    assert_eq!(text(index.split(['"', '#']).nth(1).unwrap()), "wheel");
+    assert_eq!(text(&link), "wheel");
+    assert_eq!(text(&format!("/v2/{host}/app/manifests/{revision}")), manifest);
+    assert_eq!(text(&format!("/v2/{host}/app/blobs/{digest}")), "{}");
+
+    centre.wait_until_idle();
+    centre.check(&link, &[], b"wheel");
+    assert_eq!(other.origin.count(|asked| asked.method == "GET" && asked.target == WHEEL), 1);
 }
 
 #[test]
