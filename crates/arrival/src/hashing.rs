@@ -34,8 +34,15 @@ pub struct Hashing<S> {
 impl<S: Send + 'static> Hashing<S> {
     /// `add` hashes bytes into the state.
     pub fn new(state: S, add: fn(&mut S, &[u8])) -> Self {
-        let (state, batch) = (Some(state), Vec::new());
-        Self { state, job: None, add, batch, batch_bytes: 0, max_batch_bytes: BATCH_BYTES, len: 0 }
+        Self {
+            state: Some(state),
+            job: None,
+            add,
+            batch: Vec::new(),
+            batch_bytes: 0,
+            max_batch_bytes: BATCH_BYTES,
+            len: 0,
+        }
     }
 
     /// Switches threads less often and holds more memory, for work that does not grow with the number of clients.
@@ -75,7 +82,8 @@ impl<S: Send + 'static> Hashing<S> {
     }
 
     async fn start(&mut self) -> io::Result<()> {
-        let (mut state, add) = (self.take_state().await?, self.add);
+        let mut state = self.take_state().await?;
+        let add = self.add;
         let batch = std::mem::take(&mut self.batch);
         self.batch_bytes = 0;
         // A task of its own waits for the permit. The caller may not be polled while its client is slow, and would then keep it.

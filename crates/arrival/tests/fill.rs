@@ -86,10 +86,12 @@ async fn read(reader: &mut Reader, len: usize) -> (Vec<u8>, Option<Next>) {
 #[tokio::test]
 async fn each_reader_has_its_own_pace() {
     let (sender, upstream) = mpsc::channel(1);
-    let (publisher, store) = (Publisher::default(), Memory::with_room(usize::MAX));
+    let publisher = Publisher::default();
+    let store = Memory::with_room(usize::MAX);
     publisher.read_along(Some(Arc::new(store.clone())));
     let arrival = publisher.arrival().clone();
-    let (mut quick, mut slow) = (arrival.reader(0, None), arrival.reader(0, None));
+    let mut quick = arrival.reader(0, None);
+    let mut slow = arrival.reader(0, None);
     let mut part = arrival.reader(3, Some(CHUNK as u64 + 3));
     let filling = tokio::spawn(async move {
         fill(&publisher, &mut Scripted::<false>(upstream), store).await.expect("stored");
@@ -140,9 +142,11 @@ async fn a_slow_reader_can_finish_although_the_store_has_no_body_in_the_end() {
 #[tokio::test]
 async fn a_body_that_cannot_be_stored_is_passed_on_to_the_slowest_reader() {
     let (sender, upstream) = mpsc::channel(1);
-    let (publisher, store) = (Publisher::default(), Memory::with_room(CHUNK));
+    let publisher = Publisher::default();
+    let store = Memory::with_room(CHUNK);
     let arrival = publisher.arrival().clone();
-    let (mut reader, other) = (arrival.reader(0, None), arrival.reader(0, None));
+    let mut reader = arrival.reader(0, None);
+    let other = arrival.reader(0, None);
     let filling =
         tokio::spawn(
             async move { fill(&publisher, &mut Scripted::<false>(upstream), store).await },
@@ -238,7 +242,8 @@ async fn kept_bytes_stay_in_memory_after_the_store_until_they_are_released() {
 #[tokio::test]
 async fn only_a_complete_body_in_one_piece_needs_no_reader() {
     let whole = async |pieces: &[Result<Bytes, &'static str>]| {
-        let (publisher, (sender, receiver)) = (Publisher::default(), mpsc::channel(4));
+        let publisher = Publisher::default();
+        let (sender, receiver) = mpsc::channel(4);
         let _kept = publisher.arrival().keep();
         for piece in pieces {
             sender.send(piece.clone()).await.expect("room");
