@@ -47,7 +47,8 @@ fn main() -> io::Result<()> {
     let mut origin = connect()?;
     let (mut server, _) = listener.accept()?;
     thread::spawn(move || server.write_all(&vec![7; 10_000_000]));
-    let (mut clients, mut readers) = (Vec::new(), Vec::new());
+    let mut clients = Vec::new();
+    let mut readers = Vec::new();
     for _ in 0..3 {
         let mut reader = connect()?;
         clients.push(listener.accept()?.0);

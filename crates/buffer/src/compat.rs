@@ -44,7 +44,8 @@ pub type PooledBuffer<'a> = <&'a crate::pooled::PooledBuffer as Deref>::Target;
 /// use straightway_buffer::MemoryPool;
 ///
 /// let pool = MemoryPool::new(4096);
-/// let (in_use, idle) = (pool.allocate(1000)?, pool.allocate(2000)?);
+/// let in_use = pool.allocate(1000)?;
+/// let idle = pool.allocate(2000)?;
 /// drop(idle);
 /// let stats = pool.get_stats();
 /// println!("{} bytes allocated, {} buffers idle", stats.total_allocated, stats.total_pooled);

@@ -244,7 +244,8 @@ mod tests {
     fn a_buffer_that_comes_back_to_a_closed_pool_takes_the_cache_with_it() {
         let pool = BufferPool::new(PoolConfig::packets()).expect("a pool");
         let of_thread = pool.clone();
-        let ((uses, in_use), (close, closed)) = (channel(), channel());
+        let (uses, in_use) = channel();
+        let (close, closed) = channel();
         let other = std::thread::spawn(move || {
             let buffers = [(); 2].map(|()| of_thread.acquire(100).expect("a buffer"));
             let [idle, last] = buffers;

@@ -73,7 +73,8 @@ impl PooledBuffer {
 
     /// Empties the buffer and removes the headroom.
     pub fn clear(&mut self) {
-        (self.start, self.len) = (0, 0);
+        self.start = 0;
+        self.len = 0;
     }
 
     /// Empties the buffer and reserves `headroom` bytes in front.
@@ -85,7 +86,8 @@ impl PooledBuffer {
         if headroom > capacity {
             return Err(BufferError::BeyondCapacity { len: headroom, capacity });
         }
-        (self.start, self.len) = (headroom, 0);
+        self.start = headroom;
+        self.len = 0;
         Ok(())
     }
 

@@ -103,7 +103,9 @@ impl ClassCounts {
     }
 
     pub(crate) fn add_to(&self, stats: &mut PoolStats) {
-        let (hits, returns, unkept) = (read(&self.hits), read(&self.returns), read(&self.unkept));
+        let hits = read(&self.hits);
+        let returns = read(&self.returns);
+        let unkept = read(&self.unkept);
         stats.hits += hits;
         stats.returns += returns.saturating_sub(unkept);
         stats.drops += unkept;

@@ -48,7 +48,8 @@ fn packets_are_shared_sliced_and_taken_back_without_any_allocation() {
         let mut buffer = pool.acquire(1400).expect("a buffer");
         buffer.fill_from(b"header|payload", Reason::Ingest);
         let packet = buffer.share();
-        let (header, copy) = (packet.slice(..6), packet.clone());
+        let header = packet.slice(..6);
+        let copy = packet.clone();
         drop((packet, header));
         let unique = copy.try_into_mut().expect("the last");
         drop(unique.share());

@@ -151,7 +151,8 @@ fn a_waiting_thread_gets_the_buffer_that_comes_back_or_an_error_at_its_deadline(
                     .then(|| patient.acquire(1).expect("room"))
             })
             .collect();
-        let (pool, (started, is_started)) = (patient.clone(), mpsc::channel());
+        let pool = patient.clone();
+        let (started, is_started) = mpsc::channel();
         let waiter = thread::spawn(move || {
             started.send(()).expect("told");
             pool.acquire(65_536).map(drop)
@@ -206,7 +207,8 @@ proptest! {
     #[test]
     fn random_use_keeps_contents_and_counters_correct(ops in proptest::collection::vec((0..4u8, 0..80_000usize), 1..200)) {
         let pool = LargeBufferPool::new(PoolConfig { max_bytes_held: 256 * 1024, ..PoolConfig::default() });
-        let (mut writable, mut shared) = (Vec::new(), Vec::new());
+        let mut writable = Vec::new();
+        let mut shared = Vec::new();
         for (n, (op, len)) in ops.into_iter().enumerate() {
             let mark = u8::try_from(n % 251).expect("small");
             match op {

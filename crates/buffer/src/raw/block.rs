@@ -133,8 +133,16 @@ impl<H: Home> IdleBlock<H> {
         pool: Option<Arc<H>>,
         slab: Option<std::sync::Arc<Slab>>,
     ) -> Self {
-        let (refs, witness) = (AtomicUsize::new(1), Witness::default());
-        let record = Record { refs, memory, layout, capacity, class, pool, slab, witness };
+        let record = Record {
+            refs: AtomicUsize::new(1),
+            memory,
+            layout,
+            capacity,
+            class,
+            pool,
+            slab,
+            witness: Witness::default(),
+        };
         Self(NonNull::from(Box::leak(Box::new(record))))
     }
 

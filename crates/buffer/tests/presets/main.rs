@@ -86,7 +86,8 @@ fn a_thread_that_ends_frees_its_packet_buffers_and_keeps_none_from_there_on() {
     impl Drop for Late {
         fn drop(&mut self) {
             // The thread's pool is gone, so buffers that return now are freed. Miri checks that.
-            let (before, late) = (packet::stats(), take_buffer(100));
+            let before = packet::stats();
+            let late = take_buffer(100);
             drop(late);
             let after = packet::stats();
             assert_eq!((before.bytes_held, after.bytes_held), (0, 0));
@@ -228,7 +229,8 @@ proptest! {
     ) {
         let pool = MemoryPool::new(64);
         let mut cursor: ZeroCopyBuffer = pool.allocate(size).expect("a buffer");
-        let (mut written, mut at) = (Vec::new(), 0);
+        let mut written = Vec::new();
+        let mut at = 0;
         for (n, (op, len)) in ops.into_iter().enumerate() {
             let bytes = vec![u8::try_from(n).expect("few"); len];
             match op {
@@ -265,7 +267,8 @@ proptest! {
         let mut buffer = pool.acquire(200).expect("a buffer");
         buffer.set_headroom(room).expect("fits");
         buffer.fill_from(b"payload", Reason::Ingest);
-        let (mut expected, mut left) = (b"payload".to_vec(), room);
+        let mut expected = b"payload".to_vec();
+        let mut left = room;
         for (n, len) in heads.into_iter().enumerate() {
             let mark = u8::try_from(n).expect("few");
             match buffer.prepend(len) {
