@@ -39,7 +39,8 @@ impl Stored {
     /// use straightway_caching::{Answer, Policy, Stored, Times, Timestamp};
     ///
     /// let now = Timestamp::from_unix_ms(0);
-    /// let (policy, times) = (Policy::default(), Times::new(now, now));
+    /// let policy = Policy::default();
+    /// let times = Times::new(now, now);
     /// let stored = Stored::restore(&policy, StatusCode::OK, HeaderMap::new(), &HeaderMap::new(), times);
     ///
     /// let request = http::Request::get("/a").header("range", "bytes=-5").body(())?;
@@ -109,7 +110,8 @@ mod tests {
         Date: Sun, 06 Nov 1994 09:00:00 GMT";
 
     fn answer_as(method: &Method, request: &str, stored: &Stored) -> Answer {
-        let (headers, target) = (fields(request), Uri::from_static("/"));
+        let headers = fields(request);
+        let target = Uri::from_static("/");
         let request = RequestHead::new(method, &target, &headers);
         stored.answer(&request, 100, Timestamp::from_unix_ms(784_200_000_000))
     }
@@ -189,7 +191,8 @@ mod tests {
     fn ranges_count_if_they_are_meant_for_this_response() {
         const YOUNG: &str = "Last-Modified: Sun, 06 Nov 1994 08:00:00 GMT\n\
             Date: Sun, 06 Nov 1994 08:00:00 GMT";
-        let (part, whole) = (Answer::Part(10..20), Answer::Whole);
+        let part = Answer::Part(10..20);
+        let whole = Answer::Whole;
         for (request, response, expected) in [
             ("", TAGGED, &part),
             ("If-Range: \"a\"", TAGGED, &part),

@@ -158,7 +158,8 @@ fn push_number(to: &mut Vec<u8>, number: i64) {
     if number < 0 {
         to.push(b'-');
     }
-    let (mut left, mut power) = (number.unsigned_abs(), 1);
+    let mut left = number.unsigned_abs();
+    let mut power = 1;
     while left / power > 9 {
         power *= 10;
     }

@@ -31,7 +31,8 @@ impl Stored {
     /// The same response for a request that accepts its coding and further ones, which the origin may prefer. It must be validated
     /// first, and then fits both. `None`: the origin cannot confirm it for this request.
     pub fn for_more_codings(&self, request: &HeaderMap) -> Option<Self> {
-        let (mut offered, wanted) = (self.offered_codings()?, accepted_codings(request)?);
+        let mut offered = self.offered_codings()?;
+        let wanted = accepted_codings(request)?;
         if !wanted.contains(&self.shared_coding()?) || !self.headers.contains_key(ETAG) {
             return None;
         }

@@ -54,12 +54,15 @@ pub fn parse(text: &[u8], now: Timestamp) -> Option<Timestamp> {
 /// ```
 pub fn format(time: Timestamp) -> String {
     let seconds = (time.unix_ms() / 1000).min(LAST_SECOND_OF_9999);
-    let (days, second) = (seconds / SECONDS_A_DAY, seconds % SECONDS_A_DAY);
+    let days = seconds / SECONDS_A_DAY;
+    let second = seconds % SECONDS_A_DAY;
     let (year, month, day) = date_of(days);
     // The epoch was a Thursday.
     let weekday = &name(&WEEKDAYS, (days + 4) % 7)[..3];
     let month = name(&MONTHS, month - 1);
-    let (hour, minute, second) = (second / 3600, second / 60 % 60, second % 60);
+    let hour = second / 3600;
+    let minute = second / 60 % 60;
+    let second = second % 60;
     // Without `format!`, which would take 2 % of a miss whose response has no `Date`.
     let mut text = String::with_capacity(FIXDATE_BYTES);
     let push = |text: &mut String, number: u64, after: &str| {
@@ -204,7 +207,8 @@ fn seconds_since_epoch(year: u64, month: u64, day: u64, second: u64) -> Option<u
 /// Year, month and day, the last two from 1, of a number of days since the epoch.
 fn date_of(days: u64) -> (u64, u64, u64) {
     let days = days + DAYS_TO_EPOCH;
-    let (cycle, day) = (days / DAYS_IN_400_YEARS, days % DAYS_IN_400_YEARS);
+    let cycle = days / DAYS_IN_400_YEARS;
+    let day = days % DAYS_IN_400_YEARS;
     // Without the leap days before it, the day divides evenly into years.
     let year = (day - day / 1460 + day / 36_524 - day / 146_096) / 365;
     let day = day - (year * 365 + year / 4 - year / 100);
@@ -310,8 +314,11 @@ mod tests {
             prop_assert_eq!(text.len(), FIXDATE_BYTES);
             prop_assert_eq!(seconds(&text), Some(second));
             // The two older forms say the same.
-            let (weekday, day, month) = (&text[..3], &text[5..7], &text[8..11]);
-            let (year, time) = (&text[12..16], &text[17..25]);
+            let weekday = &text[..3];
+            let day = &text[5..7];
+            let month = &text[8..11];
+            let year = &text[12..16];
+            let time = &text[17..25];
             let asctime = format!("{weekday} {month} {day} {time} {year}");
             prop_assert_eq!(seconds(&asctime), Some(second));
         }

@@ -19,7 +19,8 @@ const MAX_GUESS_FOR_ERRORS: Duration = Duration::from_mins(1);
 /// use http::{HeaderMap, HeaderValue, StatusCode, header::CACHE_CONTROL};
 /// use straightway_caching::{Policy, Stored, Times, Timestamp};
 ///
-/// let (sent, arrived) = (Timestamp::from_unix_ms(1000), Timestamp::from_unix_ms(1200));
+/// let sent = Timestamp::from_unix_ms(1000);
+/// let arrived = Timestamp::from_unix_ms(1200);
 /// let mut headers = HeaderMap::new();
 /// headers.insert(CACHE_CONTROL, HeaderValue::from_static("max-age=60"));
 /// let times = Times::new(sent, arrived);
@@ -390,7 +391,8 @@ mod tests {
             (10_001, false, 1, -1),
             (12_000, false, 2000, -2),
         ] {
-            let (freshness, now) = (stored.freshness(), Timestamp::from_unix_ms(ms));
+            let freshness = stored.freshness();
+            let now = Timestamp::from_unix_ms(ms);
             assert_eq!(freshness.is_fresh(now), fresh, "{ms}");
             assert_eq!(freshness.stale_for(now), Duration::from_millis(stale_for), "{ms}");
             assert_eq!(freshness.ttl_seconds(now), ttl, "{ms}");

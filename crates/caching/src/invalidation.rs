@@ -71,7 +71,8 @@ mod tests {
             ("QUERY", 200, LOCATIONS, &[]),
         ] {
             let method = Method::from_bytes(method.as_bytes()).expect("a method");
-            let (headers, target) = (fields(""), Uri::from_static(TARGET));
+            let headers = fields("");
+            let target = Uri::from_static(TARGET);
             let request = RequestHead::new(&method, &target, &headers);
             let status = StatusCode::from_u16(status).expect("a status");
             let response = ResponseHead { status, headers: &fields(response) };

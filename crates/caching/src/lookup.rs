@@ -182,7 +182,8 @@ mod tests {
 
     fn look_up(request: &str, response: &str, age: u64) -> &'static str {
         let variants = [stored(&format!("Vary: x\n{response}"))];
-        let (request, target) = (fields(request), Uri::from_static("/"));
+        let request = fields(request);
+        let target = Uri::from_static("/");
         let request = RequestHead::new(&Method::GET, &target, &request);
         match Policy::default().look_up(&request, &variants, at(age)) {
             Lookup::Serve(_) => "serve",
@@ -262,9 +263,11 @@ mod tests {
     #[test]
     fn clients_get_a_validation_after_the_clock_went_back() {
         let headers = fields("Cache-Control: max-age=100\nETag: \"a\"");
-        let (policy, times) = (Policy::default(), Times::new(at(60), at(60)));
+        let policy = Policy::default();
+        let times = Times::new(at(60), at(60));
         let variants = [Stored::restore(&policy, StatusCode::OK, headers, &fields(""), times)];
-        let (headers, target) = (fields("Cache-Control: no-cache"), Uri::from_static("/"));
+        let headers = fields("Cache-Control: no-cache");
+        let target = Uri::from_static("/");
         let request = RequestHead::new(&Method::GET, &target, &headers);
         let found = policy.look_up(&request, &variants, at(30));
         assert_eq!(found, Lookup::Validate(&variants[0], Forward::Request));
@@ -273,7 +276,8 @@ mod tests {
     #[test]
     fn other_methods_are_forwarded() {
         let variants = [stored("Cache-Control: max-age=10")];
-        let (headers, target) = (fields(""), Uri::from_static("/"));
+        let headers = fields("");
+        let target = Uri::from_static("/");
         for method in [Method::POST, Method::OPTIONS, Method::DELETE] {
             let request = RequestHead::new(&method, &target, &headers);
             let found = Policy::default().look_up(&request, &variants, at(1));
@@ -288,7 +292,8 @@ mod tests {
     fn an_invalidated_response_is_never_sent_without_validation() {
         let policy = Policy::default();
         let stored = stored("Cache-Control: max-age=10").invalidated();
-        let (headers, target) = (fields("Cache-Control: max-stale"), Uri::from_static("/"));
+        let headers = fields("Cache-Control: max-stale");
+        let target = Uri::from_static("/");
         let request = RequestHead::new(&Method::GET, &target, &headers);
         let variants = [stored];
         let found = policy.look_up(&request, &variants, at(1));
@@ -300,7 +305,8 @@ mod tests {
     fn a_stale_response_stands_in_for_an_origin_that_fails() {
         let may = |request: &str, directives: &str, status: Option<u16>, age| {
             let stored = stored(&format!("Cache-Control: max-age=10{directives}"));
-            let (headers, target) = (fields(request), Uri::from_static("/"));
+            let headers = fields(request);
+            let target = Uri::from_static("/");
             let request = RequestHead::new(&Method::GET, &target, &headers);
             let status = status.map(|status| StatusCode::from_u16(status).expect("a status"));
             let failure = status.map_or(Failure::Unreachable, Failure::Status);

@@ -33,7 +33,8 @@ impl Rules {
 /// Whether two values of a field have the same meaning. Allocates nothing.
 pub(crate) fn is_equal(name: &HeaderName, one: &[u8], other: &[u8]) -> bool {
     let rules = Rules::of(name);
-    let (mut one, mut other) = (rules.members(one), rules.members(other));
+    let mut one = rules.members(one);
+    let mut other = rules.members(other);
     let same = |one: &[u8], other: &[u8]| is_same_member(one, other, rules.negotiates);
     if rules.unordered {
         let mut lists = [[&b""[..]; MAX_UNORDERED]; 2];
@@ -176,7 +177,8 @@ mod tests {
         let ordered: Vec<_> = (0..=MAX_UNORDERED).map(|coding| format!("x{coding}")).collect();
         let mut turned = ordered.clone();
         turned.swap(0, 1);
-        let (long, turned) = (ordered.join(","), turned.join(","));
+        let long = ordered.join(",");
+        let turned = turned.join(",");
         assert!(equal("accept-encoding", &long, &long.replace(',', " , ")));
         assert!(!equal("accept-encoding", &long, &turned), "long lists keep their order");
         assert!(!equal("accept-encoding", &long, &format!("{long},y")));

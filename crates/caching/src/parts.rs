@@ -99,7 +99,8 @@ impl Stored {
     /// version, or cannot be compared, and must not be combined with it (RFC 9111 §3.4).
     pub fn combines_with(&self, response: &ResponseHead<'_>) -> Option<ContentRange> {
         let range = ContentRange::of(response.headers)?;
-        let (stored, new) = (strong_tag(self.headers())?, strong_tag(response.headers)?);
+        let stored = strong_tag(self.headers())?;
+        let new = strong_tag(response.headers)?;
         let len = self.headers().get(CONTENT_LENGTH)?.to_str().ok().and_then(number);
         let same = stored.matches(&new, Comparison::Strong) && len == Some(range.complete_len);
         (response.status == 206 && self.status() == 200 && same).then_some(range)

@@ -82,7 +82,8 @@ enum Resolved {
 
 fn resolve(spec: &[u8], len: u64) -> Resolved {
     let Some(dash) = spec.iter().position(|byte| *byte == b'-') else { return Resolved::Invalid };
-    let (first, last) = (&spec[..dash], &spec[dash + 1..]);
+    let first = &spec[..dash];
+    let last = &spec[dash + 1..];
     match (position(first), position(last)) {
         (Some(Position::At(first)), Some(Position::At(last))) if first > last => Resolved::Invalid,
         (Some(Position::At(first)), Some(last)) if first < len => {

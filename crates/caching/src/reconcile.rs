@@ -45,7 +45,8 @@ impl Policy {
     /// use http::{HeaderMap, HeaderValue, StatusCode, header::ETAG};
     /// use straightway_caching::{Outcome, Policy, Stored, Times, Timestamp};
     ///
-    /// let (policy, epoch) = (Policy::default(), Timestamp::from_unix_ms(0));
+    /// let policy = Policy::default();
+    /// let epoch = Timestamp::from_unix_ms(0);
     /// let mut headers = HeaderMap::new();
     /// headers.insert(ETAG, HeaderValue::from_static("\"v1\""));
     /// let times = Times::new(epoch, epoch);
@@ -153,7 +154,8 @@ impl Policy {
                 return is_confirmed(stored, response, asked.len() == 1);
             }
             // Chosen among the tags of other variants. Nothing but a strong tag tells variants apart.
-            let (old, new) = (strong_tag(stored.headers()), strong_tag(response.headers));
+            let old = strong_tag(stored.headers());
+            let new = strong_tag(response.headers);
             old.is_some() && old == new && can_be_offered(stored, request.sent())
         };
         let newest = asked.iter().filter(is_confirmed).max_by_key(|variant| {
@@ -253,7 +255,8 @@ mod tests {
         asked: &[Stored],
         (status, response): (u16, &str),
     ) -> String {
-        let (headers, target) = (fields(request), Uri::from_static("/"));
+        let headers = fields(request);
+        let target = Uri::from_static("/");
         let request = RequestHead::new(method, &target, &headers);
         let status = StatusCode::from_u16(status).expect("a status");
         let response = ResponseHead { status, headers: &fields(response) };

@@ -28,7 +28,8 @@ const HTTPS: u8 = 128;
 impl Stored {
     /// The head as bytes, to be kept beside the body. They take about as much space as the fields of the response.
     pub fn to_bytes(&self) -> Vec<u8> {
-        let (times, freshness) = (self.times(), self.freshness());
+        let times = self.times();
+        let freshness = self.freshness();
         let selecting = &self.selecting;
         let mut bytes = Vec::with_capacity(1024);
         let flags = [
@@ -82,7 +83,9 @@ impl Stored {
         let [requested, received, validated, date, modified] = [(); 5].map(|()| {
             Some(bytes.get_u64_le()).filter(|ms| *ms != NO_TIME).map(Timestamp::from_unix_ms)
         });
-        let (requested, received, date) = (requested?, received?, date?);
+        let requested = requested?;
+        let received = received?;
+        let date = date?;
         let freshness = Freshness {
             requested,
             initial_age: bytes.get_u32_le(),
@@ -142,7 +145,8 @@ fn read_field(bytes: &mut Bytes) -> Option<(HeaderName, Option<HeaderValue>)> {
     let (name_len, rest) = bytes.split_first_chunk()?;
     let (value_len, rest) = rest.split_first_chunk()?;
     let (name, rest) = rest.split_at_checked(u32::from_le_bytes(*name_len).try_into().ok()?)?;
-    let (name, value_len) = (read_name(name)?, u32::from_le_bytes(*value_len));
+    let name = read_name(name)?;
+    let value_len = u32::from_le_bytes(*value_len);
     bytes.advance(bytes.len() - rest.len());
     if value_len == NONE {
         return Some((name, None));

@@ -27,7 +27,8 @@ impl Policy {
     /// ```
     /// use straightway_caching::{Occasion, Policy, Storable, Timestamp};
     ///
-    /// let (policy, now) = (Policy::default(), Timestamp::from_unix_ms(0));
+    /// let policy = Policy::default();
+    /// let now = Timestamp::from_unix_ms(0);
     /// let anonymous = http::Request::get("/a").body(())?;
     /// let signed_in = http::Request::get("/a").header("cookie", "user=1").body(())?;
     /// let response = http::Response::builder().header("etag", "\"1\"").body(())?;
@@ -164,7 +165,8 @@ mod tests {
             (https, "max-age=60", https, true, true),
         ] {
             let stored = store(cause, &[OLD, ("cache-control", directives)]).unwrap();
-            let (cause, other) = (request(cause), request(other));
+            let cause = request(cause);
+            let other = request(other);
             let shared = [Occasion::Waited((&cause).into()), Occasion::Later].map(|occasion| {
                 Policy::default().may_share(&stored, &(&other).into(), occasion, NOW)
             });
@@ -174,7 +176,8 @@ mod tests {
 
     #[test]
     fn fields_that_the_cache_sets_or_removes_are_no_credentials() {
-        let (client, sent) = (request(ALICE), request(BOB));
+        let client = request(ALICE);
+        let sent = request(BOB);
         assert!(RequestHead::from(&client).has_credentials());
         assert!(!RequestHead::from(&client).sent_as(sent.headers()).has_credentials());
     }

@@ -32,7 +32,8 @@ impl Policy {
     /// ```
     /// use straightway_caching::{NotStored, Policy, Storable, Timestamp};
     ///
-    /// let (sent, arrived) = (Timestamp::from_unix_ms(1000), Timestamp::from_unix_ms(1100));
+    /// let sent = Timestamp::from_unix_ms(1000);
+    /// let arrived = Timestamp::from_unix_ms(1100);
     /// let store = |cache_control| {
     ///     let request = http::Request::get("/a").body(())?;
     ///     let response = http::Response::builder().header("cache-control", cache_control).body(())?;
@@ -156,7 +157,8 @@ mod tests {
         (method, request): (&Method, &str),
         (status, response): (u16, &str),
     ) -> Result<Storable, NotStored> {
-        let (request, response) = (fields(request), fields(response));
+        let request = fields(request);
+        let response = fields(response);
         let target = Uri::from_static("http://example.org/a");
         let request = RequestHead::new(method, &target, &request);
         let status = StatusCode::from_u16(status).expect("a status");

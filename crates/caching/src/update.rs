@@ -80,7 +80,8 @@ mod tests {
     use crate::tests::{fields, stored, stored_in_1994};
 
     fn updated(stored: &Stored, request: &str, response: &str) -> Stored {
-        let (headers, target) = (fields(request), Uri::from_static("/"));
+        let headers = fields(request);
+        let target = Uri::from_static("/");
         let request = RequestHead::new(&Method::GET, &target, &headers);
         let response =
             ResponseHead { status: StatusCode::NOT_MODIFIED, headers: &fields(response) };

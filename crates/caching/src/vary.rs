@@ -156,7 +156,8 @@ fn is_preferred_language(response: &HeaderMap, request: &HeaderMap) -> bool {
 /// The language with the highest weight, if no other has the same.
 fn preferred_language(request: &HeaderMap) -> Option<&[u8]> {
     let lines = request.get_all(ACCEPT_LANGUAGE).iter().flat_map(|line| members(line.as_bytes()));
-    let (mut best, mut highest) = (None, 0);
+    let mut best = None;
+    let mut highest = 0;
     for member in lines.filter(|member| !member.is_empty()) {
         let mut parts = member.split(|byte| *byte == b';').map(<[u8]>::trim_ascii);
         let language = parts.next()?;
@@ -197,7 +198,8 @@ mod tests {
     use crate::{Times, Timestamp};
 
     fn stored(request: &str, response: &str) -> Stored {
-        let (request, response) = (fields(request), fields(response));
+        let request = fields(request);
+        let response = fields(response);
         let times = Times::new(Timestamp::from_unix_ms(0), Timestamp::from_unix_ms(0));
         Stored::restore(&Policy::default(), StatusCode::OK, response, &request, times)
     }
@@ -300,7 +302,8 @@ mod tests {
                 let lines: Vec<_> = lines.iter().map(|(name, value)| format!("{name}: {value}")).collect();
                 lines.join("\n")
             };
-            let (one, other) = (request(&one), request(&other));
+            let one = request(&one);
+            let other = request(&other);
             let response = fields("Vary: b, a");
             let key = |request: &str| variant_key(&fields(request), &response);
             prop_assert_eq!(fits("a, b", &one, &other), key(&one) == key(&other));

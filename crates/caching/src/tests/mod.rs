@@ -28,7 +28,8 @@ pub(crate) fn stored(response: &str) -> Stored {
 /// The same, but the head arrived on 7 November 1994, after all dates in the tests.
 pub(crate) fn stored_in_1994(response: &str) -> Stored {
     let at = Timestamp::from_unix_ms(784_200_000_000);
-    let (policy, times) = (Policy::default(), Times::new(at, at));
+    let policy = Policy::default();
+    let times = Times::new(at, at);
     Stored::restore(&policy, StatusCode::OK, fields(response), &HeaderMap::new(), times)
 }
 

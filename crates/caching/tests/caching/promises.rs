@@ -75,7 +75,9 @@ proptest! {
         prop_assert!(!says("private"));
         prop_assert!(!says("no-store") || says("must-understand"));
 
-        let (now, policy, request) = (Timestamp::from_unix_ms(age * 1000), Policy::default(), request(&wishes));
+        let now = Timestamp::from_unix_ms(age * 1000);
+        let policy = Policy::default();
+        let request = request(&wishes);
         let request = RequestHead::from(&request);
         // Different values of `max-age` contradict each other.
         let lifetime = match (says("s-maxage=10"), says("max-age=10"), says("max-age=20")) {
