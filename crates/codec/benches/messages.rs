@@ -48,7 +48,8 @@ mod serialize_message {
     }
 
     fn serialize(bencher: Bencher<'_, '_>, codec: &impl Codec<Event>, key: usize) {
-        let (event, pool) = (event(key), pool());
+        let event = event(key);
+        let pool = pool();
         bencher.bench_local(|| {
             drop(black_box(codec.encode(black_box(&event), &pool).expect("encoded")));
         });

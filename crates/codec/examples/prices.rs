@@ -101,7 +101,8 @@ fn subscribe(address: SocketAddr) -> Result<String, Box<dyn Error>> {
     types.register_type::<Price>()?;
     let types = types.build();
     let limits = Limits { max_message: 1 << 20, max_fragments: 16 };
-    let (mut reader, mut input) = (FrameReader::new(Role::Client, limits, false), [0; 4096]);
+    let mut reader = FrameReader::new(Role::Client, limits, false);
+    let mut input = [0; 4096];
     loop {
         let len = stream.read(&mut input)?;
         if len == 0 {

@@ -233,8 +233,8 @@ impl<T: WireType> Envelope<T> {
         let plain =
             header.flags.has(Flags::ZSTD).then(|| unpack(packed, pool, limit)).transpose()?;
         let payload = plain.as_deref().unwrap_or(packed);
-        let (content_type, compression) =
-            (encoding_of(extension), header.flags.has(Flags::ZSTD).then_some(Compression::Zstd));
+        let content_type = encoding_of(extension);
+        let compression = header.flags.has(Flags::ZSTD).then_some(Compression::Zstd);
         let value = match content_type {
             Encoding::Rkyv => rebuild::<T>(registry.view::<T>(&header, payload)?)?,
             Encoding::Json => {
@@ -251,8 +251,13 @@ impl<T: WireType> Envelope<T> {
         let destination = extension.and_then(|it| it.destination.as_ref()).map(text);
         let metadata =
             MessageMetadata { content_type, compression, source, destination, ..said(&header) };
-        let (timestamp, version) = (header.time_us / 1000, u32::from(header.version));
-        let envelope = Self { id, timestamp, payload: value, metadata, version };
+        let envelope = Self {
+            id,
+            timestamp: header.time_us / 1000,
+            payload: value,
+            metadata,
+            version: u32::from(header.version),
+        };
         Ok(envelope.with_terms(Terms::read(message)?))
     }
 

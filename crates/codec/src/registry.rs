@@ -164,7 +164,8 @@ impl RegistryBuilder {
                 None => known.others.push(info),
             }
         }
-        let (from, to) = (From::VERSION, To::VERSION);
+        let from = From::VERSION;
+        let to = To::VERSION;
         if known.conversions.iter().any(|other| (other.from, other.to) == (from, to)) {
             return refuse("this conversion is registered");
         }
@@ -245,10 +246,11 @@ impl TypeRegistry {
             Ok(found) if found.id != wanted.id => {
                 Err(CodecError::WrongType { found: found.name, wanted: wanted.name })
             }
-            Ok(found) if found.version != wanted.version => {
-                let (name, version, known) = (found.name, found.version, wanted.version);
-                Err(CodecError::UnknownVersion { name, version, known })
-            }
+            Ok(found) if found.version != wanted.version => Err(CodecError::UnknownVersion {
+                name: found.name,
+                version: found.version,
+                known: wanted.version,
+            }),
             Ok(_) => Ok(()),
             Err(CodecError::UnknownVersion { name, version, known }) if name == wanted.name => {
                 Err(CodecError::UnknownVersion { name, version, known })
@@ -370,8 +372,11 @@ impl<'a> Checked<'a> {
     pub fn view<T: WireType>(&self) -> Result<&'a Archived<T>, CodecError> {
         self.require::<T>()?;
         if self.info.version != T::VERSION {
-            let (name, version) = (self.info.name, self.info.version);
-            return Err(CodecError::UnknownVersion { name, version, known: T::VERSION });
+            return Err(CodecError::UnknownVersion {
+                name: self.info.name,
+                version: self.info.version,
+                known: T::VERSION,
+            });
         }
         // The fields are public, so the payload may have changed since it was checked.
         view::<T>(self.payload)

@@ -276,8 +276,11 @@ mod tests {
     #[test]
     fn applied_strategies_stay_in_force_until_they_are_removed() {
         let optimizer = SerializationOptimizer::new(OptimizerMode::On);
-        let (type_name, in_force) = (|| "t".to_owned(), || optimizer.report()[0].2);
-        let (size, threshold, ttl) = (100_000, 90_000, Duration::from_mins(2));
+        let type_name = || "t".to_owned();
+        let in_force = || optimizer.report()[0].2;
+        let size = 100_000;
+        let threshold = 90_000;
+        let ttl = Duration::from_mins(2);
         let wanted = [
             OptimizationStrategy::PreAllocate { type_name: type_name(), size },
             OptimizationStrategy::Compress { type_name: type_name(), threshold },

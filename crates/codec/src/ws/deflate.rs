@@ -37,7 +37,8 @@ pub fn inflate(packed: &[u8], limit: usize) -> Result<Vec<u8>, Violation> {
     let mut inputs = [packed, &TAIL].into_iter();
     let mut input = inputs.next().unwrap_or_default();
     loop {
-        let (before_in, before_out) = (stream.total_in(), plain.len());
+        let before_in = stream.total_in();
+        let before_out = plain.len();
         let status =
             stream.decompress_vec(input, &mut plain, FlushDecompress::Sync).map_err(|_| broken)?;
         if plain.len() > limit {

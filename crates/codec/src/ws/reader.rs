@@ -219,7 +219,9 @@ impl FrameReader {
     /// Checks the first two bytes, before the rest of the header has arrived.
     fn check_first_two(&self) -> Result<(), Violation> {
         let [first, second] = [self.head[0], self.head[1]];
-        let (fin, rsv1, opcode) = (first & 0x80 != 0, first & 0x40 != 0, first & 0x0f);
+        let fin = first & 0x80 != 0;
+        let rsv1 = first & 0x40 != 0;
+        let opcode = first & 0x0f;
         let control = opcode >= 8;
         if first & 0x30 != 0 || rsv1 && !self.deflate {
             return Err(protocol("a reserved bit without an extension that gives it a meaning"));
@@ -248,7 +250,9 @@ impl FrameReader {
 
     fn parse_head(&mut self, needed: usize) -> Result<Frame, Violation> {
         let head = &self.head[..needed];
-        let (fin, rsv1, opcode) = (head[0] & 0x80 != 0, head[0] & 0x40 != 0, head[0] & 0x0f);
+        let fin = head[0] & 0x80 != 0;
+        let rsv1 = head[0] & 0x40 != 0;
+        let opcode = head[0] & 0x0f;
         let (len, key_at) = match head[1] & 0x7f {
             126 => (u64::from(u16::from_be_bytes([head[2], head[3]])), 4),
             127 => {

@@ -24,7 +24,9 @@ fn ten_thousand_mutated_messages_are_refused_or_valid() {
     let mut random = Random::new(11);
     // Miri looks at every access, and takes its time.
     let count = if cfg!(miri) { 100 } else { 10_000 };
-    let (mut refused, mut valid, mut touched) = (0, 0, 0);
+    let mut refused = 0;
+    let mut valid = 0;
+    let mut touched = 0;
     for event in samples::events(5, count) {
         let mut bytes = RkyvCodec.encode(&event, &pool).expect("archived").to_vec();
         for _ in 0..=random.below(3) {

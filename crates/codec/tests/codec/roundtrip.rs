@@ -110,7 +110,8 @@ fn an_envelope_keeps_its_metadata() {
 /// The payload is encoded as the metadata specify, and JSON or compressed bytes are never read as an archive.
 #[test]
 fn an_envelope_is_written_as_its_metadata_say() {
-    let (registry, pool) = (event::registry().expect("a registry"), pool());
+    let registry = event::registry().expect("a registry");
+    let pool = pool();
     let event = samples::events(8, 1).remove(0);
     let plain = Envelope::new("7", event).with_ttl(0);
     let mut lengths = Vec::new();
@@ -234,10 +235,8 @@ fn header<T: WireType>() -> Header {
 #[test]
 fn versions_are_read_in_both_directions() {
     let pool = pool();
-    let (old, new) = (
-        v1::Thing { name: "a name of some length".into(), size: 5 },
-        v2::Thing { name: "a name of some length".into(), size: 5, tags: vec!["red".into()] },
-    );
+    let old = v1::Thing { name: "a name of some length".into(), size: 5 };
+    let new = v2::Thing { name: "a name of some length".into(), size: 5, tags: vec!["red".into()] };
     let old_bytes = RkyvCodec.encode(&old, &pool).expect("archived");
     let new_bytes = RkyvCodec.encode(&new, &pool).expect("archived");
     // A reader of version 2 with a conversion from version 1.
@@ -406,7 +405,8 @@ fn a_message_is_header_and_archive_in_one_buffer_with_room_in_front() {
 #[test]
 fn events_shrink_against_the_dictionary_and_come_back() {
     let encoder = encoder(OptimizerMode::On);
-    let (mut plain_total, mut packed_total) = (0, 0);
+    let mut plain_total = 0;
+    let mut packed_total = 0;
     for event in samples::events(99, 1000) {
         let message = encoder.encode(Stamp::default(), &event).expect("encoded");
         let packed = encoder.compress::<Event>(&message).expect("compressed").expect("smaller");

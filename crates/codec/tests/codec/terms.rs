@@ -20,7 +20,8 @@ fn envelope(ttl: Option<u64>, version: u32) -> Envelope<Gap> {
 
 #[test]
 fn every_lifetime_and_version_arrives() {
-    let (registry, pool) = (event::registry().expect("a registry"), pool());
+    let registry = event::registry().expect("a registry");
+    let pool = pool();
     for ttl in [None, Some(0), Some(49 * DAY), Some(60 * DAY), Some(u64::MAX)] {
         for version in [1, 7, 70_000] {
             for content_type in [Encoding::Rkyv, Encoding::Json] {
@@ -49,7 +50,8 @@ fn every_lifetime_and_version_arrives() {
 
 #[test]
 fn builds_that_only_know_the_header_read_the_rest() {
-    let (registry, pool) = (event::registry().expect("a registry"), pool());
+    let registry = event::registry().expect("a registry");
+    let pool = pool();
     let sent = envelope(Some(60 * DAY), 7);
     let mut bytes = sent.encode(&pool).expect("encoded");
     // As such a build sees it: the flag means nothing to it.
@@ -63,7 +65,8 @@ fn builds_that_only_know_the_header_read_the_rest() {
 /// Golden bytes: an envelope whose lifetime and version fit into the header keeps its original layout.
 #[test]
 fn the_layout_of_other_envelopes_is_frozen() {
-    let (registry, pool) = (event::registry().expect("a registry"), pool());
+    let registry = event::registry().expect("a registry");
+    let pool = pool();
     let sent = envelope(Some(60), 1);
     let none = [0; 9];
     let extension = [&b"1\xff\xff\xff\xff\xff\xff\xff"[..], &none, &none, &[0]].concat();
