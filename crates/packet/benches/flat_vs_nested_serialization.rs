@@ -104,13 +104,15 @@ mod serialize_message {
 
     #[divan::bench]
     fn control(bencher: Bencher<'_, '_>) {
-        let (message, mut out) = (heartbeat(), [0; 64]);
+        let message = heartbeat();
+        let mut out = [0; 64];
         bencher.bench_local(|| black_box(&message).write_to(black_box(&mut out)).expect("fits"));
     }
 
     #[divan::bench(args = [64, 1400])]
     fn data(bencher: Bencher<'_, '_>, len: usize) {
-        let (payload, mut out) = (vec![7; len], [0; 1500]);
+        let payload = vec![7; len];
+        let mut out = [0; 1500];
         let message = frame(&payload);
         bencher.bench_local(|| black_box(&message).write_to(black_box(&mut out)).expect("fits"));
     }

@@ -32,7 +32,8 @@ pub fn capture(
 ) -> Result<CaptureStats, Box<dyn Error>> {
     let mut ring = CaptureRing::open(interface, RingOptions::default())?;
     let mut writer = Writer::new(BufWriter::new(File::create(file)?), LINKTYPE_ETHERNET)?;
-    let (mut written, pause) = (0, Duration::from_millis(100));
+    let mut written = 0;
+    let pause = Duration::from_millis(100);
     let mut quiet = Duration::ZERO;
     while written < count && quiet < idle {
         let Some(block) = ring.next_block(pause)? else {

@@ -67,7 +67,8 @@ pub fn relay(
 ) -> Result<(), PacketError> {
     let socket = Arc::new(socket);
     let pool = BufferPool::new(PoolConfig { name: "relay", ..PoolConfig::packets() })?;
-    let (to_peer, from_peer) = (socket.clone(), socket);
+    let to_peer = socket.clone();
+    let from_peer = socket;
     let started = Instant::now();
     std::thread::scope(|scope| {
         let out = scope.spawn(|| {
@@ -97,14 +98,16 @@ fn outwards(
     started: Instant,
 ) -> Result<(), PacketError> {
     let mut sender = BatchSender::<SharedPacket>::new(socket, SendOptions::default())?;
-    let (mut next_heartbeat, mut id) = (Duration::ZERO, 0);
+    let mut next_heartbeat = Duration::ZERO;
+    let mut id = 0;
     while !stop.load(Ordering::Relaxed) {
         if started.elapsed() >= next_heartbeat {
             let duration_ms = started.elapsed().as_millis();
             let heartbeat = Heartbeat { duration_ms, id, hops: 0, source: NEAR };
             let packet = PacketType::Control(Control::Heartbeat(heartbeat));
             queue(&mut sender, pool, peer, &Message::new(NEAR, FAR, packet))?;
-            (next_heartbeat, id) = (next_heartbeat + HEARTBEAT, id.wrapping_add(1));
+            next_heartbeat += HEARTBEAT;
+            id = id.wrapping_add(1);
         }
         for _ in 0..BATCH {
             let mut buffer = pool.acquire(2048)?;

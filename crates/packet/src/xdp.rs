@@ -71,8 +71,11 @@ impl XdpSocket {
                     // The frames before it are sent and counted. It is the first one of the next call.
                     break;
                 }
-                let (len, max) = (frame.len(), MAX_FRAME);
-                return Err(PacketError::TooLong { layer: "xdp frame", len, max });
+                return Err(PacketError::TooLong {
+                    layer: "xdp frame",
+                    len: frame.len(),
+                    max: MAX_FRAME,
+                });
             }
             if !self.socket.queue(frame).map_err(|source| self.failed("sending on", source))? {
                 break;

@@ -26,7 +26,8 @@ pub(super) fn next_group(
     let Some(segment) = u16::try_from(len).ok().filter(|len| join && *len > 0) else {
         return single;
     };
-    let (mut end, mut bytes) = (first + 1, len);
+    let mut end = first + 1;
+    let mut bytes = len;
     while end < count && end - first < MAX_SEGMENTS {
         let (other_to, other_len) = packet(end);
         let fits = other_to == to

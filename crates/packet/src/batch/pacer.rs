@@ -70,7 +70,8 @@ mod tests {
             steps in proptest::collection::vec((0..10_000_000u64, 0..200u64), 1..60),
         ) {
             let mut pacer = Pacer::new(rate, burst);
-            let (mut now, mut sent) = (Duration::ZERO, 0u128);
+            let mut now = Duration::ZERO;
+            let mut sent = 0u128;
             for (pause, wanted) in steps {
                 now += Duration::from_nanos(pause);
                 let taken = pacer.take(now, wanted);

@@ -12,7 +12,8 @@ pub(super) fn send<'a, P: AsRef<[u8]> + 'a>(
     socket: &UdpSocket,
     packets: impl Iterator<Item = (&'a SocketAddr, &'a P)>,
 ) -> (usize, usize, io::Result<()>) {
-    let (mut sent, mut calls) = (0, 0);
+    let mut sent = 0;
+    let mut calls = 0;
     for (to, packet) in packets {
         calls += 1;
         match socket.send_to(packet.as_ref(), to) {

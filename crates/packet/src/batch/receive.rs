@@ -272,7 +272,9 @@ fn inseparable(message: &Incoming) -> bool {
 fn pieces(
     message: &Incoming,
 ) -> impl Iterator<Item = (SocketAddr, std::ops::Range<usize>, bool)> + use<> {
-    let (len, count, truncated) = (message.len, count(message), message.truncated);
+    let len = message.len;
+    let count = count(message);
+    let truncated = message.truncated;
     let step = message.segment.unwrap_or(len);
     message.from.into_iter().flat_map(move |from| {
         (0..count).map(move |n| {

@@ -236,7 +236,8 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         self.groups.clear();
         self.to.make_contiguous();
         self.packets.make_contiguous();
-        let (to, packets) = (self.to.as_slices().0, self.packets.as_slices().0);
+        let to = self.to.as_slices().0;
+        let packets = self.packets.as_slices().0;
         let mut at = 0;
         while at < packets.len() && self.groups.len() < MAX_MESSAGES {
             let join = self.options.offload == Offload::Auto
@@ -257,7 +258,8 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
     fn call(&mut self) -> io::Result<usize> {
         if HAS_BATCHES && self.options.offload != Offload::Portable {
             self.stats.calls += 1;
-            let (to, packets) = (self.to.as_slices().0, self.packets.as_slices().0);
+            let to = self.to.as_slices().0;
+            let packets = self.packets.as_slices().0;
             let messages = self.groups.iter().map(|group| Outgoing {
                 to: &to[group.packets.start],
                 packets: &packets[group.packets.clone()],
@@ -265,7 +267,8 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
             });
             return self.many.send(&self.socket, messages);
         }
-        let (to, packets) = (self.to.as_slices().0, self.packets.as_slices().0);
+        let to = self.to.as_slices().0;
+        let packets = self.packets.as_slices().0;
         let wanted = self.groups.len();
         let (sent, calls, result) =
             portable::send(&self.socket, to.iter().zip(packets).take(wanted));

@@ -109,7 +109,8 @@ impl Envelope {
         // 20 to 60 bytes in units of four, which fits four bits.
         let words = u8::try_from(header.len() / 4).unwrap_or(15);
         let flags = if self.dont_fragment { 0x40 } else { 0 };
-        let ([s0, s1, s2, s3], [d0, d1, d2, d3]) = (from.octets(), to.octets());
+        let [s0, s1, s2, s3] = from.octets();
+        let [d0, d1, d2, d3] = to.octets();
         let (fixed, options) = header.split_at_mut(20);
         #[rustfmt::skip]
         fixed.copy_from_slice(&[

@@ -175,7 +175,8 @@ impl<R: Read> Reader<R> {
             have => return Err(PacketError::Truncated { layer: LAYER, needed: 16, have }),
         }
         let bytes = room(buffer, self.number(&header, 8), LAYER)?;
-        let (needed, have) = (bytes.len(), fill(&mut self.input, bytes)?);
+        let needed = bytes.len();
+        let have = fill(&mut self.input, bytes)?;
         if have < needed {
             return Err(PacketError::Truncated { layer: LAYER, needed, have });
         }
@@ -200,8 +201,12 @@ pub(super) fn room<'a>(
     layer: &'static str,
 ) -> Result<&'a mut [u8], PacketError> {
     if len > MAX_SNAPLEN {
-        let (value, rule) = (u64::from(len), "is more than 262144; the file is damaged");
-        return Err(PacketError::BadField { layer, field: "length", value, rule });
+        return Err(PacketError::BadField {
+            layer,
+            field: "length",
+            value: u64::from(len),
+            rule: "is more than 262144; the file is damaged",
+        });
     }
     let len = len as usize;
     if buffer.len() < len {

@@ -28,7 +28,8 @@ const LAYER: &str = "pcapng";
 /// let words = section.iter().chain(&interface).chain(&packet);
 /// let file: Vec<u8> = words.flat_map(|word: &u32| word.to_le_bytes()).collect();
 ///
-/// let (mut reader, mut buffer) = (Reader::new(&file[..])?, Vec::new());
+/// let mut reader = Reader::new(&file[..])?;
+/// let mut buffer = Vec::new();
 /// let (link_type, packet) = reader.next(&mut buffer)?.expect("there is one");
 /// assert_eq!((link_type, packet.bytes), (1, &b"abcd"[..]));
 /// assert!(reader.next(&mut buffer)?.is_none());
@@ -84,13 +85,15 @@ impl<R: Read> Reader<R> {
                 ENHANCED_PACKET => {
                     let head: [u8; 20] = self.take()?;
                     let interface = self.interface(self.number(&head, 0))?;
-                    let (high, low) = (self.number(&head, 4), self.number(&head, 8));
+                    let high = self.number(&head, 4);
+                    let low = self.number(&head, 8);
                     let time = interface.time(u64::from(high) << 32 | u64::from(low));
                     (interface, time, self.number(&head, 12), self.number(&head, 16))
                 }
                 SIMPLE_PACKET => {
                     let head: [u8; 4] = self.take()?;
-                    let (interface, len) = (self.interface(0)?, self.number(&head, 0));
+                    let interface = self.interface(0)?;
+                    let len = self.number(&head, 0);
                     let kept =
                         if interface.snaplen == 0 { len } else { len.min(interface.snaplen) };
                     (interface, Duration::ZERO, kept, len)
@@ -128,7 +131,8 @@ impl<R: Read> Reader<R> {
         let mut around = 12;
         if kind == SECTION {
             // The type of a section reads the same in both byte orders. A later field tells which one the section uses.
-            (self.left, around) = (4, 16);
+            self.left = 4;
+            around = 16;
             let order: [u8; 4] = self.take()?;
             self.big_endian = order == BYTE_ORDER.to_be_bytes();
             if self.number(&order, 0) != BYTE_ORDER {
@@ -156,8 +160,12 @@ impl<R: Read> Reader<R> {
 
     fn add_interface(&mut self) -> Result<(), PacketError> {
         let head: [u8; 8] = self.take()?;
-        let (link_type, snaplen) = (self.half(&head, 0), self.number(&head, 4));
-        let mut interface = Interface { link_type, snaplen, resolution: 1_000_000, offset: 0 };
+        let mut interface = Interface {
+            link_type: self.half(&head, 0),
+            snaplen: self.number(&head, 4),
+            resolution: 1_000_000,
+            offset: 0,
+        };
         while self.left >= 4 {
             let option: [u8; 4] = self.take()?;
             match (self.half(&option, 0), self.half(&option, 2)) {
@@ -165,7 +173,8 @@ impl<R: Read> Reader<R> {
                 // Units of its time stamps: a negative power of ten, or of two.
                 (9, 1) => {
                     let [power, ..] = self.take::<4>()?;
-                    let (base, exponent) = (if power < 0x80 { 10u64 } else { 2 }, power & 0x7f);
+                    let base = if power < 0x80 { 10u64 } else { 2 };
+                    let exponent = power & 0x7f;
                     let second = base.checked_pow(exponent.into());
                     interface.resolution = second
                         .ok_or_else(|| bad("resolution", power.into(), "is finer than can be"))?;
@@ -197,7 +206,8 @@ impl<R: Read> Reader<R> {
     }
 
     fn read(&mut self, into: &mut [u8]) -> Result<(), PacketError> {
-        let (needed, left) = (into.len(), self.left as usize);
+        let needed = into.len();
+        let left = self.left as usize;
         if needed > left {
             return Err(PacketError::Truncated { layer: LAYER, needed, have: left });
         }
@@ -210,7 +220,8 @@ impl<R: Read> Reader<R> {
     }
 
     fn skip(&mut self, len: u32) -> Result<(), PacketError> {
-        let (mut scratch, mut len) = ([0; 1024], len as usize);
+        let mut scratch = [0; 1024];
+        let mut len = len as usize;
         while len > 0 {
             let some = len.min(scratch.len());
             self.read(&mut scratch[..some])?;

@@ -290,7 +290,8 @@ impl<'a> Iterator for Packets<'a> {
         let bytes = header.get(start..start.checked_add(kept)?)?;
         let time = Duration::from_secs(u64::from(self.word(PACKET_SECONDS)?))
             + Duration::from_nanos(u64::from(self.word(PACKET_NANOSECONDS)?));
-        let (original_len, vlan) = (self.word(PACKET_LEN)?, self.vlan());
+        let original_len = self.word(PACKET_LEN)?;
+        let vlan = self.vlan();
         let next = self.word(PACKET_NEXT)? as usize;
         if next == 0 {
             self.left = 0;

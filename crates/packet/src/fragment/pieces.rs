@@ -50,7 +50,8 @@ impl Pieces {
 
     /// Adds a valid fragment, if there are fewer than `most`.
     pub(super) fn add(&mut self, fragment: &Fragment<'_>, most: usize) -> Added {
-        let (start, end) = (fragment.offset, fragment.offset + fragment.payload.len());
+        let start = fragment.offset;
+        let end = fragment.offset + fragment.payload.len();
         let at = self.list.partition_point(|piece| piece.offset < start);
         if let Some(same) = self.list.get(at)
             && same.offset == start

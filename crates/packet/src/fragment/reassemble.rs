@@ -99,7 +99,8 @@ pub struct ReassemblyStats {
 /// let packet = builder.build(&[7; 4000])?;
 /// let mut fragments = Vec::new();
 /// fragment_v4(&packet, 1500, &mut Default::default(), |fragment| fragments.push(fragment.to_vec()))?;
-/// let (mut reassembler, mut whole) = (Reassembler::default(), None);
+/// let mut reassembler = Reassembler::default();
+/// let mut whole = None;
 /// for fragment in fragments.iter().rev() {
 ///     if let Outcome::Complete(packet) = reassembler.add_v4(fragment, None, Duration::ZERO)? {
 ///         whole = Some(packet);
@@ -171,8 +172,12 @@ impl Reassembler {
             protocol: ip.protocol(),
             vlan,
         };
-        let (offset, more) = (ip.fragment_offset(), ip.more_fragments());
-        let fragment = Fragment { header: ip.header(), offset, more, payload: ip.payload() };
+        let fragment = Fragment {
+            header: ip.header(),
+            offset: ip.fragment_offset(),
+            more: ip.more_fragments(),
+            payload: ip.payload(),
+        };
         let checked = ip.verify_checksum().and_then(|()| check(&fragment));
         self.refuse(checked)?;
         Ok(self.add(key, &fragment, now))
@@ -193,7 +198,8 @@ impl Reassembler {
         let ip = Ipv6::parse(packet)?;
         let mut headers = ip.extensions();
         // Offset of the "next header" field in the last header before the fragment header, and the end of that header.
-        let (mut last, mut end) = (6, Ipv6::HEADER_BYTES);
+        let mut last = 6;
+        let mut end = Ipv6::HEADER_BYTES;
         let found = loop {
             match headers.next() {
                 Some(Ok(ExtensionHeader::Fragment(fragment))) => break fragment,
@@ -216,13 +222,13 @@ impl Reassembler {
         let header = self.refuse(header)?;
         header.copy_from_slice(&packet[..end]);
         header[last] = found.next_header;
-        let (offset, more, payload) = (found.offset, found.more, headers.rest());
-        let fragment = Fragment { header, offset, more, payload };
-        let first = if offset == 0 { header_chain(headers).map(drop) } else { Ok(()) };
-        if offset == 0 && !more {
+        let fragment =
+            Fragment { header, offset: found.offset, more: found.more, payload: headers.rest() };
+        let first = if found.offset == 0 { header_chain(headers).map(drop) } else { Ok(()) };
+        if found.offset == 0 && !found.more {
             self.refuse(first)?;
             self.stats.completed += 1;
-            return Ok(Outcome::Complete(join(fragment.header, [payload].into_iter())));
+            return Ok(Outcome::Complete(join(fragment.header, [fragment.payload].into_iter())));
         }
         self.refuse(first.and_then(|()| check(&fragment)))?;
         Ok(self.add(key, &fragment, now))
@@ -254,7 +260,9 @@ impl Reassembler {
         if self.due.is_none_or(|due| now <= due) {
             return;
         }
-        let (bytes, stats, limits) = (&mut self.bytes, &mut self.stats, self.limits);
+        let bytes = &mut self.bytes;
+        let stats = &mut self.stats;
+        let limits = self.limits;
         let mut next: Option<Duration> = None;
         self.waiting.retain(|key, datagram| {
             let due = datagram.since.saturating_add(limits.age(key.from));

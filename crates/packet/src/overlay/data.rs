@@ -55,7 +55,10 @@ impl<'a> ToDownstream<'a> {
         let Some((header, payload)) = body.split_first_chunk::<12>() else {
             return Err(too_short("overlay to downstream", Self::HEADER_BYTES, body.len()));
         };
-        let (origin, destination) = (MacAddr(field(header, 0)), MacAddr(field(header, 6)));
-        Ok(Self { origin, destination, payload })
+        Ok(Self {
+            origin: MacAddr(field(header, 0)),
+            destination: MacAddr(field(header, 6)),
+            payload,
+        })
     }
 }

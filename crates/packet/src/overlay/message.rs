@@ -76,7 +76,8 @@ impl<'a> Message<'a> {
             (0 | 1, other) => return Err(wrong("subtype", other.into(), "must be 0 or 1")),
             (other, _) => return Err(wrong("type", other.into(), "must be 0 or 1")),
         };
-        let (to, from) = (MacAddr(field(header, 0)), MacAddr(field(header, 6)));
+        let to = MacAddr(field(header, 0));
+        let from = MacAddr(field(header, 6));
         Ok(Self { from, to, packet })
     }
 
@@ -102,7 +103,8 @@ impl<'a> Message<'a> {
     /// [`PacketError::TooLong`] when `out` is shorter than [`Self::wire_size`].
     #[inline]
     pub fn write_to(&self, out: &mut [u8]) -> Result<usize, PacketError> {
-        let (len, max) = (self.wire_size(), out.len());
+        let len = self.wire_size();
+        let max = out.len();
         let payload = self.payload();
         let written = self.with_head(
             #[inline(always)]
@@ -193,7 +195,8 @@ impl<'a> Message<'a> {
     /// wait for the processor's store buffer.
     #[inline]
     fn begin<const N: usize>(&self) -> [u8; N] {
-        let (to, from) = (u128::from(self.to.number()), u128::from(self.from.number()));
+        let to = u128::from(self.to.number());
+        let from = u128::from(self.from.number());
         let [kind, subtype] = self.packet.tags();
         let [m0, m1] = MARKER;
         let rest = u128::from(u32::from_le_bytes([m0, m1, kind, subtype]));

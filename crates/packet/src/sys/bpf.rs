@@ -26,7 +26,8 @@ fn word(fd: BorrowedFd<'_>) -> u32 {
 fn pointer<T>(to: *const T) -> [u32; 2] {
     let address = to as u64;
     let half = |bits: u64| u32::try_from(bits & u64::from(u32::MAX)).unwrap_or(0);
-    let (low, high) = (half(address), half(address >> 32));
+    let low = half(address);
+    let high = half(address >> 32);
     if cfg!(target_endian = "little") { [low, high] } else { [high, low] }
 }
 
@@ -43,7 +44,8 @@ pub(super) fn socket_map(queues: u32) -> io::Result<OwnedFd> {
 /// Puts a socket into the map.
 pub(super) fn put(map: BorrowedFd<'_>, queue: u32, socket: BorrowedFd<'_>) -> io::Result<()> {
     const MAP_UPDATE: c_long = 2;
-    let (key, value) = (queue, word(socket));
+    let key = queue;
+    let value = word(socket);
     let mut attributes = [0; 32];
     attributes[0] = word(map);
     attributes[2..4].copy_from_slice(&pointer(&raw const key));
@@ -58,7 +60,8 @@ pub(super) fn load(map: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     const XDP: u32 = 6;
     // One instruction: operation, registers (source in the upper half), offset, value.
     let instruction = |operation: u8, registers: u8, offset: i16, value: u32| {
-        let ([low, high], [a, b, c, d]) = (offset.to_ne_bytes(), value.to_ne_bytes());
+        let [low, high] = offset.to_ne_bytes();
+        let [a, b, c, d] = value.to_ne_bytes();
         u64::from_ne_bytes([operation, registers, low, high, a, b, c, d])
     };
     let program = [

@@ -214,7 +214,8 @@ impl ReceiveMany {
 
 /// Segment length and count of dropped datagrams, from control messages that lie one behind the other.
 fn controls(mut control: &[u8]) -> (Option<usize>, Option<u32>) {
-    let (mut segment, mut dropped) = (None, None);
+    let mut segment = None;
+    let mut dropped = None;
     while let Some((header, _)) = control.split_first_chunk::<CMSG_HEADER>() {
         let len = usize::from_ne_bytes(crate::field::field(header, 0));
         let level = i32::from_ne_bytes(crate::field::field(header, CMSG_LEVEL));

@@ -80,7 +80,8 @@ impl PacketRing {
 
     fn map(socket: OwnedFd, block_bytes: usize, blocks: usize) -> io::Result<Self> {
         let protection = libc::PROT_READ | libc::PROT_WRITE;
-        let (len, fd) = (block_bytes * blocks, socket.as_raw_fd());
+        let len = block_bytes * blocks;
+        let fd = socket.as_raw_fd();
         // SAFETY: a new mapping at an address of the kernel's choice touches no memory of ours.
         let memory =
             unsafe { libc::mmap(ptr::null_mut(), len, protection, libc::MAP_SHARED, fd, 0) };

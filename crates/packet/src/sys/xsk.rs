@@ -68,8 +68,13 @@ impl Ring {
         let len = descriptors + entries as usize * entry_bytes;
         let flags = libc::MAP_SHARED | libc::MAP_POPULATE;
         let mapping = Mapping::new(len, flags, socket.as_raw_fd(), page)?;
-        let (producer, consumer) = (offset(offsets.producer)?, offset(offsets.consumer)?);
-        Ok(Self { mapping, producer, consumer, descriptors, entries })
+        Ok(Self {
+            mapping,
+            producer: offset(offsets.producer)?,
+            consumer: offset(offsets.consumer)?,
+            descriptors,
+            entries,
+        })
     }
 
     fn counter(&self, offset: usize) -> io::Result<&AtomicU32> {
@@ -81,14 +86,16 @@ impl Ring {
 
     /// Entries that can be produced now.
     fn room(&self) -> io::Result<u32> {
-        let (producer, consumer) = (self.counter(self.producer)?, self.counter(self.consumer)?);
+        let producer = self.counter(self.producer)?;
+        let consumer = self.counter(self.consumer)?;
         let used = producer.load(Ordering::Relaxed).wrapping_sub(consumer.load(Ordering::Acquire));
         Ok(self.entries.saturating_sub(used))
     }
 
     /// Entries that can be consumed now.
     fn ready(&self) -> io::Result<u32> {
-        let (producer, consumer) = (self.counter(self.producer)?, self.counter(self.consumer)?);
+        let producer = self.counter(self.producer)?;
+        let consumer = self.counter(self.consumer)?;
         let ready = producer.load(Ordering::Acquire).wrapping_sub(consumer.load(Ordering::Relaxed));
         Ok(ready.min(self.entries))
     }

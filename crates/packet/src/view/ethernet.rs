@@ -49,7 +49,8 @@ impl VlanTag {
 
     /// The encoded form behind the addresses.
     pub(crate) fn bytes(self) -> [u8; 4] {
-        let ([k0, k1], [t0, t1]) = (self.kind.0.to_be_bytes(), self.tci().to_be_bytes());
+        let [k0, k1] = self.kind.0.to_be_bytes();
+        let [t0, t1] = self.tci().to_be_bytes();
         [k0, k1, t0, t1]
     }
 
@@ -129,7 +130,8 @@ impl<'a> Ethernet<'a> {
 
     /// Its VLAN tags, outermost first.
     pub fn tags(&self) -> impl Iterator<Item = VlanTag> + use<'a> {
-        let (first, tags) = (EtherType(be16(self.header, 12)), self.tags);
+        let first = EtherType(be16(self.header, 12));
+        let tags = self.tags;
         let mut kind = first;
         tags.chunks_exact(4).map(move |tag| {
             let read = VlanTag::read(kind, be16(tag, 0));

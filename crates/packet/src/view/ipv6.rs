@@ -216,7 +216,8 @@ impl<'a> ExtensionHeaders<'a> {
         let len = if kind == FRAGMENT { 8 } else { 8 + usize::from(first[1]) * 8 };
         let (header, rest) =
             self.rest.split_at_checked(len).ok_or_else(|| truncated(LAYER, len, have))?;
-        (self.next, self.rest) = (first[0], rest);
+        self.next = first[0];
+        self.rest = rest;
         self.seen += 1;
         let data = header.get(2..).unwrap_or_default();
         Ok(match kind {

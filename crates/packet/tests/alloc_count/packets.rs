@@ -8,7 +8,8 @@ use straightway_testing::allocations;
 
 #[test]
 fn packets_are_built_and_parsed_without_allocating() {
-    let (a, b) = (MacAddr([2; 6]), MacAddr([4; 6]));
+    let a = MacAddr([2; 6]);
+    let b = MacAddr([4; 6]);
     let sockets = ("10.0.0.1:1".parse().expect("one"), "10.0.0.2:2".parse().expect("two"));
     let udp = UdpPacketBuilder::new(sockets.0, sockets.1).expect("a builder").ethernet(a, b);
     let tcp = TcpPacketBuilder::new(sockets.0, sockets.1).expect("a builder").ethernet(a, b);

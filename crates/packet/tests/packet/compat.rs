@@ -19,7 +19,8 @@ const SOON: Duration = Duration::from_mins(1);
 
 #[test]
 fn a_message_converts_into_both_forms_and_into_replies() {
-    let (from, to) = (NEAR, FAR);
+    let from = NEAR;
+    let to = FAR;
     let packet_type = PacketType::Control(Control::Heartbeat(HEARTBEAT));
     let message = Message::new(from, to, packet_type);
     let nested: Vec<Vec<u8>> = (&message).into();

@@ -46,7 +46,8 @@ fn a_relay_carries_ping_and_tcp_and_is_captured() {
     }
     std::thread::scope(|scope| {
         for ((end, (tap, socket)), counts) in ends.into_iter().enumerate().zip(&counts) {
-            let (stop, peer) = (&stop, format!("10.77.0.{}:7000", 2 - end).parse().unwrap());
+            let stop = &stop;
+            let peer = format!("10.77.0.{}:7000", 2 - end).parse().unwrap();
             scope.spawn(move || {
                 tap_relay::relay(&tap, socket, peer, stop, counts).expect("relayed");
             });
@@ -94,7 +95,8 @@ fn a_relay_carries_ping_and_tcp_and_is_captured() {
     });
     for counts in &counts {
         // One way has the data. The number of acknowledgements on the other depends on timing.
-        let (out, back) = (counts.out.load(Ordering::Relaxed), counts.back.load(Ordering::Relaxed));
+        let out = counts.out.load(Ordering::Relaxed);
+        let back = counts.back.load(Ordering::Relaxed);
         assert!(out.max(back) > 500 && out.min(back) > 0, "{counts:?}");
         assert!(counts.round_trip_us.load(Ordering::Relaxed) > 0, "heartbeats were answered");
     }
@@ -104,7 +106,8 @@ fn a_relay_carries_ping_and_tcp_and_is_captured() {
 /// Field by field, on every packet of the capture.
 fn agrees_with_tshark(file: &str) {
     let mut reader = Reader::new(std::fs::File::open(file).unwrap()).unwrap();
-    let (mut buffer, mut ours) = (Vec::new(), Vec::new());
+    let mut buffer = Vec::new();
+    let mut ours = Vec::new();
     while let Some(packet) = reader.next(&mut buffer).unwrap() {
         let frame = Frame::parse(packet.bytes).unwrap();
         let ports = match frame.transport {
@@ -116,7 +119,8 @@ fn agrees_with_tshark(file: &str) {
             ),
             _ => "\t\t".to_owned(),
         };
-        let (source, kind) = (frame.ethernet.source(), frame.ethernet.ether_type().0);
+        let source = frame.ethernet.source();
+        let kind = frame.ethernet.ether_type().0;
         ours.push(format!("{}\t{source}\t0x{kind:04x}\t{ports}", packet.original_len));
     }
     assert_eq!(ours.len(), 60);

@@ -11,7 +11,8 @@ use crate::pieces::{START, add, fragment_header, fragments, packet, set, sockets
 
 #[test]
 fn a_first_fragment_holds_the_whole_header_chain_or_is_refused() {
-    let (udp, options) = ([0; 8], [17, 0, 1, 4, 0, 0, 0, 0]);
+    let udp = [0; 8];
+    let options = [17, 0, 1, 4, 0, 0, 0, 0];
     let tcp = |words: u8| [&[0; 12][..], &[words << 4], &[0; 60]].concat();
     let routing = [60, 0, 0, 0, 0, 0, 0, 0];
     for (next, pieces, good) in [
@@ -172,8 +173,10 @@ fn many_small_datagrams_do_not_displace_a_few_large_ones() {
 
 #[test]
 fn each_version_waits_as_long_as_it_may_whatever_else_waits() {
-    let (v4, v6) = (packet(false, 1, 9, &[1; 2000]), packet(true, 1, 9, &[1; 2000]));
-    let (v4, v6) = (fragments(&v4, 1500, 0), fragments(&v6, 1500, 9));
+    let v4 = packet(false, 1, 9, &[1; 2000]);
+    let v6 = packet(true, 1, 9, &[1; 2000]);
+    let v4 = fragments(&v4, 1500, 0);
+    let v6 = fragments(&v6, 1500, 9);
     let mut reassembler = Reassembler::default();
     let mut now = START;
     // The second datagram of IPv4 is due before the first of IPv6, which was there before it.

@@ -63,7 +63,8 @@ fn the_kernel_answers_our_packets_and_we_parse_its_answers() {
             .unwrap()
             .parse()
             .unwrap();
-        let (us, it) = ("10.78.0.2".parse().unwrap(), "10.78.0.1".parse().unwrap());
+        let us = "10.78.0.2".parse().unwrap();
+        let it = "10.78.0.1".parse().unwrap();
 
         // It answers our ping, which it does only if every checksum is right.
         let echo = Echo { reply: false, identifier: 7, sequence: 9 };
@@ -178,7 +179,8 @@ fn the_ring_sees_every_frame_of_the_cable() {
             socket.send_to(&n.to_be_bytes(), "10.77.0.2:9").unwrap();
         }
     });
-    let (mut seen, deadline) = (Vec::new(), Instant::now() + SOON);
+    let mut seen = Vec::new();
+    let deadline = Instant::now() + SOON;
     while seen.len() < 300 && Instant::now() < deadline {
         let Some(block) = ring.next_block(Duration::from_millis(100)).unwrap() else { continue };
         for packet in block.packets() {
@@ -217,7 +219,8 @@ fn the_ring_keeps_vlan_tags_and_tells_when_the_interface_goes_down() {
     let deadline = Instant::now() + SOON;
     let next = |ring: &mut CaptureRing, frame: &[u8]| {
         write(&tap, frame);
-        let (mut file, mut vlan) = (Vec::new(), None);
+        let mut file = Vec::new();
+        let mut vlan = None;
         let mut writer = Writer::new(&mut file, LINKTYPE_ETHERNET).unwrap();
         while vlan.is_none() && Instant::now() < deadline {
             let Some(block) = ring.next_block(Duration::from_millis(100)).unwrap() else {
@@ -231,7 +234,8 @@ fn the_ring_keeps_vlan_tags_and_tells_when_the_interface_goes_down() {
                 vlan = Some(packet.vlan);
             }
         }
-        let (mut reader, mut buffer) = (Reader::new(&file[..]).unwrap(), Vec::new());
+        let mut reader = Reader::new(&file[..]).unwrap();
+        let mut buffer = Vec::new();
         let packet = reader.next(&mut buffer).unwrap().expect("it was seen");
         assert_eq!((packet.bytes, packet.original_len as usize), (frame, frame.len()));
         vlan.flatten()
@@ -296,7 +300,8 @@ fn joined_packets_cross_the_cable_apart() {
         // And one that is longer than the cable takes in one piece, joined or not.
         sender.push(address(2), Bytes::from(vec![200; 4000])).unwrap();
         sender.push(address(2), Bytes::from(vec![201; 4000])).unwrap();
-        let (mut seen, deadline) = (Vec::new(), Instant::now() + SOON);
+        let mut seen = Vec::new();
+        let deadline = Instant::now() + SOON;
         sender.flush(SOON).unwrap();
         while seen.len() < 102 && Instant::now() < deadline {
             receiver.receive(Duration::from_millis(100)).unwrap();
@@ -328,7 +333,8 @@ fn every_frame_of_a_real_conversation_reads() {
         println!("SKIP talk: ping is missing: {output:?}");
         return;
     }
-    let (mut kinds, deadline) = ([0; 2], Instant::now() + SOON);
+    let mut kinds = [0; 2];
+    let deadline = Instant::now() + SOON;
     loop {
         let Some(block) = ring.next_block(Duration::from_millis(200)).unwrap() else {
             // Stop when all expected frames have arrived and the link is quiet. The kernel may be late with the last block.

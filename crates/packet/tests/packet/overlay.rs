@@ -100,7 +100,8 @@ fn the_bytes_are_those_of_the_table() {
         Vec::<u8>::from(&message(PacketType::Data(up)))[14..],
         *b"\x01\x00\x06\x06\x06\x06\x06\x06abc"
     );
-    let (origin, destination) = (MacAddr([6; 6]), MacAddr([7; 6]));
+    let origin = MacAddr([6; 6]);
+    let destination = MacAddr([7; 6]);
     let down = Data::ToDownstream(ToDownstream { origin, destination, payload: b"" });
     let bytes: Vec<u8> = (&message(PacketType::Data(down))).into();
     assert_eq!(bytes.len(), 28);
@@ -156,7 +157,8 @@ fn flat_answers_are_one_slice_and_nested_ones_several() {
         MacAddr([3; 6]),
         PacketType::Control(Control::Heartbeat(sample())),
     );
-    let (flat, nested): (Vec<u8>, Vec<Vec<u8>>) = ((&message).into(), (&message).into());
+    let flat: Vec<u8> = (&message).into();
+    let nested: Vec<Vec<u8>> = (&message).into();
     let joined = |reply: &ReplyType| {
         reply.with_slices(|slices| {
             (slices.len(), slices.iter().flat_map(|s| s.iter().copied()).collect::<Vec<u8>>())

@@ -69,14 +69,16 @@ fn rebuilt(frame: &Frame<'_>) -> Option<Vec<u8>> {
     }
     match frame.transport {
         Transport::Udp(udp) => {
-            let (from, to) = ((from, udp.source_port()), (to, udp.destination_port()));
+            let from = (from, udp.source_port());
+            let to = (to, udp.destination_port());
             finish!(UdpPacketBuilder::new(from.into(), to.into()), udp.payload())
         }
         Transport::Icmp(icmp) => {
             finish!(IcmpPacketBuilder::new(from, to, icmp.echo()?), icmp.payload())
         }
         Transport::Tcp(tcp) => {
-            let (from, to) = ((from, tcp.source_port()), (to, tcp.destination_port()));
+            let from = (from, tcp.source_port());
+            let to = (to, tcp.destination_port());
             let mut builder = TcpPacketBuilder::new(from.into(), to.into())
                 .unwrap()
                 .sequence(tcp.sequence())
@@ -361,7 +363,8 @@ fn padding_of_the_link_is_not_payload() {
 
 #[test]
 fn impossible_packets_are_refused() {
-    let ((v4, _), (v6, _)) = (sockets(false, 1, 2), sockets(true, 1, 2));
+    let (v4, _) = sockets(false, 1, 2);
+    let (v6, _) = sockets(true, 1, 2);
     assert!(matches!(UdpPacketBuilder::new(v4, v6), Err(PacketError::BadField { .. })));
     let too_long = vec![0; 65_535 - 27];
     let builder = UdpPacketBuilder::new(v4, v4).unwrap();

@@ -12,7 +12,8 @@ const RECORD: &[u8] = include_bytes!("../data/scapy.pcap");
 
 fn all(file: &[u8]) -> Result<Vec<(Duration, Vec<u8>, u32)>, PacketError> {
     let mut reader = Reader::new(file)?;
-    let (mut buffer, mut packets) = (Vec::new(), Vec::new());
+    let mut buffer = Vec::new();
+    let mut packets = Vec::new();
     while let Some(packet) = reader.next(&mut buffer)? {
         packets.push((packet.time, packet.bytes.to_vec(), packet.original_len));
     }
@@ -63,7 +64,8 @@ fn the_bits_above_the_link_type_are_not_part_of_it() {
 
 #[test]
 fn an_oversized_packet_is_truncated_and_keeps_its_original_length() {
-    let (giant, len) = (vec![7; 300_000], MAX_SNAPLEN as usize);
+    let giant = vec![7; 300_000];
+    let len = MAX_SNAPLEN as usize;
     for pieces in [vec![&giant[..]], vec![&giant[..10], &giant[..len - 20], &giant[..20], &[1]]] {
         let mut file = Vec::new();
         let mut writer = Writer::new(&mut file, LINKTYPE_RAW).unwrap();

@@ -14,7 +14,8 @@ type Seen = (u32, Duration, Vec<u8>, u32);
 
 fn all(file: impl Read) -> Result<Vec<Seen>, PacketError> {
     let mut reader = pcapng::Reader::new(file)?;
-    let (mut buffer, mut packets) = (Vec::new(), Vec::new());
+    let mut buffer = Vec::new();
+    let mut packets = Vec::new();
     while let Some((link, packet)) = reader.next(&mut buffer)? {
         packets.push((link, packet.time, packet.bytes.to_vec(), packet.original_len));
     }

@@ -26,7 +26,9 @@ fn frames_go_past_the_stack_both_ways() {
         UdpPacketBuilder::new("10.77.0.1:1".parse().unwrap(), "10.77.0.2:2".parse().unwrap());
     let builder = builder.unwrap().ethernet(US, MacAddr::BROADCAST);
     let frame = |n: u16| builder.build(&[&n.to_be_bytes()[..], &[7; 1400]].concat()).unwrap();
-    let (mut sent, mut seen, deadline) = (0, Vec::new(), Instant::now() + SOON);
+    let mut sent = 0;
+    let mut seen = Vec::new();
+    let deadline = Instant::now() + SOON;
     while seen.len() < 500 && Instant::now() < deadline {
         // Send the next batch only after the previous one has arrived, to leave ring slots for the kernel's own frames.
         if sent < 500 && usize::from(sent) == seen.len() {
