@@ -44,7 +44,9 @@ mod serialize_message {
     /// As a frame whose entries are written by reference.
     #[divan::bench(args = ENTRIES)]
     fn by_reference(bencher: Bencher<'_, '_>, len: usize) {
-        let (message, header, mut out) = (append(len), header(), Segments::default());
+        let message = append(len);
+        let header = header();
+        let mut out = Segments::default();
         bencher.bench_local(|| {
             out.clear();
             let long = encode_raft_message(&mut out, &header, black_box(&message), 1 << 20, 1);

@@ -31,7 +31,8 @@ impl Peer {
 
     /// Sends messages together, their entries by reference. A long one goes in chunks.
     async fn send(&mut self, messages: Vec<Message>) -> Result<(), WireError> {
-        let (header, most) = (MessageHeader::new(MessageType::RaftMessage), DEFAULT_MAX_MESSAGE);
+        let header = MessageHeader::new(MessageType::RaftMessage);
+        let most = DEFAULT_MAX_MESSAGE;
         for message in &messages {
             let long = encode_raft_message(&mut self.out, &header, message, most as usize, 1)?;
             if let Some(mut long) = long {
@@ -103,7 +104,8 @@ async fn run(id: u64, peer: &mut Peer) -> Result<(), Box<dyn Error>> {
 async fn main() -> Result<(), Box<dyn Error>> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let (near, far) = tokio::join!(TcpStream::connect(listener.local_addr()?), listener.accept());
-    let (mut first, mut second) = (Peer::new(near?), Peer::new(far?.0));
+    let mut first = Peer::new(near?);
+    let mut second = Peer::new(far?.0);
     tokio::try_join!(run(1, &mut first), run(2, &mut second))?;
     Ok(())
 }

@@ -37,7 +37,8 @@ fn messages() {
     let owned = ZeroCopyMessage::new_owned(MessageType::Response, Some([7; 16]), bytes);
     assert_eq!(owned.payload.as_ptr(), place);
     let shared = owned.into_shared();
-    let (first, second) = (shared.clone(), shared);
+    let first = shared.clone();
+    let second = shared;
     assert_eq!((first.payload.as_ptr(), second.payload.as_ptr()), (place, place));
     println!("owned, then shared twice: the same memory all the way");
 }

@@ -89,8 +89,14 @@ impl Assembler {
         let header =
             MessageHeader { stream: None, payload_len: total, payload_crc: None, ..header };
         let total = total as usize;
-        let (gather, waited) = (Gather::new(total), Duration::ZERO);
-        self.open.push(Open { id: part.id, next: 1, header, gather, total, waited });
+        self.open.push(Open {
+            id: part.id,
+            next: 1,
+            header,
+            gather: Gather::new(total),
+            total,
+            waited: Duration::ZERO,
+        });
         Ok(())
     }
 

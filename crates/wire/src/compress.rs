@@ -96,8 +96,11 @@ impl Decompressor {
             return Ok(Frame { header, payload });
         };
         if uncompressed_len > limits.max_message {
-            let (len, limit) = (uncompressed_len.into(), limits.max_message.into());
-            return Err(WireError::TooLarge { what: "an uncompressed message", len, limit });
+            return Err(WireError::TooLarge {
+                what: "an uncompressed message",
+                len: uncompressed_len.into(),
+                limit: limits.max_message.into(),
+            });
         }
         let feature = match codec {
             Compression::Zstd => FEATURE_ZSTD,

@@ -144,7 +144,8 @@ mod tests {
     #[test]
     fn a_header_is_summed_at_once() {
         let bytes = *b"\x53\x10\x03\x08\x01\x02\x03\xff\0\0\0\0\x07\xd5\0\x01";
-        let (first, last) = (bytes[..8].try_into(), bytes[12..].try_into());
+        let first = bytes[..8].try_into();
+        let last = bytes[12..].try_into();
         let sum = crc32c_of_fixed(first.expect("eight"), last.expect("four"));
         assert_eq!(sum, crc32c(&bytes));
     }

@@ -127,7 +127,8 @@ pub(crate) fn check_len(header: &MessageHeader, limits: &Limits) -> Result<(), W
             ("the end of a chunked message", 0)
         }
     };
-    let (len, limit) = (u64::from(header.payload_len), limit as u64);
+    let len = u64::from(header.payload_len);
+    let limit = limit as u64;
     if len > limit { Err(WireError::TooLarge { what, len, limit }) } else { Ok(()) }
 }
 

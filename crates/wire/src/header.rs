@@ -107,7 +107,8 @@ impl MessageHeader {
 
     /// Appends the header, with 0 for its own checksum.
     pub(crate) fn put(&self, out: &mut Segments) {
-        let (trace, deadline) = (self.trace, self.deadline_ms);
+        let trace = self.trace;
+        let deadline = self.deadline_ms;
         if let (None, None, None, None) = (trace, deadline, self.compressed, self.stream) {
             let Some(id) = &self.request_id else {
                 return out.put_slice(&self.fixed(MIN_HEADER_SIZE, 0));
@@ -192,11 +193,13 @@ impl MessageHeader {
         let u32_at = |at: usize| {
             u32::from_le_bytes([fixed[at], fixed[at + 1], fixed[at + 2], fixed[at + 3]])
         };
-        let (expected, found) = (u32_at(8), header_sum(bytes));
+        let expected = u32_at(8);
+        let found = header_sum(bytes);
         if expected != found {
             return Err(WireError::HeaderChecksum { expected, found });
         }
-        let (msg_type, flags) = (MessageType::try_from(fixed[2])?, fixed[3]);
+        let msg_type = MessageType::try_from(fixed[2])?;
+        let flags = fixed[3];
         if flags & !FLAGS != 0 {
             return Err(WireError::UnknownFlags { bits: flags & !FLAGS });
         }

@@ -153,7 +153,8 @@ impl Direction {
     }
 
     fn snapshot(&self) -> DirectionSnapshot {
-        let (sizes, streamed) = (self.sizes.each_ref().map(read), read(&self.streamed));
+        let sizes = self.sizes.each_ref().map(read);
+        let streamed = read(&self.streamed);
         DirectionSnapshot {
             direct: sizes.iter().sum::<u64>().saturating_sub(streamed),
             streamed,

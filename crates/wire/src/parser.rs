@@ -115,7 +115,8 @@ impl FrameParser {
         } else {
             self.queue.push_back(bytes);
         }
-        let (len, limit) = (self.queued as u64, self.limits.max_backlog as u64);
+        let len = self.queued as u64;
+        let limit = self.limits.max_backlog as u64;
         if len > limit {
             self.fail(&WireError::TooLarge { what: "what was fed and not taken", len, limit });
         }
@@ -312,7 +313,8 @@ impl FrameParser {
                 return Ok(Some(header));
             }
         }
-        let (bytes, have) = (&mut self.head, &mut self.have);
+        let bytes = &mut self.head;
+        let have = &mut self.have;
         loop {
             // Read the two bytes that tell the length, then exactly the rest.
             let wanted = MessageHeader::peek_len(&bytes[..*have])?.unwrap_or(2);

@@ -75,9 +75,15 @@ impl Default for Segments {
 impl Segments {
     /// An empty list. Parts of at least `cut` bytes are kept by reference.
     pub fn new(cut: usize) -> Self {
-        let (large, finished) = (Vec::new(), Vec::new());
-        let threshold = LARGE_MESSAGE_THRESHOLD;
-        Self { cut, threshold, head: BytesMut::new(), large, len: 0, generation: 0, finished }
+        Self {
+            cut,
+            threshold: LARGE_MESSAGE_THRESHOLD,
+            head: BytesMut::new(),
+            large: Vec::new(),
+            len: 0,
+            generation: 0,
+            finished: Vec::new(),
+        }
     }
 
     /// Sets the length from which messages that are written here go in chunks: [`encode_message`](crate::encode_message)

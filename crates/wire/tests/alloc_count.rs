@@ -60,7 +60,8 @@ fn chunks_of_a_long_message_allocate_nothing() {
         } {}
     };
     let writer = || ChunkWriter::new(header, [large.clone()], 1).expect("fits");
-    let (mut first, mut second) = (writer(), writer());
+    let mut first = writer();
+    let mut second = writer();
     send(&mut first);
     assert_eq!(allocations_and_bytes(|| send(&mut second)), (0, 0));
 }

@@ -35,8 +35,9 @@ fn entries_are_never_copied_and_heartbeats_cost_nothing() {
 
 fn heartbeats() {
     let message = heartbeat();
-    let (mut vector, mut buffer, mut segments) =
-        (Vec::with_capacity(64), BytesMut::with_capacity(64), Segments::default());
+    let mut vector = Vec::with_capacity(64);
+    let mut buffer = BytesMut::with_capacity(64);
+    let mut segments = Segments::default();
     let round = |vector: &mut Vec<u8>, buffer: &mut BytesMut, segments: &mut Segments| {
         vector.clear();
         serialize_raft_message_into(&message, vector).expect("encoded");

@@ -34,8 +34,11 @@ impl RpcRequest {
     /// As [`RpcRequestView::decode`].
     pub fn decode(payload: &Bytes) -> Result<Self, WireError> {
         let view = RpcRequestView::decode(payload.clone())?;
-        let (service, method) = (view.service().to_owned(), view.method().to_owned());
-        Ok(Self { service, method, payload: view.payload().to_vec() })
+        Ok(Self {
+            service: view.service().to_owned(),
+            method: view.method().to_owned(),
+            payload: view.payload().to_vec(),
+        })
     }
 }
 

@@ -34,7 +34,8 @@ pub async fn read_message_with<R: AsyncRead + Unpin>(
         return Ok((header, payload));
     };
     let mut assembler = Assembler::new(config.limits);
-    let (mut header, mut part) = (header, first);
+    let mut header = header;
+    let mut part = first;
     let total = if let StreamRole::Begin { total, .. } = part.role { total as usize } else { 0 };
     let mut left = config.patience(total);
     loop {
@@ -84,7 +85,8 @@ async fn read_payload<R: AsyncRead + Unpin>(
     let end = gather.len() + len;
     while gather.len() < end {
         let mut room = gather.spare((end - gather.len()).min(CHUNK_BYTES));
-        let (wait, mut waiting) = (config.timeout.min(*left), None);
+        let wait = config.timeout.min(*left);
+        let mut waiting = None;
         let read = stream.read_buf(&mut room);
         if within_counted(Some(wait), STEP, read, &mut waiting).await? == 0 {
             return Err(WireError::Closed { step: STEP });

@@ -31,7 +31,8 @@ pub fn deserialize_raft_message_fast(data: impl IntoWireBytes) -> Result<Message
 /// Memory that the decoded message will use: the bytes themselves, which entries share, and the list of entries. This only
 /// scans the bytes. Invalid messages are refused when they are decoded.
 pub fn memory_of(payload: &[u8]) -> usize {
-    let (mut reader, mut entries) = (Reader::new(payload), 0_usize);
+    let mut reader = Reader::new(payload);
+    let mut entries = 0_usize;
     while let Ok(tag) = reader.tag() {
         let passed = match tag & 7 {
             0 => reader.varint().map(drop),

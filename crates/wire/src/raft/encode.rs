@@ -90,8 +90,11 @@ pub fn encode_raft_message(
     if bound > most.min(out.threshold()) {
         let len = message.wire_len();
         if len > most {
-            let (len, limit) = (len as u64, most as u64);
-            return Err(WireError::TooLarge { what: "a Raft message", len, limit });
+            return Err(WireError::TooLarge {
+                what: "a Raft message",
+                len: len as u64,
+                limit: most as u64,
+            });
         }
         checked(len)?;
         if len > out.threshold() {

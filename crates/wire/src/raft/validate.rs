@@ -264,7 +264,8 @@ impl Judge<'_> {
             return self.stale("reads are asked of the leader", facts.self_id, facts.leader);
         }
         if facts.pending_reads >= MAX_PENDING_READS {
-            let (found, limit) = (facts.pending_reads as u64, MAX_PENDING_READS as u64);
+            let found = facts.pending_reads as u64;
+            let limit = MAX_PENDING_READS as u64;
             return self.stale("reads that wait are limited", found, limit);
         }
         self.read_context()

@@ -72,7 +72,8 @@ pub(crate) fn snapshot() -> impl Strategy<Value = Snapshot> {
         let mut snapshot = Snapshot { data, ..Snapshot::default() };
         if let Some((conf_state, index, term)) = metadata {
             let metadata = snapshot.mut_metadata();
-            (metadata.index, metadata.term) = (index, term);
+            metadata.index = index;
+            metadata.term = term;
             if let Some(conf_state) = conf_state {
                 metadata.set_conf_state(conf_state);
             }

@@ -59,7 +59,8 @@ pub(crate) fn message(msg_type: MessageType, from: u64, term: u64) -> Message {
 pub(crate) fn snapshot(index: u64, term: u64, state: ConfState) -> Snapshot {
     let mut snapshot = Snapshot::default();
     let metadata = snapshot.mut_metadata();
-    (metadata.index, metadata.term) = (index, term);
+    metadata.index = index;
+    metadata.term = term;
     metadata.set_conf_state(state);
     snapshot
 }

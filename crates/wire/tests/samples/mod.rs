@@ -61,7 +61,9 @@ pub fn written(write: impl FnOnce(&mut Segments) -> Result<(), WireError>) -> By
 
 /// A message in chunks, step by step.
 pub fn chunks(mut writer: ChunkWriter) -> Vec<Bytes> {
-    let (mut out, mut chunks, mut more) = (Segments::default(), Vec::new(), true);
+    let mut out = Segments::default();
+    let mut chunks = Vec::new();
+    let mut more = true;
     while more {
         more = writer.next_chunk(&mut out).expect("written");
         chunks.push(joined(&mut out));

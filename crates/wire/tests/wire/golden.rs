@@ -40,7 +40,8 @@ fn one(name: &str, write: impl FnOnce(&mut Segments) -> Result<(), WireError>) -
 fn frame(name: &str, header: MessageHeader, payload: &'static [u8]) {
     let payload = Bytes::from_static(payload);
     let back = one(name, |out| encode_frame(out, &header, payload.clone()));
-    let (len, sum) = (back.header.payload_len, back.header.payload_crc);
+    let len = back.header.payload_len;
+    let sum = back.header.payload_crc;
     assert_eq!(sum.is_some(), header.payload_crc.is_some());
     let expected = MessageHeader { payload_len: len, payload_crc: sum, ..header };
     assert_eq!((back.header, back.payload), (expected, payload), "{name}");

@@ -51,11 +51,19 @@ impl Side {
         let service = Arc::new(Service::default());
         let pending = Pending::new(10);
         let metrics = Arc::new(WireMetrics::default());
-        let (sink, answers) = (Arc::clone(&ring), Arc::clone(&service));
+        let sink = Arc::clone(&ring);
+        let answers = Arc::clone(&service);
         let handler =
             RaftProtocolHandler::new(sink, answers, pending.clone(), 2, Arc::clone(&metrics));
-        let (ids, out) = (RequestIds::with_prefix([7; 8]), Segments::default());
-        Self { handler, ring, service, pending, metrics, ids, out }
+        Self {
+            handler,
+            ring,
+            service,
+            pending,
+            metrics,
+            ids: RequestIds::with_prefix([7; 8]),
+            out: Segments::default(),
+        }
     }
 
     /// Handles the messages in `wire`. Returns the handler's output and the last event.
@@ -84,7 +92,8 @@ impl Side {
 
 #[tokio::test]
 async fn calls_are_answered_under_their_ids() {
-    let (mut near, mut far) = (Side::new(), Side::new());
+    let mut near = Side::new();
+    let mut far = Side::new();
     let (ask, reply) = near.ask("echo", b"straight");
     let (answer, event) = far.handle(ask);
     assert!(event.expect("sound").is_none());
@@ -106,7 +115,8 @@ async fn calls_are_answered_under_their_ids() {
 
 #[tokio::test]
 async fn calls_and_answers_of_more_than_64_kib_arrive() {
-    let (mut near, mut far) = (Side::new(), Side::new());
+    let mut near = Side::new();
+    let mut far = Side::new();
     let arguments: &'static [u8] = vec![7; 1 << 20].leak();
     let (ask, reply) = near.ask("echo", arguments);
     // The answer has to fit into one frame of the list that it is written to.
@@ -124,7 +134,8 @@ async fn calls_and_answers_of_more_than_64_kib_arrive() {
 
 #[tokio::test]
 async fn calls_under_way_are_bounded_and_answered_later() {
-    let (mut near, mut far) = (Side::new(), Side::new());
+    let mut near = Side::new();
+    let mut far = Side::new();
     let asked: Vec<_> = (0..3).map(|_| near.ask("later", b"")).collect();
     let mut replies = Vec::new();
     for (index, (ask, reply)) in asked.into_iter().enumerate() {
@@ -146,7 +157,8 @@ async fn calls_under_way_are_bounded_and_answered_later() {
 
 #[tokio::test]
 async fn invalid_messages_are_answered_with_an_error() {
-    let (mut near, mut far) = (Side::new(), Side::new());
+    let mut near = Side::new();
+    let mut far = Side::new();
     let nameless = Frame::new(MessageType::Request, None, Bytes::from_static(&[0, 0]));
     let (answer, _) = far.handle(samples::encoded(&nameless).0);
     let Ok(Some(Event::PeerError(notice))) = near.handle(answer).1 else { panic!("no error") };
@@ -165,7 +177,8 @@ async fn invalid_messages_are_answered_with_an_error() {
 
 #[test]
 fn heartbeats_are_echoed_once() {
-    let (mut near, mut far) = (Side::new(), Side::new());
+    let mut near = Side::new();
+    let mut far = Side::new();
     let beat = |id| samples::encoded(&Frame::new(MessageType::Heartbeat, id, Bytes::new())).0;
     let (answer, event) = far.handle(beat(None));
     assert!(answer.is_empty());
@@ -217,8 +230,10 @@ impl RaftSink for Waits {
 #[test]
 fn a_sink_that_waits_gets_its_message_back() {
     let metrics = Arc::new(WireMetrics::default());
-    let (sink, service) = (Arc::new(Waits(1.into())), Arc::new(Service::default()));
-    let (pending, counts) = (Pending::new(1), Arc::clone(&metrics));
+    let sink = Arc::new(Waits(1.into()));
+    let service = Arc::new(Service::default());
+    let pending = Pending::new(1);
+    let counts = Arc::clone(&metrics);
     let handler = RaftProtocolHandler::new(sink, service, pending, 1, counts);
     let payload = serialize_raft_message_fast(&append(5000)).expect("written");
     let message = Frame::new(MessageType::RaftMessage, None, payload.clone());

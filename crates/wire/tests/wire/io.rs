@@ -192,13 +192,12 @@ async fn reading_may_be_cancelled_at_any_byte() {
 /// The clock stands still unless nothing else can go on.
 #[tokio::test(start_paused = true)]
 async fn nothing_is_waited_for_longer_than_allowed() {
-    let (near, mut far) = duplex(64);
+    let (mut near, mut far) = duplex(64);
     let started = tokio::time::Instant::now();
     let error = read_message_zero_copy(&mut far).await.expect_err("nothing came");
     assert!(matches!(error, WireError::Timeout { step: "reading a header", .. }), "{error}");
     assert_eq!(started.elapsed().as_secs(), 30);
 
-    let (mut near, mut far) = (near, far);
     let (bytes, _) = samples::encoded(&Frame::new(MessageType::Request, None, noise(90)));
     near.write_all(&bytes[..40]).await.expect("room");
     let config = IoConfig { timeout: Duration::from_secs(2), idle: None, ..IoConfig::default() };
@@ -312,7 +311,8 @@ async fn a_long_payload_is_read_to_where_it_belongs() {
 
 #[tokio::test]
 async fn another_threshold_decides_how_a_payload_is_written() {
-    let (header, payload) = (MessageHeader::new(MessageType::RaftMessage), noise(100_000));
+    let header = MessageHeader::new(MessageType::RaftMessage);
+    let payload = noise(100_000);
     for (threshold, chunked) in [(1 << 20, false), (100_000, false), (99_999, true), (10, true)] {
         let mut wire = Vec::new();
         write_payload_chunked_above(&mut wire, header, &payload, PATIENCE, threshold)

@@ -158,7 +158,8 @@ fn arrive(node: &mut Node, peer: u64, bytes: &[u8]) -> bool {
 
 fn play(role: Role, steps: Vec<Step>) -> (usize, usize) {
     let mut node = Node::new(role);
-    let (mut taken, mut refused) = (0, 0);
+    let mut taken = 0;
+    let mut refused = 0;
     for step in steps {
         let count = match step {
             Step::Message(message) => Some(arrive(

@@ -110,10 +110,14 @@ proptest! {
 fn golden() -> Vec<(&'static str, Message)> {
     let mut snapshot = of(MessageType::MsgSnapshot, 9);
     let metadata = snapshot.mut_snapshot().mut_metadata();
-    (metadata.index, metadata.term) = (5000, 8);
+    metadata.index = 5000;
+    metadata.term = 8;
     let state = metadata.mut_conf_state();
-    (state.voters, state.voters_outgoing) = (vec![1, 2, 3], vec![1, 2, 300]);
-    (state.learners, state.learners_next, state.auto_leave) = (vec![5], vec![300], true);
+    state.voters = vec![1, 2, 3];
+    state.voters_outgoing = vec![1, 2, 300];
+    state.learners = vec![5];
+    state.learners_next = vec![300];
+    state.auto_leave = true;
     snapshot.mut_snapshot().data = Bytes::from_static(b"where the state is");
     let vote = Message {
         log_term: 6,

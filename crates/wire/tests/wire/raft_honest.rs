@@ -167,7 +167,8 @@ impl Cluster {
     fn restart(&mut self, id: u64) {
         let node = self.node(id);
         node.settle();
-        let (storage, applied) = (node.storage.clone(), node.raw.raft.raft_log.applied);
+        let storage = node.storage.clone();
+        let applied = node.raw.raft.raft_log.applied;
         *node = Node::over(id, storage, applied);
     }
 
@@ -177,7 +178,8 @@ impl Cluster {
         let node = self.node(id);
         node.settle();
         let log = &node.raw.raft.raft_log;
-        let (applied, commit) = (log.applied, log.committed);
+        let applied = log.applied;
+        let commit = log.committed;
         if applied == commit && applied > node.storage.first_index().expect("a log") {
             node.storage.wl().compact(applied).expect("compacted");
         }
