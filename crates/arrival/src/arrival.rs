@@ -21,9 +21,9 @@ const COPY_BYTES: u64 = 64 * 1024;
 
 /// A body that is being stored, as far as it can be read already.
 pub trait Written: fmt::Debug + Send + Sync {
-    /// At most `most` bytes from `at` on, once they are there. `None`: they cannot be read here, because the body is stored by now, or
+    /// At most `max_len` bytes from `at` on, once they are there. `None`: they cannot be read here, because the body is stored by now, or
     /// will not be.
-    fn copy(&self, at: u64, most: usize) -> Copying;
+    fn copy(&self, at: u64, max_len: usize) -> Copying;
 }
 
 /// Bytes that are being read.
@@ -410,8 +410,8 @@ impl Reader {
             drop(progress);
             let Some(written) = written else { return Poll::Ready(Next::Elsewhere) };
             // The store may have bytes that are withheld.
-            let most = usize::try_from(COPY_BYTES.min(start - self.at)).unwrap_or(usize::MAX);
-            self.copying = Some(Mutex::new(written.copy(self.at, most)));
+            let max_len = usize::try_from(COPY_BYTES.min(start - self.at)).unwrap_or(usize::MAX);
+            self.copying = Some(Mutex::new(written.copy(self.at, max_len)));
             return self.poll_next(cx);
         }
         let unstored = progress.unstored;

@@ -60,9 +60,9 @@ impl Sink for Memory {
 }
 
 impl Written for Memory {
-    fn copy(&self, at: u64, most: usize) -> Copying {
+    fn copy(&self, at: u64, max_len: usize) -> Copying {
         let at = usize::try_from(at).expect("small");
-        let piece = Bytes::copy_from_slice(&self.bytes.lock()[at..at + most]);
+        let piece = Bytes::copy_from_slice(&self.bytes.lock()[at..at + max_len]);
         Box::pin(async move { Some(piece) })
     }
 }
