@@ -6,7 +6,7 @@ use std::cell::RefCell;
 use std::mem::ManuallyDrop;
 use std::ptr;
 
-use crate::stats::{ClassCounts, add_own};
+use crate::stats::{ClassCounts, add_unshared};
 use crate::store::{IdleBlock, Store};
 use crate::sync::{Arc, with};
 
@@ -171,7 +171,7 @@ impl Cache {
         if magazine.blocks.is_empty() {
             let half = magazine.room.div_ceil(2);
             let filled = self.pool.take_many(class, half, &mut magazine.blocks);
-            add_own(&magazine.counts.filled, filled as u64);
+            add_unshared(&magazine.counts.filled, filled as u64);
         }
         Ok(magazine.take())
     }
@@ -181,23 +181,23 @@ impl Magazine {
     #[inline]
     fn take(&mut self) -> Option<IdleBlock> {
         let block = self.blocks.pop()?;
-        add_own(&self.counts.hits, 1);
+        add_unshared(&self.counts.hits, 1);
         Some(block)
     }
 
     #[inline]
     fn put(&mut self, block: IdleBlock) {
         self.blocks.push(block);
-        add_own(&self.counts.returns, 1);
+        add_unshared(&self.counts.returns, 1);
     }
 
     /// Moves the older half of the blocks to the shared store.
     fn spill(&mut self, pool: &Store) {
         // The newer half stays, because it may still be in the processor's cache.
         for spilled in self.blocks.drain(..self.room.div_ceil(2)) {
-            add_own(&self.counts.spilled, 1);
+            add_unshared(&self.counts.spilled, 1);
             if !pool.keep(spilled) {
-                add_own(&self.counts.unkept, 1);
+                add_unshared(&self.counts.unkept, 1);
             }
         }
     }
@@ -212,9 +212,9 @@ impl Drop for Cache {
         pool.end_lease();
         for magazine in &mut self.magazines {
             for block in magazine.blocks.drain(..) {
-                add_own(&magazine.counts.spilled, 1);
+                add_unshared(&magazine.counts.spilled, 1);
                 if !pool.keep_counted(block) {
-                    add_own(&magazine.counts.unkept, 1);
+                    add_unshared(&magazine.counts.unkept, 1);
                 }
             }
         }

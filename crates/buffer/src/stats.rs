@@ -116,7 +116,7 @@ impl ClassCounts {
 
 /// Adds to a counter that only this thread writes, without a locked instruction.
 #[inline]
-pub(crate) fn add_own(counter: &AtomicU64, n: u64) {
+pub(crate) fn add_unshared(counter: &AtomicU64, n: u64) {
     counter.store(counter.load(Ordering::Relaxed).wrapping_add(n), Ordering::Relaxed);
 }
 

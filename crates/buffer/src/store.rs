@@ -162,58 +162,58 @@ impl Store {
 
     /// A new block, if the limit or the policy allows it.
     pub(crate) fn create(
-        this: &Arc<Self>,
+        store: &Arc<Self>,
         capacity: usize,
         class: usize,
         request: Request,
     ) -> Result<IdleBlock, BufferError> {
         let no_memory = BufferError::OutOfMemory { len: capacity };
-        let bytes = this.classes.bytes_for(capacity).ok_or(no_memory)?;
+        let bytes = store.classes.bytes_for(capacity).ok_or(no_memory)?;
         if isize::try_from(bytes).is_err() {
             return Err(no_memory);
         }
-        let (admitted, drained) = this.admit(bytes as u64);
+        let (admitted, drained) = store.admit(bytes as u64);
         if drained {
             // Waiting threads may use the memory that was freed and is not needed here.
-            this.waiting.wake();
+            store.waiting.wake();
         }
         if !admitted {
-            match this.config.exhaustion {
-                Exhaustion::Allocate => this.exist(bytes as u64),
-                Exhaustion::Fail => return Err(this.exhausted()),
+            match store.config.exhaustion {
+                Exhaustion::Allocate => store.exist(bytes as u64),
+                Exhaustion::Fail => return Err(store.exhausted()),
                 // Waiting is pointless if the limit can never admit this many bytes.
                 Exhaustion::Wait(_)
-                    if request != Request::Acquire || bytes > this.config.max_bytes =>
+                    if request != Request::Acquire || bytes > store.config.max_bytes =>
                 {
-                    return Err(this.exhausted());
+                    return Err(store.exhausted());
                 }
                 Exhaustion::Wait(at_most) => {
-                    if let Some(block) = this.wait_for(class, bytes as u64, at_most)? {
+                    if let Some(block) = store.wait_for(class, bytes as u64, at_most)? {
                         return Ok(block);
                     }
                 }
             }
         }
-        let align = this.classes.align();
+        let align = store.classes.align();
         let usable = match (class, request) {
             (NO_CLASS, Request::TryReserve) => 0,
             // A buffer without a class may use the rounded-up size.
             (NO_CLASS, _) => bytes,
             _ => capacity,
         };
-        let slab = this.slab.as_ref().filter(|_| class != NO_CLASS);
+        let slab = store.slab.as_ref().filter(|_| class != NO_CLASS);
         let block = slab
-            .and_then(|slab| IdleBlock::cut(slab, bytes, align, usable, class, this.clone()))
-            .or_else(|| IdleBlock::allocate(bytes, align, usable, class, this.clone()));
+            .and_then(|slab| IdleBlock::cut(slab, bytes, align, usable, class, store.clone()))
+            .or_else(|| IdleBlock::allocate(bytes, align, usable, class, store.clone()));
         let Some(block) = block else {
-            this.existing.fetch_sub(bytes as u64, Ordering::SeqCst);
-            this.waiting.wake();
+            store.existing.fetch_sub(bytes as u64, Ordering::SeqCst);
+            store.waiting.wake();
             return Err(no_memory);
         };
-        this.blocks.fetch_add(1, Ordering::Relaxed);
-        this.high_water.fetch_max(this.existing.load(Ordering::SeqCst), Ordering::Relaxed);
-        add(if class == NO_CLASS { &this.common.oversize } else { &this.common.misses }, 1);
-        add(&this.allocated, bytes as u64);
+        store.blocks.fetch_add(1, Ordering::Relaxed);
+        store.high_water.fetch_max(store.existing.load(Ordering::SeqCst), Ordering::Relaxed);
+        add(if class == NO_CLASS { &store.common.oversize } else { &store.common.misses }, 1);
+        add(&store.allocated, bytes as u64);
         Ok(block)
     }
 

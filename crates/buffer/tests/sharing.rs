@@ -93,11 +93,11 @@ fn a_thread_that_only_takes_and_one_that_only_gives_back_stay_within_the_bound()
     let (sender, receiver) = mpsc::sync_channel::<straightway_buffer::SharedPacket>(64);
     let books = pool.clone();
     let consumer = thread::spawn(move || {
-        let most = receiver.into_iter().map(|packet| {
+        let samples = receiver.into_iter().map(|packet| {
             drop(packet);
             books.stats().bytes_held
         });
-        most.max()
+        samples.max()
     });
     for n in 0..20_000usize {
         let mut buffer = pool.acquire([100, 5000, 60_000][n % 3]).expect("a buffer");
@@ -105,8 +105,8 @@ fn a_thread_that_only_takes_and_one_that_only_gives_back_stay_within_the_bound()
         sender.send(buffer.share()).expect("the consumer lives");
     }
     drop(sender);
-    let most = consumer.join().expect("content").expect("some");
-    assert!(most <= 4 << 20, "{most}");
+    let peak_bytes = consumer.join().expect("content").expect("some");
+    assert!(peak_bytes <= 4 << 20, "{peak_bytes}");
     let stats = pool.stats();
     assert_eq!(stats.outstanding, 0);
     assert!(stats.hit_rate() > 0.99, "{stats:?}");
