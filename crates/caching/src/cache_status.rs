@@ -150,11 +150,11 @@ impl CacheStatus {
 }
 
 /// The largest number of a structured field (RFC 9651 §3.3.1).
-const MOST: i64 = 999_999_999_999_999;
+const MAX_INTEGER: i64 = 999_999_999_999_999;
 
 /// Appends a number, the nearest one that the field can hold.
 fn push_number(to: &mut Vec<u8>, number: i64) {
-    let number = number.clamp(-MOST, MOST);
+    let number = number.clamp(-MAX_INTEGER, MAX_INTEGER);
     if number < 0 {
         to.push(b'-');
     }

@@ -75,10 +75,9 @@ impl Validators<'_> {
             // Equal texts match weakly even if they are not valid entity tags.
             text == b"*"
                 || how == Comparison::Weak && self.etag == Some(text)
-                || self
-                    .etag
-                    .and_then(EntityTag::parse)
-                    .is_some_and(|own| etag::list(text).any(|tag| tag.matches(&own, how)))
+                || self.etag.and_then(EntityTag::parse).is_some_and(|current_tag| {
+                    etag::list(text).any(|tag| tag.matches(&current_tag, how))
+                })
         })
     }
 }

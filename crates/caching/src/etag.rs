@@ -95,14 +95,14 @@ mod tests {
     fn a_weak_tag_matches_only_weakly() {
         let strong = EntityTag { weak: false, opaque: b"x" };
         let weak = EntityTag { weak: true, opaque: b"x" };
-        for (one, other, strongly) in [
+        for (left, right, strongly) in [
             (strong, strong, true),
             (strong, weak, false),
             (weak, strong, false),
             (weak, weak, false),
         ] {
-            assert!(one.matches(&other, Comparison::Weak));
-            assert_eq!(one.matches(&other, Comparison::Strong), strongly, "{one:?} {other:?}");
+            assert!(left.matches(&right, Comparison::Weak));
+            assert_eq!(left.matches(&right, Comparison::Strong), strongly, "{left:?} {right:?}");
         }
     }
 

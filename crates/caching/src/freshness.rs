@@ -115,12 +115,13 @@ impl Freshness {
     ) -> Self {
         let lifetime = explicit_lifetime(headers, directives, date)
             .unwrap_or_else(|| implicit_lifetime(policy, status, headers, directives, date));
-        let most = if status.is_server_error() { policy.error_lifetime_max } else { LONGEST };
+        let max_lifetime =
+            if status.is_server_error() { policy.error_lifetime_max } else { LONGEST };
         let no_cache = directives.no_cache == DirectiveScope::Everything;
         Self {
             requested: times.requested,
             initial_age: seconds(age_value(headers)),
-            lifetime: seconds(lifetime.min(most)),
+            lifetime: seconds(lifetime.min(max_lifetime)),
             stale_while_revalidate: seconds(
                 directives.stale_while_revalidate.unwrap_or(policy.stale_while_revalidate),
             ),
@@ -223,8 +224,8 @@ fn implicit_lifetime(
         let unchanged = date.since(modified).as_secs();
         let share = unchanged.saturating_mul(policy.heuristic_percent.into()) / 100;
         // The date of an error is that of the error page, and says nothing about when the resource will appear.
-        let most = if status.as_u16() < 400 { LONGEST } else { MAX_GUESS_FOR_ERRORS };
-        Duration::from_secs(share).min(policy.heuristic_max).min(most)
+        let max_lifetime = if status.as_u16() < 400 { LONGEST } else { MAX_GUESS_FOR_ERRORS };
+        Duration::from_secs(share).min(policy.heuristic_max).min(max_lifetime)
     })
 }
 

@@ -164,7 +164,7 @@ fn is_too_old(request: &RequestDirectives, stored: &Stored, now: Timestamp) -> b
     let freshness = stored.freshness();
     let age = freshness.age(now);
     let left: Duration = freshness.lifetime().saturating_sub(age);
-    request.max_age.is_some_and(|most| age > most)
+    request.max_age.is_some_and(|max_age| age > max_age)
         || request.min_fresh.is_some_and(|least| left < least)
 }
 

@@ -31,29 +31,29 @@ impl Rules {
 }
 
 /// Whether two values of a field have the same meaning. Allocates nothing.
-pub(crate) fn is_equal(name: &HeaderName, one: &[u8], other: &[u8]) -> bool {
+pub(crate) fn is_equal(name: &HeaderName, left: &[u8], right: &[u8]) -> bool {
     let rules = Rules::of(name);
-    let mut one = rules.members(one);
-    let mut other = rules.members(other);
-    let same = |one: &[u8], other: &[u8]| is_same_member(one, other, rules.negotiates);
+    let mut left = rules.members(left);
+    let mut right = rules.members(right);
+    let same = |left: &[u8], right: &[u8]| is_same_member(left, right, rules.negotiates);
     if rules.unordered {
         let mut lists = [[&b""[..]; MAX_UNORDERED]; 2];
-        let lens = [fill(&mut lists[0], &mut one), fill(&mut lists[1], &mut other)];
+        let lens = [fill(&mut lists[0], &mut left), fill(&mut lists[1], &mut right)];
         if lens[0] != lens[1] {
             return false;
         }
         let [list, other_list] = [&lists[0][..lens[0]], &lists[1][..lens[1]]];
-        if !list.iter().zip(other_list).all(|(one, other)| same(one, other)) {
+        if !list.iter().zip(other_list).all(|(left, right)| same(left, right)) {
             let count = |list: &[&[u8]], member| list.iter().filter(|m| same(m, member)).count();
             return list.iter().all(|m| count(list, m) == count(other_list, m))
-                && one.next().is_none()
-                && other.next().is_none();
+                && left.next().is_none()
+                && right.next().is_none();
         }
     }
     loop {
-        match (one.next(), other.next()) {
+        match (left.next(), right.next()) {
             (None, None) => return true,
-            (Some(one), Some(other)) if same(one, other) => {}
+            (Some(left), Some(right)) if same(left, right) => {}
             _ => return false,
         }
     }
@@ -82,14 +82,14 @@ pub(crate) fn write(name: &HeaderName, value: &[u8], to: &mut Vec<u8>) {
     to.extend(members.join(&b'\n'));
 }
 
-fn is_same_member(one: &[u8], other: &[u8], negotiates: bool) -> bool {
+fn is_same_member(left: &[u8], right: &[u8], negotiates: bool) -> bool {
     let is_plain = |text: &[u8]| !text.iter().any(|byte| matches!(byte, b';' | b'=' | b'"'));
-    if one == other || !negotiates {
-        one == other
-    } else if is_plain(one) && is_plain(other) {
-        one.eq_ignore_ascii_case(other)
+    if left == right || !negotiates {
+        left == right
+    } else if is_plain(left) && is_plain(right) {
+        left.eq_ignore_ascii_case(right)
     } else {
-        normal_form(one).eq(normal_form(other))
+        normal_form(left).eq(normal_form(right))
     }
 }
 
@@ -136,17 +136,17 @@ mod tests {
         String::from_utf8_lossy(&normal).into_owned()
     }
 
-    fn equal(name: &'static str, one: &str, other: &str) -> bool {
+    fn equal(name: &'static str, left: &str, right: &str) -> bool {
         let name = HeaderName::from_static(name);
-        let found = is_equal(&name, one.as_bytes(), other.as_bytes());
-        let normal = [one, other].map(|value| normal_form_of(&name, value));
-        assert_eq!(found, normal[0] == normal[1], "{name}: {one:?} {other:?}");
+        let found = is_equal(&name, left.as_bytes(), right.as_bytes());
+        let normal = [left, right].map(|value| normal_form_of(&name, value));
+        assert_eq!(found, normal[0] == normal[1], "{name}: {left:?} {right:?}");
         found
     }
 
     #[test]
     fn equal_meanings_have_one_form() {
-        for (name, one, other, expected) in [
+        for (name, left, right, expected) in [
             ("a", "1, 2", "1,2", true),
             ("a", "x;b=1,2", "x;b=1 , 2", true),
             ("a", "x = y", "x=y", false),
@@ -172,7 +172,7 @@ mod tests {
             ("accept", "text/html;level=A", "text/html;level=a", false),
             ("accept", "text/html;q=1;level=a", "text/html;level=a", false),
         ] {
-            assert_eq!(equal(name, one, other), expected, "{name}: {one:?} {other:?}");
+            assert_eq!(equal(name, left, right), expected, "{name}: {left:?} {right:?}");
         }
         let ordered: Vec<_> = (0..=MAX_UNORDERED).map(|coding| format!("x{coding}")).collect();
         let mut turned = ordered.clone();
@@ -189,10 +189,10 @@ mod tests {
         #![proptest_config(seeded())]
 
         #[test]
-        fn comparison_and_normal_form_agree(one in "[aB;=,q1. \"]{0,12}", other in "[aB;=,q1. \"]{0,12}") {
+        fn comparison_and_normal_form_agree(left in "[aB;=,q1. \"]{0,12}", right in "[aB;=,q1. \"]{0,12}") {
             for name in ["a", "accept", "accept-encoding", "accept-language"] {
-                equal(name, &one, &other);
-                prop_assert!(equal(name, &one, &one));
+                equal(name, &left, &right);
+                prop_assert!(equal(name, &left, &left));
             }
         }
 

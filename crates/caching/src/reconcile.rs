@@ -201,9 +201,9 @@ fn is_of_client<V: AsRef<Stored>>(
         return request.has.condition;
     }
     let tag = response.headers.get(ETAG).and_then(|tag| EntityTag::parse(tag.as_bytes()));
-    let mut own =
+    let mut client_tags =
         headers.get_all(IF_NONE_MATCH).iter().flat_map(|line| etag::list(line.as_bytes()));
-    tag.is_some_and(|tag| own.any(|own| own.matches(&tag, Comparison::Weak)))
+    tag.is_some_and(|tag| client_tags.any(|client_tag| client_tag.matches(&tag, Comparison::Weak)))
 }
 
 /// Whether a status tells about this request or the state of the server, not about the resource.
@@ -216,10 +216,10 @@ fn concerns_the_request(status: StatusCode) -> bool {
 }
 
 /// Compares tags weakly. Those without quotes are equal if all bytes are.
-pub(crate) fn is_same_weakly(one: &HeaderValue, other: &HeaderValue) -> bool {
-    match (EntityTag::parse(one.as_bytes()), EntityTag::parse(other.as_bytes())) {
-        (Some(one), Some(other)) => one.matches(&other, Comparison::Weak),
-        _ => one == other,
+pub(crate) fn is_same_weakly(left: &HeaderValue, right: &HeaderValue) -> bool {
+    match (EntityTag::parse(left.as_bytes()), EntityTag::parse(right.as_bytes())) {
+        (Some(left), Some(right)) => left.matches(&right, Comparison::Weak),
+        _ => left == right,
     }
 }
 
@@ -281,26 +281,26 @@ mod tests {
         const NEW: &str = "Date: Sun, 06 Nov 1994 09:00:00 GMT";
         const DATED: &str =
             "Last-Modified: Sun, 06 Nov 1994 08:00:00 GMT\nDate: Sun, 06 Nov 1994 09:00:00 GMT";
-        let one = |response: &str| vec![stored_in_1994(response)];
+        let only_variant = |response: &str| vec![stored_in_1994(response)];
         let two = vec![
             stored(&format!("ETag: W/\"a\"\nLast-Modified: x\n{NEW}")),
             stored(&format!("ETag: W/\"a\"\nLast-Modified: x\n{OLD}")),
             stored(&format!("ETag: \"b\"\nLast-Modified: y\n{OLD}")),
         ];
         for (request, asked, response, expected) in [
-            ("", one("ETag: \"a\""), "ETag: \"a\"", "unchanged 0"),
-            ("", one("ETag: \"a\""), "ETag: W/\"a\"", "unchanged 0"),
-            ("", one("ETag: \"a\""), "", "unchanged 0"),
-            ("", one("ETag: \"a\""), "ETag: \"b\"", "repeat"),
-            ("", one("ETag: W/\"a\""), "ETag: \"a\"", "unchanged 0"),
-            ("", one("ETag: a"), "ETag: a", "unchanged 0"),
-            ("", one("ETag: a"), "ETag: b", "repeat"),
-            ("", one("Last-Modified: x"), "Last-Modified: x", "unchanged 0"),
-            ("", one("Last-Modified: x"), "Last-Modified: y", "repeat"),
-            ("", one("Last-Modified: x"), "ETag: \"a\"\nLast-Modified: x", "repeat"),
-            ("", one(DATED), &format!("ETag: \"a\"\n{DATED}"), "unchanged 0"),
-            ("", one(DATED), "ETag: \"a\"", "repeat"),
-            ("If-None-Match: \"b\"", one("ETag: \"a\""), "ETag: \"b\"", "repeat"),
+            ("", only_variant("ETag: \"a\""), "ETag: \"a\"", "unchanged 0"),
+            ("", only_variant("ETag: \"a\""), "ETag: W/\"a\"", "unchanged 0"),
+            ("", only_variant("ETag: \"a\""), "", "unchanged 0"),
+            ("", only_variant("ETag: \"a\""), "ETag: \"b\"", "repeat"),
+            ("", only_variant("ETag: W/\"a\""), "ETag: \"a\"", "unchanged 0"),
+            ("", only_variant("ETag: a"), "ETag: a", "unchanged 0"),
+            ("", only_variant("ETag: a"), "ETag: b", "repeat"),
+            ("", only_variant("Last-Modified: x"), "Last-Modified: x", "unchanged 0"),
+            ("", only_variant("Last-Modified: x"), "Last-Modified: y", "repeat"),
+            ("", only_variant("Last-Modified: x"), "ETag: \"a\"\nLast-Modified: x", "repeat"),
+            ("", only_variant(DATED), &format!("ETag: \"a\"\n{DATED}"), "unchanged 0"),
+            ("", only_variant(DATED), "ETag: \"a\"", "repeat"),
+            ("If-None-Match: \"b\"", only_variant("ETag: \"a\""), "ETag: \"b\"", "repeat"),
             ("If-None-Match: \"b\"", vec![], "ETag: \"b\"", "unrelated"),
             ("If-Modified-Since: x", vec![], "", "unrelated"),
             ("", two.clone(), "ETag: \"b\"", "unchanged 2"),

@@ -53,7 +53,7 @@ fn has_scheme(text: &str) -> bool {
 }
 
 /// Scheme, host and port are equal (RFC 9110 §4.3.1).
-fn is_same_origin(one: &Uri, other: &Uri) -> bool {
+fn is_same_origin(uri: &Uri, other: &Uri) -> bool {
     let port = |uri: &Uri| {
         uri.port_u16().or_else(|| match uri.scheme_str() {
             Some("http") => Some(80),
@@ -61,10 +61,10 @@ fn is_same_origin(one: &Uri, other: &Uri) -> bool {
             _ => None,
         })
     };
-    let (Some(host), Some(other_host)) = (one.host(), other.host()) else { return false };
-    one.scheme() == other.scheme()
+    let (Some(host), Some(other_host)) = (uri.host(), other.host()) else { return false };
+    uri.scheme() == other.scheme()
         && host.eq_ignore_ascii_case(other_host)
-        && port(one) == port(other)
+        && port(uri) == port(other)
 }
 
 /// Removes the segments `.` and `..` of the path (RFC 3986 §5.2.4).

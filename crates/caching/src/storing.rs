@@ -129,8 +129,9 @@ fn answers_get(request: &RequestHead<'_>, response: &ResponseHead<'_>) -> bool {
 fn is_stream(headers: &HeaderMap, has_lifetime: bool) -> bool {
     let Some(value) = headers.get(CONTENT_TYPE) else { return false };
     let name = value.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();
-    let is_any =
-        |types: [&str; 2]| types.iter().any(|one| name.eq_ignore_ascii_case(one.as_bytes()));
+    let is_any = |types: [&str; 2]| {
+        types.iter().any(|media_type| name.eq_ignore_ascii_case(media_type.as_bytes()))
+    };
     !headers.contains_key(CONTENT_LENGTH)
         && (is_any(["text/event-stream", "multipart/x-mixed-replace"])
             || !has_lifetime && is_any(["application/x-ndjson", "application/stream+json"]))

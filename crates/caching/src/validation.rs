@@ -67,15 +67,16 @@ const MAX_OFFERED: usize = 32;
 /// Only strong tags are added: many servers give all codings of a content the same weak tag. The client's own conditions stay. If
 /// adding a tag would change their meaning, nothing is added. Leave out variants of which only parts are stored (RFC 9111 §4.3.2).
 pub fn offer_variants<V: AsRef<Stored>>(variants: &[V], headers: &mut HeaderMap) {
-    let own: Vec<_> = headers.get_all(IF_NONE_MATCH).iter().cloned().collect();
-    let own: Vec<&[u8]> = own.iter().map(|line| line.as_bytes().trim_ascii()).collect();
+    let client_lines: Vec<_> = headers.get_all(IF_NONE_MATCH).iter().cloned().collect();
+    let client_lines: Vec<&[u8]> =
+        client_lines.iter().map(|line| line.as_bytes().trim_ascii()).collect();
     let others = [IF_MATCH, IF_UNMODIFIED_SINCE, IF_MODIFIED_SINCE];
-    if own.contains(&&b"*"[..])
-        || own.is_empty() && others.iter().any(|name| headers.contains_key(name))
+    if client_lines.contains(&&b"*"[..])
+        || client_lines.is_empty() && others.iter().any(|name| headers.contains_key(name))
     {
         return;
     }
-    let mut tags = own;
+    let mut tags = client_lines;
     let offered =
         variants.iter().map(AsRef::as_ref).filter(|stored| can_be_offered(stored, headers));
     for stored in offered.take(MAX_OFFERED) {

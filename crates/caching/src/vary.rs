@@ -52,7 +52,7 @@ pub(crate) fn updated_selecting(
 /// ```
 pub fn variant_key(request: &HeaderMap, response: &HeaderMap) -> Option<Vec<u8>> {
     let mut selecting = selecting(request, response)?;
-    selecting.sort_unstable_by(|(one, _), (other, _)| one.as_str().cmp(other.as_str()));
+    selecting.sort_unstable_by(|(name, _), (other, _)| name.as_str().cmp(other.as_str()));
     let mut key = Vec::new();
     for (name, value) in &selecting {
         key.extend_from_slice(name.as_str().as_bytes());
@@ -122,7 +122,10 @@ impl Policy {
 
 fn fit(policy: &Policy, stored: &Stored, request: &HeaderMap) -> Option<Fit> {
     // Origins answer by the scheme without saying so in `Vary`, such as with a redirect to https.
-    if stored.is_https.is_some_and(|own| is_https(request).is_some_and(|other| own != other)) {
+    if stored
+        .is_https
+        .is_some_and(|was_https| is_https(request).is_some_and(|other| was_https != other))
+    {
         return None;
     }
     let mut fit = Fit::Equal;
@@ -204,14 +207,14 @@ mod tests {
         Stored::restore(&Policy::default(), StatusCode::OK, response, &request, times)
     }
 
-    fn fits(vary: &str, one: &str, other: &str) -> bool {
-        let stored = [stored(one, &format!("Vary: {vary}"))];
+    fn fits(vary: &str, original: &str, other: &str) -> bool {
+        let stored = [stored(original, &format!("Vary: {vary}"))];
         Policy::default().select(&fields(other), &stored).is_some()
     }
 
     #[test]
     fn equal_requests_fit() {
-        for (vary, one, other, expected) in [
+        for (vary, original, other, expected) in [
             ("", "A: 1", "A: 2", true),
             ("a", "A: 1\nB: 1", "A: 1\nB: 2", true),
             ("a", "A: 1", "A: 2", false),
@@ -228,7 +231,7 @@ mod tests {
             ("a", "A: 2, 1", "A: 1\nA: 2", false),
             ("accept-encoding", "Accept-Encoding: gzip, br", "Accept-Encoding: br,gzip", true),
         ] {
-            assert_eq!(fits(vary, one, other), expected, "{vary}: {one:?} {other:?}");
+            assert_eq!(fits(vary, original, other), expected, "{vary}: {original:?} {other:?}");
         }
     }
 
@@ -295,19 +298,19 @@ mod tests {
 
         #[test]
         fn requests_with_one_key_fit_the_same_response(
-            one in prop::collection::vec(("[ab]", "[12, \"]{0,4}"), 0..4),
+            original in prop::collection::vec(("[ab]", "[12, \"]{0,4}"), 0..4),
             other in prop::collection::vec(("[ab]", "[12, \"]{0,4}"), 0..4),
         ) {
             let request = |lines: &[(String, String)]| {
                 let lines: Vec<_> = lines.iter().map(|(name, value)| format!("{name}: {value}")).collect();
                 lines.join("\n")
             };
-            let one = request(&one);
+            let original = request(&original);
             let other = request(&other);
             let response = fields("Vary: b, a");
             let key = |request: &str| variant_key(&fields(request), &response);
-            prop_assert_eq!(fits("a, b", &one, &other), key(&one) == key(&other));
-            prop_assert!(fits("a, b", &one, &one));
+            prop_assert_eq!(fits("a, b", &original, &other), key(&original) == key(&other));
+            prop_assert!(fits("a, b", &original, &original));
         }
 
         #[test]
