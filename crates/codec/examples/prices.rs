@@ -50,8 +50,8 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 /// Waits for subscribers, and sends a price to all of them.
 fn publish(listener: &TcpListener, count: usize, price: &Price) -> Result<(), Box<dyn Error>> {
-    let own = Agreed { subprotocol: Some(SUBPROTOCOL), encoding: Encoding::Rkyv, zstd: false };
-    let known = FallbackManager::with_subprotocols([own]);
+    let protocol = Agreed { subprotocol: Some(SUBPROTOCOL), encoding: Encoding::Rkyv, zstd: false };
+    let known = FallbackManager::with_subprotocols([protocol]);
     let subscribers = listener.incoming().take(count).map(|stream| accept(stream?, &known));
     let subscribers = subscribers.collect::<Result<Vec<_>, _>>()?;
 

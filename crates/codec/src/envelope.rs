@@ -246,11 +246,16 @@ impl<T: WireType> Envelope<T> {
             }
         };
         let text = |text: &rkyv::string::ArchivedString| text.as_str().to_owned();
-        let id = extension.map(|it| text(&it.id)).unwrap_or_default();
-        let source = extension.and_then(|it| it.source.as_ref()).map(text);
-        let destination = extension.and_then(|it| it.destination.as_ref()).map(text);
-        let metadata =
-            MessageMetadata { content_type, compression, source, destination, ..said(&header) };
+        let id = extension.map(|extension| text(&extension.id)).unwrap_or_default();
+        let source = extension.and_then(|extension| extension.source.as_ref()).map(text);
+        let destination = extension.and_then(|extension| extension.destination.as_ref()).map(text);
+        let metadata = MessageMetadata {
+            content_type,
+            compression,
+            source,
+            destination,
+            ..header_metadata(&header)
+        };
         let envelope = Self {
             id,
             timestamp: header.time_us / 1000,
@@ -269,7 +274,7 @@ impl<T: WireType> Envelope<T> {
 }
 
 /// The metadata that a header holds.
-fn said(header: &Header) -> MessageMetadata {
+fn header_metadata(header: &Header) -> MessageMetadata {
     let ttl = (header.ttl_ms != 0).then(|| u64::from(header.ttl_ms / 1000));
     MessageMetadata { priority: header.priority, ttl, ..MessageMetadata::default() }
 }
@@ -292,7 +297,7 @@ impl<T: WireType> Received<'_, T> {
             metadata: MessageMetadata {
                 source: self.source.map(str::to_owned),
                 destination: self.destination.map(str::to_owned),
-                ..said(&self.header)
+                ..header_metadata(&self.header)
             },
             version: u32::from(self.header.version),
         })

@@ -87,9 +87,9 @@ impl Terms {
         let (header, rest) = Header::parse(message)?;
         let ttl = (header.ttl_ms != 0).then(|| u64::from(header.ttl_ms / 1000));
         let version = u32::from(header.version);
-        let said = Self { ttl, version, expires_ms: header.expires_ms() };
+        let from_header = Self { ttl, version, expires_ms: header.expires_ms() };
         if !header.flags.has(Flags::EXTENDED.with(Flags::TERMS)) {
-            return Ok(said);
+            return Ok(from_header);
         }
         let (extension, _) = split(rest)?;
         let (terms, _) = extension.split_first_chunk::<TERMS_BYTES>().ok_or_else(|| {
@@ -97,7 +97,7 @@ impl Terms {
             CodecError::Truncated { needed: start + TERMS_BYTES, found: start + extension.len() }
         })?;
         let [ttl @ .., a, b, c, d] = *terms;
-        let ttl = said.ttl.map(|_| u64::from_le_bytes(ttl));
+        let ttl = from_header.ttl.map(|_| u64::from_le_bytes(ttl));
         let ends = |ttl: u64| (header.time_us / 1000).saturating_add(ttl.saturating_mul(1000));
         let version = u32::from_le_bytes([a, b, c, d]);
         Ok(Self { ttl, version, expires_ms: ttl.map(ends) })

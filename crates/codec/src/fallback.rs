@@ -201,9 +201,9 @@ mod tests {
 
     #[test]
     fn a_program_s_own_subprotocols_replace_ours() {
-        let own = |name, encoding| Agreed { subprotocol: Some(name), encoding, zstd: false };
+        let protocol = |name, encoding| Agreed { subprotocol: Some(name), encoding, zstd: false };
         let [rkyv, json] =
-            [own("game.v1.rkyv", Encoding::Rkyv), own("game.v1.json", Encoding::Json)];
+            [protocol("game.v1.rkyv", Encoding::Rkyv), protocol("game.v1.json", Encoding::Json)];
         let manager = FallbackManager::with_subprotocols([rkyv, json]);
         assert_eq!(manager.negotiate(["game.v1.json", "game.v1.rkyv"].into_iter()), Some(rkyv));
         assert_eq!(manager.negotiate(["game.v1.json"].into_iter()), Some(json));

@@ -269,7 +269,9 @@ mod tests {
             optimizer.record_serialization("t", 100, Duration::from_millis(5));
             assert_eq!(optimizer.slot("t").in_force().cache_ms > 0, acts, "{mode:?}");
             let shown = optimizer.optimize_type("t");
-            assert!(shown.iter().any(|it| matches!(it, OptimizationStrategy::Cache { .. })));
+            assert!(
+                shown.iter().any(|strategy| matches!(strategy, OptimizationStrategy::Cache { .. }))
+            );
         }
     }
 

@@ -151,14 +151,16 @@ impl FrameReader {
             self.frame = (!complete).then_some(frame);
             if frame.opcode >= 8 {
                 if whole_at_once {
-                    return control(frame.opcode, &input[start..taken]).map(|it| (taken, Some(it)));
+                    return control(frame.opcode, &input[start..taken])
+                        .map(|incoming| (taken, Some(incoming)));
                 }
                 self.control.extend_from_slice(&input[start..taken]);
                 if !complete {
                     return Ok((taken, None));
                 }
                 self.control_done = true;
-                return control(frame.opcode, &self.control).map(|it| (taken, Some(it)));
+                return control(frame.opcode, &self.control)
+                    .map(|incoming| (taken, Some(incoming)));
             }
             let Some(mut message) = self.under_way else { return Err(protocol("a lost message")) };
             let single = whole_at_once && frame.fin && self.message.is_empty();
@@ -173,7 +175,7 @@ impl FrameReader {
             }
             self.under_way = Some(message);
             if complete && frame.fin {
-                return self.finish(message).map(|it| (taken, Some(it)));
+                return self.finish(message).map(|incoming| (taken, Some(incoming)));
             }
             if !complete || taken == input.len() {
                 return Ok((taken, None));

@@ -56,17 +56,17 @@ fn ten_thousand_mutated_messages_are_refused_or_valid() {
 }
 
 fn every_type(bytes: &[u8]) {
-    fn one<T: WireType>(bytes: &[u8]) {
+    fn read_as<T: WireType>(bytes: &[u8]) {
         if Codec::<T>::access(&RkyvCodec, bytes).is_ok() {
             let value =
                 Codec::<T>::decode(&RkyvCodec, bytes).expect("a valid archive can be deserialised");
             serde_json::to_string(&value).expect("text");
         }
     }
-    one::<Event>(bytes);
-    one::<Stats>(bytes);
-    one::<Hello>(bytes);
-    one::<Subscribe>(bytes);
+    read_as::<Event>(bytes);
+    read_as::<Stats>(bytes);
+    read_as::<Hello>(bytes);
+    read_as::<Subscribe>(bytes);
 }
 
 proptest! {
