@@ -27,12 +27,12 @@ use straightway_packet::{MacAddr, PacketError, Tap};
 
 fn main() -> Result<(), Box<dyn Error>> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [name, own, peer] = &arguments[..] else {
+    let [name, local, peer] = &arguments[..] else {
         return Err("usage: tap_relay DEVICE OWN_ADDRESS PEER_ADDRESS".into());
     };
     let tap = Tap::create(Some(name))?;
-    let socket = UdpSocket::bind(own.parse::<SocketAddr>()?)?;
-    println!("{} is joined to {peer} over {own}", tap.name());
+    let socket = UdpSocket::bind(local.parse::<SocketAddr>()?)?;
+    println!("{} is joined to {peer} over {local}", tap.name());
     let counts = Counts::default();
     relay(&tap, socket, peer.parse()?, &AtomicBool::new(false), &counts)?;
     Ok(())

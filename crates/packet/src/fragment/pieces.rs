@@ -48,8 +48,8 @@ impl Pieces {
         self.bytes
     }
 
-    /// Adds a valid fragment, if there are fewer than `most`.
-    pub(super) fn add(&mut self, fragment: &Fragment<'_>, most: usize) -> Added {
+    /// Adds a valid fragment, if there are fewer than `max_fragments`.
+    pub(super) fn add(&mut self, fragment: &Fragment<'_>, max_fragments: usize) -> Added {
         let start = fragment.offset;
         let end = fragment.offset + fragment.payload.len();
         let at = self.list.partition_point(|piece| piece.offset < start);
@@ -72,7 +72,7 @@ impl Pieces {
         }
         // The whole packet gets the header of the first fragment, which may be longer than the others.
         let header = if start == 0 { fragment.header } else { &self.header };
-        if self.list.len() >= most || counted(header) + last.max(end) > MAX_LEN {
+        if self.list.len() >= max_fragments || counted(header) + last.max(end) > MAX_LEN {
             return Added::Oversized;
         }
         if !fragment.more {

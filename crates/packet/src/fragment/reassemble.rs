@@ -358,9 +358,9 @@ impl Reassembler {
         for (key, datagram) in &self.waiting {
             *held.entry(key.from).or_default() += weight(datagram);
         }
-        let most = held.values().copied().max();
+        let max_weight = held.values().copied().max();
         self.evict_oldest(|key, datagram| {
-            weight(datagram) > 0 && held.get(&key.from).copied() == most
+            weight(datagram) > 0 && held.get(&key.from).copied() == max_weight
         });
     }
 

@@ -81,13 +81,13 @@ impl SendMany {
         let mut slices = self.slices.as_mut_slice();
         let parts = self.names.iter_mut().zip(&mut self.controls);
         for (message, (name, control)) in messages.zip(parts) {
-            let (own, rest) = slices.split_at_mut(message.packets.len());
+            let (message_slices, rest) = slices.split_at_mut(message.packets.len());
             slices = rest;
             let mut header = empty_header();
             header.msg_hdr.msg_name = ptr::from_mut(&mut name.storage).cast();
             header.msg_hdr.msg_namelen = name.len;
-            header.msg_hdr.msg_iov = own.as_mut_ptr();
-            header.msg_hdr.msg_iovlen = own.len() as _;
+            header.msg_hdr.msg_iov = message_slices.as_mut_ptr();
+            header.msg_hdr.msg_iovlen = message_slices.len() as _;
             if message.segment.is_some() {
                 header.msg_hdr.msg_control = control.0.as_mut_ptr().cast();
                 header.msg_hdr.msg_controllen = SEGMENT_SPACE as _;

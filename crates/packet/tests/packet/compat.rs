@@ -90,7 +90,8 @@ fn recv_batch_returns_packets_in_order_and_recycles_their_buffers() {
             while packets.len() < 3 {
                 packets.extend(receiver.recv_batch(SOON).unwrap());
             }
-            let seen: Vec<_> = packets.iter().map(|one| (one.data[0], one.truncated)).collect();
+            let seen: Vec<_> =
+                packets.iter().map(|packet| (packet.data[0], packet.truncated)).collect();
             assert_eq!(seen, [(0, false), (1, true), (2, false)]);
             assert!(packets.iter().all(|packet| packet.from == sender.local_addr().unwrap()));
             assert_eq!(packets[1].clone().data.as_ptr(), packets[1].data.as_ptr());

@@ -63,12 +63,12 @@ fn the_kernel_answers_our_packets_and_we_parse_its_answers() {
             .unwrap()
             .parse()
             .unwrap();
-        let us = "10.78.0.2".parse().unwrap();
-        let it = "10.78.0.1".parse().unwrap();
+        let test_ip = "10.78.0.2".parse().unwrap();
+        let kernel_ip = "10.78.0.1".parse().unwrap();
 
         // It answers our ping, which it does only if every checksum is right.
         let echo = Echo { reply: false, identifier: 7, sequence: 9 };
-        let ping = IcmpPacketBuilder::new(us, it, echo).unwrap().ethernet(US, kernel);
+        let ping = IcmpPacketBuilder::new(test_ip, kernel_ip, echo).unwrap().ethernet(US, kernel);
         write(&tap, &ping.build(b"straightway").unwrap());
         let answer = |frame: &Frame<'_>| match frame.transport {
             Transport::Icmp(icmp) => {
@@ -83,8 +83,10 @@ fn the_kernel_answers_our_packets_and_we_parse_its_answers() {
 
         // It puts our fragments together.
         let echo = Echo { reply: false, ..Echo { sequence: 10, ..echo } };
-        let ping =
-            IcmpPacketBuilder::new(us, it, echo).unwrap().dont_fragment(false).identification(1400);
+        let ping = IcmpPacketBuilder::new(test_ip, kernel_ip, echo)
+            .unwrap()
+            .dont_fragment(false)
+            .identification(1400);
         let packet = ping.build(&[3; 1400]).unwrap();
         let mut sent = 0;
         fragment_v4(&packet, 600, &mut bytes::BytesMut::new(), |fragment| {
