@@ -32,9 +32,9 @@ impl Peer {
     /// Sends messages together, their entries by reference. A long one goes in chunks.
     async fn send(&mut self, messages: Vec<Message>) -> Result<(), WireError> {
         let header = MessageHeader::new(MessageType::RaftMessage);
-        let most = DEFAULT_MAX_MESSAGE;
+        let max_len = DEFAULT_MAX_MESSAGE;
         for message in &messages {
-            let long = encode_raft_message(&mut self.out, &header, message, most as usize, 1)?;
+            let long = encode_raft_message(&mut self.out, &header, message, max_len as usize, 1)?;
             if let Some(mut long) = long {
                 while long.next_chunk(&mut self.out)? {
                     self.flush().await?;

@@ -50,16 +50,16 @@ impl Compressor {
             return None;
         }
         let uncompressed_len = u32::try_from(payload.len()).ok()?;
-        let most = payload.len() - payload.len().div_ceil(8);
+        let max_len = payload.len() - payload.len().div_ceil(8);
         let smaller = if let Some(zstd) = &mut self.zstd {
             // Compression stops when this room is full.
-            let mut smaller = Vec::with_capacity(most);
+            let mut smaller = Vec::with_capacity(max_len);
             zstd.compress_to_buffer(payload, &mut smaller).ok()?;
             smaller
         } else {
             lz4_flex::block::compress(payload)
         };
-        if smaller.len() > most {
+        if smaller.len() > max_len {
             return None;
         }
         header.compressed = Some(Compressed { codec: self.codec, uncompressed_len });

@@ -66,15 +66,15 @@ impl Gather {
         taken
     }
 
-    /// Uninitialised room to read the next bytes into, at most `most`.
-    pub(crate) fn spare(&mut self, most: usize) -> Limit<&mut Vec<u8>> {
+    /// Uninitialised room to read the next bytes into, at most `max_len`.
+    pub(crate) fn spare(&mut self, max_len: usize) -> Limit<&mut Vec<u8>> {
         if self.bytes.is_empty() {
             // The peer has only announced the length so far, so allocate no more than this.
-            let first = self.missing().min(most).min(FIRST_BYTES);
+            let first = self.missing().min(max_len).min(FIRST_BYTES);
             self.bytes.reserve_exact(first);
             return (&mut self.bytes).limit(first);
         }
-        let more = self.missing().min(most);
+        let more = self.missing().min(max_len);
         self.grow(more);
         (&mut self.bytes).limit(more)
     }

@@ -24,13 +24,13 @@ struct Table {
 #[derive(Debug, Clone)]
 pub struct Pending {
     table: Arc<Mutex<Table>>,
-    most: usize,
+    max_requests: usize,
 }
 
 impl Pending {
-    /// A table for at most `most` requests.
-    pub fn new(most: usize) -> Self {
-        Self { table: Arc::default(), most }
+    /// A table for at most `max_requests` requests.
+    pub fn new(max_requests: usize) -> Self {
+        Self { table: Arc::default(), max_requests }
     }
 
     /// Adds a request to the table. Call this before sending it.
@@ -39,7 +39,7 @@ impl Pending {
     /// [`WireError::Full`]; [`WireError::Invalid`] if a request with this id is already waiting.
     pub fn register(&self, id: RequestId) -> Result<PendingReply, WireError> {
         let mut table = self.lock();
-        if table.waiting.len() >= self.most {
+        if table.waiting.len() >= self.max_requests {
             return Err(WireError::Full { what: "the table of requests under way" });
         }
         if table.waiting.contains_key(&id) {

@@ -236,9 +236,9 @@ pub(crate) fn put_answer(out: &mut Segments, success: bool, payload: bool, error
     out.put_slice(error.as_bytes());
 }
 
-/// Truncates a text to `most` bytes, at a character boundary.
-pub(crate) fn shortened(text: &str, most: usize) -> &str {
-    text.get(..text.floor_char_boundary(most)).unwrap_or_default()
+/// Truncates a text to `max_len` bytes, at a character boundary.
+pub(crate) fn shortened(text: &str, max_len: usize) -> &str {
+    text.get(..text.floor_char_boundary(max_len)).unwrap_or_default()
 }
 
 fn text(what: &'static str, bytes: &[u8]) -> Result<(), WireError> {

@@ -154,24 +154,24 @@ impl Segments {
         }
     }
 
-    /// Moves the next `most` bytes into another list. Parts by reference stay so.
-    pub(crate) fn move_into(&mut self, from: &mut Cursor, out: &mut Self, mut most: usize) {
-        while most > 0 {
+    /// Moves the next `remaining` bytes into another list. Parts by reference stay so.
+    pub(crate) fn move_into(&mut self, from: &mut Cursor, out: &mut Self, mut remaining: usize) {
+        while remaining > 0 {
             let end = self.large.get(from.large).map_or(self.head.len(), |(at, _)| *at);
             let head = self.head.get(from.head..end).unwrap_or_default();
             if !head.is_empty() {
-                let head = head.get(..most).unwrap_or(head);
+                let head = head.get(..remaining).unwrap_or(head);
                 out.put_slice(head);
                 from.head += head.len();
-                most -= head.len();
+                remaining -= head.len();
                 continue;
             }
             let Some((_, part)) = self.large.get_mut(from.large) else { break };
-            let piece = part.split_to(part.len().min(most));
+            let piece = part.split_to(part.len().min(remaining));
             if part.is_empty() {
                 from.large += 1;
             }
-            most -= piece.len();
+            remaining -= piece.len();
             out.push_shared(piece);
         }
     }
@@ -260,7 +260,7 @@ impl Segments {
     }
 
     /// An upper bound for the number of parts in [`Segments::io_slices`].
-    pub(crate) fn most_slices(&self) -> usize {
+    pub(crate) fn max_slices(&self) -> usize {
         self.finished.len() + 2 * self.large.len() + 1
     }
 

@@ -32,14 +32,14 @@ pub struct StreamSource<R> {
 
 impl<R: AsyncRead + Unpin> Source for StreamSource<R> {
     async fn read(&mut self, into: &mut MessageParser) -> io::Result<bool> {
-        if let Some((place, most)) = into.place() {
-            return Ok(self.stream.read_buf(&mut place.spare(most)).await? > 0);
+        if let Some((place, max_len)) = into.place() {
+            return Ok(self.stream.read_buf(&mut place.spare(max_len)).await? > 0);
         }
         if self.buffer.capacity() < CHUNK_BYTES / 8 {
             self.buffer.reserve(CHUNK_BYTES);
         }
-        let most = if into.is_streaming() { FEW_BYTES } else { CHUNK_BYTES };
-        let read = self.stream.read_buf(&mut (&mut self.buffer).limit(most)).await?;
+        let max_len = if into.is_streaming() { FEW_BYTES } else { CHUNK_BYTES };
+        let read = self.stream.read_buf(&mut (&mut self.buffer).limit(max_len)).await?;
         into.feed(self.buffer.split().freeze());
         Ok(read > 0)
     }

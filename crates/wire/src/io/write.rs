@@ -95,7 +95,7 @@ async fn write_parts<W: AsyncWrite + Unpin>(
         }
         return within(Some(timeout), STEP, stream.flush()).await;
     }
-    let mut slices = Vec::with_capacity(out.most_slices());
+    let mut slices = Vec::with_capacity(out.max_slices());
     slices.extend(out.io_slices());
     write_all(stream, slices, timeout).await
 }
@@ -138,7 +138,7 @@ async fn write_all<'a, W: AsyncWrite + Unpin>(
     IoSlice::advance_slices(&mut left, 0);
     while !left.is_empty() {
         let written = match &*left {
-            [one] => within(Some(timeout), STEP, stream.write(one)).await?,
+            [slice] => within(Some(timeout), STEP, stream.write(slice)).await?,
             many if stream.is_write_vectored() => {
                 within(Some(timeout), STEP, stream.write_vectored(many)).await?
             }

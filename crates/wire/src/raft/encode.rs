@@ -40,13 +40,13 @@ pub fn serialize_raft_message_into(
     message: &Message,
     buffer: &mut impl WireBuffer,
 ) -> Result<(), WireError> {
-    let most = Most::of(message);
-    let len = checked(most.len())?;
+    let bound = Most::of(message);
+    let len = checked(bound.len())?;
     if buffer.spare() < len && buffer.spare() < message.wire_len() {
         buffer.make_room(len);
     }
     put(message, &mut Whole(buffer));
-    count_gathered(most.payloads);
+    count_gathered(bound.payloads);
     Ok(())
 }
 
@@ -77,23 +77,23 @@ pub fn serialize_raft_message_vectored<S: Sink + ?Sized>(
 /// `stream` is as for [`encode_message`](crate::encode_message).
 ///
 /// # Errors
-/// [`WireError::TooLarge`] if the message has more than `most` bytes. Nothing is written then.
+/// [`WireError::TooLarge`] if the message has more than `max_len` bytes. Nothing is written then.
 pub fn encode_raft_message(
     out: &mut Segments,
     header: &MessageHeader,
     message: &Message,
-    most: usize,
+    max_len: usize,
     stream: u32,
 ) -> Result<Option<ChunkWriter>, WireError> {
     let bound = Most::of(message).len();
     // Compute the exact length only if it matters.
-    if bound > most.min(out.threshold()) {
+    if bound > max_len.min(out.threshold()) {
         let len = message.wire_len();
-        if len > most {
+        if len > max_len {
             return Err(WireError::TooLarge {
                 what: "a Raft message",
                 len: len as u64,
-                limit: most as u64,
+                limit: max_len as u64,
             });
         }
         checked(len)?;
@@ -133,16 +133,16 @@ struct Most {
 
 impl Most {
     fn of(message: &Message) -> Self {
-        let mut most = Self { heads: MESSAGE, payloads: message.context.len() };
+        let mut bound = Self { heads: MESSAGE, payloads: message.context.len() };
         for entry in &message.entries {
-            most.heads += ENTRY;
-            most.payloads += entry.data.len() + entry.context.len();
+            bound.heads += ENTRY;
+            bound.payloads += entry.data.len() + entry.context.len();
         }
         if let Some(snapshot) = message.snapshot.as_ref() {
-            most.heads += nested_len(snapshot.wire_len()) - snapshot.data.len();
-            most.payloads += snapshot.data.len();
+            bound.heads += nested_len(snapshot.wire_len()) - snapshot.data.len();
+            bound.payloads += snapshot.data.len();
         }
-        most
+        bound
     }
 
     fn len(&self) -> usize {

@@ -21,8 +21,8 @@ def frame(kind, payload=b"", request_id=b"", fields=(), flags=0, with_sum=True):
     flags |= (1 if request_id else 0) | (8 if with_sum else 0)
     sums = crc32c(payload) if with_sum else 0
 
-    def header(own):
-        fixed = struct.pack("<BBBBIII", 0x53, 16 + len(tail), kind, flags, len(payload), own, sums)
+    def header(header_sum):
+        fixed = struct.pack("<BBBBIII", 0x53, 16 + len(tail), kind, flags, len(payload), header_sum, sums)
         return fixed + tail
 
     return header(crc32c(header(0))) + payload

@@ -36,9 +36,9 @@ pub fn any_header() -> impl Strategy<Value = MessageHeader> {
         })
 }
 
-/// Any frame with a payload of up to `most` bytes.
-pub fn any_frame(most: usize) -> impl Strategy<Value = Frame> {
-    (any_header(), prop::collection::vec(any::<u8>(), 0..=most))
+/// Any frame with a payload of up to `max_len` bytes.
+pub fn any_frame(max_len: usize) -> impl Strategy<Value = Frame> {
+    (any_header(), prop::collection::vec(any::<u8>(), 0..=max_len))
         .prop_map(|(header, payload)| Frame { header, payload: payload.into() })
 }
 

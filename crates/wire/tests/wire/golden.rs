@@ -30,7 +30,7 @@ fn read(name: &str) -> Vec<Frame> {
     messages
 }
 
-fn one(name: &str, write: impl FnOnce(&mut Segments) -> Result<(), WireError>) -> Frame {
+fn single_message(name: &str, write: impl FnOnce(&mut Segments) -> Result<(), WireError>) -> Frame {
     let mut messages = same(name, write);
     assert_eq!(messages.len(), 1, "{name}");
     messages.remove(0)
@@ -39,7 +39,7 @@ fn one(name: &str, write: impl FnOnce(&mut Segments) -> Result<(), WireError>) -
 /// A frame that comes back as it was written, but for length and sum.
 fn frame(name: &str, header: MessageHeader, payload: &'static [u8]) {
     let payload = Bytes::from_static(payload);
-    let back = one(name, |out| encode_frame(out, &header, payload.clone()));
+    let back = single_message(name, |out| encode_frame(out, &header, payload.clone()));
     let len = back.header.payload_len;
     let sum = back.header.payload_crc;
     assert_eq!(sum.is_some(), header.payload_crc.is_some());
@@ -68,19 +68,19 @@ fn plain_frames() {
 fn calls_and_answers() {
     let header =
         MessageHeader::new(MessageType::Request).with_request_id(ID).with_deadline_ms(1500);
-    let request = one("request", |out| {
+    let request = single_message("request", |out| {
         encode_request(out, &header, "catalogue", "propose", Bytes::from_static(b"arguments"))
     });
     let request = RpcRequestView::decode(request.payload).expect("sound");
     assert_eq!((request.service(), request.method()), ("catalogue", "propose"));
     assert_eq!(request.payload(), "arguments");
     let ok = RpcReply::Ok(Bytes::from_static(b"result"));
-    let response = one("response", |out| encode_response(out, ID, ok));
+    let response = single_message("response", |out| encode_response(out, ID, ok));
     let response = RpcResponseView::decode(response.payload).expect("sound");
     assert_eq!((response.success(), response.error()), (true, None));
     assert_eq!(response.payload().expect("a result"), "result");
     let not = RpcReply::Err("not leader".to_owned());
-    let response = one("response_error", |out| encode_response(out, ID, not));
+    let response = single_message("response_error", |out| encode_response(out, ID, not));
     let response = RpcResponseView::decode(response.payload).expect("sound");
     assert_eq!((response.success(), response.error()), (false, Some("not leader")));
     assert_eq!(response.payload(), None);
@@ -97,15 +97,15 @@ fn hello_and_notices() {
         boot: 9,
         max_message: 16 << 20,
     };
-    let back = one("hello", |out| encode_hello(out, &hello));
+    let back = single_message("hello", |out| encode_hello(out, &hello));
     assert_eq!(Hello::decode(&back.payload).expect("sound"), hello);
     let later = read("later").remove(0);
     assert_eq!(later.payload.len(), 68);
     assert_eq!(Hello::decode(&later.payload).expect("the known fields"), hello);
-    let close = one("close", |out| encode_close(out, 65, "not a member"));
+    let close = single_message("close", |out| encode_close(out, 65, "not a member"));
     let expected = Notice { code: 65, text: "not a member".to_owned() };
     assert_eq!(Notice::decode(&close.payload).expect("sound"), expected);
-    let error = one("error", |out| encode_error(out, Some(ID), 2, "cut off"));
+    let error = single_message("error", |out| encode_error(out, Some(ID), 2, "cut off"));
     assert_eq!(error.header.request_id, Some(ID));
 }
 
@@ -118,7 +118,7 @@ fn chunked_messages() {
         let header = MessageHeader { stream, request_id, ..MessageHeader::new(msg_type) };
         encode_frame(out, &header, Bytes::from_static(payload.as_bytes()))
     };
-    let message = one("chunked", |out| {
+    let message = single_message("chunked", |out| {
         let role = StreamRole::Begin { msg_type: MessageType::RaftMessage, total: 11 };
         part(out, MessageType::StreamBegin, 0, role, "")?;
         part(out, MessageType::StreamChunk, 1, StreamRole::Chunk, "hello ")?;

@@ -126,8 +126,8 @@ async fn calls_and_answers_of_more_than_64_kib_arrive() {
     assert_eq!(reply.await.expect("answered").payload().expect("a result"), arguments);
 
     let header = MessageHeader::new(MessageType::Request);
-    let most = Bytes::from(vec![0; MAX_MAX_MESSAGE as usize]);
-    let refused = encode_request(&mut near.out, &header, "test", "echo", most);
+    let largest = Bytes::from(vec![0; MAX_MAX_MESSAGE as usize]);
+    let refused = encode_request(&mut near.out, &header, "test", "echo", largest);
     assert!(matches!(refused, Err(WireError::TooLarge { .. })), "{refused:?}");
     assert!(near.out.is_empty(), "nothing of it is left");
 }
@@ -197,7 +197,7 @@ fn hello_and_close_are_reported() {
     let mut side = Side::new();
     let hello = Hello { raft_id: 5, features: 1 << 60, ..Hello::default() };
     let (_, event) = side.handle(written(|out| encode_hello(out, &hello)));
-    assert!(matches!(event, Ok(Some(Event::Hello(told))) if told == hello));
+    assert!(matches!(event, Ok(Some(Event::Hello(received))) if received == hello));
     let (_, event) = side.handle(written(|out| encode_close(out, 65, "not a member")));
     let expected = Notice { code: 65, text: "not a member".to_owned() };
     assert!(matches!(event, Ok(Some(Event::Closed(notice))) if notice == expected));

@@ -224,7 +224,7 @@ async fn the_timeout_of_a_message_starts_at_its_first_byte() {
     let chunk = 33 + 26 + CHUNK_BYTES;
     let cases =
         [(&short[..100], &b"x"[..], 2), (&long[..30_000], b"x", 3), (&long[..chunk], &alive, 5)];
-    for (begun, now_and_then, most) in cases {
+    for (begun, now_and_then, timeout_secs) in cases {
         let (mut near, far) = duplex(1 << 20);
         let drip = async {
             near.write_all(begun).await.expect("room");
@@ -249,7 +249,7 @@ async fn the_timeout_of_a_message_starts_at_its_first_byte() {
             never = drip => never,
         };
         assert!(matches!(late, Err(WireError::Timeout { .. })), "{late:?}");
-        assert_eq!(started.elapsed().as_secs(), most);
+        assert_eq!(started.elapsed().as_secs(), timeout_secs);
     }
 }
 

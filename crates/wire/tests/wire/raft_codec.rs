@@ -62,7 +62,7 @@ proptest! {
         const TRANSITIONS: [ConfChangeTransition; 3] = [ConfChangeTransition::Auto, ConfChangeTransition::Implicit, ConfChangeTransition::Explicit];
         let [term, vote, commit] = numbers;
         let hard = HardState { term, vote, commit, ..HardState::default() };
-        let one = ConfChange { change_type: TYPES[transition], node_id: vote, id: term, context: context.clone(), ..ConfChange::default() };
+        let v1_change = ConfChange { change_type: TYPES[transition], node_id: vote, id: term, context: context.clone(), ..ConfChange::default() };
         let changes: Vec<_> = changes.into_iter().map(|(kind, node_id)| ConfChangeSingle { change_type: TYPES[kind], node_id, ..ConfChangeSingle::default() }).collect();
         let several = ConfChangeV2 { transition: TRANSITIONS[transition], changes: changes.into(), context, ..ConfChangeV2::default() };
         macro_rules! same {
@@ -76,13 +76,13 @@ proptest! {
         same!(snapshot, encode_snapshot, decode_snapshot);
         same!(state, encode_conf_state, decode_conf_state);
         same!(hard, encode_hard_state, decode_hard_state);
-        let older = decode_conf_change(EntryType::EntryConfChange, &encode_conf_change_v1(&one)).expect("sound");
-        prop_assert_eq!(&older.changes[0].node_id, &one.node_id);
-        prop_assert_eq!(older.changes[0].change_type, one.change_type);
-        prop_assert_eq!(&older.context, &one.context);
+        let older = decode_conf_change(EntryType::EntryConfChange, &encode_conf_change_v1(&v1_change)).expect("sound");
+        prop_assert_eq!(&older.changes[0].node_id, &v1_change.node_id);
+        prop_assert_eq!(older.changes[0].change_type, v1_change.change_type);
+        prop_assert_eq!(&older.context, &v1_change.context);
         let newer = decode_conf_change(EntryType::EntryConfChangeV2, &encode_conf_change_v2(&several)).expect("sound");
         prop_assert_eq!(&newer, &several);
-        same!(one, encode_conf_change_v1, decode_conf_change_v1);
+        same!(v1_change, encode_conf_change_v1, decode_conf_change_v1);
         same!(several, encode_conf_change_v2, decode_conf_change_v2);
     }
 
@@ -230,15 +230,15 @@ fn values_of_another_type_are_refused() {
 #[test]
 fn counts_are_limited() {
     let entry = [0x3a, 2, 0x18, 1];
-    let most = [&[0x08, 3], entry.repeat(MAX_ENTRIES).as_slice()].concat();
-    assert_eq!(fast(&most).expect("sound").entries.len(), MAX_ENTRIES);
-    assert!(refused(&[most.as_slice(), &entry].concat()).contains("more entries"));
+    let largest = [&[0x08, 3], entry.repeat(MAX_ENTRIES).as_slice()].concat();
+    assert_eq!(fast(&largest).expect("sound").entries.len(), MAX_ENTRIES);
+    assert!(refused(&[largest.as_slice(), &entry].concat()).contains("more entries"));
     // The same, with other fields between the entries.
     let apart = [0x08, 3, 0x3a, 2, 0x18, 1].repeat(MAX_ENTRIES + 1);
     assert!(refused(&apart).contains("more entries"));
     // A message that takes more memory decoded than encoded.
-    assert_eq!(memory_of(&most), most.len() + MAX_ENTRIES * size_of::<Entry>());
-    assert_eq!(memory_of(&most[..9]), 9 + size_of::<Entry>(), "as far as it goes");
+    assert_eq!(memory_of(&largest), largest.len() + MAX_ENTRIES * size_of::<Entry>());
+    assert_eq!(memory_of(&largest[..9]), 9 + size_of::<Entry>(), "as far as it goes");
     assert!(refused(&[0x08, 3, 0x3a, 0]).contains("says nothing"));
     assert!(refused(&[0x08, 3, 0x3a, 2, 0x28, 1]).contains("says nothing"));
     let read = [&[0x08, 15], entry.repeat(2).as_slice()].concat();
