@@ -3,9 +3,9 @@ use bytes::Bytes;
 
 use crate::error::BufferError;
 use crate::pooled::PooledBuffer;
-use crate::raw::block::{AppendBlock, Prefix};
-use crate::raw::buf_mut::{Fill, fixed_buf_mut};
-use crate::store::Store;
+use crate::raw::block::{AppendBlock, FilledPrefix};
+use crate::raw::buf_mut::{FixedBuffer, fixed_buf_mut};
+use crate::store::BlockStore;
 use crate::write::fixed_write;
 
 /// A pooled buffer that only grows at its end, so its filled bytes can be shared at any time. Readers get each piece from a socket at
@@ -30,7 +30,7 @@ use crate::write::fixed_write;
 /// ```
 #[derive(Debug)]
 pub struct AppendBuffer {
-    block: AppendBlock<Store>,
+    block: AppendBlock<BlockStore>,
     /// The headroom of the buffer that it was made from.
     start: usize,
 }
@@ -78,7 +78,7 @@ impl From<PooledBuffer> for AppendBuffer {
     }
 }
 
-impl Fill for AppendBuffer {
+impl FixedBuffer for AppendBuffer {
     #[inline]
     fn spare_len(&self) -> usize {
         self.block.unfilled_len()
@@ -99,7 +99,7 @@ fixed_buf_mut!(AppendBuffer);
 fixed_write!(AppendBuffer);
 
 struct Filled {
-    prefix: Prefix<Store>,
+    prefix: FilledPrefix<BlockStore>,
     start: usize,
 }
 

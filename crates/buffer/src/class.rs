@@ -3,7 +3,7 @@ use crate::error::BufferError;
 
 /// The sizes of the buffers that a pool keeps, smallest first, and the memory that a block of each takes.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Classes {
+pub(crate) struct SizeClasses {
     sizes: Box<[usize]>,
     align: usize,
 }
@@ -14,7 +14,7 @@ const HEADER: usize = 16;
 /// Blocks of at least this many lines take an odd number of them.
 const SPREAD_LINES: usize = 8;
 
-impl Classes {
+impl SizeClasses {
     pub(crate) fn new(mut sizes: Vec<usize>, align: usize) -> Result<Self, BufferError> {
         sizes.retain(|size| *size > 0);
         sizes.sort_unstable();
@@ -66,25 +66,25 @@ mod tests {
 
     #[test]
     fn a_length_finds_the_smallest_class_that_holds_it() {
-        let classes = Classes::new(vec![1500, 256, 512, 256, 0], 64).expect("classes");
+        let classes = SizeClasses::new(vec![1500, 256, 512, 256, 0], 64).expect("classes");
         assert_eq!(classes.sizes(), [256, 512, 1500]);
         for (len, class) in [(0, Some(0)), (256, Some(0)), (257, Some(1)), (1500, Some(2))] {
             assert_eq!(classes.for_len(len), class, "{len}");
         }
         assert_eq!(classes.for_len(1501), None);
-        assert_eq!(Classes::new(vec![0], 64), Err(BufferError::NoClasses));
-        assert_eq!(Classes::new(vec![1], 48), Err(BufferError::BadAlignment { align: 48 }));
+        assert_eq!(SizeClasses::new(vec![0], 64), Err(BufferError::NoClasses));
+        assert_eq!(SizeClasses::new(vec![1], 48), Err(BufferError::BadAlignment { align: 48 }));
     }
 
     #[test]
     fn packets_lie_an_odd_number_of_lines_apart_small_ones_close_and_pages_on_pages() {
-        let packets = Classes::new(vec![1500], 64).expect("classes");
+        let packets = SizeClasses::new(vec![1500], 64).expect("classes");
         assert_eq!((packets.bytes_for(1), packets.bytes_for(240)), (Some(48), Some(240)));
         for len in [512, 1500, 2048, 4096, 9000, 65_536] {
             let bytes = packets.bytes_for(len).expect("some");
             assert!(bytes >= len && ((bytes + HEADER) / LINE) % 2 == 1, "{len}: {bytes}");
         }
-        let pages = Classes::new(vec![4096], 4096).expect("classes");
+        let pages = SizeClasses::new(vec![4096], 4096).expect("classes");
         assert_eq!(pages.bytes_for(4096), Some(4096));
         assert_eq!(pages.bytes_for(4097), Some(8192));
         assert_eq!(pages.bytes_for(usize::MAX), None);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use crate::copy::{Reason, copy_counted};
 use crate::error::BufferError;
 use crate::pooled::PooledBuffer;
-use crate::raw::buf_mut::{Fill, fixed_buf_mut};
+use crate::raw::buf_mut::{FixedBuffer, fixed_buf_mut};
 use crate::shared::SharedPacket;
 
 /// A buffer of an exact size with one position for writing and one for reading.
@@ -147,7 +147,7 @@ impl io::Read for ZeroCopyBuffer {
     }
 }
 
-impl Fill for ZeroCopyBuffer {
+impl FixedBuffer for ZeroCopyBuffer {
     #[inline]
     fn spare_len(&self) -> usize {
         self.remaining()

@@ -7,7 +7,7 @@ use std::mem::ManuallyDrop;
 use std::ptr;
 
 use crate::stats::{ClassCounts, add_unshared};
-use crate::store::{IdleBlock, Store};
+use crate::store::{BlockStore, IdleBlock};
 use crate::sync::{Arc, with};
 
 thread_local! {
@@ -25,7 +25,7 @@ pub(crate) struct NoCache;
 
 /// One thread's cache for one pool. It keeps the pool's store alive.
 struct Cache {
-    pool: Arc<Store>,
+    pool: Arc<BlockStore>,
     /// By class.
     magazines: Box<[Magazine]>,
 }
@@ -41,7 +41,7 @@ struct Magazine {
 /// Takes an idle block for `len` bytes from this thread's cache, if it has one of the smallest class that holds them.
 /// Nearly all buffers are acquired here, so this is short and calls no other function.
 #[inline]
-pub(crate) fn take(pool: &Arc<Store>, len: usize) -> Option<IdleBlock> {
+pub(crate) fn take(pool: &Arc<BlockStore>, len: usize) -> Option<IdleBlock> {
     let taken = CACHES.try_with(|caches| {
         let mut caches = caches.try_borrow_mut().ok()?;
         let cache = caches.iter_mut().find(|cache| Arc::ptr_eq(&cache.pool, pool))?;
@@ -53,7 +53,7 @@ pub(crate) fn take(pool: &Arc<Store>, len: usize) -> Option<IdleBlock> {
 /// Fills this thread's cache from the shared store, and takes a block from it. Creates the cache if there is none.
 /// `Ok(None)`: the store is empty too.
 #[cold]
-pub(crate) fn refill(pool: &Arc<Store>, class: usize) -> Result<Option<IdleBlock>, NoCache> {
+pub(crate) fn refill(pool: &Arc<BlockStore>, class: usize) -> Result<Option<IdleBlock>, NoCache> {
     if !pool.is_cached() {
         return Err(NoCache);
     }
@@ -102,7 +102,7 @@ pub(crate) fn put(block: IdleBlock) -> Result<(), IdleBlock> {
 
 /// As [`put`], but makes room if there is none. The block is wiped already if the pool asks for that.
 #[cold]
-pub(crate) fn put_with_care(pool: &Arc<Store>, block: IdleBlock) -> Result<(), IdleBlock> {
+pub(crate) fn put_with_care(pool: &Arc<BlockStore>, block: IdleBlock) -> Result<(), IdleBlock> {
     let mut block = Some(block);
     let put = CACHES.try_with(|caches| {
         let mut caches = caches.try_borrow_mut().ok()?;
@@ -126,7 +126,7 @@ pub(crate) fn put_with_care(pool: &Arc<Store>, block: IdleBlock) -> Result<(), I
 }
 
 /// Empties this thread's cache for a pool into the shared store.
-pub(crate) fn flush(pool: &Arc<Store>) {
+pub(crate) fn flush(pool: &Arc<BlockStore>) {
     let flushed = CACHES.try_with(|caches| {
         if let Ok(mut caches) = caches.try_borrow_mut() {
             caches.retain(|cache| !Arc::ptr_eq(&cache.pool, pool) && !cache.pool.is_closed());
@@ -146,7 +146,7 @@ impl Drop for End {
 
 impl Cache {
     /// `None`: the caches of other threads take all bytes that the pool allows for caches.
-    fn new(pool: &Arc<Store>) -> Option<Self> {
+    fn new(pool: &Arc<BlockStore>) -> Option<Self> {
         if !pool.lease() {
             return None;
         }
@@ -192,7 +192,7 @@ impl Magazine {
     }
 
     /// Moves the older half of the blocks to the shared store.
-    fn spill(&mut self, pool: &Store) {
+    fn spill(&mut self, pool: &BlockStore) {
         // The newer half stays, because it may still be in the processor's cache.
         for spilled in self.blocks.drain(..self.room.div_ceil(2)) {
             add_unshared(&self.counts.spilled, 1);

@@ -8,10 +8,10 @@ use crate::error::BufferError;
 #[cfg(not(loom))]
 use crate::local;
 use crate::pooled::PooledBuffer;
-use crate::raw::block::{Home, NO_CLASS};
+use crate::raw::block::{HomePool, NO_CLASS};
 use crate::raw::slab::Slab;
 use crate::stats::PoolStats;
-use crate::store::{IdleBlock, Request, Store};
+use crate::store::{AcquireMode, BlockStore, IdleBlock};
 use crate::sync::Arc;
 use crate::watch::LeakReport;
 
@@ -38,7 +38,7 @@ pub struct BufferPool(Arc<Handle>);
 
 /// Shared by the clones of a pool. The pool closes when the last clone is dropped, even if buffers are still in use.
 #[derive(Debug)]
-struct Handle(Arc<Store>);
+struct Handle(Arc<BlockStore>);
 
 impl BufferPool {
     /// An empty pool.
@@ -46,7 +46,7 @@ impl BufferPool {
     /// # Errors
     /// [`BufferError::NoClasses`], [`BufferError::BadAlignment`].
     pub fn new(config: PoolConfig) -> Result<Self, BufferError> {
-        Ok(Self(Arc::new(Handle(Arc::new(Store::new(config)?)))))
+        Ok(Self(Arc::new(Handle(Arc::new(BlockStore::new(config)?)))))
     }
 
     /// A pool of buffers of `len` bytes, aligned for `O_DIRECT`. It keeps the first `count` of them, which lie in huge pages if the system
@@ -59,7 +59,7 @@ impl BufferPool {
     ) -> Result<Self, BufferError> {
         let bytes = len.checked_next_multiple_of(4096).and_then(|len| len.checked_mul(count));
         let max_bytes_held = bytes.ok_or(BufferError::OutOfMemory { len })?;
-        let mut store = Store::new(PoolConfig {
+        let mut store = BlockStore::new(PoolConfig {
             name,
             classes: vec![len],
             max_bytes_held,
@@ -82,7 +82,7 @@ impl BufferPool {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn acquire(&self, len: usize) -> Result<PooledBuffer, BufferError> {
-        self.lend(len, Request::Acquire)
+        self.lend(len, AcquireMode::Acquire)
     }
 
     /// As [`Self::acquire`], but fails where that would wait. It is for a caller that holds a buffer of this pool, and might wait for itself.
@@ -92,7 +92,7 @@ impl BufferPool {
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
     pub fn try_acquire(&self, len: usize) -> Result<PooledBuffer, BufferError> {
-        self.lend(len, Request::TryAcquire)
+        self.lend(len, AcquireMode::TryAcquire)
     }
 
     /// As [`Self::try_acquire`], for a buffer that is filled by [`PooledBuffer::append_reserved`]. Above the largest class,
@@ -101,12 +101,12 @@ impl BufferPool {
     #[cfg_attr(debug_assertions, track_caller)]
     pub fn try_reserve(&self, len: usize, slack: usize) -> Result<PooledBuffer, BufferError> {
         let has_class = self.store().classes.for_len(len).is_some();
-        self.lend(if has_class { len } else { len.saturating_add(slack) }, Request::TryReserve)
+        self.lend(if has_class { len } else { len.saturating_add(slack) }, AcquireMode::TryReserve)
     }
 
     #[cfg_attr(debug_assertions, track_caller)]
     #[inline]
-    fn lend(&self, len: usize, request: Request) -> Result<PooledBuffer, BufferError> {
+    fn lend(&self, len: usize, request: AcquireMode) -> Result<PooledBuffer, BufferError> {
         let store = &self.0.0;
         let block = match local::take(store, len) {
             Some(block) => block,
@@ -128,7 +128,7 @@ impl BufferPool {
     }
 
     /// The store behind the pool.
-    pub(crate) fn store(&self) -> &Store {
+    pub(crate) fn store(&self) -> &BlockStore {
         &self.0.0
     }
 
@@ -162,21 +162,25 @@ impl Drop for Handle {
 
 /// An idle block from the shared store, or a new one.
 #[cold]
-fn find(store: &Arc<Store>, len: usize, request: Request) -> Result<IdleBlock, BufferError> {
+fn find(
+    store: &Arc<BlockStore>,
+    len: usize,
+    request: AcquireMode,
+) -> Result<IdleBlock, BufferError> {
     let Some(class) = store.classes.for_len(len) else {
-        return Store::create(store, len, NO_CLASS, request);
+        return BlockStore::create(store, len, NO_CLASS, request);
     };
     let idle =
         if let Ok(block) = local::refill(store, class) { block } else { store.take_shared(class) };
     match idle {
         Some(block) => Ok(block),
-        None => Store::create(store, store.classes.size(class), class, request),
+        None => BlockStore::create(store, store.classes.size(class), class, request),
     }
 }
 
 /// A returned block goes to the thread's cache, to the shared store, or to the system. Nearly all go to the cache, so the
 /// other ways share one call at the end.
-impl Home for Store {
+impl HomePool for BlockStore {
     fn give_back(block: IdleBlock) {
         if let Some(pool) = block.pool() {
             pool.watch.back(&block);
@@ -202,15 +206,15 @@ fn give_back_further(mut block: IdleBlock) {
 /// Under loom there are no caches per thread: the models cover the shared store and the blocks.
 #[cfg(loom)]
 mod local {
-    use super::{Arc, IdleBlock, Store};
+    use super::{Arc, BlockStore, IdleBlock};
 
     pub(super) struct NoCache;
 
-    pub(super) fn take(_: &Arc<Store>, _: usize) -> Option<IdleBlock> {
+    pub(super) fn take(_: &Arc<BlockStore>, _: usize) -> Option<IdleBlock> {
         None
     }
 
-    pub(super) fn refill(_: &Arc<Store>, _: usize) -> Result<Option<IdleBlock>, NoCache> {
+    pub(super) fn refill(_: &Arc<BlockStore>, _: usize) -> Result<Option<IdleBlock>, NoCache> {
         Err(NoCache)
     }
 
@@ -218,11 +222,11 @@ mod local {
         Err(block)
     }
 
-    pub(super) fn put_with_care(_: &Arc<Store>, block: IdleBlock) -> Result<(), IdleBlock> {
+    pub(super) fn put_with_care(_: &Arc<BlockStore>, block: IdleBlock) -> Result<(), IdleBlock> {
         Err(block)
     }
 
-    pub(super) fn flush(_: &Arc<Store>) {}
+    pub(super) fn flush(_: &Arc<BlockStore>) {}
 }
 
 #[cfg(all(test, not(loom)))]

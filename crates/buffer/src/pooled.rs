@@ -5,7 +5,7 @@ use bytes::Bytes;
 
 use crate::copy::{Reason, copy_counted};
 use crate::error::BufferError;
-use crate::raw::buf_mut::{Fill, fixed_buf_mut};
+use crate::raw::buf_mut::{FixedBuffer, fixed_buf_mut};
 use crate::store::UniqueBlock;
 use crate::write::fixed_write;
 
@@ -158,7 +158,7 @@ impl AsRef<[u8]> for PooledBuffer {
     }
 }
 
-impl Fill for PooledBuffer {
+impl FixedBuffer for PooledBuffer {
     #[inline]
     fn spare_len(&self) -> usize {
         self.remaining()

@@ -2,7 +2,7 @@
 use std::ops::{Deref, DerefMut};
 
 use crate::error::BufferError;
-use crate::raw::buf_mut::{Fill, fixed_buf_mut};
+use crate::raw::buf_mut::{FixedBuffer, fixed_buf_mut};
 use crate::write::fixed_write;
 
 /// Up to `N` bytes (256 by default) without any allocation.
@@ -91,7 +91,7 @@ impl<const N: usize> AsRef<[u8]> for StackBuffer<N> {
     }
 }
 
-impl<const N: usize> Fill for StackBuffer<N> {
+impl<const N: usize> FixedBuffer for StackBuffer<N> {
     #[inline]
     fn spare_len(&self) -> usize {
         N - self.len

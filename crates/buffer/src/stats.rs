@@ -49,7 +49,7 @@ impl PoolStats {
 
 /// Counts that all threads write: for buffers that bypass the threads' caches, and for threads that have ended.
 #[derive(Debug, Default)]
-pub(crate) struct Counts {
+pub(crate) struct SharedCounts {
     pub(crate) hits: AtomicU64,
     pub(crate) misses: AtomicU64,
     pub(crate) returns: AtomicU64,
@@ -78,7 +78,7 @@ fn read(counter: &AtomicU64) -> u64 {
     counter.load(Ordering::Relaxed)
 }
 
-impl Counts {
+impl SharedCounts {
     pub(crate) fn add_to(&self, stats: &mut PoolStats) {
         stats.hits += read(&self.hits);
         stats.misses += read(&self.misses);

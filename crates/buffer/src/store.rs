@@ -2,30 +2,30 @@
 //!
 //! Memory is counted when it is allocated and freed, idle memory when it enters or leaves the store. So both limits hold at
 //! every moment. They cover the memory of the buffers, but not the record of 64 bytes beside each, nor the allocator's headers.
-use crate::class::Classes;
+use crate::class::SizeClasses;
 use crate::config::{Exhaustion, PoolConfig};
 use crate::error::BufferError;
 use crate::raw::block::{self, NO_CLASS};
 use crate::raw::slab::Slab;
-use crate::stats::{ClassCounts, Counts, PoolStats, add};
+use crate::stats::{ClassCounts, PoolStats, SharedCounts, add};
 use crate::sync::{Arc, AtomicBool, AtomicU64, Mutex, Ordering, with};
 #[cfg(not(loom))]
-use crate::waiting::Waiting;
-use crate::watch::Watch;
+use crate::waiting::WaitQueue;
+use crate::watch::LeakTracker;
 
 /// A block of a pool that no buffer uses.
-pub(crate) type IdleBlock = block::IdleBlock<Store>;
+pub(crate) type IdleBlock = block::IdleBlock<BlockStore>;
 /// A block with one owner, which may write.
-pub(crate) type UniqueBlock = block::UniqueBlock<Store>;
+pub(crate) type UniqueBlock = block::UniqueBlock<BlockStore>;
 /// A block with any number of readers.
-pub(crate) type SharedBlock = block::SharedBlock<Store>;
+pub(crate) type SharedBlock = block::SharedBlock<BlockStore>;
 
 /// Bytes of one class that a thread may keep.
 const CACHED_CLASS_BYTES: usize = 256 << 10;
 
 /// The call that asks for a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Request {
+pub(crate) enum AcquireMode {
     /// It may wait for one.
     Acquire,
     TryAcquire,
@@ -35,9 +35,9 @@ pub(crate) enum Request {
 
 /// Idle blocks by class, limits and counts. The pool, its buffers and the threads' caches share it.
 #[derive(Debug)]
-pub(crate) struct Store {
+pub(crate) struct BlockStore {
     pub(crate) config: PoolConfig,
-    pub(crate) classes: Classes,
+    pub(crate) classes: SizeClasses,
     /// The memory of the first blocks. A store that has it keeps no other blocks.
     pub(crate) slab: Option<std::sync::Arc<Slab>>,
     idle: Box<[Mutex<Vec<IdleBlock>>]>,
@@ -52,7 +52,7 @@ pub(crate) struct Store {
     allocated: AtomicU64,
     high_water: AtomicU64,
     /// Counts of threads without a cache, and of those that have ended.
-    pub(crate) common: Counts,
+    pub(crate) common: SharedCounts,
     /// Blocks that exist.
     blocks: AtomicU64,
     /// Counts of each class in each thread's cache.
@@ -60,17 +60,17 @@ pub(crate) struct Store {
     closed: AtomicBool,
     /// Whether returned blocks need more than a place in a cache, because they must be wiped or the pool is closed.
     careful: AtomicBool,
-    waiting: Waiting,
-    pub(crate) watch: Watch,
+    waiting: WaitQueue,
+    pub(crate) watch: LeakTracker,
 }
 
-impl Store {
+impl BlockStore {
     /// An empty store.
     ///
     /// # Errors
     /// [`BufferError::NoClasses`], [`BufferError::BadAlignment`].
     pub(crate) fn new(config: PoolConfig) -> Result<Self, BufferError> {
-        let classes = Classes::new(config.classes.clone(), config.align)?;
+        let classes = SizeClasses::new(config.classes.clone(), config.align)?;
         let counter = || AtomicU64::new(0);
         let mut store = Self {
             careful: AtomicBool::new(config.wipe),
@@ -85,11 +85,11 @@ impl Store {
             existing: counter(),
             blocks: counter(),
             high_water: counter(),
-            common: Counts::default(),
+            common: SharedCounts::default(),
             threads: Mutex::new(Vec::new()),
             closed: AtomicBool::new(false),
-            waiting: Waiting::default(),
-            watch: Watch::default(),
+            waiting: WaitQueue::default(),
+            watch: LeakTracker::default(),
         };
         if store.config.exhaustion == Exhaustion::Allocate && store.config.thread_cache > 0 {
             let half = store.config.max_bytes_held / 2;
@@ -165,7 +165,7 @@ impl Store {
         store: &Arc<Self>,
         capacity: usize,
         class: usize,
-        request: Request,
+        request: AcquireMode,
     ) -> Result<IdleBlock, BufferError> {
         let no_memory = BufferError::OutOfMemory { len: capacity };
         let bytes = store.classes.bytes_for(capacity).ok_or(no_memory)?;
@@ -183,7 +183,7 @@ impl Store {
                 Exhaustion::Fail => return Err(store.exhausted()),
                 // Waiting is pointless if the limit can never admit this many bytes.
                 Exhaustion::Wait(_)
-                    if request != Request::Acquire || bytes > store.config.max_bytes =>
+                    if request != AcquireMode::Acquire || bytes > store.config.max_bytes =>
                 {
                     return Err(store.exhausted());
                 }
@@ -196,7 +196,7 @@ impl Store {
         }
         let align = store.classes.align();
         let usable = match (class, request) {
-            (NO_CLASS, Request::TryReserve) => 0,
+            (NO_CLASS, AcquireMode::TryReserve) => 0,
             // A buffer without a class may use the rounded-up size.
             (NO_CLASS, _) => bytes,
             _ => capacity,
@@ -405,8 +405,8 @@ impl Store {
 
 #[cfg(loom)]
 #[derive(Debug, Default)]
-struct Waiting;
+struct WaitQueue;
 #[cfg(loom)]
-impl Waiting {
+impl WaitQueue {
     fn wake(&self) {}
 }

@@ -29,13 +29,13 @@ pub(crate) fn with<T, R>(mutex: &Mutex<T>, act: impl FnOnce(&mut T) -> R) -> R {
 /// Stands for a block's bytes under loom, which cannot watch raw memory. If a read and a write could happen at the same
 /// time, the model fails. Without loom it does nothing.
 #[derive(Debug, Default)]
-pub(crate) struct Witness {
+pub(crate) struct RaceDetector {
     #[cfg(loom)]
     cell: loom::cell::UnsafeCell<()>,
 }
 
 #[cfg_attr(not(loom), expect(clippy::unused_self, reason = "it has a field under loom only"))]
-impl Witness {
+impl RaceDetector {
     pub(crate) fn read(&self) {
         #[cfg(loom)]
         self.cell.with(|_| ());

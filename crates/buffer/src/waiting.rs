@@ -6,13 +6,13 @@ use parking_lot::{Condvar, Mutex};
 use crate::sync::{AtomicUsize, Ordering};
 
 #[derive(Debug, Default)]
-pub(crate) struct Waiting {
+pub(crate) struct WaitQueue {
     threads: AtomicUsize,
     lock: Mutex<()>,
     came_back: Condvar,
 }
 
-impl Waiting {
+impl WaitQueue {
     /// Calls `attempt` until it succeeds or the timeout expires. Each returned buffer wakes all threads, because a
     /// large one may serve several of them, and one that is too small for the first thread may serve the second.
     pub(crate) fn until<T>(

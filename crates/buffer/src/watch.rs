@@ -2,7 +2,7 @@
 use std::fmt;
 use std::panic::Location;
 
-use crate::raw::block::{Home, IdleBlock};
+use crate::raw::block::{HomePool, IdleBlock};
 
 /// Buffers that were acquired and have not returned.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -25,18 +25,18 @@ impl fmt::Display for LeakReport {
 
 #[cfg(all(debug_assertions, not(loom)))]
 #[derive(Debug, Default)]
-pub(crate) struct Watch {
+pub(crate) struct LeakTracker {
     out: parking_lot::Mutex<std::collections::HashMap<usize, &'static Location<'static>>>,
 }
 
 #[cfg(all(debug_assertions, not(loom)))]
-impl Watch {
+impl LeakTracker {
     #[track_caller]
-    pub(crate) fn lent<H: Home>(&self, block: &IdleBlock<H>) {
+    pub(crate) fn lent<H: HomePool>(&self, block: &IdleBlock<H>) {
         self.out.lock().insert(block.id(), Location::caller());
     }
 
-    pub(crate) fn back<H: Home>(&self, block: &IdleBlock<H>) {
+    pub(crate) fn back<H: HomePool>(&self, block: &IdleBlock<H>) {
         let known = self.out.lock().remove(&block.id());
         debug_assert!(known.is_some(), "a buffer came back twice");
     }
@@ -56,14 +56,14 @@ impl Watch {
 
 #[cfg(not(all(debug_assertions, not(loom))))]
 #[derive(Debug, Default)]
-pub(crate) struct Watch;
+pub(crate) struct LeakTracker;
 
 #[cfg(not(all(debug_assertions, not(loom))))]
 #[expect(clippy::unused_self, reason = "the interface of debug builds")]
-impl Watch {
-    pub(crate) fn lent<H: Home>(&self, _: &IdleBlock<H>) {}
+impl LeakTracker {
+    pub(crate) fn lent<H: HomePool>(&self, _: &IdleBlock<H>) {}
 
-    pub(crate) fn back<H: Home>(&self, _: &IdleBlock<H>) {}
+    pub(crate) fn back<H: HomePool>(&self, _: &IdleBlock<H>) {}
 
     pub(crate) fn report(&self, pool: &'static str, outstanding: u64) -> LeakReport {
         LeakReport { pool, outstanding, places: Vec::new() }

@@ -3,17 +3,17 @@ use std::io;
 
 use crate::copy::{Reason, copy_counted};
 use crate::error::BufferError;
-use crate::raw::buf_mut::Fill;
+use crate::raw::buf_mut::FixedBuffer;
 
 /// Appends as much as fits, and returns the number of bytes.
-pub(crate) fn write(buffer: &mut impl Fill, bytes: &[u8]) -> usize {
+pub(crate) fn write(buffer: &mut impl FixedBuffer, bytes: &[u8]) -> usize {
     let written = copy_counted(buffer.spare(), bytes, Reason::Cursor);
     buffer.mark_filled(written);
     written
 }
 
 /// Appends everything, or nothing.
-pub(crate) fn write_all(buffer: &mut impl Fill, bytes: &[u8]) -> io::Result<()> {
+pub(crate) fn write_all(buffer: &mut impl FixedBuffer, bytes: &[u8]) -> io::Result<()> {
     let capacity = buffer.spare_len();
     if bytes.len() > capacity {
         let beyond = BufferError::BeyondCapacity { len: bytes.len(), capacity };
@@ -23,7 +23,7 @@ pub(crate) fn write_all(buffer: &mut impl Fill, bytes: &[u8]) -> io::Result<()> 
     Ok(())
 }
 
-/// Implements `io::Write` for a type that is [`Fill`].
+/// Implements `io::Write` for a type that is [`FixedBuffer`].
 macro_rules! fixed_write {
     ($buffer:ty $(, const $size:ident)?) => {
         /// Appends behind the filled bytes, and counts the copy under [`Reason::Cursor`](crate::Reason::Cursor). The buffer never

@@ -1,7 +1,7 @@
 //! The thread's pool for callers that hold the `BytesMut` itself.
 use bytes::BytesMut;
 
-use super::pool::{Local, allocate, class_of, give_back, has_room, with_local};
+use super::pool::{ThreadBufferPool, allocate, class_of, give_back, has_room, with_local};
 
 /// As [`take_buffer`](crate::packet::take_buffer), but returns the [`BytesMut`] itself. It reaches the pool again only through
 /// [`return_buffer`], and moving it costs time.
@@ -36,7 +36,7 @@ pub fn get_buffer(size: usize) -> BytesMut {
 pub fn return_buffer(mut buffer: BytesMut) {
     buffer.clear();
     let class = class_of(&mut buffer);
-    let kept = with_local(|Local { idle, empty, stats }| {
+    let kept = with_local(|ThreadBufferPool { idle, empty, stats }| {
         let stack = idle.get_mut(class?).filter(|stack| has_room(stack))?;
         let mut boxed = empty.pop()?;
         std::mem::swap(&mut *boxed, &mut buffer);

@@ -19,25 +19,25 @@ const LARGEST_KEPT: usize = 2 * SIZES[2];
 
 /// Boxed, so that only a pointer moves. A [`BytesMut`] is written one word at a time and moved two at a time, and a
 /// processor that reads a pair of which one word was just written waits for that write.
-pub(crate) type Stack = Vec<Box<BytesMut>>;
+pub(crate) type IdleStack = Vec<Box<BytesMut>>;
 
-pub(crate) struct Local {
+pub(crate) struct ThreadBufferPool {
     /// They have no capacity until [`END`] is registered, which frees the buffers.
-    pub(crate) idle: [Stack; 3],
+    pub(crate) idle: [IdleStack; 3],
     /// Boxes whose buffer was returned by value (`by_value.rs`).
-    pub(crate) empty: Stack,
+    pub(crate) empty: IdleStack,
     pub(crate) stats: PoolStats,
 }
 
-impl Local {
+impl ThreadBufferPool {
     const NEW: Self =
         Self { idle: [const { Vec::new() }; 3], empty: Vec::new(), stats: PoolStats::ZERO };
 }
 
 thread_local! {
     /// Never dropped, so that the hot path does not check whether it still exists. `END` empties it.
-    static LOCAL: RefCell<ManuallyDrop<Local>> =
-        const { RefCell::new(ManuallyDrop::new(Local::NEW)) };
+    static LOCAL: RefCell<ManuallyDrop<ThreadBufferPool>> =
+        const { RefCell::new(ManuallyDrop::new(ThreadBufferPool::NEW)) };
     static END: End = const { End };
 }
 
@@ -48,7 +48,7 @@ impl Drop for End {
     fn drop(&mut self) {
         let emptied = with_local(|local| {
             let stats = local.stats;
-            std::mem::replace(local, Local { stats, ..Local::NEW })
+            std::mem::replace(local, ThreadBufferPool { stats, ..ThreadBufferPool::NEW })
         });
         drop(emptied);
     }
@@ -56,7 +56,7 @@ impl Drop for End {
 
 /// `None`: a caller further up the stack uses it.
 #[inline]
-pub(crate) fn with_local<R>(act: impl FnOnce(&mut Local) -> R) -> Option<R> {
+pub(crate) fn with_local<R>(act: impl FnOnce(&mut ThreadBufferPool) -> R) -> Option<R> {
     let done = LOCAL.try_with(|local| Some(act(&mut **local.try_borrow_mut().ok()?)));
     done.ok().flatten()
 }
@@ -64,7 +64,7 @@ pub(crate) fn with_local<R>(act: impl FnOnce(&mut Local) -> R) -> Option<R> {
 #[cold]
 pub(crate) fn allocate(size: usize) -> BytesMut {
     let class = SIZES.into_iter().find(|class| size <= *class);
-    with_local(|Local { stats, .. }| {
+    with_local(|ThreadBufferPool { stats, .. }| {
         *(if class.is_some() { &mut stats.misses } else { &mut stats.oversize }) += 1;
     });
     BytesMut::with_capacity(class.unwrap_or(size))
@@ -75,7 +75,7 @@ pub(crate) fn give_back(mut boxed: Box<BytesMut>) {
     boxed.clear();
     let class = class_of(&mut boxed);
     let mut boxed = Some(boxed);
-    with_local(|Local { idle, stats, .. }| {
+    with_local(|ThreadBufferPool { idle, stats, .. }| {
         let stack = idle.get_mut(class?).filter(|stack| has_room(stack))?;
         stack.push(boxed.take()?);
         stats.returns += 1;
@@ -92,7 +92,7 @@ fn give_back_further(boxed: Box<BytesMut>, class: Option<usize>) {
     let mut boxed = Some(boxed);
     with_local(|local| {
         let is_set_up = class.is_some() && local.set_up();
-        let Local { idle, stats, .. } = local;
+        let ThreadBufferPool { idle, stats, .. } = local;
         let stack = class.filter(|_| is_set_up).and_then(|class| idle.get_mut(class));
         if let Some(stack) = stack.filter(|stack| has_room(stack)) {
             stack.extend(boxed.take());
@@ -105,11 +105,11 @@ fn give_back_further(boxed: Box<BytesMut>, class: Option<usize>) {
 
 /// `false` for a vector that would have to grow, because allocating would slow down the hot path.
 #[inline]
-pub(crate) fn has_room(stack: &Stack) -> bool {
+pub(crate) fn has_room(stack: &IdleStack) -> bool {
     stack.len() < PER_CLASS && stack.len() < stack.capacity()
 }
 
-impl Local {
+impl ThreadBufferPool {
     /// An idle buffer of the smallest class that holds `size` bytes.
     #[inline]
     pub(crate) fn take(&mut self, size: usize) -> Option<Box<BytesMut>> {

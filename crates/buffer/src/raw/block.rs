@@ -12,17 +12,17 @@
 //! ```
 //! Each of the three is one pointer, so a change of state costs nothing, and the type says which operations are
 //! allowed. A `UniqueBlock` can also become an `AppendBlock`, whose one owner writes behind the bytes that any number
-//! of `Prefix` handles read.
+//! of `FilledPrefix` handles read.
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc};
 use std::mem::ManuallyDrop;
 use std::ptr::NonNull;
 use std::slice;
 
 use super::slab::Slab;
-use crate::sync::{Arc, AtomicUsize, Ordering, Witness, fence};
+use crate::sync::{Arc, AtomicUsize, Ordering, RaceDetector, fence};
 
 /// The pool to which a block returns when its last owner drops it.
-pub(crate) trait Home: Send + Sync + Sized {
+pub(crate) trait HomePool: Send + Sync + Sized {
     /// Takes back a block that has no owner any more.
     fn give_back(block: IdleBlock<Self>);
 }
@@ -41,34 +41,34 @@ struct Record<H> {
     class: usize,
     pool: Option<Arc<H>>,
     slab: Option<std::sync::Arc<Slab>>,
-    witness: Witness,
+    witness: RaceDetector,
 }
 
 /// A block in a pool.
 #[derive(Debug)]
-pub(crate) struct IdleBlock<H: Home>(NonNull<Record<H>>);
+pub(crate) struct IdleBlock<H: HomePool>(NonNull<Record<H>>);
 
 /// A block with one owner.
 #[derive(Debug)]
-pub(crate) struct UniqueBlock<H: Home>(NonNull<Record<H>>);
+pub(crate) struct UniqueBlock<H: HomePool>(NonNull<Record<H>>);
 
 /// A block with any number of owners.
 #[derive(Debug)]
-pub(crate) struct SharedBlock<H: Home>(NonNull<Record<H>>);
+pub(crate) struct SharedBlock<H: HomePool>(NonNull<Record<H>>);
 
 /// A block with one writer, which can only reach the bytes from `filled` on.
 ///
-/// Invariants: `filled` never shrinks and is at most the capacity; all other handles to the record are [`Prefix`]es of at
+/// Invariants: `filled` never shrinks and is at most the capacity; all other handles to the record are [`FilledPrefix`]es of at
 /// most `filled` bytes. The shared block only counts the owners, and is never read through.
 #[derive(Debug)]
-pub(crate) struct AppendBlock<H: Home> {
+pub(crate) struct AppendBlock<H: HomePool> {
     block: SharedBlock<H>,
     filled: usize,
 }
 
 /// The first bytes of an [`AppendBlock`], which no longer change.
 #[derive(Debug)]
-pub(crate) struct Prefix<H: Home> {
+pub(crate) struct FilledPrefix<H: HomePool> {
     block: SharedBlock<H>,
     len: usize,
 }
@@ -76,18 +76,18 @@ pub(crate) struct Prefix<H: Home> {
 /// The class of blocks that are not kept, because they belong to no size class.
 pub(crate) const NO_CLASS: usize = usize::MAX;
 
-// SAFETY: a handle gives its owner what its state allows, and bytes, counts and a `Home` have no thread affinity.
-unsafe impl<H: Home> Send for IdleBlock<H> {}
+// SAFETY: a handle gives its owner what its state allows, and bytes, counts and a `HomePool` have no thread affinity.
+unsafe impl<H: HomePool> Send for IdleBlock<H> {}
 // SAFETY: through `&IdleBlock` only the immutable fields can be read.
-unsafe impl<H: Home> Sync for IdleBlock<H> {}
+unsafe impl<H: HomePool> Sync for IdleBlock<H> {}
 // SAFETY: as for `IdleBlock`; its only owner moves with it.
-unsafe impl<H: Home> Send for UniqueBlock<H> {}
+unsafe impl<H: HomePool> Send for UniqueBlock<H> {}
 // SAFETY: through `&UniqueBlock` the memory can only be read.
-unsafe impl<H: Home> Sync for UniqueBlock<H> {}
+unsafe impl<H: HomePool> Sync for UniqueBlock<H> {}
 // SAFETY: nothing is written through a shared block, and its count is atomic. An `AppendBlock` writes only under `&mut`.
-unsafe impl<H: Home> Send for SharedBlock<H> {}
+unsafe impl<H: HomePool> Send for SharedBlock<H> {}
 // SAFETY: as for `Send`.
-unsafe impl<H: Home> Sync for SharedBlock<H> {}
+unsafe impl<H: HomePool> Sync for SharedBlock<H> {}
 
 fn record<H>(pointer: &NonNull<Record<H>>) -> &Record<H> {
     // SAFETY: a handle keeps its record alive, and only a sole handle that is borrowed exclusively changes or frees it.
@@ -95,7 +95,7 @@ fn record<H>(pointer: &NonNull<Record<H>>) -> &Record<H> {
     unsafe { pointer.as_ref() }
 }
 
-impl<H: Home> IdleBlock<H> {
+impl<H: HomePool> IdleBlock<H> {
     /// Allocates `bytes`, of which a buffer may use `capacity`, all zeros. `None`: the system has no memory.
     pub(crate) fn allocate(
         bytes: usize,
@@ -141,7 +141,7 @@ impl<H: Home> IdleBlock<H> {
             class,
             pool,
             slab,
-            witness: Witness::default(),
+            witness: RaceDetector::default(),
         };
         Self(NonNull::from(Box::leak(Box::new(record))))
     }
@@ -183,7 +183,7 @@ impl<H: Home> IdleBlock<H> {
     }
 }
 
-impl<H: Home> Drop for IdleBlock<H> {
+impl<H: HomePool> Drop for IdleBlock<H> {
     fn drop(&mut self) {
         // SAFETY: the pointer came out of `Box::leak`, and an idle block's handle is the only one.
         let record = unsafe { Box::from_raw(self.0.as_ptr()) };
@@ -195,7 +195,7 @@ impl<H: Home> Drop for IdleBlock<H> {
     }
 }
 
-impl<H: Home> UniqueBlock<H> {
+impl<H: HomePool> UniqueBlock<H> {
     /// Takes over a vector's memory, without copying it.
     pub(crate) fn from_vec(vec: Vec<u8>) -> Option<Self> {
         let layout = Layout::array::<u8>(vec.capacity()).ok().filter(|layout| layout.size() > 0)?;
@@ -248,13 +248,13 @@ impl<H: Home> UniqueBlock<H> {
     }
 }
 
-impl<H: Home> Drop for UniqueBlock<H> {
+impl<H: HomePool> Drop for UniqueBlock<H> {
     fn drop(&mut self) {
         H::give_back(IdleBlock(self.0));
     }
 }
 
-impl<H: Home> SharedBlock<H> {
+impl<H: HomePool> SharedBlock<H> {
     pub(crate) fn bytes(&self) -> &[u8] {
         bytes(record(&self.0))
     }
@@ -270,7 +270,7 @@ impl<H: Home> SharedBlock<H> {
     }
 }
 
-impl<H: Home> Clone for SharedBlock<H> {
+impl<H: HomePool> Clone for SharedBlock<H> {
     fn clone(&self) -> Self {
         // Relaxed, as in `Arc`: a new handle is made from one that exists.
         let before = record(&self.0).refs.fetch_add(1, Ordering::Relaxed);
@@ -282,7 +282,7 @@ impl<H: Home> Clone for SharedBlock<H> {
     }
 }
 
-impl<H: Home> Drop for SharedBlock<H> {
+impl<H: HomePool> Drop for SharedBlock<H> {
     fn drop(&mut self) {
         // Release: the reads through this handle end before the last handle goes on ...
         if record(&self.0).refs.fetch_sub(1, Ordering::Release) == 1 {
@@ -295,7 +295,7 @@ impl<H: Home> Drop for SharedBlock<H> {
     }
 }
 
-impl<H: Home> AppendBlock<H> {
+impl<H: HomePool> AppendBlock<H> {
     pub(crate) fn filled(&self) -> usize {
         self.filled
     }
@@ -321,12 +321,12 @@ impl<H: Home> AppendBlock<H> {
         fits
     }
 
-    pub(crate) fn prefix(&self) -> Prefix<H> {
-        Prefix { block: self.block.clone(), len: self.filled }
+    pub(crate) fn prefix(&self) -> FilledPrefix<H> {
+        FilledPrefix { block: self.block.clone(), len: self.filled }
     }
 }
 
-impl<H: Home> Prefix<H> {
+impl<H: HomePool> FilledPrefix<H> {
     pub(crate) fn bytes(&self) -> &[u8] {
         let record = record(&self.block.0);
         record.witness.read();
@@ -340,6 +340,6 @@ fn bytes<H>(record: &Record<H>) -> &[u8] {
     record.witness.read();
     // SAFETY: the record's invariant gives that many initialised bytes. The handle is borrowed as long as the result,
     // so there are no writes: a unique block can only be written through an exclusive borrow, and a shared one is never
-    // written. The shared blocks inside `AppendBlock` and `Prefix` are never passed here.
+    // written. The shared blocks inside `AppendBlock` and `FilledPrefix` are never passed here.
     unsafe { slice::from_raw_parts(record.memory.as_ptr(), record.capacity) }
 }

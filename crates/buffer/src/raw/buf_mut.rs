@@ -1,7 +1,7 @@
 //! `BufMut` for the buffers of this crate. The trait is unsafe, so its implementations are written here.
 
 /// A buffer of a fixed capacity that is filled from its start. All of its memory is initialised.
-pub(crate) trait Fill {
+pub(crate) trait FixedBuffer {
     /// The length of [`Self::spare`].
     fn spare_len(&self) -> usize;
     /// The memory behind the filled bytes.
@@ -10,7 +10,7 @@ pub(crate) trait Fill {
     fn mark_filled(&mut self, len: usize);
 }
 
-/// Implements `BufMut` for a type that is [`Fill`].
+/// Implements `BufMut` for a type that is [`FixedBuffer`].
 macro_rules! fixed_buf_mut {
     ($buffer:ty $(, const $size:ident)?) => {
         /// Appends behind the filled bytes. The buffer never grows, so the `put` methods panic beyond `remaining_mut`, as they do for
