@@ -23,13 +23,13 @@ pub struct RequestHead<'a> {
     target: &'a Uri,
     headers: &'a HeaderMap,
     sent: &'a HeaderMap,
-    pub(crate) has: Present,
+    pub(crate) has: PresentFields,
 }
 
 /// Which of the fields that caches obey are there. Most requests have none of them, and a hit needs no search for each.
 #[derive(Debug, Clone, Copy, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each stands for a field of its own")]
-pub(crate) struct Present {
+pub(crate) struct PresentFields {
     pub(crate) cache_control: bool,
     /// `If-Match` or `If-Unmodified-Since`.
     pub(crate) condition_of_origin: bool,
@@ -45,7 +45,7 @@ impl<'a> RequestHead<'a> {
     /// `target` is the target URI (RFC 9110 §7.1). Only the storing of `POST` responses and invalidation look at it. If it has no
     /// scheme and host, no absolute URI in a response is taken for one of the same origin.
     pub fn new(method: &'a Method, target: &'a Uri, headers: &'a HeaderMap) -> Self {
-        let mut has = Present::default();
+        let mut has = PresentFields::default();
         for name in headers.keys() {
             match name.as_str() {
                 "cache-control" => has.cache_control = true,

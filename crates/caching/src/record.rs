@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 
 use crate::freshness::Freshness;
-use crate::selecting::{Selecting, are_named};
+use crate::selecting::{SelectingFields, are_named};
 use crate::{Stored, Times, Timestamp};
 
 const VERSION: u8 = 1;
@@ -108,7 +108,7 @@ impl Stored {
         while !bytes.is_empty() {
             selecting.push(read_field(&mut bytes)?);
         }
-        let selecting: Selecting = (!has(VARIES_BY_ALL)).then(|| selecting.into());
+        let selecting: SelectingFields = (!has(VARIES_BY_ALL)).then(|| selecting.into());
         // Without its last fields, a head that was cut off would fit other requests.
         if !are_named(&selecting, &headers) {
             return None;

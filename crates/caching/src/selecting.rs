@@ -10,10 +10,10 @@ const MAX_NAMES: usize = 32;
 
 /// The fields that `Vary` names, each with the value that the request had. `None`: the response fits no other request, because
 /// `Vary` holds `*` or a text that is not a name.
-pub(crate) type Selecting = Option<Box<[(HeaderName, Option<HeaderValue>)]>>;
+pub(crate) type SelectingFields = Option<Box<[(HeaderName, Option<HeaderValue>)]>>;
 
 /// The selecting fields of a request.
-pub(crate) fn selecting(request: &HeaderMap, response: &HeaderMap) -> Selecting {
+pub(crate) fn selecting(request: &HeaderMap, response: &HeaderMap) -> SelectingFields {
     let with_value = |name: HeaderName| {
         let value = value_of(request, &name);
         (name, value)
@@ -39,7 +39,7 @@ fn names(response: &HeaderMap) -> Option<Vec<HeaderName>> {
 }
 
 /// Whether these are the fields that `Vary` names.
-pub(crate) fn are_named(selecting: &Selecting, response: &HeaderMap) -> bool {
+pub(crate) fn are_named(selecting: &SelectingFields, response: &HeaderMap) -> bool {
     let selecting = selecting.as_ref();
     if response.keys().all(|name| name != VARY) {
         return selecting.is_some_and(|fields| fields.is_empty());

@@ -5,7 +5,7 @@ use http::{HeaderValue, StatusCode};
 use crate::directives::ResponseDirectives;
 use crate::freshness::date_of;
 use crate::selecting::is_https;
-use crate::selecting::{Selecting, selecting};
+use crate::selecting::{SelectingFields, selecting};
 use crate::{Freshness, Policy, RequestHead, Times, Timestamp};
 
 /// The head of a stored response: everything that decisions need. The caller keeps the body.
@@ -16,7 +16,7 @@ use crate::{Freshness, Policy, RequestHead, Times, Timestamp};
 pub struct Stored {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
-    pub(crate) selecting: Selecting,
+    pub(crate) selecting: SelectingFields,
     pub(crate) times: Times,
     /// The `Date` of the response, or the time of its arrival.
     pub(crate) date: Timestamp,
@@ -62,7 +62,7 @@ impl Stored {
         policy: &Policy,
         status: StatusCode,
         headers: HeaderMap,
-        selecting: Selecting,
+        selecting: SelectingFields,
         times: Times,
         directives: &ResponseDirectives,
     ) -> Self {

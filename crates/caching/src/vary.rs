@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 use http::HeaderValue;
 use http::header::{ACCEPT_ENCODING, ACCEPT_LANGUAGE, CONTENT_LANGUAGE, HeaderMap};
 
-use crate::selecting::{Selecting, are_named, is_equal, is_https, selecting};
+use crate::selecting::{SelectingFields, are_named, is_equal, is_https, selecting};
 
 use crate::structured::members;
 use crate::{Policy, Stored, normal};
@@ -25,7 +25,7 @@ pub(crate) fn updated_selecting(
     stored: &Stored,
     request: &HeaderMap,
     updated: &HeaderMap,
-) -> Selecting {
+) -> SelectingFields {
     let stays = are_named(&stored.selecting, updated) && fit(policy, stored, request).is_some();
     if stays { stored.selecting.clone() } else { selecting(request, updated) }
 }
