@@ -14,7 +14,7 @@ use crate::archive::{Archived, WireType, write_archive};
 use crate::error::CodecError;
 use crate::header::{Flags, HEADER_BYTES, Header, Priority};
 use crate::name::type_id;
-use crate::optimizer::{SerializationOptimizer, Slot};
+use crate::optimizer::{SerializationOptimizer, TypeProfile};
 use crate::output::to_buffer;
 use crate::sink::Sink;
 
@@ -133,7 +133,7 @@ impl Encoder {
 
     fn encode_in<V>(
         &self,
-        slot: &Slot,
+        slot: &TypeProfile,
         (type_id, version): (u32, u16),
         stamp: Stamp,
         hint: usize,

@@ -3,9 +3,9 @@ use rkyv::ser::allocator::Arena;
 use straightway_buffer::{BufferPool, PooledBuffer, Reason};
 
 use crate::error::CodecError;
-use crate::overflow::{Message, Overflow, Reserved};
+use crate::overflow::{CollectedMessage, OverflowCollector, ReservedBuffer};
 use crate::scratch::with_scratch;
-use crate::sink::{BUFFER_BYTES, Full, Outlet, Sink, Written};
+use crate::sink::{BUFFER_BYTES, OutputLocation, Sink, SinkFull, SpillOutlet};
 
 /// Size of the first buffer when the length is unknown.
 pub(crate) const FIRST_BUFFER_BYTES: usize = 512;
@@ -36,26 +36,28 @@ pub(crate) fn to_buffer(
 ) -> Result<PooledBuffer, CodecError> {
     let mut first = acquire(pool, headroom, hint.clamp(64, MAX_MESSAGE_BYTES))?;
     with_scratch(|scratch| {
-        let mut overflow =
-            Overflow::new(|len, slack| reserve(pool, headroom, len, slack), &mut scratch.backlog);
-        let outlet = Outlet {
+        let mut overflow = OverflowCollector::new(
+            |len, slack| reserve(pool, headroom, len, slack),
+            &mut scratch.backlog,
+        );
+        let outlet = SpillOutlet {
             push: &mut |buffered, pending| overflow.push(buffered, pending),
             next_buffer: Some(&mut scratch.buffer),
         };
         let mut sink = Sink::new(first.as_mut_capacity(), MAX_MESSAGE_BYTES, Some(outlet));
         let outcome = write(&mut sink, &mut scratch.arena);
         let written =
-            sink.finish().map_err(|Full| CodecError::TooLarge { limit: MAX_MESSAGE_BYTES })?;
+            sink.finish().map_err(|SinkFull| CodecError::TooLarge { limit: MAX_MESSAGE_BYTES })?;
         outcome?;
-        if let Written::InFirstBuffer(len) = written {
+        if let OutputLocation::InFirstBuffer(len) = written {
             first.set_len(len)?;
             return Ok(first);
         }
         // A pool at its limit may have room once it has this buffer back.
         drop(first);
         match overflow.finish() {
-            Message::InBuffer(buffer) => Ok(buffer),
-            Message::InBacklog(bytes) => copy_to_buffer(pool, headroom, bytes),
+            CollectedMessage::InBuffer(buffer) => Ok(buffer),
+            CollectedMessage::InBacklog(bytes) => copy_to_buffer(pool, headroom, bytes),
         }
     })
 }
@@ -68,20 +70,20 @@ pub(crate) fn to_vec<E>(
 ) -> Result<Vec<u8>, VecError<E>> {
     with_scratch(|scratch| {
         let mut overflow =
-            Overflow::new(|len, slack| Some(allocate(len + slack)), &mut scratch.backlog);
-        let outlet = Outlet {
+            OverflowCollector::new(|len, slack| Some(allocate(len + slack)), &mut scratch.backlog);
+        let outlet = SpillOutlet {
             push: &mut |buffered, pending| overflow.push(buffered, pending),
             next_buffer: None,
         };
         let mut sink = Sink::new(&mut scratch.buffer, MAX_VEC_BYTES, Some(outlet));
         let outcome = write(&mut sink, &mut scratch.arena);
-        let written = sink.finish().map_err(|Full| VecError::TooLarge)?;
+        let written = sink.finish().map_err(|SinkFull| VecError::TooLarge)?;
         outcome.map_err(VecError::Write)?;
         let bytes = match written {
-            Written::InFirstBuffer(len) => &scratch.buffer[..len],
-            Written::ToOutlet => match overflow.finish() {
-                Message::InBuffer(vector) => return Ok(vector),
-                Message::InBacklog(bytes) => bytes,
+            OutputLocation::InFirstBuffer(len) => &scratch.buffer[..len],
+            OutputLocation::ToOutlet => match overflow.finish() {
+                CollectedMessage::InBuffer(vector) => return Ok(vector),
+                CollectedMessage::InBacklog(bytes) => bytes,
             },
         };
         let mut vector = allocate(bytes.len());

@@ -8,12 +8,12 @@ use std::ops::Deref;
 use straightway_buffer::{PooledBuffer, Reason, count_copied};
 
 /// A buffer for a whole message, which does not grow.
-pub(crate) trait Reserved: Deref<Target = [u8]> {
+pub(crate) trait ReservedBuffer: Deref<Target = [u8]> {
     /// Appends all of the bytes or none, and returns which.
     fn try_append(&mut self, bytes: &[u8]) -> bool;
 }
 
-impl Reserved for Vec<u8> {
+impl ReservedBuffer for Vec<u8> {
     fn try_append(&mut self, bytes: &[u8]) -> bool {
         let fits = bytes.len() <= self.capacity() - self.len();
         if fits {
@@ -23,7 +23,7 @@ impl Reserved for Vec<u8> {
     }
 }
 
-impl Reserved for PooledBuffer {
+impl ReservedBuffer for PooledBuffer {
     fn try_append(&mut self, bytes: &[u8]) -> bool {
         let fits = self.append_reserved(bytes);
         if fits {
@@ -35,13 +35,13 @@ impl Reserved for PooledBuffer {
 
 /// Foresees the length of a thread's next long message from the ones before it.
 #[derive(Debug, Default)]
-pub(crate) struct Forecast {
+pub(crate) struct LengthForecast {
     last_len: usize,
     /// Whether the last two messages had about the same length.
     is_steady: bool,
 }
 
-impl Forecast {
+impl LengthForecast {
     /// The length of a message that begins with `earlier` bytes and one write of `pending` bytes.
     fn len(&self, earlier: usize, pending: usize) -> Option<usize> {
         let known = earlier + pending;
@@ -70,18 +70,18 @@ fn with_slack(len: usize) -> usize {
 
 /// What a thread keeps for long messages.
 #[derive(Debug, Default)]
-pub(crate) struct Backlog {
+pub(crate) struct SpillBacklog {
     /// The bytes of a message whose length was not foreseen.
     pub(crate) bytes: Vec<u8>,
-    forecast: Forecast,
+    forecast: LengthForecast,
 }
 
 /// The bytes of a message so far.
-pub(crate) struct Overflow<'a, B, R> {
+pub(crate) struct OverflowCollector<'a, B, R> {
     /// Returns an empty buffer for a length and perhaps a slack, if there is one without waiting.
     reserve: R,
     state: State<B>,
-    backlog: &'a mut Backlog,
+    backlog: &'a mut SpillBacklog,
 }
 
 enum State<B> {
@@ -96,21 +96,21 @@ enum State<B> {
 }
 
 /// A whole message.
-pub(crate) enum Message<'a, B> {
+pub(crate) enum CollectedMessage<'a, B> {
     InBuffer(B),
     InBacklog(&'a [u8]),
 }
 
-impl<'a, B: Reserved, R: FnMut(usize, usize) -> Option<B>> Overflow<'a, B, R> {
+impl<'a, B: ReservedBuffer, R: FnMut(usize, usize) -> Option<B>> OverflowCollector<'a, B, R> {
     #[inline]
-    pub(crate) fn new(reserve: R, backlog: &'a mut Backlog) -> Self {
+    pub(crate) fn new(reserve: R, backlog: &'a mut SpillBacklog) -> Self {
         backlog.bytes.clear();
         Self { reserve, state: State::Undecided, backlog }
     }
 
     /// Appends the contents of a full buffer, and the write that did not fit into it.
     pub(crate) fn push(&mut self, buffered: &[u8], pending: &[u8]) {
-        let Backlog { bytes: backlog, forecast } = &mut *self.backlog;
+        let SpillBacklog { bytes: backlog, forecast } = &mut *self.backlog;
         if matches!(self.state, State::Undecided)
             && let Some(len) = forecast.len(backlog.len() + buffered.len(), pending.len())
         {
@@ -135,16 +135,16 @@ impl<'a, B: Reserved, R: FnMut(usize, usize) -> Option<B>> Overflow<'a, B, R> {
     }
 
     /// The message. It stays in its buffer only if it has at least half of the foreseen length.
-    pub(crate) fn finish(self) -> Message<'a, B> {
-        let Backlog { bytes: backlog, forecast } = self.backlog;
+    pub(crate) fn finish(self) -> CollectedMessage<'a, B> {
+        let SpillBacklog { bytes: backlog, forecast } = self.backlog;
         if let State::Foreseen { buffer, len } = self.state {
             if buffer.len() >= len / 2 {
                 forecast.record(buffer.len());
-                return Message::InBuffer(buffer);
+                return CollectedMessage::InBuffer(buffer);
             }
             backlog.extend_from_slice(&buffer);
         }
         forecast.record(backlog.len());
-        Message::InBacklog(backlog)
+        CollectedMessage::InBacklog(backlog)
     }
 }

@@ -3,7 +3,7 @@ use std::cell::RefCell;
 
 use rkyv::ser::allocator::Arena;
 
-use crate::overflow::Backlog;
+use crate::overflow::SpillBacklog;
 use crate::sink::BUFFER_BYTES;
 
 /// Largest backlog that is kept between messages.
@@ -12,21 +12,21 @@ const KEPT_BACKLOG_BYTES: usize = 2 << 20;
 const KEPT_ARENA_BYTES: usize = 1 << 20;
 
 /// The working memory of one call. About 4 MiB of it at most stay with the thread.
-pub(crate) struct Scratch {
+pub(crate) struct EncodeScratch {
     /// For rkyv's own bookkeeping.
     pub(crate) arena: Arena,
     /// What serialisers write to, unless they have a pooled buffer with room.
     pub(crate) buffer: [u8; BUFFER_BYTES],
-    pub(crate) backlog: Backlog,
+    pub(crate) backlog: SpillBacklog,
 }
 
 thread_local! {
-    static SCRATCH: RefCell<Scratch> = RefCell::new(Scratch::new());
+    static SCRATCH: RefCell<EncodeScratch> = RefCell::new(EncodeScratch::new());
 }
 
 /// Lends the thread's scratch memory.
 #[inline]
-pub(crate) fn with_scratch<R>(act: impl FnOnce(&mut Scratch) -> R) -> R {
+pub(crate) fn with_scratch<R>(act: impl FnOnce(&mut EncodeScratch) -> R) -> R {
     // The thread's memory is gone while the thread ends, and in use if serialising a value encodes another one.
     if !SCRATCH.try_with(|scratch| scratch.try_borrow_mut().is_ok()).unwrap_or(false) {
         return with_new_scratch(act);
@@ -40,13 +40,13 @@ pub(crate) fn with_scratch<R>(act: impl FnOnce(&mut Scratch) -> R) -> R {
 
 #[cold]
 #[inline(never)]
-fn with_new_scratch<R>(act: impl FnOnce(&mut Scratch) -> R) -> R {
-    act(&mut Scratch::new())
+fn with_new_scratch<R>(act: impl FnOnce(&mut EncodeScratch) -> R) -> R {
+    act(&mut EncodeScratch::new())
 }
 
-impl Scratch {
+impl EncodeScratch {
     fn new() -> Self {
-        Self { arena: small_arena(), buffer: [0; _], backlog: Backlog::default() }
+        Self { arena: small_arena(), buffer: [0; _], backlog: SpillBacklog::default() }
     }
 
     #[inline]

@@ -24,7 +24,7 @@ pub struct Sink<'a> {
     spilled: usize,
     limit: usize,
     stage: Stage,
-    outlet: Option<Outlet<'a>>,
+    outlet: Option<SpillOutlet<'a>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,7 +36,7 @@ enum Stage {
 }
 
 /// Takes the bytes for which a sink has no room.
-pub(crate) struct Outlet<'a> {
+pub(crate) struct SpillOutlet<'a> {
     /// Gets the contents of the buffer, and a write that follows them.
     pub(crate) push: &'a mut dyn FnMut(&[u8], &[u8]),
     /// Replaces the first buffer once that is full, because it may be tiny.
@@ -44,13 +44,13 @@ pub(crate) struct Outlet<'a> {
 }
 
 /// Where the bytes of a sink are.
-pub(crate) enum Written {
+pub(crate) enum OutputLocation {
     InFirstBuffer(usize),
     ToOutlet,
 }
 
 /// A sink had no room for a write.
-pub(crate) struct Full;
+pub(crate) struct SinkFull;
 
 /// Lets `write` append to a buffer, and returns the number of bytes. The buffer does not change on an error.
 ///
@@ -64,7 +64,7 @@ pub(crate) fn append(
     let start = into.len();
     let mut sink = Sink::new(&mut into.as_mut_capacity()[start..], usize::MAX, None);
     let outcome = write(&mut sink);
-    let Ok(Written::InFirstBuffer(len)) = sink.finish() else {
+    let Ok(OutputLocation::InFirstBuffer(len)) = sink.finish() else {
         return Err(CodecError::Full { capacity: into.capacity() });
     };
     outcome?;
@@ -76,7 +76,7 @@ pub(crate) fn append(
 impl<'a> Sink<'a> {
     /// A sink for at most `limit` bytes. Without an outlet, they must fit into `buffer`, and into 4 GiB.
     #[inline]
-    pub(crate) fn new(buffer: &'a mut [u8], limit: usize, outlet: Option<Outlet<'a>>) -> Self {
+    pub(crate) fn new(buffer: &'a mut [u8], limit: usize, outlet: Option<SpillOutlet<'a>>) -> Self {
         let usable_len = buffer.len().min(u32::MAX as usize);
         let buffer = &mut buffer[..usable_len];
         let stage = Stage::InFirstBuffer;
@@ -96,12 +96,12 @@ impl<'a> Sink<'a> {
 
     /// Ends the message. If the outlet has a part of it, it gets the rest.
     #[inline]
-    pub(crate) fn finish(&mut self) -> Result<Written, Full> {
+    pub(crate) fn finish(&mut self) -> Result<OutputLocation, SinkFull> {
         if self.stage == Stage::InFirstBuffer && self.filled() <= self.limit {
-            return Ok(Written::InFirstBuffer(self.filled()));
+            return Ok(OutputLocation::InFirstBuffer(self.filled()));
         }
         self.spill(&[]);
-        if self.stage == Stage::Full { Err(Full) } else { Ok(Written::ToOutlet) }
+        if self.stage == Stage::Full { Err(SinkFull) } else { Ok(OutputLocation::ToOutlet) }
     }
 
     /// Makes the next byte position 0, because rkyv aligns by the position in the archive.

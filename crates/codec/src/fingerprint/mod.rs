@@ -8,8 +8,8 @@ mod tables;
 
 use straightway_buffer::{BufferPool, PoolConfig};
 
-use self::outline::{Collection, Outline};
-use self::tables::Table;
+use self::outline::{HashCollection, ValueOutline};
+use self::tables::ArchivedTable;
 use crate::archive::{Archived, RkyvCodec, WireType};
 use crate::codec::Codec;
 use crate::error::CodecError;
@@ -24,7 +24,7 @@ pub fn fingerprint<T: WireType>() -> u32 {
     let pool = BufferPool::new(PoolConfig::tiered());
     let archive = pool.map_err(CodecError::from).and_then(|pool| RkyvCodec.encode(&example, &pool));
     let archive = archive.as_deref().unwrap_or_default();
-    let outline = Outline::of(&example);
+    let outline = ValueOutline::of(&example);
     if archive.is_empty() || !depends_on_order(&tables::find(archive), &outline.collections) {
         return checksum(archive);
     }
@@ -34,10 +34,10 @@ pub fn fingerprint<T: WireType>() -> u32 {
 }
 
 /// Whether an archive with these tables may differ between two equal values. It does unless the opposite is proven.
-fn depends_on_order(tables: &[Table<'_>], collections: &[Collection]) -> bool {
-    let is_fixed = |collection: &Collection| match collection {
-        Collection::FixedOrder => true,
-        Collection::RandomOrder { key_hashes } => {
+fn depends_on_order(tables: &[ArchivedTable<'_>], collections: &[HashCollection]) -> bool {
+    let is_fixed = |collection: &HashCollection| match collection {
+        HashCollection::FixedOrder => true,
+        HashCollection::RandomOrder { key_hashes } => {
             tables.iter().any(|table| table.has_in_first_slots(key_hashes))
         }
     };

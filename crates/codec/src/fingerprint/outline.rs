@@ -9,7 +9,7 @@ use serde::ser::{self, Serialize, Serializer};
 use serde_json::Error;
 
 /// A hash map or set with at least two entries.
-pub(super) enum Collection {
+pub(super) enum HashCollection {
     /// It iterates in the same order in every process.
     FixedOrder,
     /// `key_hashes` are those that rkyv computes if the keys derive `Hash`.
@@ -18,23 +18,23 @@ pub(super) enum Collection {
 
 /// A value as serde shows it.
 #[derive(Default)]
-pub(super) struct Outline {
+pub(super) struct ValueOutline {
     pub(super) bytes: Vec<u8>,
-    pub(super) collections: Vec<Collection>,
+    pub(super) collections: Vec<HashCollection>,
     /// Gets the input of a derived `Hash`, except for sequences and arrays. A wrong hash matches no table.
     hasher: FxHasher64,
 }
 
 /// The entries of a map or sequence, before they are sorted.
-pub(super) struct Entries<'a> {
-    parent: &'a mut Outline,
-    items: Vec<Outline>,
+pub(super) struct UnsortedEntries<'a> {
+    parent: &'a mut ValueOutline,
+    items: Vec<ValueOutline>,
     key_hashes: Vec<u64>,
     /// The name of the collection's Rust type; empty if serde does not pass the collection itself.
     type_name: &'static str,
 }
 
-impl Outline {
+impl ValueOutline {
     pub(super) fn of(value: &(impl Serialize + ?Sized)) -> Self {
         let mut outline = Self::default();
         outline.add(value);
@@ -59,14 +59,14 @@ impl Outline {
         self
     }
 
-    fn entries(&mut self, type_name: &'static str) -> Entries<'_> {
-        Entries { parent: self, items: Vec::new(), key_hashes: Vec::new(), type_name }
+    fn entries(&mut self, type_name: &'static str) -> UnsortedEntries<'_> {
+        UnsortedEntries { parent: self, items: Vec::new(), key_hashes: Vec::new(), type_name }
     }
 }
 
-impl Entries<'_> {
+impl UnsortedEntries<'_> {
     fn add_key(&mut self, key: &(impl Serialize + ?Sized)) {
-        let entry = Outline::of(key);
+        let entry = ValueOutline::of(key);
         self.key_hashes.push(entry.hasher.finish());
         self.items.push(entry);
     }
@@ -91,12 +91,12 @@ impl Entries<'_> {
 }
 
 /// The kind of a collection, by the name of its type. `None` if rkyv writes no hash table for it.
-fn classify(type_name: &str, key_hashes: Vec<u64>) -> Option<Collection> {
+fn classify(type_name: &str, key_hashes: Vec<u64>) -> Option<HashCollection> {
     match last_segment(type_name) {
-        "IndexMap" | "IndexSet" => Some(Collection::FixedOrder),
+        "IndexMap" | "IndexSet" => Some(HashCollection::FixedOrder),
         "HashMap" | "HashSet" => Some(match last_argument(type_name).map(last_segment) {
-            Some("BuildHasherDefault" | "FxBuildHasher") => Collection::FixedOrder,
-            _ => Collection::RandomOrder { key_hashes },
+            Some("BuildHasherDefault" | "FxBuildHasher") => HashCollection::FixedOrder,
+            _ => HashCollection::RandomOrder { key_hashes },
         }),
         _ => None,
     }
@@ -129,11 +129,11 @@ macro_rules! integers {
     )*};
 }
 
-impl<'a> Serializer for &'a mut Outline {
+impl<'a> Serializer for &'a mut ValueOutline {
     type Ok = ();
     type Error = Error;
-    type SerializeSeq = Entries<'a>;
-    type SerializeMap = Entries<'a>;
+    type SerializeSeq = UnsortedEntries<'a>;
+    type SerializeMap = UnsortedEntries<'a>;
     type SerializeTuple = Self;
     type SerializeTupleStruct = Self;
     type SerializeTupleVariant = Self;
@@ -248,11 +248,11 @@ impl<'a> Serializer for &'a mut Outline {
         Ok(self.variant(index))
     }
 
-    fn serialize_seq(self, _: Option<usize>) -> Result<Entries<'a>, Error> {
+    fn serialize_seq(self, _: Option<usize>) -> Result<UnsortedEntries<'a>, Error> {
         Ok(self.entries(""))
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Entries<'a>, Error> {
+    fn serialize_map(self, _: Option<usize>) -> Result<UnsortedEntries<'a>, Error> {
         Ok(self.entries(""))
     }
 
@@ -275,7 +275,7 @@ impl<'a> Serializer for &'a mut Outline {
     }
 }
 
-impl ser::SerializeSeq for Entries<'_> {
+impl ser::SerializeSeq for UnsortedEntries<'_> {
     type Ok = ();
     type Error = Error;
 
@@ -290,7 +290,7 @@ impl ser::SerializeSeq for Entries<'_> {
     }
 }
 
-impl ser::SerializeMap for Entries<'_> {
+impl ser::SerializeMap for UnsortedEntries<'_> {
     type Ok = ();
     type Error = Error;
 
@@ -313,7 +313,7 @@ impl ser::SerializeMap for Entries<'_> {
 /// Implements serde's traits for values whose fields have a fixed order.
 macro_rules! fields {
     ($($trait:ident::$method:ident($($name:ty)?)),*) => {$(
-        impl ser::$trait for &mut Outline {
+        impl ser::$trait for &mut ValueOutline {
             type Ok = ();
             type Error = Error;
 

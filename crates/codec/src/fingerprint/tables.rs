@@ -10,17 +10,17 @@ const EMPTY: u8 = 0xff;
 const GROUP: usize = 16;
 
 /// A hash table with at least two entries.
-pub(super) struct Table<'a> {
+pub(super) struct ArchivedTable<'a> {
     len: usize,
     controls: &'a [u8],
 }
 
 /// The tables of an archive that have at least two entries.
-pub(super) fn find(archive: &[u8]) -> Vec<Table<'_>> {
-    (0..archive.len()).filter_map(|root| Table::at(archive, root)).collect()
+pub(super) fn find(archive: &[u8]) -> Vec<ArchivedTable<'_>> {
+    (0..archive.len()).filter_map(|root| ArchivedTable::at(archive, root)).collect()
 }
 
-impl<'a> Table<'a> {
+impl<'a> ArchivedTable<'a> {
     fn at(archive: &'a [u8], root: usize) -> Option<Self> {
         let [pointer, len, slots, ..] = *archive[root..].as_chunks::<4>().0 else { return None };
         let len = usize::try_from(u32::from_le_bytes(len)).ok()?;

@@ -7,14 +7,14 @@ use super::Plan;
 ///
 /// Sizes and times are kept as given, because the fields of a [`Plan`] are narrower.
 #[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Applied {
+pub(crate) struct PlanOverrides {
     pub(crate) reserve: Option<usize>,
     pub(crate) pool: bool,
     pub(crate) compress_from: Option<usize>,
     pub(crate) keep_for: Option<Duration>,
 }
 
-impl Applied {
+impl PlanOverrides {
     /// The optimizer's plan with these decisions in it.
     pub(crate) fn over(self, plan: Plan) -> Plan {
         let narrow = |value: u128| u16::try_from(value.max(1)).unwrap_or(u16::MAX);

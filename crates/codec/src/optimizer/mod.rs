@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 
-pub(crate) use applied::Applied;
+pub(crate) use applied::PlanOverrides;
 pub use decide::{Plan, decide};
 pub use strategy::OptimizationStrategy;
 
@@ -59,12 +59,12 @@ pub struct TypeStats {
 pub struct SerializationOptimizer {
     mode: OptimizerMode,
     /// There are few types, so a linear search is faster than hashing a name.
-    slots: RwLock<Vec<Arc<Slot>>>,
+    slots: RwLock<Vec<Arc<TypeProfile>>>,
 }
 
 /// Statistics and plan of one type.
 #[derive(Debug)]
-pub(crate) struct Slot {
+pub(crate) struct TypeProfile {
     name: &'static str,
     mode: OptimizerMode,
     count: AtomicU64,
@@ -82,7 +82,7 @@ const UNDECIDED: usize = usize::MAX;
 #[derive(Debug, Default)]
 struct Known {
     stats: TypeStats,
-    applied: Applied,
+    applied: PlanOverrides,
 }
 
 /// One message in this many is measured.
@@ -101,7 +101,7 @@ impl SerializationOptimizer {
         self.mode
     }
 
-    pub(crate) fn slot(&self, name: &'static str) -> Arc<Slot> {
+    pub(crate) fn slot(&self, name: &'static str) -> Arc<TypeProfile> {
         if let Some(slot) = self.find(name) {
             return slot;
         }
@@ -110,7 +110,7 @@ impl SerializationOptimizer {
         if let Some(slot) = slots.iter().find(|slot| slot.name == name) {
             return slot.clone();
         }
-        let slot = Arc::new(Slot {
+        let slot = Arc::new(TypeProfile {
             name,
             mode: self.mode,
             count: AtomicU64::new(0),
@@ -122,9 +122,9 @@ impl SerializationOptimizer {
         slot
     }
 
-    fn find(&self, name: &str) -> Option<Arc<Slot>> {
+    fn find(&self, name: &str) -> Option<Arc<TypeProfile>> {
         // Equal names nearly always have the same address.
-        let same = |slot: &&Arc<Slot>| std::ptr::eq(slot.name, name) || slot.name == name;
+        let same = |slot: &&Arc<TypeProfile>| std::ptr::eq(slot.name, name) || slot.name == name;
         self.slots.read().iter().find(same).cloned()
     }
 
@@ -147,7 +147,7 @@ impl SerializationOptimizer {
 
     /// Puts the program's own decisions for a type in force, in place of earlier ones. Does nothing unless the mode is
     /// [`OptimizerMode::On`].
-    pub(crate) fn apply(&self, type_name: &'static str, applied: Applied) {
+    pub(crate) fn apply(&self, type_name: &'static str, applied: PlanOverrides) {
         if self.mode == OptimizerMode::On {
             self.slot(type_name).apply(applied);
         }
@@ -162,7 +162,7 @@ impl SerializationOptimizer {
     }
 }
 
-impl Slot {
+impl TypeProfile {
     /// The plan for the next message, and whether to measure it.
     pub(crate) fn next(&self) -> (Plan, bool) {
         if self.mode == OptimizerMode::Off {
@@ -184,7 +184,7 @@ impl Slot {
         Plan::unpack(self.plan.load(Ordering::Relaxed))
     }
 
-    fn apply(&self, applied: Applied) {
+    fn apply(&self, applied: PlanOverrides) {
         let mut known = self.known.lock();
         known.applied = applied;
         let from = known.applied.compress_from.map_or(UNDECIDED, |from| from.min(UNDECIDED - 1));

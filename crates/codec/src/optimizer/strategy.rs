@@ -1,7 +1,7 @@
 //! A [`Plan`] as a list of strategies, for programs that choose their own.
 use std::time::Duration;
 
-use super::{Applied, Plan, SerializationOptimizer};
+use super::{Plan, PlanOverrides, SerializationOptimizer};
 
 /// A way to write a type that saves time or memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,8 +68,8 @@ fn strategies(plan: Plan, type_name: &str) -> Vec<OptimizationStrategy> {
 }
 
 /// The strategies for the type `name`. Those for other types are ignored.
-fn decisions(strategies: &[OptimizationStrategy], name: &str) -> Applied {
-    let mut applied = Applied::default();
+fn decisions(strategies: &[OptimizationStrategy], name: &str) -> PlanOverrides {
+    let mut applied = PlanOverrides::default();
     for strategy in strategies {
         match strategy {
             OptimizationStrategy::PreAllocate { type_name, size } if type_name == name => {
