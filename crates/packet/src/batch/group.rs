@@ -7,7 +7,7 @@ pub(super) const MAX_SEGMENTS: usize = 64;
 
 /// A message: a range of packets in the queue, and their length if there are several.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Group {
+pub(super) struct PacketGroup {
     pub(super) packets: Range<usize>,
     pub(super) segment: Option<u16>,
 }
@@ -20,9 +20,9 @@ pub(super) fn next_group(
     count: usize,
     packet: impl Fn(usize) -> (SocketAddr, usize),
     join: bool,
-) -> Group {
+) -> PacketGroup {
     let (to, len) = packet(first);
-    let single = Group { packets: first..first + 1, segment: None };
+    let single = PacketGroup { packets: first..first + 1, segment: None };
     let Some(segment) = u16::try_from(len).ok().filter(|len| join && *len > 0) else {
         return single;
     };
@@ -42,7 +42,11 @@ pub(super) fn next_group(
             break;
         }
     }
-    if end - first == 1 { single } else { Group { packets: first..end, segment: Some(segment) } }
+    if end - first == 1 {
+        single
+    } else {
+        PacketGroup { packets: first..end, segment: Some(segment) }
+    }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, UdpSocket};
 
 use straightway_buffer::PooledBuffer;
 
-use crate::sys::message::Incoming;
+use crate::sys::message::IncomingMessage;
 use crate::sys::udp::receive_from;
 
 /// Sends packets until the socket is full. Returns the number of sent packets and of calls.
@@ -28,7 +28,7 @@ pub(super) fn send<'a, P: AsRef<[u8]> + 'a>(
 pub(super) fn receive(
     socket: &UdpSocket,
     buffers: &mut [PooledBuffer],
-    into: &mut Vec<Incoming>,
+    into: &mut Vec<IncomingMessage>,
 ) -> io::Result<u64> {
     for (n, buffer) in buffers.iter_mut().enumerate() {
         match receive_from(socket, buffer.as_mut_capacity()) {
@@ -36,7 +36,7 @@ pub(super) fn receive(
                 // Truncation is not reported. But buffers are longer than the longest expected
                 // datagram, so a full one was truncated.
                 let truncated = len == buffer.capacity();
-                into.push(Incoming {
+                into.push(IncomingMessage {
                     from,
                     len,
                     truncated,

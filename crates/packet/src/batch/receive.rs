@@ -8,7 +8,7 @@ use straightway_buffer::{BufferPool, PoolConfig, PooledBuffer, SharedPacket};
 
 use super::{Offload, portable};
 use crate::error::PacketError;
-use crate::sys::message::Incoming;
+use crate::sys::message::IncomingMessage;
 use crate::sys::mmsg::ReceiveMany;
 use crate::sys::udp::{HAS_BATCHES, enlarge, is_icmp_report, join_received, wait_for};
 
@@ -44,7 +44,7 @@ pub struct BatchReceiver {
     pool: BufferPool,
     buffer_len: usize,
     buffers: Vec<PooledBuffer>,
-    received: Vec<Incoming>,
+    received: Vec<IncomingMessage>,
     /// Whether the kernel may join several datagrams in one message.
     joined: bool,
     /// Whether sharing the last batch stopped at an exhausted pool.
@@ -258,19 +258,19 @@ impl BatchReceiver {
 }
 
 /// Number of datagrams in a message; 0 without a sender.
-fn count(message: &Incoming) -> usize {
+fn count(message: &IncomingMessage) -> usize {
     let several = message.segment.map_or(1, |segment| message.len.div_ceil(segment));
     if message.from.is_some() { several } else { 0 }
 }
 
 /// Whether a message may contain several datagrams of unknown lengths.
-fn inseparable(message: &Incoming) -> bool {
+fn inseparable(message: &IncomingMessage) -> bool {
     message.control_truncated && message.segment.is_none()
 }
 
 /// Sender, place and state of each datagram of a message.
 fn pieces(
-    message: &Incoming,
+    message: &IncomingMessage,
 ) -> impl Iterator<Item = (SocketAddr, std::ops::Range<usize>, bool)> + use<> {
     let len = message.len;
     let count = count(message);
@@ -296,7 +296,7 @@ mod tests {
     fn datagrams_of_unknown_lengths_are_dropped_and_counted() {
         let socket = || Arc::new(UdpSocket::bind("127.0.0.1:0").expect("a socket"));
         let from = socket().local_addr().ok();
-        let known = Incoming {
+        let known = IncomingMessage {
             from,
             len: 250,
             truncated: false,
@@ -304,8 +304,8 @@ mod tests {
             control_truncated: true,
             dropped: None,
         };
-        let unknown = Incoming { segment: None, ..known };
-        let whole = Incoming { control_truncated: false, ..unknown };
+        let unknown = IncomingMessage { segment: None, ..known };
+        let whole = IncomingMessage { control_truncated: false, ..unknown };
         for (offload, datagrams, inseparable) in [
             (Offload::Auto, vec![100, 100, 50, 250], 1),
             (Offload::NoSegmentation, vec![100, 100, 50, 250, 250], 0),

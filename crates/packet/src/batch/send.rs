@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
-use super::group::{Group, next_group};
+use super::group::{PacketGroup, next_group};
 use super::{Offload, portable};
 use crate::error::PacketError;
-use crate::sys::message::{Outgoing, Refusal};
+use crate::sys::message::{OutgoingMessage, SendRefusal};
 use crate::sys::mmsg::SendMany;
 use crate::sys::udp::{HAS_BATCHES, refusal, wait_for};
 
@@ -62,7 +62,7 @@ pub struct BatchSender<P = Bytes> {
     options: SendOptions,
     to: VecDeque<SocketAddr>,
     packets: VecDeque<P>,
-    groups: Vec<Group>,
+    groups: Vec<PacketGroup>,
     refused: Vec<Refused<P>>,
     /// Destinations whose route refuses joined packets of this length or longer.
     apart: Vec<(IpAddr, usize)>,
@@ -260,7 +260,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
             self.stats.calls += 1;
             let to = self.to.as_slices().0;
             let packets = self.packets.as_slices().0;
-            let messages = self.groups.iter().map(|group| Outgoing {
+            let messages = self.groups.iter().map(|group| OutgoingMessage {
                 to: &to[group.packets.start],
                 packets: &packets[group.packets.clone()],
                 segment: group.segment,
@@ -291,7 +291,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
             (io::ErrorKind::WouldBlock, _) => Err(error),
             // The error is about an earlier packet, and this one was not tried.
             (io::ErrorKind::Interrupted | io::ErrorKind::ConnectionRefused, _) => Ok(()),
-            (_, Refusal::Joining { by_length }) => {
+            (_, SendRefusal::Joining { by_length }) => {
                 // Send them one by one, now and later. The cause may be a length above the route's MTU, so shorter packets may
                 // still be joined.
                 self.stats.apart += 1;
@@ -304,8 +304,8 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
                 }
                 Ok(())
             }
-            (_, Refusal::Socket) => Err(error),
-            (_, Refusal::Packet) => {
+            (_, SendRefusal::Socket) => Err(error),
+            (_, SendRefusal::Packet) => {
                 self.stats.refused += 1;
                 if let (Some(to), Some(packet)) = (self.to.pop_front(), self.packets.pop_front()) {
                     if self.refused.len() >= MAX_REMEMBERED {

@@ -1,14 +1,14 @@
 //! The headers in front of a transport packet: IP, and optionally Ethernet.
 use std::net::Ipv4Addr;
 
-use super::{MAX_HEADERS, Options};
+use super::{HeaderOptions, MAX_HEADERS};
 use crate::addr::MacAddr;
 use crate::checksum::checksum;
 use crate::error::PacketError;
 use crate::view::{Addresses, EtherType, VlanTag};
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Envelope {
+pub(super) struct OuterHeaders {
     pub(super) ethernet: Option<(MacAddr, MacAddr)>,
     pub(super) tags: [Option<VlanTag>; 2],
     pub(super) addresses: Addresses,
@@ -17,10 +17,10 @@ pub(super) struct Envelope {
     pub(super) identification: u16,
     pub(super) dont_fragment: bool,
     pub(super) flow_label: u32,
-    pub(super) options: Options,
+    pub(super) options: HeaderOptions,
 }
 
-impl Envelope {
+impl OuterHeaders {
     pub(super) fn new(addresses: Addresses) -> Self {
         Self {
             ethernet: None,
@@ -31,7 +31,7 @@ impl Envelope {
             identification: 0,
             dont_fragment: true,
             flow_label: 0,
-            options: Options::none(),
+            options: HeaderOptions::none(),
         }
     }
 

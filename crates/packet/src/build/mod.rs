@@ -18,7 +18,7 @@ use crate::addr::MacAddr;
 use crate::error::PacketError;
 use crate::field::Writer;
 use crate::view::{Addresses, VlanTag};
-use ip::Envelope;
+use ip::OuterHeaders;
 
 /// Builds packets of one transport protocol over IPv4 or IPv6, with or without an Ethernet header; see [`TcpPacketBuilder`],
 /// [`UdpPacketBuilder`] and [`IcmpPacketBuilder`].
@@ -39,7 +39,7 @@ use ip::Envelope;
 /// ```
 #[derive(Debug, Clone, Copy)]
 pub struct PacketBuilder<T> {
-    envelope: Envelope,
+    envelope: OuterHeaders,
     transport: T,
 }
 
@@ -77,7 +77,7 @@ impl<T: TransportHeader> PacketBuilder<T> {
                 });
             }
         };
-        Ok(Self { envelope: Envelope::new(addresses), transport })
+        Ok(Self { envelope: OuterHeaders::new(addresses), transport })
     }
 
     /// Adds an Ethernet header.
@@ -220,12 +220,12 @@ impl<T: TransportHeader> PacketBuilder<T> {
 
 /// Options of a header, padded to a multiple of four bytes.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Options {
+pub(crate) struct HeaderOptions {
     bytes: [u8; 40],
     len: usize,
 }
 
-impl Options {
+impl HeaderOptions {
     pub(crate) const fn none() -> Self {
         Self { bytes: [0; 40], len: 0 }
     }

@@ -1,7 +1,7 @@
 //! TCP (RFC 9293).
 use std::net::SocketAddr;
 
-use super::{Options, PacketBuilder, ports, sealed::Sealed};
+use super::{HeaderOptions, PacketBuilder, ports, sealed::Sealed};
 use crate::checksum::Checksum;
 use crate::error::PacketError;
 use crate::field::Writer;
@@ -19,7 +19,7 @@ pub struct TcpHeader {
     flags: TcpFlags,
     window: u16,
     urgent: u16,
-    options: Options,
+    options: HeaderOptions,
 }
 
 const OPTIONS: &str = "tcp options";
@@ -37,7 +37,7 @@ impl PacketBuilder<TcpHeader> {
             flags: TcpFlags::default(),
             window: u16::MAX,
             urgent: 0,
-            options: Options::none(),
+            options: HeaderOptions::none(),
         };
         Self::between(from.ip(), to.ip(), header)
     }

@@ -8,7 +8,7 @@ use crate::view::Ipv6;
 
 /// An incomplete datagram.
 #[derive(Debug, Default)]
-pub(super) struct Pieces {
+pub(super) struct PartialDatagram {
     /// Ordered by offset, never overlapping.
     list: Vec<Piece>,
     /// Length of the whole payload, once the last fragment is there.
@@ -34,7 +34,7 @@ pub(super) struct Fragment<'a> {
 }
 
 /// The result of adding a fragment.
-pub(super) enum Added {
+pub(super) enum AddOutcome {
     Kept,
     Duplicate,
     Overlap,
@@ -42,14 +42,14 @@ pub(super) enum Added {
     Oversized,
 }
 
-impl Pieces {
+impl PartialDatagram {
     /// Bytes of payload.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
     /// Adds a valid fragment, if there are fewer than `max_fragments`.
-    pub(super) fn add(&mut self, fragment: &Fragment<'_>, max_fragments: usize) -> Added {
+    pub(super) fn add(&mut self, fragment: &Fragment<'_>, max_fragments: usize) -> AddOutcome {
         let start = fragment.offset;
         let end = fragment.offset + fragment.payload.len();
         let at = self.list.partition_point(|piece| piece.offset < start);
@@ -58,7 +58,7 @@ impl Pieces {
             && same.bytes == fragment.payload
             && fragment.more == (self.end != Some(end))
         {
-            return Added::Duplicate;
+            return AddOutcome::Duplicate;
         }
         let before = at.checked_sub(1).and_then(|before| self.list.get(before));
         let last = self.list.last().map_or(0, Piece::end);
@@ -68,12 +68,12 @@ impl Pieces {
             || self.end.is_some_and(|known| end > known || !fragment.more)
             || !fragment.more && last > end;
         if overlaps {
-            return Added::Overlap;
+            return AddOutcome::Overlap;
         }
         // The whole packet gets the header of the first fragment, which may be longer than the others.
         let header = if start == 0 { fragment.header } else { &self.header };
         if self.list.len() >= max_fragments || counted(header) + last.max(end) > MAX_LEN {
-            return Added::Oversized;
+            return AddOutcome::Oversized;
         }
         if !fragment.more {
             self.end = Some(end);
@@ -84,7 +84,7 @@ impl Pieces {
         self.bytes += fragment.payload.len();
         self.list
             .insert(at, Piece { offset: start, bytes: Bytes::copy_from_slice(fragment.payload) });
-        Added::Kept
+        AddOutcome::Kept
     }
 
     /// The whole packet, if it is complete.

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::pieces::{Added, Fragment, Pieces, counted, join};
+use super::pieces::{AddOutcome, Fragment, PartialDatagram, counted, join};
 use super::rules::{broken, check_extent, header_chain};
 use crate::error::PacketError;
 use crate::view::{ExtensionHeader, Ipv4, Ipv6};
@@ -138,7 +138,7 @@ struct Datagram {
 
 #[derive(Debug)]
 enum State {
-    Gathering(Pieces),
+    Gathering(PartialDatagram),
     /// Dropped, but remembered, so that later fragments are dropped as well.
     Discarded,
 }
@@ -292,15 +292,15 @@ impl Reassembler {
             let due = now.saturating_add(self.limits.age(key.from));
             self.due = Some(self.due.map_or(due, |next| next.min(due)));
         }
-        let datagram = self
-            .waiting
-            .entry(key)
-            .or_insert_with(|| Datagram { since: now, state: State::Gathering(Pieces::default()) });
+        let datagram = self.waiting.entry(key).or_insert_with(|| Datagram {
+            since: now,
+            state: State::Gathering(PartialDatagram::default()),
+        });
         let State::Gathering(pieces) = &mut datagram.state else { return Outcome::Discarded };
         let before = pieces.bytes();
         let added = pieces.add(fragment, self.limits.fragments);
         match added {
-            Added::Kept => {
+            AddOutcome::Kept => {
                 if let Some(whole) = pieces.whole() {
                     self.bytes -= before;
                     self.waiting.remove(&key);
@@ -313,15 +313,15 @@ impl Reassembler {
                 let kept = self.waiting.contains_key(&key);
                 if kept { Outcome::Waiting } else { Outcome::Discarded }
             }
-            Added::Duplicate => {
+            AddOutcome::Duplicate => {
                 self.stats.duplicates += 1;
                 Outcome::Duplicate
             }
-            Added::Overlap | Added::Oversized => {
+            AddOutcome::Overlap | AddOutcome::Oversized => {
                 self.bytes -= before;
                 datagram.state = State::Discarded;
                 match added {
-                    Added::Overlap => self.stats.overlapped += 1,
+                    AddOutcome::Overlap => self.stats.overlapped += 1,
                     _ => self.stats.oversized += 1,
                 }
                 Outcome::Discarded

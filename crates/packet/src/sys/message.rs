@@ -3,7 +3,7 @@ use std::net::SocketAddr;
 
 /// One message to be sent: some packets, which the kernel takes apart again if `segment` says how.
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux sends batches"))]
-pub(crate) struct Outgoing<'a, P> {
+pub(crate) struct OutgoingMessage<'a, P> {
     pub(crate) to: &'a SocketAddr,
     pub(crate) packets: &'a [P],
     /// Length of each packet but the last.
@@ -12,7 +12,7 @@ pub(crate) struct Outgoing<'a, P> {
 
 /// Source, length and flags of one received message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Incoming {
+pub(crate) struct IncomingMessage {
     /// `None`: not an IP address.
     pub(crate) from: Option<SocketAddr>,
     pub(crate) len: usize,
@@ -28,7 +28,7 @@ pub(crate) struct Incoming {
 
 /// Why the system refused to send a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub(crate) enum SendRefusal {
     /// The route takes its packets only one by one. With `by_length`, it may still take shorter ones joined.
     #[cfg_attr(windows, expect(dead_code, reason = "no message is joined on Windows"))]
     Joining { by_length: bool },

@@ -8,7 +8,7 @@ use straightway_buffer::PooledBuffer;
 
 use super::address::RawAddress;
 use super::check;
-use super::message::{Incoming, Outgoing};
+use super::message::{IncomingMessage, OutgoingMessage};
 use super::sockopt::{SOL_UDP, UDP_GRO, UDP_SEGMENT};
 
 /// Room for the control messages of one datagram, aligned as the kernel wants them.
@@ -62,7 +62,7 @@ impl SendMany {
     pub(crate) fn send<'a, P: AsRef<[u8]> + 'a>(
         &mut self,
         socket: &UdpSocket,
-        messages: impl Iterator<Item = Outgoing<'a, P>> + Clone,
+        messages: impl Iterator<Item = OutgoingMessage<'a, P>> + Clone,
     ) -> io::Result<usize> {
         self.headers.clear();
         self.slices.clear();
@@ -162,7 +162,7 @@ impl ReceiveMany {
         &mut self,
         socket: &UdpSocket,
         buffers: &mut [PooledBuffer],
-        into: &mut Vec<Incoming>,
+        into: &mut Vec<IncomingMessage>,
     ) -> io::Result<()> {
         let count = buffers.len().min(self.headers.len());
         let parts = self.slices.iter_mut().zip(&mut self.names).zip(&mut self.controls);
@@ -193,7 +193,7 @@ impl ReceiveMany {
         Ok(())
     }
 
-    fn incoming(&self, n: usize) -> Incoming {
+    fn incoming(&self, n: usize) -> IncomingMessage {
         let header = &self.headers[n];
         let flags = header.msg_hdr.msg_flags;
         let written = header.msg_hdr.msg_controllen;
@@ -201,7 +201,7 @@ impl ReceiveMany {
         let control = &control[..written.min(control.len())];
         let (segment, dropped) = controls(control);
         let len = (header.msg_len as usize).min(self.slices[n].iov_len);
-        Incoming {
+        IncomingMessage {
             from: self.names[n].to_socket_addr(),
             len,
             truncated: flags & libc::MSG_TRUNC != 0,

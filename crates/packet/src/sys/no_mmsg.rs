@@ -5,7 +5,7 @@ use std::net::UdpSocket;
 
 use straightway_buffer::PooledBuffer;
 
-use super::message::Incoming;
+use super::message::IncomingMessage;
 
 #[derive(Debug)]
 pub(crate) struct SendMany;
@@ -32,7 +32,7 @@ impl ReceiveMany {
         &mut self,
         _: &UdpSocket,
         _: &mut [PooledBuffer],
-        _: &mut Vec<Incoming>,
+        _: &mut Vec<IncomingMessage>,
     ) -> io::Result<()> {
         Err(io::ErrorKind::Unsupported.into())
     }

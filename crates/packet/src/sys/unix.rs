@@ -4,7 +4,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use super::message::Refusal;
+use super::message::SendRefusal;
 use super::sockopt::{poll, set_int};
 
 /// Waits until a socket can be written to (or read from), with a timeout. `None` waits for ever.
@@ -42,13 +42,13 @@ pub(crate) fn is_icmp_report(error: &io::Error) -> bool {
 }
 
 /// The meaning of an error of sending a message, which is `joined` if it has several packets.
-pub(crate) fn refusal(error: &io::Error, joined: bool) -> Refusal {
+pub(crate) fn refusal(error: &io::Error, joined: bool) -> SendRefusal {
     match error.raw_os_error() {
-        Some(libc::EINVAL | libc::EMSGSIZE) if joined => Refusal::Joining { by_length: true },
+        Some(libc::EINVAL | libc::EMSGSIZE) if joined => SendRefusal::Joining { by_length: true },
         Some(libc::EIO | libc::EOPNOTSUPP | libc::ENOPROTOOPT) if joined => {
-            Refusal::Joining { by_length: false }
+            SendRefusal::Joining { by_length: false }
         }
-        Some(libc::EBADF | libc::ENOTSOCK | libc::ENOMEM) => Refusal::Socket,
-        _ => Refusal::Packet,
+        Some(libc::EBADF | libc::ENOTSOCK | libc::ENOMEM) => SendRefusal::Socket,
+        _ => SendRefusal::Packet,
     }
 }

@@ -12,7 +12,7 @@ use windows_sys::Win32::Networking::WinSock::{
     WSAENOTSOCK, WSAPOLLFD, WSAPoll,
 };
 
-use super::message::Refusal;
+use super::message::SendRefusal;
 use super::{check, timeout_ms};
 
 /// Waits until a socket can be written to (or read from), with a timeout. `None` waits for ever.
@@ -58,9 +58,9 @@ pub(crate) fn is_icmp_report(error: &io::Error) -> bool {
 }
 
 /// The meaning of an error of sending a message. No message is joined here.
-pub(crate) fn refusal(error: &io::Error, _joined: bool) -> Refusal {
+pub(crate) fn refusal(error: &io::Error, _joined: bool) -> SendRefusal {
     match error.raw_os_error() {
-        Some(WSAEBADF | WSAENOTSOCK | WSAENETDOWN) => Refusal::Socket,
-        _ => Refusal::Packet,
+        Some(WSAEBADF | WSAENOTSOCK | WSAENETDOWN) => SendRefusal::Socket,
+        _ => SendRefusal::Packet,
     }
 }

@@ -4,8 +4,8 @@
     reason = "inlined, only what the caller looks at is read; else all of it is put together in memory, which takes longer than reading it"
 )]
 use super::{
-    Addresses, Arp, EtherType, Ethernet, Fault, Icmp, IcmpVersion, Ipv4, Ipv6, Tcp, Udp, Unsaid,
-    protocol, truncated,
+    Addresses, Arp, EtherType, Ethernet, Fault, Icmp, IcmpVersion, Ipv4, Ipv6, SilentFault, Tcp,
+    Udp, protocol, truncated,
 };
 use crate::error::PacketError;
 
@@ -73,7 +73,7 @@ impl<'a> Frame<'a> {
     /// Those of the layers.
     #[inline(always)]
     pub fn parse(bytes: &'a [u8]) -> Result<Self, PacketError> {
-        Self::check(bytes).map_err(|Unsaid| Self::fault(bytes))
+        Self::check(bytes).map_err(|SilentFault| Self::fault(bytes))
     }
 
     /// Finds the error of a frame that cannot be read.

@@ -91,9 +91,9 @@ impl Fault for PacketError {
 
 /// An error without details. Because it has no size, valid packets pay nothing for it, and an inlined parser keeps only the
 /// fields that its caller uses.
-struct Unsaid;
+struct SilentFault;
 
-impl Fault for Unsaid {
+impl Fault for SilentFault {
     #[inline]
     fn of(_: impl FnOnce() -> PacketError) -> Self {
         Self
