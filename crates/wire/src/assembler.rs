@@ -3,13 +3,13 @@ use std::time::Duration;
 
 use crate::error::WireError;
 use crate::frame::{Frame, verify};
-use crate::gather::Gather;
+use crate::gather::GatherBuffer;
 use crate::header::{MessageHeader, StreamPart, StreamRole};
 use crate::limits::{CHUNK_BYTES, Limits};
 
 /// Assembles chunked messages, a limited number at the same time.
 #[derive(Debug)]
-pub(crate) struct Assembler {
+pub(crate) struct ChunkAssembler {
     limits: Limits,
     open: Vec<Open>,
     /// Total length of the incomplete messages once they are complete.
@@ -21,13 +21,13 @@ struct Open {
     id: u32,
     next: u32,
     header: MessageHeader,
-    gather: Gather,
+    gather: GatherBuffer,
     total: usize,
     /// Time that the reader has waited for it.
     waited: Duration,
 }
 
-impl Assembler {
+impl ChunkAssembler {
     /// An empty one.
     pub(crate) fn new(limits: Limits) -> Self {
         Self { limits: limits.clamped(), open: Vec::new(), promised: 0 }
@@ -93,7 +93,7 @@ impl Assembler {
             id: part.id,
             next: 1,
             header,
-            gather: Gather::new(total),
+            gather: GatherBuffer::new(total),
             total,
             waited: Duration::ZERO,
         });
@@ -113,7 +113,7 @@ impl Assembler {
     }
 
     /// The memory that a message's next bytes go to.
-    pub(crate) fn gather(&mut self, id: u32) -> Result<&mut Gather, WireError> {
+    pub(crate) fn gather(&mut self, id: u32) -> Result<&mut GatherBuffer, WireError> {
         Ok(&mut self.find(id)?.gather)
     }
 

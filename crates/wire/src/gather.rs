@@ -17,13 +17,13 @@ const GROWTH: usize = 4;
 /// A buffer that grows with the bytes that arrive, up to exactly the announced length. It is not pooled, because log entries
 /// are slices of it and live long.
 #[derive(Debug)]
-pub(crate) struct Gather {
+pub(crate) struct GatherBuffer {
     bytes: Vec<u8>,
     total: usize,
     copied: u64,
 }
 
-impl Gather {
+impl GatherBuffer {
     /// An empty buffer for `total` bytes. Nothing is allocated yet.
     pub(crate) fn new(total: usize) -> Self {
         Self { bytes: Vec::new(), total, copied: 0 }
@@ -108,7 +108,7 @@ mod tests {
 
     #[test]
     fn nothing_is_allocated_for_bytes_that_have_not_come() {
-        let mut gather = Gather::new(100 << 20);
+        let mut gather = GatherBuffer::new(100 << 20);
         assert_eq!(gather.bytes.capacity(), 0);
         let mut arrived = 0;
         while arrived < 1 << 20 {
@@ -120,7 +120,7 @@ mod tests {
 
     #[test]
     fn little_is_allocated_to_read_the_first_bytes_to() {
-        let mut gather = Gather::new(100_000);
+        let mut gather = GatherBuffer::new(100_000);
         assert_eq!(gather.spare(CHUNK_BYTES).remaining_mut(), FIRST_BYTES);
         assert_eq!(gather.bytes.capacity(), FIRST_BYTES);
         gather.spare(CHUNK_BYTES).put_slice(b"first");
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn a_complete_payload_has_no_spare_capacity_and_does_not_move() {
-        let mut gather = Gather::new(200_000);
+        let mut gather = GatherBuffer::new(200_000);
         while gather.missing() > 0 {
             gather.append(&[7; 1424]);
         }

@@ -28,7 +28,7 @@
 //!   RpcReply, raft::Message, Hello            RaftProtocolHandler --> RaftSink, RpcService, Pending
 //!        |  encode_*: heads gathered,              ^  messages, their payloads slices of what arrived
 //!        v  payloads by reference                  |
-//!     Segments --> [Bytes] --> stream --> [Bytes] --> MessageParser = FrameParser + Assembler
+//!     Segments --> [Bytes] --> stream --> [Bytes] --> MessageParser = FrameParser + ChunkAssembler
 //! ```
 //! Only [`io`] uses sockets and clocks. Messages of more than 64 KiB are sent in chunks ([`ChunkWriter`]), unless
 //! [`Segments::with_threshold`] sets another limit. The format is described in `docs/internals/raft-wire-format.md`.

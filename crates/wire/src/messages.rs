@@ -3,10 +3,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::assembler::Assembler;
+use crate::assembler::ChunkAssembler;
 use crate::error::WireError;
 use crate::frame::Frame;
-use crate::gather::Gather;
+use crate::gather::GatherBuffer;
 use crate::limits::Limits;
 use crate::parser::{FrameParser, ParserStats};
 
@@ -14,13 +14,13 @@ use crate::parser::{FrameParser, ParserStats};
 #[derive(Debug)]
 pub struct MessageParser {
     frames: FrameParser,
-    assembler: Assembler,
+    assembler: ChunkAssembler,
 }
 
 impl MessageParser {
     /// A parser with these limits.
     pub fn new(limits: Limits) -> Self {
-        Self { frames: FrameParser::new(limits), assembler: Assembler::new(limits) }
+        Self { frames: FrameParser::new(limits), assembler: ChunkAssembler::new(limits) }
     }
 
     /// As [`FrameParser::feed`].
@@ -43,7 +43,7 @@ impl MessageParser {
 
     /// The memory where the next bytes of the stream belong, and how many to read there. `None` if that is unknown or too
     /// short for a separate read. Call [`MessageParser::next_message`] afterwards.
-    pub(crate) fn place(&mut self) -> Option<(&mut Gather, usize)> {
+    pub(crate) fn place(&mut self) -> Option<(&mut GatherBuffer, usize)> {
         self.frames.place(&mut self.assembler)
     }
 

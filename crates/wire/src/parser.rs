@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes};
 
-use crate::assembler::Assembler;
+use crate::assembler::ChunkAssembler;
 use crate::error::WireError;
 use crate::frame::{Frame, check_len, verify};
-use crate::gather::Gather;
+use crate::gather::GatherBuffer;
 use crate::header::{MessageHeader, StreamRole};
 use crate::limits::{Limits, MAX_HEADER_SIZE};
 
@@ -74,7 +74,7 @@ enum State {
     Header,
     Payload {
         header: MessageHeader,
-        gather: Gather,
+        gather: GatherBuffer,
     },
     /// A chunk that is copied directly into its message, with its start and end there.
     Chunk {
@@ -153,8 +153,8 @@ impl FrameParser {
     /// See [`crate::MessageParser::place`].
     pub(crate) fn place<'a>(
         &'a mut self,
-        assembler: &'a mut Assembler,
-    ) -> Option<(&'a mut Gather, usize)> {
+        assembler: &'a mut ChunkAssembler,
+    ) -> Option<(&'a mut GatherBuffer, usize)> {
         if self.queued > 0 {
             return None;
         }
@@ -201,7 +201,7 @@ impl FrameParser {
     #[inline]
     pub(crate) fn advance(
         &mut self,
-        assembler: Option<&mut Assembler>,
+        assembler: Option<&mut ChunkAssembler>,
     ) -> Result<Option<Frame>, WireError> {
         let outcome = self.step(assembler);
         if let Err(error) = &outcome {
@@ -210,7 +210,10 @@ impl FrameParser {
         outcome
     }
 
-    fn step(&mut self, mut assembler: Option<&mut Assembler>) -> Result<Option<Frame>, WireError> {
+    fn step(
+        &mut self,
+        mut assembler: Option<&mut ChunkAssembler>,
+    ) -> Result<Option<Frame>, WireError> {
         loop {
             match &mut self.state {
                 State::Failed(first) => return Err(WireError::Failed { first: first.clone() }),
@@ -243,7 +246,7 @@ impl FrameParser {
                             return Ok(Some(self.complete(header, payload)));
                         }
                         _ => {
-                            let gather = Gather::new(header.payload_len as usize);
+                            let gather = GatherBuffer::new(header.payload_len as usize);
                             self.state = State::Payload { header, gather };
                         }
                     }

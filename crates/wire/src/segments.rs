@@ -29,7 +29,7 @@ pub struct Mark {
 
 /// The position up to which a list was moved into another one.
 #[derive(Debug, Default)]
-pub(crate) struct Cursor {
+pub(crate) struct SegmentCursor {
     head: usize,
     large: usize,
 }
@@ -155,7 +155,12 @@ impl Segments {
     }
 
     /// Moves the next `remaining` bytes into another list. Parts by reference stay so.
-    pub(crate) fn move_into(&mut self, from: &mut Cursor, out: &mut Self, mut remaining: usize) {
+    pub(crate) fn move_into(
+        &mut self,
+        from: &mut SegmentCursor,
+        out: &mut Self,
+        mut remaining: usize,
+    ) {
         while remaining > 0 {
             let end = self.large.get(from.large).map_or(self.head.len(), |(at, _)| *at);
             let head = self.head.get(from.head..end).unwrap_or_default();

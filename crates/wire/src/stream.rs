@@ -13,7 +13,7 @@ use crate::header::{MessageHeader, StreamPart, StreamRole};
 use crate::kind::MessageType;
 use crate::limits::CHUNK_BYTES;
 use crate::message::Payload;
-use crate::segments::{Cursor, Segments};
+use crate::segments::{SegmentCursor, Segments};
 
 /// Writes a short message as one frame. For a long one, writes nothing, and returns a writer for its chunks.
 ///
@@ -40,13 +40,13 @@ pub fn encode_message(
 
 /// Makes the headers of a chunked message's frames.
 #[derive(Debug)]
-pub(crate) struct Heads {
+pub(crate) struct ChunkHeaders {
     header: MessageHeader,
     stream: u32,
     seq: u32,
 }
 
-impl Heads {
+impl ChunkHeaders {
     pub(crate) fn new(header: MessageHeader, stream: u32) -> Result<Self, WireError> {
         if header.msg_type.is_part() {
             return Err(WireError::Stream { id: stream, reason: "would be chunked twice" });
@@ -85,9 +85,9 @@ impl Heads {
 #[derive(Debug)]
 #[must_use = "the message is in it, and still to be written"]
 pub struct ChunkWriter {
-    heads: Heads,
+    heads: ChunkHeaders,
     message: Segments,
-    at: Cursor,
+    at: SegmentCursor,
     left: usize,
     ended: bool,
 }
@@ -116,10 +116,10 @@ impl ChunkWriter {
         message: Segments,
         stream: u32,
     ) -> Result<Self, WireError> {
-        let heads = Heads::new(header, stream)?;
+        let heads = ChunkHeaders::new(header, stream)?;
         let left = message.len_bytes();
         payload_len(left)?;
-        Ok(Self { heads, message, at: Cursor::default(), left, ended: false })
+        Ok(Self { heads, message, at: SegmentCursor::default(), left, ended: false })
     }
 
     /// Number of payload bytes that are not written yet.

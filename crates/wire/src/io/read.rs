@@ -5,10 +5,10 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 use super::{IoConfig, within, within_counted};
-use crate::assembler::Assembler;
+use crate::assembler::ChunkAssembler;
 use crate::error::WireError;
 use crate::frame::{check_len, verify};
-use crate::gather::Gather;
+use crate::gather::GatherBuffer;
 use crate::header::{MIN_HEADER_SIZE, MessageHeader, StreamPart, StreamRole};
 use crate::limits::{CHUNK_BYTES, MAX_HEADER_SIZE};
 
@@ -25,7 +25,7 @@ pub async fn read_message_with<R: AsyncRead + Unpin>(
 ) -> Result<(MessageHeader, Bytes), WireError> {
     let header = read_header(stream, config, config.idle).await?;
     let Some(first) = header.stream else {
-        let mut gather = Gather::new(header.payload_len as usize);
+        let mut gather = GatherBuffer::new(header.payload_len as usize);
         let len = header.payload_len as usize;
         let mut left = config.patience(len);
         read_payload(stream, config, &mut gather, len, &mut left).await?;
@@ -33,7 +33,7 @@ pub async fn read_message_with<R: AsyncRead + Unpin>(
         verify(&header, &payload)?;
         return Ok((header, payload));
     };
-    let mut assembler = Assembler::new(config.limits);
+    let mut assembler = ChunkAssembler::new(config.limits);
     let mut header = header;
     let mut part = first;
     let total = if let StreamRole::Begin { total, .. } = part.role { total as usize } else { 0 };
@@ -77,7 +77,7 @@ async fn read_header<R: AsyncRead + Unpin>(
 async fn read_payload<R: AsyncRead + Unpin>(
     stream: &mut R,
     config: &IoConfig,
-    gather: &mut Gather,
+    gather: &mut GatherBuffer,
     len: usize,
     left: &mut Duration,
 ) -> Result<(), WireError> {

@@ -13,7 +13,7 @@ use crate::frame::payload_len;
 use crate::header::MessageHeader;
 use crate::limits::{CHUNK_BYTES, LARGE_MESSAGE_THRESHOLD, MAX_HEADER_SIZE};
 use crate::segments::Segments;
-use crate::stream::Heads;
+use crate::stream::ChunkHeaders;
 
 /// For streams without vectored writes, short parts are copied together, up to this length.
 const JOIN: usize = 16 << 10;
@@ -49,7 +49,7 @@ pub async fn write_payload_chunked_above<W: AsyncWrite + Unpin>(
         head.add(header, payload)?;
         return write_all(stream, [head.bytes(), payload].map(IoSlice::new), timeout).await;
     }
-    let mut heads = Heads::new(header, 0)?;
+    let mut heads = ChunkHeaders::new(header, 0)?;
     let mut head = Head::default();
     head.add(heads.begin(payload.len())?, &[])?;
     let chunks = payload.len().div_ceil(CHUNK_BYTES);

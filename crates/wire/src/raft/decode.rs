@@ -12,7 +12,7 @@ use raft::prelude::{
 use super::field::ByteField;
 use super::input::IntoWireBytes;
 use super::kinds::{change_type, entry_type, message_type, transition};
-use super::proto::{Fault, Reader};
+use super::proto::{ProtoError, ProtoReader};
 use super::{MAX_CHANGES, MAX_ENTRIES, MAX_MEMBERS};
 use crate::error::WireError;
 
@@ -31,7 +31,7 @@ pub fn deserialize_raft_message_fast(data: impl IntoWireBytes) -> Result<Message
 /// Memory that the decoded message will use: the bytes themselves, which entries share, and the list of entries. This only
 /// scans the bytes. Invalid messages are refused when they are decoded.
 pub fn memory_of(payload: &[u8]) -> usize {
-    let mut reader = Reader::new(payload);
+    let mut reader = ProtoReader::new(payload);
     let mut entries = 0_usize;
     while let Ok(tag) = reader.tag() {
         let passed = match tag & 7 {
@@ -48,34 +48,34 @@ pub fn memory_of(payload: &[u8]) -> usize {
 }
 
 /// Decodes any value. `what` names it in errors.
-pub(super) fn from_bytes<T: Take>(
+pub(super) fn from_bytes<T: ProtoDecode>(
     data: &impl IntoWireBytes,
     what: &'static str,
 ) -> Result<T, WireError> {
     let whole = data.whole();
-    let mut source = Source { data, len: whole.len(), shared: None };
+    let mut source = PayloadSource { data, len: whole.len(), shared: None };
     let mut value = T::default();
-    match value.take(Reader::new(whole), &mut source) {
+    match value.take(ProtoReader::new(whole), &mut source) {
         Ok(()) => Ok(value),
         Err(fault) => Err(invalid(what, fault)),
     }
 }
 
 #[cold]
-fn invalid(what: &'static str, fault: Fault) -> WireError {
+fn invalid(what: &'static str, fault: ProtoError) -> WireError {
     WireError::Invalid { what, reason: fault.text().to_owned() }
 }
 
 /// The input from which payloads are taken.
-pub(super) struct Source<'a, D: IntoWireBytes> {
+pub(super) struct PayloadSource<'a, D: IntoWireBytes> {
     data: &'a D,
     len: usize,
     shared: Option<Bytes>,
 }
 
-impl<D: IntoWireBytes> Source<'_, D> {
+impl<D: IntoWireBytes> PayloadSource<'_, D> {
     #[inline]
-    fn bytes<F: ByteField>(&mut self, reader: &mut Reader<'_>) -> Result<F, Fault> {
+    fn bytes<F: ByteField>(&mut self, reader: &mut ProtoReader<'_>) -> Result<F, ProtoError> {
         let inside = reader.nested()?;
         if inside.is_empty() {
             return Ok(F::default());
@@ -87,30 +87,30 @@ impl<D: IntoWireBytes> Source<'_, D> {
 }
 
 /// A value that is filled in from all fields of `reader`.
-pub(super) trait Take: Default {
+pub(super) trait ProtoDecode: Default {
     fn take<D: IntoWireBytes>(
         &mut self,
-        reader: Reader<'_>,
-        source: &mut Source<'_, D>,
-    ) -> Result<(), Fault>;
+        reader: ProtoReader<'_>,
+        source: &mut PayloadSource<'_, D>,
+    ) -> Result<(), ProtoError>;
 
     /// As a nested field of another message.
     fn nested<D: IntoWireBytes>(
-        reader: &mut Reader<'_>,
-        source: &mut Source<'_, D>,
-    ) -> Result<Self, Fault> {
+        reader: &mut ProtoReader<'_>,
+        source: &mut PayloadSource<'_, D>,
+    ) -> Result<Self, ProtoError> {
         let mut value = Self::default();
         value.take(reader.nested()?, source)?;
         Ok(value)
     }
 }
 
-impl Take for Message {
+impl ProtoDecode for Message {
     fn take<D: IntoWireBytes>(
         &mut self,
-        mut reader: Reader<'_>,
-        source: &mut Source<'_, D>,
-    ) -> Result<(), Fault> {
+        mut reader: ProtoReader<'_>,
+        source: &mut PayloadSource<'_, D>,
+    ) -> Result<(), ProtoError> {
         let message = self;
         let mut entries = Vec::new();
         while !reader.is_empty() {
@@ -130,22 +130,22 @@ impl Take for Message {
                         entries.reserve_exact((1 + more).min(FEW_ENTRIES));
                     }
                     if entries.len() == MAX_ENTRIES {
-                        return Err(Fault::TooManyEntries);
+                        return Err(ProtoError::TooManyEntries);
                     }
                     // No honest peer sends entries so small that their list takes many times the memory of the message.
                     if entries.len() == 1 && message.get_msg_type() != MessageType::MsgAppend {
-                        return Err(Fault::Entries);
+                        return Err(ProtoError::Entries);
                     }
                     entries.push(Entry::default());
                     if let Some(entry) = entries.last_mut() {
                         entry.take(inside, source)?;
                         if entry.index == 0 && entry.term == 0 && entry.data.is_empty() {
-                            return Err(Fault::EmptyEntry);
+                            return Err(ProtoError::EmptyEntry);
                         }
                     }
                 }
                 0x40 => message.commit = reader.varint()?,
-                0x4a if message.snapshot.is_some() => return Err(Fault::Twice),
+                0x4a if message.snapshot.is_some() => return Err(ProtoError::Twice),
                 0x4a => message.set_snapshot(Snapshot::nested(&mut reader, source)?),
                 0x50 => message.reject = reader.flag()?,
                 0x58 => message.reject_hint = reader.varint()?,
@@ -162,13 +162,13 @@ impl Take for Message {
     }
 }
 
-impl Take for Entry {
+impl ProtoDecode for Entry {
     #[inline]
     fn take<D: IntoWireBytes>(
         &mut self,
-        mut reader: Reader<'_>,
-        source: &mut Source<'_, D>,
-    ) -> Result<(), Fault> {
+        mut reader: ProtoReader<'_>,
+        source: &mut PayloadSource<'_, D>,
+    ) -> Result<(), ProtoError> {
         let entry = self;
         while !reader.is_empty() {
             match reader.tag()? {
@@ -185,17 +185,17 @@ impl Take for Entry {
     }
 }
 
-impl Take for Snapshot {
+impl ProtoDecode for Snapshot {
     fn take<D: IntoWireBytes>(
         &mut self,
-        mut reader: Reader<'_>,
-        source: &mut Source<'_, D>,
-    ) -> Result<(), Fault> {
+        mut reader: ProtoReader<'_>,
+        source: &mut PayloadSource<'_, D>,
+    ) -> Result<(), ProtoError> {
         let snapshot = self;
         while !reader.is_empty() {
             match reader.tag()? {
                 0x0a => snapshot.data = source.bytes(&mut reader)?,
-                0x12 if snapshot.metadata.is_some() => return Err(Fault::Twice),
+                0x12 if snapshot.metadata.is_some() => return Err(ProtoError::Twice),
                 0x12 => snapshot.set_metadata(SnapshotMetadata::nested(&mut reader, source)?),
                 tag => reader.skip(tag, 2)?,
             }
@@ -204,16 +204,16 @@ impl Take for Snapshot {
     }
 }
 
-impl Take for SnapshotMetadata {
+impl ProtoDecode for SnapshotMetadata {
     fn take<D: IntoWireBytes>(
         &mut self,
-        mut reader: Reader<'_>,
-        source: &mut Source<'_, D>,
-    ) -> Result<(), Fault> {
+        mut reader: ProtoReader<'_>,
+        source: &mut PayloadSource<'_, D>,
+    ) -> Result<(), ProtoError> {
         let metadata = self;
         while !reader.is_empty() {
             match reader.tag()? {
-                0x0a if metadata.conf_state.is_some() => return Err(Fault::Twice),
+                0x0a if metadata.conf_state.is_some() => return Err(ProtoError::Twice),
                 0x0a => metadata.set_conf_state(ConfState::nested(&mut reader, source)?),
                 0x10 => metadata.index = reader.varint()?,
                 0x18 => metadata.term = reader.varint()?,
@@ -224,12 +224,12 @@ impl Take for SnapshotMetadata {
     }
 }
 
-impl Take for ConfState {
+impl ProtoDecode for ConfState {
     fn take<D: IntoWireBytes>(
         &mut self,
-        mut reader: Reader<'_>,
-        _source: &mut Source<'_, D>,
-    ) -> Result<(), Fault> {
+        mut reader: ProtoReader<'_>,
+        _source: &mut PayloadSource<'_, D>,
+    ) -> Result<(), ProtoError> {
         let state = self;
         while !reader.is_empty() {
             let tag = reader.tag()?;
@@ -256,27 +256,27 @@ impl Take for ConfState {
                         push_member(list, packed.varint()?)?;
                     }
                 }
-                _ => return Err(Fault::WireType),
+                _ => return Err(ProtoError::WireType),
             }
         }
         Ok(())
     }
 }
 
-fn push_member(list: &mut Vec<u64>, id: u64) -> Result<(), Fault> {
+fn push_member(list: &mut Vec<u64>, id: u64) -> Result<(), ProtoError> {
     if list.len() == MAX_MEMBERS {
-        return Err(Fault::TooManyMembers);
+        return Err(ProtoError::TooManyMembers);
     }
     list.push(id);
     Ok(())
 }
 
-impl Take for HardState {
+impl ProtoDecode for HardState {
     fn take<D: IntoWireBytes>(
         &mut self,
-        mut reader: Reader<'_>,
-        _source: &mut Source<'_, D>,
-    ) -> Result<(), Fault> {
+        mut reader: ProtoReader<'_>,
+        _source: &mut PayloadSource<'_, D>,
+    ) -> Result<(), ProtoError> {
         let state = self;
         while !reader.is_empty() {
             match reader.tag()? {
@@ -290,12 +290,12 @@ impl Take for HardState {
     }
 }
 
-impl Take for ConfChange {
+impl ProtoDecode for ConfChange {
     fn take<D: IntoWireBytes>(
         &mut self,
-        mut reader: Reader<'_>,
-        source: &mut Source<'_, D>,
-    ) -> Result<(), Fault> {
+        mut reader: ProtoReader<'_>,
+        source: &mut PayloadSource<'_, D>,
+    ) -> Result<(), ProtoError> {
         let change = self;
         while !reader.is_empty() {
             match reader.tag()? {
@@ -310,12 +310,12 @@ impl Take for ConfChange {
     }
 }
 
-impl Take for ConfChangeSingle {
+impl ProtoDecode for ConfChangeSingle {
     fn take<D: IntoWireBytes>(
         &mut self,
-        mut reader: Reader<'_>,
-        _source: &mut Source<'_, D>,
-    ) -> Result<(), Fault> {
+        mut reader: ProtoReader<'_>,
+        _source: &mut PayloadSource<'_, D>,
+    ) -> Result<(), ProtoError> {
         let change = self;
         while !reader.is_empty() {
             match reader.tag()? {
@@ -328,17 +328,19 @@ impl Take for ConfChangeSingle {
     }
 }
 
-impl Take for ConfChangeV2 {
+impl ProtoDecode for ConfChangeV2 {
     fn take<D: IntoWireBytes>(
         &mut self,
-        mut reader: Reader<'_>,
-        source: &mut Source<'_, D>,
-    ) -> Result<(), Fault> {
+        mut reader: ProtoReader<'_>,
+        source: &mut PayloadSource<'_, D>,
+    ) -> Result<(), ProtoError> {
         let change = self;
         while !reader.is_empty() {
             match reader.tag()? {
                 0x08 => change.set_transition(transition(reader.varint()?)?),
-                0x12 if change.changes.len() == MAX_CHANGES => return Err(Fault::TooManyChanges),
+                0x12 if change.changes.len() == MAX_CHANGES => {
+                    return Err(ProtoError::TooManyChanges);
+                }
                 0x12 => {
                     let single = ConfChangeSingle::nested(&mut reader, source)?;
                     change.mut_changes().push(single);

@@ -6,8 +6,8 @@ use raft::prelude::{
 };
 use straightway_buffer::{Reason, count_copied};
 
-use super::proto::{Out, bytes_len, nested_len, uint_len, varint_len};
-use super::sink::{Sink, Whole, WireBuffer};
+use super::proto::{ProtoWriter, bytes_len, nested_len, uint_len, varint_len};
+use super::sink::{ContiguousSink, Sink, WireBuffer};
 use crate::error::WireError;
 use crate::frame::{begin_frame, end_frame};
 use crate::header::MessageHeader;
@@ -30,8 +30,8 @@ pub fn encoded_len(message: &Message) -> usize {
 /// Encodes `message` with one allocation.
 pub fn serialize_raft_message_fast(message: &Message) -> Result<Bytes, WireError> {
     let mut buffer = Vec::with_capacity(checked(message.wire_len())?);
-    put(message, &mut Whole(&mut buffer));
-    count_gathered(Most::of(message).payloads);
+    put(message, &mut ContiguousSink(&mut buffer));
+    count_gathered(LengthBound::of(message).payloads);
     Ok(Bytes::from(buffer))
 }
 
@@ -40,12 +40,12 @@ pub fn serialize_raft_message_into(
     message: &Message,
     buffer: &mut impl WireBuffer,
 ) -> Result<(), WireError> {
-    let bound = Most::of(message);
+    let bound = LengthBound::of(message);
     let len = checked(bound.len())?;
     if buffer.spare() < len && buffer.spare() < message.wire_len() {
         buffer.make_room(len);
     }
-    put(message, &mut Whole(buffer));
+    put(message, &mut ContiguousSink(buffer));
     count_gathered(bound.payloads);
     Ok(())
 }
@@ -68,7 +68,7 @@ pub fn serialize_raft_message_vectored<S: Sink + ?Sized>(
     message: &Message,
     sink: &mut S,
 ) -> Result<(), WireError> {
-    checked(Most::of(message).len())?;
+    checked(LengthBound::of(message).len())?;
     put(message, sink);
     Ok(())
 }
@@ -85,7 +85,7 @@ pub fn encode_raft_message(
     max_len: usize,
     stream: u32,
 ) -> Result<Option<ChunkWriter>, WireError> {
-    let bound = Most::of(message).len();
+    let bound = LengthBound::of(message).len();
     // Compute the exact length only if it matters.
     if bound > max_len.min(out.threshold()) {
         let len = message.wire_len();
@@ -126,12 +126,12 @@ fn count_gathered(len: usize) {
 }
 
 /// An upper bound for the length of a message. It is faster to compute than the exact length.
-struct Most {
+struct LengthBound {
     heads: usize,
     payloads: usize,
 }
 
-impl Most {
+impl LengthBound {
     fn of(message: &Message) -> Self {
         let mut bound = Self { heads: MESSAGE, payloads: message.context.len() };
         for entry in &message.entries {
@@ -151,33 +151,33 @@ impl Most {
 }
 
 /// Any value in one allocation.
-pub(super) fn to_bytes(value: &impl Put) -> Bytes {
+pub(super) fn to_bytes(value: &impl ProtoEncode) -> Bytes {
     let mut buffer = Vec::with_capacity(value.wire_len());
-    put(value, &mut Whole(&mut buffer));
+    put(value, &mut ContiguousSink(&mut buffer));
     count_copied(buffer.len(), Reason::Gather);
     Bytes::from(buffer)
 }
 
-fn put<S: Sink + ?Sized>(value: &impl Put, sink: &mut S) {
-    let mut out = Out::new(sink);
+fn put<S: Sink + ?Sized>(value: &impl ProtoEncode, sink: &mut S) {
+    let mut out = ProtoWriter::new(sink);
     value.put(&mut out);
     out.flush();
 }
 
 /// A value that can be encoded. Fields that are 0 or empty are omitted.
-pub(super) trait Put {
+pub(super) trait ProtoEncode {
     fn wire_len(&self) -> usize;
-    fn put<S: Sink + ?Sized>(&self, out: &mut Out<'_, S>);
+    fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>);
 
     /// As a nested field of another message.
     #[inline]
-    fn put_nested<S: Sink + ?Sized>(&self, tag: u8, out: &mut Out<'_, S>) {
+    fn put_nested<S: Sink + ?Sized>(&self, tag: u8, out: &mut ProtoWriter<'_, S>) {
         out.tagged(tag, self.wire_len() as u64);
         self.put(out);
     }
 }
 
-impl Put for Message {
+impl ProtoEncode for Message {
     fn wire_len(&self) -> usize {
         let numbers = uint_len(self.msg_type as u64)
             + uint_len(self.to)
@@ -198,7 +198,7 @@ impl Put for Message {
         numbers + priority + entries + snapshot + bytes_len(&self.context)
     }
 
-    fn put<S: Sink + ?Sized>(&self, out: &mut Out<'_, S>) {
+    fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>) {
         out.uint(0x08, self.msg_type as u64);
         out.uint(0x10, self.to);
         out.uint(0x18, self.from);
@@ -222,7 +222,7 @@ impl Put for Message {
     }
 }
 
-impl Put for Entry {
+impl ProtoEncode for Entry {
     #[inline]
     fn wire_len(&self) -> usize {
         uint_len(self.entry_type as u64)
@@ -234,7 +234,7 @@ impl Put for Entry {
     }
 
     #[inline]
-    fn put<S: Sink + ?Sized>(&self, out: &mut Out<'_, S>) {
+    fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>) {
         out.uint(0x08, self.entry_type as u64);
         out.uint(0x10, self.term);
         out.uint(0x18, self.index);
@@ -244,13 +244,13 @@ impl Put for Entry {
     }
 }
 
-impl Put for Snapshot {
+impl ProtoEncode for Snapshot {
     fn wire_len(&self) -> usize {
         let metadata = self.metadata.as_ref().map_or(0, |metadata| nested_len(metadata.wire_len()));
         bytes_len(&self.data) + metadata
     }
 
-    fn put<S: Sink + ?Sized>(&self, out: &mut Out<'_, S>) {
+    fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>) {
         out.bytes(0x0a, &self.data);
         if let Some(metadata) = self.metadata.as_ref() {
             metadata.put_nested(0x12, out);
@@ -258,13 +258,13 @@ impl Put for Snapshot {
     }
 }
 
-impl Put for SnapshotMetadata {
+impl ProtoEncode for SnapshotMetadata {
     fn wire_len(&self) -> usize {
         let conf_state = self.conf_state.as_ref().map_or(0, |state| nested_len(state.wire_len()));
         conf_state + uint_len(self.index) + uint_len(self.term)
     }
 
-    fn put<S: Sink + ?Sized>(&self, out: &mut Out<'_, S>) {
+    fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>) {
         if let Some(conf_state) = self.conf_state.as_ref() {
             conf_state.put_nested(0x0a, out);
         }
@@ -273,14 +273,14 @@ impl Put for SnapshotMetadata {
     }
 }
 
-impl Put for ConfState {
+impl ProtoEncode for ConfState {
     fn wire_len(&self) -> usize {
         let lists = [&self.voters, &self.learners, &self.voters_outgoing, &self.learners_next];
         let ids = lists.into_iter().flatten().map(|id| 1 + varint_len(*id)).sum::<usize>();
         ids + uint_len(self.auto_leave.into())
     }
 
-    fn put<S: Sink + ?Sized>(&self, out: &mut Out<'_, S>) {
+    fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>) {
         // One field for each id, like the library. Both forms can be read.
         self.voters.iter().for_each(|id| out.tagged(0x08, *id));
         self.learners.iter().for_each(|id| out.tagged(0x10, *id));
@@ -290,19 +290,19 @@ impl Put for ConfState {
     }
 }
 
-impl Put for HardState {
+impl ProtoEncode for HardState {
     fn wire_len(&self) -> usize {
         uint_len(self.term) + uint_len(self.vote) + uint_len(self.commit)
     }
 
-    fn put<S: Sink + ?Sized>(&self, out: &mut Out<'_, S>) {
+    fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>) {
         out.uint(0x08, self.term);
         out.uint(0x10, self.vote);
         out.uint(0x18, self.commit);
     }
 }
 
-impl Put for ConfChange {
+impl ProtoEncode for ConfChange {
     fn wire_len(&self) -> usize {
         uint_len(self.change_type as u64)
             + uint_len(self.node_id)
@@ -310,7 +310,7 @@ impl Put for ConfChange {
             + uint_len(self.id)
     }
 
-    fn put<S: Sink + ?Sized>(&self, out: &mut Out<'_, S>) {
+    fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>) {
         out.uint(0x10, self.change_type as u64);
         out.uint(0x18, self.node_id);
         out.bytes(0x22, &self.context);
@@ -318,24 +318,24 @@ impl Put for ConfChange {
     }
 }
 
-impl Put for ConfChangeSingle {
+impl ProtoEncode for ConfChangeSingle {
     fn wire_len(&self) -> usize {
         uint_len(self.change_type as u64) + uint_len(self.node_id)
     }
 
-    fn put<S: Sink + ?Sized>(&self, out: &mut Out<'_, S>) {
+    fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>) {
         out.uint(0x08, self.change_type as u64);
         out.uint(0x10, self.node_id);
     }
 }
 
-impl Put for ConfChangeV2 {
+impl ProtoEncode for ConfChangeV2 {
     fn wire_len(&self) -> usize {
         let changes: usize = self.changes.iter().map(|change| nested_len(change.wire_len())).sum();
         uint_len(self.transition as u64) + changes + bytes_len(&self.context)
     }
 
-    fn put<S: Sink + ?Sized>(&self, out: &mut Out<'_, S>) {
+    fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>) {
         out.uint(0x08, self.transition as u64);
         for change in &self.changes {
             change.put_nested(0x12, out);

@@ -1,10 +1,10 @@
 //! Converts numbers to enums, and refuses unknown ones.
 use raft::prelude::{ConfChangeTransition, ConfChangeType, EntryType, MessageType};
 
-use super::proto::Fault;
+use super::proto::ProtoError;
 
 #[inline]
-pub(super) fn message_type(number: u64) -> Result<MessageType, Fault> {
+pub(super) fn message_type(number: u64) -> Result<MessageType, ProtoError> {
     use MessageType::{
         MsgAppend, MsgAppendResponse, MsgBeat, MsgCheckQuorum, MsgHeartbeat, MsgHeartbeatResponse,
         MsgHup, MsgPropose, MsgReadIndex, MsgReadIndexResp, MsgRequestPreVote,
@@ -36,22 +36,22 @@ pub(super) fn message_type(number: u64) -> Result<MessageType, Fault> {
 }
 
 #[inline]
-pub(super) fn entry_type(number: u64) -> Result<EntryType, Fault> {
+pub(super) fn entry_type(number: u64) -> Result<EntryType, ProtoError> {
     use EntryType::{EntryConfChange, EntryConfChangeV2, EntryNormal};
     one_of(&[EntryNormal, EntryConfChange, EntryConfChangeV2], number)
 }
 
-pub(super) fn change_type(number: u64) -> Result<ConfChangeType, Fault> {
+pub(super) fn change_type(number: u64) -> Result<ConfChangeType, ProtoError> {
     use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
     one_of(&[AddNode, RemoveNode, AddLearnerNode], number)
 }
 
-pub(super) fn transition(number: u64) -> Result<ConfChangeTransition, Fault> {
+pub(super) fn transition(number: u64) -> Result<ConfChangeTransition, ProtoError> {
     use ConfChangeTransition::{Auto, Explicit, Implicit};
     one_of(&[Auto, Implicit, Explicit], number)
 }
 
 #[inline]
-fn one_of<T: Copy>(values: &[T], number: u64) -> Result<T, Fault> {
-    usize::try_from(number).ok().and_then(|at| values.get(at)).copied().ok_or(Fault::Enum)
+fn one_of<T: Copy>(values: &[T], number: u64) -> Result<T, ProtoError> {
+    usize::try_from(number).ok().and_then(|at| values.get(at)).copied().ok_or(ProtoError::Enum)
 }

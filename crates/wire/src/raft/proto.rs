@@ -14,7 +14,7 @@ const MORE: u64 = 0x8080_8080_8080_8080;
 
 /// A fault in encoded bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fault {
+pub(super) enum ProtoError {
     Truncated,
     Varint,
     Tag,
@@ -30,7 +30,7 @@ pub(super) enum Fault {
     TooManyChanges,
 }
 
-impl Fault {
+impl ProtoError {
     pub(super) fn text(self) -> &'static str {
         match self {
             Self::Truncated => "it ends within a field",
@@ -77,13 +77,13 @@ pub(super) fn bytes_len(bytes: &[u8]) -> usize {
 }
 
 /// Collects tags and numbers, and passes them to a sink in as few parts as possible.
-pub(super) struct Out<'a, S: Sink + ?Sized> {
+pub(super) struct ProtoWriter<'a, S: Sink + ?Sized> {
     sink: &'a mut S,
     head: [u8; HEAD],
     len: usize,
 }
 
-impl<'a, S: Sink + ?Sized> Out<'a, S> {
+impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
     pub(super) fn new(sink: &'a mut S) -> Self {
         Self { sink, head: [0; HEAD], len: 0 }
     }
@@ -187,12 +187,12 @@ fn put_varint(room: &mut [u8; ROOM], at: usize, mut number: u64) -> usize {
 /// Reads the fields of one message. `after` is the number of bytes behind it in the whole input, from which positions
 /// follow.
 #[derive(Clone, Copy)]
-pub(super) struct Reader<'a> {
+pub(super) struct ProtoReader<'a> {
     rest: &'a [u8],
     after: usize,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> ProtoReader<'a> {
     pub(super) fn new(whole: &'a [u8]) -> Self {
         Self { rest: whole, after: 0 }
     }
@@ -214,7 +214,7 @@ impl<'a> Reader<'a> {
     }
 
     #[inline]
-    pub(super) fn varint(&mut self) -> Result<u64, Fault> {
+    pub(super) fn varint(&mut self) -> Result<u64, ProtoError> {
         match self.rest {
             [byte, rest @ ..] if *byte < 0x80 => {
                 self.rest = rest;
@@ -245,58 +245,58 @@ impl<'a> Reader<'a> {
 
     /// Near the end of the input, or longer than 56 bits.
     #[inline(never)]
-    fn long_varint(&mut self) -> Result<u64, Fault> {
+    fn long_varint(&mut self) -> Result<u64, ProtoError> {
         let mut number = 0;
         for (index, byte) in self.rest.iter().take(VARINT).enumerate() {
             number |= u64::from(byte & 0x7f) << (7 * index);
             if *byte < 0x80 {
                 // The tenth byte holds one bit.
                 if index == VARINT - 1 && *byte > 1 {
-                    return Err(Fault::Varint);
+                    return Err(ProtoError::Varint);
                 }
                 self.rest = &self.rest[index + 1..];
                 return Ok(number);
             }
         }
-        Err(if self.rest.len() < VARINT { Fault::Truncated } else { Fault::Varint })
+        Err(if self.rest.len() < VARINT { ProtoError::Truncated } else { ProtoError::Varint })
     }
 
     #[inline]
-    pub(super) fn tag(&mut self) -> Result<u32, Fault> {
+    pub(super) fn tag(&mut self) -> Result<u32, ProtoError> {
         if let [byte, rest @ ..] = self.rest
             && *byte < 0x80
         {
             self.rest = rest;
             return Ok(u32::from(*byte));
         }
-        u32::try_from(self.long_varint()?).map_err(|_| Fault::Tag)
+        u32::try_from(self.long_varint()?).map_err(|_| ProtoError::Tag)
     }
 
     #[inline]
-    pub(super) fn flag(&mut self) -> Result<bool, Fault> {
+    pub(super) fn flag(&mut self) -> Result<bool, ProtoError> {
         match self.varint()? {
             0 => Ok(false),
             1 => Ok(true),
             // No encoder writes it, and decoders disagree: some take a value of more than 32 bits for unset.
-            _ => Err(Fault::Flag),
+            _ => Err(ProtoError::Flag),
         }
     }
 
     /// The contents of a field with a length prefix.
     #[inline]
-    pub(super) fn nested(&mut self) -> Result<Reader<'a>, Fault> {
-        let len = usize::try_from(self.varint()?).map_err(|_| Fault::Truncated)?;
-        let (inside, rest) = self.rest.split_at_checked(len).ok_or(Fault::Truncated)?;
+    pub(super) fn nested(&mut self) -> Result<ProtoReader<'a>, ProtoError> {
+        let len = usize::try_from(self.varint()?).map_err(|_| ProtoError::Truncated)?;
+        let (inside, rest) = self.rest.split_at_checked(len).ok_or(ProtoError::Truncated)?;
         self.rest = rest;
-        Ok(Reader { rest: inside, after: self.after + rest.len() })
+        Ok(ProtoReader { rest: inside, after: self.after + rest.len() })
     }
 
     /// Skips an unknown field. Field numbers up to `known` are refused.
     #[cold]
-    pub(super) fn skip(&mut self, tag: u32, known: u32) -> Result<(), Fault> {
+    pub(super) fn skip(&mut self, tag: u32, known: u32) -> Result<(), ProtoError> {
         match tag >> 3 {
-            0 => return Err(Fault::Tag),
-            number if number <= known => return Err(Fault::WireType),
+            0 => return Err(ProtoError::Tag),
+            number if number <= known => return Err(ProtoError::WireType),
             _ => {}
         }
         let fixed = match tag & 7 {
@@ -304,10 +304,10 @@ impl<'a> Reader<'a> {
             2 => return self.nested().map(drop),
             1 => 8,
             5 => 4,
-            3 | 4 => return Err(Fault::Group),
-            _ => return Err(Fault::Tag),
+            3 | 4 => return Err(ProtoError::Group),
+            _ => return Err(ProtoError::Tag),
         };
-        self.rest = self.rest.get(fixed..).ok_or(Fault::Truncated)?;
+        self.rest = self.rest.get(fixed..).ok_or(ProtoError::Truncated)?;
         Ok(())
     }
 }
@@ -322,15 +322,15 @@ mod tests {
         fn varints_round_trip_and_have_the_computed_length(number: u64, shift in 0..64_u32, behind in 0..9_usize) {
             let number = number >> shift;
             let mut bytes = Vec::new();
-            let mut whole = super::super::sink::Whole(&mut bytes);
-            let mut out = Out::new(&mut whole);
+            let mut whole = super::super::sink::ContiguousSink(&mut bytes);
+            let mut out = ProtoWriter::new(&mut whole);
             out.tagged(8, number);
             out.uint_wide([0x80, 1], number);
             out.flush();
             let len = bytes.len();
             bytes.resize(len + behind, 0xff);
             prop_assert_eq!(varint_len(number), len.min(bytes.iter().skip(1).take_while(|byte| **byte >= 0x80).count() + 1));
-            let mut reader = Reader::new(&bytes);
+            let mut reader = ProtoReader::new(&bytes);
             prop_assert_eq!(reader.tag(), Ok(8));
             prop_assert_eq!(reader.varint(), Ok(number));
             if number != 0 {
@@ -343,14 +343,14 @@ mod tests {
 
     #[test]
     fn numbers_longer_than_64_bits_are_refused() {
-        let refused = |bytes: &[u8]| Reader::new(bytes).varint();
-        assert_eq!(refused(&[0xff; 11]), Err(Fault::Varint));
+        let refused = |bytes: &[u8]| ProtoReader::new(bytes).varint();
+        assert_eq!(refused(&[0xff; 11]), Err(ProtoError::Varint));
         assert_eq!(
             refused(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 2]),
-            Err(Fault::Varint)
+            Err(ProtoError::Varint)
         );
-        assert_eq!(refused(&[0xff; 9]), Err(Fault::Truncated));
-        assert_eq!(refused(&[]), Err(Fault::Truncated));
+        assert_eq!(refused(&[0xff; 9]), Err(ProtoError::Truncated));
+        assert_eq!(refused(&[]), Err(ProtoError::Truncated));
         assert_eq!(
             refused(&[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1]),
             Ok(u64::MAX)
@@ -359,17 +359,20 @@ mod tests {
 
     #[test]
     fn a_boolean_must_be_zero_or_one() {
-        let flag = |bytes: &[u8]| Reader::new(bytes).flag();
-        assert_eq!([flag(&[0]), flag(&[1]), flag(&[2])], [Ok(false), Ok(true), Err(Fault::Flag)]);
+        let flag = |bytes: &[u8]| ProtoReader::new(bytes).flag();
+        assert_eq!(
+            [flag(&[0]), flag(&[1]), flag(&[2])],
+            [Ok(false), Ok(true), Err(ProtoError::Flag)]
+        );
         // More than 32 bits, which some decoders take for set and others for unset.
         let high = [0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x01];
-        assert_eq!(flag(&high), Err(Fault::Flag));
+        assert_eq!(flag(&high), Err(ProtoError::Flag));
     }
 
     #[test]
     fn a_length_beyond_the_end_is_refused() {
-        assert_eq!(Reader::new(&[5, 1, 2, 3, 4]).nested().err(), Some(Fault::Truncated));
+        assert_eq!(ProtoReader::new(&[5, 1, 2, 3, 4]).nested().err(), Some(ProtoError::Truncated));
         let endless = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1];
-        assert_eq!(Reader::new(&endless).nested().err(), Some(Fault::Truncated));
+        assert_eq!(ProtoReader::new(&endless).nested().err(), Some(ProtoError::Truncated));
     }
 }

@@ -77,9 +77,9 @@ wire_buffer!(Vec<u8>);
 wire_buffer!(BytesMut);
 
 /// A sink that copies everything into one buffer. The caller counts the copies.
-pub(super) struct Whole<'a, B: WireBuffer>(pub(super) &'a mut B);
+pub(super) struct ContiguousSink<'a, B: WireBuffer>(pub(super) &'a mut B);
 
-impl<B: WireBuffer> Sink for Whole<'_, B> {
+impl<B: WireBuffer> Sink for ContiguousSink<'_, B> {
     #[inline]
     fn head(&mut self, bytes: &[u8]) {
         self.0.append(bytes);
