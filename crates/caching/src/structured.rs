@@ -182,11 +182,15 @@ impl<'a> Input<'a> {
             b':' => {
                 self.0 = rest;
                 self.run(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte));
-                self.take(b':').then_some(())?;
+                if !self.take(b':') {
+                    return None;
+                }
             }
             b'@' => {
                 self.0 = rest;
-                matches!(self.number()?, Value::Integer(_)).then_some(())?;
+                if !matches!(self.number()?, Value::Integer(_)) {
+                    return None;
+                }
             }
             b'%' => {
                 self.0 = rest;
@@ -232,7 +236,9 @@ impl<'a> Input<'a> {
 
     /// The rest of `%"f%c3%bc"` after the first character.
     fn display_string(&mut self) -> Option<()> {
-        self.take(b'"').then_some(())?;
+        if !self.take(b'"') {
+            return None;
+        }
         let mut decoded = Vec::new();
         loop {
             let plain = |byte| matches!(byte, b' '..=b'~') && byte != b'"' && byte != b'%';
@@ -240,7 +246,9 @@ impl<'a> Input<'a> {
             if self.take(b'"') {
                 return std::str::from_utf8(&decoded).ok().map(drop);
             }
-            self.take(b'%').then_some(())?;
+            if !self.take(b'%') {
+                return None;
+            }
             let (digits, rest) = self.0.split_first_chunk::<2>()?;
             let digit = |digit| match digit {
                 b'0'..=b'9' => Some(digit - b'0'),
