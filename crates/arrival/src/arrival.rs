@@ -19,14 +19,15 @@ const RECENT_BYTES: u64 = 1 << 20;
 /// Number of bytes that a lagging reader reads from the store at a time.
 const COPY_BYTES: u64 = 64 * 1024;
 
-/// A body that is being stored, as far as it can be read already.
+/// Read access to the part of a body that has been written to the store so far.
 pub trait Written: fmt::Debug + Send + Sync {
-    /// At most `max_len` bytes from `at` on, once they are there. `None`: they cannot be read here, because the body is stored by now, or
-    /// will not be.
+    /// Reads at most `max_len` bytes at offset `at`, and waits until they are written. Yields
+    /// `None` if the write has since completed or been abandoned, so that the bytes cannot be read
+    /// this way.
     fn copy(&self, at: u64, max_len: usize) -> Copying;
 }
 
-/// Bytes that are being read.
+/// The future of [`Written::copy`].
 pub type Copying = Pin<Box<dyn Future<Output = Option<Bytes>> + Send>>;
 
 /// A body on its way from an upstream to a store.
@@ -35,13 +36,13 @@ pub struct Arrival {
     progress: Mutex<Progress>,
     /// Notified when a reader has taken bytes of a body that cannot be stored, or has left.
     taken: Notify,
-    /// Notified when the outcome of the store is known.
+    /// Notified once it is known whether the body was stored.
     settled: Notify,
 }
 
 #[derive(Debug, Default)]
 struct Progress {
-    /// The newest bytes, each piece with its place in the body.
+    /// The newest pieces of the body, each with its offset.
     recent: VecDeque<(u64, Bytes)>,
     arrived: u64,
     end: Option<End>,
@@ -66,7 +67,7 @@ enum End {
     Left,
 }
 
-/// A reader, as the writer sees it.
+/// The state of one reader that the writer needs: its offset and its waker.
 #[derive(Debug, Default)]
 struct Waiting {
     at: u64,
@@ -80,7 +81,8 @@ impl Progress {
         self.recent.front().map_or(self.arrived, |(at, _)| *at)
     }
 
-    /// The bytes from `at` on, as far as they came in one piece.
+    /// The bytes from offset `at` to the end of the piece that contains it. `None` if that piece is
+    /// not in memory.
     fn piece_at(&self, at: u64) -> Option<Bytes> {
         let next = self.recent.partition_point(|(start, _)| *start <= at);
         let (start, piece) = self.recent.get(next.checked_sub(1)?)?;
@@ -88,12 +90,13 @@ impl Progress {
         (skipped < piece.len()).then(|| piece.slice(skipped..))
     }
 
-    /// The place of the slowest reader that the body waits for. `None`: there are no readers.
+    /// The offset of the slowest reader. Overtaken readers count only if there are no others.
+    /// `None`: there are no readers.
     fn slowest(&self) -> Option<u64> {
         self.readers.values().map(|reader| (reader.is_overtaken, reader.at)).min().map(|(_, at)| at)
     }
 
-    /// Whether a body that is not stored has to wait for a reader at this place.
+    /// Whether a reader at offset `at` is so far behind that an unstored body must wait for it.
     fn waits_for(&self, at: u64) -> bool {
         self.arrived.saturating_sub(at.max(self.start())) >= RECENT_BYTES
     }
@@ -116,7 +119,7 @@ impl Progress {
         self.readers.values_mut().filter_map(|reader| reader.waker.take()).collect()
     }
 
-    /// Whether the store has the body, once that is known.
+    /// Whether the body was stored. `None` until that is known.
     fn outcome(&self) -> Option<bool> {
         let is_over = self.unstored || matches!(self.end, Some(End::Broken | End::Left));
         (self.stored || is_over).then_some(self.stored)
@@ -124,12 +127,13 @@ impl Progress {
 }
 
 impl Arrival {
-    /// Bytes that the readers can have.
+    /// Number of bytes that have been passed to the readers so far.
     pub fn arrived(&self) -> u64 {
         self.progress.lock().arrived
     }
 
-    /// Whether all bytes are here, or the body broke off.
+    /// Whether no more bytes will arrive, because the body is complete, broke off or continues
+    /// elsewhere.
     pub fn has_ended(&self) -> bool {
         self.progress.lock().end.is_some()
     }
@@ -145,14 +149,14 @@ impl Arrival {
         progress.readers.values().any(|reader| reader.at < progress.start())
     }
 
-    /// Waits until no reader exists. For the writer, once the body has ended.
+    /// Waits until all readers are dropped. The writer calls this after the body has ended.
     pub async fn readers_gone(&self) {
         while self.has_readers() {
             self.taken.notified().await;
         }
     }
 
-    /// Whether the store has the body, once that is known.
+    /// Whether the body was stored. `None` until that is known.
     pub fn outcome(&self) -> Option<bool> {
         self.progress.lock().outcome()
     }
@@ -168,7 +172,8 @@ impl Arrival {
         }
     }
 
-    /// A reader of this range of the body; the end is left out if it is not known yet.
+    /// Creates a reader for the bytes from offset `start` up to `end`. With `None`, it reads to the
+    /// end of the body.
     pub fn reader(self: &Arc<Self>, start: u64, end: Option<u64>) -> Reader {
         let mut progress = self.progress.lock();
         let id = progress.next_reader;
@@ -186,7 +191,8 @@ impl Arrival {
         progress.piece_at(0).filter(|_| is_whole)
     }
 
-    /// Keeps all bytes in memory that are here or will arrive, for a reader that comes later. The caller limits their number.
+    /// Keeps the buffered bytes and all later ones in memory, for a reader that comes later. The
+    /// caller must limit the length of the body.
     #[doc(hidden)]
     pub fn keep(self: &Arc<Self>) -> KeptBytes {
         self.progress.lock().keepers += 1;
@@ -203,7 +209,8 @@ impl Arrival {
         wake(progress);
     }
 
-    /// From now on the body passes through without being stored. A reader that is behind the bytes in memory loses it.
+    /// Marks the body as passing through without being stored. A reader that is behind the bytes in
+    /// memory then gets [`Next::Elsewhere`].
     pub(crate) fn give_up_storing(&self) {
         let mut progress = self.progress.lock();
         progress.unstored = true;
@@ -211,7 +218,8 @@ impl Arrival {
         self.settled.notify_waiters();
     }
 
-    /// Waits until the readers have taken enough of a body that is not stored. `false`: there are none.
+    /// Waits until the readers have taken enough of a body that is not stored. Returns `false` if
+    /// there are no readers.
     pub(crate) async fn room(&self) -> bool {
         loop {
             let taken = self.taken.notified();
@@ -244,7 +252,7 @@ impl Arrival {
         self.settled.notify_waiters();
     }
 
-    /// The body is in the store.
+    /// Marks the body as stored, and wakes the readers.
     pub(crate) fn stored(&self) {
         let mut progress = self.progress.lock();
         progress.stored = true;
@@ -254,7 +262,8 @@ impl Arrival {
     }
 }
 
-/// Keeps the bytes of a body in memory until it is dropped, also after the body is stored. It holds back neither upstream nor readers.
+/// A guard that keeps the bytes of a body in memory, even after the body is stored. It slows down
+/// neither the upstream nor the readers.
 #[derive(Debug)]
 #[doc(hidden)]
 pub struct KeptBytes(Arc<Arrival>);
@@ -282,12 +291,13 @@ fn wake(mut progress: MutexGuard<'_, Progress>) {
     wakers.into_iter().for_each(Waker::wake);
 }
 
-/// The side of the upstream. If it is dropped before the body has ended, the readers get [`Next::Broken`].
+/// The writing side of an [`Arrival`]. If it is dropped before the body has ended, the readers get
+/// [`Next::Broken`].
 #[derive(Debug, Default)]
 pub struct Publisher(Arc<Arrival>);
 
 impl Publisher {
-    /// The readers' side.
+    /// The shared body, from which readers are created.
     pub fn arrival(&self) -> &Arc<Arrival> {
         &self.0
     }
@@ -297,7 +307,8 @@ impl Publisher {
         self.0.progress.lock().written = written;
     }
 
-    /// Sends the readers elsewhere for the rest. `stored`: to the store, which has the body already.
+    /// Ends the transfer, so that readers get [`Next::Elsewhere`] for the remaining bytes. `stored`
+    /// says whether the store already has the body.
     pub fn leave(&self, stored: bool) {
         self.0.progress.lock().stored |= stored;
         self.0.end(End::Left);
@@ -310,12 +321,13 @@ impl Drop for Publisher {
     }
 }
 
-/// The next step of a reader.
+/// The result of [`Reader::poll_next`].
 #[derive(Debug)]
 pub enum Next {
     /// The next bytes.
     Bytes(Bytes),
-    /// The rest is elsewhere: in the store, if [`Arrival::is_stored`].
+    /// The remaining bytes must be read from another source. That is the store if
+    /// [`Arrival::is_stored`] returns `true`.
     Elsewhere,
     /// The body, or the range of it, is complete.
     End,
@@ -323,15 +335,17 @@ pub enum Next {
     Broken,
 }
 
-/// A reader's place in a body.
+/// Reads a range of an arriving body at its own pace.
 pub struct Reader {
     arrival: Arc<Arrival>,
     id: u64,
     at: u64,
     end: Option<u64>,
-    /// Whether it reads what was written, although the store does not have the body.
+    /// Whether the reader keeps using [`Written`] although the body is not in the store. Set by
+    /// [`Self::stay`].
     stays: bool,
-    /// Never locked. It makes the reader `Sync`, which some types of HTTP bodies must be.
+    /// The pending read from the store. The mutex is never locked. It only makes the reader `Sync`,
+    /// which some types of HTTP bodies must be.
     copying: Option<Mutex<Copying>>,
 }
 
@@ -345,25 +359,25 @@ impl fmt::Debug for Reader {
 }
 
 impl Reader {
-    /// The body that it reads.
+    /// The body that this reader reads.
     pub fn arrival(&self) -> &Arc<Arrival> {
         &self.arrival
     }
 
-    /// Where the next bytes are.
+    /// The offset in the body of the next byte to read.
     pub fn at(&self) -> u64 {
         self.at
     }
 
-    /// Whether it began too late for a body that is not stored: the next bytes are not in memory any more.
+    /// Whether this reader's next bytes have left memory, and the body will not be stored.
     pub fn is_too_late(&self) -> bool {
         let progress = self.arrival.progress.lock();
         self.at < progress.start() && progress.outcome() == Some(false)
     }
 
-    /// Goes on after [`Next::Elsewhere`] if the store does not have the body, or has lost it since: from now on it reads the bytes where
-    /// they were written. `false`: the body broke off, or is still being stored. If the store refused a part of it, [`Next::Elsewhere`] can come
-    /// again.
+    /// Makes this reader continue through [`Written`] after [`Next::Elsewhere`], for a body that
+    /// the store refused or has since lost. Returns `false` if the body broke off or is still being
+    /// stored. [`Next::Elsewhere`] can come again if the store refused a part of the body.
     pub fn stay(&mut self) -> bool {
         let progress = self.arrival.progress.lock();
         self.stays = progress.end.map_or(progress.unstored, |end| end == End::Whole);

@@ -15,11 +15,12 @@ pub trait Upstream<C = Bytes>: Send {
     /// elsewhere. Without a digest, such a body is passed on at the pace of its slowest reader.
     const HAS_DIGEST: bool;
 
-    /// The bytes from `at` on, which is the end of the previous ones. `None`: the body is complete. If a connection
-    /// breaks, continue with another one.
+    /// Returns the next chunk, which starts at offset `at`, or `None` if the body is complete. If a
+    /// connection breaks, the implementation should resume on another one.
     fn next(&mut self, at: u64) -> impl Future<Output = Result<Option<C>, Self::Error>> + Send;
 
-    /// After the end: whether the digest is known to be right. If not, the store has to find out.
+    /// Whether the upstream has verified the digest of the complete body. If not, the store must
+    /// verify it.
     fn is_verified(&self) -> bool {
         true
     }
@@ -30,19 +31,19 @@ pub trait Sink<C = Bytes>: Send {
     /// Why the body is not stored.
     type Error;
 
-    /// Appends.
+    /// Appends a chunk to the body.
     fn write(&mut self, chunk: &C) -> impl Future<Output = Result<(), Self::Error>> + Send;
 
-    /// Makes the body whole.
+    /// Commits the body after its last chunk.
     fn finish(self) -> impl Future<Output = Result<(), Self::Error>> + Send;
 }
 
 /// Why a body is not stored.
 #[derive(Debug)]
 pub enum Unfilled<U, S> {
-    /// It did not arrive completely.
+    /// The upstream failed before the body was complete.
     Upstream(U),
-    /// The store refused it. Its readers may have all of it.
+    /// The store refused the body. The readers may still have received all of it.
     Store(S),
 }
 

@@ -9,22 +9,24 @@ use tokio::task::{JoinHandle, spawn_blocking};
 /// Bytes that another thread hashes at a time. Up to this length, two thread switches would take longer than the hash.
 const BATCH_BYTES: usize = 256 * 1024;
 const LONG_BATCH_BYTES: usize = 2 << 20;
-/// The least that a chunk counts in a batch, because it may keep a whole read buffer.
+/// A chunk counts as at least this many bytes of a batch, because it may keep a whole read buffer
+/// alive.
 const MIN_CHUNK_BYTES: usize = 8 * 1024;
 
 /// One permit for each batch that may be hashed at a time.
 static CORES: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from)));
 
-/// The hashing of one body into a state `S`. It holds at most two batches, and fails only while the runtime stops.
+/// Hashes one body into the hasher state `S`, on another thread if the body is long. It holds at
+/// most two batches, and fails only while the runtime stops.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct Hashing<S> {
-    /// `None` while `job` has it.
+    /// The hasher state. `None` while `job` owns it.
     state: Option<S>,
     job: Option<JoinHandle<io::Result<S>>>,
     add: fn(&mut S, &[u8]),
-    /// The chunks that come next, by reference.
+    /// The chunks that wait to be hashed.
     batch: Vec<Bytes>,
     batch_bytes: usize,
     max_batch_bytes: usize,
@@ -32,7 +34,7 @@ pub struct Hashing<S> {
 }
 
 impl<S: Send + 'static> Hashing<S> {
-    /// `add` hashes bytes into the state.
+    /// Starts with the hasher `state`. `add` feeds bytes into it.
     pub fn new(state: S, add: fn(&mut S, &[u8])) -> Self {
         Self {
             state: Some(state),
@@ -45,19 +47,22 @@ impl<S: Send + 'static> Hashing<S> {
         }
     }
 
-    /// Switches threads less often and holds more memory, for work that does not grow with the number of clients.
+    /// Uses batches of 2 MiB, which switch threads less often but hold more memory. Use this only
+    /// for work that does not grow with the number of clients.
     #[must_use]
     pub fn in_long_batches(self) -> Self {
         Self { max_batch_bytes: LONG_BATCH_BYTES, ..self }
     }
 
-    /// Takes the next bytes. Waits if a batch is full while the previous one is being hashed.
+    /// Adds the next chunk to the hash. Waits if a batch is full while the previous one is being
+    /// hashed.
     pub async fn update(&mut self, chunk: Bytes) -> io::Result<()> {
         self.push(chunk);
         self.make_room().await
     }
 
-    /// The first half of [`Self::update`], for a caller that must not be cancelled while it holds a chunk.
+    /// Adds a chunk without waiting, so that a cancellation cannot lose it. Call
+    /// [`Self::make_room`] afterwards.
     pub fn push(&mut self, chunk: Bytes) {
         self.len = self.len.saturating_add(chunk.len());
         if let Some(state) = self.state.as_mut().filter(|_| self.len <= BATCH_BYTES) {
@@ -68,12 +73,13 @@ impl<S: Send + 'static> Hashing<S> {
         }
     }
 
-    /// The second half of [`Self::update`]. It is cancel-safe.
+    /// Starts to hash the batch if it is full, after waiting for the previous batch. This is
+    /// cancel-safe.
     pub async fn make_room(&mut self) -> io::Result<()> {
         if self.batch_bytes >= self.max_batch_bytes { self.start().await } else { Ok(()) }
     }
 
-    /// The state after all bytes, which can be had once. It is cancel-safe.
+    /// Hashes the remaining bytes and returns the state. A second call fails. This is cancel-safe.
     pub async fn finish(&mut self) -> io::Result<S> {
         if !self.batch.is_empty() {
             self.start().await?;
