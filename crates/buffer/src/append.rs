@@ -31,7 +31,7 @@ use crate::write::fixed_write;
 #[derive(Debug)]
 pub struct AppendBuffer {
     block: AppendBlock<BlockStore>,
-    /// The headroom of the buffer that it was made from.
+    /// Offset of the first filled byte in the block: the headroom of the original [`PooledBuffer`].
     start: usize,
 }
 

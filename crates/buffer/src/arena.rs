@@ -66,7 +66,8 @@ impl Arena {
         Ok(())
     }
 
-    /// Empty packets take no bytes, so their number needs a limit of its own.
+    /// Checks the limit on the number of packets. Empty packets take no bytes, so the size of the
+    /// buffer would not limit them.
     fn check_count(&self, len: usize) -> Result<(), BufferError> {
         let capacity = self.buffer.capacity();
         if self.ends.len() < capacity {
@@ -76,12 +77,12 @@ impl Arena {
         }
     }
 
-    /// Bytes left.
+    /// Number of bytes that are free for further packets.
     pub fn remaining(&self) -> usize {
         self.buffer.remaining()
     }
 
-    /// Shares the packets.
+    /// Turns the arena into a read-only batch whose packets can be shared.
     pub fn finish(self) -> ArenaBatch {
         ArenaBatch { memory: self.buffer.share(), ends: self.ends }
     }
@@ -111,7 +112,7 @@ impl ArenaBatch {
         self.ends.len()
     }
 
-    /// Whether there are none.
+    /// Whether the batch has no packets.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }

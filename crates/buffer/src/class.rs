@@ -11,7 +11,7 @@ pub(crate) struct SizeClasses {
 const LINE: usize = 64;
 /// Bytes that common allocators put before each block.
 const HEADER: usize = 16;
-/// Blocks of at least this many lines take an odd number of them.
+/// Blocks of at least this many cache lines take an odd number of them.
 const SPREAD_LINES: usize = 8;
 
 impl SizeClasses {

@@ -60,7 +60,7 @@ pub struct MemoryPoolStats {
     pub total_allocated: u64,
     /// Bytes freed so far.
     pub total_freed: u64,
-    /// Size classes.
+    /// Number of size classes.
     pub pool_count: usize,
     /// Number of idle buffers.
     pub total_pooled: u64,

@@ -5,19 +5,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Reason {
-    /// A body into the aligned buffer that goes to the device.
+    /// A body was copied into the aligned buffer that is written to the disk.
     Ingest,
-    /// A small object out of the file.
+    /// A small object was read out of the cache file.
     SmallRead,
-    /// Checksums behind a body.
+    /// Checksums were appended to a body.
     Checksums,
-    /// An object to another place on the device.
+    /// An object was moved to another place on the disk.
     Relocate,
-    /// An object into memory that encryption may read.
+    /// An object was copied into memory that encryption may read.
     Encrypt,
-    /// Into or out of a buffer through a [`ZeroCopyBuffer`](crate::ZeroCopyBuffer), or into one through `io::Write`.
+    /// Bytes were copied into or out of a buffer through a
+    /// [`ZeroCopyBuffer`](crate::ZeroCopyBuffer), or into one through `io::Write`.
     Cursor,
-    /// Short messages into one buffer, once for all of their readers.
+    /// Short messages were joined in one buffer, once for all of their readers.
     Gather,
 }
 
@@ -28,19 +29,19 @@ static COPIED: [AtomicU64; REASONS] = [const { AtomicU64::new(0) }; REASONS];
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CopyStats {
-    /// By [`Reason::Ingest`].
+    /// Bytes copied for [`Reason::Ingest`].
     pub ingest: u64,
-    /// By [`Reason::SmallRead`].
+    /// Bytes copied for [`Reason::SmallRead`].
     pub small_read: u64,
-    /// By [`Reason::Checksums`].
+    /// Bytes copied for [`Reason::Checksums`].
     pub checksums: u64,
-    /// By [`Reason::Relocate`].
+    /// Bytes copied for [`Reason::Relocate`].
     pub relocate: u64,
-    /// By [`Reason::Encrypt`].
+    /// Bytes copied for [`Reason::Encrypt`].
     pub encrypt: u64,
-    /// By [`Reason::Cursor`].
+    /// Bytes copied for [`Reason::Cursor`].
     pub cursor: u64,
-    /// By [`Reason::Gather`].
+    /// Bytes copied for [`Reason::Gather`].
     pub gather: u64,
 }
 

@@ -125,7 +125,7 @@ impl ZeroCopyBuffer {
         self.buffer.share()
     }
 
-    /// As [`PooledBuffer::freeze`].
+    /// Shares the written bytes as [`Bytes`], like [`PooledBuffer::freeze`].
     pub fn freeze(self) -> Bytes {
         self.buffer.freeze()
     }

@@ -12,7 +12,7 @@ pub enum BufferError {
     Exhausted {
         /// Bytes that exist, in use and idle.
         existing: usize,
-        /// The limit.
+        /// The pool's limit in bytes.
         limit: usize,
     },
     /// The system has no memory left, or the size is beyond what it can address.
@@ -26,7 +26,7 @@ pub enum BufferError {
         "a length of {len} is beyond the buffer's capacity of {capacity} bytes; take a larger buffer"
     )]
     BeyondCapacity {
-        /// The length.
+        /// The requested length in bytes.
         len: usize,
         /// The buffer's capacity.
         capacity: usize,
@@ -34,16 +34,16 @@ pub enum BufferError {
     /// A pool needs at least one class that is not empty.
     #[error("a pool without size classes; name at least one size above 0")]
     NoClasses,
-    /// Alignments are powers of two.
+    /// The alignment is not a power of two.
     #[error("an alignment of {align} bytes; give a power of two")]
     BadAlignment {
-        /// The alignment.
+        /// The requested alignment in bytes.
         align: usize,
     },
     /// A position beyond the written bytes.
     #[error("position {position} is beyond the {len} bytes that were written; write them first")]
     BeyondWritten {
-        /// The position.
+        /// The requested position, in bytes from the start.
         position: usize,
         /// Bytes that were written.
         len: usize,

@@ -11,7 +11,8 @@ use crate::store::{BlockStore, IdleBlock};
 use crate::sync::{Arc, with};
 
 thread_local! {
-    /// Never dropped, so that the hot path does not check whether it still exists. `END` empties it.
+    /// This thread's caches, one for each pool. The list is never dropped, so that the hot path
+    /// need not check whether it still exists. `END` empties it.
     static CACHES: RefCell<ManuallyDrop<Vec<Cache>>> =
         const { RefCell::new(ManuallyDrop::new(Vec::new())) };
     static END: End = const { End };
@@ -26,7 +27,7 @@ pub(crate) struct NoCache;
 /// One thread's cache for one pool. It keeps the pool's store alive.
 struct Cache {
     pool: Arc<BlockStore>,
-    /// By class.
+    /// One stack of idle blocks for each size class.
     magazines: Box<[Magazine]>,
 }
 
@@ -74,8 +75,8 @@ pub(crate) fn refill(pool: &Arc<BlockStore>, class: usize) -> Result<Option<Idle
     taken.unwrap_or(Err(NoCache))
 }
 
-/// Returns a block to this thread's cache. Fails if there is no cache or no room, or if the pool needs more to be done.
-/// As short as [`take`].
+/// Returns a block to this thread's cache. Fails if there is no cache or no room, or if the pool is
+/// closed or wipes its blocks. This is the hot path, so it is as short as [`take`].
 #[inline]
 pub(crate) fn put(block: IdleBlock) -> Result<(), IdleBlock> {
     // Owned outside the closure, because the closure is dropped without a call if the thread's cell is gone.
@@ -145,7 +146,8 @@ impl Drop for End {
 }
 
 impl Cache {
-    /// `None`: the caches of other threads take all bytes that the pool allows for caches.
+    /// Creates this thread's cache for a pool. `None`: the caches of other threads take all bytes
+    /// that the pool allows for caches.
     fn new(pool: &Arc<BlockStore>) -> Option<Self> {
         if !pool.lease() {
             return None;

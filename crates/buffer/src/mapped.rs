@@ -9,7 +9,7 @@ use crate::sys;
 /// Which pages a [`MappedBuffer`] asks for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum HugePages {
-    /// The system's usual ones.
+    /// Pages of the system's normal size.
     #[default]
     No,
     /// Huge pages where the system finds some (`madvise(MADV_HUGEPAGE)`).
@@ -110,7 +110,7 @@ impl MappedBuffer {
         }
     }
 
-    /// Shares it without copying; it is unmapped when the last reader is gone.
+    /// Shares the buffer without copying. It is unmapped when the last reader is gone.
     pub fn freeze(self) -> Bytes {
         Bytes::from_owner(self)
     }

@@ -117,7 +117,7 @@ impl PooledBuffer {
         taken
     }
 
-    /// Appends all of `src` or nothing, and returns which. It also uses the memory of
+    /// Appends all of `src` or nothing, and returns whether it fitted. It also uses the memory of
     /// [`BufferPool::try_reserve`](crate::BufferPool::try_reserve). The caller counts the copy.
     #[doc(hidden)]
     pub fn append_reserved(&mut self, src: &[u8]) -> bool {

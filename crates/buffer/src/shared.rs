@@ -39,7 +39,7 @@ enum Memory {
     #[default]
     None,
     Block(SharedBlock),
-    /// Never written, and never given to a pool.
+    /// Memory from the caller, which is never written and never given to a pool.
     Arc(Arc<[u8]>),
 }
 

@@ -59,7 +59,7 @@ impl<const N: usize> StackBuffer<N> {
         Ok(len)
     }
 
-    /// Makes it empty again.
+    /// Empties the buffer.
     pub fn clear(&mut self) {
         self.len = 0;
     }

@@ -23,13 +23,14 @@ pub(crate) type SharedBlock = block::SharedBlock<BlockStore>;
 /// Bytes of one class that a thread may keep.
 const CACHED_CLASS_BYTES: usize = 256 << 10;
 
-/// The call that asks for a block.
+/// The method of the pool that asks for a block.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AcquireMode {
-    /// It may wait for one.
+    /// `acquire`, which may wait for a block to return.
     Acquire,
     TryAcquire,
-    /// A block without a class starts with no capacity, so that its memory needs no zeros.
+    /// `try_reserve`. A block without a class starts with no capacity, so that its memory needs no
+    /// zeros.
     TryReserve,
 }
 
@@ -38,7 +39,8 @@ pub(crate) enum AcquireMode {
 pub(crate) struct BlockStore {
     pub(crate) config: PoolConfig,
     pub(crate) classes: SizeClasses,
-    /// The memory of the first blocks. A store that has it keeps no other blocks.
+    /// The huge-page memory from which the first blocks are cut. A store with a slab keeps no other
+    /// blocks.
     pub(crate) slab: Option<std::sync::Arc<Slab>>,
     idle: Box<[Mutex<Vec<IdleBlock>>]>,
     /// Bytes in `idle`.
@@ -53,7 +55,7 @@ pub(crate) struct BlockStore {
     high_water: AtomicU64,
     /// Counts of threads without a cache, and of those that have ended.
     pub(crate) common: SharedCounts,
-    /// Blocks that exist.
+    /// Number of blocks that exist, in use and idle.
     blocks: AtomicU64,
     /// Counts of each class in each thread's cache.
     pub(crate) threads: Mutex<Vec<Arc<ClassCounts>>>,
@@ -121,7 +123,7 @@ impl BlockStore {
         stats
     }
 
-    /// Bytes ever allocated, and of those the bytes freed since.
+    /// The bytes ever allocated, and the bytes ever freed.
     pub(crate) fn lifetime_bytes(&self) -> (u64, u64) {
         let allocated = self.allocated.load(Ordering::Relaxed);
         (allocated, allocated.saturating_sub(self.existing.load(Ordering::Relaxed)))

@@ -79,7 +79,7 @@ impl LargeBufferPool {
     /// A buffer of a tier; see [`BufferPool::acquire`].
     ///
     /// # Errors
-    /// As there.
+    /// As [`BufferPool::acquire`].
     #[cfg_attr(debug_assertions, track_caller)]
     pub fn acquire_tier(&self, tier: BufferTier) -> Result<PooledBuffer, BufferError> {
         self.pool.acquire(self.tiers[tier as usize])

@@ -12,7 +12,8 @@ pub struct LeakReport {
     pub pool: &'static str,
     /// Number of buffers in use.
     pub outstanding: u64,
-    /// The places where they were acquired, each with their number, the highest first. Empty in release builds.
+    /// The call sites that acquired the buffers, each with its number of buffers, the highest
+    /// first. Empty in release builds.
     pub places: Vec<(&'static Location<'static>, usize)>,
 }
 

@@ -10,19 +10,21 @@ use crate::copy::{Reason, count_copied};
 use crate::raw::buf_mut::forward_buf_mut;
 use crate::stats::PoolStats;
 
-/// The size classes.
+/// The buffer size of each class, in bytes.
 pub const SIZES: [usize; 3] = [256, 512, 1500];
 /// Idle buffers of each class that a thread keeps.
 pub const PER_CLASS: usize = 32;
 /// A buffer that has grown beyond this is not kept, because its class does not need that much memory.
 const LARGEST_KEPT: usize = 2 * SIZES[2];
 
-/// Boxed, so that only a pointer moves. A [`BytesMut`] is written one word at a time and moved two at a time, and a
-/// processor that reads a pair of which one word was just written waits for that write.
+/// A stack of idle buffers. They are boxed, so that only a pointer moves. A [`BytesMut`] is written
+/// one word at a time and moved two at a time, and a processor that reads a pair of which one word
+/// was just written waits for that write.
 pub(crate) type IdleStack = Vec<Box<BytesMut>>;
 
 pub(crate) struct ThreadBufferPool {
-    /// They have no capacity until [`END`] is registered, which frees the buffers.
+    /// The idle buffers of each size class. The stacks have no capacity until [`END`] is
+    /// registered, which frees the buffers when the thread ends.
     pub(crate) idle: [IdleStack; 3],
     /// Boxes whose buffer was returned by value (`by_value.rs`).
     pub(crate) empty: IdleStack,
@@ -35,7 +37,8 @@ impl ThreadBufferPool {
 }
 
 thread_local! {
-    /// Never dropped, so that the hot path does not check whether it still exists. `END` empties it.
+    /// This thread's pool. It is never dropped, so that the hot path does not check whether it
+    /// still exists. `END` empties it.
     static LOCAL: RefCell<ManuallyDrop<ThreadBufferPool>> =
         const { RefCell::new(ManuallyDrop::new(ThreadBufferPool::NEW)) };
     static END: End = const { End };
@@ -54,7 +57,8 @@ impl Drop for End {
     }
 }
 
-/// `None`: a caller further up the stack uses it.
+/// Runs `act` with this thread's pool. Returns `None` if a caller further up the stack has already
+/// borrowed the pool.
 #[inline]
 pub(crate) fn with_local<R>(act: impl FnOnce(&mut ThreadBufferPool) -> R) -> Option<R> {
     let done = LOCAL.try_with(|local| Some(act(&mut **local.try_borrow_mut().ok()?)));
@@ -86,7 +90,8 @@ pub(crate) fn give_back(mut boxed: Box<BytesMut>) {
     }
 }
 
-/// Keeps the first buffer of a thread, which creates the stacks. Others are freed.
+/// The slow path of returning a buffer. Sets up the thread's stacks on first use, and frees the
+/// buffer if it has no class or its stack is full.
 #[cold]
 fn give_back_further(boxed: Box<BytesMut>, class: Option<usize>) {
     let mut boxed = Some(boxed);
@@ -103,7 +108,8 @@ fn give_back_further(boxed: Box<BytesMut>, class: Option<usize>) {
     });
 }
 
-/// `false` for a vector that would have to grow, because allocating would slow down the hot path.
+/// Whether the stack can take another buffer without growing. An allocation would slow down the hot
+/// path.
 #[inline]
 pub(crate) fn has_room(stack: &IdleStack) -> bool {
     stack.len() < PER_CLASS && stack.len() < stack.capacity()
@@ -129,7 +135,8 @@ impl ThreadBufferPool {
     }
 }
 
-/// The largest class whose size an empty buffer has. `None`: it has too little memory, or too much.
+/// The largest size class that an empty buffer can serve. `None` if its capacity is too small or
+/// too large to keep.
 #[inline]
 pub(crate) fn class_of(buffer: &mut BytesMut) -> Option<usize> {
     // The buffer may have more memory than its capacity shows, if it was split or advanced over.
@@ -184,7 +191,7 @@ pub fn stats() -> PoolStats {
 pub struct PacketBuffer(Option<Box<BytesMut>>);
 
 impl PacketBuffer {
-    /// Keeps the buffer out of the pool.
+    /// Takes out the [`BytesMut`], which then does not return to the pool.
     pub fn into_inner(mut self) -> BytesMut {
         self.0.take().map(|boxed| *boxed).unwrap_or_default()
     }

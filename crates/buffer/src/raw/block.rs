@@ -27,7 +27,7 @@ pub(crate) trait HomePool: Send + Sync + Sized {
     fn give_back(block: IdleBlock<Self>);
 }
 
-/// The record behind the three handles.
+/// The metadata of a block, to which [`IdleBlock`], [`UniqueBlock`] and [`SharedBlock`] point.
 ///
 /// Invariants: `memory` points to `layout.size()` bytes that were allocated with `layout` or cut from `slab`, and no other
 /// record points there; the first `capacity` of them are initialised; `refs` is the number of handles to this record.
@@ -111,7 +111,7 @@ impl<H: HomePool> IdleBlock<H> {
         Some(Self::of(memory, layout, capacity, class, Some(pool), None))
     }
 
-    /// As [`Self::allocate`], from a slab. `None`: it is used up.
+    /// As [`Self::allocate`], but takes the memory from a slab. `None` if the slab is used up.
     pub(crate) fn cut(
         slab: &std::sync::Arc<Slab>,
         bytes: usize,
@@ -242,7 +242,7 @@ impl<H: HomePool> UniqueBlock<H> {
         SharedBlock(ManuallyDrop::new(self).0)
     }
 
-    /// From now on only the bytes behind the first `filled` ones can be written.
+    /// Makes the block append-only, so that its first `filled` bytes can no longer be written.
     pub(crate) fn append_from(self, filled: usize) -> AppendBlock<H> {
         AppendBlock { filled: filled.min(self.capacity()), block: self.share() }
     }
@@ -312,7 +312,7 @@ impl<H: HomePool> AppendBlock<H> {
         unsafe { slice::from_raw_parts_mut(start, record.capacity - self.filled) }
     }
 
-    /// Counts `len` more bytes as filled, if the block has that many.
+    /// Counts `len` more bytes as filled. Returns `false` if they exceed the capacity.
     pub(crate) fn advance(&mut self, len: usize) -> bool {
         let fits = len <= self.unfilled().len();
         if fits {

@@ -27,7 +27,8 @@ unsafe impl Send for Slab {}
 unsafe impl Sync for Slab {}
 
 impl Slab {
-    /// `None`: the system maps no memory. Without huge pages, it takes small ones.
+    /// Maps a slab of `len` bytes, in huge pages if the system has some. `None` if the mapping
+    /// fails.
     pub(crate) fn new(len: usize) -> Option<Self> {
         let pages = if cfg!(miri) { HugePages::No } else { HugePages::Transparent };
         let mut memory = MappedBuffer::new(len.checked_add(HUGE_PAGE_BYTES)?, pages).ok()?;
@@ -40,7 +41,8 @@ impl Slab {
         Some(Self { _memory: memory, start, len, taken: AtomicUsize::new(0) })
     }
 
-    /// `bytes` zeros at a multiple of `align`, which no other call returns. They are valid as long as the slab. `None`: it is used up.
+    /// Takes `bytes` zeroed bytes, aligned to `align`, which no other call returns. They are valid
+    /// as long as the slab. `None` if the slab is used up.
     pub(super) fn cut(&self, bytes: usize, align: usize) -> Option<NonNull<u8>> {
         let end = |taken: usize| {
             let end = taken.checked_next_multiple_of(align)?.checked_add(bytes)?;
