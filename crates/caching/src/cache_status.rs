@@ -8,7 +8,7 @@ pub const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 /// Why a request goes to the origin (RFC 9211 §2.2).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Forward {
-    /// The operator has turned caching off for it.
+    /// The operator has turned caching off for this request.
     Bypass,
     /// The method requires it.
     Method,
@@ -16,7 +16,8 @@ pub enum Forward {
     UriMiss,
     /// Responses are stored for the URI, but none fits the fields that they vary by.
     VaryMiss,
-    /// No stored response can be used, and the cache does not know which of the two reasons above applies.
+    /// No stored response can be used, and the cache does not know whether the URI or `Vary` is the
+    /// reason.
     Miss,
     /// A fresh response is stored, but the request does not allow its use.
     Request,
@@ -81,7 +82,8 @@ impl CacheStatus {
         Self { kind, detail: None }
     }
 
-    /// Adds the status that the origin answered with. Without it, that is the status of the response. Ignored for a hit.
+    /// Adds the status that the origin answered with. If it is absent, recipients assume the status
+    /// of the response. Ignored for a hit.
     #[must_use]
     pub fn status(mut self, answered: StatusCode) -> Self {
         if let Kind::Forwarded { status, .. } = &mut self.kind {

@@ -5,11 +5,13 @@ use http::header::{ACCEPT_ENCODING, CONTENT_ENCODING, ETAG, HeaderMap};
 use crate::Stored;
 use crate::structured::members;
 
-/// Longer lists of codings are only compared as a whole.
+/// Most codings in `Accept-Encoding` that are matched one by one. Longer lists are only compared as
+/// a whole.
 const MAX_CODINGS: usize = 12;
 const IDENTITY: &[u8] = b"identity";
 
-/// The content codings that a request accepts, `identity` last. `None`: it weighs them, or has `*`, so only equal fields compare.
+/// The content codings that a request accepts, `identity` last. `None` if the list has weights or
+/// `*`, or is too long. The request then matches only an equal `Accept-Encoding`.
 ///
 /// A store that finds variants by their [`variant_key`](crate::variant_key) keeps a response under the key for its
 /// [`shared_coding`](Stored::shared_coding) alone,
@@ -28,8 +30,9 @@ fn accepted<'a>(lines: impl Iterator<Item = &'a HeaderValue>) -> Option<Vec<&'a 
 }
 
 impl Stored {
-    /// The same response for a request that accepts its coding and further ones, which the origin may prefer. It must be validated
-    /// first, and then fits both. `None`: the origin cannot confirm it for this request.
+    /// Adapts this response to a request that accepts its coding and further ones. The origin may
+    /// prefer one of those, so the copy must be validated first, and then fits both requests.
+    /// `None` if the origin cannot confirm the response for this request.
     pub fn for_more_codings(&self, request: &HeaderMap) -> Option<Self> {
         let mut offered = self.offered_codings()?;
         let wanted = accepted_codings(request)?;
@@ -46,7 +49,8 @@ impl Stored {
         Some(wider)
     }
 
-    /// The content coding, if the response may fit other lists of codings than that of its request.
+    /// The content coding of this response. `None` if the response fits only the `Accept-Encoding`
+    /// of the request that fetched it.
     ///
     /// An uncompressed response counts only if it has an `ETag` and the origin was offered `gzip`. A tag may be the same for all codings,
     /// and would otherwise confirm the uncompressed response although the origin can compress.
@@ -59,8 +63,9 @@ impl Stored {
         (was_chosen && offered.contains(&coding) && lines.next().is_none()).then_some(coding)
     }
 
-    /// Whether the request accepts the coding, and the origin chose it from a list with all that the request accepts. Without an `ETag`
-    /// the origin cannot confirm it for a longer list, so the first condition is enough.
+    /// Whether the request accepts this response's coding, and the origin was offered every coding
+    /// that the request accepts. A response without an `ETag` cannot be validated for further
+    /// codings, so it needs only the first condition.
     pub(crate) fn has_coding_for(&self, request: &HeaderMap) -> bool {
         let Some((offered, wanted)) = self.offered_codings().zip(accepted_codings(request)) else {
             return false;

@@ -19,23 +19,23 @@ pub enum Action {
     Change,
 }
 
-/// The stored object, as far as conditions ask about it.
+/// The validators of the stored object, against which preconditions are evaluated.
 #[derive(Debug, Clone, Copy)]
 pub struct Current<'a> {
-    /// Its entity tag, quotes included.
+    /// The object's entity tag, quotes included.
     pub etag: &'a [u8],
-    /// When it last changed, in milliseconds since the Unix epoch.
+    /// When the object last changed, in milliseconds since the Unix epoch.
     pub last_modified_ms: u64,
 }
 
 /// The result of evaluating the preconditions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {
-    /// Carry it out.
+    /// The preconditions hold, so perform the request.
     Proceed,
-    /// 304: the client has it already.
+    /// Answer 304, because the client already has this version.
     NotModified,
-    /// 412.
+    /// Answer 412, because a precondition failed.
     Failed,
 }
 
@@ -43,9 +43,9 @@ pub enum Outcome {
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Validators<'a> {
     pub(crate) etag: Option<&'a [u8]>,
-    /// In whole seconds, as HTTP dates are.
+    /// The time of the last modification, in whole seconds like an HTTP date.
     pub(crate) modified: Option<Timestamp>,
-    /// Gives the century of dates with a two-digit year.
+    /// The current time, which gives the century of dates with a two-digit year.
     pub(crate) now: Timestamp,
 }
 
@@ -100,8 +100,8 @@ pub fn evaluate(action: Action, headers: &HeaderMap, current: Option<Current<'_>
     }
 }
 
-/// Whether a `Range` header counts, given an entity tag in `If-Range` (§13.1.5): only a strong one will do. For a date ask
-/// [`is_date_of`].
+/// Whether the entity tag in `If-Range` matches the object strongly, so that `Range` applies
+/// (§13.1.5). For a date, use [`is_date_of`].
 pub fn range_applies(if_range: &[u8], current: Current<'_>) -> bool {
     match (EntityTag::parse(if_range), EntityTag::parse(current.etag)) {
         (Some(asked), Some(stored)) => asked.matches(&stored, Comparison::Strong),
@@ -109,14 +109,15 @@ pub fn range_applies(if_range: &[u8], current: Current<'_>) -> bool {
     }
 }
 
-/// Whether `If-Range` holds exactly the date of the object's last change, and that second is over: another version may still get
-/// the same date before. Whether one had it already is for the caller to know (§8.8.2.2).
+/// Whether `If-Range` holds exactly the date of the object's last change, and that second is over.
+/// Until then, a newer version could get the same date. The caller must check that no earlier
+/// version had it (§8.8.2.2).
 pub fn is_date_of(if_range: &[u8], current: Current<'_>, now_ms: u64) -> bool {
     let changed = changed(current);
     date::parse(if_range, changed) == Some(changed) && changed.unix_ms() / 1000 < now_ms / 1000
 }
 
-/// HTTP dates have a resolution of one second.
+/// The time of the object's last change, in whole seconds like an HTTP date.
 fn changed(current: Current<'_>) -> Timestamp {
     Timestamp::from_unix_ms(current.last_modified_ms / 1000 * 1000)
 }

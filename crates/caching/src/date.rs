@@ -84,7 +84,7 @@ fn name(names: &[&'static str], index: u64) -> &'static str {
     usize::try_from(index).ok().and_then(|index| names.get(index)).copied().unwrap_or("???")
 }
 
-/// `Sun, 06 Nov 1994 08:49:37 GMT`
+/// Parses `Sun, 06 Nov 1994 08:49:37 GMT` into seconds since the Unix epoch.
 fn fixdate(text: &[u8]) -> Option<u64> {
     let mut input = Input(text);
     input.weekday(3)?;
@@ -100,7 +100,7 @@ fn fixdate(text: &[u8]) -> Option<u64> {
     seconds_since_epoch(year, month, day, second)
 }
 
-/// `Sunday, 06-Nov-94 08:49:37 GMT`
+/// Parses `Sunday, 06-Nov-94 08:49:37 GMT` into seconds since the Unix epoch.
 fn rfc850(text: &[u8], now: Timestamp) -> Option<u64> {
     let mut input = Input(text);
     input.weekday(LONGEST_WEEKDAY)?;
@@ -124,7 +124,7 @@ fn rfc850(text: &[u8], now: Timestamp) -> Option<u64> {
     candidates.find(|seconds| *seconds <= latest)
 }
 
-/// `Sun Nov  6 08:49:37 1994`
+/// Parses a date in the format of C's `asctime` into seconds since the Unix epoch.
 fn asctime(text: &[u8]) -> Option<u64> {
     let mut input = Input(text);
     input.weekday(3)?;
@@ -162,18 +162,18 @@ impl Input<'_> {
         })
     }
 
-    /// The name of a weekday, shortened to this length if it is longer.
+    /// Consumes the name of a weekday, abbreviated to at most `len` letters.
     fn weekday(&mut self, len: usize) -> Option<()> {
         let mut names = WEEKDAYS.iter().map(|name| name.get(..len).unwrap_or(name));
         names.find_map(|name| self.literal(name.as_bytes()))
     }
 
-    /// The month, from 1.
+    /// Consumes the name of a month, and returns its number, from 1.
     fn month(&mut self) -> Option<u64> {
         (1..).zip(MONTHS).find_map(|(month, name)| self.literal(name.as_bytes()).map(|()| month))
     }
 
-    /// Seconds since midnight of `08:49:37`.
+    /// Consumes a time such as `08:49:37`, and returns the seconds since midnight.
     fn time_of_day(&mut self) -> Option<u64> {
         let hour = self.number(2)?;
         self.literal(b":")?;
@@ -204,7 +204,7 @@ fn seconds_since_epoch(year: u64, month: u64, day: u64, second: u64) -> Option<u
     Some(days.checked_sub(DAYS_TO_EPOCH).map_or(0, |days| days * SECONDS_A_DAY + second))
 }
 
-/// Year, month and day, the last two from 1, of a number of days since the epoch.
+/// Converts days since the Unix epoch to year, month and day. Month and day count from 1.
 fn date_of(days: u64) -> (u64, u64, u64) {
     let days = days + DAYS_TO_EPOCH;
     let cycle = days / DAYS_IN_400_YEARS;

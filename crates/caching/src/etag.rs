@@ -13,7 +13,7 @@
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EntityTag<'a> {
-    /// Whether it is marked `W/`.
+    /// Whether the tag is marked `W/`.
     pub weak: bool,
     /// The text between the quotes.
     pub opaque: &'a [u8],

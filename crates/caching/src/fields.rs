@@ -10,7 +10,8 @@ use crate::directives::{LONGEST, ResponseDirectives};
 use crate::structured::members;
 use crate::{Policy, Stored, Timestamp, date};
 
-/// Belong to one connection, whether `Connection` names them or not (RFC 9110 §7.6.1).
+/// The fields that belong to one connection, whether `Connection` names them or not (RFC 9110
+/// §7.6.1).
 static HOP_BY_HOP: [HeaderName; 6] = [
     CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -20,14 +21,15 @@ static HOP_BY_HOP: [HeaderName; 6] = [
     UPGRADE,
 ];
 
-/// `Connection` cannot remove these: they are for all recipients, and a message without them would mean something else.
+/// The fields that `Connection` cannot remove. They are for all recipients, and a message without
+/// them would mean something else.
 static END_TO_END: [HeaderName; 5] = [HOST, CONTENT_LENGTH, CACHE_CONTROL, AUTHORIZATION, VARY];
 
-/// Belong to this proxy and the next server (RFC 9111 §3.1).
+/// The fields that concern only this proxy and the next server (RFC 9111 §3.1).
 static OF_PROXY: [HeaderName; 3] =
     [PROXY_AUTHENTICATE, HeaderName::from_static("proxy-authentication-info"), PROXY_AUTHORIZATION];
 
-/// Describe a body, which a 304 does not have (RFC 9110 §15.4.5).
+/// The fields that describe a body, which a 304 does not have (RFC 9110 §15.4.5).
 static OF_BODY: [HeaderName; 5] =
     [CONTENT_LENGTH, CONTENT_TYPE, CONTENT_ENCODING, CONTENT_LANGUAGE, CONTENT_RANGE];
 

@@ -34,13 +34,14 @@ const MAX_GUESS_FOR_ERRORS: Duration = Duration::from_mins(1);
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Freshness {
-    /// When the request was sent whose response confirmed this one last.
+    /// When the request was sent that fetched or last validated the response.
     pub(crate) requested: Timestamp,
-    /// The rest is in seconds. The age when it was requested, as caches before this one counted it.
+    /// The age in seconds that upstream caches had counted when the response was requested. The
+    /// durations below are in seconds too.
     pub(crate) initial_age: u32,
     pub(crate) lifetime: u32,
     pub(crate) stale_while_revalidate: u32,
-    /// `None`: the response does not say.
+    /// The response's `stale-if-error` in seconds. `None` if it has none.
     pub(crate) stale_if_error: Option<u32>,
     pub(crate) must_validate: bool,
     pub(crate) never_stale: bool,
@@ -104,7 +105,8 @@ impl Freshness {
         self.stale_if_error.map(|seconds| Duration::from_secs(seconds.into()))
     }
 
-    /// `date`: the `Date` of the response, or the time of its arrival.
+    /// Computes the freshness from the head of a response. `date` is the `Date` of the response, or
+    /// the time of its arrival.
     pub(crate) fn derive(
         policy: &Policy,
         status: StatusCode,
@@ -152,7 +154,7 @@ pub enum LifetimeSource {
     Expires,
     /// [`Policy::default_lifetime`] or [`Policy::not_found_lifetime`].
     Policy,
-    /// The heuristic, which gives none without `Last-Modified`.
+    /// The heuristic, which gives no lifetime without `Last-Modified`.
     Heuristic,
 }
 

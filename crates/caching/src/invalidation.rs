@@ -5,11 +5,13 @@ use http::header::{CONTENT_LOCATION, LOCATION};
 use crate::reference::resolve_same_origin;
 use crate::{RequestHead, ResponseHead};
 
-/// Registered as safe: they change nothing at the origin. Unknown methods count as unsafe.
+/// The methods that are registered as safe, because they change nothing at the origin. Unknown
+/// methods count as unsafe.
 const SAFE: [&str; 8] =
     ["GET", "HEAD", "OPTIONS", "TRACE", "QUERY", "PROPFIND", "REPORT", "SEARCH"];
 
-/// Most lines of `Location` that are followed, and of `Content-Location`. Both should have one.
+/// Most lines that are followed in each of `Location` and `Content-Location`. A valid response has
+/// at most one of each.
 const MAX_LOCATIONS: usize = 8;
 
 /// The URIs whose stored responses the origin's answer to a request invalidates, with all their variants.

@@ -26,9 +26,9 @@ pub enum Lookup<'a, V = Stored> {
 /// How an origin failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Failure {
-    /// It could not be reached, or did not answer in time.
+    /// The origin could not be reached, or did not answer in time.
     Unreachable,
-    /// It answered with this status.
+    /// The origin answered with this status.
     Status(StatusCode),
 }
 
@@ -105,8 +105,9 @@ impl Policy {
         Lookup::Validate(variant, Forward::Stale)
     }
 
-    /// Whether a client may have a fresh response validated. It costs the origin a request, so a limit is needed; and without a
-    /// validator it would cost the whole body.
+    /// Whether a client may force the validation of a fresh response. Each validation costs the
+    /// origin a request, so their rate is limited. Without a validator, it would cost the whole
+    /// body.
     fn grants_validation(
         &self,
         request: &RequestDirectives,

@@ -26,14 +26,15 @@ pub struct RequestHead<'a> {
     pub(crate) has: PresentFields,
 }
 
-/// Which of the fields that caches obey are there. Most requests have none of them, and a hit needs no search for each.
+/// Which cache-related header fields a request has. Most requests have none, so these flags save a
+/// hit the lookup of each field.
 #[derive(Debug, Clone, Copy, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "each stands for a field of its own")]
 pub(crate) struct PresentFields {
     pub(crate) cache_control: bool,
-    /// `If-Match` or `If-Unmodified-Since`.
+    /// Whether the request has `If-Match` or `If-Unmodified-Since`.
     pub(crate) condition_of_origin: bool,
-    /// `If-None-Match` or `If-Modified-Since`.
+    /// Whether the request has `If-None-Match` or `If-Modified-Since`.
     pub(crate) condition: bool,
     pub(crate) range: bool,
     pub(crate) if_range: bool,
@@ -59,8 +60,9 @@ impl<'a> RequestHead<'a> {
         Self { method, target, headers, sent: headers, has }
     }
 
-    /// The same request, with the fields that the origin gets if the cache changes any. `Vary` and credentials are judged by these;
-    /// directives, conditions and ranges remain the client's.
+    /// Sets the header fields that are sent to the origin, for a cache that changes the client's.
+    /// The rules for `Vary` and credentials use `sent`. Directives, conditions and ranges still
+    /// come from the client's fields.
     #[must_use]
     pub fn sent_as(self, sent: &'a HeaderMap) -> Self {
         Self { sent, ..self }

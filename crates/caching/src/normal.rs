@@ -8,13 +8,15 @@ use http::header::{ACCEPT, ACCEPT_ENCODING, ACCEPT_LANGUAGE};
 
 use crate::structured::{members, split};
 
-/// Longer lists are compared in their order, so that a request cannot make the comparison slow.
+/// Most members of a list whose order is ignored. Longer lists are compared in their order, so that
+/// a request cannot make the comparison slow.
 const MAX_UNORDERED: usize = 16;
 
 /// The differences between values that a field's definition makes insignificant.
 #[derive(Debug, Clone, Copy)]
 struct Rules {
-    /// Space around `;` and `=`, case, the weight 1 and empty members.
+    /// Whether the field negotiates content. If so, space around `;` and `=`, case, the weight 1
+    /// and empty members are ignored.
     negotiates: bool,
     unordered: bool,
 }
@@ -93,8 +95,9 @@ fn is_same_member(left: &[u8], right: &[u8], negotiates: bool) -> bool {
     }
 }
 
-/// The bytes of a member of a field that negotiates: without the space around `;` and `=` and the weight 1, and with names in lower
-/// case. Values of parameters stay, because some types distinguish case there.
+/// The normal form of a list member in a content negotiation field: without the space around `;`
+/// and `=` and the weight 1, and with names in lower case. Values of parameters stay, because some
+/// types distinguish case there.
 fn normal_form(member: &[u8]) -> impl Iterator<Item = u8> {
     split(without_default_weight(member), b';').enumerate().flat_map(move |(index, part)| {
         let semicolon = (index > 0).then_some(b';');

@@ -42,7 +42,7 @@ impl ContentRange {
         unit.eq_ignore_ascii_case("bytes").then_some(range)
     }
 
-    /// Positions of the bytes.
+    /// The offsets of the part within the whole representation.
     pub fn bytes(&self) -> Range<u64> {
         self.start..self.end
     }
@@ -52,7 +52,7 @@ impl ContentRange {
         self.complete_len
     }
 
-    /// Whether these are all bytes.
+    /// Whether the range covers the whole representation.
     pub fn is_complete(&self) -> bool {
         self.bytes() == (0..self.complete_len)
     }
@@ -75,12 +75,13 @@ impl fmt::Display for ContentRange {
     }
 }
 
-/// Digits alone: a sign is not allowed.
+/// Parses a decimal number without a sign.
 pub(crate) fn number(text: &str) -> Option<u64> {
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?
 }
 
-/// The strong tag, if there is one. Only it proves that parts belong together (RFC 9110 §15.3.7.3).
+/// The `ETag`, if it is strong. Only a strong tag proves that parts belong together (RFC 9110
+/// §15.3.7.3).
 pub(crate) fn strong_tag(headers: &HeaderMap) -> Option<EntityTag<'_>> {
     let mut lines = headers.get_all(ETAG).iter();
     let tag = EntityTag::parse(lines.next()?.as_bytes())?;
@@ -95,8 +96,8 @@ impl Stored {
         strong_tag(&self.headers).is_some() || self.has_strong_date && !is_weak
     }
 
-    /// The bytes with which a 206 completes this response, of which only parts are stored. `None`: it is a part of another
-    /// version, or cannot be compared, and must not be combined with it (RFC 9111 §3.4).
+    /// The range that a 206 adds to this partially stored response. `None` if the 206 belongs to
+    /// another version or cannot be compared, so that the two must not be combined (RFC 9111 §3.4).
     pub fn combines_with(&self, response: &ResponseHead<'_>) -> Option<ContentRange> {
         let range = ContentRange::of(response.headers)?;
         let stored = strong_tag(self.headers())?;

@@ -39,11 +39,13 @@ pub struct Policy {
     pub not_found_lifetime: Option<Duration>,
     /// Longest lifetime of a 5xx response, whatever it says itself. Default: 10 seconds.
     pub error_lifetime_max: Duration,
-    /// How long a stale response may be used while it is validated, unless it says so itself (RFC 5861 §3). A change applies to
-    /// responses that are stored or updated after it. Default: not at all.
+    /// How long a stale response may be used while it is validated, unless the response sets its
+    /// own limit (RFC 5861 §3). A change applies to responses that are stored or updated after it.
+    /// Default: not at all.
     pub stale_while_revalidate: Duration,
-    /// How long a stale response may be used if the origin cannot be reached or answers 429, 502, 503 or 504, unless the response
-    /// says so itself (RFC 9111 §4.2.4). A change applies to all stored responses at once. Default: one hour.
+    /// How long a stale response may be used if the origin cannot be reached or answers 429, 502,
+    /// 503 or 504, unless the response sets its own limit (RFC 9111 §4.2.4). A change applies to
+    /// all stored responses at once. Default: one hour.
     pub stale_if_error: Duration,
     /// A client can have a fresh response validated if its last validation is at least this long ago. The limit keeps clients
     /// from sending all their requests to the origin. Default: one second. [`Duration::MAX`] ignores such wishes.

@@ -68,7 +68,7 @@ pub fn decide(header: &[u8], len: u64) -> Decision {
     }
 }
 
-/// The range set after `bytes=`; `None` for another unit, whose names compare without regard to case.
+/// The range set after `bytes=`, which is matched without regard to case. `None` for another unit.
 fn ranges_specifier(header: &[u8]) -> Option<&[u8]> {
     let (unit, set) = header.split_at_checked(6)?;
     unit.eq_ignore_ascii_case(b"bytes=").then_some(set)
@@ -108,7 +108,8 @@ enum Position {
     At(u64),
 }
 
-/// A number too large for 64 bits is beyond the end of any object: the largest one stands for it.
+/// Parses a byte position. A number beyond 64 bits saturates, because it is past the end of any
+/// object.
 fn position(digits: &[u8]) -> Option<Position> {
     if digits.is_empty() {
         return Some(Position::Absent);
@@ -144,7 +145,8 @@ fn merge(ranges: &mut Vec<Range<u64>>, mut new: Range<u64>) {
     ranges.insert(place.unwrap_or(ranges.len()), new);
 }
 
-/// A suffix of an empty object is satisfiable and has no bytes; there is no `Content-Range` for that, so it gets the whole.
+/// Whether the set has only non-empty suffix ranges, such as `-5`. These are satisfiable even for
+/// an empty object, but no `Content-Range` can describe the result, so the whole object is sent.
 fn asks_only_for_suffixes(set: &[u8]) -> bool {
     set.split(|byte| *byte == b',')
         .map(<[u8]>::trim_ascii)

@@ -215,7 +215,7 @@ fn concerns_the_request(status: StatusCode) -> bool {
         )
 }
 
-/// Compares tags weakly. Those without quotes are equal if all bytes are.
+/// Compares tags weakly. Tags without quotes are equal if all bytes are.
 pub(crate) fn is_same_weakly(left: &HeaderValue, right: &HeaderValue) -> bool {
     match (EntityTag::parse(left.as_bytes()), EntityTag::parse(right.as_bytes())) {
         (Some(left), Some(right)) => left.matches(&right, Comparison::Weak),

@@ -11,14 +11,14 @@ use crate::{Stored, Times, Timestamp};
 
 const VERSION: u8 = 1;
 const FIXED_BYTES: usize = 64;
-/// Stands for a time, number of seconds or value that is absent. None of them can be this large.
+/// A marker for a time, number of seconds or value that is absent. None of them can be this large.
 const NO_TIME: u64 = u64::MAX;
 const NONE: u32 = u32::MAX;
 
 const MUST_VALIDATE: u8 = 1;
 const NEVER_STALE: u8 = 2;
 const IMMUTABLE: u8 = 4;
-/// The response fits only the request that it was made for.
+/// Flag: the response fits only the request that it was made for.
 const VARIES_BY_ALL: u8 = 8;
 const STRONG_DATE: u8 = 16;
 const CREDENTIALS: u8 = 32;
@@ -155,7 +155,8 @@ fn read_field(bytes: &mut Bytes) -> Option<(HeaderName, Option<HeaderValue>)> {
     Some((name, Some(HeaderValue::from_maybe_shared(bytes.split_to(len)).ok()?)))
 }
 
-/// The usual names are compared as a whole, which costs a fifth of parsing them byte by byte.
+/// Parses a field name. The usual names are compared as a whole, which costs a fifth of parsing
+/// them byte by byte.
 fn read_name(name: &[u8]) -> Option<HeaderName> {
     Some(match name {
         _ if name == b"accept-ranges" => header::ACCEPT_RANGES,

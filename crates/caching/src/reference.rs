@@ -52,7 +52,7 @@ fn has_scheme(text: &str) -> bool {
         && scheme.chars().all(|c| c.is_ascii_alphanumeric() || "+-.".contains(c))
 }
 
-/// Scheme, host and port are equal (RFC 9110 §4.3.1).
+/// Whether two URIs have the same scheme, host and port (RFC 9110 §4.3.1).
 fn is_same_origin(uri: &Uri, other: &Uri) -> bool {
     let port = |uri: &Uri| {
         uri.port_u16().or_else(|| match uri.scheme_str() {

@@ -51,7 +51,7 @@ pub enum NotStored {
     /// lifetime is guessed, or it is never fresh and not `public`.
     #[error("the request has credentials; a lifetime in the response would allow storing")]
     Credentials,
-    /// The body is a stream of events, of which a later client must get the later ones.
+    /// The body is a live stream of events, which must not be replayed to a later client.
     #[error("the response is a stream")]
     Stream,
 }

@@ -38,7 +38,7 @@ fn names(response: &HeaderMap) -> Option<Vec<HeaderName>> {
     Some(names)
 }
 
-/// Whether these are the fields that `Vary` names.
+/// Whether `selecting` holds the fields that `Vary` names.
 pub(crate) fn are_named(selecting: &SelectingFields, response: &HeaderMap) -> bool {
     let selecting = selecting.as_ref();
     if response.keys().all(|name| name != VARY) {
@@ -56,7 +56,8 @@ fn value_of(request: &HeaderMap, name: &HeaderName) -> Option<HeaderValue> {
     HeaderValue::from_bytes(&lines.collect::<Vec<_>>().join(&b", "[..])).ok()
 }
 
-/// Whether a request has the same value. A field that was absent must be absent.
+/// Whether a request has the stored value of a selecting field. A field that was absent must be
+/// absent.
 pub(crate) fn is_equal(
     name: &HeaderName,
     value: Option<&HeaderValue>,
@@ -74,7 +75,8 @@ pub(crate) fn is_equal(
     }
 }
 
-/// Whether the origin is told that the client uses HTTPS. `None`: it is told no scheme.
+/// Whether the request to the origin states that the client uses HTTPS. `None` if it states no
+/// scheme.
 pub(crate) fn is_https(request: &HeaderMap) -> Option<bool> {
     // Comparing a few names is cheaper than hashing this one.
     let (_, scheme) = request.iter().find(|(name, _)| name.as_str() == "x-forwarded-proto")?;

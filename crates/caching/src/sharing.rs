@@ -84,7 +84,8 @@ impl RequestHead<'_> {
         self.credentials().chain(other.credentials()).all(is_equal)
     }
 
-    /// Whether the origin gets this field from the client. A value that the cache sets for all clients tells none apart.
+    /// Whether the origin gets this field from the client. A value that the cache sets for all
+    /// clients does not count, because it identifies no client.
     pub(crate) fn passes_on(&self, name: &HeaderName) -> bool {
         self.headers().contains_key(name)
             && self.headers().get_all(name) == self.sent().get_all(name)

@@ -22,12 +22,14 @@ pub struct Stored {
     pub(crate) date: Timestamp,
     /// The `Last-Modified` of the response, if it is a date.
     pub(crate) modified: Option<Timestamp>,
-    /// Whether that date is a strong validator: within the same second, there may have been another version (RFC 9110 §8.8.2.2).
+    /// Whether `Last-Modified` is a strong validator, so that no other version can have the same
+    /// date (RFC 9110 §8.8.2.2).
     pub(crate) has_strong_date: bool,
     pub(crate) freshness: Freshness,
     /// Whether the request that fetched or last validated the response had credentials.
     pub(crate) had_credentials: bool,
-    /// Whether the origin was told that the client uses HTTPS. `None`: it was told no scheme.
+    /// Whether the request to the origin stated that the client uses HTTPS. `None` if it stated no
+    /// scheme.
     pub(crate) is_https: Option<bool>,
 }
 
@@ -128,7 +130,7 @@ impl Stored {
         &self.freshness
     }
 
-    /// The same response, invalidated: it must be validated before its next use (RFC 9111 §4.4).
+    /// Returns an invalidated copy, which must be validated before its next use (RFC 9111 §4.4).
     #[must_use]
     pub fn invalidated(&self) -> Self {
         let times = Times { validated: None, ..self.times };
@@ -136,7 +138,8 @@ impl Stored {
         Self { times, freshness, ..self.clone() }
     }
 
-    /// The same response, stale from this time on at the latest, and validated before its next use unless the origin fails.
+    /// Returns a copy that is stale from `time` on at the latest, and is validated before its next
+    /// use unless the origin fails.
     ///
     /// Its age is raised and its lifetime stays, so that it may be shared as before, and other caches see that it is stale.
     #[doc(hidden)]

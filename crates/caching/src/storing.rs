@@ -125,7 +125,8 @@ fn answers_get(request: &RequestHead<'_>, response: &ResponseHead<'_>) -> bool {
         && location.is_some_and(|location| location == *request.target())
 }
 
-/// Whether the body is one that goes on while things happen. Some types are used for files too, which have a length or a lifetime.
+/// Whether the media type marks the body as a live stream. Some such types are also used for files,
+/// which are recognised by having a length or a lifetime.
 fn is_stream(headers: &HeaderMap, has_lifetime: bool) -> bool {
     let Some(value) = headers.get(CONTENT_TYPE) else { return false };
     let name = value.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default().trim_ascii();

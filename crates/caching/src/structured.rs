@@ -106,7 +106,8 @@ pub fn dictionary(text: &[u8]) -> Option<Vec<(&[u8], Value<'_>)>> {
     Some(members)
 }
 
-/// RFC 9651 §3.2 requires support for this number. A limit keeps the search for equal keys short.
+/// Most members of a dictionary. RFC 9651 §3.2 requires support for this number. A limit keeps the
+/// search for equal keys short.
 const MAX_MEMBERS: usize = 1024;
 
 /// The text that is not parsed yet.
@@ -123,7 +124,7 @@ impl<'a> Input<'a> {
         rest.is_some()
     }
 
-    /// Takes bytes as long as they are wanted.
+    /// Consumes and returns the leading bytes for which `wanted` holds.
     fn run(&mut self, wanted: impl Fn(u8) -> bool) -> &'a [u8] {
         let end = self.0.iter().position(|byte| !wanted(*byte)).unwrap_or(self.0.len());
         let (taken, rest) = self.0.split_at(end);
@@ -150,7 +151,7 @@ impl<'a> Input<'a> {
         Some(())
     }
 
-    /// An item or an inner list.
+    /// Parses an item or an inner list.
     fn member(&mut self) -> Option<Value<'a>> {
         if !self.take(b'(') {
             return self.item();
@@ -168,7 +169,7 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// A bare item.
+    /// Parses an item without its parameters.
     fn item(&mut self) -> Option<Value<'a>> {
         let (first, rest) = self.0.split_first()?;
         match first {
@@ -234,7 +235,8 @@ impl<'a> Input<'a> {
         }
     }
 
-    /// The rest of `%"f%c3%bc"` after the first character.
+    /// Consumes a display string such as `%"f%c3%bc"`, whose leading `%` is already consumed.
+    /// `None` if it is malformed.
     fn display_string(&mut self) -> Option<()> {
         if !self.take(b'"') {
             return None;

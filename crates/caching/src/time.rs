@@ -51,9 +51,10 @@ impl From<SystemTime> for Timestamp {
 /// The times that belong to a stored response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Times {
-    /// When the request was sent whose response confirmed this one last. Its age counts from here.
+    /// When the request was sent that fetched or last validated the response. The age counts from
+    /// this time.
     pub requested: Timestamp,
-    /// When the head of the response arrived that came with the body.
+    /// When the head of the full response arrived. A validation does not change this time.
     pub received: Timestamp,
     /// When the origin last confirmed the response. `None`: it was invalidated, and must be validated before its next use.
     pub validated: Option<Timestamp>,

@@ -7,10 +7,12 @@ use crate::fields::{add_date, remove_unstorable};
 use crate::reconcile::is_same_weakly;
 use crate::{Policy, RequestHead, ResponseHead, Stored, Times, Timestamp, vary};
 
-/// The stored body depends on the first two, and the last is only true of the new message.
+/// The fields that an update never replaces. The stored body depends on its length and coding, and
+/// `Content-Range` describes only the new message.
 static NEVER_UPDATED: [HeaderName; 3] = [CONTENT_LENGTH, CONTENT_ENCODING, CONTENT_RANGE];
 
-/// Most lines of both heads together. Without a limit, an origin that adds other names each time could make a head grow forever.
+/// Most header lines of the stored and the newer head together. Without a limit, an origin that
+/// adds other names each time could make a head grow forever.
 const MAX_LINES: usize = 512;
 
 impl Stored {
@@ -19,7 +21,8 @@ impl Stored {
         self.headers().len() + newer.len() <= MAX_LINES
     }
 
-    /// The head as a newer response updates it (RFC 9111 §3.2). Its age and lifetime begin anew.
+    /// Returns this head updated by a newer response (RFC 9111 §3.2). Its age and lifetime start
+    /// again.
     ///
     /// `requested` is the time at which the request was sent, `received` the time at which the newer response arrived. If that
     /// response forbids storing, the stored one remains, but must be validated before each use.

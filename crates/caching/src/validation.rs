@@ -13,7 +13,7 @@ use crate::parts::strong_tag;
 use crate::selecting::is_equal;
 
 impl Stored {
-    /// Makes the fields of a request ask whether this response is still right.
+    /// Turns a request into a conditional one that validates this response.
     ///
     /// The client's own conditions and range are removed: apply them to the result with [`answer`](Self::answer). A `HEAD` request
     /// gets no condition, because its answer tells what a 304 would tell (RFC 9111 §4.3.5).

@@ -12,7 +12,8 @@ use crate::{Policy, Stored, normal};
 /// How well a stored response fits a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fit {
-    /// It is in the language that the client prefers to all others, or in the coding that the client would get.
+    /// The response is in the language that the client prefers to all others, or in the coding that
+    /// the client would get.
     Negotiated,
     /// All selecting fields are equal.
     Equal,
@@ -174,7 +175,7 @@ fn preferred_language(request: &HeaderMap) -> Option<&[u8]> {
     best.filter(|language| *language != b"*")
 }
 
-/// A weight such as `q=0.5` (RFC 9110 §12.4.2).
+/// Parses a weight such as `q=0.5` into thousandths (RFC 9110 §12.4.2).
 fn thousandths(weight: &[u8]) -> Option<u32> {
     let number = weight.strip_prefix(b"q=").or_else(|| weight.strip_prefix(b"Q="))?;
     let (whole, fraction) = number.split_first()?;

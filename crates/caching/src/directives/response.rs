@@ -27,7 +27,8 @@ use crate::structured::{self, Value};
 #[non_exhaustive]
 #[expect(clippy::struct_excessive_bools, reason = "each is a directive of its own")]
 pub struct ResponseDirectives {
-    /// Whether they come from a targeted field. `Cache-Control` and `Expires` are then ignored (RFC 9213 §2.2).
+    /// Whether the directives come from a targeted field, such as `CDN-Cache-Control`.
+    /// `Cache-Control` and `Expires` are then ignored (RFC 9213 §2.2).
     pub targeted: bool,
     /// `no-store`: no cache may store the response.
     pub no_store: bool,
@@ -85,7 +86,7 @@ impl DirectiveScope {
     }
 }
 
-/// `None`: the list is empty, or holds something other than names.
+/// Parses a list of field names. `None`: the list is empty, or holds something other than names.
 fn field_names(list: &[u8]) -> Option<Vec<HeaderName>> {
     let names = list.split(|byte| *byte == b',').map(<[u8]>::trim_ascii);
     let names: Result<Vec<_>, _> =

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use crate::structured::members;
 
-/// Stands for every longer time (RFC 9111 §1.2.2).
+/// The longest duration in a directive. Longer ones are clamped to it (RFC 9111 §1.2.2).
 pub(crate) const LONGEST: Duration = Duration::from_secs(1 << 31);
 
 /// The directives of one line: names in any case, each with its argument as it stands there.
@@ -19,7 +19,8 @@ pub(super) fn directives(line: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u
     })
 }
 
-/// Whole seconds, with or without quotes; at most [`LONGEST`].
+/// Parses a directive's argument as whole seconds, quoted or not, clamped to [`LONGEST`]. `None` if
+/// it is missing or malformed.
 pub(super) fn delta_seconds(argument: Option<&[u8]>) -> Option<Duration> {
     let digits = unquoted(argument?);
     let seconds = digits.iter().try_fold(0_u64, |sum, digit| {

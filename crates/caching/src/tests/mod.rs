@@ -25,7 +25,7 @@ pub(crate) fn stored(response: &str) -> Stored {
     stored_as(200, response)
 }
 
-/// The same, but the head arrived on 7 November 1994, after all dates in the tests.
+/// As `stored`, but the head arrived on 7 November 1994, after all dates in the tests.
 pub(crate) fn stored_in_1994(response: &str) -> Stored {
     let at = Timestamp::from_unix_ms(784_200_000_000);
     let policy = Policy::default();
