@@ -15,7 +15,7 @@ fn main() {
     divan::main();
 }
 
-/// Each result is dropped at once, as a sender would.
+/// Times `encode`. Each result is dropped at once, as a sender would.
 fn measure<T: Payload, R>(bencher: Bencher<'_, '_>, len: usize, encode: impl Fn(&T) -> R) {
     let value = T::of_len(len);
     drop(encode(&value));

@@ -94,7 +94,7 @@ fn send(
     Ok(stream.write_all(&frame)?)
 }
 
-/// Reads the request, answers 101; whether permessage-deflate was agreed on.
+/// Reads the upgrade request and answers 101. Returns whether permessage-deflate was agreed on.
 fn shake_hands(stream: &mut TcpStream) -> Result<bool, Box<dyn std::error::Error>> {
     let mut head = Vec::new();
     let mut byte = [0];

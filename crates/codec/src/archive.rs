@@ -46,7 +46,7 @@ pub trait WireType:
 {
     /// The type's name on the wire; the same for all its versions.
     const NAME: &'static str;
-    /// Its version, from 1.
+    /// The type's version, from 1.
     const VERSION: u16;
 
     /// A value in which every field differs from its default, so that its archive shows the whole layout.
@@ -58,7 +58,8 @@ pub trait WireType:
 pub struct RkyvCodec;
 
 impl RkyvCodec {
-    /// Appends the archive of anything that has one, such as a form of an event that only borrows.
+    /// Appends the archive of any value that rkyv can serialise, such as a borrowed form of an
+    /// event.
     ///
     /// # Errors
     /// [`CodecError::Full`]; the buffer is then as it was.

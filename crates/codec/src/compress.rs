@@ -43,7 +43,8 @@ impl Dictionary {
         Self { number, compressor: Mutex::new(compressor), decompressor: Mutex::new(decompressor) }
     }
 
-    /// Its number. Both sides compare it to make sure that they have the same dictionary.
+    /// The dictionary's number. Both sides compare it to make sure that they have the same
+    /// dictionary.
     pub fn number(&self) -> u32 {
         self.number
     }

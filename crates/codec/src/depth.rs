@@ -16,7 +16,8 @@ use rkyv::validation::archive::ArchiveValidator;
 pub const MAX_DEPTH: usize = 256;
 
 const MIN_DEPTH: usize = 16;
-/// Bytes of the values on the way to the deepest level. A debug build has about ten copies of each on the stack.
+/// Budget in bytes for the values on the path from the root to the deepest level. A debug build has
+/// about ten copies of each on the stack.
 const PATH_BYTES: usize = 64 << 10;
 
 /// Most levels of an archive whose root has the archived type `A`.

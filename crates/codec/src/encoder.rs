@@ -22,28 +22,29 @@ use crate::sink::Sink;
 pub const HEADROOM: usize = 16;
 /// Most encoded forms that are kept at the same time.
 const MAX_CACHED: usize = 64;
-/// Encoded forms are never kept for longer, because adding a very long time to an `Instant` panics.
+/// Longest time that an encoded form is cached. The limit exists because adding a very long time to
+/// an `Instant` panics.
 const MAX_KEPT: Duration = Duration::from_hours(24);
 
 /// The fields of a message's header, apart from its type.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Stamp {
-    /// As in [`Header`], like all other fields.
+    /// The urgency of the message, as in [`Header`]. Higher values are sent first.
     pub priority: Priority,
-    /// Lifetime in milliseconds.
+    /// Lifetime in milliseconds; 0 for none.
     pub ttl_ms: u32,
     /// Offset in the stream.
     pub offset: u64,
-    /// Time in microseconds.
+    /// When the message was sent, in microseconds since the Unix epoch.
     pub time_us: u64,
 }
 
 /// Encodes messages, on one or many threads.
 #[derive(Debug)]
 pub struct Encoder {
-    /// Keeps buffers for reuse.
+    /// The pool that keeps buffers for reuse.
     pool: BufferPool,
-    /// Keeps no buffers. For types that are rarely sent.
+    /// A pool that keeps no buffers, for types that are rarely sent.
     rare: BufferPool,
     optimizer: Arc<SerializationOptimizer>,
     cache: Mutex<HashMap<(u32, u64), Kept>>,
@@ -95,17 +96,17 @@ impl Encoder {
         })
     }
 
-    /// Statistics of its buffer pool.
+    /// Statistics of the encoder's buffer pool.
     pub fn pool_stats(&self) -> PoolStats {
         self.pool.stats()
     }
 
-    /// Its buffer pool, to be shared with other messages of the same connection.
+    /// The encoder's buffer pool, to be shared with other messages of the same connection.
     pub fn pool(&self) -> &BufferPool {
         &self.pool
     }
 
-    /// The optimizer that it follows.
+    /// The optimizer whose plans the encoder follows.
     pub fn optimizer(&self) -> &SerializationOptimizer {
         &self.optimizer
     }

@@ -37,7 +37,7 @@ pub struct MessageMetadata {
     pub destination: Option<String>,
 }
 
-/// A value on its way, with its metadata.
+/// A value to send, with its metadata.
 ///
 /// The design documents call this `ZeroCopyMessage`. [`compat::ZeroCopyMessage`](crate::compat::ZeroCopyMessage) has their
 /// exact shape, and says how the two differ.
@@ -54,11 +54,11 @@ pub struct MessageMetadata {
 pub struct Envelope<T> {
     /// An id that answers can refer to.
     pub id: String,
-    /// When it was created, in milliseconds since the Unix epoch.
+    /// When the envelope was created, in milliseconds since the Unix epoch.
     pub timestamp: u64,
     /// The value.
     pub payload: T,
-    /// Its metadata.
+    /// The message's metadata.
     #[serde(default)]
     pub metadata: MessageMetadata,
     /// The version of the value's type.
@@ -67,7 +67,7 @@ pub struct Envelope<T> {
 
 /// An envelope, read in place.
 pub struct Received<'a, T: WireType> {
-    /// Its header.
+    /// The message's header.
     pub header: Header,
     /// The envelope's id; empty without one.
     pub id: &'a str,
@@ -90,21 +90,21 @@ impl<T: WireType> Envelope<T> {
 }
 
 impl<T> Envelope<T> {
-    /// With other metadata.
+    /// Replaces the metadata.
     #[must_use]
     pub fn with_metadata(mut self, metadata: MessageMetadata) -> Self {
         self.metadata = metadata;
         self
     }
 
-    /// With a priority.
+    /// Sets the priority. Higher values go first.
     #[must_use]
     pub fn with_priority(mut self, priority: Priority) -> Self {
         self.metadata.priority = priority;
         self
     }
 
-    /// With a lifetime in seconds.
+    /// Sets the lifetime in seconds.
     #[must_use]
     pub fn with_ttl(mut self, seconds: u64) -> Self {
         self.metadata.ttl = Some(seconds);

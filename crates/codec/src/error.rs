@@ -17,7 +17,7 @@ pub enum CodecError {
     /// The bytes do not begin with a message header.
     #[error("the bytes are not a message ({reason}); check which protocol the peer uses")]
     NotAMessage {
-        /// The fault.
+        /// Why the bytes are not a header.
         reason: &'static str,
     },
     /// The archive was written by a build with another layout.
@@ -27,7 +27,7 @@ pub enum CodecError {
     Format {
         /// The sender's format byte.
         found: u8,
-        /// Ours.
+        /// This build's format byte.
         expected: u8,
     },
     /// The type is not in the registry.
@@ -41,9 +41,9 @@ pub enum CodecError {
         "version {version} of {name} is not known here (this side has {known}); update this side, or use JSON"
     )]
     UnknownVersion {
-        /// The type.
+        /// The name of the type.
         name: &'static str,
-        /// The version that came.
+        /// The version that was received.
         version: u16,
         /// The version that this side writes.
         known: u16,
@@ -59,9 +59,9 @@ pub enum CodecError {
     /// The bytes are not a valid value of the type, or nest deeper than [`MAX_DEPTH`](crate::MAX_DEPTH) allows.
     #[error("the {len} bytes are not a valid {name}; they were damaged, or have another type")]
     Invalid {
-        /// The type.
+        /// The name of the type.
         name: &'static str,
-        /// Number of bytes.
+        /// Length of the invalid input in bytes.
         len: usize,
     },
     /// The payload cannot be read in place, but may be valid.
@@ -73,7 +73,7 @@ pub enum CodecError {
     /// The text is not valid JSON of the type.
     #[error("the text is not a valid {name}: {reason}")]
     Json {
-        /// The type.
+        /// The name of the type.
         name: &'static str,
         /// The fault, and its position.
         reason: String,
@@ -87,7 +87,7 @@ pub enum CodecError {
     /// The value is larger than messages may be.
     #[error("the message has more than {limit} bytes; split it, or raise the limit")]
     TooLarge {
-        /// The limit.
+        /// The size limit in bytes.
         limit: usize,
     },
     /// Two registrations contradict each other.

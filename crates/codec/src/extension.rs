@@ -79,7 +79,7 @@ pub struct Terms {
 }
 
 impl Terms {
-    /// Reads them from a message, with or without an envelope.
+    /// Reads lifetime and version from a message, with or without an envelope.
     ///
     /// # Errors
     /// Those of [`Header::parse`], and [`CodecError::Truncated`].

@@ -27,11 +27,11 @@ pub enum FallbackReason {
 /// Number of uses of JSON, by reason.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct FallbackStats {
-    /// [`FallbackReason::NoOffer`].
+    /// Uses of JSON because of [`FallbackReason::NoOffer`].
     pub no_offer: u64,
-    /// [`FallbackReason::PeerLacksRkyv`].
+    /// Uses of JSON because of [`FallbackReason::PeerLacksRkyv`].
     pub peer_lacks_rkyv: u64,
-    /// [`FallbackReason::InvalidPayload`].
+    /// Uses of JSON because of [`FallbackReason::InvalidPayload`].
     pub invalid_payload: u64,
     /// Peers that returned to rkyv.
     pub recovered: u64,
@@ -43,7 +43,7 @@ pub struct FallbackStats {
 /// them to [`FallbackManager::with_subprotocols`].
 #[derive(Debug)]
 pub struct FallbackManager {
-    /// In order of preference.
+    /// The supported subprotocols, in order of preference.
     known: Vec<Agreed>,
     reasons: [AtomicU64; 3],
     recovered: AtomicU64,
@@ -62,7 +62,7 @@ impl Default for FallbackManager {
     }
 }
 
-/// A subprotocol, and what it means.
+/// A WebSocket subprotocol, with the encoding and compression that it selects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Agreed {
     /// The subprotocol to name in the answer. `None` if the peer offered none.
@@ -169,7 +169,7 @@ impl Peer {
         if self.fallen { Encoding::Json } else { self.agreed }
     }
 
-    /// The peer sent an archive that cannot be read. It gets JSON from now on.
+    /// Records that the peer sent an unreadable archive. The peer gets JSON from now on.
     pub fn failed(&mut self, manager: &FallbackManager, reason: FallbackReason) {
         if self.agreed == Encoding::Rkyv {
             manager.count(reason);
@@ -177,7 +177,7 @@ impl Peer {
         }
     }
 
-    /// The peer sent a valid archive.
+    /// Records that the peer sent a valid archive, which ends a fallback to JSON.
     pub fn succeeded(&mut self, manager: &FallbackManager) {
         if std::mem::take(&mut self.fallen) {
             manager.recovered.fetch_add(1, Ordering::Relaxed);

@@ -35,7 +35,7 @@ impl Flags {
     /// The message overtook others, so its offset does not say which events the reader has seen.
     pub const URGENT: Self = Self(16);
 
-    /// Both.
+    /// The union of both sets of flags.
     #[must_use]
     pub const fn with(self, other: Self) -> Self {
         Self(self.0 | other.0)
@@ -56,13 +56,13 @@ pub struct Header {
     pub type_id: u32,
     /// Version of the type.
     pub version: u16,
-    /// Urgency.
+    /// The urgency of the message. Higher values are sent first.
     pub priority: Priority,
     /// Lifetime in milliseconds from `time_us`; 0: none.
     pub ttl_ms: u32,
     /// Offset in the sender's stream.
     pub offset: u64,
-    /// When it was sent, in microseconds since the Unix epoch.
+    /// When the message was sent, in microseconds since the Unix epoch.
     pub time_us: u64,
 }
 

@@ -9,7 +9,7 @@ use straightway_buffer::{PooledBuffer, Reason, count_copied};
 
 /// A buffer for a whole message, which does not grow.
 pub(crate) trait ReservedBuffer: Deref<Target = [u8]> {
-    /// Appends all of the bytes or none, and returns which.
+    /// Appends all of the bytes or none, and returns whether they fitted.
     fn try_append(&mut self, bytes: &[u8]) -> bool;
 }
 
@@ -42,7 +42,8 @@ pub(crate) struct LengthForecast {
 }
 
 impl LengthForecast {
-    /// The length of a message that begins with `earlier` bytes and one write of `pending` bytes.
+    /// Predicts the length of a message that begins with `earlier` bytes and one write of `pending`
+    /// bytes. `None` if there is no basis for a prediction yet.
     fn len(&self, earlier: usize, pending: usize) -> Option<usize> {
         let known = earlier + pending;
         if self.is_steady && known <= with_slack(self.last_len) {
@@ -68,7 +69,7 @@ fn with_slack(len: usize) -> usize {
     len + slack(len)
 }
 
-/// What a thread keeps for long messages.
+/// A thread's reusable state for long messages: a spill buffer and the forecast of their length.
 #[derive(Debug, Default)]
 pub(crate) struct SpillBacklog {
     /// The bytes of a message whose length was not foreseen.
@@ -76,9 +77,10 @@ pub(crate) struct SpillBacklog {
     forecast: LengthForecast,
 }
 
-/// The bytes of a message so far.
+/// Collects the bytes of a message that has outgrown its first buffer.
 pub(crate) struct OverflowCollector<'a, B, R> {
-    /// Returns an empty buffer for a length and perhaps a slack, if there is one without waiting.
+    /// Returns an empty buffer, given the expected length and the spare bytes wanted beyond it.
+    /// Returns `None` instead of waiting for one.
     reserve: R,
     state: State<B>,
     backlog: &'a mut SpillBacklog,
@@ -95,7 +97,7 @@ enum State<B> {
     InBacklog,
 }
 
-/// A whole message.
+/// A complete message, in its reserved buffer or in the thread's backlog.
 pub(crate) enum CollectedMessage<'a, B> {
     InBuffer(B),
     InBacklog(&'a [u8]),
@@ -134,7 +136,8 @@ impl<'a, B: ReservedBuffer, R: FnMut(usize, usize) -> Option<B>> OverflowCollect
         }
     }
 
-    /// The message. It stays in its buffer only if it has at least half of the foreseen length.
+    /// Returns the complete message. It stays in its buffer only if it has at least half of the
+    /// foreseen length.
     pub(crate) fn finish(self) -> CollectedMessage<'a, B> {
         let SpillBacklog { bytes: backlog, forecast } = self.backlog;
         if let State::Foreseen { buffer, len } = self.state {

@@ -21,13 +21,13 @@ type Convert = fn(&[u8], &BufferPool) -> Result<PooledBuffer, CodecError>;
 /// One version of a type.
 #[derive(Debug, Clone, Copy)]
 pub struct TypeInfo {
-    /// Its name.
+    /// The type's name.
     pub name: &'static str,
-    /// Its id in headers.
+    /// The type's id in headers.
     pub id: u32,
     /// The version.
     pub version: u16,
-    /// Encoded length of its example, as a first guess for buffers.
+    /// Encoded length of the type's example in bytes, as a first guess for buffers.
     pub size_hint: usize,
     /// Checksum of the layout.
     pub fingerprint: u32,
@@ -89,7 +89,7 @@ pub struct RegistryBuilder {
 /// A validated message of a known type and version.
 #[derive(Debug, Clone, Copy)]
 pub struct Checked<'a> {
-    /// Its type and version.
+    /// The message's type and version.
     pub info: TypeInfo,
     /// The valid bytes.
     pub payload: &'a [u8],
@@ -104,7 +104,7 @@ pub enum Read<'a, T: WireType> {
 }
 
 impl<T: WireType> Read<'_, T> {
-    /// The value itself.
+    /// Returns the owned value, and deserialises it if it was read in place.
     pub fn into_owned(self) -> Result<T, CodecError> {
         match self {
             Self::InPlace(archived) => rebuild::<T>(archived),
@@ -192,7 +192,7 @@ impl RegistryBuilder {
         Ok(self)
     }
 
-    /// The registry.
+    /// Builds the immutable registry.
     pub fn build(self) -> TypeRegistry {
         self.registry
     }

@@ -13,9 +13,9 @@ const KEPT_ARENA_BYTES: usize = 1 << 20;
 
 /// The working memory of one call. About 4 MiB of it at most stay with the thread.
 pub(crate) struct EncodeScratch {
-    /// For rkyv's own bookkeeping.
+    /// Memory for rkyv's own bookkeeping.
     pub(crate) arena: Arena,
-    /// What serialisers write to, unless they have a pooled buffer with room.
+    /// The buffer that serialisers write to, unless they have a pooled buffer with room.
     pub(crate) buffer: [u8; BUFFER_BYTES],
     pub(crate) backlog: SpillBacklog,
 }

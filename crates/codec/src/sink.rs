@@ -16,7 +16,8 @@ const SHORT_WRITE_BYTES: usize = 256;
 /// The bytes are produced here, not copied from another buffer, so they are not counted as copied.
 pub struct Sink<'a> {
     buffer: &'a mut [u8],
-    /// In 32 bits, so that adding the length of a write needs no check for overflow.
+    /// Number of filled bytes in `buffer`. It has 32 bits, so that adding the length of a write
+    /// needs no check for overflow.
     filled: u32,
     /// The position of the first byte of `buffer`. It wraps below zero if the archive begins inside `buffer`.
     buffer_position: usize,
@@ -43,7 +44,7 @@ pub(crate) struct SpillOutlet<'a> {
     pub(crate) next_buffer: Option<&'a mut [u8; BUFFER_BYTES]>,
 }
 
-/// Where the bytes of a sink are.
+/// Where a finished sink's bytes are: in its first buffer, or with its outlet.
 pub(crate) enum OutputLocation {
     InFirstBuffer(usize),
     ToOutlet,
@@ -94,7 +95,7 @@ impl<'a> Sink<'a> {
         self.filled as usize
     }
 
-    /// Ends the message. If the outlet has a part of it, it gets the rest.
+    /// Ends the message. If a part of it went to the outlet, the rest goes there too.
     #[inline]
     pub(crate) fn finish(&mut self) -> Result<OutputLocation, SinkFull> {
         if self.stage == Stage::InFirstBuffer && self.filled() <= self.limit {

@@ -67,7 +67,7 @@ impl Source for WriteError {
 /// The alignment that rkyv gives its own buffers.
 pub(super) const ALIGNMENT: usize = AlignedVec::<16>::ALIGNMENT;
 
-/// `prefix` and the archive of a value, in a vector from `allocate`.
+/// Writes `prefix` and the archive of a value into a vector from `allocate`.
 #[inline]
 pub(super) fn encode<T: Archivable>(
     prefix: &[u8],
@@ -104,7 +104,8 @@ pub(super) fn access<T: Archivable>(bytes: &[u8]) -> Result<&T::Archived, CodecE
     Ok(archived)
 }
 
-/// The archived value, and the most repeated shared pointers on one path.
+/// Validates an archive within a limit on depth. Returns the archived value, and the largest number
+/// of repeated shared pointers on one path.
 fn access_within<T: Archivable>(
     bytes: &[u8],
     levels: usize,
@@ -135,11 +136,13 @@ fn with_aligned<T: Archive, R>(bytes: &[u8], read: impl FnOnce(&[u8]) -> R) -> R
 #[derive(Debug)]
 pub struct Chains<'a> {
     validator: SharedValidator,
-    /// The most repeats on a path below each validated shared value, by its address.
+    /// For each validated shared value, by address: the largest number of repeated pointers on a
+    /// path below it.
     finished: HashMap<usize, usize>,
-    /// The same so far for the innermost value that is being validated. At the end, that is the root.
+    /// The largest number of repeated pointers found so far on a path below the innermost value
+    /// that is being validated. At the end, that is the root.
     repeats: &'a mut usize,
-    /// The same for the values around it.
+    /// The saved `repeats` of the enclosing values.
     outer_repeats: Vec<usize>,
 }
 

@@ -49,12 +49,12 @@ impl ZeroCopyBuffer {
         Ok(())
     }
 
-    /// The size that it was created with.
+    /// The fixed length of the buffer in bytes.
     pub fn len(&self) -> usize {
         self.data.len()
     }
 
-    /// Whether its size is 0.
+    /// Whether the buffer's length is 0.
     pub fn is_empty(&self) -> bool {
         self.data.is_empty()
     }

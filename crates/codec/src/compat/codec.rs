@@ -65,7 +65,7 @@ stateless!(RkyvCodec);
 stateless!(JsonCodec);
 
 impl<T> RkyvCodec<T> {
-    /// The codec.
+    /// Creates the codec, which has no state.
     pub const fn new() -> Self {
         Self(PhantomData)
     }
@@ -97,7 +97,7 @@ impl<T: Archivable> Codec<T> for RkyvCodec<T> {
 }
 
 impl<T> JsonCodec<T> {
-    /// The codec.
+    /// Creates the codec, which has no state.
     pub const fn new() -> Self {
         Self(PhantomData)
     }

@@ -30,11 +30,11 @@ use crate::encoding::Encoding;
 pub struct ZeroCopyMessage<T> {
     /// An id that answers can refer to.
     pub id: String,
-    /// When it was created, in seconds since the Unix epoch.
+    /// When the message was created, in seconds since the Unix epoch.
     pub timestamp: u64,
     /// The value.
     pub payload: T,
-    /// Its metadata.
+    /// The message's metadata.
     pub metadata: MessageMetadata,
     /// The version of the value's type.
     pub version: u32,
@@ -87,20 +87,20 @@ impl<T> ZeroCopyMessage<T> {
         Self { id, timestamp, payload, metadata: MessageMetadata::default(), version: 1 }
     }
 
-    /// With other metadata.
+    /// Replaces the metadata.
     #[must_use]
     pub fn with_metadata(self, metadata: MessageMetadata) -> Self {
         Self { metadata, ..self }
     }
 
-    /// With a priority.
+    /// Sets the priority. Higher values go first.
     #[must_use]
     pub fn with_priority(mut self, priority: u8) -> Self {
         self.metadata.priority = priority;
         self
     }
 
-    /// With a lifetime in seconds.
+    /// Sets the lifetime in seconds.
     #[must_use]
     pub fn with_ttl(mut self, ttl: u64) -> Self {
         self.metadata.ttl = Some(ttl);

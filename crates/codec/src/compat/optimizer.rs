@@ -18,15 +18,15 @@ pub type PerformanceOptimizer = SerializationOptimizer;
 /// Statistics of a type.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct TypeStats {
-    /// Recorded messages.
+    /// Number of recorded messages.
     pub serialization_count: u64,
-    /// Time that they took.
+    /// Total time spent encoding the recorded messages.
     pub total_serialization_time: Duration,
-    /// Their bytes.
+    /// Total size of the recorded messages in bytes.
     pub total_size: u64,
     /// Mean size in bytes.
     pub average_size: f64,
-    /// Mean time.
+    /// Mean time to encode a message.
     pub average_time: Duration,
 }
 
@@ -39,7 +39,7 @@ pub struct SerializationOptimizer {
 #[derive(Debug, Clone, Default)]
 struct Record {
     stats: TypeStats,
-    /// At most one of each kind.
+    /// The strategies in force, at most one of each kind.
     applied: Vec<OptimizationStrategy>,
 }
 

@@ -25,9 +25,9 @@ pub struct MemoryPoolStats {
     pub total_allocated: usize,
     /// Bytes that were returned and are now idle in the pool.
     pub total_freed: usize,
-    /// Sizes for which the pool has a list, even an empty one.
+    /// Number of sizes for which the pool has a list, even an empty one.
     pub pool_count: usize,
-    /// Idle vectors.
+    /// Number of idle vectors.
     pub total_pooled: usize,
 }
 
@@ -60,7 +60,7 @@ impl MemoryPool {
         }
     }
 
-    /// Its counters.
+    /// The pool's counters.
     pub fn get_stats(&self) -> MemoryPoolStats {
         MemoryPoolStats {
             total_allocated: self.allocated_bytes,

@@ -47,9 +47,9 @@ impl fmt::Debug for dyn ValidationFn {
 /// A registered type.
 #[derive(Debug, Clone)]
 pub struct TypeInfo {
-    /// Its name.
+    /// The type's name.
     pub name: String,
-    /// Its version.
+    /// The type's version.
     pub version: u32,
     /// The expected length of an archive. A registry leaves it `None`, because it has no value to measure.
     pub size_hint: Option<usize>,

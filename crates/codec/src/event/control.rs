@@ -20,7 +20,7 @@ pub struct Hello {
     pub node: String,
     /// Changes whenever offsets start again from 0.
     pub epoch: u64,
-    /// The first offset that follows, unless a gap says otherwise.
+    /// The offset of the next event, unless a [`Gap`](super::Gap) comes first.
     pub head: u64,
     /// The oldest offset in the history.
     pub oldest: u64,
@@ -30,11 +30,11 @@ pub struct Hello {
     pub max_message: u32,
     /// Number of the dictionary that compressed messages need; 0 if none are compressed.
     pub dictionary: u32,
-    /// The types that may come.
+    /// The types that the node may send.
     pub types: Vec<TypeEntry>,
 }
 
-/// A type as one side knows it.
+/// The description of a message type that one side announces to the other.
 #[derive(
     Debug,
     Clone,
@@ -49,13 +49,13 @@ pub struct Hello {
 )]
 #[serde(default)]
 pub struct TypeEntry {
-    /// Its name.
+    /// The type's name.
     pub name: String,
-    /// Its id in headers.
+    /// The type's id in headers.
     pub id: u32,
-    /// The version that is written.
+    /// The version that the sender writes.
     pub version: u16,
-    /// Its layout.
+    /// The checksum of the type's layout.
     pub fingerprint: u32,
 }
 
@@ -74,13 +74,13 @@ pub struct TypeEntry {
 )]
 #[serde(default, deny_unknown_fields)]
 pub struct Subscribe {
-    /// Kinds by name; all of them when empty.
+    /// The names of the event kinds to receive. An empty list selects all kinds.
     pub kinds: Vec<String>,
     /// Only keys with this prefix.
     pub prefix: String,
     /// Only objects that bear one of these tags; all when empty.
     pub tags: Vec<String>,
-    /// Go on from this offset.
+    /// The offset at which to resume the stream.
     pub from: Option<u64>,
     /// The epoch that `from` counts in.
     pub epoch: Option<u64>,
@@ -109,7 +109,7 @@ pub enum OnLag {
     /// The oldest events are left out. A [`Gap`](super::Gap) says which.
     #[default]
     Drop,
-    /// It is disconnected, and may resume.
+    /// The subscriber is disconnected, and may resume.
     Disconnect,
 }
 
@@ -130,7 +130,7 @@ pub enum OnLag {
 pub struct Subscribed {
     /// The offsets' epoch.
     pub epoch: u64,
-    /// The first offset that follows.
+    /// The offset of the next event.
     pub from: u64,
     /// Whether the stream continues exactly at the requested offset, with no event missing.
     pub resumed: bool,

@@ -50,7 +50,7 @@ pub enum Kind {
     Evicted,
     /// A key, a prefix, a tag or everything was purged.
     Purged,
-    /// The node's numbers.
+    /// The node's statistics.
     Stats,
     /// A cluster member joined, left or changed.
     Member,
@@ -74,7 +74,7 @@ impl Kind {
         Self::Gap,
     ];
 
-    /// Its name in JSON.
+    /// The kind's name in JSON.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Stored => "stored",
@@ -94,7 +94,7 @@ impl Kind {
         Self::ALL.into_iter().find(|kind| kind.name() == name)
     }
 
-    /// Its bit in a set of kinds.
+    /// The kind's bit in a set of kinds.
     pub const fn bit(self) -> u16 {
         1 << self as u8
     }
@@ -140,7 +140,7 @@ pub use self::{
     ArchivedPurgeScope as ArchivedScope, PurgeScope as Scope, PurgeScopeResolver as ScopeResolver,
 };
 
-/// Something happened to an object, or to many.
+/// An event about one object, or about a purge of many.
 #[derive(
     Debug,
     Clone,
@@ -173,7 +173,7 @@ pub struct Event {
     /// Entity tag, quotes included.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etag: Option<String>,
-    /// When it stops being served, in milliseconds since the Unix epoch.
+    /// When the object expires, in milliseconds since the Unix epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<u64>,
     /// The scope of a purge.
@@ -196,33 +196,33 @@ fn is_key(scope: &PurgeScope) -> bool {
 #[rkyv(as = ArchivedEvent)]
 #[rkyv(serialize_bounds(__S: Writer + Allocator, __S::Error: Source))]
 pub struct EventRef<'a> {
-    /// As in [`Event`], like all other fields.
+    /// The kind of event.
     pub kind: Kind,
-    /// Key.
+    /// The object's key, as in [`Event::key`].
     #[rkyv(omit_bounds, with = Text)]
     pub key: &'a str,
-    /// Node.
+    /// The node's name.
     #[rkyv(omit_bounds, with = Text)]
     pub node: &'a str,
-    /// Length.
+    /// Body length in bytes.
     pub len: u64,
     /// MIME type.
     #[rkyv(omit_bounds, with = Map<Text>)]
     pub content_type: Option<&'a str>,
-    /// Tags.
+    /// The object's tags.
     #[rkyv(omit_bounds, with = Texts)]
     pub tags: &'a [String],
     /// Entity tag.
     #[rkyv(omit_bounds, with = Map<Text>)]
     pub etag: Option<&'a str>,
-    /// End of life.
+    /// When the object expires, in milliseconds since the Unix epoch.
     pub expires_ms: Option<u64>,
     /// The scope of a purge.
     pub scope: PurgeScope,
 }
 
 impl Event {
-    /// The same, borrowed.
+    /// Borrows the event as an [`EventRef`].
     pub fn as_ref(&self) -> EventRef<'_> {
         EventRef {
             kind: self.kind,
@@ -303,7 +303,7 @@ macro_rules! numbers {
         }
 
         impl $name {
-            /// Names and values of all numbers.
+            /// Names and values of all statistics.
             pub fn numbers(&self) -> impl Iterator<Item = (&'static str, u64)> {
                 [$((stringify!($field), self.$field),)*].into_iter()
             }
@@ -318,23 +318,23 @@ macro_rules! numbers {
 }
 
 numbers! {
-    /// A node's numbers at one moment. Totals are since the node started.
+    /// A node's statistics at one moment. Totals are since the node started.
     Stats {
         /// Changes whenever offsets start again from 0.
         epoch,
         /// Time since the node started, in milliseconds.
         uptime_ms,
-        /// Objects stored.
+        /// Number of objects in the cache now.
         objects,
-        /// Bytes that they take.
+        /// Bytes that the stored objects take.
         bytes,
-        /// Bytes that there is room for.
+        /// Capacity of the cache in bytes.
         capacity,
         /// Lookups that found a live object.
         hits,
-        /// Lookups that did not.
+        /// Lookups that found no live object.
         misses,
-        /// Objects stored, ever.
+        /// Objects stored since the node started.
         stores,
         /// Objects dropped to make room.
         evictions,
@@ -394,9 +394,9 @@ numbers! {
 pub struct Gap {
     /// First offset that is missing.
     pub from: u64,
-    /// First offset that follows.
+    /// The first offset after the gap.
     pub to: u64,
-    /// Why.
+    /// Why the events are missing.
     pub reason: GapReason,
 }
 

@@ -33,7 +33,8 @@ pub fn fingerprint<T: WireType>() -> u32 {
     checksum(&[sizes.as_flattened(), &outline.bytes].concat())
 }
 
-/// Whether an archive with these tables may differ between two equal values. It does unless the opposite is proven.
+/// Whether an archive with these tables may differ between two equal values. Returns `true` unless
+/// the opposite is proven.
 fn depends_on_order(tables: &[ArchivedTable<'_>], collections: &[HashCollection]) -> bool {
     let is_fixed = |collection: &HashCollection| match collection {
         HashCollection::FixedOrder => true,

@@ -10,18 +10,21 @@ use serde_json::Error;
 
 /// A hash map or set with at least two entries.
 pub(super) enum HashCollection {
-    /// It iterates in the same order in every process.
+    /// The collection iterates in the same order in every process.
     FixedOrder,
-    /// `key_hashes` are those that rkyv computes if the keys derive `Hash`.
+    /// The order of iteration may differ between processes. `key_hashes` are the hashes that rkyv
+    /// computes if the keys derive `Hash`.
     RandomOrder { key_hashes: Vec<u64> },
 }
 
-/// A value as serde shows it.
+/// A serde serialiser that records a value's contents and types in an order that depends on no
+/// hasher.
 #[derive(Default)]
 pub(super) struct ValueOutline {
     pub(super) bytes: Vec<u8>,
     pub(super) collections: Vec<HashCollection>,
-    /// Gets the input of a derived `Hash`, except for sequences and arrays. A wrong hash matches no table.
+    /// Reproduces rkyv's hash of a key. It gets the input of a derived `Hash`, except for sequences
+    /// and arrays. A wrong hash matches no table.
     hasher: FxHasher64,
 }
 
@@ -102,13 +105,14 @@ fn classify(type_name: &str, key_hashes: Vec<u64>) -> Option<HashCollection> {
     }
 }
 
-/// `C` of `a::b::C<D, E>`.
+/// A type's name without path and arguments: `C` for `a::b::C<D, E>`.
 fn last_segment(type_name: &str) -> &str {
     let path = type_name.split_once('<').map_or(type_name, |(path, _)| path);
     path.rsplit_once("::").map_or(path, |(_, name)| name)
 }
 
-/// `E<F, G>` of `C<D, E<F, G>>`. `None` if there are fewer than two arguments.
+/// The last generic argument in a type's name: `E<F, G>` for `C<D, E<F, G>>`. `None` if there are
+/// fewer than two arguments.
 fn last_argument(type_name: &str) -> Option<&str> {
     let arguments = type_name.strip_suffix('>')?;
     let mut depth = 0;

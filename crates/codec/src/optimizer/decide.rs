@@ -18,19 +18,21 @@ pub struct Plan {
 
 /// A type counts as frequent after this number of messages.
 const FREQUENT: u64 = 100;
-/// Types whose average message is larger than this are compressed from this size on ...
+/// Smallest payload that is compressed, in bytes, for types whose average message is larger than
+/// this.
 const COMPRESS_FROM: u16 = 1024;
-/// ... and all others from this size on, because even short messages shrink with a dictionary.
+/// Smallest payload that is compressed, in bytes, for types with short messages. Even those shrink
+/// with a dictionary.
 const COMPRESS_SHORT_FROM: u16 = 64;
-/// Compression is kept while it saves at least a fifth ...
+/// Compression stays on while the ratio of compressed to plain size is below this.
 const KEEPS_BELOW: f64 = 0.8;
-/// ... and resumed only if it saves a quarter.
+/// Compression is switched on again when the ratio of compressed to plain size is below this.
 const BEGINS_BELOW: f64 = 0.75;
-/// The measured ratio counts after this number of bytes.
+/// Number of bytes that must have been compressed before the measured ratio is trusted.
 const BELIEVED_AFTER: u64 = 16 * 1024;
 /// How long an encoded form is kept.
 const CACHE_MS: u16 = 250;
-/// Only forms that take longer than this to make are kept.
+/// Encoded forms are cached if encoding takes longer than this on average.
 const CACHE_ABOVE: Duration = Duration::from_millis(1);
 
 /// The new plan of a type, from its statistics and the plan in force. A pure function.
@@ -65,7 +67,7 @@ pub fn decide(stats: &TypeStats, now: Plan) -> Plan {
 }
 
 impl Plan {
-    /// In one word: reserve 31 bits, pool 1, compress 16, cache 16.
+    /// Packs the plan into one word: reserve 31 bits, pool 1, compress 16, cache 16.
     pub(super) fn pack(self) -> u64 {
         u64::from(self.reserve.min(u32::MAX >> 1)) << 33
             | u64::from(self.pool) << 32

@@ -20,11 +20,11 @@ pub use strategy::OptimizationStrategy;
 /// The mode of the optimizer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum OptimizerMode {
-    /// Nothing. All types are encoded in the same way.
+    /// The optimizer does nothing. All types are encoded in the same way.
     Off,
-    /// It measures and reports plans, but they are not followed.
+    /// The optimizer measures and reports plans, but they are not followed.
     Observe,
-    /// It measures, and the encoder follows its plans.
+    /// The optimizer measures, and the encoder follows its plans.
     #[default]
     On,
 }
@@ -36,17 +36,17 @@ pub struct TypeStats {
     pub serialization_count: u64,
     /// Messages that were measured.
     pub measured: u64,
-    /// Time that the measured ones took.
+    /// Total time spent encoding the measured messages.
     pub total_serialization_time: Duration,
-    /// Bytes that they took.
+    /// Total size of the measured messages in bytes.
     pub total_size: u64,
     /// Mean size in bytes.
     pub average_size: f64,
-    /// Mean time.
+    /// Mean time to encode a message.
     pub average_time: Duration,
     /// Largest recent size. It decays by a sixteenth with each smaller message.
     pub recent_max: u64,
-    /// Bytes before compression, of those that were compressed.
+    /// Total size of the compressed payloads before compression, in bytes.
     pub compressed_from: u64,
     /// Bytes after compression.
     pub compressed_to: u64,
@@ -58,7 +58,8 @@ pub struct TypeStats {
 #[derive(Debug)]
 pub struct SerializationOptimizer {
     mode: OptimizerMode,
-    /// There are few types, so a linear search is faster than hashing a name.
+    /// One profile for each type. There are few types, so a linear search is faster than hashing a
+    /// name.
     slots: RwLock<Vec<Arc<TypeProfile>>>,
 }
 
@@ -68,7 +69,8 @@ pub(crate) struct TypeProfile {
     name: &'static str,
     mode: OptimizerMode,
     count: AtomicU64,
-    /// Written only while `known` is locked, so that no measurement undoes what the program applies meanwhile.
+    /// The packed [`Plan`]. It is written only while `known` is locked, so that no measurement
+    /// undoes what the program applies meanwhile.
     plan: AtomicU64,
     /// The smallest payload that the program wants compressed, or [`UNDECIDED`]. It is read for every payload, so it is not
     /// under the lock.
@@ -76,7 +78,7 @@ pub(crate) struct TypeProfile {
     known: Mutex<Known>,
 }
 
-/// The program leaves it to the optimizer.
+/// The value of `compress_from` when the program leaves the threshold to the optimizer.
 const UNDECIDED: usize = usize::MAX;
 
 #[derive(Debug, Default)]
@@ -87,7 +89,7 @@ struct Known {
 
 /// One message in this many is measured.
 const SAMPLE_EVERY: u64 = 64;
-/// The first ones are all measured, to learn quickly.
+/// Number of initial messages of a type that are all measured, to learn quickly.
 const LEARN_FROM: u64 = 128;
 
 impl SerializationOptimizer {
@@ -96,7 +98,7 @@ impl SerializationOptimizer {
         Self { mode, slots: RwLock::default() }
     }
 
-    /// Its mode.
+    /// The optimizer's mode.
     pub fn mode(&self) -> OptimizerMode {
         self.mode
     }

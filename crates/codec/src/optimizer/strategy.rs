@@ -10,7 +10,7 @@ pub enum OptimizationStrategy {
     PreAllocate {
         /// The name of the type.
         type_name: String,
-        /// Bytes.
+        /// The size of the buffer in bytes.
         size: usize,
     },
     /// Take buffers from the pool that keeps them.
@@ -22,14 +22,14 @@ pub enum OptimizationStrategy {
     Compress {
         /// The name of the type.
         type_name: String,
-        /// Bytes.
+        /// The smallest payload to compress, in bytes.
         threshold: usize,
     },
     /// Keep encoded forms.
     Cache {
         /// The name of the type.
         type_name: String,
-        /// For how long.
+        /// How long an encoded form is kept.
         ttl: Duration,
     },
 }

@@ -5,7 +5,7 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u16)]
 pub enum CloseCode {
-    /// Done.
+    /// The connection has served its purpose.
     Normal = 1000,
     /// The node or the page is closing.
     GoingAway = 1001,

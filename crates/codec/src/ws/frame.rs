@@ -9,15 +9,15 @@ use crate::error::CodecError;
 pub enum Opcode {
     /// A further piece of a message.
     Continuation = 0,
-    /// Text.
+    /// A message of UTF-8 text.
     Text = 1,
-    /// Bytes.
+    /// A binary message.
     Binary = 2,
-    /// The end.
+    /// Closes the connection.
     Close = 8,
     /// Asks for a pong.
     Ping = 9,
-    /// The answer.
+    /// Answers a ping.
     Pong = 10,
 }
 

@@ -18,9 +18,9 @@ pub enum Role {
 /// Limits on messages from the peer.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
-    /// Bytes of a message, after decompression.
+    /// Most bytes of a message, after decompression.
     pub max_message: usize,
-    /// Frames of a message.
+    /// Most frames of a message.
     pub max_fragments: u32,
 }
 

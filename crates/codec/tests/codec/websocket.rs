@@ -54,7 +54,8 @@ fn read(role: Role, deflated: bool, pieces: impl IntoIterator<Item = Vec<u8>>) -
     out
 }
 
-/// The same in one piece, byte by byte, and in two pieces cut anywhere.
+/// Reads the bytes in one piece, byte by byte, and cut in two at each position below 40, and checks
+/// that the results agree.
 fn both(bytes: &[u8], deflated: bool) -> Vec<Out> {
     let whole = read(Role::Server, deflated, [bytes.to_vec()]);
     assert_eq!(
