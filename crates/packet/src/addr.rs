@@ -20,7 +20,7 @@ impl MacAddr {
     /// The broadcast address: all hosts on the link.
     pub const BROADCAST: Self = Self([0xff; 6]);
 
-    /// Whether it names a group, broadcast included.
+    /// Whether the address names a group, broadcast included.
     pub fn is_multicast(self) -> bool {
         self.0[0] & 1 == 1
     }

@@ -109,7 +109,8 @@ fn add_words(block: &[u8; 64]) -> u64 {
     block.as_chunks::<4>().0.iter().map(|word| u64::from(u32::from_ne_bytes(*word))).sum()
 }
 
-/// Add both halves at once: after the rotation, the carry of the lower sum goes into the upper one, which is the result.
+/// Folds a 64-bit sum into 16 bits. It adds both halves at once: after the rotation, the carry of
+/// the lower sum goes into the upper one, which is the result.
 #[inline]
 fn fold(sum: u64) -> u16 {
     let [a, b, c, d, ..] = sum.wrapping_add(sum.rotate_left(32)).to_be_bytes();

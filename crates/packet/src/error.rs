@@ -10,23 +10,23 @@ pub enum PacketError {
     /// The input ends within the layer.
     #[error("{layer}: {have} bytes where at least {needed} are needed; the packet is truncated")]
     Truncated {
-        /// The layer.
+        /// The protocol whose header is cut off.
         layer: &'static str,
         /// Bytes that the layer needs.
         needed: usize,
-        /// Bytes that there are.
+        /// Bytes that are available.
         have: usize,
     },
     /// A field holds a value that the protocol does not allow, or that contradicts another one.
     #[error("{layer}: {field} is {value}, which {rule}")]
     BadField {
-        /// The layer.
+        /// The protocol whose header has the field.
         layer: &'static str,
-        /// The field.
+        /// The name of the field.
         field: &'static str,
-        /// Its value.
+        /// The field's value.
         value: u64,
-        /// The rule that it breaks, as the end of a sentence: `"must be 6"`.
+        /// The rule that the value breaks, as the end of a sentence: `"must be 6"`.
         rule: &'static str,
     },
     /// The checksum does not match the bytes.
@@ -34,11 +34,11 @@ pub enum PacketError {
         "{layer}: the checksum is {found:#06x} and the bytes give {expected:#06x}; the packet was damaged on the way"
     )]
     Checksum {
-        /// The layer.
+        /// The protocol whose checksum is wrong.
         layer: &'static str,
         /// The checksum in the packet.
         found: u16,
-        /// The checksum of its bytes.
+        /// The checksum computed from the packet's bytes.
         expected: u16,
     },
     /// More bytes than the layer can carry.
@@ -46,11 +46,11 @@ pub enum PacketError {
         "{layer}: {len} bytes, and it carries {max} at most; split them, or fragment the packet"
     )]
     TooLong {
-        /// The layer.
+        /// The protocol whose limit is exceeded.
         layer: &'static str,
         /// Bytes to carry.
         len: usize,
-        /// Bytes that it carries at most.
+        /// Most bytes that the layer can carry.
         max: usize,
     },
     /// No buffer is available, or none that is large enough.
@@ -69,7 +69,7 @@ pub enum PacketError {
     Unsupported {
         /// The missing feature.
         what: &'static str,
-        /// An alternative.
+        /// The alternative to use on this system.
         instead: &'static str,
     },
 }

@@ -18,7 +18,7 @@ use std::time::Duration;
 /// ```
 #[derive(Debug, Clone, Copy)]
 pub struct Pacer {
-    /// Units a second.
+    /// The allowed units per second.
     rate: u64,
     burst: u64,
     /// The available credit in units times nanoseconds, which is always an integer.

@@ -50,18 +50,18 @@ pub struct BatchReceiver {
     /// Whether sharing the last batch stopped at an exhausted pool.
     sharing_stopped: bool,
     stats: ReceiveStats,
-    /// `None`: one datagram by one call.
+    /// The state for receiving in batches. `None` if each datagram takes its own system call.
     many: Option<ReceiveMany>,
 }
 
 /// A datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Datagram<'a> {
-    /// Its payload.
+    /// The datagram's payload.
     pub bytes: &'a [u8],
-    /// The source.
+    /// The sender's address.
     pub from: SocketAddr,
-    /// It was longer than the buffer, so its end is lost.
+    /// Whether the datagram was longer than the buffer, so that its end is lost.
     pub truncated: bool,
 }
 
@@ -71,11 +71,11 @@ pub struct Datagram<'a> {
 pub struct ReceiveStats {
     /// Datagrams received.
     pub datagrams: u64,
-    /// Their bytes.
+    /// Total bytes of the received datagrams.
     pub bytes: u64,
     /// System calls that received something.
     pub calls: u64,
-    /// Messages, of one or several datagrams.
+    /// Messages received from the kernel. Each holds one or several datagrams.
     pub messages: u64,
     /// Datagrams that were longer than the buffer.
     pub truncated: u64,
@@ -231,12 +231,12 @@ impl BatchReceiver {
         if self.sharing_stopped { self.received.iter().map(count).sum() } else { 0 }
     }
 
-    /// Its statistics.
+    /// The receiver's statistics.
     pub fn stats(&self) -> ReceiveStats {
         self.stats
     }
 
-    /// Its buffer pool.
+    /// The receiver's buffer pool.
     pub fn pool(&self) -> &BufferPool {
         &self.pool
     }
@@ -268,7 +268,8 @@ fn inseparable(message: &IncomingMessage) -> bool {
     message.control_truncated && message.segment.is_none()
 }
 
-/// Sender, place and state of each datagram of a message.
+/// For each datagram of a message: its sender, its range in the buffer, and whether it is
+/// truncated.
 fn pieces(
     message: &IncomingMessage,
 ) -> impl Iterator<Item = (SocketAddr, std::ops::Range<usize>, bool)> + use<> {

@@ -75,7 +75,7 @@ pub struct BatchSender<P = Bytes> {
 pub struct Sent {
     /// Datagrams that the kernel took.
     pub datagrams: usize,
-    /// Datagrams that it refused permanently; see [`BatchSender::take_refused`].
+    /// Datagrams that the kernel refused permanently; see [`BatchSender::take_refused`].
     pub refused: usize,
     /// Datagrams that still wait, because the socket is full.
     pub waiting: usize,
@@ -84,11 +84,11 @@ pub struct Sent {
 /// A datagram that cannot be sent.
 #[derive(Debug)]
 pub struct Refused<P = Bytes> {
-    /// Its destination.
+    /// The datagram's destination.
     pub to: SocketAddr,
     /// The packet.
     pub packet: P,
-    /// The reason. `EMSGSIZE` means that it is longer than the path allows.
+    /// The reason. `EMSGSIZE` means that the datagram is longer than the path allows.
     pub error: io::Error,
 }
 
@@ -98,19 +98,19 @@ pub struct Refused<P = Bytes> {
 pub struct SendStats {
     /// Datagrams that the kernel took.
     pub datagrams: u64,
-    /// Their bytes.
+    /// Total bytes of the sent datagrams.
     pub bytes: u64,
     /// System calls.
     pub calls: u64,
-    /// Messages, of one or several datagrams.
+    /// Messages passed to the kernel. Each holds one or several datagrams.
     pub messages: u64,
     /// Datagrams that were refused.
     pub refused: u64,
-    /// Messages whose packets a route refused to take joined.
+    /// Messages for which the route refused segmentation offload.
     pub apart: u64,
 }
 
-/// Messages of one call.
+/// Most messages that one system call sends.
 const MAX_MESSAGES: usize = 64;
 /// Most refused datagrams, and most destinations without joining, that are remembered.
 const MAX_REMEMBERED: usize = 64;
@@ -152,7 +152,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         Ok(())
     }
 
-    /// Packets that wait.
+    /// Number of packets in the queue.
     pub fn waiting(&self) -> usize {
         self.packets.len()
     }
@@ -204,7 +204,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         std::mem::take(&mut self.refused)
     }
 
-    /// Its statistics.
+    /// The sender's statistics.
     pub fn stats(&self) -> SendStats {
         self.stats
     }
@@ -254,7 +254,8 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         self.apart.iter().any(|(place, from)| *place == to.ip() && len >= *from)
     }
 
-    /// Returns the number of accepted messages, or the error of the first one.
+    /// Sends the planned messages. Returns the number of accepted messages, or the error of the
+    /// first one.
     fn call(&mut self) -> io::Result<usize> {
         if HAS_BATCHES && self.options.offload != Offload::Portable {
             self.stats.calls += 1;
@@ -284,7 +285,7 @@ impl<P: AsRef<[u8]>> BatchSender<P> {
         self.to.drain(..packets);
     }
 
-    /// The first message was refused.
+    /// Handles the error with which the system refused the first message.
     fn judge(&mut self, error: io::Error) -> io::Result<()> {
         let joined = self.groups.first().is_some_and(|group| group.segment.is_some());
         match (error.kind(), refusal(&error, joined)) {

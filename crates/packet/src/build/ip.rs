@@ -126,7 +126,7 @@ impl OuterHeaders {
     }
 }
 
-/// A length that has to fit 16 bits.
+/// Converts a length for a 16-bit field, and fails if it does not fit.
 fn len_field(layer: &'static str, len: usize) -> Result<u16, PacketError> {
     u16::try_from(len).map_err(|_| PacketError::TooLong { layer, len, max: usize::from(u16::MAX) })
 }

@@ -60,7 +60,8 @@ pub(crate) mod sealed {
 
 impl<T: sealed::Sealed> TransportHeader for T {}
 
-/// Ethernet with two tags, the longest IPv4 header (IPv6's is shorter) and the longest of TCP.
+/// Most bytes of all headers of a packet: Ethernet with two tags, the longest IPv4 header (IPv6's
+/// is shorter) and the longest of TCP.
 const MAX_HEADERS: usize = 14 + 8 + 60 + 60;
 
 impl<T: TransportHeader> PacketBuilder<T> {
@@ -103,7 +104,7 @@ impl<T: TransportHeader> PacketBuilder<T> {
         self
     }
 
-    /// Code point (its upper six bits) and congestion notification.
+    /// Sets the traffic class: DSCP in the upper six bits, and ECN in the lower two.
     #[must_use]
     pub fn traffic_class(mut self, class: u8) -> Self {
         self.envelope.traffic_class = class;

@@ -25,7 +25,7 @@ pub struct TcpHeader {
 const OPTIONS: &str = "tcp options";
 
 impl PacketBuilder<TcpHeader> {
-    /// Segments between two sockets.
+    /// A builder of segments between two sockets.
     ///
     /// # Errors
     /// [`PacketError::BadField`] when one address is IPv4 and the other IPv6.
@@ -42,7 +42,7 @@ impl PacketBuilder<TcpHeader> {
         Self::between(from.ip(), to.ip(), header)
     }
 
-    /// Number of the first byte of data.
+    /// Sets the sequence number of the first byte of data.
     #[must_use]
     pub fn sequence(mut self, sequence: u32) -> Self {
         self.transport.sequence = sequence;

@@ -5,9 +5,9 @@ use std::time::Duration;
 use crate::error::PacketError;
 use crate::field::field;
 
-/// Ethernet frames.
+/// The link type of Ethernet frames.
 pub const LINKTYPE_ETHERNET: u32 = 1;
-/// IP packets without a link header.
+/// The link type of IP packets without a link header.
 pub const LINKTYPE_RAW: u32 = 101;
 /// Packets are truncated to this length, as by tcpdump.
 pub const MAX_SNAPLEN: u32 = 262_144;
@@ -41,11 +41,11 @@ pub struct Writer<W> {
 /// A packet of a file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Packet<'a> {
-    /// When it was seen, since the Unix epoch.
+    /// When the packet was captured, since the Unix epoch.
     pub time: Duration,
     /// The captured bytes.
     pub bytes: &'a [u8],
-    /// Its original length.
+    /// The packet's length in bytes before any truncation.
     pub original_len: u32,
 }
 

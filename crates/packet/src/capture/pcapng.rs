@@ -48,11 +48,11 @@ pub struct Reader<R> {
 #[derive(Debug, Clone, Copy)]
 struct Interface {
     link_type: u16,
-    /// 0: no limit.
+    /// Most bytes that are captured of a packet; 0 for no limit.
     snaplen: u32,
     /// Units of a time stamp in a second.
     resolution: u64,
-    /// Seconds to be added to each.
+    /// Seconds to add to each time stamp.
     offset: i64,
 }
 

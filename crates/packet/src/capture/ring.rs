@@ -54,18 +54,20 @@ pub struct CaptureRing {
 /// A packet in the ring.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Captured<'a> {
-    /// When the kernel saw it, since the Unix epoch.
+    /// When the kernel saw the packet, since the Unix epoch.
     pub time: Duration,
-    /// Its bytes, from the Ethernet header on.
+    /// The packet's bytes, from the Ethernet header on.
     pub bytes: &'a [u8],
-    /// Its original length. It is more than that of `bytes` if the packet was truncated to fit a block.
+    /// The packet's original length. It is more than that of `bytes` if the packet was truncated to
+    /// fit a block.
     pub original_len: u32,
-    /// Its outermost VLAN tag. The kernel removes it from the frame, so it is neither in `bytes` nor in `original_len`.
+    /// The packet's outermost VLAN tag. The kernel removes it from the frame, so it is neither in
+    /// `bytes` nor in `original_len`.
     pub vlan: Option<VlanTag>,
 }
 
 impl Captured<'_> {
-    /// Writes it to a file as it was on the link, with its VLAN tag.
+    /// Writes the packet to a file as it was on the link, with its VLAN tag.
     ///
     /// # Errors
     /// As [`Writer::write`].
@@ -79,7 +81,7 @@ impl Captured<'_> {
         }
     }
 
-    /// Its bytes as they were on the link.
+    /// Copies the packet's bytes as they were on the link.
     fn copy(&self) -> Vec<u8> {
         match (self.vlan, self.bytes.split_first_chunk::<12>()) {
             (Some(tag), Some((addresses, rest))) => [&addresses[..], &tag.bytes(), rest].concat(),
@@ -212,7 +214,7 @@ pub struct Block<'a> {
 }
 
 impl Block<'_> {
-    /// Its packets.
+    /// The packets in this block.
     pub fn packets(&self) -> impl Iterator<Item = Captured<'_>> {
         Packets::new(self.ring.block(self.block).unwrap_or_default())
     }

@@ -15,49 +15,49 @@ fn flat_from(offset: usize, packet: PacketType<'_>) -> Vec<u8> {
     flat
 }
 
-/// Type, subtype and body.
+/// Encodes type, subtype and body.
 impl From<&PacketType<'_>> for Vec<u8> {
     fn from(packet: &PacketType<'_>) -> Self {
         flat_from(TYPE, *packet)
     }
 }
 
-/// Subtype and body.
+/// Encodes subtype and body.
 impl From<&Control> for Vec<u8> {
     fn from(control: &Control) -> Self {
         flat_from(SUBTYPE, PacketType::Control(*control))
     }
 }
 
-/// Subtype and body.
+/// Encodes subtype and body.
 impl From<&Data<'_>> for Vec<u8> {
     fn from(data: &Data<'_>) -> Self {
         flat_from(SUBTYPE, PacketType::Data(*data))
     }
 }
 
-/// The body.
+/// Encodes only the body.
 impl From<&Heartbeat> for Vec<u8> {
     fn from(heartbeat: &Heartbeat) -> Self {
         flat_from(BODY, PacketType::Control(Control::Heartbeat(*heartbeat)))
     }
 }
 
-/// The body.
+/// Encodes only the body.
 impl From<&HeartbeatReply> for Vec<u8> {
     fn from(reply: &HeartbeatReply) -> Self {
         flat_from(BODY, PacketType::Control(Control::HeartbeatReply(*reply)))
     }
 }
 
-/// The body.
+/// Encodes only the body.
 impl From<&ToUpstream<'_>> for Vec<u8> {
     fn from(data: &ToUpstream<'_>) -> Self {
         flat_from(BODY, PacketType::Data(Data::ToUpstream(*data)))
     }
 }
 
-/// The body.
+/// Encodes only the body.
 impl From<&ToDownstream<'_>> for Vec<u8> {
     fn from(data: &ToDownstream<'_>) -> Self {
         flat_from(BODY, PacketType::Data(Data::ToDownstream(*data)))

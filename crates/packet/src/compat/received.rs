@@ -11,11 +11,12 @@ use crate::error::PacketError;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ReceivedPacket {
-    /// Its payload, in the buffer that it was received into. The buffer returns to the receiver's pool when its last packet is dropped.
+    /// The datagram's payload, in the buffer that it was received into. The buffer returns to the
+    /// receiver's pool when its last packet is dropped.
     pub data: SharedPacket,
-    /// The source.
+    /// The sender's address.
     pub from: SocketAddr,
-    /// It was longer than the buffer, so its end is lost.
+    /// Whether the datagram was longer than the buffer, so that its end is lost.
     pub truncated: bool,
 }
 

@@ -9,7 +9,7 @@ use crate::view::Ipv6;
 /// An incomplete datagram.
 #[derive(Debug, Default)]
 pub(super) struct PartialDatagram {
-    /// Ordered by offset, never overlapping.
+    /// The received fragments, ordered by offset. They never overlap.
     list: Vec<Piece>,
     /// Length of the whole payload, once the last fragment is there.
     end: Option<usize>,
@@ -43,7 +43,7 @@ pub(super) enum AddOutcome {
 }
 
 impl PartialDatagram {
-    /// Bytes of payload.
+    /// Number of payload bytes received so far.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

@@ -21,7 +21,7 @@ use crate::view::{ExtensionHeader, Ipv4, Ipv6};
 pub struct Limits {
     /// Most bytes of all waiting fragments. The default is 4 MiB.
     pub bytes: usize,
-    /// Datagrams that wait: 256.
+    /// Most incomplete datagrams at a time. The default is 256.
     pub datagrams: usize,
     /// Most waiting datagrams of one source. The default is 16.
     pub datagrams_per_source: usize,
@@ -29,7 +29,7 @@ pub struct Limits {
     pub fragments: usize,
     /// Longest time that an IPv4 datagram waits after its first fragment. The default is 30 s.
     pub age_v4: Duration,
-    /// The same for IPv6. The default is 60 s.
+    /// Longest time that an IPv6 datagram waits after its first fragment. The default is 60 s.
     pub age_v6: Duration,
 }
 
@@ -55,16 +55,16 @@ impl Limits {
 /// The result for a packet that was passed to a [`Reassembler`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// It is not a fragment. Use it as it is.
+    /// The packet is not a fragment. Use it as it is.
     Whole,
-    /// It is kept until the other fragments arrive.
+    /// The fragment is kept until the other fragments arrive.
     Waiting,
-    /// It was the last missing fragment. This is the whole packet, with its header.
+    /// The fragment completed its datagram. This is the whole packet, with its header.
     Complete(Bytes),
-    /// It was received before.
+    /// The fragment was received before.
     Duplicate,
-    /// It is dropped, with all earlier and later fragments of its datagram. The fragments overlap, are too many or too long,
-    /// or the datagram had to make room for others.
+    /// The fragment is dropped, with all earlier and later fragments of its datagram. The fragments
+    /// overlap, are too many or too long, or the datagram had to make room for others.
     Discarded,
 }
 
@@ -139,7 +139,7 @@ struct Datagram {
 #[derive(Debug)]
 enum State {
     Gathering(PartialDatagram),
-    /// Dropped, but remembered, so that later fragments are dropped as well.
+    /// The datagram was dropped, but remembered, so that later fragments are dropped as well.
     Discarded,
 }
 
@@ -234,7 +234,7 @@ impl Reassembler {
         Ok(self.add(key, &fragment, now))
     }
 
-    /// Its statistics.
+    /// The reassembler's statistics.
     pub fn stats(&self) -> ReassemblyStats {
         self.stats
     }
@@ -244,12 +244,12 @@ impl Reassembler {
         self.bytes
     }
 
-    /// Datagrams that wait, or are remembered as discarded.
+    /// Number of datagrams that wait, or are remembered as discarded.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether nothing waits.
+    /// Whether the reassembler holds no datagram.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
@@ -279,7 +279,7 @@ impl Reassembler {
         self.due = next;
     }
 
-    /// Counts invalid fragments.
+    /// Passes on the result of a check, and counts an error as a refused fragment.
     fn refuse<T>(&mut self, checked: Result<T, PacketError>) -> Result<T, PacketError> {
         self.stats.refused += u64::from(checked.is_err());
         checked

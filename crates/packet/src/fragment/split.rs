@@ -170,9 +170,9 @@ pub fn fragment_v6(
 /// The part of a packet that every fragment repeats.
 struct Repeated<'a> {
     len: usize,
-    /// Offset of the "next header" field in its last header.
+    /// Offset of the "next header" field in the last repeated header.
     last: usize,
-    /// The protocol behind it.
+    /// The headers that follow the repeated part.
     behind: ExtensionHeaders<'a>,
 }
 

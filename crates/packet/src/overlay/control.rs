@@ -7,9 +7,9 @@ use crate::field::{be32, field};
 /// The control messages of nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Control {
-    /// "I am here."
+    /// Announces that a node is alive.
     Heartbeat(Heartbeat),
-    /// "I have heard you."
+    /// Answers a heartbeat.
     HeartbeatReply(HeartbeatReply),
 }
 
@@ -20,7 +20,7 @@ pub struct Heartbeat {
     pub duration_ms: u128,
     /// Counts the source's heartbeats; wraps around.
     pub id: u32,
-    /// Number of times that it was forwarded.
+    /// Number of times that the heartbeat was forwarded.
     pub hops: u32,
     /// The original sender.
     pub source: MacAddr,

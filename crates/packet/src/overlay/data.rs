@@ -4,12 +4,12 @@ use crate::addr::MacAddr;
 use crate::error::PacketError;
 use crate::field::field;
 
-/// A frame on its way.
+/// A frame that is forwarded for another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Data<'a> {
-    /// Towards the root.
+    /// A frame towards the root of the overlay.
     ToUpstream(ToUpstream<'a>),
-    /// Away from it.
+    /// A frame away from the root of the overlay.
     ToDownstream(ToDownstream<'a>),
 }
 

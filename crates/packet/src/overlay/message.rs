@@ -43,14 +43,14 @@ pub struct Message<'a> {
 /// The contents of a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PacketType<'a> {
-    /// Type 0.
+    /// A heartbeat or its reply (type 0).
     Control(Control),
-    /// Type 1.
+    /// A forwarded frame (type 1).
     Data(Data<'a>),
 }
 
 impl<'a> Message<'a> {
-    /// A message.
+    /// A message for the hop between two neighbours.
     pub const fn new(from: MacAddr, to: MacAddr, packet: PacketType<'a>) -> Self {
         Self { from, to, packet }
     }
@@ -81,7 +81,7 @@ impl<'a> Message<'a> {
         Ok(Self { from, to, packet })
     }
 
-    /// Bytes that it takes.
+    /// The encoded length of the message in bytes.
     #[inline]
     pub fn wire_size(&self) -> usize {
         let body = match &self.packet {
@@ -97,7 +97,7 @@ impl<'a> Message<'a> {
         HEADER_BYTES + body
     }
 
-    /// Writes it to the start of `out`, and returns its length. Allocates nothing.
+    /// Writes the message to the start of `out`, and returns its length. Allocates nothing.
     ///
     /// # Errors
     /// [`PacketError::TooLong`] when `out` is shorter than [`Self::wire_size`].
@@ -121,7 +121,7 @@ impl<'a> Message<'a> {
         }
     }
 
-    /// Appends it to a buffer. Allocates only if the buffer has too little room.
+    /// Appends the message to a buffer. Allocates only if the buffer has too little room.
     #[inline]
     pub fn serialize_into(&self, out: &mut BytesMut) {
         let payload = self.payload();
@@ -135,7 +135,7 @@ impl<'a> Message<'a> {
         out.extend_from_slice(payload);
     }
 
-    /// The frame that it carries; empty for control messages.
+    /// The frame that the message carries; empty for control messages.
     #[inline]
     pub fn payload(&self) -> &'a [u8] {
         match &self.packet {
@@ -218,7 +218,7 @@ impl PacketType<'_> {
     }
 }
 
-/// One allocation, of exactly the size.
+/// Encodes the message with one allocation of the exact size.
 impl From<&Message<'_>> for Vec<u8> {
     #[inline]
     fn from(message: &Message<'_>) -> Self {
@@ -241,7 +241,8 @@ impl From<&Message<'_>> for Vec<u8> {
     }
 }
 
-/// A function of its own, which keeps the conversion of control messages short enough to be inlined.
+/// Encodes a data message. This is a separate function, which keeps the conversion of control
+/// messages short enough to be inlined.
 fn flat_data(message: &Message<'_>, data: &Data<'_>) -> Vec<u8> {
     let mut flat = message.begin_flat(message.wire_size() - HEADER_BYTES);
     match data {

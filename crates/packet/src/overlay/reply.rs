@@ -44,7 +44,7 @@ pub enum ReplyType {
 const ON_STACK: usize = 16;
 
 impl ReplyType {
-    /// Its destination.
+    /// Where the reply is sent.
     pub fn destination(&self) -> Destination {
         match self {
             Self::Wire(_) | Self::WireFlat(_) | Self::WireShared(_) => Destination::Wire,
@@ -52,7 +52,7 @@ impl ReplyType {
         }
     }
 
-    /// Its length in bytes.
+    /// The reply's length in bytes.
     pub fn len(&self) -> usize {
         match self {
             Self::Wire(pieces) | Self::Tap(pieces) => pieces.iter().map(Vec::len).sum(),

@@ -10,20 +10,20 @@ pub(crate) struct RawAddress {
     pub(super) len: libc::socklen_t,
 }
 
-/// A size that is known to be small.
+/// Converts the size of a structure, which is known to be small, to `socklen_t`.
 #[expect(clippy::cast_possible_truncation, reason = "a few bytes")]
 const fn socklen(size: usize) -> libc::socklen_t {
     size as libc::socklen_t
 }
 
-/// As above.
+/// Converts an `AF_*` constant, which is known to be small, to `sa_family_t`.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "single digits")]
 const fn family(family: libc::c_int) -> libc::sa_family_t {
     family as libc::sa_family_t
 }
 
 impl RawAddress {
-    /// Room to be filled by the kernel.
+    /// An empty address for the kernel to fill in.
     pub(crate) fn empty() -> Self {
         // SAFETY: the structure holds integers only, for which zeros are values.
         let storage = unsafe { MaybeUninit::zeroed().assume_init() };
@@ -70,7 +70,7 @@ impl RawAddress {
         unsafe { ptr::from_ref(&self.storage).cast::<T>().read() }
     }
 
-    /// The address, if it is one of IP.
+    /// Converts the address. `None` unless its family is IPv4 or IPv6.
     pub(crate) fn to_socket_addr(self) -> Option<SocketAddr> {
         match libc::c_int::from(self.storage.ss_family) {
             libc::AF_INET => {

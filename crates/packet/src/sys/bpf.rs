@@ -22,7 +22,7 @@ fn word(fd: BorrowedFd<'_>) -> u32 {
     u32::from_ne_bytes(fd.as_raw_fd().to_ne_bytes())
 }
 
-/// Two words of a pointer, as the attributes hold it.
+/// Splits a pointer into the two 32-bit words that the attribute block holds.
 fn pointer<T>(to: *const T) -> [u32; 2] {
     let address = to as u64;
     let half = |bits: u64| u32::try_from(bits & u64::from(u32::MAX)).unwrap_or(0);
@@ -54,7 +54,7 @@ pub(super) fn put(map: BorrowedFd<'_>, queue: u32, socket: BorrowedFd<'_>) -> io
     bpf(MAP_UPDATE, &mut attributes).map(drop)
 }
 
-/// Loads the program.
+/// Loads the XDP program that redirects frames to the sockets in `map`.
 pub(super) fn load(map: BorrowedFd<'_>) -> io::Result<OwnedFd> {
     const PROG_LOAD: c_long = 5;
     const XDP: u32 = 6;

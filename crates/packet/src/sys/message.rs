@@ -1,7 +1,7 @@
 //! The messages of a batch.
 use std::net::SocketAddr;
 
-/// One message to be sent: some packets, which the kernel takes apart again if `segment` says how.
+/// One message to send. If `segment` is set, the kernel splits it into datagrams of that length.
 #[cfg_attr(not(target_os = "linux"), expect(dead_code, reason = "only Linux sends batches"))]
 pub(crate) struct OutgoingMessage<'a, P> {
     pub(crate) to: &'a SocketAddr,
@@ -13,12 +13,12 @@ pub(crate) struct OutgoingMessage<'a, P> {
 /// Source, length and flags of one received message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IncomingMessage {
-    /// `None`: not an IP address.
+    /// The sender. `None` if its address is not an IP address.
     pub(crate) from: Option<SocketAddr>,
     pub(crate) len: usize,
-    /// It was longer than the buffer.
+    /// Whether the message was longer than the buffer.
     pub(crate) truncated: bool,
-    /// Length of each of its datagrams but the last, if the kernel put several together.
+    /// Length of each of the message's datagrams but the last, if the kernel put several together.
     pub(crate) segment: Option<usize>,
     /// There was no room for all control messages, so `segment` and `dropped` may be missing.
     pub(crate) control_truncated: bool,
@@ -29,7 +29,8 @@ pub(crate) struct IncomingMessage {
 /// Why the system refused to send a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SendRefusal {
-    /// The route takes its packets only one by one. With `by_length`, it may still take shorter ones joined.
+    /// The route refuses segmentation offload for this message. If `by_length` is set, it may still
+    /// accept it for shorter packets.
     #[cfg_attr(windows, expect(dead_code, reason = "no message is joined on Windows"))]
     Joining { by_length: bool },
     /// The socket itself has failed.

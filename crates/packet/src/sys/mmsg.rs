@@ -19,9 +19,10 @@ struct Control<const BYTES: usize>([u8; BYTES]);
 /// Room for all control messages of a received message. The length of its datagrams comes behind time stamps, marks
 /// and other things that the program may have asked the socket for.
 const CONTROL_BYTES: usize = 1024;
-/// Header of a control message: length, level, type.
+/// Size of the header of a control message: length, level, type.
 const CMSG_HEADER: usize = size_of::<libc::cmsghdr>();
-/// Offsets of level and type in that header. They follow a pointer-sized length.
+/// Offsets of level and type in the header of a control message. They follow a pointer-sized
+/// length.
 const CMSG_LEVEL: usize = size_of::<usize>();
 const CMSG_TYPE: usize = CMSG_LEVEL + 4;
 

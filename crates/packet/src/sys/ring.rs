@@ -26,7 +26,7 @@ unsafe impl Send for PacketRing {}
 const TPACKET_V3: libc::c_int = 2;
 /// The unit in which the kernel checks the ring's size; packets of any length share a block.
 const FRAME_BYTES: usize = 2048;
-/// `block_status` in a block's header: after version and offset to private data.
+/// Offset of `block_status` in a block's header: after version and offset to private data.
 const STATUS_AT: usize = 8;
 const STATUS_USER: u32 = 1;
 const STATUS_KERNEL: u32 = 0;
@@ -131,7 +131,7 @@ impl PacketRing {
         self.blocks
     }
 
-    /// Waits until a block may be there.
+    /// Waits until a block may be ready. Returns `false` after the timeout.
     pub(crate) fn poll(&self, at_most: Duration) -> io::Result<bool> {
         sockopt::poll(self.socket.as_fd(), false, Some(at_most))
     }

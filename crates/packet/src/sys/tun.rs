@@ -37,7 +37,7 @@ pub(crate) fn no_offload(file: &File) -> io::Result<()> {
     check(answer).map(drop)
 }
 
-/// Bytes of frames that may wait for the device; the default drops bursts.
+/// Sets how many bytes of frames may wait for the device; the default drops bursts.
 pub(crate) fn set_send_buffer(file: &File, bytes: libc::c_int) -> io::Result<()> {
     // SAFETY: TUNSETSNDBUF reads an `int` at the pointer.
     let answer = unsafe { libc::ioctl(file.as_raw_fd(), libc::TUNSETSNDBUF, &raw const bytes) };

@@ -28,7 +28,7 @@ pub(crate) fn enlarge(socket: &UdpSocket, bytes: usize) {
     let _limited = set_int(fd, libc::SOL_SOCKET, libc::SO_RCVBUF, bytes);
 }
 
-/// Receives one datagram. A longer one than the buffer fills it, and loses its end.
+/// Receives one datagram. It is truncated if it is longer than the buffer.
 pub(crate) fn receive_from(
     socket: &UdpSocket,
     buffer: &mut [u8],

@@ -34,7 +34,7 @@ pub(crate) fn enlarge(socket: &UdpSocket, bytes: usize) {
     let _limited = SockRef::from(socket).set_recv_buffer_size(bytes.min(i32::MAX as usize));
 }
 
-/// Receives one datagram. A longer one than the buffer fills it, and loses its end.
+/// Receives one datagram. It is truncated if it is longer than the buffer.
 ///
 /// Winsock reports such a datagram as `WSAEMSGSIZE`, for which the standard library returns neither the bytes nor the sender.
 pub(crate) fn receive_from(

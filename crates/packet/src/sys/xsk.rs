@@ -11,7 +11,7 @@ use straightway_buffer::{HugePages, MappedBuffer};
 use super::sockopt::{get, set};
 use super::{bpf, check};
 
-/// A mapping that ends with this value.
+/// A memory mapping that is unmapped when this value is dropped.
 #[derive(Debug)]
 struct Mapping {
     memory: NonNull<u8>,
@@ -30,7 +30,7 @@ impl Mapping {
         Ok(Self { memory, len })
     }
 
-    /// The address of `size` bytes at an offset; `None`: they are not all within.
+    /// The address of `size` bytes at an offset; `None`: they are not all within the mapping.
     fn at(&self, offset: usize, size: usize) -> Option<*mut u8> {
         offset.checked_add(size).filter(|end| *end <= self.len)?;
         // SAFETY: within the mapping, as was just checked.
@@ -147,7 +147,8 @@ struct Frames {
 }
 
 impl Frames {
-    /// The address of `size` bytes at an offset; `None`: they are not all within.
+    /// The address of `size` bytes at an offset; `None`: they are not all within the frames'
+    /// memory.
     fn at(&self, offset: usize, size: usize) -> Option<*mut u8> {
         offset.checked_add(size).filter(|end| *end <= self.len)?;
         // SAFETY: within the memory, as was just checked.
@@ -155,10 +156,11 @@ impl Frames {
     }
 }
 
-/// Bytes of a frame's room. The kernel keeps the first 256 of them free when it receives (`XDP_PACKET_HEADROOM`), so that
-/// 2048, the next smaller size that it allows, would not hold a frame of [`MAX_FRAME`].
+/// Bytes reserved for each frame. The kernel keeps the first 256 of them free when it receives
+/// (`XDP_PACKET_HEADROOM`), so that 2048, the next smaller size that it allows, would not hold a
+/// frame of [`MAX_FRAME`].
 const FRAME_BYTES: usize = 4096;
-/// The longest frame.
+/// The longest frame, in bytes.
 pub(crate) const MAX_FRAME: usize = 2048;
 
 /// A socket bound to one queue of an interface. Half of its frames are for sending, half for receiving.
@@ -181,7 +183,8 @@ pub(crate) struct Xsk {
 unsafe impl Send for Xsk {}
 
 impl Xsk {
-    /// `entries` is a power of two: of each ring, and half the number of frames.
+    /// Opens a socket on one queue of an interface. `entries`, a power of two, is the size of each
+    /// ring and half the number of frames.
     pub(crate) fn open(interface: &str, queue: u32, entries: u32) -> io::Result<Self> {
         let name = CString::new(interface)?;
         // SAFETY: if_nametoindex(3) reads a C string.
@@ -270,7 +273,8 @@ impl Xsk {
         check(answer).map(drop)
     }
 
-    /// Copies a packet into a frame and queues it; `false`: no frame is free, or it is longer than one.
+    /// Copies a packet into a frame and queues it; `false`: no frame is free, or the packet is
+    /// longer than a frame.
     pub(crate) fn queue(&mut self, packet: &[u8]) -> io::Result<bool> {
         if packet.len() > MAX_FRAME || self.transmit.room()? == 0 {
             return Ok(false);

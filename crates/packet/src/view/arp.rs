@@ -37,7 +37,7 @@ impl<'a> Arp<'a> {
         Ok(Self(header))
     }
 
-    /// 1: request, 2: reply.
+    /// The operation: 1 for a request, 2 for a reply.
     pub fn operation(&self) -> u16 {
         be16(self.0, 6)
     }

@@ -35,7 +35,7 @@ pub struct VlanTag {
     pub kind: EtherType,
     /// Priority, 0 to 7.
     pub priority: u8,
-    /// Whether it may be dropped first.
+    /// Whether the frame may be dropped first under congestion.
     pub drop_eligible: bool,
     /// The VLAN, 0 to 4095.
     pub id: u16,
@@ -47,7 +47,7 @@ impl VlanTag {
         Self { kind, priority: high >> 5, drop_eligible: high & 0x10 != 0, id: tci & 0x0fff }
     }
 
-    /// The encoded form behind the addresses.
+    /// The tag as it is encoded after the addresses of a frame.
     pub(crate) fn bytes(self) -> [u8; 4] {
         let [k0, k1] = self.kind.0.to_be_bytes();
         let [t0, t1] = self.tci().to_be_bytes();
@@ -70,7 +70,7 @@ pub struct Ethernet<'a> {
 }
 
 const LAYER: &str = "ethernet";
-/// Two tags: a provider's and a customer's.
+/// Most bytes of VLAN tags in a frame, enough for a provider's and a customer's.
 const MAX_TAG_BYTES: usize = 8;
 
 impl<'a> Ethernet<'a> {
@@ -128,7 +128,7 @@ impl<'a> Ethernet<'a> {
         MacAddr(field(self.header, 6))
     }
 
-    /// Its VLAN tags, outermost first.
+    /// The frame's VLAN tags, outermost first.
     pub fn tags(&self) -> impl Iterator<Item = VlanTag> + use<'a> {
         let first = EtherType(be16(self.header, 12));
         let tags = self.tags;
@@ -140,7 +140,7 @@ impl<'a> Ethernet<'a> {
         })
     }
 
-    /// The type of its payload, from behind the tags.
+    /// The type of the frame's payload, which follows the VLAN tags.
     #[inline]
     pub fn ether_type(&self) -> EtherType {
         self.ether_type

@@ -28,11 +28,11 @@ use crate::error::PacketError;
 /// ```
 #[derive(Debug, Clone, Copy)]
 pub struct Frame<'a> {
-    /// The link.
+    /// The link layer.
     pub ethernet: Ethernet<'a>,
-    /// The network.
+    /// The network layer.
     pub network: Network<'a>,
-    /// The transport.
+    /// The transport layer.
     pub transport: Transport<'a>,
 }
 
@@ -124,7 +124,7 @@ impl<'a> Frame<'a> {
         Ok((Network::Ipv6(ip), transport))
     }
 
-    /// The IP addresses, if it carries an IP packet.
+    /// The IP addresses, if the frame carries an IP packet.
     pub fn addresses(&self) -> Option<Addresses> {
         match self.network {
             Network::Ipv4(ip) => Some(ip.addresses()),

@@ -7,13 +7,13 @@ use crate::field::be16;
 /// The IP version of an ICMP message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum IcmpVersion {
-    /// IPv4's.
+    /// ICMP over IPv4.
     V4,
-    /// IPv6's.
+    /// ICMPv6.
     V6,
 }
 
-/// A control message.
+/// An ICMP or ICMPv6 message.
 #[derive(Debug, Clone, Copy)]
 pub struct Icmp<'a> {
     version: IcmpVersion,
@@ -24,7 +24,7 @@ pub struct Icmp<'a> {
 /// An echo request or reply, as used by `ping`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Echo {
-    /// Whether it is the reply.
+    /// `true` for a reply, `false` for a request.
     pub reply: bool,
     /// The id of the `ping` process.
     pub identifier: u16,

@@ -73,7 +73,7 @@ impl<'a> Ipv4<'a> {
         self.fixed[1] & 3
     }
 
-    /// Header and payload.
+    /// The length of header and payload in bytes.
     pub fn total_len(&self) -> usize {
         self.header.len() + self.payload.len()
     }
@@ -83,7 +83,7 @@ impl<'a> Ipv4<'a> {
         be16(self.fixed, 4)
     }
 
-    /// Whether routers may not fragment it.
+    /// Whether routers must not fragment the packet.
     pub fn dont_fragment(&self) -> bool {
         self.fixed[6] & 0x40 != 0
     }
@@ -99,13 +99,13 @@ impl<'a> Ipv4<'a> {
         usize::from(be16(self.fixed, 6) & 0x1fff) * 8
     }
 
-    /// Whether it is a fragment.
+    /// Whether the packet is a fragment.
     #[inline]
     pub fn is_fragment(&self) -> bool {
         be16(self.fixed, 6) & 0x3fff != 0
     }
 
-    /// The number of routers that it may still pass.
+    /// The number of routers that the packet may still pass.
     pub fn ttl(&self) -> u8 {
         self.fixed[8]
     }
@@ -138,7 +138,7 @@ impl<'a> Ipv4<'a> {
         Addresses::V4 { from: self.source(), to: self.destination() }
     }
 
-    /// Its options in order.
+    /// The header's options in order.
     pub fn options(&self) -> Ipv4Options<'a> {
         Ipv4Options(self.header.get(Self::HEADER_BYTES..).unwrap_or_default())
     }
@@ -148,7 +148,7 @@ impl<'a> Ipv4<'a> {
         self.header
     }
 
-    /// The contents.
+    /// The bytes after the header.
     #[inline]
     pub fn payload(&self) -> &'a [u8] {
         self.payload
@@ -168,7 +168,7 @@ impl<'a> Ipv4<'a> {
 pub struct Ipv4Option<'a> {
     /// Number of the option, copy flag and class included.
     pub kind: u8,
-    /// Its data.
+    /// The option's data.
     pub data: &'a [u8],
 }
 

@@ -68,7 +68,7 @@ impl<'a> Ipv6<'a> {
         self.fixed[6]
     }
 
-    /// The number of routers that it may still pass.
+    /// The number of routers that the packet may still pass.
     pub fn hop_limit(&self) -> u8 {
         self.fixed[7]
     }
@@ -120,7 +120,8 @@ impl<'a> Ipv6<'a> {
         }
     }
 
-    /// A function of its own, because few packets have extension headers. This keeps the inlined path of the others short.
+    /// Skips the extension headers. This is a separate function, because few packets have extension
+    /// headers. This keeps the inlined path of the others short.
     #[inline(never)]
     fn pass_over<E: Fault>(&self) -> Result<(Option<Ipv6Fragment>, u8, &'a [u8]), E> {
         let mut headers = self.extensions();
@@ -178,7 +179,7 @@ pub struct ExtensionHeaders<'a> {
 }
 
 impl ExtensionHeader<'_> {
-    /// Bytes that it takes.
+    /// The encoded length of the header in bytes.
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::HopByHop(options) | Self::DestinationOptions(options) => 2 + options.len(),

@@ -22,11 +22,11 @@ impl TcpFlags {
     pub const SYN: Self = Self(0x02);
     /// Reset the connection.
     pub const RST: Self = Self(0x04);
-    /// Push.
+    /// Deliver the data to the application at once.
     pub const PSH: Self = Self(0x08);
     /// The acknowledgement number is valid.
     pub const ACK: Self = Self(0x10);
-    /// The urgent pointer counts.
+    /// The urgent pointer is valid.
     pub const URG: Self = Self(0x20);
     /// Congestion echo.
     pub const ECE: Self = Self(0x40);
@@ -95,7 +95,7 @@ impl<'a> Tcp<'a> {
         be16(self.fixed, 2)
     }
 
-    /// Number of the first byte of data.
+    /// Sequence number of the first byte of data.
     pub fn sequence(&self) -> u32 {
         be32(self.fixed, 4)
     }
@@ -125,7 +125,7 @@ impl<'a> Tcp<'a> {
         be16(self.fixed, 18)
     }
 
-    /// Its options in order.
+    /// The header's options in order.
     pub fn options(&self) -> TcpOptions<'a> {
         TcpOptions(self.segment.get(Self::HEADER_BYTES..self.header_len()).unwrap_or_default())
     }
@@ -146,7 +146,7 @@ impl<'a> Tcp<'a> {
     }
 }
 
-/// An option.
+/// An option in a TCP header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TcpOption<'a> {
     /// Largest segment that the sender accepts.
