@@ -23,12 +23,12 @@ struct Open {
     header: MessageHeader,
     gather: GatherBuffer,
     total: usize,
-    /// Time that the reader has waited for it.
+    /// Time that the reader has waited for this message.
     waited: Duration,
 }
 
 impl ChunkAssembler {
-    /// An empty one.
+    /// An assembler with no incomplete messages.
     pub(crate) fn new(limits: Limits) -> Self {
         Self { limits: limits.clamped(), open: Vec::new(), promised: 0 }
     }
@@ -39,7 +39,7 @@ impl ChunkAssembler {
         self.promised = 0;
     }
 
-    /// Messages that are under way.
+    /// Number of incomplete messages.
     pub(crate) fn open(&self) -> usize {
         self.open.len()
     }
@@ -117,7 +117,7 @@ impl ChunkAssembler {
         Ok(&mut self.find(id)?.gather)
     }
 
-    /// Checks the chunk that began at `from`.
+    /// Verifies the checksum of the chunk that starts at offset `from` of its message.
     pub(crate) fn verify(
         &mut self,
         header: &MessageHeader,

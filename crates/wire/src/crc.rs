@@ -2,7 +2,7 @@
 //! short as a header use tables, because calling the other implementation costs more than the sum.
 use crc_fast::CrcAlgorithm::Crc32Iscsi;
 
-/// Up to this length tables are faster.
+/// Longest input, in bytes, for which lookup tables are faster than the processor's instructions.
 const SHORT: usize = 24;
 /// The contribution of a byte, by its distance from the end of a group of eight.
 static TABLES: [[u32; 256]; 16] = tables();
@@ -17,7 +17,8 @@ pub fn crc32c(bytes: &[u8]) -> u32 {
     }
 }
 
-/// The sum of sixteen bytes: these eight, four zeros, and these four. All lookups are independent of each other.
+/// The checksum of sixteen bytes: `first`, four zeros, and `last`. All lookups are independent of
+/// each other.
 #[inline]
 pub(crate) fn crc32c_of_fixed(first: [u8; 8], last: [u8; 4]) -> u32 {
     // The zeros contribute nothing.
@@ -32,7 +33,7 @@ pub(crate) fn crc32c_of_fixed(first: [u8; 8], last: [u8; 4]) -> u32 {
     !sum
 }
 
-/// Eight bytes at a time, then four.
+/// Adds a short input to `sum` with lookup tables, eight bytes at a time, then four.
 fn short(mut sum: u32, bytes: &[u8]) -> u32 {
     let (eights, rest) = bytes.as_chunks::<8>();
     for eight in eights {
@@ -115,7 +116,7 @@ impl Crc32c {
     }
 }
 
-/// The result has 32 bits, but the crate returns a wider type for all algorithms.
+/// Converts a checksum to its 32 bits. The CRC library returns a wider type for all algorithms.
 fn narrow(sum: u64) -> u32 {
     u32::try_from(sum).unwrap_or(u32::MAX)
 }

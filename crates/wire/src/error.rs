@@ -13,7 +13,7 @@ pub enum WireError {
     Truncated {
         /// The kind of data.
         what: &'static str,
-        /// Bytes that it needs.
+        /// Bytes that were needed.
         needed: usize,
         /// Bytes that were there.
         found: usize,
@@ -39,7 +39,7 @@ pub enum WireError {
     HeaderChecksum {
         /// The checksum in the header.
         expected: u32,
-        /// The checksum of its bytes.
+        /// The checksum computed from the header's bytes.
         found: u32,
     },
     /// A payload does not match its checksum.
@@ -55,53 +55,53 @@ pub enum WireError {
     /// A type that this version does not know.
     #[error("message type {found} is not known here; update this side")]
     UnknownType {
-        /// The number.
+        /// The number of the unknown type.
         found: u8,
     },
     /// Flags that this version does not know.
     #[error("header flags {bits:#04x} are not known here; update this side")]
     UnknownFlags {
-        /// The unknown ones.
+        /// The bits of the unknown flags.
         bits: u8,
     },
     /// A mandatory header field (one with an odd tag) is unknown.
     #[error("header field {tag} is mandatory, but not known here; update this side")]
     UnknownTlv {
-        /// The tag.
+        /// The tag of the unknown field.
         tag: u8,
     },
     /// A header field is invalid.
     #[error("header field {tag} {reason}")]
     Tlv {
-        /// The tag.
+        /// The tag of the invalid field.
         tag: u8,
-        /// The fault.
+        /// Why the field is invalid.
         reason: &'static str,
     },
-    /// Larger than agreed.
+    /// A message, or other data, exceeds its size limit.
     #[error(
         "{what} of {len} bytes where {limit} are allowed; raise the limit on both sides, or send less at once"
     )]
     TooLarge {
         /// The kind of data.
         what: &'static str,
-        /// Its length.
+        /// The length of the data in bytes.
         len: u64,
-        /// The limit.
+        /// The limit in bytes.
         limit: u64,
     },
     /// The chunks of a message are inconsistent.
     #[error("chunked message {id} {reason}")]
     Stream {
-        /// Its number on the connection.
+        /// The chunked message's number on the connection.
         id: u32,
-        /// The fault.
+        /// How the chunks are inconsistent.
         reason: &'static str,
     },
     /// A step did not end in time.
     #[error("{step} took longer than {waited:?}; the peer is gone or too slow, connect again")]
     Timeout {
-        /// The step.
+        /// The operation that timed out, such as "reading a header".
         step: &'static str,
         /// The timeout.
         waited: Duration,
@@ -109,7 +109,7 @@ pub enum WireError {
     /// The system refused to read or write.
     #[error("{step} failed")]
     Io {
-        /// The step.
+        /// The operation that failed.
         step: &'static str,
         /// The error of the system.
         #[source]
@@ -118,23 +118,23 @@ pub enum WireError {
     /// The peer has closed the stream.
     #[error("the stream was closed while {step}")]
     Closed {
-        /// The step.
+        /// The operation during which the stream ended.
         step: &'static str,
     },
     /// A payload cannot be compressed or decompressed.
     #[error("a payload compressed with {codec} {reason}")]
     Compression {
-        /// Its name.
+        /// The codec's name.
         codec: &'static str,
-        /// The fault.
+        /// Why the codec failed.
         reason: &'static str,
     },
     /// A Raft message breaks a rule, and must not be stepped.
     #[error("refused a Raft message: {rule} ({detail})")]
     RaftMessage {
-        /// The rule that it breaks.
+        /// The rule that the message breaks.
         rule: &'static str,
-        /// The values that break it.
+        /// The values that break the rule.
         detail: String,
     },
     /// The bytes are not a valid value of the expected kind.
@@ -142,7 +142,7 @@ pub enum WireError {
     Invalid {
         /// The kind of data.
         what: &'static str,
-        /// The fault.
+        /// Why the bytes are invalid.
         reason: String,
     },
     /// A value cannot be serialised or deserialised.
@@ -156,13 +156,13 @@ pub enum WireError {
     /// A bounded queue or table has no room.
     #[error("{what} is full; try again later")]
     Full {
-        /// Its name.
+        /// The name of the queue or table.
         what: &'static str,
     },
     /// A request was abandoned because its connection was lost or its table was closed.
     #[error("the request was abandoned: {reason}; the peer may have carried it out")]
     GivenUp {
-        /// Why.
+        /// Why the request was abandoned.
         reason: &'static str,
     },
     /// The peer refused a request.

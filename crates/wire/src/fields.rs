@@ -23,11 +23,11 @@ pub struct Compressed {
 /// The caller's position in a distributed trace, as in W3C `traceparent`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TraceContext {
-    /// The trace.
+    /// The id of the whole trace.
     pub trace_id: [u8; 16],
     /// The caller's span.
     pub span_id: [u8; 8],
-    /// 1: it is sampled.
+    /// The trace flags. 1 means that the trace is sampled.
     pub flags: u8,
 }
 
@@ -49,7 +49,7 @@ pub enum StreamRole {
     Begin {
         /// The message's type.
         msg_type: MessageType,
-        /// Bytes that will come.
+        /// Length of the whole payload in bytes.
         total: u32,
     },
     /// [`MessageType::StreamChunk`].

@@ -26,7 +26,7 @@ impl Frame {
     }
 }
 
-/// A frame that was begun.
+/// The position of an unfinished frame, which [`begin_frame`] returns for [`end_frame`].
 #[derive(Debug)]
 #[must_use = "a frame that was begun must be ended"]
 pub struct FrameMark {
@@ -42,7 +42,7 @@ pub fn begin_frame(out: &mut Segments, header: &MessageHeader) -> FrameMark {
     FrameMark { start, payload: out.mark(), summed: header.payload_crc.is_some() }
 }
 
-/// Fills in length and sums.
+/// Completes a frame by filling in the length and the checksums in its header.
 ///
 /// # Errors
 /// [`WireError::TooLarge`], after which the frame is removed. [`WireError::Invalid`] if `out` was finished or cleared since
@@ -101,7 +101,7 @@ fn put_header(out: &mut Segments, header: &MessageHeader, payload: &[u8]) -> Res
     Ok(())
 }
 
-/// A length as headers have it.
+/// Converts a payload's length for the header, and fails if it is too large.
 pub(crate) fn payload_len(len: usize) -> Result<u32, WireError> {
     let narrow = u32::try_from(len).ok().filter(|len| *len <= MAX_MAX_MESSAGE);
     narrow.ok_or(WireError::TooLarge {

@@ -67,7 +67,7 @@ impl Drop for Ticket {
     }
 }
 
-/// The part of a message that the handler leaves to its caller.
+/// The outcome of a message that the handler's caller must act on.
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event {

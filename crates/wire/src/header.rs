@@ -70,28 +70,28 @@ impl MessageHeader {
         }
     }
 
-    /// With an id.
+    /// Sets the request id.
     #[must_use]
     pub const fn with_request_id(mut self, id: RequestId) -> Self {
         self.request_id = Some(id);
         self
     }
 
-    /// With the caller's remaining timeout.
+    /// Sets the caller's remaining timeout, in milliseconds.
     #[must_use]
     pub const fn with_deadline_ms(mut self, ms: u32) -> Self {
         self.deadline_ms = Some(ms);
         self
     }
 
-    /// With the caller's trace.
+    /// Sets the caller's trace context.
     #[must_use]
     pub const fn with_trace(mut self, trace: TraceContext) -> Self {
         self.trace = Some(trace);
         self
     }
 
-    /// Without a checksum of the payload. The header always has its own.
+    /// Omits the checksum of the payload. The header always has its own.
     #[must_use]
     pub const fn without_sum(mut self) -> Self {
         self.payload_crc = None;

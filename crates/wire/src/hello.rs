@@ -34,7 +34,7 @@ pub struct Hello {
     pub cluster: [u8; 16],
     /// The sender's Raft id; 0 if it has none yet.
     pub raft_id: u64,
-    /// The id of the log.
+    /// The id of the sender's Raft log.
     pub storage: [u8; 16],
     /// Counts the sender's starts.
     pub boot: u64,
@@ -68,7 +68,7 @@ pub struct Agreed {
 }
 
 impl Hello {
-    /// Its bytes.
+    /// Encodes the payload of the Hello.
     pub fn encode(&self) -> [u8; HELLO_BYTES] {
         let mut bytes = [0; HELLO_BYTES];
         bytes[..2].copy_from_slice(&self.minor.to_le_bytes());
@@ -126,7 +126,7 @@ fn array<const N: usize>(bytes: &[u8; HELLO_BYTES], at: usize) -> [u8; N] {
 /// Writes a Hello as a frame.
 ///
 /// # Errors
-/// None that a Hello could cause.
+/// Never fails in practice, because a Hello is far below the size limit.
 pub fn encode_hello(out: &mut Segments, hello: &Hello) -> Result<(), WireError> {
     encode_frame_borrowed(out, &MessageHeader::new(MessageType::Hello), &hello.encode())
 }
@@ -160,7 +160,7 @@ impl Notice {
 /// Writes the last frame of a connection.
 ///
 /// # Errors
-/// None that a notice could cause.
+/// Never fails in practice, because a notice is far below the size limit.
 pub fn encode_close(out: &mut Segments, code: u16, text: &str) -> Result<(), WireError> {
     put(out, MessageHeader::new(MessageType::Close), code, text)
 }
@@ -168,7 +168,7 @@ pub fn encode_close(out: &mut Segments, code: u16, text: &str) -> Result<(), Wir
 /// Writes an error about a message of the peer. `id` is that of the request, if the message was one.
 ///
 /// # Errors
-/// None that a notice could cause.
+/// Never fails in practice, because a notice is far below the size limit.
 pub fn encode_error(
     out: &mut Segments,
     id: Option<RequestId>,

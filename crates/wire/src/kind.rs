@@ -23,12 +23,12 @@ pub enum MessageType {
     StreamChunk = 7,
     /// Ends a chunked message, complete or abandoned.
     StreamEnd = 8,
-    /// The last frame, and why.
+    /// The last frame of a connection, with the reason for closing it.
     Close = 9,
 }
 
 impl MessageType {
-    /// All of them, in the order of their numbers.
+    /// All frame types, in the order of their numbers.
     pub const ALL: [Self; 10] = [
         Self::Request,
         Self::Response,
@@ -42,7 +42,7 @@ impl MessageType {
         Self::Close,
     ];
 
-    /// Whether it is a part of a chunked message.
+    /// Whether a frame of this type is a part of a chunked message.
     pub const fn is_part(self) -> bool {
         matches!(self, Self::StreamBegin | Self::StreamChunk | Self::StreamEnd)
     }

@@ -25,7 +25,7 @@ pub struct Limits {
     pub max_message: u32,
     /// Number of chunked messages that may arrive at the same time.
     pub max_streams: usize,
-    /// Total length of those messages.
+    /// Most bytes of all incomplete chunked messages together.
     pub max_stream_bytes: usize,
     /// Bytes that may wait in the parser.
     pub max_backlog: usize,

@@ -6,12 +6,12 @@ use bytes::Bytes;
 pub enum Payload<'a> {
     /// Borrowed, so it is copied when it is encoded.
     Borrowed(&'a [u8]),
-    /// Shared.
+    /// Reference-counted bytes, which can be written without a copy.
     Shared(Bytes),
 }
 
 impl Payload<'_> {
-    /// Its length.
+    /// The payload's length in bytes.
     pub fn len(&self) -> usize {
         match self {
             Self::Borrowed(bytes) => bytes.len(),
@@ -19,12 +19,12 @@ impl Payload<'_> {
         }
     }
 
-    /// Whether there is none.
+    /// Whether the payload has no bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Its bytes. Borrowed ones are copied, and the copy is counted.
+    /// The payload's bytes. Borrowed ones are copied, and the copy is counted.
     pub(crate) fn into_bytes(self) -> Bytes {
         match self {
             Self::Borrowed(bytes) => {

@@ -65,8 +65,8 @@ impl MessageParser {
         self.frames.was_sliced()
     }
 
-    /// Whether a chunked message is incomplete, or was the last one. The next bytes then probably belong to a chunk, and can
-    /// be read into place.
+    /// Whether a chunked message is incomplete, or the last message was chunked. The next bytes
+    /// then probably belong to a chunk, and can be read into place.
     pub(crate) fn is_streaming(&self) -> bool {
         self.frames.was_streamed() || self.assembler.open() > 0
     }
@@ -81,7 +81,7 @@ impl MessageParser {
         self.frames.gathered_bytes()
     }
 
-    /// Its statistics.
+    /// The parser's statistics.
     pub fn stats(&self) -> ParserStats {
         self.frames.stats()
     }

@@ -41,14 +41,14 @@ pub struct DirectionSnapshot {
     pub direct: u64,
     /// Messages in chunks.
     pub streamed: u64,
-    /// Bytes of their payloads.
+    /// Total payload bytes of all messages.
     pub bytes: u64,
     /// Histogram of payload lengths, by [`SIZE_BOUNDS`].
     pub sizes: [u64; SIZE_BOUNDS.len() + 1],
 }
 
 impl DirectionSnapshot {
-    /// All messages.
+    /// Number of messages, chunked or not.
     pub fn messages(&self) -> u64 {
         self.direct + self.streamed
     }
@@ -75,7 +75,7 @@ pub struct WireSnapshot {
     pub allocations_avoided: u64,
     /// Payloads and chunks that were copied to gather them.
     pub gathered: u64,
-    /// Bytes copied for that.
+    /// Bytes copied to gather payloads and chunks.
     pub gathered_bytes: u64,
     /// Messages dropped because there was no room for them.
     pub dropped: u64,

@@ -13,8 +13,8 @@ use crate::limits::{Limits, MAX_HEADER_SIZE};
 
 /// If at least this many bytes of a payload are missing, they are read directly into place instead of being copied there.
 const DIRECT_BYTES: usize = 8 << 10;
-/// Such a read may go this far beyond the chunk, to get the next header in the same call. The extra bytes are then moved
-/// away.
+/// A direct read may go this many bytes beyond the chunk, to get the next header in the same call.
+/// The extra bytes are then moved away.
 const BEHIND_CHUNK: usize = 32;
 
 /// Statistics of a parser.
@@ -26,7 +26,7 @@ pub struct ParserStats {
     pub sliced: u64,
     /// Payloads that were gathered from several buffers, and chunks.
     pub gathered: u64,
-    /// Bytes copied for that.
+    /// Bytes copied to gather payloads and chunks.
     pub gathered_bytes: u64,
     /// Messages that came in chunks.
     pub streamed: u64,
@@ -145,12 +145,13 @@ impl FrameParser {
         self.stats.gathered_bytes
     }
 
-    /// Its statistics.
+    /// The parser's statistics.
     pub fn stats(&self) -> ParserStats {
         self.stats
     }
 
-    /// See [`crate::MessageParser::place`].
+    /// The memory into which the next bytes can be read directly. See
+    /// [`crate::MessageParser::place`].
     pub(crate) fn place<'a>(
         &'a mut self,
         assembler: &'a mut ChunkAssembler,

@@ -68,12 +68,12 @@ impl Pending {
         }
     }
 
-    /// Requests that wait.
+    /// Number of requests that wait for an answer.
     pub fn len(&self) -> usize {
         self.lock().waiting.len()
     }
 
-    /// Whether none waits.
+    /// Whether no request is waiting.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -73,7 +73,7 @@ impl<T> Ring<T> {
         Ok(())
     }
 
-    /// Takes the oldest.
+    /// Removes the oldest item. `None` if the ring is empty.
     pub fn pop(&self) -> Option<T> {
         let (item, bytes) = self.queue.pop()?;
         self.bytes.fetch_sub(bytes, Ordering::AcqRel);
@@ -96,7 +96,7 @@ impl<T> Ring<T> {
         self.queue.len()
     }
 
-    /// Whether it has no items.
+    /// Whether the ring has no items.
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }

@@ -31,7 +31,7 @@ pub struct RequestIds {
 }
 
 impl RequestIds {
-    /// With a random prefix, so that ids from before a restart are never reused.
+    /// A generator with a random prefix, so that ids from before a restart are never reused.
     ///
     /// # Errors
     /// [`WireError::Io`] if the system has no random bytes.
@@ -44,7 +44,7 @@ impl RequestIds {
         Ok(Self::with_prefix(prefix))
     }
 
-    /// With a fixed prefix, for repeatable runs.
+    /// A generator with a fixed prefix, for repeatable runs.
     pub const fn with_prefix(prefix: [u8; 8]) -> Self {
         Self { prefix, next: AtomicU64::new(0) }
     }
@@ -246,7 +246,7 @@ fn text(what: &'static str, bytes: &[u8]) -> Result<(), WireError> {
     checked.map_err(|error| WireError::Invalid { what, reason: error.to_string() })
 }
 
-/// The text was validated when the frame was read.
+/// Views bytes as text. They were validated as UTF-8 when the frame was read.
 fn checked(bytes: &[u8]) -> &str {
     std::str::from_utf8(bytes).unwrap_or_default()
 }

@@ -10,7 +10,8 @@ use crate::limits::LARGE_MESSAGE_THRESHOLD;
 /// Parts of at least this length are written by reference. For shorter ones, a copy is cheaper than another slice in
 /// `writev`.
 pub const CUT: usize = 512;
-/// The same for QUIC, whose implementation copies parts shorter than a packet in any case.
+/// The shortest part that is written by reference over QUIC, whose implementation copies parts
+/// shorter than a packet in any case.
 pub const QUIC_CUT: usize = 1453;
 /// Initial size of the buffer for small parts.
 const HEAD_BYTES: usize = 4 << 10;
@@ -54,14 +55,14 @@ pub(crate) struct SegmentCursor {
 #[derive(Debug)]
 pub struct Segments {
     cut: usize,
-    /// Longer messages are sent in chunks.
+    /// Messages of more than this many bytes are sent in chunks.
     threshold: usize,
     /// All small parts, one after the other.
     head: BytesMut,
     /// Parts by reference, each with its position in `head`.
     large: Vec<(usize, Bytes)>,
     len: usize,
-    /// Marks of other generations are invalid.
+    /// Changes when the list is finished or cleared, which invalidates earlier marks.
     generation: u32,
     finished: Vec<Bytes>,
 }
@@ -98,7 +99,7 @@ impl Segments {
         self
     }
 
-    /// Longer messages go in chunks; see [`Segments::with_threshold`].
+    /// The length in bytes above which messages go in chunks; see [`Segments::with_threshold`].
     pub fn threshold(&self) -> usize {
         self.threshold
     }
@@ -154,7 +155,8 @@ impl Segments {
         }
     }
 
-    /// Moves the next `remaining` bytes into another list. Parts by reference stay so.
+    /// Moves the next `remaining` bytes into another list. Parts that are held by reference are not
+    /// copied.
     pub(crate) fn move_into(
         &mut self,
         from: &mut SegmentCursor,

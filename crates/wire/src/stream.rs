@@ -130,7 +130,7 @@ impl ChunkWriter {
     /// Writes the next chunk, with the frames that begin and end the message. Returns `false` when the message is complete.
     ///
     /// # Errors
-    /// None that its own frames could cause.
+    /// Never fails in practice, because chunks are below the size limit.
     pub fn next_chunk(&mut self, out: &mut Segments) -> Result<bool, WireError> {
         if self.ended {
             return Ok(false);
@@ -155,7 +155,7 @@ impl ChunkWriter {
     /// Abandons the message, and tells the receiver.
     ///
     /// # Errors
-    /// None that its own frame could cause.
+    /// Never fails in practice, because the frame is below the size limit.
     pub fn abort(mut self, out: &mut Segments) -> Result<(), WireError> {
         if self.heads.begun() && !self.ended { self.end(out, true) } else { Ok(()) }
     }

@@ -63,8 +63,9 @@ impl<'a> ZeroCopyMessage<'a> {
         Self { msg_type, request_id, payload, total_size }
     }
 
-    /// Whether its payload has more than [`LARGE_MESSAGE_THRESHOLD`](crate::LARGE_MESSAGE_THRESHOLD) bytes, so that it is
-    /// sent in chunks unless another threshold is set.
+    /// Whether the payload has more than
+    /// [`LARGE_MESSAGE_THRESHOLD`](crate::LARGE_MESSAGE_THRESHOLD) bytes, so that it is sent in
+    /// chunks unless another threshold is set.
     #[inline]
     pub fn is_large_message(&self) -> bool {
         should_stream(self.payload.len())
@@ -87,7 +88,7 @@ impl<'a> ZeroCopyMessage<'a> {
         }
     }
 
-    /// Converts it into the shared form. Copies only a borrowed payload.
+    /// Converts the message into the shared form. Copies only a borrowed payload.
     pub fn into_shared(self) -> SharedMessage {
         let header = self.header();
         Frame { header, payload: Bytes::from(self.payload.into_owned()) }

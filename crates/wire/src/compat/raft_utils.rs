@@ -34,13 +34,14 @@ pub fn create_heartbeat_message() -> ZeroCopyMessage<'static> {
     ZeroCopyMessage::new_borrowed(MessageType::Heartbeat, None, &[])
 }
 
-/// Whether it is a heartbeat of the connection.
+/// Whether the message is a heartbeat of the connection.
 #[inline]
 pub fn is_heartbeat_message(message: &ZeroCopyMessage<'_>) -> bool {
     message.msg_type == MessageType::Heartbeat
 }
 
-/// Whether it is sent in chunks, so that other messages can pass; see [`ZeroCopyMessage::is_large_message`].
+/// Whether the message is sent in chunks, so that other messages can pass; see
+/// [`ZeroCopyMessage::is_large_message`].
 #[inline]
 pub fn should_stream_message(message: &ZeroCopyMessage<'_>) -> bool {
     message.is_large_message()

@@ -98,7 +98,7 @@ impl<S: Source> MessageReader<S> {
         }
     }
 
-    /// Its parser, with statistics.
+    /// The reader's parser, which has the statistics.
     pub fn parser(&self) -> &MessageParser {
         &self.parser
     }

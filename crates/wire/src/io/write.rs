@@ -100,7 +100,8 @@ async fn write_parts<W: AsyncWrite + Unpin>(
     write_all(stream, slices, timeout).await
 }
 
-/// Up to two headers in a row: that of the beginning, and that of a chunk.
+/// A buffer for up to two consecutive headers: the one that begins a chunked message, and a
+/// chunk's.
 struct Head {
     bytes: [u8; 2 * MAX_HEADER_SIZE],
     len: usize,
@@ -169,7 +170,7 @@ fn nothing_taken() -> WireError {
     WireError::io(STEP)(io::ErrorKind::WriteZero.into())
 }
 
-/// As many of these parts as fit, but at least the first.
+/// Copies as many leading parts as fit into one buffer, but at least the first.
 fn joined(parts: &[IoSlice<'_>]) -> PacketBuffer {
     let mut whole = take_buffer(JOIN);
     for part in parts {

@@ -86,7 +86,7 @@ impl<D: IntoWireBytes> PayloadSource<'_, D> {
     }
 }
 
-/// A value that is filled in from all fields of `reader`.
+/// A value that can be decoded from the fields of a protobuf message.
 pub(super) trait ProtoDecode: Default {
     fn take<D: IntoWireBytes>(
         &mut self,
@@ -94,7 +94,7 @@ pub(super) trait ProtoDecode: Default {
         source: &mut PayloadSource<'_, D>,
     ) -> Result<(), ProtoError>;
 
-    /// As a nested field of another message.
+    /// Decodes the value as a nested field of another message.
     fn nested<D: IntoWireBytes>(
         reader: &mut ProtoReader<'_>,
         source: &mut PayloadSource<'_, D>,

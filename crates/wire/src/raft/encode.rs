@@ -118,7 +118,8 @@ fn checked(len: usize) -> Result<usize, WireError> {
     Ok(len)
 }
 
-/// Heartbeats have no payload.
+/// Counts copied payload bytes. Skips the counter for messages without a payload, such as
+/// heartbeats.
 fn count_gathered(len: usize) {
     if len > 0 {
         count_copied(len, Reason::Gather);
@@ -150,7 +151,7 @@ impl LengthBound {
     }
 }
 
-/// Any value in one allocation.
+/// Encodes a value with one allocation.
 pub(super) fn to_bytes(value: &impl ProtoEncode) -> Bytes {
     let mut buffer = Vec::with_capacity(value.wire_len());
     put(value, &mut ContiguousSink(&mut buffer));
@@ -169,7 +170,7 @@ pub(super) trait ProtoEncode {
     fn wire_len(&self) -> usize;
     fn put<S: Sink + ?Sized>(&self, out: &mut ProtoWriter<'_, S>);
 
-    /// As a nested field of another message.
+    /// Encodes the value as a nested field of another message.
     #[inline]
     fn put_nested<S: Sink + ?Sized>(&self, tag: u8, out: &mut ProtoWriter<'_, S>) {
         out.tagged(tag, self.wire_len() as u64);

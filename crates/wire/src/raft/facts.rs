@@ -45,23 +45,23 @@ pub fn lane_of(msg_type: MessageType) -> Option<Lane> {
 /// message right after its validation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Facts {
-    /// This member.
+    /// This member's Raft id.
     pub self_id: u64,
     /// The member that the connection has authenticated.
     pub peer: u64,
-    /// The connection.
+    /// The lane on which the message arrived.
     pub lane: Lane,
-    /// The term.
+    /// This member's current term.
     pub term: u64,
     /// The leader of this term; 0 if it is unknown.
     pub leader: u64,
     /// Last index of the log.
     pub last_index: u64,
-    /// Its term.
+    /// The term of the entry at `last_index`.
     pub last_term: u64,
     /// Last committed index.
     pub commit: u64,
-    /// Its term.
+    /// The term of the entry at `commit`.
     pub commit_term: u64,
     /// Whether the whole log is on disk.
     pub settled: bool,
@@ -100,9 +100,11 @@ impl Facts {
 /// The severity of a refusal: harmless, a fault of the sender, or a fault of this node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Severity {
-    /// Honest peers send this as well, when messages cross or under load. Drop it. It is sent again, or not needed.
+    /// Honest peers also send such a message, when messages cross or under load. Drop it, because
+    /// it is either sent again or not needed.
     Stale,
-    /// No honest peer of this version sends this. Drop it, count it, and close the connection.
+    /// No honest peer of this version sends such a message. Drop it, count it, and close the
+    /// connection.
     Hostile,
     /// The leader relies on entries that this member acknowledged but does not have, so its log was lost or rolled back.
     /// Stop the member, remove it, and let it join as a new one.
@@ -113,9 +115,9 @@ pub enum Severity {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Refusal {
-    /// The rule.
+    /// The rule that the message breaks.
     pub rule: &'static str,
-    /// How serious it is.
+    /// How serious the violation is.
     pub severity: Severity,
     /// The type of the message.
     pub msg_type: MessageType,

@@ -15,11 +15,12 @@ pub(super) trait ByteField: Default + Deref<Target = [u8]> {
     /// Passes the bytes to a sink, by reference if the type can be shared.
     fn put<S: Sink + ?Sized>(&self, sink: &mut S);
 
-    /// A part of the input. `shared` and `range` are as for [`IntoWireBytes::share`].
+    /// Makes the field from a range of the input. `shared` and `range` are as for
+    /// [`IntoWireBytes::share`].
     fn take(input: &impl IntoWireBytes, shared: &mut Option<Bytes>, range: Range<usize>) -> Self;
 }
 
-/// With `protobuf-codec`.
+/// The type of byte fields with `protobuf-codec`.
 impl ByteField for Bytes {
     #[inline]
     fn put<S: Sink + ?Sized>(&self, sink: &mut S) {
@@ -32,7 +33,8 @@ impl ByteField for Bytes {
     }
 }
 
-/// With `prost-codec`. A vector cannot share its memory, so it is copied once in each direction.
+/// The type of byte fields with `prost-codec`. A vector cannot share its memory, so it is copied
+/// once in each direction.
 impl ByteField for Vec<u8> {
     #[inline]
     fn put<S: Sink + ?Sized>(&self, sink: &mut S) {

@@ -11,10 +11,10 @@ mod sealed {
 /// Received bytes. Decoded messages share the memory of [`Bytes`]. Borrowed bytes are copied once, and counted, if they
 /// contain a payload.
 pub trait IntoWireBytes: sealed::Sealed {
-    /// All of them.
+    /// The whole input.
     #[doc(hidden)]
     fn whole(&self) -> &[u8];
-    /// A shared slice of them. The range has to be valid.
+    /// A shared slice of the input. The range has to be valid.
     #[doc(hidden)]
     fn share(&self, shared: &mut Option<Bytes>, range: Range<usize>) -> Bytes;
 }

@@ -3,9 +3,9 @@
 use super::field::ByteField;
 use super::sink::Sink;
 
-/// Longest varint.
+/// Most bytes of a varint.
 const VARINT: usize = 10;
-/// The longest tag and number.
+/// Most bytes of a tag and its number.
 const ROOM: usize = 2 + VARINT;
 /// Size of the buffer that collects tags and numbers for the sink.
 const HEAD: usize = 128;
@@ -50,7 +50,7 @@ impl ProtoError {
     }
 }
 
-/// Bytes that `number` takes.
+/// Encoded length of `number` as a varint.
 #[inline]
 pub(super) fn varint_len(number: u64) -> usize {
     // The number of significant bits (at least 1), divided by 7 and rounded up, without a division.
@@ -101,7 +101,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
         }
     }
 
-    /// A number behind a one-byte tag, whatever its value.
+    /// Writes a number behind a one-byte tag, whatever its value.
     #[inline]
     pub(super) fn tagged(&mut self, tag: u8, number: u64) {
         let room = self.room();
@@ -109,7 +109,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
         self.len += 1 + put_varint(room, 1, number);
     }
 
-    /// A number behind a one-byte tag, unless it is 0.
+    /// Writes a number behind a one-byte tag, unless it is 0.
     #[inline]
     pub(super) fn uint(&mut self, tag: u8, number: u64) {
         if number != 0 {
@@ -117,7 +117,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
         }
     }
 
-    /// A number behind a two-byte tag, unless it is 0.
+    /// Writes a number behind a two-byte tag, unless it is 0.
     #[inline]
     pub(super) fn uint_wide(&mut self, tag: [u8; 2], number: u64) {
         if number != 0 {
@@ -127,7 +127,7 @@ impl<'a, S: Sink + ?Sized> ProtoWriter<'a, S> {
         }
     }
 
-    /// A byte string, unless it is empty. The sink may keep it by reference.
+    /// Writes a byte string, unless it is empty. The sink may keep it by reference.
     #[inline]
     pub(super) fn bytes(&mut self, tag: u8, bytes: &impl ByteField) {
         if !bytes.is_empty() {
@@ -243,7 +243,8 @@ impl<'a> ProtoReader<'a> {
         self.long_varint()
     }
 
-    /// Near the end of the input, or longer than 56 bits.
+    /// Reads a varint that is near the end of the input or longer than 56 bits, which the fast path
+    /// cannot.
     #[inline(never)]
     fn long_varint(&mut self) -> Result<u64, ProtoError> {
         let mut number = 0;

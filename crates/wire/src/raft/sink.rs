@@ -5,12 +5,13 @@ use crate::segments::Segments;
 
 /// A destination of encoded bytes. Heads are only valid during the call. Payloads may be kept by reference.
 pub trait Sink {
-    /// Tags, lengths and numbers.
+    /// Appends encoded tags, lengths and numbers.
     fn head(&mut self, bytes: &[u8]);
-    /// The bytes of an entry, a snapshot or a context.
+    /// Appends the bytes of an entry, a snapshot or a context.
     fn payload(&mut self, bytes: &Bytes);
-    /// A payload that cannot be kept by reference, as all are with [`prost-codec`](crate#raft-rs-with-prost). It goes to
-    /// [`Sink::head`] unless the sink tells them apart.
+    /// Appends a payload that cannot be kept by reference, as all are with
+    /// [`prost-codec`](crate#raft-rs-with-prost). It goes to [`Sink::head`] unless the sink tells
+    /// them apart.
     #[inline]
     fn borrowed_payload(&mut self, bytes: &[u8]) {
         self.head(bytes);
@@ -44,7 +45,7 @@ pub trait WireBuffer: sealed::Sealed {
     /// Makes room for `len` more bytes at once.
     #[doc(hidden)]
     fn make_room(&mut self, len: usize);
-    /// Appends.
+    /// Appends bytes to the buffer.
     #[doc(hidden)]
     fn append(&mut self, bytes: &[u8]);
 }

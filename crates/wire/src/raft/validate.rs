@@ -141,7 +141,8 @@ impl Judge<'_> {
         self.must_be("only snapshot messages have a snapshot", snapshot.into(), 0)
     }
 
-    /// A term has only one leader.
+    /// Checks that a message of the current term comes from that term's leader, if the leader is
+    /// known.
     fn by_leader(&self) -> Verdict {
         let Self { message, facts, .. } = *self;
         if message.term == facts.term && facts.leader != INVALID_ID {
@@ -150,7 +151,8 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// The library treats an unknown index as one of term 0, so index and term would match beyond the end of the log.
+    /// Checks that index and log term are either both 0 or both set. The library treats an unknown
+    /// index as one of term 0, so index and term would match beyond the end of the log.
     fn place(&self) -> Verdict {
         let m = self.message;
         if (m.index == 0) == (m.log_term == 0) {
@@ -213,7 +215,8 @@ impl Judge<'_> {
         }
     }
 
-    /// If a leader accepted an index beyond its log, it would send entries from there, and count the missing ones as stored.
+    /// Checks the answer to an append. If a leader accepted an index beyond its log, it would send
+    /// entries from there, and count the missing ones as stored.
     fn acknowledgement(&self) -> Verdict {
         let Self { message: m, facts, .. } = *self;
         if m.term != facts.term || facts.leader != facts.self_id {
@@ -239,8 +242,8 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// A node that is elected while it is still writing entries to disk panics. An honest vote arrives later, because the
-    /// vote was requested after the write.
+    /// Checks a received vote. A node that is elected while it is still writing entries to disk
+    /// panics. An honest vote arrives later, because the vote was requested after the write.
     fn vote(&self) -> Verdict {
         let facts = self.facts;
         if facts.leader == INVALID_ID && !(facts.settled && facts.promotable) {
@@ -249,7 +252,8 @@ impl Judge<'_> {
         Ok(())
     }
 
-    /// The same for a sole voter that is told to start an election.
+    /// Refuses an order to start an election while entries are still being written. A sole voter
+    /// would be elected at once, and panic.
     fn timeout_now(&self) -> Verdict {
         self.by_leader()?;
         if !self.facts.settled {

@@ -140,7 +140,7 @@ async fn write_all(mut to: DuplexStream, frames: &[Frame]) {
     }
 }
 
-/// These messages come, and the end.
+/// Asserts that the reader returns these frames and then ends.
 async fn read_all(reader: &mut MessageReader<StreamSource<DuplexStream>>, frames: &[Frame]) {
     for frame in frames {
         let back = reader.next().await.expect("sound").expect("a message");

@@ -187,7 +187,7 @@ fn hostile_messages_harm_no_role() {
     }
 }
 
-/// Otherwise this file would test nothing.
+/// Shows that validation is needed. Otherwise this file would test nothing.
 #[test]
 fn hostile_messages_panic_without_validation() {
     let silent = std::panic::take_hook();
@@ -295,7 +295,7 @@ fn a_member_without_a_term_refuses_no_vote() {
     node.live_on();
 }
 
-/// Elected before its log is on the disk, the library panics.
+/// The library panics if a member is elected before its log is on the disk.
 #[test]
 fn no_member_is_elected_while_its_log_is_being_written() {
     let mut alone = Node::new(Role::Alone);
