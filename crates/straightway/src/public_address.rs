@@ -19,8 +19,22 @@ pub(crate) fn suggested(node: &NodeState, guess: &str) -> Option<PublicUrl> {
     let is_https = node.url.starts_with("https:");
     let certificate = node.certificate.as_ref().filter(|_| is_https);
     let names = certificate.map(ServedCertificate::names).unwrap_or_default();
+    let is_shared = node.listeners.data.first().is_some_and(|first| !first.ip().is_loopback());
+    let names = if is_shared { for_other_machines(names) } else { names };
     let (host, port) = split_port(guess);
     PublicUrl::of_host(is_https, &(certified(&host.to_ascii_lowercase(), &names) + port))
+}
+
+fn is_local(name: &str) -> bool {
+    matches!(name, "localhost" | "127.0.0.1" | "[::1]")
+}
+
+/// Leaves out the loopback names if there are others. The dashboard is opened by one, but its settings are for the whole team.
+fn for_other_machines(mut names: Vec<String>) -> Vec<String> {
+    if !names.iter().all(|name| is_local(name)) {
+        names.retain(|name| !is_local(name));
+    }
+    names
 }
 
 /// `host` if a certificate with these names is valid for it, or else the most useful one for which it is.
@@ -28,7 +42,6 @@ fn certified(host: &str, names: &[String]) -> String {
     let is_address = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
     let label = host.split('.').next().filter(|_| !is_address).unwrap_or("mirror");
     let filled = |name: &String| name.replacen('*', label, 1);
-    let is_local = |name: &str| matches!(name, "localhost" | "127.0.0.1" | "[::1]");
     let best = names.iter().min_by_key(|name| {
         (filled(name) != host, is_local(name) != is_local(host), name.starts_with('*'))
     });
@@ -104,6 +117,13 @@ mod tests {
             let names: Vec<String> = names.split_whitespace().map(str::to_owned).collect();
             assert_eq!(certified(host, &names), expected, "{host} {names:?}");
         }
+    }
+
+    #[test]
+    fn a_team_is_not_offered_the_loopback_name_of_a_certificate() {
+        let names = for_other_machines(vec!["cache.example".into(), "127.0.0.1".into()]);
+        assert_eq!(certified("127.0.0.1", &names), "cache.example");
+        assert_eq!(for_other_machines(vec!["localhost".into()]), ["localhost"]);
     }
 
     #[test]
