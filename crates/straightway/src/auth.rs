@@ -2,6 +2,7 @@
 //!
 //! A node without tokens lets every client read and change everything. As soon as there is a token, each change needs one that
 //! allows it. So does reading a private path. The tokens are replaced as a whole while the node runs.
+mod changes;
 mod credentials;
 mod paths;
 
@@ -12,10 +13,13 @@ use http::HeaderMap;
 use parking_lot::RwLock;
 use sha2::{Digest, Sha256};
 
+pub(crate) use self::changes::TokenChange;
 use self::paths::Paths;
 use crate::config::groups::Access;
 use crate::config::secret_text::node_token;
 use crate::config::settings::{Secret, TokenAccess, TokenSettings};
+use crate::config::token_file;
+use crate::feed::FeedPermit;
 
 /// The tokens of a node.
 #[derive(Debug)]
@@ -41,6 +45,8 @@ struct Token {
     access: TokenAccess,
     /// `None`: the token is valid for all paths.
     paths: Option<Paths>,
+    /// Lives as long as the token may read the feed with this access.
+    permits: Arc<()>,
 }
 
 /// An operation that needs a right. Paths are written as in a request.
@@ -76,8 +82,14 @@ impl Tokens {
 
     /// Replaces all tokens and the list of private paths by those of the settings.
     pub(crate) fn replace(&self, settings: &Access) {
-        let rules = Rules::new(settings);
+        let mut rules = Rules::new(settings);
         let mut current = self.rules.write();
+        for token in rules.tokens.iter_mut().filter(|token| token.allows(Act::List("/"))) {
+            let former = current.feed_reader(&token.digest);
+            if let Some(former) = former.filter(|former| former.access <= token.access) {
+                token.permits = Arc::clone(&former.permits);
+            }
+        }
         self.guard_reads.store(rules.guard_reads(), Ordering::Relaxed);
         *current = rules;
     }
@@ -146,6 +158,19 @@ impl Tokens {
         limits.chain([&rules.private]).flat_map(Paths::iter).map(String::from).collect()
     }
 
+    /// The permit of the strongest token among that of a request and `further` ones.
+    pub(crate) fn feed_permit(
+        &self,
+        headers: &HeaderMap,
+        further: impl Iterator<Item = Vec<u8>>,
+    ) -> Option<FeedPermit> {
+        let rules = self.rules.read();
+        let secrets = further.chain(credentials::secret(headers).map(Vec::from));
+        let tokens = secrets.filter_map(|secret| rules.feed_reader(&digest(&secret)));
+        let token = tokens.max_by_key(|token| token.access)?;
+        Some(FeedPermit(Arc::downgrade(&token.permits)))
+    }
+
     /// Whether this secret allows this.
     pub(crate) fn allow(&self, secret: &[u8], act: Act<'_>) -> bool {
         self.rules.read().judge(secret, act).is_ok()
@@ -164,8 +189,10 @@ impl Rules {
         let Access { tokens, private, insecure: _ } = settings;
         // Of `TOKEN=abc`, commands send `abc`, and a script that copies the file into a header sends all.
         let tokens = tokens.iter().flat_map(|token| {
-            let (whole, meant) = (token.secret.expose(), node_token(token.secret.expose()));
-            let secrets = std::iter::once(whole).chain((meant != whole).then_some(meant));
+            let secrets = token_file::tokens(&token.secret).flat_map(|whole| {
+                let meant = node_token(whole);
+                std::iter::once(whole).chain((meant != whole).then_some(meant))
+            });
             secrets.map(move |secret| Token::new(secret, token))
         });
         Self { tokens: tokens.collect(), private: Paths::new(private) }
@@ -181,6 +208,13 @@ impl Rules {
             Act::Read(path) => self.private.may_hold(path),
             _ => !self.tokens.is_empty(),
         }
+    }
+
+    /// The strongest token with this digest that may read the feed.
+    fn feed_reader(&self, digest: &[u8; 32]) -> Option<&Token> {
+        let readers =
+            self.tokens.iter().filter(|token| token.is(digest) && token.allows(Act::List("/")));
+        readers.max_by_key(|token| token.access)
     }
 
     fn knows(&self, secret: &[u8]) -> bool {
@@ -214,6 +248,7 @@ impl Token {
             name: settings.shown_name().into(),
             access: settings.access,
             paths: (!settings.paths.is_empty()).then(|| Paths::new(&settings.paths)),
+            permits: Arc::default(),
         }
     }
 
@@ -343,6 +378,21 @@ mod tests {
                 assert_eq!(tokens.judge(&headers, *act), Err(Refused::Limited), "{secret} {act:?}");
             }
         }
+    }
+
+    #[test]
+    fn a_feed_outlasts_a_rotation_only_with_the_new_token() {
+        let access = |lines: &str| Access {
+            tokens: vec![TokenSettings::new(Secret::new(lines), TokenAccess::Read)],
+            ..Access::default()
+        };
+        let tokens = Tokens::new(&access("old\nnew"));
+        assert_eq!(tokens.secrets_named("read"), ["old", "new"].map(Secret::new), "for signatures");
+        let [old, new] = [b"old", b"new"].map(|secret| {
+            tokens.feed_permit(&HeaderMap::new(), std::iter::once(secret.to_vec())).unwrap()
+        });
+        tokens.replace(&access("new"));
+        assert!(old.is_withdrawn() && !new.is_withdrawn());
     }
 
     #[test]

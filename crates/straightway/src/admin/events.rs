@@ -32,7 +32,9 @@ use super::messages::{Answer, full};
 use super::origin;
 use super::pulse::Pulse;
 use crate::auth::Act;
-use crate::feed::{Feed, Filter, RequestFilter, StreamSeat, Subscriber, Watcher, from_query};
+use crate::feed::{
+    Feed, FeedPermit, Filter, RequestFilter, StreamSeat, Subscriber, Watcher, from_query,
+};
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
@@ -55,6 +57,7 @@ pub(super) fn answer(
     }
     let headers = request.headers();
     origin::check(node, headers, peer)?;
+    let permit = node.tokens.feed_permit(headers, offered_tokens(headers));
     if !is_allowed(node, headers, Act::List("/")) {
         return Err(Problem::unauthorized());
     }
@@ -65,11 +68,11 @@ pub(super) fn answer(
     }
     let upgrades = list(headers, &UPGRADE).any(|token| token.eq_ignore_ascii_case("websocket"));
     if upgrades {
-        return upgrade(Source::new(node, requests)?, request, wanted, peer);
+        return upgrade(Source::new(node, requests)?, request, wanted, peer, permit);
     }
     if list(headers, &ACCEPT).any(|range| range.starts_with("text/event-stream")) {
         let pulse = request.extensions().get::<Arc<Pulse>>().cloned().unwrap_or_default();
-        return stream(Source::new(node, requests)?, headers, &wanted, pulse);
+        return stream(Source::new(node, requests)?, headers, &wanted, pulse, permit);
     }
     let detail = "ask for a WebSocket (Upgrade: websocket), or for Accept: text/event-stream";
     Err(Problem::upgrade("websocket", detail))
@@ -140,11 +143,17 @@ fn list<'a>(headers: &'a HeaderMap, name: &HeaderName) -> impl Iterator<Item = &
 /// Checks the token, which may also be among the subprotocols. The feed needs one if the node has tokens, because events contain
 /// keys.
 fn is_allowed(node: &NodeState, headers: &HeaderMap, act: Act<'_>) -> bool {
-    let hidden = list(headers, &SEC_WEBSOCKET_PROTOCOL)
+    let hidden = offered_tokens(headers).any(|shown| node.tokens.allow(&shown, act));
+    hidden || node.tokens.judge(headers, act).is_ok()
+}
+
+/// The tokens among the subprotocols.
+fn offered_tokens(headers: &HeaderMap) -> impl Iterator<Item = Vec<u8>> {
+    let offered: Vec<Vec<u8>> = list(headers, &SEC_WEBSOCKET_PROTOCOL)
         .filter_map(|offer| offer.strip_prefix(BEARER_SUBPROTOCOL))
         .filter_map(|encoded| URL_SAFE_NO_PAD.decode(encoded).ok())
-        .any(|shown| node.tokens.allow(&shown, act));
-    hidden || node.tokens.judge(headers, act).is_ok()
+        .collect();
+    offered.into_iter()
 }
 
 fn upgrade(
@@ -152,6 +161,7 @@ fn upgrade(
     mut request: Request<Incoming>,
     wanted: Subscribe,
     peer: Option<IpAddr>,
+    permit: Option<FeedPermit>,
 ) -> Result<Response<Answer>, Problem> {
     let headers = request.headers();
     let connection_upgrades =
@@ -187,6 +197,7 @@ fn upgrade(
     let mut reserved =
         reserved.ok_or_else(|| Problem::busy("there is no room for another subscriber"))?;
     reserved.keep(source.watcher()?);
+    reserved.set_permit(permit);
     let upgrading = hyper::upgrade::on(&mut request);
     let mut response = Response::new(full(Bytes::new()));
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
@@ -239,6 +250,7 @@ fn stream(
     headers: &HeaderMap,
     wanted: &Subscribe,
     pulse: Arc<Pulse>,
+    permit: Option<FeedPermit>,
 ) -> Result<Response<Answer>, Problem> {
     let filter = source.filter(wanted)?;
     let last_seen = headers
@@ -271,6 +283,7 @@ fn stream(
         told: None,
         head: feed.watch(),
         pulse,
+        permit,
         _seat: seat,
         _watcher: source.watcher()?,
         source,
@@ -298,19 +311,22 @@ struct Reading {
     told: Option<u64>,
     head: watch::Receiver<u64>,
     pulse: Arc<Pulse>,
+    permit: Option<FeedPermit>,
     _seat: StreamSeat,
     _watcher: Option<Watcher>,
 }
 
 impl Reading {
-    /// The next piece of the stream; `None`: the node stops.
+    /// The next piece of the stream; `None`: the node stops, or the token was withdrawn.
     async fn next(&mut self) -> Option<Bytes> {
         let heartbeat = self.source.feed().limits().heartbeat;
         // The connection asks for the next piece once it has room, so the client is reading.
         self.pulse.beat();
         loop {
             self.head.borrow_and_update();
-            if self.source.feed().is_stopping() {
+            if self.source.feed().is_stopping()
+                || self.permit.as_ref().is_some_and(FeedPermit::is_withdrawn)
+            {
                 return None;
             }
             let (piece, more) = self.gather();

@@ -56,12 +56,17 @@ pub(super) async fn change(
     json(&current(node))
 }
 
-/// Answers POST, whose body is not read.
+/// Answers POST, whose body is not read. It also takes a new admin token, because the operator may have overwritten the old one.
 pub(super) async fn reload(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
 ) -> Result<Response<Answer>, Problem> {
-    require_token(node, request.headers())?;
+    let (head, _) = request.into_parts();
+    if let Err(refusal) = require_token(node, &head.headers)
+        && !node.reloads.would_admit(&head.headers).await
+    {
+        return Err(refusal);
+    }
     match node.reloads.ask().await {
         Ok(reloaded) => json(&reloaded),
         Err(error @ ReloadError::Busy) => Err(Problem::busy(error.to_string())),

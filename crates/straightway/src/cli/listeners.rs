@@ -17,7 +17,7 @@ const TOKEN_VARIABLE: &str = "STRAIGHTWAY_TOKEN_FILE";
 /// A client for the data listener that may change objects.
 pub(super) fn data(global: &Global, token_file: Option<&PathBuf>) -> Result<Client, Failure> {
     let token = token_file.map(|path| read_token(path)).transpose()?;
-    Ok(Client::new(&global.url, token, global.ca_file.as_deref())?)
+    client(global, &global.url, token)
 }
 
 /// A client for the data listener that only reads.
@@ -26,7 +26,7 @@ pub(super) fn data_to_read(
     token_file: Option<&PathBuf>,
 ) -> Result<Client, Failure> {
     let token = token_to_read(token_file)?;
-    Ok(Client::new(&global.url, token, global.ca_file.as_deref())?.keep_token_back())
+    Ok(client(global, &global.url, token)?.keep_token_back())
 }
 
 /// A client for the admin listener that may change things.
@@ -36,7 +36,7 @@ pub(super) async fn admin(
 ) -> Result<Client, Failure> {
     let token = token_file.map(|path| read_token(path)).transpose()?;
     let url = admin_url(global, DEFAULT_ADMIN).await;
-    Ok(Client::new(&url, token, global.ca_file.as_deref())?)
+    client(global, &url, token)
 }
 
 /// A client for the admin listener that only reads.
@@ -46,7 +46,37 @@ pub(super) async fn admin_to_read(
 ) -> Result<Client, Failure> {
     let token = token_to_read(token_file)?;
     let url = admin_url(global, DEFAULT_ADMIN).await;
-    Ok(Client::new(&url, token, global.ca_file.as_deref())?.keep_token_back())
+    Ok(client(global, &url, token)?.keep_token_back())
+}
+
+/// A client with the given token. Only the node of the configuration file gets that file's token in its place.
+fn client(global: &Global, url: &str, mut token: Option<Secret>) -> Result<Client, Failure> {
+    let ca_file = global.ca_file.as_deref();
+    let node = match &global.local {
+        Some(Ok(node)) if node.listens_at(url) => node,
+        Some(Err(why)) => {
+            return Ok(Client::new(url, token, ca_file)?.with_note(Some(why.as_str())));
+        }
+        _ => return Ok(Client::new(url, token, ca_file)?),
+    };
+    let mut note = format!("the address is that of {}", node.file.display());
+    if let Some(file) = node.token_file.as_ref().filter(|_| token.is_none()) {
+        // Many commands need no token, so one that is out of reach is no error yet.
+        let read = node.token(file);
+        note = match &read {
+            Ok(_) => format!("{note}, and the token that of {}", file.display()),
+            Err(why) => format!("{note}, but {why}"),
+        };
+        token = read.ok();
+    }
+    // No authority can vouch for the listener's address if the certificate has only the public name.
+    let may_pin = ca_file.is_none() || node.url().as_deref() == Some(url);
+    let certificate = node.certificate.as_ref().filter(|_| may_pin);
+    let client = match certificate.map(|file| Client::pinning(url, token.clone(), file)) {
+        Some(Ok(client)) => client,
+        _ => Client::new(url, token, ca_file)?,
+    };
+    Ok(client.with_note(Some(note.as_str())))
 }
 
 /// Readers seldom need the token, so a file that only the environment names may be out of their reach.
@@ -98,6 +128,7 @@ mod tests {
             ca_file: None,
             json: false,
             quiet: false,
+            local: None,
         };
         assert_eq!(admin_url(&global, &default).await, format!("http://{default}"));
         let silent = silent.listen(1).expect("it listens");

@@ -15,6 +15,7 @@ mod help;
 mod import;
 mod list_file;
 mod listeners;
+mod local_node;
 mod log_escapes;
 mod manual;
 mod many;
@@ -136,6 +137,7 @@ pub fn main() -> ExitCode {
     let matches = command().get_matches();
     let Cli { global, command } = Cli::from_arg_matches(&matches)
         .unwrap_or_else(|error| error.format(&mut self::command()).exit());
+    let global = global.with_local_node(&matches);
     let warnings = variables::warnings(&self::command());
     if !global.quiet && !global.json && !matches!(command, Command::Serve(_)) {
         for warning in &warnings {

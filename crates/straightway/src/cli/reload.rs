@@ -3,7 +3,6 @@ use std::path::PathBuf;
 
 use clap::Args;
 use http::{HeaderMap, Method, StatusCode};
-use serde::{Deserialize, Serialize};
 
 use super::failure::Failure;
 use super::global::Global;
@@ -11,6 +10,7 @@ use super::listeners;
 use super::output::{harmless, print_json, print_line};
 use super::typed_path::typed_path;
 use crate::client::ClientError;
+use crate::state::reload::Reloaded;
 
 const ENDPOINT: &str = "/api/config";
 
@@ -20,12 +20,6 @@ pub(super) struct Reload {
     /// File with the node's bearer token
     #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-struct Reloaded {
-    changed: Vec<String>,
-    needs_restart: Vec<String>,
 }
 
 impl Reload {
@@ -43,14 +37,23 @@ impl Reload {
             }
             reply => reply?,
         };
-        let reloaded: Reloaded = serde_json::from_str(&reply.text(64 * 1024).await)?;
+        let reloaded: Reloaded = serde_json::from_str(&reply.text(4 << 20).await)?;
         if global.json {
             print_json(&reloaded)?;
         } else if !global.quiet {
-            let Reloaded { changed, needs_restart } = reloaded;
+            let Reloaded { changed, needs_restart, tokens, files, warnings } = reloaded;
+            for warning in &warnings {
+                eprintln!("{}", harmless(warning));
+            }
             let changed =
                 if changed.is_empty() { "nothing".to_owned() } else { changed.join(", ") };
             print_line(&harmless(&format!("changed: {changed}")))?;
+            for change in &tokens {
+                print_line(&harmless(&change.to_string()))?;
+            }
+            if !files.is_empty() {
+                print_line(&harmless(&format!("new content: {}", files.join(", "))))?;
+            }
             if !needs_restart.is_empty() {
                 print_line(&harmless(&format!("needs a restart: {}", needs_restart.join(", "))))?;
             }

@@ -76,11 +76,8 @@ impl Serve {
             return Ok(());
         }
         let tracing = log_to_stderr(loaded.settings.events.json_log);
-        for warning in warnings {
+        for warning in warnings.iter().chain(&loaded.warnings()) {
             tracing::warn!("{warning}");
-        }
-        for doubt in &loaded.findings {
-            tracing::warn!("{}:{doubt}", loaded.path.display());
         }
         for (id, advice) in OF_CLIENTS {
             if is_typed(id) {

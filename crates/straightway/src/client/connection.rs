@@ -1,5 +1,4 @@
 //! One HTTP/1.1 request to a node.
-use std::borrow::Cow;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -16,9 +15,10 @@ use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
+use super::pinned::pinned;
 use super::trust::trust;
+use super::url::{port_of, with_scheme};
 use crate::config::settings::Secret;
-use crate::config::units::clean;
 use crate::http::command::{AT_HOST, AT_TARGET, COMMAND, NAME, OWN};
 
 /// Why a request to a node failed.
@@ -147,6 +147,7 @@ pub struct Reply {
     body: Incoming,
     authority: String,
     showed_token: bool,
+    note: Option<Arc<str>>,
 }
 
 /// How long connecting may take, encryption included.
@@ -224,6 +225,8 @@ pub struct Client {
     /// Whether the node is to refuse a `PUT` or `HEAD` that a route would pass on.
     are_keys_own: bool,
     tls: Option<Arc<rustls::ClientConfig>>,
+    /// Where the address and the token came from, for errors.
+    note: Option<Arc<str>>,
 }
 
 /// All characters except those that stand for themselves in a path: the unreserved characters of RFC 3986 and the slash.
@@ -237,6 +240,28 @@ impl Client {
         url: &str,
         token: Option<Secret>,
         ca_file: Option<&std::path::Path>,
+    ) -> Result<Self, ClientError> {
+        Self::trusting(url, token, || trust(ca_file))
+    }
+
+    /// A client that, for `https`, trusts only the node with the certificate in `file`.
+    pub(crate) fn pinning(
+        url: &str,
+        token: Option<Secret>,
+        file: &std::path::Path,
+    ) -> Result<Self, ClientError> {
+        Self::trusting(url, token, || pinned(file))
+    }
+
+    /// Adds a text to the errors for an unreachable node and for a refused token.
+    pub(crate) fn with_note(self, note: Option<&str>) -> Self {
+        Self { note: note.map(Arc::from), ..self }
+    }
+
+    fn trusting(
+        url: &str,
+        token: Option<Secret>,
+        config: impl FnOnce() -> Result<rustls::ClientConfig, String>,
     ) -> Result<Self, ClientError> {
         let refuse = |reason: String| ClientError::Url { url: url.to_owned(), reason };
         let base = with_scheme(url).parse::<Uri>().map_err(|error| refuse(error.to_string()))?;
@@ -253,7 +278,7 @@ impl Client {
         let tls = match base.scheme_str().unwrap_or_default() {
             scheme if scheme.eq_ignore_ascii_case("http") => None,
             scheme if scheme.eq_ignore_ascii_case("https") => {
-                Some(Arc::new(trust(ca_file).map_err(&refuse)?))
+                Some(Arc::new(config().map_err(&refuse)?))
             }
             _ => return Err(refuse("it must begin with http:// or https://".to_owned())),
         };
@@ -264,6 +289,7 @@ impl Client {
             is_key_typed: false,
             are_keys_own: false,
             tls,
+            note: None,
         })
     }
 
@@ -399,6 +425,7 @@ impl Client {
             body,
             authority,
             showed_token: shows_token,
+            note: self.note.clone(),
         })
     }
 
@@ -432,7 +459,11 @@ impl Client {
         let host = self.base.host().unwrap_or_default();
         let port = port_of(&self.base);
         let bare = host.trim_start_matches('[').trim_end_matches(']');
-        let connected = TcpStream::connect((bare, port)).await;
+        let noted = |error: std::io::Error| match &self.note {
+            Some(note) => std::io::Error::new(error.kind(), format!("{error}; {note}")),
+            None => error,
+        };
+        let connected = TcpStream::connect((bare, port)).await.map_err(noted);
         let stream = connected
             .map_err(|source| ClientError::Connect { authority: authority.to_owned(), source })?;
         // Otherwise the short head of a request would wait for its body.
@@ -444,6 +475,7 @@ impl Client {
         let encrypted = tokio_rustls::TlsConnector::from(tls.clone())
             .connect(name, stream)
             .await
+            .map_err(noted)
             .map_err(failed)?;
         Ok(Box::pin(encrypted))
     }
@@ -452,14 +484,15 @@ impl Client {
 /// Turns the answer of a refusal into an error.
 pub(super) async fn refused(method: Method, key: &str, reply: Reply) -> ClientError {
     let (status, showed_token) = (reply.status, reply.showed_token);
+    let note = reply.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
     let mut detail = detail_of(status, &reply.text(64 * 1024).await);
     if status == StatusCode::UNAUTHORIZED {
         let why = if showed_token {
-            "the node does not know the token of --token-file; give the file that holds the node's token"
+            "the node does not know the token; give the file that holds the node's token with --token-file, or run straightway reload if it is new"
         } else {
             "the node asks for a token; give the file that holds it with --token-file"
         };
-        why.clone_into(&mut detail);
+        detail = format!("{why}{note}");
     } else if detail.is_empty() {
         // Answers to HEAD have no body.
         let why = match status {
@@ -487,31 +520,6 @@ pub(crate) fn detail_of(status: StatusCode, text: &str) -> String {
     }
 }
 
-/// The default address of the admin listener of the node at `url`: the port after that of the data listener, without TLS.
-pub(crate) fn admin_url_of(url: &str) -> Option<String> {
-    let base: Uri = with_scheme(url).parse().ok()?;
-    Some(format!("http://{}:{}", base.host()?, port_of(&base).checked_add(1)?))
-}
-
-/// The host and port of the node at `url`.
-pub(crate) fn authority_of(url: &str) -> Option<String> {
-    Some(with_scheme(url).parse::<Uri>().ok()?.authority()?.to_string())
-}
-
-fn port_of(url: &Uri) -> u16 {
-    let is_encrypted = url.scheme_str().is_some_and(|scheme| scheme.eq_ignore_ascii_case("https"));
-    url.port_u16().unwrap_or(if is_encrypted { 443 } else { 80 })
-}
-
-/// Completes a URL as users type it: `:8080` is a port of this machine.
-fn with_scheme(url: &str) -> Cow<'_, str> {
-    match clean(url) {
-        url if url.contains("://") => url.into(),
-        url if url.starts_with(':') => format!("http://127.0.0.1{url}").into(),
-        url => format!("http://{url}").into(),
-    }
-}
-
 /// A body that comes piece by piece.
 pub(super) fn streamed<S>(stream: S) -> Body
 where
@@ -528,6 +536,7 @@ impl<T: AsyncRead + AsyncWrite + Send> Io for T {}
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::client::admin_url_of;
 
     #[test]
     fn urls_are_those_of_nodes() {

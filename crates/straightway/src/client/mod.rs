@@ -3,12 +3,14 @@ mod connection;
 mod feed;
 mod kept;
 mod message;
+mod pinned;
 mod place;
 mod transfer;
 mod trust;
+mod url;
 
+pub(crate) use connection::detail_of;
 pub use connection::{Body, Client, ClientError, Reply};
-pub(crate) use connection::{admin_url_of, authority_of, detail_of};
 pub use feed::FeedClient;
 pub use kept::{Answered, Kept};
 pub use message::{FeedMessage, FeedView};
@@ -17,3 +19,4 @@ pub use transfer::{
     put_file, put_stdin,
 };
 pub(crate) use transfer::{download_to_file, download_to_writer};
+pub(crate) use url::{address_of, admin_url_of, authority_of};

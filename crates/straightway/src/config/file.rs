@@ -12,6 +12,7 @@ use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 
 use super::encoding;
+use super::named_files::NamedFile;
 use super::options::{
     self, ConfigError, DEFAULT_FILE, MoreOptions, RouteOptions, ServeOptions, TokenOptions,
 };
@@ -39,7 +40,7 @@ pub(crate) struct ConfigFile {
     pub(crate) more: MoreOptions,
     /// Its faults, in the order of its lines.
     pub(crate) findings: Vec<Finding>,
-    /// Line and column of the value of each setting.
+    /// Line and column of the value of each setting, and under `TABLE FILE` of each file that a table names.
     places: BTreeMap<String, (usize, usize)>,
 }
 
@@ -82,6 +83,16 @@ impl ConfigFile {
         self.findings.sort_by_key(|finding| (finding.line, finding.column));
     }
 
+    /// Adds a warning for each token file that all users can read.
+    pub(crate) fn check_token_files(&mut self) {
+        for file in NamedFile::all(&options::as_table(&self.options, &self.more)) {
+            let Some(warning) = file.warning() else { continue };
+            let in_table = format!("{} {}", file.setting, file.name);
+            let place = if self.places.contains_key(&in_table) { in_table } else { file.setting };
+            self.add_finding(&place, warning, true);
+        }
+    }
+
     /// All errors as one with a chain of causes, if there are any.
     pub(crate) fn refusal(&self) -> Option<ConfigError> {
         let errors = self.findings.iter().rev().filter(|finding| !finding.is_warning);
@@ -121,6 +132,17 @@ impl ConfigFile {
         file
     }
 
+    fn note_places(&mut self, name: &str, value: &Spanned<DeValue<'_>>, found: &Findings<'_>) {
+        self.places.insert(name.to_owned(), found.place(value.span().start));
+        let items = value.get_ref().as_array().into_iter().flatten();
+        for (key, inner) in items.filter_map(|item| item.get_ref().as_table()).flatten() {
+            if let Some(file) = inner.get_ref().as_str().filter(|_| key.get_ref().ends_with("file"))
+            {
+                self.places.insert(format!("{name} {file}"), found.place(inner.span().start));
+            }
+        }
+    }
+
     fn take(&mut self, table: &DeTable<'_>, found: &mut Findings<'_>) {
         let known = options::keys();
         let says_yes = |value: &Spanned<DeValue<'_>>| {
@@ -133,7 +155,7 @@ impl ConfigFile {
         let (mut routes, mut tokens) = (Vec::new(), Vec::new());
         for (key, value) in table {
             let name: &str = key.get_ref();
-            self.places.insert(name.to_owned(), found.place(value.span().start));
+            self.note_places(name, value, found);
             match name {
                 "route" => {
                     let read = read_tables(key, value, found, |table, at, found| {

@@ -18,11 +18,15 @@ pub(crate) mod file;
 pub(crate) mod groups;
 pub(crate) mod idle;
 pub(crate) mod listing;
+pub(crate) mod named_files;
 pub mod options;
+pub(crate) mod outline;
 pub(crate) mod pem;
 pub(crate) mod secret_text;
 pub mod settings;
 pub(crate) mod sources;
+pub(crate) mod space;
+pub(crate) mod token_file;
 pub mod units;
 pub(crate) mod values;
 

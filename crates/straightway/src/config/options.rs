@@ -28,6 +28,14 @@ pub(crate) fn separator(key: &str) -> &'static str {
     if key == "cache" { super::disks::SEPARATOR } else { "," }
 }
 
+/// All settings as text, under the keys of the file.
+pub(super) fn as_table(options: &ServeOptions, more: &MoreOptions) -> toml::Table {
+    // Both hold nothing but text, so they can be tables.
+    let mut text = toml::Table::try_from(options).unwrap_or_default();
+    text.extend(toml::Table::try_from(more).unwrap_or_default());
+    text
+}
+
 /// The names of all settings in the file, those of its tables included.
 pub(super) fn keys() -> Vec<&'static str> {
     declared().map(|(key, _)| key).chain(TABLES).collect()

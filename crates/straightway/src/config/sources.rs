@@ -1,11 +1,15 @@
 //! The sources of a node's settings, which can be read again while it runs.
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use super::disks::disks;
 use super::file::{ConfigFile, Finding};
 use super::groups::Settings;
-use super::options::{ConfigError, MoreOptions, ServeOptions};
+use super::named_files::NamedFile;
+use super::options::{ConfigError, DEFAULT_FILE, MoreOptions, ServeOptions, as_table};
+use super::outline::{Outline, check_regular};
+use super::settings::{TokenAccess, TokenSettings};
 use super::units::percent;
+use super::{token_file, values};
 
 /// Flags and variables as typed, and the configuration file.
 #[derive(Debug, Clone, Default)]
@@ -33,6 +37,18 @@ pub(crate) struct Loaded {
 }
 
 impl Sources {
+    /// The admin tokens that are in the files now, whatever faults the other settings have.
+    pub(crate) fn admin_tokens(&self) -> Vec<TokenSettings> {
+        let file = self.file.as_deref().unwrap_or(Path::new(DEFAULT_FILE));
+        let outline = Outline::read(file).unwrap_or_default();
+        let first = self.options.token_file.clone().or_else(|| outline.text("token_file"));
+        let mut files = outline.token_files("admin");
+        files.extend(first.as_deref().map(values::path));
+        files.retain(|file| check_regular(file).is_ok());
+        let secrets = files.iter().filter_map(|file| token_file::read(file).ok());
+        secrets.map(|secret| TokenSettings::new(secret, TokenAccess::Admin)).collect()
+    }
+
     /// Reads the file, and puts flags and variables over it.
     pub(crate) fn read(&self) -> Result<Loaded, ConfigError> {
         let mut file = ConfigFile::read(self.file.as_deref())?;
@@ -68,9 +84,14 @@ impl Sources {
 impl Loaded {
     /// All settings as text, under the keys of the file.
     pub(crate) fn text(&self) -> toml::Table {
-        // Both hold nothing but text, so they can be tables.
-        let mut text = toml::Table::try_from(&self.options).unwrap_or_default();
-        text.extend(toml::Table::try_from(&self.more_options).unwrap_or_default());
-        text
+        as_table(&self.options, &self.more_options)
+    }
+
+    /// The warnings about the file, and about token files, which flags may name too.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let of_file = self.findings.iter().map(|doubt| format!("{}:{doubt}", self.path.display()));
+        let files = NamedFile::all(&self.text());
+        let of_tokens = files.iter().filter_map(NamedFile::warning);
+        of_file.chain(of_tokens.map(|warning| format!("warning: {warning}"))).collect()
     }
 }

@@ -21,6 +21,7 @@ use straightway_codec::ws::{CloseCode, Opcode};
 use super::conn::{Conn, Wrote};
 use super::counts::count;
 use super::ring::{Form, Slot};
+use super::seats::FeedPermit;
 use super::state::FeedState;
 use super::view::{Filters, View};
 use crate::clock::now_ms;
@@ -437,6 +438,9 @@ impl Hub {
             let outcome = if let Some(closing) = &mut conn.closing {
                 closing.sweeps_left = closing.sweeps_left.saturating_sub(1);
                 if closing.sweeps_left == 0 { Err(io::ErrorKind::TimedOut.into()) } else { Ok(()) }
+            } else if conn.seat.permit.as_ref().is_some_and(FeedPermit::is_withdrawn) {
+                conn.close(CloseCode::Policy, "the token was withdrawn");
+                self.pump(&mut conn)
             } else if conn.partial_for > MAX_PARTIAL {
                 count(&self.shared.counts.violations, 1);
                 conn.close(CloseCode::Policy, "the message took too long to arrive");

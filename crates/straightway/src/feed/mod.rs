@@ -32,5 +32,6 @@ pub use handle::{Feed, FeedError};
 pub use limits::FeedLimits;
 pub(crate) use observer::FeedObserver;
 pub(crate) use request::{RequestEvent, RequestFilter};
+pub(crate) use seats::FeedPermit;
 pub use subscriber::{Reserved, Subscriber};
 pub(crate) use watchers::Watcher;

@@ -21,6 +21,16 @@ pub(super) struct Seats {
     pub(super) refused: AtomicU64,
 }
 
+/// Tells an open feed whether its token is still valid.
+#[derive(Debug)]
+pub(crate) struct FeedPermit(pub(crate) std::sync::Weak<()>);
+
+impl FeedPermit {
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.0.strong_count() == 0
+    }
+}
+
 /// One subscriber's seat. Dropping it frees the seat.
 #[derive(Debug)]
 pub(super) struct Seat {
@@ -28,6 +38,8 @@ pub(super) struct Seat {
     address: Option<IpAddr>,
     /// Present if the subscriber watches requests.
     pub(super) watcher: Option<Box<Watcher>>,
+    /// Present if the subscriber has shown a token.
+    pub(super) permit: Option<FeedPermit>,
 }
 
 impl Seats {
@@ -56,7 +68,7 @@ impl Seats {
         }
         // All subscribers on this machine share a few addresses, so the limit for each address does not apply to them.
         let address = address.filter(|address| !address.to_canonical().is_loopback());
-        let seat = Seat { seats: self.clone(), address, watcher: None };
+        let seat = Seat { seats: self.clone(), address, watcher: None, permit: None };
         if let Some(address) = address {
             let mut by_address = self.by_address.lock();
             let taken = by_address.entry(address).or_default();

@@ -8,7 +8,7 @@ use straightway_codec::Agreed;
 use straightway_codec::event::Subscribe;
 
 use super::filter::Filter;
-use super::seats::Seat;
+use super::seats::{FeedPermit, Seat};
 use super::watchers::Watcher;
 
 /// An upgraded connection with the result of the negotiation.
@@ -47,6 +47,11 @@ impl Reserved {
     /// The offset of the first event that the subscriber will get, unless it asks for earlier ones.
     pub(crate) fn since(&self) -> u64 {
         self.since
+    }
+
+    /// Has the subscriber disconnected when its token is withdrawn.
+    pub(crate) fn set_permit(&mut self, permit: Option<FeedPermit>) {
+        self.seat.permit = permit;
     }
 
     /// Keeps a watcher of requests for as long as the subscriber has its seat.

@@ -4,12 +4,14 @@ use std::error::Error;
 use super::error::NodeError;
 use crate::config::file::ConfigFile;
 use crate::config::groups::{Access, Listeners, Settings};
+use crate::config::space;
 use crate::server::is_loopback;
 use crate::server::tls::Renewed;
 use crate::storage::Storage;
 
 /// Adds the faults that a start with this file would meet. Opens neither the cache nor a listener.
 pub(crate) fn check_start(file: &mut ConfigFile) {
+    file.check_token_files();
     let (Ok(node), Ok(more)) = (file.options.settings(), file.more.settings()) else { return };
     let Settings { listeners, storage, peers, live, .. } = Settings::new(node, more);
     if let Some(message) = live.routing.missing_url() {
@@ -26,6 +28,9 @@ pub(crate) fn check_start(file: &mut ConfigFile) {
         file.add_finding("block_size", error.to_string(), false);
     } else if let Some(Err(error)) = storage.size.map(|size| cache().size(size).check()) {
         file.add_finding("size", error.to_string(), false);
+    }
+    for (key, warning) in space::warnings(&file.options, &storage.path) {
+        file.add_finding(key, warning, true);
     }
     if let Some(Err(error)) = live.certificate.as_ref().map(Renewed::read) {
         let cause = error.source().map(|cause| format!(": {cause}")).unwrap_or_default();

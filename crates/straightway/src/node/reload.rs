@@ -1,7 +1,7 @@
 //! Reading the settings again while the node runs.
 //!
 //! Everything is read and checked before anything changes, so that a fault keeps the old settings as a whole. No connection is closed.
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -10,9 +10,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
 use super::checks::check_exposure;
+use crate::auth::TokenChange;
 use crate::config::groups::{self, Listeners, Live, Settings};
+use crate::config::named_files::NamedFile;
 use crate::config::options;
-use crate::config::settings::DiskSettings;
+use crate::config::settings::{DiskSettings, TokenSettings};
 use crate::config::sources::Sources;
 use crate::server::tls::{Certificate, Renewed};
 use crate::state::NodeState;
@@ -30,6 +32,18 @@ pub(super) struct Reloader {
     text: toml::Table,
     /// The disks that the node uses, or would if they worked.
     disks: Vec<DiskSettings>,
+    /// The tokens in force.
+    tokens: Vec<TokenSettings>,
+    /// The files of `text`, as they were when they came into force.
+    contents: Contents,
+}
+
+/// The digest of each file that the settings name.
+type Contents = BTreeMap<NamedFile, [u8; 32]>;
+
+fn contents_of(text: &toml::Table) -> Contents {
+    let files = NamedFile::all(text).into_iter();
+    files.filter_map(|file| file.digest().map(|digest| (file, digest))).collect()
 }
 
 /// Reads and checks settings. It may wait for files, so it runs on a thread of its own.
@@ -47,6 +61,8 @@ struct Checked {
     live: Live,
     files: groups::Storage,
     text: toml::Table,
+    contents: Contents,
+    warnings: Vec<String>,
     renewed: Option<Renewed>,
     /// For connections to origins.
     tls: Arc<rustls::ClientConfig>,
@@ -63,16 +79,18 @@ impl Reader {
             return Ok(None);
         };
         let loaded = sources.read()?;
-        for doubt in &loaded.findings {
-            tracing::warn!("{}:{doubt}", loaded.path.display());
+        let warnings = loaded.warnings();
+        for warning in &warnings {
+            tracing::warn!("{warning}");
         }
         let text = loaded.text();
+        let contents = contents_of(&text);
         let Settings { live, storage: files, .. } = loaded.settings;
         check_exposure(&self.listeners, &live.access)?;
         let paths = live.certificate.as_ref().filter(|_| self.certificate.is_some());
         let renewed = paths.map(Renewed::read).transpose()?;
         let tls = tls_config(&live.routing.routes, is_member && self.certificate.is_some())?;
-        Ok(Some(Checked { live, files, text, renewed, tls }))
+        Ok(Some(Checked { live, files, text, contents, warnings, renewed, tls }))
     }
 }
 
@@ -81,11 +99,18 @@ impl Reloader {
         origin: Option<(Sources, toml::Table)>,
         certificate: Option<Arc<Certificate>>,
         listeners: Listeners,
-        disks: Vec<DiskSettings>,
+        settings: &Settings,
     ) -> Self {
         let (sources, text) = origin.unzip();
         let reader = Arc::new(Reader { sources, certificate, listeners });
-        Self { reader, text: text.unwrap_or_default(), disks }
+        let text = text.unwrap_or_default();
+        Self {
+            reader,
+            contents: contents_of(&text),
+            text,
+            disks: settings.storage.disks.clone(),
+            tokens: settings.live.access.tokens.clone(),
+        }
     }
 
     /// Answers requests to reload, and looks for a renewed certificate now and then. Ends with the node.
@@ -133,12 +158,14 @@ impl Reloader {
         let Some(checked) = read.map_err(ReloadError::Refused)? else {
             return Ok(Reloaded::default());
         };
+        let tokens = TokenChange::between(&self.tokens, &checked.live.access.tokens)
+            .map_err(|why| ReloadError::Refused(why.into()))?;
         if self.only_adds_disks(&node, &checked.files) {
             let added = node.storage.add_disks(&checked.files).await;
             added.map_err(|error| ReloadError::Refused(error.into()))?;
             self.disks.clone_from(&checked.files.disks);
         }
-        self.apply(&node, checked)
+        self.apply(&node, checked, tokens)
     }
 
     /// Whether the disks in use stay as they are, and the first one, beside which the data folder lies by default.
@@ -151,11 +178,13 @@ impl Reloader {
             && self.disks.iter().all(|disk| files.disks.contains(disk) || is_absent(disk))
     }
 
-    fn apply(&mut self, node: &NodeState, checked: Checked) -> Outcome {
-        let changed = self.changed(&checked.text);
+    fn apply(&mut self, node: &NodeState, checked: Checked, tokens: Vec<TokenChange>) -> Outcome {
+        let rewritten = self.rewritten(&checked.contents);
+        let mut changed = self.changed(&checked.text);
+        changed.extend(rewritten.iter().map(|file| file.setting.clone()));
         let (pending, applied): (Vec<String>, Vec<String>) =
             changed.into_iter().partition(|name| self.needs_restart(name, node, &checked));
-        let Checked { live, files: _, text, renewed, tls } = checked;
+        let Checked { live, files: _, text, contents, warnings, renewed, tls } = checked;
         // No `..` here: a new live setting must not compile until it is applied. The certificate was read into `renewed`.
         let Live {
             access,
@@ -175,6 +204,7 @@ impl Reloader {
         node.set_protocols(&routing);
         node.client_lists.replace(&routing);
         node.tokens.replace(&access);
+        self.tokens = access.tokens;
         if let (Some(held), Some(renewed)) = (&self.reader.certificate, renewed) {
             held.replace(renewed);
         }
@@ -192,7 +222,20 @@ impl Reloader {
                 None => drop(self.text.remove(name)),
             }
         }
-        Ok(Reloaded { changed: applied, needs_restart: pending })
+        let is_in_force = |file: &NamedFile| !pending.contains(&file.setting);
+        self.contents.retain(|file, _| !is_in_force(file));
+        self.contents.extend(contents.into_iter().filter(|(file, _)| is_in_force(file)));
+        let mut files: Vec<_> =
+            rewritten.into_iter().filter(is_in_force).map(|file| file.name).collect();
+        files.sort();
+        files.dedup();
+        Ok(Reloaded { changed: applied, needs_restart: pending, tokens, files, warnings })
+    }
+
+    /// The files whose content is another one than that in force.
+    fn rewritten(&self, contents: &Contents) -> Vec<NamedFile> {
+        let known = contents.keys().filter(|file| self.contents.contains_key(*file));
+        known.filter(|file| self.contents.get(*file) != contents.get(*file)).cloned().collect()
     }
 
     /// The names of the settings whose text is another one than that in force.
@@ -222,8 +265,11 @@ impl Reloader {
 /// Logs the outcome of a reload.
 fn tell(outcome: &Outcome) {
     match outcome {
-        Ok(Reloaded { changed, needs_restart }) => {
+        Ok(Reloaded { changed, needs_restart, tokens, .. }) => {
             tracing::info!(changed = changed.join(", "), "the settings were read again");
+            for change in tokens {
+                tracing::info!("{change}");
+            }
             if !needs_restart.is_empty() {
                 let settings = needs_restart.join(", ");
                 tracing::warn!(settings, "changed settings need a restart; the old ones stay");

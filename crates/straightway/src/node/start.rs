@@ -159,10 +159,10 @@ impl Node {
         access
             .set_format(live.access_log)
             .map_err(|source| NodeError::System { what: "a thread for the access log", source })?;
-        let (reloads, requests) = Reloads::new();
+        let (reloads, requests) = Reloads::new(sources.clone().map(|(sources, _)| sources));
         let (data_now, plain_now) = (data_addresses.clone(), plain_addresses.clone());
         let bound = Listeners { data: data_now, plain: plain_now, ..listeners.clone() };
-        let reloader = Reloader::new(sources, renewable, bound, files.disks.clone());
+        let reloader = Reloader::new(sources, renewable, bound, &settings);
         let url = url(&data_addresses, is_encrypted);
         let share = FirstShare::due(&settings, &storage);
         let artifacts = open_artifacts(&settings, &storage, ledger, cluster.as_ref()).await?;

@@ -97,7 +97,7 @@ fn serve_refuses_a_file_with_the_same_messages() {
 
 #[test]
 fn files_work_as_windows_saves_them() {
-    let text = GOOD.replace('\n', "\r\n");
+    let text = GOOD.replace("2GiB", "2MiB").replace('\n', "\r\n");
     let utf16 = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
     for bytes in [format!("\u{feff}{text}").into_bytes(), utf16] {
         let checked = run(folder_with(&bytes).path(), &["check"], &[]);

@@ -49,6 +49,7 @@ mod settings;
 mod several_disks;
 #[path = "../support/mod.rs"]
 mod support;
+mod tokens;
 mod traffic;
 mod under_stress;
 mod upgrade;

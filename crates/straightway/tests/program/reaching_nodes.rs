@@ -108,10 +108,7 @@ fn a_refusal_is_reported_once_and_names_the_option_that_helps() {
     let run = |args: &[&str]| run(dir.path(), &[&["--url", &url], args].concat());
     for (args, words) in [
         (&["put", "token", "a"][..], "give the file that holds it with --token-file"),
-        (
-            &["put", "token", "a", "--token-file", "other"],
-            "does not know the token of --token-file",
-        ),
+        (&["put", "token", "a", "--token-file", "other"], "does not know the token; give the file"),
         (&["get", "a"], "404 Not Found: nothing is stored"),
         (&["stat", "a"], "404 Not Found: no such object"),
     ] {

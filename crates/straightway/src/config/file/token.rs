@@ -8,7 +8,7 @@ use super::findings::Findings;
 use super::keys;
 use super::route::{assign, texts};
 use crate::config::settings::{Secret, TokenAccess, TokenSettings};
-use crate::config::values;
+use crate::config::token_file;
 
 /// All keys of a token, in the order in which messages list them.
 const KEYS: &[&str] = &["file", "path", "access", "name"];
@@ -21,11 +21,12 @@ pub(super) fn read(
     found: &mut Findings<'_>,
 ) -> TokenSettings {
     let mut token = TokenSettings::new(Secret::new(""), TokenAccess::Write);
+    let faults = found.errors();
     for (key, value) in table {
         let name: &str = key.get_ref();
         match name {
             "file" => {
-                assign(&mut token.secret, value, found, |text| values::token(Path::new(text)));
+                assign(&mut token.secret, value, found, |text| token_file::read(Path::new(text)));
                 token =
                     token.of_file(Path::new(value.get_ref().as_str().unwrap_or_default().trim()));
             }
@@ -66,6 +67,13 @@ pub(super) fn read(
             &path.span(),
             "access = \"admin\" is for the whole node; leave path out, or choose \"write\"",
         );
+    }
+    if found.errors() == faults && !table.contains_key("access") {
+        let name = token.shown_name();
+        let message = format!(
+            "the token {name} has no key access, so it may also store, remove and purge; add access = \"read\", or \"write\" if that is meant"
+        );
+        found.doubtful(at, message);
     }
     token
 }

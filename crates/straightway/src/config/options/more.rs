@@ -16,8 +16,9 @@ use crate::config::settings::{
     HostHeader, MoreSettings, OriginAddress, RouteSettings, ServedHost, TokenAccess, TokenSettings,
     bandwidth,
 };
+use crate::config::token_file;
 use crate::config::units::{clean, size};
-use crate::config::values::{choice, host_header, listener, path, text_of, token, yes_or_no};
+use crate::config::values::{choice, host_header, listener, path, text_of, yes_or_no};
 
 options! {
     /// Further settings of a node, as typed. In `straightway.toml` the same names with underscores, next to those of
@@ -105,7 +106,7 @@ options! {
         allow_clients: Vec<String>, Live => more.allow_clients.push(clean(text).parse()?),
         /// File with a token that only allows reading private paths
         #[arg(env = "STRAIGHTWAY_READ_TOKEN_FILE", value_name = "FILE")]
-        read_token_file: Option<String>, Live => more.tokens.push(TokenSettings::new(token(&path(text))?, TokenAccess::Read).of_file(&path(text))),
+        read_token_file: Option<String>, Live => more.tokens.push(TokenSettings::new(token_file::read(&path(text))?, TokenAccess::Read).of_file(&path(text))),
         /// Peers that begin each connection with a PROXY header, such as 10.0.0.0/8; with @PORT, on that listener only; repeatable
         #[arg(env = "STRAIGHTWAY_PROXY_PROTOCOL", value_name = "PEERS", value_delimiter = ',')]
         proxy_protocol: Vec<String>, Restart => more.proxy_protocol.push(clean(text).parse()?),

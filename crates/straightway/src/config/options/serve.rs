@@ -10,9 +10,10 @@ use super::ConfigError;
 use super::declare::{Effect, Setting, Typed, options, read};
 use crate::config::disks::disks;
 use crate::config::settings::{AccessLog, ClusterSettings, NodeSettings, TlsPaths};
+use crate::config::token_file;
 use crate::config::units::{duration, percent, size};
 use crate::config::values::{
-    address, choice, choice_or_switch, count, listener, path, size_of, token, yes_or_no,
+    address, choice, choice_or_switch, count, listener, path, size_of, yes_or_no,
 };
 
 options! {
@@ -63,7 +64,7 @@ options! {
         scrub_rate: Option<String>, Restart => node.scrub_rate = size(text)?,
         /// File with the token that changing requests need, as a bearer token or as the password of any user
         #[arg(env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", id = "serve_token_file")]
-        token_file: Option<String>, Live => node.token = Some(token(&path(text))?),
+        token_file: Option<String>, Live => node.token = Some(token_file::read(&path(text))?),
         /// Certificate chain (PEM); the listeners of --listen then accept TLS only
         #[arg(env = "STRAIGHTWAY_TLS_CERT", value_name = "FILE")]
         tls_cert: Option<String>, Live => tls(node).cert = path(text),

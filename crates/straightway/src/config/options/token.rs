@@ -6,12 +6,13 @@ use serde::{Serialize, Serializer};
 use super::ConfigError;
 use crate::config::secret_text::node_token;
 use crate::config::settings::{Secret, TokenSettings};
-use crate::config::values::token;
+use crate::config::token_file;
 
-/// Reads a token: the file's text without the white space, quotes, `NAME=` or `Bearer` around it.
+/// Reads a token: the file's first line without the white space, quotes, `NAME=` or `Bearer` around it.
 pub fn read_token(path: &Path) -> Result<Secret, ConfigError> {
-    let text = token(path).map_err(|message| ConfigError::Value { key: "token_file", message })?;
-    Ok(Secret::new(node_token(text.expose())))
+    let text = token_file::read(path)
+        .map_err(|message| ConfigError::Value { key: "token_file", message })?;
+    Ok(Secret::new(node_token(token_file::tokens(&text).next().unwrap_or_default())))
 }
 
 /// One `[[token]]` of `straightway.toml`. Only [`MoreOptions::from_file`](super::MoreOptions::from_file) makes it.

@@ -197,6 +197,8 @@ impl Reader {
         shell.env("STRAIGHTWAY_NO_PROXY", "127.0.0.1").env("no_proxy", "127.0.0.1");
         shell.env("STRAIGHTWAY_URL", format!("http://127.0.0.1:{}", self.addresses.port));
         shell.env("STRAIGHTWAY_ADMIN_URL", format!("http://127.0.0.1:{}", self.addresses.port + 1));
+        // Commands send the token of a page's settings only to the addresses of that node.
+        shell.env("STRAIGHTWAY_ADMIN", format!("127.0.0.1:{}", self.addresses.port + 1));
         shell.env("STRAIGHTWAY_CA_FILE", "fullchain.pem");
         shell
     }

@@ -247,7 +247,7 @@ fn tokens_say_what_they_allow_and_where() {
     std::fs::write(&file, "s3cret\n").expect("written");
     let name = file.display();
     let file = ConfigFile::from_text(&format!(
-        "private = '/builds/'\n[[token]]\nfile = '{name}'\npath = ['/builds/', '/größe/']\n\
+        "private = '/builds/'\n[[token]]\nfile = '{name}'\npath = ['/builds/', '/größe/']\naccess = 'write'\n\
          [[token]]\nfile = '{name}'\naccess = 'read'\n"
     ));
     assert_eq!(file.findings, []);
@@ -258,6 +258,7 @@ fn tokens_say_what_they_allow_and_where() {
     assert_eq!((first.access, first.paths.len()), (TokenAccess::Write, 2));
     assert_eq!((second.access, second.secret.expose()), (TokenAccess::Read, "s3cret"));
     for (line, place, words) in [
+        ("", "1:1", "warning: the token ci has no key access"),
         ("access = 'all'", "3:10", "\"write\""),
         ("path = 'builds'", "3:8", "\"/builds\""),
         ("path = []", "3:8", "add one"),

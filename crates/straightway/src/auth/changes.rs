@@ -1,0 +1,84 @@
+//! Compares the tokens before and after a reload.
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::config::secret_text::node_token;
+use crate::config::settings::TokenSettings;
+use crate::config::token_file::{self, RANDOM_BYTES};
+
+/// The numbers of tokens with one name that a reload has added, withdrawn and left valid.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct TokenChange {
+    name: String,
+    added: usize,
+    withdrawn: usize,
+    valid: usize,
+}
+
+impl TokenChange {
+    /// The changes by name. Fails if a token was cut short, as in a file that is still being written.
+    pub(crate) fn between(
+        before: &[TokenSettings],
+        after: &[TokenSettings],
+    ) -> Result<Vec<Self>, String> {
+        let names: BTreeSet<_> =
+            before.iter().chain(after).map(TokenSettings::shown_name).collect();
+        let mut changes = Vec::new();
+        for name in names {
+            let old = secrets(before, &name);
+            let new = secrets(after, &name);
+            let added = &new - &old;
+            let withdrawn = &old - &new;
+            let mut random = withdrawn.iter().filter(|whole| whole.len() >= RANDOM_BYTES);
+            if random.any(|whole| added.iter().any(|part| whole.starts_with(*part))) {
+                return Err(format!(
+                    "the file of the token {name} has only the beginning of its former token; complete it, or write a new one"
+                ));
+            }
+            if old != new {
+                changes.push(Self {
+                    name,
+                    added: added.len(),
+                    withdrawn: withdrawn.len(),
+                    valid: new.len(),
+                });
+            }
+        }
+        Ok(changes)
+    }
+}
+
+fn secrets<'a>(tokens: &'a [TokenSettings], name: &str) -> BTreeSet<&'a str> {
+    let named = tokens.iter().filter(|token| token.shown_name() == name);
+    named.flat_map(|token| token_file::tokens(&token.secret)).map(node_token).collect()
+}
+
+impl fmt::Display for TokenChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "token {}: ", self.name)?;
+        for (count, what) in [(self.added, "added"), (self.withdrawn, "withdrawn")] {
+            if count > 0 {
+                write!(f, "{count} {what}, ")?;
+            }
+        }
+        write!(f, "{} valid", self.valid)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::settings::{Secret, TokenAccess};
+
+    #[test]
+    fn a_token_that_was_cut_short_replaces_none() {
+        let tokens = |text: &str| [TokenSettings::new(Secret::new(text), TokenAccess::Read)];
+        let before = tokens(&"ab".repeat(RANDOM_BYTES));
+        assert!(TokenChange::between(&before, &tokens("aba")).is_err());
+        assert_eq!(TokenChange::between(&before, &before), Ok(Vec::new()));
+        let removed = TokenChange::between(&before, &[]).unwrap();
+        assert_eq!(removed[0].to_string(), "token read: 1 withdrawn, 0 valid");
+    }
+}

@@ -1,0 +1,218 @@
+//! [`LocalNode`]: the node of the configuration file beside a command.
+//!
+//! That file may have come with a download. So it leads only to IP addresses of this machine, and its token goes only to those.
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+
+use crate::client::address_of;
+use crate::config::options::{DEFAULT_FILE, read_token};
+use crate::config::outline::{self, Outline, check_regular};
+use crate::config::settings::{NodeSettings, Secret};
+use crate::config::values::path;
+
+const CONFIG_VARIABLE: &str = "STRAIGHTWAY_CONFIG";
+
+/// A node on this machine, as its settings describe it.
+#[derive(Debug, Clone)]
+pub(super) struct LocalNode {
+    pub(super) file: PathBuf,
+    /// Whether the user has named the file, and so trusts it.
+    is_named: bool,
+    /// The scheme and address of each data listener, the best one for commands first.
+    data: Vec<(&'static str, SocketAddr)>,
+    admin: SocketAddr,
+    /// Whether `admin` is set, and not the default.
+    pub(super) has_admin: bool,
+    pub(super) certificate: Option<PathBuf>,
+    /// That of the token with the most rights.
+    pub(super) token_file: Option<PathBuf>,
+}
+
+impl LocalNode {
+    /// `None`: there is no file. The error says why one is not used.
+    pub(super) fn find() -> Option<Result<Self, String>> {
+        let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
+        let named = variable(CONFIG_VARIABLE);
+        let file = path(named.as_deref().unwrap_or(DEFAULT_FILE));
+        if named.is_none() {
+            let owner = file.symlink_metadata().ok()?.uid();
+            if owner != 0 && owner != rustix::process::geteuid().as_raw() {
+                return Some(Err(format!(
+                    "{DEFAULT_FILE} belongs to another user; to use it, name it in {CONFIG_VARIABLE}"
+                )));
+            }
+        }
+        let node = Self::read(&file, named.is_some(), variable, is_of_this_machine);
+        Some(node.map_err(|why| format!("{} is not used: {why}", file.display())))
+    }
+
+    fn read(
+        file: &Path,
+        is_named: bool,
+        variable: impl Fn(&str) -> Option<String>,
+        is_local: impl Fn(SocketAddr) -> bool,
+    ) -> Result<Self, String> {
+        let outline = Outline::read(file)?;
+        let text = |key: &str| {
+            variable(&format!("STRAIGHTWAY_{}", key.to_uppercase())).or_else(|| outline.text(key))
+        };
+        let listeners = |key: &str| text(key).as_deref().map(outline::listeners).transpose();
+        let file_of = |key: &str| text(key).as_deref().map(path);
+        // The node resolves paths in its working directory, which is usually that of the file.
+        let locate = |name: PathBuf| {
+            let beside = file.with_file_name("").join(&name);
+            if beside.exists() { beside } else { name }
+        };
+        let defaults = NodeSettings::default();
+        let certificate = file_of("tls_cert").map(locate);
+        let scheme = if certificate.is_some() { "https" } else { "http" };
+        let first = listeners("listen")?.unwrap_or(defaults.listen);
+        let plain = listeners("listen_plain")?.unwrap_or_default();
+        let mut data: Vec<_> = first.into_iter().map(|address| (scheme, address)).collect();
+        data.extend(plain.into_iter().map(|address| ("http", address)));
+        data.retain(|(_, address)| address.port() != 0);
+        data.sort_by_key(|(scheme, address)| (*scheme == "https", !address.ip().is_loopback()));
+        let named_admin = listeners("admin")?.and_then(|all| all.first().copied());
+        let admin = named_admin.unwrap_or(defaults.admin);
+        let mut addresses = data.iter().map(|(_, address)| *address).chain([admin]);
+        if let Some(foreign) = addresses.find(|address| !is_local(reachable(*address))) {
+            return Err(format!(
+                "{foreign} is no address of this machine; name the node with --url"
+            ));
+        }
+        let of_table = |access: &str| outline.token_files(access).into_iter().next();
+        let token_file = file_of("token_file")
+            .or_else(|| of_table("admin"))
+            .or_else(|| of_table("write"))
+            .or_else(|| file_of("read_token_file"))
+            .or_else(|| of_table("read"));
+        Ok(Self {
+            file: file.to_owned(),
+            is_named,
+            data,
+            admin,
+            has_admin: named_admin.is_some(),
+            certificate: certificate.filter(|file| check_regular(file).is_ok()),
+            token_file: token_file.map(locate),
+        })
+    }
+
+    /// `None`: the system chooses the port.
+    pub(super) fn url(&self) -> Option<String> {
+        self.data.first().map(|(scheme, address)| format!("{scheme}://{}", reachable(*address)))
+    }
+
+    /// `None`: the system chooses the port.
+    pub(super) fn admin_url(&self) -> Option<String> {
+        (self.admin.port() != 0).then(|| format!("http://{}", reachable(self.admin)))
+    }
+
+    /// Whether a URL is sure to lead to this node. One with a DNS name is not.
+    pub(super) fn listens_at(&self, url: &str) -> bool {
+        let Some(address) = address_of(url).map(reachable) else { return false };
+        self.data.iter().map(|(_, listener)| listener).chain([&self.admin]).any(|listener| {
+            let takes_all = listener.ip().is_unspecified()
+                && listener.port() == address.port()
+                && (listener.is_ipv6() || address.is_ipv4());
+            *listener == address || (takes_all && is_of_this_machine(address))
+        })
+    }
+
+    /// Reads the token. Settings that the user has not named cannot pass off any file of the user as one.
+    pub(super) fn token(&self, file: &Path) -> Result<Secret, String> {
+        check_regular(file)?;
+        let real = file.canonicalize().map_err(|error| format!("{}: {error}", file.display()))?;
+        let folder = self.file.with_file_name(".").canonicalize();
+        let is_token = folder.is_ok_and(|folder| real.starts_with(folder))
+            || real.extension().is_some_and(|extension| extension == "token");
+        if !self.is_named && !is_token {
+            let name = file.display();
+            return Err(format!(
+                "{name} is outside this folder; name the settings in {CONFIG_VARIABLE}"
+            ));
+        }
+        read_token(&real).map_err(|error| error.to_string())
+    }
+}
+
+/// Loopback for a listener on all addresses.
+fn reachable(listener: SocketAddr) -> SocketAddr {
+    if listener.ip().is_unspecified() {
+        (Ipv4Addr::LOCALHOST, listener.port()).into()
+    } else {
+        listener
+    }
+}
+
+/// Asks the routing table, and sends no packet. Binding would prove nothing on a system with `ip_nonlocal_bind`.
+fn is_of_this_machine(address: SocketAddr) -> bool {
+    let any: IpAddr =
+        if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let source = || -> std::io::Result<SocketAddr> {
+        let socket = UdpSocket::bind((any, 0))?;
+        socket.connect(address)?;
+        socket.local_addr()
+    };
+    address.ip().is_loopback() || source().is_ok_and(|source| source.ip() == address.ip())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The node of these settings, on a machine with the address 192.0.2.1.
+    fn node(folder: &Path, text: &str) -> Result<LocalNode, String> {
+        let file = folder.join(DEFAULT_FILE);
+        std::fs::write(&file, text).unwrap();
+        let is_local =
+            |at: SocketAddr| at.ip().is_loopback() || at.ip() == Ipv4Addr::new(192, 0, 2, 1);
+        LocalNode::read(&file, false, |_| None, is_local)
+    }
+
+    #[test]
+    fn settings_lead_only_to_this_machine() {
+        let dir = tempfile::tempdir().unwrap();
+        for (text, expected) in [
+            ("", Some("http://127.0.0.1:8080")),
+            ("\u{feff}listen = ':90'\r\nsise = \r\n", Some("http://127.0.0.1:90")),
+            ("listen = '192.0.2.1:90'", Some("http://192.0.2.1:90")),
+            ("listen = ['192.0.2.1:90', '[::1]:91']", Some("http://[::1]:91")),
+            ("listen = ':90'\ntls_cert = 'c'", Some("https://127.0.0.1:90")),
+            ("listen_plain = ':91'\ntls_cert = 'c'", Some("http://127.0.0.1:91")),
+            ("listen = ':0'", None),
+            ("listen = '192.0.2.2:90'", None),
+            ("admin = '192.0.2.2:90'", None),
+            ("listen = 'a.example:90'", None),
+        ] {
+            let url = node(dir.path(), text).ok().and_then(|node| node.url());
+            assert_eq!(url.as_deref(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn other_ports_and_names_are_other_nodes() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = node(dir.path(), "listen = '0.0.0.0:90'").unwrap();
+        for url in [":90", "http://localhost:90/", "127.0.0.2:90", "127.0.0.1:8081"] {
+            assert!(node.listens_at(url), "{url}");
+        }
+        for url in [":91", "a.example:90", "[::1]:90", "127.0.0.2:8081", ""] {
+            assert!(!node.listens_at(url), "{url}");
+        }
+    }
+
+    #[test]
+    fn a_file_elsewhere_is_a_token_only_for_named_settings() {
+        let dir = tempfile::tempdir().unwrap();
+        let password = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&password, "s3cret").unwrap();
+        let link = dir.path().join("admin.token");
+        std::os::unix::fs::symlink(&password, &link).unwrap();
+        let mut node = node(dir.path(), "[[token]]\nfile = 'admin.token'").unwrap();
+        assert_eq!(node.token_file.as_ref(), Some(&link));
+        assert!(node.token(&link).is_err());
+        node.is_named = true;
+        assert_eq!(node.token(&link).unwrap().expose(), "s3cret");
+    }
+}

@@ -1,0 +1,83 @@
+//! The files with tokens, keys and certificates that the settings name.
+use std::os::unix::fs::MetadataExt as _;
+
+use rustix::fs::{StatVfsMountFlags, statvfs};
+use sha2::{Digest as _, Sha256};
+
+use super::values::path;
+use super::{encoding, token_file};
+
+/// The keys that name a file with a token, at the top of the settings or in a table.
+const TOKEN_KEYS: [&str; 4] = ["token_file", "read_token_file", "cluster_secret_file", "file"];
+const OTHER_KEYS: [&str; 7] = [
+    "credentials_file",
+    "tls_cert",
+    "tls_key",
+    "origin_ca_file",
+    "ca_file",
+    "client_cert",
+    "client_key",
+];
+
+/// A file that a setting names.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct NamedFile {
+    /// The key of the setting, or the name of its table.
+    pub(crate) setting: String,
+    /// Its path as typed.
+    pub(crate) name: String,
+    has_token: bool,
+}
+
+impl NamedFile {
+    /// Those of the settings in `text`.
+    pub(crate) fn all(text: &toml::Table) -> Vec<Self> {
+        let mut all = Self::of_table(None, text);
+        for (setting, value) in text {
+            for table in value.as_array().into_iter().flatten().filter_map(toml::Value::as_table) {
+                all.extend(Self::of_table(Some(setting.as_str()), table));
+            }
+        }
+        all.sort();
+        all.dedup();
+        all
+    }
+
+    fn of_table(setting: Option<&str>, table: &toml::Table) -> Vec<Self> {
+        let files = TOKEN_KEYS.into_iter().chain(OTHER_KEYS).filter_map(|key| {
+            Some(Self {
+                setting: setting.unwrap_or(key).to_owned(),
+                name: table.get(key)?.as_str()?.to_owned(),
+                has_token: TOKEN_KEYS.contains(&key)
+                    || (key == "credentials_file" && table.contains_key("mirror")),
+            })
+        });
+        files.collect()
+    }
+
+    /// A digest of its content that ignores how an editor has saved it. A pipe has none, because it can be read only once.
+    pub(crate) fn digest(&self) -> Option<[u8; 32]> {
+        let path = path(&self.name);
+        let bytes = path.is_file().then(|| std::fs::read(&path))?.ok()?;
+        let text = encoding::text(&bytes).map(|text| token_file::lines(&text).join("\n"));
+        Some(Sha256::digest(text.map_or(bytes, String::into_bytes)).into())
+    }
+
+    /// The warning for a token that all users can read.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let name = &self.name;
+        let path = path(name);
+        let file = path.metadata().ok()?;
+        if !self.has_token || !file.is_file() || file.mode() & 0o004 == 0 {
+            return None;
+        }
+        // Kubernetes and Docker mount secrets this way. Only the container sees them, and it cannot change their mode.
+        let is_mounted = std::fs::metadata("/").is_ok_and(|root| root.dev() != file.dev())
+            && statvfs(&path).is_ok_and(|mount| mount.f_flag.contains(StatVfsMountFlags::RDONLY));
+        (!is_mounted).then(|| {
+            format!(
+                "all users of this machine can read {name}; give it to the node's user, and run chmod 600 {name}"
+            )
+        })
+    }
+}

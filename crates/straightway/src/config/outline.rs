@@ -1,0 +1,63 @@
+//! [`Outline`]: the addresses and the names of the token files in a configuration file.
+//!
+//! Unlike the full reader, it opens no file that the settings name, and ignores faults in other settings. Commands need that, because
+//! they run as other users, and must still reach a node whose file is being edited.
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+
+use toml::de::DeTable;
+
+use super::values::{listener, path, text_of};
+
+/// Of a configuration file, a token file or a certificate chain.
+const MAX_FILE_BYTES: u64 = 4 << 20;
+
+/// The text of a configuration file.
+#[derive(Debug, Default)]
+pub(crate) struct Outline(String);
+
+impl Outline {
+    pub(crate) fn read(file: &Path) -> Result<Self, String> {
+        check_regular(file)?;
+        text_of(file).map(Self)
+    }
+
+    /// The value of a setting. That of a list has commas between the items, as in a variable.
+    pub(crate) fn text(&self, key: &str) -> Option<String> {
+        let (table, _) = DeTable::parse_recoverable(&self.0);
+        let value = table.get_ref().get(key)?.get_ref();
+        let Some(list) = value.as_array() else {
+            return Some(value.as_str().unwrap_or_default().to_owned());
+        };
+        let items: Vec<&str> = list.iter().filter_map(|item| item.get_ref().as_str()).collect();
+        (!items.is_empty()).then(|| items.join(","))
+    }
+
+    /// The files of the `[[token]]` tables with this access.
+    pub(crate) fn token_files(&self, access: &str) -> Vec<PathBuf> {
+        let (table, _) = DeTable::parse_recoverable(&self.0);
+        let list = table.get_ref().get("token").and_then(|value| value.get_ref().as_array());
+        let mut files = Vec::new();
+        for token in list.into_iter().flatten().filter_map(|token| token.get_ref().as_table()) {
+            let text = |key: &str| token.get(key)?.get_ref().as_str().map(str::trim);
+            if text("access").unwrap_or("write").eq_ignore_ascii_case(access) {
+                files.extend(text("file").map(path));
+            }
+        }
+        files
+    }
+}
+
+/// Reads the value of a setting such as `listen`.
+pub(crate) fn listeners(text: &str) -> Result<Vec<SocketAddr>, String> {
+    text.split(',').map(listener).collect()
+}
+
+/// Refuses pipes, devices and huge files, because reading them may never end.
+pub(crate) fn check_regular(file: &Path) -> Result<(), String> {
+    match file.metadata() {
+        Ok(found) if found.is_file() && found.len() <= MAX_FILE_BYTES => Ok(()),
+        Ok(_) => Err(format!("{} is not a small, regular file", file.display())),
+        Err(error) => Err(format!("{} cannot be read: {error}", file.display())),
+    }
+}

@@ -1,0 +1,100 @@
+//! Files with tokens of a node. During a rotation, such a file has a line for each valid token.
+use std::path::Path;
+
+use super::secret_text::node_token;
+use super::settings::Secret;
+use super::values::text_of;
+
+/// A file with more lines is probably something else, such as a key.
+const MAX_TOKENS: usize = 4;
+/// Tokens of this length are taken to be random, and not words.
+pub(crate) const RANDOM_BYTES: usize = 32;
+
+/// Reads the tokens of a file into the lines of one secret.
+pub(crate) fn read(path: &Path) -> Result<Secret, String> {
+    let text = text_of(path)?;
+    let tokens = parse(&text).map_err(|why| format!("{} {why}", path.display()))?;
+    Ok(Secret::new(tokens.join("\n")))
+}
+
+/// The tokens in a secret of [`read`]. There is at least one.
+pub(crate) fn tokens(secret: &Secret) -> impl Iterator<Item = &str> {
+    secret.expose().split('\n')
+}
+
+/// The token that a lower tier sends during a rotation. `None`: the lines may be something else, such as a user and a password.
+pub(super) fn newest(path: &Path) -> Option<Secret> {
+    let secret = path.is_file().then(|| read(path))?.ok()?;
+    let are_random = tokens(&secret).all(|token| token.len() >= RANDOM_BYTES);
+    tokens(&secret).last().filter(|_| are_random).map(Secret::new)
+}
+
+/// The lines that are not blank. `cat` leaves the byte order mark of a second file at the start of one.
+pub(super) fn lines(text: &str) -> Vec<&str> {
+    let trimmed = text.lines().map(|line| line.trim_start_matches('\u{feff}').trim());
+    trimmed.filter(|line| !line.is_empty()).collect()
+}
+
+fn parse(text: &str) -> Result<Vec<&str>, &'static str> {
+    let lines = lines(text);
+    // A comment must not become a token that is easy to guess.
+    let is_prose = |line: &&str| {
+        line.starts_with('#') || line.ends_with(':') || node_token(line).contains(' ')
+    };
+    match lines[..] {
+        [] => Err("is empty; put a token of your choice in it"),
+        _ if lines.iter().any(|line| line.contains(char::is_control)) => {
+            Err("holds a control character; put only one token on each line")
+        }
+        [_] => Ok(lines),
+        _ if lines.len() > MAX_TOKENS => Err("holds more than four lines; remove the old tokens"),
+        _ if lines.iter().any(is_prose) => {
+            Err("holds a comment or other text; put only one token on each line")
+        }
+        [.., before, last]
+            if text.ends_with(last) && last.len() < before.len() && last.len() <= RANDOM_BYTES =>
+        {
+            Err("seems half-written; if its last token is complete, add a line break after it")
+        }
+        _ => Ok(lines),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn line_ends_and_blank_lines_change_no_token(
+            written in proptest::collection::vec("[a-f0-9]{40}", 1..=MAX_TOKENS),
+            between in "( ?\r?\n){1,3}\u{feff}?",
+            end in "(\r?\n){0,2}",
+        ) {
+            let text = written.join(between.as_str()) + end.as_str();
+            prop_assert_eq!(parse(&text).unwrap(), written);
+        }
+    }
+
+    #[test]
+    fn comments_and_fragments_become_no_tokens() {
+        for text in
+            ["\r\n", "#old\nabc\n", "abc\nthe new one\n", "abc\nd", "a\nb\nc\nd\ne\n", "a\0"]
+        {
+            assert!(parse(text).is_err(), "{text:?}");
+        }
+        assert_eq!(parse("# any one line"), Ok(vec!["# any one line"]));
+    }
+
+    #[test]
+    fn a_lower_tier_sends_the_last_token_but_no_password() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let new = "b".repeat(RANDOM_BYTES);
+        std::fs::write(&file, format!("a{new}\n{new}\n")).unwrap();
+        assert_eq!(newest(file.path()).unwrap().expose(), new);
+        std::fs::write(&file, format!("user\n{new}\n")).unwrap();
+        assert_eq!(newest(file.path()), None);
+    }
+}
