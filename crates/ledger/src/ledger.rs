@@ -245,6 +245,11 @@ impl Ledger {
         commands::is_touched(&self.catalog, purge)
     }
 
+    /// The items from which these purges would take a file, in order.
+    pub fn items_purged_by(&self, purges: impl IntoIterator<Item = Purge>) -> Vec<ItemId> {
+        commands::purged_items(&self.catalog, purges).collect()
+    }
+
     /// The revocations that another copy has missed.
     pub fn revocations_unknown_to(&self, copy: &Position) -> impl Iterator<Item = &Revocation> {
         self.content().revocations.unknown_to(copy)

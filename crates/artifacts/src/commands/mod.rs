@@ -7,7 +7,7 @@
 //! | `keep.rs` | `POST /api/keeps`, and the commit of each command that adds files |
 //! | `records.rs` | the records of stored versions, and `POST /api/choices` |
 //! | `chores.rs` | the changes that a node makes by itself |
-//! | `purge.rs` | purges |
+//! | `purge.rs`, `kept_names.rs` | purges, and the kept artifacts that they take |
 //! | `remove.rs` | `rm` |
 //! | `export.rs`, `locked.rs` | `export`, by names and by lock files |
 //! | `verify.rs`, `verify_report.rs` | `verify` |
@@ -16,6 +16,7 @@ mod chores;
 mod export;
 mod import;
 mod keep;
+mod kept_names;
 mod locked;
 mod names;
 mod purge;
@@ -26,6 +27,7 @@ mod verify_report;
 
 pub use export::{ExportRequest, PreparedExport};
 pub use import::ImportRequest;
+pub use kept_names::KeptNames;
 pub use names::no_match_text;
 pub use remove::ArtifactRemoval;
 pub use verify::{Verification, VerifyProgress};

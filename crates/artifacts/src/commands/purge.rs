@@ -6,6 +6,7 @@ use straightway_ledger::{self as ledger, Action, Change, Command};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::may_cover_responses;
 
+use super::kept_names::KeptNames;
 use crate::error::KeepError;
 use crate::ledger::{Requester, ledger_purge};
 use crate::service::Artifacts;
@@ -20,8 +21,8 @@ impl Artifacts {
         self: &Arc<Self>,
         what: Purge,
         requester: &Requester,
-    ) -> Result<Purged, KeepError> {
-        self.purge_forms(&what, self.forms_of(what.clone()), requester).await
+    ) -> Result<(Purged, KeptNames), KeepError> {
+        self.purge_naming_kept(&what, self.forms_of(what.clone()), requester).await
     }
 
     /// As [`Self::purge`], without the other forms of a key.
@@ -29,24 +30,51 @@ impl Artifacts {
         self: &Arc<Self>,
         what: Purge,
         requester: &Requester,
-    ) -> Result<Purged, KeepError> {
-        self.purge_forms(&what, vec![what.clone()], requester).await
+    ) -> Result<(Purged, KeptNames), KeepError> {
+        self.purge_naming_kept(&what, vec![what.clone()], requester).await
+    }
+
+    /// The kept artifacts that [`Self::purge`] would take now. Changes nothing.
+    ///
+    /// # Errors
+    /// This member may lack changes of its cluster's ledger.
+    pub async fn preview_purge(&self, what: Purge) -> Result<KeptNames, KeepError> {
+        self.keeps.ledger.has_switched().await?;
+        let tagged_keys = self.tagged_keys(&what).await;
+        let forms = self.forms_of(what);
+        Ok(KeptNames::of_purge(&self.keeps.ledger.copy.read(), &forms, &tagged_keys))
+    }
+
+    /// For a purge by tag, the keys of the kept responses that have it.
+    async fn tagged_keys(&self, what: &Purge) -> Vec<String> {
+        match what {
+            Purge::Tag(tag) if self.keeps.ledger.copy.protects_any() => {
+                self.keeps.tagged(tag).await
+            }
+            _ => Vec::new(),
+        }
+    }
+
+    async fn purge_naming_kept(
+        self: &Arc<Self>,
+        what: &Purge,
+        forms: Vec<Purge>,
+        requester: &Requester,
+    ) -> Result<(Purged, KeptNames), KeepError> {
+        let tagged_keys = self.tagged_keys(what).await;
+        let kept = KeptNames::of_purge(&self.keeps.ledger.copy.read(), &forms, &tagged_keys);
+        Ok((self.purge_forms(what, forms, tagged_keys, requester).await?, kept))
     }
 
     async fn purge_forms(
         self: &Arc<Self>,
         what: &Purge,
         forms: Vec<Purge>,
+        tagged_keys: Vec<String>,
         requester: &Requester,
     ) -> Result<Purged, KeepError> {
         let ledger = &self.keeps.ledger;
         let purges: Vec<_> = forms.iter().filter_map(ledger_purge).collect();
-        let mut tagged_keys = Vec::new();
-        if let Purge::Tag(tag) = what
-            && ledger.copy.protects_any()
-        {
-            tagged_keys = self.keeps.tagged(tag).await;
-        }
         if self.keeps.cluster().is_none() {
             return self.purge_alone(forms, purges, tagged_keys, requester).await;
         }

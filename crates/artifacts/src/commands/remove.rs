@@ -10,6 +10,7 @@ use straightway_ledger::{
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::clock::now_ms;
 
+use super::kept_names::KeptNames;
 use super::names::no_match_text;
 use crate::error::KeepError;
 use crate::inventory::{MissingMember, RemovalPlan};
@@ -35,6 +36,9 @@ pub struct ArtifactRemoval {
     /// Whether parts may stay under their commits or digests, because only a member that is away knows that they belong to the version.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub may_leave_parts: bool,
+    /// The versions that were kept.
+    #[serde(flatten)]
+    pub kept: KeptNames,
 }
 
 impl Artifacts {
@@ -80,6 +84,7 @@ impl Artifacts {
         } else {
             Removal { as_of, ..removal_of(&ledger.copy.read(), name, &plan) }
         };
+        let kept = KeptNames::of_removal(&ledger.copy.read(), &removal);
         // A keep whose files have never arrived still claims their space.
         let removed = if has_found {
             removed_names(&plan)
@@ -117,7 +122,20 @@ impl Artifacts {
             self.purge_unused(&removal.discards).await?;
         }
         ledger.copy.unnamed_blobs.add(unnamed_blobs);
-        Ok(ArtifactRemoval { removed, purged, missing_members, is_leased, may_leave_parts })
+        Ok(ArtifactRemoval { removed, purged, missing_members, is_leased, may_leave_parts, kept })
+    }
+
+    /// The kept artifacts that [`Self::remove`] would take now. Changes nothing.
+    ///
+    /// # Errors
+    /// The cache cannot be listed, or this member may lack changes of its cluster's ledger.
+    pub async fn preview_removal(&self, name: &ArtifactName) -> Result<KeptNames, KeepError> {
+        self.keeps.ledger.has_switched().await?;
+        let selected = name.clone();
+        let (plan, _) =
+            self.with_inventory(move |inventory| inventory.plan_removal(&selected, false)).await?;
+        let ledger = self.keeps.ledger.copy.read();
+        Ok(KeptNames::of_removal(&ledger, &removal_of(&ledger, name, &plan)))
     }
 
     /// Has `members` remove the responses of which only they know.

@@ -4,7 +4,7 @@ mod merge;
 mod purge;
 mod remove;
 
-pub(crate) use purge::is_touched;
+pub(crate) use purge::{is_touched, purged_items};
 
 use crate::catalog::Catalog;
 use crate::change::Command;

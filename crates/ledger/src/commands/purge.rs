@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::catalog::{Catalog, Scope};
 use crate::index::User;
-use crate::names::Text;
+use crate::names::{ItemId, Text};
 use crate::state::{ChangeId, Discard, File, Purge, Revocation, stems_of};
 
 /// Most revocations that are remembered for the caches that have missed them.
@@ -15,13 +15,34 @@ pub(crate) fn is_touched(catalog: &Catalog, purge: &Purge) -> bool {
         || catalog.indexes().tags_by_key.near(purge).next().is_some()
 }
 
+/// The items from which [`purge`] would take a file.
+pub(crate) fn purged_items(
+    catalog: &Catalog,
+    purges: impl IntoIterator<Item = Purge>,
+) -> impl Iterator<Item = ItemId> {
+    let mut by_user = BTreeMap::new();
+    for purge in purges {
+        assign(catalog, &purge, &mut by_user);
+    }
+    by_user.into_iter().filter_map(move |(user, purges)| {
+        let User::Item(id) = user else { return None };
+        let loses_file = catalog.item(&id)?.all_files().any(|file| purges.covers(file));
+        loses_file.then(|| ItemId::clone(&id))
+    })
+}
+
+/// Adds a purge to the set of each item and lease that it may change.
+fn assign(catalog: &Catalog, purge: &Purge, by_user: &mut BTreeMap<User, PurgeSet>) {
+    for user in users(catalog, purge).collect::<BTreeSet<_>>() {
+        by_user.entry(user).or_default().insert(purge);
+    }
+}
+
 pub(super) fn purge(catalog: &mut Catalog, purges: impl IntoIterator<Item = Purge>) {
     let mut by_user = BTreeMap::<User, PurgeSet>::new();
     let mut tags = BTreeSet::new();
     for purge in purges {
-        for user in users(catalog, &purge).collect::<BTreeSet<_>>() {
-            by_user.entry(user).or_default().insert(&purge);
-        }
+        assign(catalog, &purge, &mut by_user);
         tags.extend(catalog.indexes().tags_by_key.near(&purge).cloned());
         if let Purge::Tag(tag) = &purge {
             catalog.state.leases.values_mut().for_each(|lease| lease.note_purged_tag(tag));

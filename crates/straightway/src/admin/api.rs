@@ -43,7 +43,8 @@ straightway admin listener
 /api/artifacts        stored models, images and packages: GET ?name=, ?search=, ?limit=, ?files=true; DELETE ?name=
 /api/du               what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
 /api/mirrors          the mirrors, with the setting that a client needs: ?host=
-/api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale
+/api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale;
+                      dry_run: true only names the kept artifacts that would be taken
 /api/import           POST a bundle: ?host=, ?route=, ?keep=, and ?blobs=true to make no names
 /api/export           POST a JSON object with names: the answer is a bundle of these artifacts
 /api/verify           POST a JSON object with names: checks and mends their replicas; the answer is lines of JSON

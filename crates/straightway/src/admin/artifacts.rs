@@ -1,12 +1,13 @@
 //! `/api/artifacts`: the stored versions of models, images and packages.
 //!
-//! `GET ?name=&search=&limit=&files=` lists them. `DELETE ?name=&beginning=&soft=` removes them.
+//! `GET ?name=&search=&limit=&files=` lists them. `DELETE ?name=&beginning=&soft=&dry_run=` removes them.
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use http::{HeaderMap, Method, Request, Response};
 use hyper::body::Incoming;
 use straightway_artifacts::Requester;
+use straightway_artifacts::commands::KeptNames;
 use straightway_artifacts::inventory::Artifact;
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::usage::{
@@ -20,6 +21,7 @@ use crate::artifacts::row::{ArtifactList, ArtifactRow};
 use crate::auth::Act;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
+use crate::http::purge::preview_document;
 use crate::objects::MissingMember;
 use crate::state::NodeState;
 
@@ -109,15 +111,22 @@ async fn delete(
 ) -> Result<Response<Answer>, Problem> {
     authorize(node, headers, Act::Purge)?;
     let (mut typed, mut is_beginning, mut soft) = (String::new(), false, false);
+    let mut is_dry_run = false;
     for parameter in parameters(query) {
         match parameter? {
             ("name", value) => typed = value,
             (name @ "beginning", value) => is_beginning = switch(name, &value)?,
             (name @ "soft", value) => soft = switch(name, &value)?,
-            (name, _) => return Err(unknown(name, "name, beginning and soft")),
+            (name @ "dry_run", value) => is_dry_run = switch(name, &value)?,
+            (name, _) => return Err(unknown(name, "name, beginning, soft and dry_run")),
         }
     }
     let name = node.artifacts.required_name(&typed, is_beginning)?;
+    if is_dry_run {
+        let kept =
+            if soft { KeptNames::default() } else { node.artifacts.preview_removal(&name).await? };
+        return json(&preview_document(&kept));
+    }
     tracing::info!(%name, is_beginning, soft, "purge");
     json(&node.artifacts.remove(&name, soft, requester).await?)
 }

@@ -2,13 +2,14 @@
 //! find the purged objects, even after a crash.
 //!
 //! If counting takes too long, the answer also has `complete: false`, and N is the count so far. With `"soft": true`, responses of
-//! origins only become stale.
+//! origins only become stale. `kept` names the kept artifacts that are taken, and `"dry_run": true` asks only for them.
 use std::sync::Arc;
 
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use straightway_artifacts::Requester;
+use straightway_artifacts::commands::KeptNames;
 use straightway_cache::Purge;
 use straightway_proxy::redacted;
 
@@ -16,7 +17,7 @@ use super::messages::{Answer, json as answer_json, read_json};
 use crate::auth::Act;
 use crate::http::authorize::authorize;
 use crate::http::problem::Problem;
-use crate::http::purge::{purge, purge_softly};
+use crate::http::purge::{preview, preview_document, purge, purge_softly};
 use crate::state::NodeState;
 
 #[derive(Debug, Deserialize)]
@@ -29,6 +30,8 @@ struct Wanted {
     all: bool,
     #[serde(default)]
     soft: bool,
+    #[serde(default)]
+    dry_run: bool,
 }
 
 /// Answers POST.
@@ -40,6 +43,7 @@ pub(super) async fn answer(
     authorize(node, request.headers(), Act::Purge)?;
     let wanted: Wanted = read_json(request).await?;
     let soft = wanted.soft;
+    let is_dry_run = wanted.dry_run;
     let what = match wanted {
         Wanted { key: Some(key), prefix: None, tag: None, all: false, .. } => Purge::Key(key),
         Wanted { key: None, prefix: Some(prefix), tag: None, all: false, .. } => {
@@ -52,6 +56,10 @@ pub(super) async fn answer(
             return Err(Problem::new(StatusCode::BAD_REQUEST, detail));
         }
     };
+    if is_dry_run {
+        let kept = if soft { KeptNames::default() } else { preview(node, what).await? };
+        return answer_json(&preview_document(&kept));
+    }
     match &what {
         Purge::Key(key) => tracing::info!(key = &*redacted(key), soft, "purge"),
         Purge::Prefix(prefix) => tracing::info!(prefix = &*redacted(prefix), soft, "purge"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::{HeaderMap, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::{Value, json};
-use straightway_artifacts::commands::{ArtifactRemoval, no_match_text};
+use straightway_artifacts::commands::{ArtifactRemoval, KeptNames, no_match_text};
 use straightway_artifacts::inventory::MissingReason;
 use straightway_mirrors::{ArtifactName, NameError};
 
@@ -15,6 +15,7 @@ use super::global::Global;
 use super::missing::Missing;
 use super::names::fetch_json;
 use super::output::{harmless, print_error, print_json, print_line, print_table};
+use super::question::MAX_ANSWER_BYTES;
 use crate::admin::artifacts::MAX_LIMIT;
 use crate::artifacts::filter::{MirrorPlaces, NameFilter};
 use crate::artifacts::row::{ArtifactList, ArtifactRow, FileRow, KeptState};
@@ -254,6 +255,17 @@ pub(super) async fn remove(
         );
     }
     Ok(Some(removal))
+}
+
+/// The kept artifacts that [`remove`] would take. An older node refuses the parameter, and removes nothing.
+pub(super) async fn preview_removal(
+    admin: &Client,
+    name: &ArtifactName,
+) -> Result<KeptNames, Failure> {
+    let path = format!("{}&beginning={}&dry_run=true", target(name), name.is_beginning);
+    let reply =
+        admin.expect_success(Method::DELETE, ENDPOINT, &path, HeaderMap::new(), None).await?;
+    Ok(serde_json::from_str(&reply.text(MAX_ANSWER_BYTES).await)?)
 }
 
 fn target(name: &ArtifactName) -> String {

@@ -28,6 +28,7 @@ mod own_keys;
 mod probe;
 mod purge;
 mod put;
+mod question;
 mod reload;
 mod routes;
 mod serve;

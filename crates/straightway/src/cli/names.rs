@@ -3,11 +3,13 @@
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
+use straightway_artifacts::commands::KeptNames;
 
 use super::failure::Failure;
 use super::global::Global;
+use super::question::MAX_ANSWER_BYTES;
 use crate::client::{Client, ClientError, authority_of};
-use crate::http::command::COMMAND;
+use crate::http::command::{COMMAND, PREVIEW};
 use crate::objects::names::is_url;
 
 /// The answer of `/api/resolve`.
@@ -45,23 +47,47 @@ impl<'a> Remover<'a> {
         Self { client, kind, is_safe: false }
     }
 
-    /// Says whether there may have been an object that meets the conditions in `headers`.
+    /// The kept artifacts that [`Self::remove`] would take. An older node names none, and no node removes anything for `OPTIONS`.
+    pub(super) async fn preview(&mut self, name: &str) -> Result<KeptNames, Failure> {
+        let path = Client::key_path(name);
+        if !self.is_safe {
+            self.probe(name, &path).await?;
+        }
+        let mut headers = HeaderMap::new();
+        headers.insert(COMMAND, HeaderValue::from_static(PREVIEW));
+        match self.client.expect_success(Method::OPTIONS, name, &path, headers, None).await {
+            Ok(reply) if self.is_safe && reply.status == StatusCode::OK => {
+                Ok(serde_json::from_str(&reply.text(MAX_ANSWER_BYTES).await)?)
+            }
+            // The removal says itself why it is refused.
+            Err(ClientError::Refused { status, .. }) if !is_temporary(status) => {
+                Ok(KeptNames::default())
+            }
+            Err(error) => Err(error.into()),
+            Ok(_) => Ok(KeptNames::default()),
+        }
+    }
+
+    /// Returns the kept artifacts that it has taken. `None`: there was no object that meets the conditions in `headers`.
     pub(super) async fn remove(
         &mut self,
         name: &str,
         mut headers: HeaderMap,
-    ) -> Result<bool, Failure> {
+    ) -> Result<Option<KeptNames>, Failure> {
         let path = Client::key_path(name);
         if !self.is_safe {
             self.probe(name, &path).await?;
         }
         headers.insert(COMMAND, HeaderValue::from_static(self.kind));
         match self.client.expect_success(Method::DELETE, name, &path, headers, None).await {
-            Ok(_) => Ok(true),
+            Ok(reply) => {
+                let answer = reply.text(MAX_ANSWER_BYTES).await;
+                Ok(Some(serde_json::from_str(&answer).unwrap_or_default()))
+            }
             Err(ClientError::Refused {
                 status: StatusCode::NOT_FOUND | StatusCode::PRECONDITION_FAILED,
                 ..
-            }) => Ok(false),
+            }) => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -75,9 +101,7 @@ impl<'a> Remover<'a> {
         let why = if reply.cache_status().is_some() {
             "an older node would delete this on the origin; use purge --key, or upgrade the node"
                 .to_owned()
-        } else if status == StatusCode::TOO_MANY_REQUESTS
-            || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
-        {
+        } else if is_temporary(status) {
             format!("the node answers {status}; try again")
         } else {
             self.is_safe = reply.headers.contains_key(COMMAND);
@@ -85,6 +109,11 @@ impl<'a> Remover<'a> {
         };
         Err(Failure::Error(format!("{name:?} is not removed: {why}").into()))
     }
+}
+
+fn is_temporary(status: StatusCode) -> bool {
+    status == StatusCode::TOO_MANY_REQUESTS
+        || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
 }
 
 /// The key as it was typed, and the one that it stands for behind a route.

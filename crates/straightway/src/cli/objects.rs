@@ -9,6 +9,7 @@ use http::HeaderMap;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use straightway_artifacts::commands::KeptNames;
 
 use super::artifacts::{self, has_kind, name_in, nothing_matches};
 use super::failure::Failure;
@@ -17,6 +18,7 @@ use super::listeners;
 use super::missing::Missing;
 use super::names::{self, Remover, fetch_json};
 use super::output::{Bar, harmless, print_json, print_line, print_table};
+use super::question;
 use super::typed_path::typed_path;
 use crate::client::{Client, download_to_file, download_to_writer};
 use crate::clock::now_ms;
@@ -183,6 +185,9 @@ pub(super) struct Rm {
     /// Keys to remove from the cache; behind a route also paths or URLs, or names such as huggingface:ORG/MODEL
     #[arg(required = true)]
     keys: Vec<String>,
+    /// Do not ask on a terminal before a file of a kept artifact is removed
+    #[arg(long, short)]
+    yes: bool,
     /// File with the node's bearer token
     #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
@@ -193,6 +198,14 @@ impl Rm {
         let client = listeners::data(global, self.token_file.as_ref())?;
         self.keys.iter().map(String::as_str).try_for_each(names::refuse_redacted)?;
         let mut remover = Remover::new(&client, NAME);
+        if !self.yes && question::can_ask() {
+            let mut kept = KeptNames::default();
+            // A name says by itself which artifact goes.
+            for key in self.keys.iter().filter(|key| !has_kind(key)) {
+                kept.merge(remover.preview(key).await?);
+            }
+            question::confirm_taking(&kept)?;
+        }
         let mut missing = false;
         for key in &self.keys {
             if has_kind(key)
@@ -200,12 +213,20 @@ impl Rm {
                 && let Some(filter) = name_in(&admin, key, false).await?
             {
                 missing |= !artifacts::remove_and_say(global, &admin, &filter.name).await?;
-            } else if !remover.remove(key, HeaderMap::new()).await? {
+                continue;
+            }
+            let Some(kept) = remover.remove(key, HeaderMap::new()).await? else {
                 missing = true;
                 eprintln!("error: {}: no such object", harmless(key));
-            } else if global.json {
-                print_json(&json!({ "key": key, "removed": true }))?;
+                continue;
+            };
+            if global.json {
+                let mut answer = json!(kept);
+                answer["key"] = key.as_str().into();
+                answer["removed"] = true.into();
+                print_json(&answer)?;
             } else if !global.quiet {
+                question::report_taken(&kept);
                 print_line(&format!("{}: removed", harmless(key)))?;
             }
         }

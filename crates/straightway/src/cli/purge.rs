@@ -4,19 +4,21 @@ use std::path::PathBuf;
 use bytes::Bytes;
 use clap::Args;
 use http::header::CONTENT_TYPE;
-use http::{HeaderMap, HeaderValue, Method};
+use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use http_body_util::{BodyExt, Full};
 use serde_json::{Value, json};
+use straightway_artifacts::commands::KeptNames;
+use straightway_mirrors::ArtifactName;
 
 use super::artifacts::{self, name_in, nothing_matches};
 use super::failure::Failure;
 use super::global::Global;
 use super::missing::Missing;
 use super::output::{print_json, print_line};
+use super::question::{self, MAX_ANSWER_BYTES};
 use super::typed_path::typed_path;
 use super::{listeners, names};
-use crate::artifacts::filter::NameFilter;
-use crate::client::Client;
+use crate::client::{Client, ClientError};
 use crate::http::purge::OWN_OBJECTS_STAY;
 
 /// Arguments of `purge`.
@@ -27,6 +29,9 @@ pub(super) struct Purge {
     /// Only mark responses of origins stale: they are revalidated, and can still be served while the origin fails
     #[arg(long)]
     soft: bool,
+    /// Do not ask on a terminal before kept artifacts are purged
+    #[arg(long, short)]
+    yes: bool,
     /// File with the node's bearer token
     #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
     token_file: Option<PathBuf>,
@@ -58,14 +63,10 @@ impl Purge {
         let What { name, key, prefix, tag, all: _ } = self.what;
         let key = key.or(name);
         let typed = key.clone().or(prefix.clone()).unwrap_or_default();
-        let mut by_name = 0;
         let filter = name_in(&client, &typed, prefix.is_some()).await?;
+        let name = filter.as_ref().map(|filter| &filter.name);
         let wanted: Vec<Value> = match (key, prefix, tag) {
-            _ if let Some(NameFilter { name, .. }) = &filter => {
-                by_name =
-                    artifacts::remove(&client, name, self.soft).await?.map_or(0, |own| own.purged);
-                Vec::new()
-            }
+            _ if name.is_some() => Vec::new(),
             (Some(key), ..) => {
                 let keys = names::keys(global, &client, &key).await?;
                 keys.iter().map(|key| json!({ "key": key })).collect()
@@ -77,7 +78,19 @@ impl Purge {
             (.., Some(tag)) => vec![json!({ "tag": tag })],
             _ => vec![json!({ "all": true })],
         };
-        let (mut purged, mut is_complete, mut missing) = (by_name as u64, true, Missing::default());
+        if !self.soft && !self.yes && question::can_ask() {
+            ask(preview(&client, name, &wanted).await)?;
+        }
+        let mut purged = 0;
+        let mut kept = KeptNames::default();
+        if let Some(name) = name
+            && let Some(removal) = artifacts::remove(&client, name, self.soft).await?
+        {
+            purged = removal.purged as u64;
+            kept = removal.kept;
+        }
+        let mut is_complete = true;
+        let mut missing = Missing::default();
         let mut has_own_objects = true;
         for mut one in wanted {
             // Older nodes refuse this field, whatever its value.
@@ -89,9 +102,11 @@ impl Purge {
             purged += answer["purged"].as_u64().unwrap_or(0);
             is_complete &= answer["complete"].as_bool().unwrap_or(true);
             missing.add(answer.get_mut("missing_members").map(Value::take).unwrap_or_default());
+            kept.merge(serde_json::from_value(answer)?);
         }
         if global.json {
-            let mut answer = json!({ "purged": purged });
+            let mut answer = json!(kept);
+            answer["purged"] = purged.into();
             if !is_complete {
                 answer["complete"] = false.into();
             }
@@ -104,6 +119,7 @@ impl Purge {
             }
             print_json(&answer)?;
         } else if !global.quiet {
+            question::report_taken(&kept);
             missing.warn("counted, although the purge holds there too");
             let more = if is_complete { "" } else { " or more" };
             let plural = if purged == 1 && is_complete { "" } else { "s" };
@@ -116,10 +132,41 @@ impl Purge {
             })?;
         }
         if purged == 0 && is_complete {
-            nothing_matches(global, &typed, filter.as_ref().map(|filter| &filter.name))?;
+            nothing_matches(global, &typed, name)?;
         }
         Ok(())
     }
+}
+
+/// The kept artifacts that the purge of a name, or else the purges in `wanted`, would take.
+async fn preview(
+    client: &Client,
+    name: Option<&ArtifactName>,
+    wanted: &[Value],
+) -> Result<KeptNames, Failure> {
+    if let Some(name) = name {
+        return artifacts::preview_removal(client, name).await;
+    }
+    let mut kept = KeptNames::default();
+    for mut one in wanted.iter().cloned() {
+        // In the body, because older nodes refuse an unknown field, but would ignore a query and purge.
+        one["dry_run"] = true.into();
+        kept.merge(serde_json::from_value(send(client, &one).await?)?);
+    }
+    Ok(kept)
+}
+
+/// Asks the user, unless the preview shows that no kept artifact would be taken.
+fn ask(preview: Result<KeptNames, Failure>) -> Result<(), Failure> {
+    if let Err(Failure::Error(error)) = &preview
+        && let Some(ClientError::Refused { status: StatusCode::BAD_REQUEST, .. }) =
+            error.downcast_ref::<ClientError>()
+    {
+        return question::confirm(
+            "This older node cannot tell whether that removes kept artifacts. Continue?",
+        );
+    }
+    question::confirm_taking(&preview?)
 }
 
 /// Sends one purge to the admin listener, and returns the answer.
@@ -136,5 +183,5 @@ async fn send(client: &Client, wanted: &Value) -> Result<Value, Failure> {
             Some(body.boxed_unsync()),
         )
         .await?;
-    Ok(serde_json::from_str(&reply.text(64 * 1024).await)?)
+    Ok(serde_json::from_str(&reply.text(MAX_ANSWER_BYTES).await)?)
 }

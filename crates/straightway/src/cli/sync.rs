@@ -142,7 +142,7 @@ impl Sync {
                 let etag =
                     object["etag"].as_str().and_then(|etag| HeaderValue::try_from(etag).ok());
                 let headers = etag.map(|etag| (header::IF_MATCH, etag)).into_iter().collect();
-                if !remover.remove(key, headers).await? {
+                if remover.remove(key, headers).await?.is_none() {
                     continue;
                 }
             }

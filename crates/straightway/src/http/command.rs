@@ -26,6 +26,8 @@ pub(crate) const COMMAND: &str = "straightway-command";
 pub(crate) const NAME: &str = "name";
 /// The key is that of one of the node's own objects.
 pub(crate) const OWN: &str = "own";
+/// With `OPTIONS`, asks which kept artifacts a `DELETE` with [`NAME`] would take. Any answer but 200 names none.
+pub(crate) const PREVIEW: &str = "preview";
 /// In the answer to `OPTIONS`, where a plain `PUT` of the path would go: [`TO_CACHE`] or [`TO_ORIGIN`]. A node that sends this field
 /// answers 409 to a `PUT` or `HEAD` with [`OWN`] whose path a route takes.
 pub(crate) const PUT_GOES: &str = "straightway-put";
@@ -52,13 +54,15 @@ pub(super) async fn answer(
     origins: &Arc<Proxy>,
     parts: &Parts,
 ) -> Result<Option<Response<Body>>, Problem> {
+    let is_preview = parts.method == Method::OPTIONS
+        && parts.headers.get(COMMAND).is_some_and(|kind| kind == PREVIEW);
     match parts.method {
         Method::OPTIONS if parts.headers.get(QUESTION.0).is_some_and(|kind| kind == QUESTION.1) => {
             return Ok(Some(
                 explain(exchange, origins, parts).await.unwrap_or_else(|| known(TO_CACHE)),
             ));
         }
-        Method::OPTIONS => {
+        Method::OPTIONS if !is_preview => {
             if let Some(response) = warming::answer(exchange, origins, parts).await? {
                 return Ok(Some(response));
             }
@@ -78,12 +82,12 @@ pub(super) async fn answer(
                 None => Ok(None),
             };
         }
-        Method::GET | Method::HEAD | Method::DELETE => {}
+        Method::GET | Method::HEAD | Method::DELETE | Method::OPTIONS => {}
         _ => return Ok(None),
     }
     let (node, headers, path) = (exchange.node(), &parts.headers, parts.uri.path());
-    let is_delete = parts.method == Method::DELETE;
-    let is_typed = headers.get(COMMAND).is_some_and(|kind| kind == NAME);
+    let is_delete = is_preview || parts.method == Method::DELETE;
+    let is_typed = is_preview || headers.get(COMMAND).is_some_and(|kind| kind == NAME);
     let name = percent_decode_str(path.strip_prefix('/').unwrap_or(path)).decode_utf8_lossy();
     let host = proxied::host_of(&parts.uri, headers);
     let routes = origins.routes.load_full();
@@ -94,7 +98,7 @@ pub(super) async fn answer(
         let target: Uri = found.target.parse().map_err(|_| Problem::not_found())?;
         let route = routes.choose(&found.host, target.path()).ok().flatten();
         authorize_purge(node, headers, route.ok_or_else(Problem::not_found)?, &target)?;
-        return remove(exchange, headers, found.spelled_key).await.map(Some);
+        return remove(exchange, headers, found.spelled_key, is_preview).await.map(Some);
     }
     // Such as a mirror's blob, or a response of a former route.
     let may_be_key = is_typed && is_url(&name);
@@ -108,7 +112,7 @@ pub(super) async fn answer(
         let is_lost = may_be_key && !is_own;
         return if is_lost { Err(Problem::new(StatusCode::NOT_FOUND, detail)) } else { Ok(None) };
     }
-    if !is_own {
+    if !is_own || is_preview {
         authorize(node, headers, Act::Write(path))?;
     } else if may_be_key {
         match delete::answer(exchange, parts.clone()).await {
@@ -120,7 +124,7 @@ pub(super) async fn answer(
     }
     // No path says who may remove such a response.
     if may_be_key && authorize(node, headers, Act::Purge).is_ok() {
-        return remove(exchange, headers, name.into_owned()).await.map(Some);
+        return remove(exchange, headers, name.into_owned(), is_preview).await.map(Some);
     }
     Err(Problem::not_found())
 }
@@ -157,13 +161,19 @@ async fn remove(
     exchange: &Exchange,
     headers: &HeaderMap,
     key: String,
+    is_preview: bool,
 ) -> Result<Response<Body>, Problem> {
     let node = exchange.node();
+    if is_preview {
+        let kept = purge::preview(node, Purge::Key(key)).await?;
+        return Ok(purge::response_with(&purge::preview_document(&kept)));
+    }
     let answer =
         purge::purge(node, Purge::Key(key), requester(node, headers, exchange.peer())).await?;
     // A member that does not answer may have had it.
     if answer["purged"] != 0 || answer["complete"] == false {
-        Ok(empty(StatusCode::NO_CONTENT))
+        let has_kept = answer.get("kept").is_some();
+        Ok(if has_kept { purge::response_with(&answer) } else { empty(StatusCode::NO_CONTENT) })
     } else {
         Err(Problem::not_found())
     }

@@ -8,6 +8,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Response, StatusCode};
 use serde_json::json;
 use straightway_artifacts::Requester;
+use straightway_artifacts::commands::KeptNames;
 use straightway_cache::{MAX_KEY_BYTES, Purge};
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -52,9 +53,31 @@ pub(super) async fn answer_key(
     } else {
         purge(node, what, requester(node, headers, exchange.peer())).await?
     };
+    Ok(response_with(&document))
+}
+
+/// 200 with the answer to a purge.
+pub(super) fn response_with(document: &serde_json::Value) -> Response<Body> {
     let mut response = Response::new(Body::from(Bytes::from(document.to_string())));
     response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Ok(response)
+    response
+}
+
+/// The kept artifacts that [`purge`] would take. Changes nothing.
+pub(crate) async fn preview(node: &NodeState, what: Purge) -> Result<KeptNames, Problem> {
+    let meant = meant_by(&what);
+    let kept = node.artifacts.preview_purge(what).await?;
+    match meant {
+        Some(meant) if kept.is_empty() => Ok(node.artifacts.preview_purge(meant).await?),
+        _ => Ok(kept),
+    }
+}
+
+/// The answer to a dry run.
+pub(crate) fn preview_document(kept: &KeptNames) -> serde_json::Value {
+    let mut document = json!(kept);
+    document["dry_run"] = true.into();
+    document
 }
 
 /// Purges on this node, or on all members of its cluster, and returns the answer for the client. If the key has no object, the
@@ -65,7 +88,8 @@ pub(crate) async fn purge(
     requester: Requester,
 ) -> Result<serde_json::Value, Problem> {
     if node.cluster().is_none() || node.proxied().is_none() {
-        return Ok(document(&purge_as_meant(node, what, &requester).await?));
+        let (count, kept) = purge_as_meant(node, what, &requester).await?;
+        return Ok(document(&count, &kept));
     }
     // The members do not count the responses that they remove, and could not tell copies apart. So the count comes first, and the purge
     // is a task, which neither a long count nor a client that leaves can hold back.
@@ -73,32 +97,39 @@ pub(crate) async fn purge(
     let (for_task, covered) = (node.clone(), what.clone());
     let purging = tokio::spawn(async move {
         let cuts_count = timeout(MAX_DELAY, counted).await.is_err();
-        let count = purge_as_meant(&for_task, what, &requester).await?;
-        Ok::<_, Problem>(Count { is_partial: count.is_partial || cuts_count, ..count })
+        let (count, kept) = purge_as_meant(&for_task, what, &requester).await?;
+        Ok::<_, Problem>((Count { is_partial: count.is_partial || cuts_count, ..count }, kept))
     });
     let mut count = node.objects.count_responses(&covered).await;
     drop(counting);
-    let own = purging.await.map_err(|_| Problem::busy("the purge broke off; repeat it"))??;
-    count.found += own.found;
-    count.is_partial |= own.is_partial;
-    Ok(document(&count))
+    let (uploads, kept) =
+        purging.await.map_err(|_| Problem::busy("the purge broke off; repeat it"))??;
+    count.found += uploads.found;
+    count.is_partial |= uploads.is_partial;
+    Ok(document(&count, &kept))
 }
 
 async fn purge_as_meant(
     node: &NodeState,
     what: Purge,
     requester: &Requester,
-) -> Result<Count, Problem> {
-    let meant = match &what {
+) -> Result<(Count, KeptNames), Problem> {
+    let meant = meant_by(&what);
+    let (mut purged, mut kept) = node.artifacts.purge(what, requester).await?;
+    if let Some(meant) = meant.filter(|_| purged.objects == 0 && purged.complete) {
+        let (resolved, also_kept) = node.artifacts.purge_exactly(meant, requester).await?;
+        purged = resolved;
+        kept.merge(also_kept);
+    }
+    Ok((Count { found: purged.objects, is_partial: !purged.complete, ..Count::default() }, kept))
+}
+
+fn meant_by(what: &Purge) -> Option<Purge> {
+    match what {
         Purge::Key(key) => key::resolved(key).map(Purge::Key),
         Purge::Prefix(prefix) => key::resolved_prefix(prefix).map(Purge::Prefix),
         _ => None,
-    };
-    let mut purged = node.artifacts.purge(what, requester).await?;
-    if let Some(meant) = meant.filter(|_| purged.objects == 0 && purged.complete) {
-        purged = node.artifacts.purge_exactly(meant, requester).await?;
     }
-    Ok(Count { found: purged.objects, is_partial: !purged.complete, ..Count::default() })
 }
 
 /// As [`purge`], but only makes responses of origins stale.
@@ -117,7 +148,7 @@ pub(crate) async fn purge_softly(
         Some(_) => node.objects.count_responses(&what).await,
         None => Count::default(),
     };
-    let mut document = document(&count);
+    let mut document = document(&count, &KeptNames::default());
     document["soft"] = true.into();
     document["has_own_objects"] = node.objects.may_have_own().await.into();
     document["note"] = OWN_OBJECTS_STAY.into();
@@ -134,8 +165,9 @@ fn is_soft(headers: &HeaderMap) -> Result<bool, Problem> {
     })
 }
 
-fn document(count: &Count) -> serde_json::Value {
-    let mut document = json!({ "purged": count.found });
+fn document(count: &Count, kept: &KeptNames) -> serde_json::Value {
+    let mut document = json!(kept);
+    document["purged"] = count.found.into();
     if count.is_partial {
         document["complete"] = false.into();
     }

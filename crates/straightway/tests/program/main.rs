@@ -47,6 +47,7 @@ mod routes;
 mod samples;
 mod settings;
 mod several_disks;
+mod slips;
 #[path = "../support/mod.rs"]
 mod support;
 mod tokens;

@@ -1,0 +1,89 @@
+//! [`KeptNames`]: the kept artifacts that a purge or a removal takes. It does no I/O.
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use straightway_cache::Purge;
+use straightway_ledger::{self as ledger, HoldSelector, ItemId, Ledger, Removal};
+
+use crate::ledger::ledger_purge;
+
+/// Most names in an answer.
+const MAX_NAMES: usize = 100;
+
+/// The kept artifacts that lose a file or a hold. Without any, it has no fields in JSON.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeptNames {
+    /// The first names.
+    #[serde(rename = "kept", skip_serializing_if = "BTreeSet::is_empty")]
+    pub names: BTreeSet<String>,
+    /// The number of all.
+    #[serde(rename = "kept_total", skip_serializing_if = "is_default")]
+    pub total: usize,
+}
+
+impl KeptNames {
+    pub(super) fn of_purge(state: &Ledger, forms: &[Purge], tagged_keys: &[String]) -> Self {
+        let tagged = tagged_keys.iter().map(|key| ledger::Purge::Key(key.as_str().into()));
+        let items = state.items_purged_by(forms.iter().filter_map(ledger_purge).chain(tagged));
+        Self::of_items(state, items.iter())
+    }
+
+    pub(super) fn of_removal(state: &Ledger, removal: &Removal) -> Self {
+        let versions =
+            removal.repositories.iter().flat_map(|name| state.versions(name)).map(|(id, _)| id);
+        let released = removal.holds.iter().map(|selector| match selector {
+            HoldSelector::Item(id) | HoldSelector::One(id, _) => id,
+        });
+        Self::of_items(state, removal.items.iter().chain(versions).chain(released))
+    }
+
+    fn of_items<'a>(state: &Ledger, items: impl Iterator<Item = &'a ItemId>) -> Self {
+        let holds = items.filter_map(|id| state.item(id)?.holds().next());
+        Self::of_names(holds.map(|hold| hold.name.to_string()).collect())
+    }
+
+    fn of_names(names: BTreeSet<String>) -> Self {
+        let total = names.len();
+        Self { names: names.into_iter().take(MAX_NAMES).collect(), total }
+    }
+
+    /// Whether no kept artifact is taken.
+    pub fn is_empty(&self) -> bool {
+        self.total == 0
+    }
+
+    /// The number of artifacts whose names are left out.
+    pub fn unnamed(&self) -> usize {
+        self.total.saturating_sub(self.names.len())
+    }
+
+    /// Adds those of another purge. An unnamed artifact that both take counts twice.
+    pub fn merge(&mut self, other: Self) {
+        let unnamed = self.unnamed().saturating_add(other.unnamed());
+        self.names.extend(other.names);
+        *self = Self::of_names(std::mem::take(&mut self.names));
+        self.total = self.total.saturating_add(unnamed);
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn numbered(numbers: std::ops::Range<usize>) -> KeptNames {
+        KeptNames::of_names(numbers.map(|number| format!("{number:03}")).collect())
+    }
+
+    #[test]
+    fn the_names_are_bounded_and_all_are_counted() {
+        let mut kept = numbered(0..60);
+        kept.merge(numbered(50..300));
+        assert_eq!((kept.names.len(), kept.total), (MAX_NAMES, 300));
+        assert_eq!(serde_json::json!(numbered(0..0)).to_string(), "{}");
+    }
+}

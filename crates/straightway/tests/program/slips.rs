@@ -1,0 +1,119 @@
+//! A slip on the command line destroys no kept artifact, and gets advice.
+use std::io::Write as _;
+use std::process::{Command, Stdio};
+
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::behind_routes::run;
+use crate::origins::Origin;
+use crate::process::Node;
+
+const QUESTION: &str = "[y/N]";
+
+/// A node that keeps one model.
+struct Site {
+    node: Node,
+    /// The model's name with its commit.
+    version: String,
+    _origin: Origin,
+    _dir: TempDir,
+}
+
+impl Site {
+    fn start() -> Self {
+        let origin = Origin::start();
+        let dir = tempfile::tempdir().unwrap();
+        let mirror = format!("huggingface={}", origin.url());
+        let flags = ["--size", "64MiB", "--mirror", &mirror, "--offline"];
+        let node = Node::start(&dir.path().join("cache"), &flags);
+        let model = dir.path().join("model");
+        std::fs::create_dir(&model).unwrap();
+        for file in ["a.txt", "b.txt", "c.txt", "d.txt"] {
+            std::fs::write(model.join(file), file).unwrap();
+        }
+        let model = model.to_str().unwrap();
+        let imported =
+            run(&node, &["import", model, "--as", "huggingface:org/m", "--keep", "forever"]);
+        assert!(imported.status.success(), "{imported:?}");
+        let rows = json(&node, &["ls", "huggingface:"]);
+        let version = rows[0]["versioned_name"].as_str().unwrap().to_owned();
+        Self { node, version, _origin: origin, _dir: dir }
+    }
+
+    fn path(&self, file: &str) -> String {
+        format!("/huggingface/org/m/resolve/{}/{file}", self.version.split_once('@').unwrap().1)
+    }
+
+    /// Runs a command on a pseudo-terminal, and returns all that it shows.
+    #[track_caller]
+    fn on_terminal(&self, words: &str, reply: &str, code: i32) -> String {
+        let Node { data, admin, .. } = &self.node;
+        let line = format!("exec \"$PROGRAM\" --url {data} --admin-url {admin} {words}");
+        let mut command = Command::new("script");
+        command.args(["-q", "-e", "-c", &line, "/dev/null"]);
+        command.env("SHELL", "/bin/sh").env("PROGRAM", env!("CARGO_BIN_EXE_straightway"));
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+        child.stdin.take().unwrap().write_all(reply.as_bytes()).unwrap();
+        let output = child.wait_with_output().unwrap();
+        let shown = String::from_utf8(output.stdout).unwrap();
+        assert_eq!(output.status.code(), Some(code), "{words}: {shown}");
+        shown
+    }
+}
+
+fn json(node: &Node, words: &[&str]) -> Value {
+    serde_json::from_slice(&run(node, &[words, &["--json"]].concat()).stdout).unwrap()
+}
+
+fn has_script() -> bool {
+    let version = Command::new("script").arg("--version").output();
+    let is_there = version.is_ok_and(|output| output.status.success());
+    if !is_there {
+        println!("SKIP no `script` to make a terminal with");
+    }
+    is_there
+}
+
+#[test]
+fn a_terminal_is_asked_before_kept_artifacts_are_taken() {
+    if !has_script() {
+        return;
+    }
+    let site = Site::start();
+    let file = site.path("a.txt");
+    for (words, reply) in [
+        ("purge --all", "\n"),
+        ("purge --prefix /huggingface/org/", "n\n"),
+        ("purge --prefix huggingface:", "yesterday\n"),
+        ("purge huggingface:org/m --quiet", "\n"),
+        (format!("purge {file}").as_str(), "\n"),
+        (format!("rm {file}").as_str(), "\n"),
+    ] {
+        let shown = site.on_terminal(words, reply, 1);
+        assert!(shown.contains(QUESTION) && shown.contains(&site.version), "{words}: {shown}");
+    }
+    let rows = json(&site.node, &["ls", "huggingface:"]);
+    assert!(rows[0]["complete"] == true && rows[0]["kept"] == true, "{rows}");
+    let agreed = format!("purge --yes {file}");
+    for words in ["purge --prefix /huggingface/other/", "purge --soft --all", agreed.as_str()] {
+        assert!(!site.on_terminal(words, "", 0).contains(QUESTION), "{words}");
+    }
+    assert!(site.on_terminal("purge --all", "y\n", 0).contains(QUESTION));
+    assert!(run(&site.node, &["ls"]).stdout.is_empty());
+}
+
+#[test]
+fn a_script_is_not_asked_and_gets_the_names_of_kept_artifacts() {
+    let site = Site::start();
+    let purged = run(&site.node, &["purge", &site.path("a.txt")]);
+    assert_eq!(String::from_utf8_lossy(&purged.stdout), "1 object purged\n");
+    assert!(String::from_utf8_lossy(&purged.stderr).contains(&site.version), "{purged:?}");
+    for (command, target) in
+        [("rm", site.path("b.txt")), ("purge", site.path("c.txt")), ("purge", site.version.clone())]
+    {
+        let answer = json(&site.node, &[command, &target]);
+        assert!(answer["kept"][0] == site.version && answer["kept_total"] == 1, "{answer}");
+    }
+    assert_eq!(json(&site.node, &["purge", "--all"]).get("kept"), None);
+}
