@@ -1,4 +1,5 @@
 //! [`WarmSummary`]: the result of a warming.
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -25,6 +26,9 @@ pub struct WarmSummary {
     pub(super) kept: Option<Vec<KeepSummary>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) released: Option<Vec<KeepSummary>>,
+    /// The names among `released` that another owner still holds.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) still_kept: BTreeSet<String>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -46,8 +50,12 @@ impl WarmSummary {
             let time = keep.kept_until_ms.map(|ms| format!("until {}", fmt_http_date(end(ms))));
             format!("{} is kept {}", shown(&keep.name), time.as_deref().unwrap_or("forever"))
         });
-        let released = self.released.iter().flatten();
-        kept.chain(released.map(|keep| format!("{} is released", shown(&keep.name))))
+        let released = self.released.iter().flatten().map(|keep| {
+            let stays = self.still_kept.contains(&keep.name);
+            let result = if stays { "has one hold less, and stays kept" } else { "is released" };
+            format!("{} {result}", shown(&keep.name))
+        });
+        kept.chain(released)
     }
 }
 
@@ -60,10 +68,14 @@ impl FileCount {
 
 impl fmt::Display for WarmSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.released.as_deref() {
-            Some([_]) => f.write_str("1 keep released")?,
-            Some(keeps) => write!(f, "{} keeps released", keeps.len())?,
+        let has_ended = |keep: &&KeepSummary| !self.still_kept.contains(&keep.name);
+        match self.released.as_ref().map(|keeps| keeps.iter().filter(has_ended).count()) {
+            Some(1) => f.write_str("1 keep released")?,
+            Some(count) => write!(f, "{count} keeps released")?,
             None => write!(f, "{} fetched, {} already there", self.fetched, self.present)?,
+        }
+        if !self.still_kept.is_empty() {
+            write!(f, ", {} still held by another owner", self.still_kept.len())?;
         }
         if self.not_stored.files > 0 {
             write!(f, ", {} not stored", self.not_stored)?;

@@ -60,6 +60,7 @@ pub struct Warming<'a> {
     rooms: CacheRooms,
     kept: Option<Vec<KeepSummary>>,
     released: Option<Vec<KeepSummary>>,
+    still_kept: Vec<String>,
 }
 
 struct TargetState {
@@ -112,6 +113,7 @@ impl<'a> Warming<'a> {
             rooms: CacheRooms::default(),
             kept: None,
             released: None,
+            still_kept: Vec::new(),
         }
     }
 
@@ -188,6 +190,7 @@ impl<'a> Warming<'a> {
         let has_failed = |at: &usize| self.targets[*at].has_failed.load(Relaxed);
         let failed = (0..self.targets.len()).filter(|at| has_failed(at) && !counted.contains(at));
         summary.failed = failed.count() as u64;
+        summary.still_kept.extend(self.still_kept.iter().cloned());
         WarmSummary { kept: self.kept.clone(), released: self.released.clone(), ..summary }
     }
 

@@ -199,6 +199,7 @@ impl Warming<'_> {
         for at in unknown {
             self.fail(&[at], &not_kept(&self.targets[at].target, &left), true);
         }
+        self.still_kept = still_kept.iter().map(|keep| keep.name.clone()).collect();
         self.released = Some(released);
         Ok(())
     }
