@@ -80,6 +80,7 @@ impl ArtifactReader {
     ) -> Result<(), TransferError> {
         let (site, mut record) = self.begin(stored)?;
         record.tags.extend(stored.fallback_for.iter().cloned());
+        record.locks.clone_from(&stored.locks);
         record.add_aliases(stored.aliases.iter().cloned());
         let records = match record.kind.shape() {
             ArtifactShape::Model | ArtifactShape::Package => {

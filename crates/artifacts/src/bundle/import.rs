@@ -3,21 +3,18 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use data_encoding::HEXLOWER;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue, StatusCode};
 use parking_lot::Mutex;
 use serde::Serialize;
-use sha2::{Digest as _, Sha256};
 use straightway_mirrors::bundle::{
     BundleBlob, BundleContents, BundleError, BundleReader, BundleStep, EntryName, ImportMode,
     ReusedBlob,
 };
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordedFile};
 use straightway_mirrors::{Algorithm, Preset};
-use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::{
     BodyHasher, BundleOperator, HolderCall, MirrorSite, ResponseForm, ResponseHolders,
     TransferError, TransferStream, file_fields,
@@ -26,7 +23,10 @@ use straightway_proxy::{Proxy, ProxyRequest};
 use tokio::task::spawn_blocking;
 
 use super::destination::{Destination, place};
-use super::reuse::{ReuseSource, find_sources, lack_of, site_for};
+use super::reuse::{
+    ReuseSource, SitedRecord, find_sources, image_name, lack_of, needed_sources, site_for,
+};
+use super::update::skip_removed;
 use crate::keep::Keeps;
 
 /// Names that are stored at a time, and responses that are checked at a time.
@@ -47,6 +47,8 @@ pub struct ImportReport {
     pub reused_files: usize,
     /// Their bytes.
     pub reused_bytes: u64,
+    /// For an update: the old versions that it only lists, and that the node does not have.
+    pub skipped: BTreeSet<String>,
 }
 
 /// One artifact of an [`ImportReport`].
@@ -75,9 +77,6 @@ pub struct ImportedArtifact {
     pub mirror: Option<String>,
 }
 
-/// An artifact and its mirror.
-pub(crate) type SitedRecord = (Arc<MirrorSite>, ArtifactRecord);
-
 struct Import {
     holders: ResponseHolders,
     keeps: Arc<Keeps>,
@@ -92,6 +91,9 @@ struct Import {
 /// A bundle whose artifacts are known, and whose files are yet to be stored.
 pub(crate) struct OpenBundle<'a> {
     pub(crate) artifacts: Vec<SitedRecord>,
+    /// As [`BundleContents::digest`].
+    pub(crate) digest: String,
+    skipped: BTreeSet<String>,
     import: Import,
     mode: ImportMode,
     input: BundleInput<'a>,
@@ -122,8 +124,9 @@ impl<'a> OpenBundle<'a> {
     ) -> Result<Self, TransferError> {
         let mut input = BundleInput { stream, held: Bytes::new() };
         let (mut reader, step) = input.advance(BundleReader::new(mode)).await?;
-        let BundleContents { artifacts, documents, reused, .. } =
-            reader.take_contents().ok_or(BundleError::Cut)?;
+        let contents = reader.take_contents().ok_or(BundleError::Cut)?;
+        let digest = contents.digest();
+        let BundleContents { artifacts, documents, reused, .. } = contents;
         let mut import = Import {
             holders: proxy.holders(),
             keeps: keeps.clone(),
@@ -132,13 +135,20 @@ impl<'a> OpenBundle<'a> {
             is_for_one_route: operator.route.is_some() && mode == ImportMode::Artifacts,
             bodies: BTreeMap::new(),
         };
-        let artifacts = with_sites(proxy, operator, artifacts)?;
+        let mut artifacts = with_sites(proxy, operator, artifacts)?;
         import.note_known_keys(&artifacts, mode).await;
         let sources =
             Box::pin(find_sources((proxy, &import.holders), operator, &artifacts, &reused)).await?;
-        let reused = reused.into_iter().zip(sources).collect();
+        let skipped = if reused.is_empty() || mode == ImportMode::Blobs {
+            BTreeSet::new()
+        } else {
+            skip_removed(&keeps.ledger.copy.read(), &digest, &mut artifacts, &reused, &sources)
+        };
+        let reused = needed_sources(&artifacts, reused, sources)?;
         Ok(Self {
             artifacts,
+            digest,
+            skipped,
             import,
             mode,
             input,
@@ -146,19 +156,6 @@ impl<'a> OpenBundle<'a> {
             documents: documents.into_iter().collect(),
             reused,
         })
-    }
-
-    /// The same for each export of the same versions with the same files.
-    pub(crate) fn digest(&self) -> String {
-        let names = self.artifacts.iter().map(|(_, record)| record.name());
-        let texts: BTreeSet<_> =
-            names.chain(self.reused.iter().map(|(reused, _)| reused.blob.hex.clone())).collect();
-        HEXLOWER.encode(
-            &texts
-                .iter()
-                .fold(Sha256::new(), |hasher, text| hasher.chain_update(text).chain_update([0]))
-                .finalize()[..16],
-        )
     }
 
     /// Returns once the files are stored and would survive a crash of the process.
@@ -187,6 +184,7 @@ impl<'a> OpenBundle<'a> {
             bytes,
             reused_files: reused.len(),
             reused_bytes: reused.iter().map(|(reused, _)| reused.blob.len).sum(),
+            skipped: std::mem::take(&mut self.skipped),
         };
         import.confirm(&destinations).await?;
         if *mode == ImportMode::Artifacts {
@@ -194,12 +192,7 @@ impl<'a> OpenBundle<'a> {
             import.confirm(&destinations).await?;
             for (site, record) in artifacts {
                 report.artifacts.push(ImportedArtifact::of(record));
-                // Other tools name the registry too, or leave out `library/`.
-                let first =
-                    record.files.first().filter(|_| record.kind.shape() == ArtifactShape::Image);
-                if let Some(known) = first.and_then(|file| {
-                    KeepablePath::below(site.route(), &record.path_of(file))?.repository()
-                }) {
+                if let Some(known) = image_name(site, record) {
                     record.repository = known;
                 }
             }

@@ -4,6 +4,7 @@ mod destination;
 mod export;
 mod import;
 mod reuse;
+mod update;
 
 pub(crate) use describe::ArtifactReader;
 pub use export::BundleExport;

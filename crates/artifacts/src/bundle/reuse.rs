@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use straightway_mirrors::Digest;
 use straightway_mirrors::bundle::{EarlierFile, ReusedBlob};
-use straightway_mirrors::record::{ArtifactRecord, RecordKind};
+use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordKind};
 use straightway_proxy::Proxy;
+use straightway_proxy::keep::KeepablePath;
 use straightway_proxy::transfer::{
     BundleOperator, HolderCall, MirrorSite, ResponseForm, ResponseHolders, TransferError,
     TransferStream, WantedFile,
@@ -14,6 +15,9 @@ use straightway_proxy::transfer::{
 /// Most artifacts that a refusal names.
 const MAX_NAMED: usize = 20;
 
+/// An artifact and its mirror.
+pub(crate) type SitedRecord = (Arc<MirrorSite>, ArtifactRecord);
+
 /// A place that may have the bytes of a [`ReusedBlob`].
 pub(super) struct ReuseSource {
     site: Arc<MirrorSite>,
@@ -21,6 +25,9 @@ pub(super) struct ReuseSource {
     digest: Digest,
     len: u64,
 }
+
+/// By the digits of their blobs.
+pub(super) type ReuseSources = BTreeMap<String, ReuseSource>;
 
 /// The mirror at the path that it had at the other site, or else the first of its kind.
 pub(super) fn site_for(
@@ -33,13 +40,19 @@ pub(super) fn site_for(
     proxy.site(operator, kind, path.or(usual))
 }
 
-/// Finds a stored file for each blob, in their order, or fails with the names of the missing artifacts.
+/// The name by which a mirror knows an image. Other tools name the registry too, or leave out `library/`.
+pub(super) fn image_name(site: &MirrorSite, record: &ArtifactRecord) -> Option<String> {
+    let file = record.files.first().filter(|_| record.kind.shape() == ArtifactShape::Image)?;
+    KeepablePath::below(site.route(), &record.path_of(file))?.repository()
+}
+
+/// Finds a stored file for each blob that has one.
 pub(super) async fn find_sources(
     (proxy, holders): (&Proxy, &ResponseHolders),
     operator: &BundleOperator,
-    artifacts: &[(Arc<MirrorSite>, ArtifactRecord)],
+    artifacts: &[SitedRecord],
     reused: &[ReusedBlob],
-) -> Result<Vec<ReuseSource>, TransferError> {
+) -> Result<ReuseSources, TransferError> {
     // The update's own places come first, so that it can be imported again after the earlier versions were removed.
     let mut places: BTreeMap<_, _> =
         reused.iter().map(|file| (&file.blob.hex, Vec::new())).collect();
@@ -52,9 +65,8 @@ pub(super) async fn find_sources(
             }
         }
     }
-    let mut sources = Vec::new();
-    let mut missing = Vec::<&EarlierFile>::new();
-    'blobs: for ReusedBlob { blob, files } in reused {
+    let mut sources = ReuseSources::new();
+    for ReusedBlob { blob, files } in reused {
         let mut candidates = places.remove(&blob.hex).unwrap_or_default();
         candidates.extend(files.iter().filter_map(|file| {
             let site = Arc::new(site_for(proxy, operator, file.kind, file.mirror.as_deref()).ok()?);
@@ -68,13 +80,34 @@ pub(super) async fn find_sources(
         for source in candidates {
             tokio::task::coop::consume_budget().await;
             if source.is_stored(holders).await? {
-                sources.push(source);
-                continue 'blobs;
+                sources.insert(blob.hex.clone(), source);
+                break;
             }
         }
-        missing.extend(files);
     }
-    if missing.is_empty() { Ok(sources) } else { Err(lack_of(missing)) }
+    Ok(sources)
+}
+
+/// The blobs that these artifacts need, each with its source. Fails with the names of the earlier artifacts that are missing.
+pub(super) fn needed_sources(
+    artifacts: &[SitedRecord],
+    reused: Vec<ReusedBlob>,
+    mut sources: ReuseSources,
+) -> Result<Vec<(ReusedBlob, ReuseSource)>, TransferError> {
+    if artifacts.is_empty() {
+        return Err(lack_of(reused.iter().flat_map(|reused| &reused.files)));
+    }
+    let files = artifacts.iter().flat_map(|(_, record)| &record.files);
+    let needed: BTreeSet<_> = files.filter_map(|file| file.blob.as_ref()).collect();
+    let mut found = Vec::new();
+    let mut missing = Vec::new();
+    for reused in reused.into_iter().filter(|reused| needed.contains(&reused.blob.hex)) {
+        match sources.remove(&reused.blob.hex) {
+            Some(source) => found.push((reused, source)),
+            None => missing.extend(reused.files),
+        }
+    }
+    if missing.is_empty() { Ok(found) } else { Err(lack_of(&missing)) }
 }
 
 /// The refusal of an update for which these files are missing.

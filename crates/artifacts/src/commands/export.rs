@@ -1,7 +1,8 @@
 //! Chooses the stored artifacts that an export takes.
+mod kept;
 mod needed;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -21,13 +22,18 @@ use crate::service::Artifacts;
 
 /// Most files of an export, as in a bundle.
 const MAX_FILES: usize = 200_000;
+const KEEP_ADVICE: &str = "warm or import with --keep first, or export names without --kept";
 
 /// The body of `POST /api/export`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ExportRequest {
     /// Whole names, or their beginnings.
+    #[serde(default)]
     pub names: Vec<String>,
+    /// Whether only kept versions and files are exported, and all of them if none is named. It is not sent if false, because earlier nodes refuse the field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub kept: bool,
     /// The packages of lock files.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub locked: Vec<LockedPackage>,
@@ -64,6 +70,7 @@ struct ExportChoice {
     sources: Vec<Artifact>,
     left_out: Vec<String>,
     missing_members: BTreeSet<u64>,
+    warnings: Vec<String>,
 }
 
 impl Artifacts {
@@ -77,32 +84,68 @@ impl Artifacts {
         operator: &BundleOperator,
         request: ExportRequest,
     ) -> Result<PreparedExport, KeepError> {
+        if request.kept && !self.keeps.ledger.await_changes().await {
+            self.keeps.ledger.require_current().await?;
+        }
         let mut choice = choose(self, &request).await?;
         let reader = ArtifactReader::new(proxy, operator);
-        let warnings = Box::pin(needed::follow(self, &reader, &request, &mut choice)).await?;
-        let ExportChoice { sources, left_out, missing_members } = choice;
+        let needs = Box::pin(needed::follow(self, &reader, &request, &mut choice)).await?;
+        let ExportChoice { mut sources, left_out, missing_members, warnings } = choice;
+        kept::add_locks(&self.keeps.ledger.copy.read(), &mut sources);
+        let since = without_locks(request.since, &request.locked);
         let sources = self.with_aliases(sources).await;
-        let bundle = bundle::prepare(proxy, operator, sources, request.since).await?;
+        let bundle = bundle::prepare(proxy, operator, sources, since).await?;
         let gaps = locked::verify(&request.locked, &left_out, bundle.records())?;
-        let warnings = [warnings, gaps].concat();
+        let warnings = [warnings, needs, gaps].concat();
         Ok(PreparedExport { bundle, left_out, missing_members, warnings })
     }
 }
 
+/// An import needs all packages of a lock that the earlier bundles did not have. A lock that the request names counts as such a one.
+fn without_locks(since: BTreeSet<EarlierFile>, locked: &[LockedPackage]) -> BTreeSet<EarlierFile> {
+    let named: BTreeSet<_> = locked.iter().map(|package| &package.lock).collect();
+    let files = since.into_iter().map(|mut file| {
+        file.locks.retain(|lock| !named.contains(lock));
+        file
+    });
+    files.collect()
+}
+
 /// The artifacts of a request.
 async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<ExportChoice, KeepError> {
-    if request.names.is_empty() && request.locked.is_empty() {
-        return Err(KeepError::Invalid("names is empty; give at least one".to_owned()));
+    let is_for_all = request.names.is_empty() && request.locked.is_empty();
+    if is_for_all && !request.kept {
+        return Err(KeepError::Invalid(
+            "names is empty; give at least one, or set kept".to_owned(),
+        ));
     }
     let mut choice = ExportChoice::default();
     let mut first_refusal = None;
+    let mut names = Vec::new();
     for typed in &request.names {
-        let name = artifacts.required_name(typed, true)?;
+        names.push((typed.clone(), artifacts.required_name(typed, true)?));
+    }
+    if is_for_all {
+        let ledger = artifacts.keeps.ledger.copy.read();
+        choice.warnings.extend(kept::unexportable_warning(&ledger));
+        // Also the kinds without a route, whose keeps must not be left out silently.
+        let kinds =
+            RecordKind::ALL.iter().filter_map(|kind| straightway_mirrors::named(kind.name()));
+        names.extend(kinds.map(ArtifactName::all).map(|name| (name.to_string(), name)));
+    }
+    for (typed, name) in names {
         let kind = RecordKind::of(name.kind.about().name).ok_or_else(|| {
             let detail = "only huggingface:, docker:, ollama:, pypi: and npm: can be exported";
             KeepError::Invalid(detail.to_owned())
         })?;
-        let (found, missing) = artifacts.select(typed, Artifact::is_default).await?;
+        let (found, missing) = if request.kept {
+            choose_kept(artifacts, request, (&typed, &name), &mut choice).await?
+        } else {
+            artifacts.select(&typed, Artifact::is_default).await?
+        };
+        if request.kept && found.is_empty() {
+            continue;
+        }
         let has_nothing = !found.iter().any(can_travel);
         let is_doubtful = has_nothing || !request.partial && !found.iter().all(is_vouched_for);
         if let Some(member) = missing.first().filter(|_| is_doubtful) {
@@ -136,7 +179,37 @@ async fn choose(artifacts: &Artifacts, request: &ExportRequest) -> Result<Export
         check_size(&choice.sources)?;
     }
     choose_locked(artifacts, request, &mut choice).await?;
-    first_refusal.filter(|_| choice.sources.is_empty()).map_or(Ok(choice), Err)
+    if choice.sources.is_empty() {
+        return Err(first_refusal.unwrap_or_else(|| {
+            KeepError::NotFound(format!("there is no kept artifact to export; {KEEP_ADVICE}"))
+        }));
+    }
+    Ok(choice)
+}
+
+/// The kept versions of a name, as it was typed and read. Only a whole kind may have none.
+async fn choose_kept(
+    artifacts: &Artifacts,
+    request: &ExportRequest,
+    (typed, name): (&str, &ArtifactName),
+    choice: &mut ExportChoice,
+) -> Result<(Vec<Artifact>, Vec<MissingMember>), KeepError> {
+    let (selection, missing) = kept::select(artifacts, typed, name).await?;
+    if let Some(absent) = selection.absent.first().filter(|_| !request.partial) {
+        return Err(KeepError::Conflict(format!(
+            "{absent} is kept, but no mirror has its files; restore its route, warm or import it, or export the others with --partial"
+        )));
+    }
+    if selection.found.is_empty() && selection.absent.is_empty() && !request.names.is_empty() {
+        let text = format!("nothing that is kept matches {name}");
+        if !typed.ends_with(':') {
+            return Err(KeepError::NotFound(format!("{text}; {KEEP_ADVICE}")));
+        }
+        choice.warnings.push(text);
+    }
+    choice.left_out.extend(selection.absent);
+    choice.warnings.extend(selection.warnings);
+    Ok((selection.found, missing))
 }
 
 fn check_size(sources: &[Artifact]) -> Result<(), KeepError> {
@@ -161,13 +234,16 @@ async fn choose_locked(
         }
         let kind = kind.name();
         if request.locked.iter().any(|package| package.name.kind.about().name == kind) {
-            let (found, missing) =
-                artifacts.find(&artifacts.required_name(&format!("{kind}:"), true)?).await?;
+            let all = artifacts.required_name(&format!("{kind}:"), true)?;
+            let (mut found, missing) = artifacts.find(&all).await?;
+            if request.kept {
+                found = kept::among(&artifacts.keeps.ledger.copy.read(), &all, &found).found;
+            }
             missing_members.extend(missing);
             stored.extend(found);
         }
     }
-    let (mut found, lacking) = locked::select(&request.locked, &stored);
+    let (found, lacking) = locked::select(&request.locked, &stored);
     let is_doubtful = !lacking.is_empty() || !found.iter().all(is_vouched_for);
     if let Some(member) = missing_members.first().filter(|_| is_doubtful && !request.partial) {
         return Err(unanswered(member, false));
@@ -177,11 +253,15 @@ async fn choose_locked(
     let key = |artifact: &Artifact| {
         (artifact.route.name().to_string(), artifact.versioned_name().to_string())
     };
-    let named: BTreeSet<_> = choice.sources.iter().map(key).collect();
-    found.retain(|artifact| !named.contains(&key(artifact)));
-    choice.sources.extend(found);
+    let named: BTreeMap<_, usize> = choice.sources.iter().map(key).zip(0..).collect();
+    for artifact in found {
+        match named.get(&key(&artifact)) {
+            Some(at) => choice.sources[*at].locks.extend(artifact.locks),
+            None => choice.sources.push(artifact),
+        }
+    }
     if !lacking.is_empty() && (!request.partial || choice.sources.is_empty()) {
-        return Err(locked::refusal(&lacking));
+        return Err(locked::refusal(&lacking, request.kept));
     }
     choice.left_out.extend(lacking.iter().map(|(package, _)| package.name.to_string()));
     Ok(())
@@ -219,5 +299,7 @@ fn refusal(artifact: &Artifact, kind: RecordKind) -> KeepError {
     let name = artifact.versioned_name();
     let fetch =
         if artifact.route.settings.offline || artifact.is_own_model() { "import" } else { "warm" };
-    KeepError::Conflict(format!("{name} lacks {lacks}; {fetch} it{or}"))
+    let is_kept = artifact.files.iter().any(|file| file.is_kept);
+    let hint = if is_kept { "" } else { ". It is not kept, so --kept leaves it out" };
+    KeepError::Conflict(format!("{name} lacks {lacks}; {fetch} it{or}{hint}"))
 }

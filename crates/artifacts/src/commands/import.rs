@@ -1,11 +1,15 @@
 //! `import`: leases the files of a bundle, stores them, and commits its versions, tags and holds together.
 use std::collections::{BTreeSet, HashSet};
 
-use straightway_ledger::{File, LeasePhase, MirrorId, NewHold, Owner, RepositoryId};
+use straightway_ledger::{
+    Addition, File, HoldEnd, Item, ItemId, LeasePhase, Ledger, MirrorId, NewHold, Owner,
+    RepositoryId,
+};
 use straightway_mirrors::HubRequest;
 use straightway_mirrors::bundle::ImportMode;
 use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, RecordReason};
 use straightway_proxy::Proxy;
+use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::{BundleOperator, TransferStream};
 
 use super::records::{Additions, paths_of, spelled};
@@ -46,6 +50,9 @@ impl Artifacts {
         stream: TransferStream<'_>,
     ) -> Result<(ImportReport, KeepList), KeepError> {
         self.keeps.notice_absences().await;
+        if request.mode == ImportMode::Artifacts {
+            self.keeps.ledger.require_current().await?;
+        }
         let mut bundle =
             Box::pin(OpenBundle::read(proxy, &self.keeps, request.operator, request.mode, stream))
                 .await?;
@@ -55,7 +62,6 @@ impl Artifacts {
                 KeepList::default(),
             ));
         }
-        self.keeps.ledger.require_current().await?;
         self.give_main_to_new_models(&mut bundle);
         let (mut lease, refusal) = self.lease_bundle(&wanted_paths(&bundle), request).await?;
         let keep = request.keep.filter(|_| refusal.is_none());
@@ -103,7 +109,7 @@ impl Artifacts {
         mut bundle: OpenBundle<'_>,
         keep: Option<KeepTime>,
     ) -> Result<(ImportReport, KeepList), KeepError> {
-        let owner = Owner::Bundle(bundle.digest().into());
+        let owner = Owner::Bundle(bundle.digest.as_str().into());
         let storing = async {
             if keep.is_some() {
                 Box::pin(self.keeps.clear_leftovers(lease, IncompleteBodies::Drop)).await?;
@@ -122,7 +128,8 @@ impl Artifacts {
         let (report, resolved) = lease.during(storing).await?;
         let mut additions = Additions::default();
         let mut with_bodies = BTreeSet::new();
-        for ((site, record), paths) in bundle.artifacts.into_iter().zip(resolved) {
+        for ((site, mut record), paths) in bundle.artifacts.into_iter().zip(resolved) {
+            let locks = std::mem::take(&mut record.locks);
             let hold = keep.map(|time| hold_of(&record, owner.clone(), time));
             let addition = additions.add_record(
                 &self.keeps.ledger.copy.read(),
@@ -131,7 +138,11 @@ impl Artifacts {
                 RecordReason::Imported,
             );
             addition.files = paths.files.into_values().collect();
+            let of_locks = hold.as_ref().map(|hold| {
+                lock_holds(&self.keeps.ledger.copy.read(), &addition.item, hold, locks)
+            });
             addition.hold = hold;
+            additions.all.extend(of_locks.into_iter().flatten());
             with_bodies.extend(paths.with_bodies);
             tokio::task::consume_budget().await;
         }
@@ -164,6 +175,29 @@ fn wanted_paths(bundle: &OpenBundle<'_>) -> Vec<WantedPaths> {
             paths_of(site.route(), site.host(), record, |file| file.blob.is_some())
         })
         .collect()
+}
+
+/// A hold like that of the bundle for each lock that needs a package, unless that lock holds it for longer.
+fn lock_holds(
+    ledger: &Ledger,
+    id: &ItemId,
+    hold: &NewHold,
+    locks: BTreeSet<String>,
+) -> Vec<Addition> {
+    let end = hold.length_ms.map_or(HoldEnd::Never, |length_ms| HoldEnd::At {
+        time_ms: now_ms().saturating_add(length_ms),
+        length_ms,
+    });
+    let holds_longer = |owner: &Owner| {
+        let mut holds = ledger.item(id).into_iter().flat_map(Item::holds);
+        holds.any(|earlier| earlier.owner == *owner && earlier.end > end)
+    };
+    let owners = locks.into_iter().map(|lock| Owner::Lock(lock.into()));
+    let addition = |owner| Addition {
+        hold: Some(NewHold { owner, ..hold.clone() }),
+        ..Addition::to(id.clone())
+    };
+    owners.filter(|owner| !holds_longer(owner)).map(addition).collect()
 }
 
 /// It has the names that `warm --keep` would give it, so `warm --keep 0` releases it.

@@ -26,6 +26,7 @@ pub(super) fn select<'a>(
             .push((version, at));
     }
     let mut needed = BTreeMap::<usize, BTreeSet<usize>>::new();
+    let mut locks = BTreeMap::<usize, BTreeSet<String>>::new();
     let mut lacking = Vec::new();
     for package in packages {
         let found = by_name.get(&(package.name.kind.about().name, &package.name.repository));
@@ -37,6 +38,7 @@ pub(super) fn select<'a>(
                 match files_of(package, &stored[*at]) {
                     Ok(files) => {
                         needed.entry(*at).or_default().extend(files);
+                        locks.entry(*at).or_default().insert(package.lock.clone());
                         fault = None;
                     }
                     Err(why) => fault = fault.and(Some(why)),
@@ -51,16 +53,19 @@ pub(super) fn select<'a>(
     let narrowed = needed.into_iter().map(|(at, files)| {
         let mut artifact = stored[at].clone();
         artifact.files = files.into_iter().map(|file| stored[at].files[file].clone()).collect();
+        artifact.locks = locks.remove(&at).unwrap_or_default();
         artifact
     });
     (narrowed.collect(), lacking)
 }
 
-pub(super) fn refusal(lacking: &[(&LockedPackage, String)]) -> KeepError {
+pub(super) fn refusal(lacking: &[(&LockedPackage, String)], needs_keeps: bool) -> KeepError {
+    let (lacks, warm) =
+        if needs_keeps { ("lacks or does not keep", "warm --keep") } else { ("lacks", "warm") };
     let named =
         lacking.iter().take(MAX_NAMED).map(|(package, why)| format!("{} {why}", package.name));
     let detail = format!(
-        "the node lacks {} of the lock's packages: {}. Run warm with the same --file, --platform and --python, or export the others with --partial",
+        "the node {lacks} {} of the lock's packages: {}. Run {warm} with the same --file, --platform and --python, or export the others with --partial",
         lacking.len(),
         named.collect::<Vec<_>>().join(", "),
     );

@@ -1,4 +1,5 @@
 //! [`Artifact`]: one stored version of a model, an image or a package.
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
@@ -33,6 +34,8 @@ pub struct Artifact {
     pub(crate) records: Vec<ArtifactRecord>,
     /// The former names of a model. Only an export looks for them.
     pub(crate) aliases: Vec<String>,
+    /// The digests of the lock files that need a package. Only an export looks for them.
+    pub(crate) locks: BTreeSet<String>,
     /// The platforms of an image with several, as far as they were pulled.
     pub platforms: Vec<String>,
     /// Whether the list, the manifests or the index page are stored. Otherwise `files` has only those that the node has names for.
@@ -64,6 +67,8 @@ pub struct Attachment {
     pub tag: Option<String>,
     /// Whether all its layers are stored.
     pub is_complete: bool,
+    /// The digests of its configuration and layers.
+    pub(crate) files: Vec<String>,
 }
 
 /// A file of an artifact.

@@ -278,6 +278,7 @@ impl ImageKeys<'_> {
                         digest,
                         tag: attached.pointers.into_iter().next(),
                         is_complete,
+                        files: attached.files.iter().map(|file| file.name.clone()).collect(),
                     });
                     image.keys.extend(attached.keys);
                     if is_complete {

@@ -1,5 +1,5 @@
 //! [`StoredRepository`]: the keys of one model, image or package in all caches, and what they stand for.
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 use straightway_mirrors::record::{ArtifactRecord, StoredRecord};
@@ -61,6 +61,7 @@ impl StoredRepository {
             is_attached: false,
             records: Vec::new(),
             aliases: Vec::new(),
+            locks: BTreeSet::new(),
             is_listed: false,
             has_lost_lists: false,
             lacks_digest_url: false,

@@ -46,7 +46,7 @@ pub struct LockedPackage {
     #[serde(skip)]
     pub(crate) indexes: Vec<String>,
     /// The digest of the versions that its lock file pins, which owns their keeps.
-    #[serde(skip)]
+    #[serde(default)]
     pub(crate) lock: String,
 }
 

@@ -1,13 +1,14 @@
 //! Exports that must succeed. The oracle lets any export fail, because it may lack content.
 use std::collections::BTreeSet;
 
+use straightway_artifacts::commands::ExportRequest;
 use straightway_artifacts::warm::KeepTime;
 
 use crate::node::commands::Outcome;
-use crate::scenario::{Command, Setup, Target};
+use crate::scenario::{Command, HoldTime, Setup, Target};
 use crate::site::Site;
 use crate::world::catalog::Repository;
-use crate::{ONE_TEST, offline_site};
+use crate::{ONE_TEST, bundles, offline_site};
 
 #[test]
 fn an_image_to_which_only_its_tag_leads_is_exported() {
@@ -29,4 +30,43 @@ fn an_image_to_which_only_its_tag_leads_is_exported() {
     let outcome = site.finish(machine.spawn(|node| node.run(purge, None))).expect("an end");
     assert!(matches!(outcome, Outcome::Done(_)), "{outcome:?}");
     assert!(export() == whole, "the bundle has changed");
+}
+
+#[test]
+fn an_update_of_keeps_does_not_bring_back_a_version_that_a_cluster_has_removed() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let site = Site::start(offline_site(3)).expect("a cluster");
+    let [old, new] = [0, 1].map(|number| Repository::Own.version(number));
+    site.import(old);
+    site.import(new);
+    let export = |since| {
+        let request = ExportRequest { kept: true, since, ..ExportRequest::default() };
+        let exporting = site.machines[1].spawn(|node| async move { node.export_as(request).await });
+        site.finish(exporting).expect("an end")
+    };
+    let whole = export(BTreeSet::new()).expect("a bundle");
+    let update = export(whole.files).expect("an update").bytes;
+    site.succeeds(0, Command::Remove(old));
+    let command = Command::Update(new, Some(HoldTime::Forever));
+    let importing = site.machines[2].spawn(|node| node.run(command, Some(update)));
+    let outcome = site.finish(importing).expect("an end");
+    assert!(matches!(&outcome, Outcome::Done(kept) if kept.keys().eq([&new])), "{outcome:?}");
+    assert!(site.download(0, old).is_err());
+    assert_eq!(site.download(0, new), Ok(()));
+}
+
+#[test]
+fn an_export_of_keeps_names_a_lost_version() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let site = Site::start(offline_site(1)).expect("a node");
+    let lost = Repository::Own.version(0);
+    site.import(lost);
+    site.lose_keys(0, site.keys(0));
+    site.import(Repository::Image.version(0));
+    let request = ExportRequest { kept: true, ..ExportRequest::default() };
+    let exporting = site.machines[0].spawn(|node| async move { node.export_as(request).await });
+    let error = site.finish(exporting).expect("an end").expect_err("a refusal").to_string();
+    assert!(error.contains(lost.revision()), "{error}");
 }

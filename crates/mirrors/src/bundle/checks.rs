@@ -7,6 +7,10 @@ use crate::record::{ArtifactRecord, ArtifactShape, MAX_ALIASES, is_path, is_targ
 
 /// Most branches and tags of one version.
 pub(super) const MAX_TAGS: usize = 64;
+/// Most locks of one version.
+pub(super) const MAX_LOCKS: usize = 64;
+/// The length of the digest of a lock or a bundle.
+pub(super) const OWNER_DIGITS: usize = 32;
 
 pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
     let (rules, repository) = (record.kind.rules(), &*record.repository);
@@ -25,6 +29,13 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
         return Err(BundleError::Oversized(shown(&record.name()), "more than 64 tags"));
     }
     record.tags.iter().try_for_each(|tag| require(rules.is_tag(tag), "a tag", tag))?;
+    if record.locks.len() > MAX_LOCKS {
+        return Err(BundleError::Oversized(shown(&record.name()), "more than 64 locks"));
+    }
+    record
+        .locks
+        .iter()
+        .try_for_each(|lock| require(is_lock(lock), "the digest of a lock", lock))?;
     if record.aliases.len() > MAX_ALIASES {
         return Err(BundleError::Oversized(shown(&record.name()), "more than 16 aliases"));
     }
@@ -45,6 +56,10 @@ pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
             && rules.may_have(record, file);
         require(is_valid, "a file of its artifact", &file.name)
     })
+}
+
+pub(super) fn is_lock(text: &str) -> bool {
+    text.len() == OWNER_DIGITS && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 fn require(holds: bool, what: &'static str, text: &str) -> Result<(), BundleError> {

@@ -1,4 +1,6 @@
 //! [`EarlierFile`]: an update leaves out the files of earlier bundles, and says where their import has stored them.
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use super::blob::BundleBlob;
@@ -24,6 +26,12 @@ pub struct EarlierFile {
     pub path: String,
     /// The digest by which its service knows it.
     pub digest: String,
+    /// The [digest](super::BundleContents::digest) of its bundle, by which a node can tell whether it has imported that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bundle: Option<String>,
+    /// As [`ArtifactRecord::locks`].
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub locks: BTreeSet<String>,
 }
 
 /// A blob that an update needs but does not contain.
@@ -55,6 +63,8 @@ impl EarlierFile {
                 mirror: artifact.mirror.clone(),
                 path: artifact.path_of(file),
                 digest: file.digest.to_string(),
+                bundle: None,
+                locks: artifact.locks.clone(),
             })
         })
     }

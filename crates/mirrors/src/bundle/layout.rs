@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::archive::{END_OF_ARCHIVE, EntryName, MARKER, MAX_ENTRY_BYTES, padding};
 use super::blob::{BundleBlob, digest_text, has_digest, is_blob_digest};
-use super::checks::check;
+use super::checks::{OWNER_DIGITS, check};
 use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList, ReusedBlob};
 use super::error::{BundleError, shown};
 use super::images::{attach, full_name};
@@ -122,6 +122,24 @@ impl BundleContents {
             }
         }
         Ok(layout.finish(mode)?)
+    }
+
+    /// The same for each export of the same versions with the same files. It owns the holds of an import.
+    pub fn digest(&self) -> String {
+        let names = self.artifacts.iter().map(ArtifactRecord::name);
+        let texts: BTreeSet<_> =
+            names.chain(self.reused.iter().map(|reused| reused.blob.hex.clone())).collect();
+        let bytes: Vec<u8> = texts.iter().flat_map(|text| text.bytes().chain([0])).collect();
+        let mut digits = BundleBlob::of(&bytes).hex;
+        digits.truncate(OWNER_DIGITS);
+        digits
+    }
+
+    /// The files that an update to this bundle may leave out.
+    pub fn files(&self) -> impl Iterator<Item = EarlierFile> {
+        let digest = self.digest();
+        let files = self.artifacts.iter().flat_map(EarlierFile::all_of);
+        files.map(move |file| EarlierFile { bundle: Some(digest.clone()), ..file })
     }
 
     /// The archive up to its first blob.

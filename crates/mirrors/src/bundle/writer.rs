@@ -8,7 +8,7 @@ use oci_spec::image::{
 use serde::Serialize;
 
 use super::blob::BundleBlob;
-use super::checks::MAX_TAGS;
+use super::checks::{MAX_LOCKS, MAX_TAGS, is_lock};
 use super::earlier::{EARLIER_TYPE, EarlierFile, EarlierList};
 use super::error::BundleError;
 use super::images::full_name;
@@ -48,6 +48,8 @@ impl LayoutWriter {
         let mut tags = Vec::from_iter(artifact.tags);
         tags.sort_by_key(|tag| tag != HubRequest::MAIN && tag != "latest");
         artifact.tags = tags.into_iter().take(MAX_TAGS).collect();
+        let locks = artifact.locks.into_iter().filter(|lock| is_lock(lock));
+        artifact.locks = locks.take(MAX_LOCKS).collect();
         let layers = artifact.files.iter().filter_map(|file| {
             let blob = BundleBlob { hex: file.blob.clone()?, len: file.size };
             Some(descriptor(FILE_TYPE, &blob, [(ANNOTATION_TITLE, file.name.clone())]))

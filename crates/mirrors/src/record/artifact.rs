@@ -62,6 +62,9 @@ pub struct ArtifactRecord {
     /// For an image: those of its manifests that have a subject, by their digests.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub referrers: BTreeMap<String, Referrer>,
+    /// For a package in a bundle: the digests of the lock files that need it. An import turns them into holds.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub locks: BTreeSet<String>,
 }
 
 /// A manifest that says something about another one.
@@ -163,6 +166,7 @@ impl ArtifactRecord {
             index: None,
             signatures: BTreeMap::new(),
             referrers: BTreeMap::new(),
+            locks: BTreeSet::new(),
         }
     }
 

@@ -46,7 +46,7 @@ const LINGER: Duration = Duration::from_secs(5);
 static TRANSFERS: Semaphore = Semaphore::const_new(8);
 
 /// Longest request for an export. It may list all files of earlier bundles.
-const MAX_REQUEST_BYTES: usize = 64 << 20;
+const MAX_REQUEST_BYTES: usize = 96 << 20;
 /// Most versions that a message names.
 const MAX_NAMED: usize = 50;
 /// Most warnings of an export. With the names, they stay below the 100 header lines that clients read.
@@ -178,8 +178,12 @@ async fn store(
     let has_no_service = is_offline || report.artifacts.iter().any(|it| it.is_own);
     let is_at_risk = has_no_service && keep.is_none() && mode == ImportMode::Artifacts;
     let short = kept.keeps.iter().filter_map(KeepSummary::warning).take(MAX_NAMED);
-    let warnings =
-        loss.into_iter().chain(is_at_risk.then(|| NOT_KEPT.to_owned())).chain(short).collect();
+    let warnings = loss
+        .into_iter()
+        .chain(skip_warning(&report.skipped))
+        .chain(is_at_risk.then(|| NOT_KEPT.to_owned()))
+        .chain(short)
+        .collect();
     json(&ImportAnswer { report, evicted: evicted.unwrap_or_default(), warnings })
 }
 
@@ -187,13 +191,25 @@ fn eviction_warning(evicted: Option<&BTreeSet<String>>) -> Option<String> {
     let Some(evicted) = evicted else {
         return Some("the node could not find out whether the import has evicted other artifacts; check them with ls".to_owned());
     };
-    let mut names: Vec<_> = evicted.iter().take(MAX_NAMED).cloned().collect();
-    names.extend(
-        (evicted.len() > MAX_NAMED).then(|| format!("and {} more", evicted.len() - MAX_NAMED)),
-    );
     let advice = "enlarge the cache with --size, and import them again with --keep";
-    (!names.is_empty())
-        .then(|| format!("the import has evicted files of {}; {advice}", names.join(", ")))
+    Some(format!("the import has evicted files of {}; {advice}", listed(evicted)?))
+}
+
+fn skip_warning(skipped: &BTreeSet<String>) -> Option<String> {
+    let advice = "if you need one, import a bundle that has its files";
+    let names = listed(skipped)?;
+    Some(format!(
+        "skipped old versions that the update only lists and the node does not have: {names}; {advice}"
+    ))
+}
+
+/// `None`: there are no versions.
+fn listed(versions: &BTreeSet<String>) -> Option<String> {
+    let mut names: Vec<_> = versions.iter().take(MAX_NAMED).cloned().collect();
+    names.extend(
+        (versions.len() > MAX_NAMED).then(|| format!("and {} more", versions.len() - MAX_NAMED)),
+    );
+    (!names.is_empty()).then(|| names.join(", "))
 }
 
 /// An import opens content to all readers of a mirror, and an export shows that of all logins. So both are for admins.

@@ -36,8 +36,11 @@ const WRITE_BYTES: usize = 1 << 20;
 #[derive(Debug, Args)]
 pub(super) struct Export {
     /// Names such as huggingface:ORG/MODEL and docker:IMAGE:TAG, or their beginnings, such as pypi:
-    #[arg(required_unless_present = "file", value_name = "NAME")]
+    #[arg(required_unless_present_any = ["file", "kept"], value_name = "NAME")]
     names: Vec<String>,
+    /// Take all that is kept, and nothing that clients have only pulled; names narrow it
+    #[arg(long)]
+    kept: bool,
     #[command(flatten)]
     files: ListFiles,
     /// File to write; - for standard output
@@ -132,7 +135,7 @@ impl Export {
             }
             let read = move || contents_of(&path).map_err(|why| SinceError(path, why));
             let contents = tokio::task::spawn_blocking(read).await??;
-            files.extend(contents.artifacts.iter().flat_map(EarlierFile::all_of));
+            files.extend(contents.files());
         }
         Ok(files)
     }
@@ -153,12 +156,22 @@ impl Export {
             let why = "--platform chooses among the packages of a lock, and there are none; an image travels with all its stored platforms";
             return Err(Failure::Error(why.into()));
         }
+        if self.kept
+            && self.files.is_given()
+            && locked.is_empty()
+            && listed.is_empty()
+            && self.names.is_empty()
+        {
+            let why = "--file names nothing to export; leave it out to take all that is kept";
+            return Err(Failure::Error(why.into()));
+        }
         let since = self.earlier_files().await?;
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
         let (names, host) = ([self.names.clone(), listed].concat(), authority_of(&global.url));
         let request = serde_json::to_vec(&ExportRequest {
             since,
             names,
+            kept: self.kept,
             locked,
             partial: self.partial,
             with_needed: self.with_needed,
@@ -168,8 +181,13 @@ impl Export {
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
         let target = "/api/export";
-        let mut reply =
-            client.expect_success(Method::POST, target, target, headers, Some(body)).await?;
+        let answer = client.expect_success(Method::POST, target, target, headers, Some(body)).await;
+        if answer.as_ref().is_err_and(|error| error.to_string().contains("unknown field `kept`")) {
+            let why =
+                "the node is too old for --kept; upgrade it, or name the artifacts without --kept";
+            return Err(Failure::Error(why.into()));
+        }
+        let mut reply = answer?;
         bar.total(number(&reply, CONTENT_LENGTH.as_str()));
         let path = &self.output;
         if path.as_os_str() == "-" {

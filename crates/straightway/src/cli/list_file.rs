@@ -27,6 +27,10 @@ pub(super) struct ListFiles {
 }
 
 impl ListFiles {
+    pub(super) fn is_given(&self) -> bool {
+        !self.file.is_empty()
+    }
+
     /// The lines of all lists, as `argument` reads them, and the content of all locks.
     pub(super) fn read<T>(
         &self,

@@ -67,13 +67,18 @@ async fn take(
     let alone = ExportRequest {
         names: vec![name.to_string()],
         partial: request.partial,
+        kept: request.kept,
         ..ExportRequest::default()
     };
     let is_required = request.with_needed && !request.partial;
     let mut found = match choose(artifacts, &alone).await {
         Ok(found) => found,
         Err(KeepError::NotFound(_) | KeepError::Conflict(_)) => {
-            let advice = "the node lacks all or some of it, so warm or import it, and then export with --with-needed";
+            let advice = if request.kept {
+                "the node does not keep all of it, so warm or import it with --keep"
+            } else {
+                "the node lacks all or some of it, so warm or import it, and then export with --with-needed"
+            };
             return if is_required {
                 Err(KeepError::Conflict(need.warning(advice)))
             } else {

@@ -239,6 +239,10 @@ impl Node {
         since: BTreeSet<EarlierFile>,
     ) -> CommandResult<Bundle> {
         let request = ExportRequest { names: vec![name], since, ..ExportRequest::default() };
+        self.export_as(request).await
+    }
+
+    pub(crate) async fn export_as(&self, request: ExportRequest) -> CommandResult<Bundle> {
         let bundle = self.artifacts.export(&self.proxy, &operator(), request).await?.bundle;
         let files = bundle.records().iter().flat_map(EarlierFile::all_of).collect();
         let (sender, mut receiver) = mpsc::channel(4);

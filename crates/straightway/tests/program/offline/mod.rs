@@ -3,6 +3,7 @@ mod answers;
 mod exports;
 mod ledger;
 mod losses;
+mod months;
 mod records;
 
 use crate::origins::releases::{Release, Services, Source};

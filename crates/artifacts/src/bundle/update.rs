@@ -1,0 +1,118 @@
+//! Decides which versions of an update an import goes without. It does no I/O.
+//!
+//! An update lists all versions that the other site has exported, also old ones that this site has removed since. Those must neither block
+//! the import nor come back. But a version that is missing because an earlier bundle never arrived must block it.
+use std::collections::{BTreeMap, BTreeSet};
+
+use straightway_ledger::{Item, Ledger, MirrorId, Owner, RepositoryId};
+use straightway_mirrors::Preset;
+use straightway_mirrors::bundle::ReusedBlob;
+use straightway_mirrors::record::{ArtifactRecord, ArtifactShape};
+use straightway_proxy::transfer::MirrorSite;
+
+use super::reuse::{ReuseSources, SitedRecord, image_name};
+
+/// What the earlier bundles say about a version.
+#[derive(Default)]
+struct EarlierListing<'a> {
+    locks: BTreeSet<&'a String>,
+    /// Whether the ledger shows that this site has imported a bundle that lists it.
+    has_arrived: bool,
+}
+
+/// Takes out the versions that this site has removed, and the locks that it has released. Returns the names of those versions.
+///
+/// `digest` is that of the update, and `sources` has the reused blobs that are stored.
+pub(super) fn skip_removed(
+    ledger: &Ledger,
+    digest: &str,
+    artifacts: &mut Vec<SitedRecord>,
+    reused: &[ReusedBlob],
+    sources: &ReuseSources,
+) -> BTreeSet<String> {
+    let listings = earlier_listings(ledger, digest, reused);
+    let left_out: BTreeSet<_> = reused.iter().map(|reused| &reused.blob.hex).collect();
+    let mut tagged = BTreeMap::<_, BTreeSet<String>>::new();
+    for (site, record) in artifacts.iter().filter(|(_, record)| is_tagged(record)) {
+        tagged.entry(repository_of(site, record)).or_default().insert(record.version.clone());
+    }
+    let mut skipped = BTreeSet::new();
+    artifacts.retain_mut(|(site, record)| {
+        let Some(earlier) = listings.get(record.name().as_str()) else { return true };
+        let repository = repository_of(site, record);
+        let mut with_tags = tagged.get(&repository).into_iter().flatten();
+        let has_successor = with_tags.any(|version| *version != record.version);
+        let item = ledger.item(&repository.version(record.version.as_str()));
+        let is_only_listed = blobs_of(record).all(|hex| left_out.contains(hex))
+            && record.locks.iter().all(|lock| earlier.locks.contains(lock));
+        let is_gone = item.is_none() || blobs_of(record).any(|hex| !sources.contains_key(hex));
+        // A version that is still held was lost, and not removed.
+        let was_given_up = earlier.has_arrived && !item.is_some_and(Item::is_held);
+        let is_old = if is_tagged(record) {
+            has_successor && was_given_up && are_tags_removed(ledger, &repository, record)
+        } else {
+            has_successor || was_given_up
+        };
+        if is_only_listed && is_gone && is_old {
+            skipped.insert(record.name());
+            return false;
+        }
+        if earlier.has_arrived {
+            record.locks.retain(|lock| !earlier.locks.contains(lock) || is_held_by(item, lock));
+        }
+        true
+    });
+    skipped
+}
+
+/// By the names of the versions.
+fn earlier_listings<'a>(
+    ledger: &Ledger,
+    digest: &str,
+    reused: &'a [ReusedBlob],
+) -> BTreeMap<&'a str, EarlierListing<'a>> {
+    let mut imported = BTreeSet::<&str>::new();
+    for hold in ledger.items().flat_map(|(_, item)| item.holds()) {
+        if let Owner::Bundle(bundle) = &hold.owner {
+            imported.insert(bundle);
+        }
+    }
+    let is_repeated = imported.contains(digest);
+    let mut listings = BTreeMap::<_, EarlierListing<'a>>::new();
+    for file in reused.iter().flat_map(|reused| &reused.files) {
+        let listing = listings.entry(file.artifact.as_str()).or_default();
+        listing.locks.extend(&file.locks);
+        listing.has_arrived |=
+            is_repeated || file.bundle.as_deref().is_some_and(|bundle| imported.contains(bundle));
+    }
+    listings
+}
+
+/// An import never moves the tag of a package back, so that does not count.
+fn is_tagged(record: &ArtifactRecord) -> bool {
+    !record.tags.is_empty() && record.kind.shape() != ArtifactShape::Package
+}
+
+/// Whether its tags went with it, as those of a numbered release do. The default tag is always needed.
+fn are_tags_removed(ledger: &Ledger, repository: &RepositoryId, record: &ArtifactRecord) -> bool {
+    let default = repository.mirror.preset().and_then(Preset::default_version);
+    let mut tags = record.tags.iter().map(String::as_str);
+    tags.all(|tag| Some(tag) != default && ledger.tag(repository, tag).next().is_none())
+}
+
+/// Without the manifests and the empty files, which every update carries.
+fn blobs_of(record: &ArtifactRecord) -> impl Iterator<Item = &String> {
+    let files = record.files.iter().filter(|file| file.size > 0 && file.media_type.is_none());
+    files.filter_map(|file| file.blob.as_ref())
+}
+
+fn is_held_by(item: Option<&Item>, lock: &str) -> bool {
+    let owner = Owner::Lock(lock.into());
+    item.into_iter().flat_map(Item::holds).any(|hold| hold.owner == owner)
+}
+
+fn repository_of(site: &MirrorSite, record: &ArtifactRecord) -> RepositoryId {
+    let mirror = MirrorId::new(record.kind.name(), &site.route().root().unwrap_or_default());
+    let name = image_name(site, record);
+    RepositoryId::new(mirror, name.as_deref().unwrap_or(&record.repository))
+}

@@ -1,0 +1,192 @@
+//! What the ledger says about an export: the kept versions with their files and tags, and the locks that hold packages.
+use std::collections::{BTreeMap, BTreeSet};
+
+use straightway_ledger::{Item, ItemId, Ledger, MirrorId, Owner, RepositoryId};
+use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::{ArtifactShape, RecordKind};
+
+use crate::error::KeepError;
+use crate::inventory::{Artifact, MissingMember, MissingReason};
+use crate::keep::versions_of;
+use crate::service::Artifacts;
+
+/// The kept part of what a name selects.
+#[derive(Default)]
+pub(super) struct KeptSelection {
+    pub(super) found: Vec<Artifact>,
+    /// The names of the kept versions of which no mirror has anything.
+    pub(super) absent: Vec<String>,
+    pub(super) warnings: Vec<String>,
+}
+
+/// All kept versions of a name. As for other exports, a text is only read as a beginning if no repository has that name.
+pub(super) async fn select(
+    artifacts: &Artifacts,
+    typed: &str,
+    beginning: &ArtifactName,
+) -> Result<(KeptSelection, Vec<MissingMember>), KeepError> {
+    let whole = typed.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
+    let mut name = whole.unwrap_or_else(|| beginning.clone());
+    // In the cache, its tag may lead to a version that is not kept.
+    let repository = ArtifactName { version: None, ..name.clone() };
+    let (mut stored, mut missing) = artifacts.find(&repository).await?;
+    if stored.is_empty() && beginning.is_beginning && !name.is_beginning {
+        name.clone_from(beginning);
+        (stored, missing) = artifacts.find(&name).await?;
+    }
+    let selection = among(&artifacts.keeps.ledger.copy.read(), &name, &stored);
+    Ok((selection, missing))
+}
+
+/// `stored` has all versions of the repositories that the name selects.
+pub(super) fn among(ledger: &Ledger, name: &ArtifactName, stored: &[Artifact]) -> KeptSelection {
+    let mut selection = KeptSelection::default();
+    // An image has a row for each tag, and travels once with all of them.
+    let mut kept = BTreeMap::<ItemId, Artifact>::new();
+    for artifact in stored {
+        let id = item_of(artifact);
+        let is_held = ledger.item(&id).is_some_and(Item::is_held);
+        if is_held || artifact.files.iter().any(|file| file.is_kept) {
+            kept.entry(id)
+                .and_modify(|first| first.pointers.extend_from_slice(&artifact.pointers))
+                .or_insert_with(|| artifact.clone());
+        } else if artifact.is_own_model() && artifact.is_default() {
+            selection.warnings.push(format!(
+                "the own model {id} is left out, because it is not kept; import it with --keep"
+            ));
+        }
+    }
+    for (id, item) in versions_of(ledger, name) {
+        let ItemId::Version(repository, version) = id else { continue };
+        if !item.is_held() || kept.contains_key(id) {
+            continue;
+        }
+        if let Some(platform) = platform_of_index(stored, repository, version, item) {
+            kept.insert(id.clone(), platform);
+        } else if name.version.as_deref().is_none_or(|named| *named == **version) {
+            selection.absent.push(id.to_string());
+        }
+    }
+    for (id, mut artifact) in kept {
+        narrow_files(&mut artifact, ledger.item(&id));
+        narrow_tags(&mut artifact, ledger);
+        if artifact.has_version(name.version.as_deref()) {
+            selection.found.push(artifact);
+        }
+    }
+    selection
+}
+
+/// Names the keeps that no bundle can carry.
+pub(super) fn unexportable_warning(ledger: &Ledger) -> Option<String> {
+    let can_travel = |name: &str| {
+        name.parse::<ArtifactName>()
+            .is_ok_and(|name| RecordKind::of(name.kind.about().name).is_some())
+    };
+    let held = ledger.paths().filter(|(_, item)| item.is_held());
+    let mut names = held.map(|(id, _)| id.to_string()).filter(|name| !can_travel(name));
+    let first = names.next()?;
+    let others = match names.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    Some(format!(
+        "left out the keep {first}{others}, because only models, images, and Python and npm packages can be exported"
+    ))
+}
+
+/// Gives each version the locks that hold it.
+pub(super) fn add_locks(ledger: &Ledger, sources: &mut [Artifact]) {
+    for artifact in sources {
+        for hold in ledger.item(&item_of(artifact)).into_iter().flat_map(Item::holds) {
+            if let Owner::Lock(lock) = &hold.owner {
+                artifact.locks.insert(lock.to_string());
+            }
+        }
+    }
+}
+
+/// A manifest that was kept by its digest has no row of its own once a client has pulled an index that lists it.
+fn platform_of_index(
+    stored: &[Artifact],
+    repository: &RepositoryId,
+    digest: &str,
+    item: &Item,
+) -> Option<Artifact> {
+    let index = stored.iter().find(|artifact| {
+        artifact.documents.iter().any(|document| document.path.ends_with(digest))
+            && repository_of(artifact) == *repository
+    })?;
+    let references = references_of(item);
+    let mut platform = index.clone();
+    platform.revision = Some(digest.to_owned());
+    platform.pointers.clear();
+    for file in &mut platform.files {
+        file.is_kept = references.contains(file.name.as_str());
+    }
+    Some(platform)
+}
+
+/// Leaves out the files, platforms and signatures that clients have pulled besides the kept ones.
+fn narrow_files(artifact: &mut Artifact, item: Option<&Item>) {
+    if artifact.name.kind.is_hub() {
+        for file in artifact.files.iter_mut().filter(|file| !file.is_kept) {
+            // After a purge or a partial import, a chosen file is not kept either. Its model must not look complete.
+            if file.missing != Some(MissingReason::NeverFetched) {
+                file.missing = Some(MissingReason::NotChosen);
+            }
+        }
+        return;
+    }
+    if let Some(references) = item.map(references_of) {
+        artifact.attachments.retain(|attachment| {
+            let mut names = attachment.tag.iter().chain([&attachment.digest]);
+            names.any(|name| references.contains(name.as_str()))
+        });
+    }
+    let attached: BTreeSet<_> =
+        artifact.attachments.iter().flat_map(|attachment| &attachment.files).collect();
+    let files = std::mem::take(&mut artifact.files).into_iter();
+    let (kept, others): (Vec<_>, Vec<_>) =
+        files.partition(|file| file.is_kept || attached.contains(&file.name));
+    artifact.files = kept;
+    // Likewise for a layer, unless it may belong to a further platform, which a client has begun to pull.
+    if artifact.name.kind.has_blobs() && artifact.platforms.len() <= 1 {
+        artifact.files.extend(others.into_iter().filter(|file| file.missing.is_some()));
+    }
+}
+
+/// Each branch or tag leads to the last kept version that a command has given it, wherever the service has moved it since.
+fn narrow_tags(artifact: &mut Artifact, ledger: &Ledger) {
+    if ArtifactShape::of(artifact.name.kind) == Some(ArtifactShape::Package) {
+        return;
+    }
+    let repository = repository_of(artifact);
+    let target = |tag: &str| {
+        let entries = ledger.tag(&repository, tag).filter(|entry| entry.signature.is_none());
+        let mut versions = entries.map(|entry| repository.version(entry.version.clone()));
+        versions.find(|id| ledger.item(id).is_some_and(Item::is_held))
+    };
+    artifact.fallback_for.clear();
+    // The ledger does not know the tags of a version whose record is yet to be made.
+    let id = item_of(artifact);
+    let is_recorded = ledger.item(&id).is_some_and(Item::is_recorded);
+    artifact.pointers.retain(|tag| !is_recorded && target(tag).is_none());
+    let tags = ledger.tags(&repository).filter(|tag| target(tag).as_ref() == Some(&id));
+    artifact.pointers.extend(tags.map(ToString::to_string));
+}
+
+/// The tags and digests with which the kept paths of an image end.
+fn references_of(item: &Item) -> BTreeSet<&str> {
+    item.files().filter_map(|file| file.host_and_path().1.rsplit('/').next()).collect()
+}
+
+fn repository_of(artifact: &Artifact) -> RepositoryId {
+    let root = artifact.route.root().unwrap_or_default();
+    let mirror = MirrorId::new(artifact.name.kind.about().name, &root);
+    RepositoryId::new(mirror, &artifact.name.repository)
+}
+
+fn item_of(artifact: &Artifact) -> ItemId {
+    repository_of(artifact).version(artifact.revision.as_deref().unwrap_or_default())
+}
