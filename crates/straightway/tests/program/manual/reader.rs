@@ -17,7 +17,7 @@ use crate::process::Node;
 
 /// All that an example can run besides `straightway`. So no package manager or service manager runs by mistake.
 const PROGRAMS: &[&str] =
-    &["bash", "cat", "curl", "git", "grep", "mkdir", "mv", "openssl", "sed", "sort", "tail"];
+    &["bash", "cat", "cp", "curl", "git", "grep", "mkdir", "mv", "openssl", "sed", "sort", "tail"];
 /// The files that examples take for granted.
 const FILES: &[(&str, &str)] = &[
     ("big.tar", "an archive"),
