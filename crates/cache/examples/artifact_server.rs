@@ -22,7 +22,8 @@ async fn answer(cache: RawDiskCache, socket: TcpStream) -> Result<()> {
     let mut line = String::new();
     socket.read_line(&mut line).await?;
     let mut words = line.split(' ').map(str::to_owned);
-    let (method, key) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
+    let method = words.next().unwrap_or_default();
+    let key = words.next().unwrap_or_default();
     let mut len = 0;
     while line.trim() != "" {
         line.clear();

@@ -37,7 +37,8 @@ pub(crate) struct Engine {
 impl Engine {
     /// Makes the parts that need nothing but these two, and reads the keeps. Blocks.
     pub(crate) fn new(writes: WriteSide, durable: DurableState) -> Result<Self, CacheError> {
-        let (writes, durable) = (Arc::new(writes), Arc::new(durable));
+        let writes = Arc::new(writes);
+        let durable = Arc::new(durable);
         let WriteSide { disk, catalog, reads, committer, .. } = &*writes;
         let listing = Arc::new(Listing {
             keys: durable.keys.clone(),

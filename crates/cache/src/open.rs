@@ -72,7 +72,8 @@ pub(crate) fn open(
     let (size, planned) = plan(&builder)?;
     let portable = builder.io == IoMode::Portable;
     let opened = CacheFile::open(&builder.path, size, Access { portable })?;
-    let (mut file, fresh) = (opened.file, opened.fresh);
+    let mut file = opened.file;
+    let fresh = opened.fresh;
     let memory = builder.memory.clone().map_or_else(MemoryPools::new, Ok)?;
     let buffers = memory.short.clone();
     let found = existing_superblock(&file, &builder, &planned, fresh, &buffers)?;
@@ -251,7 +252,8 @@ fn read_superblock(
         {
             // The other copy may be readable. If it is not, the file must not be formatted as a blank one.
             tracing::warn!(path = %builder.path.display(), %error, "a superblock cannot be read");
-            (blank, ours) = (false, true);
+            blank = false;
+            ours = true;
             continue;
         }
         blank &= block.iter().all(|byte| *byte == 0);

@@ -46,7 +46,8 @@ pub fn limit_huge_pages() -> io::Result<()> {
 fn program(maps: &str) -> impl Iterator<Item = Range<usize>> + '_ {
     maps.lines().filter_map(|line| {
         let mut fields = line.split_ascii_whitespace();
-        let (addresses, access) = (fields.next()?, fields.next()?);
+        let addresses = fields.next()?;
+        let access = fields.next()?;
         // Offset, device and inode come before the path. The cache file is mapped as shared.
         let of_file = fields.nth(3).is_some_and(|path| path.starts_with('/'));
         if !of_file || !matches!(access, "r--p" | "r-xp") {

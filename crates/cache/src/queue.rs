@@ -42,8 +42,7 @@ pub(crate) fn bounded<T>(limit: usize) -> (Sender<T>, Receiver<T>) {
         gathering: false,
         closed: false,
     });
-    let (filled, emptied) = (Condvar::new(), Condvar::new());
-    let queue = Arc::new(Queue { state, filled, emptied, limit });
+    let queue = Arc::new(Queue { state, filled: Condvar::new(), emptied: Condvar::new(), limit });
     (Sender(queue.clone()), Receiver(queue))
 }
 

@@ -69,7 +69,9 @@ async fn replay(requests: &[Request], size: u64) -> Result<Outcome, Box<dyn Erro
     zeros.fill(0);
     let zeros = zeros.freeze();
     let before = bytes_written();
-    let (mut misses, mut under_way, mut stores) = (Vec::new(), HashSet::new(), JoinSet::new());
+    let mut misses = Vec::new();
+    let mut under_way = HashSet::new();
+    let mut stores = JoinSet::new();
     for request in requests.iter().copied() {
         if under_way.contains(&request) || under_way.len() == TOGETHER {
             under_way.clear();
@@ -131,8 +133,10 @@ fn bytes_written() -> Option<u64> {
 
 /// The misses of a cache that evicts single objects, the least recently used first, and has no overhead.
 fn lru_misses(requests: &[Request], capacity: u64) -> Vec<Request> {
-    let (mut by_time, mut last_use) = (BTreeMap::new(), HashMap::new());
-    let (mut misses, mut used) = (Vec::new(), 0);
+    let mut by_time = BTreeMap::new();
+    let mut last_use = HashMap::new();
+    let mut misses = Vec::new();
+    let mut used = 0;
     for (now, request) in requests.iter().copied().enumerate() {
         if let Some(before) = last_use.insert(request, now) {
             by_time.remove(&before);

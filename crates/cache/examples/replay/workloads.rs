@@ -26,7 +26,9 @@ const MB: u64 = 1000 * KB;
 /// The requests of a trace file.
 pub(crate) fn read(path: &str) -> Result<Vec<Request>, Box<dyn Error>> {
     let text = std::fs::read_to_string(path)?;
-    let (mut scale, mut ids, mut requests) = (1.0, HashMap::new(), Vec::new());
+    let mut scale = 1.0;
+    let mut ids = HashMap::new();
+    let mut requests = Vec::new();
     for line in text.lines() {
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["#", "scale", factor] => scale = factor.parse()?,
@@ -92,7 +94,9 @@ impl Popularity {
     /// Objects of `footprint` bytes together. The logarithms of their sizes are uniform.
     fn new(footprint: u64, smallest: u64, largest: u64) -> Self {
         let mut random = Random::new(2);
-        let (mut objects, mut total, mut weights) = (Vec::new(), 0, 0.0);
+        let mut objects = Vec::new();
+        let mut total = 0;
+        let mut weights = 0.0;
         while total < footprint {
             let factor = (largest as f64 / smallest as f64).powf(fraction(&mut random));
             let bytes = whole(smallest as f64 * factor);
@@ -106,7 +110,8 @@ impl Popularity {
     /// Requests for `bytes` bytes together, to objects that are numbered from `first_id`.
     fn draw(&self, random: &mut Random, bytes: u64, first_id: u64) -> Vec<Request> {
         let all = self.objects.last().map_or(0.0, |(_, weights)| *weights);
-        let (mut requests, mut total) = (Vec::new(), 0);
+        let mut requests = Vec::new();
+        let mut total = 0;
         while total < bytes {
             let point = fraction(random) * all;
             let rank = self.objects.partition_point(|(_, weights)| *weights < point);

@@ -43,7 +43,8 @@ impl RawDiskCache {
     /// Has the disk begin to read the header that [`Self::inspect`] will need.
     #[doc(hidden)]
     pub fn expect_inspection(&self, key: &str) {
-        let (catalog, file) = (&self.engine().catalog, self.engine().disk.device.file());
+        let catalog = &self.engine().catalog;
+        let file = self.engine().disk.device.file();
         if let Some((location, file)) = catalog.index.find(catalog.hash(key)).zip(file) {
             file.will_need(location.unit() * UNIT_BYTES, BLOCK_BYTES);
         }

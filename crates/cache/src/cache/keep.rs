@@ -43,7 +43,8 @@ impl RawDiskCache {
         if self.engine().catalog.keep_table().and_then(|table| table.find(name)).is_none() {
             return Ok(None);
         }
-        let (writes, name) = (self.engine().writes.clone(), name.to_owned());
+        let writes = self.engine().writes.clone();
+        let name = name.to_owned();
         let reading = tokio::task::spawn_blocking(move || KeepRecords::read(&writes, &name));
         reading.await.map_err(|_| CacheError::Closed)?
     }

@@ -15,7 +15,8 @@ impl RawDiskCache {
     /// As [`Self::iter_prefix`], for objects with a tag.
     #[doc(hidden)]
     pub async fn iter_tag(&self, tag: &str, cursor: u64) -> ObjectIter {
-        let (listing, scope) = (self.engine().listing.clone(), RuleScope::Tag(tag.into()));
+        let listing = self.engine().listing.clone();
+        let scope = RuleScope::Tag(tag.into());
         let walk =
             self.engine().disk.blocking.run(move || ObjectIter::within(&listing, &scope, cursor));
         walk.await.unwrap_or_else(|| self.iter_from(cursor))

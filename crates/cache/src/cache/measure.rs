@@ -11,7 +11,8 @@ impl RawDiskCache {
     pub fn bytes_hit_within(&self, time: Duration) -> u64 {
         let segments = &self.engine().catalog.segments;
         let has_keeps = self.kept_bytes() > 0;
-        let (was_hit, space) = (segments.last_hits.within(time), segments.space.lock());
+        let was_hit = segments.last_hits.within(time);
+        let space = segments.space.lock();
         let ordinary = space.map.segments().filter(|it| !(has_keeps && it.kind.is_kept()));
         ordinary.filter(|it| was_hit(it.first)).map(|it| it.live_bytes).sum()
     }

@@ -52,7 +52,8 @@ impl RawDiskCache {
 
     /// The size of the file, or 0 if frames would only cost memory or copies.
     pub(crate) fn size_for_frames(&self) -> u64 {
-        let (disk, info) = (&self.engine().disk, self.info());
+        let disk = &self.engine().disk;
+        let info = self.info();
         let is_on_disk = disk.device.file().is_some_and(|file| !file.is_in_tmpfs());
         let pays =
             info.direct && is_on_disk && (!info.sendfile || disk.memory.frames.is_splice_safe());

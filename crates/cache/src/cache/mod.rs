@@ -122,8 +122,13 @@ impl RawDiskCache {
         let Opened { engine, place, queues, info, scrub_rate } = opened;
         let threads = Threads::start(&engine, queues, scrub_rate)?;
         let place = Arc::new(place);
-        let transfers = Transfers::default();
-        Ok(Self(Arc::new(OpenCache { engine, threads, info, place, transfers })))
+        Ok(Self(Arc::new(OpenCache {
+            engine,
+            threads,
+            info,
+            place,
+            transfers: Transfers::default(),
+        })))
     }
 
     /// Stores `data` under `key`.
@@ -254,7 +259,8 @@ impl RawDiskCache {
 
     /// Whether the key of an object still leads to it.
     pub fn is_current(&self, known: &Known) -> bool {
-        let (catalog, description) = (&self.engine().catalog, &known.0);
+        let catalog = &self.engine().catalog;
+        let description = &known.0;
         let is_there = |now: Location| now.same_place(description.location());
         !catalog.rules.is_purged(description)
             && catalog.index.find(description.hash).is_some_and(is_there)
@@ -397,7 +403,8 @@ impl RawDiskCache {
     /// As [`Self::iter_from`], for objects whose keys begin with `prefix`. Others may be among them. If few objects
     /// match, only those are read.
     pub async fn iter_prefix(&self, prefix: &str, cursor: u64) -> ObjectIter {
-        let (listing, prefix) = (self.0.engine.listing.clone(), prefix.to_owned());
+        let listing = self.0.engine.listing.clone();
+        let prefix = prefix.to_owned();
         let walk = self
             .0
             .engine
@@ -415,7 +422,8 @@ impl RawDiskCache {
         after: Option<&str>,
         at_most: usize,
     ) -> Option<Vec<String>> {
-        let (listing, prefix) = (self.0.engine.listing.clone(), prefix.to_owned());
+        let listing = self.0.engine.listing.clone();
+        let prefix = prefix.to_owned();
         let after = after.map(str::to_owned);
         let sorted = move || names::sorted(&listing, &prefix, after.as_deref(), at_most);
         self.0.engine.disk.blocking.run(sorted).await.flatten()

@@ -47,7 +47,8 @@ impl RawDiskCache {
         ttl: Option<Duration>,
         tags: Vec<String>,
     ) -> Result<Version, CacheError> {
-        let (engine, description) = (self.engine(), object.description());
+        let engine = self.engine();
+        let description = object.description();
         crate::write::object::check_tags_and_attributes(&tags, &attributes)?;
         let changed = || CacheError::PreconditionFailed { key: description.meta.key.clone() };
         let mut upload = engine.catalog.rules.begin(description.hash);
@@ -153,7 +154,8 @@ mod tests {
             cache.renew_with_tags(&object, "head".into(), None, vec!["new".into()]).await
         };
         let purge = async |tag: &str| cache.purge(Purge::Tag(tag.into())).await.expect("purged");
-        let (early, late) = (stored("early").await, stored("late").await);
+        let early = stored("early").await;
+        let late = stored("late").await;
         retag(early).await.expect("renewed");
         assert_eq!(purge("old").await.objects, 1);
         assert!(retag(late).await.is_err());

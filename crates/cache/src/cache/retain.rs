@@ -45,11 +45,14 @@ impl RawDiskCache {
             let changes = hashes.drain(..).map(|hash| (removal(hash), None)).collect();
             !engine.committer.commit_together(changes).contains(&false)
         };
-        let (mut hashes, mut objects, mut bytes) = (Vec::new(), 0, 0);
+        let mut hashes = Vec::new();
+        let mut objects = 0;
+        let mut bytes = 0;
         let is_whole = walk(&engine.reads, |header| {
             if !is_spared(header.key, &header.tags) {
                 hashes.push(header.hash);
-                (objects, bytes) = (objects + 1, bytes + header.body_len);
+                objects = objects + 1;
+                bytes = bytes + header.body_len;
             }
             hashes.len() < BATCH || commit(&mut hashes)
         });

@@ -99,9 +99,11 @@ impl RawDiskCache {
         slices: &[IoSlice<'_>],
         way: ReadPath,
     ) -> Option<io::Result<usize>> {
-        let (frames, zero_copy) = (&self.engine().disk.memory.frames, self.zero_copy());
+        let frames = &self.engine().disk.memory.frames;
+        let zero_copy = self.zero_copy();
         let run = frames.first_run(slices)?;
-        let (before, run) = (&slices[..run.start], &slices[run]);
+        let before = &slices[..run.start];
+        let run = &slices[run];
         let len = |slices: &[IoSlice<'_>]| slices.iter().map(|slice| slice.len()).sum::<usize>();
         let is_counted = way == ReadPath::Pread && zero_copy.prefers_reference(len(run) as u64);
         if way != ReadPath::Sendfile && !is_counted {

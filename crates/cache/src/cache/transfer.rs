@@ -229,7 +229,8 @@ mod tests {
         crate::sys::page_map::IS_MISSING.set(true);
         for len in [300, 100_000, 1_500_000] {
             let dir = tempfile::tempdir().expect("a folder");
-            let (path, body) = (dir.path().join("cache"), random_bytes(1, len));
+            let path = dir.path().join("cache");
+            let body = random_bytes(1, len);
             let opened =
                 crate::open::open(RawDiskCache::builder(&path).size(16 << 20), |file| file);
             let cache = RawDiskCache::start(opened.expect("opens")).expect("starts");

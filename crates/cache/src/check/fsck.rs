@@ -114,7 +114,8 @@ pub fn fsck(
     check.report.capacity = superblock.layout.capacity();
     check.report.regions = superblock.layout.regions;
     check.report.regions_used = superblock.layout.regions - map.free_regions();
-    let (total, mut done) = (index.len(), 0);
+    let total = index.len();
+    let mut done = 0;
     let mut entries = Vec::new();
     (0..index.shards()).for_each(|shard| index.copy_shard(shard, &mut entries));
     // Parts before the objects that need them, both in the order of the file, so that the disk reads ahead.

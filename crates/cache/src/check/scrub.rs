@@ -40,7 +40,8 @@ pub(crate) fn run(reads: &Arc<ReadSide>, scrub: &Scrub, rate: u64) {
     }
     while scrub.pause(REST) {
         let mut walk = ObjectIter::new(reads.clone(), 0);
-        let (started, mut done) = (Instant::now(), 0u64);
+        let started = Instant::now();
+        let mut done = 0u64;
         while let Some(object) = walk.next_pinned_blocking() {
             let Ok(object) = object else { continue };
             // Verified window by window, so that neither the rate limit nor a stop waits for a whole large object.

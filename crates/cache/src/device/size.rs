@@ -32,7 +32,8 @@ pub(crate) fn reachable(share: u64, layout: &Layout, path: &Path) -> u64 {
 
 /// What to do about a `size` above the `limit` of the file at `path`.
 pub(crate) fn beyond_limit(path: &Path, size: u64, limit: u64) -> String {
-    let (most, path) = (limit >> 20, path.display());
+    let most = limit >> 20;
+    let path = path.display();
     let rest = (size - (most << 20)).div_ceil(1 << 30);
     format!(
         "this file can grow to at most {most}MiB. To keep its objects, put the rest into a second file: \

@@ -258,9 +258,11 @@ impl VerifiedPages {
     /// The bits of a range in one table, each with the index of its word.
     fn bits(&self, number: usize, range: &Range<usize>) -> impl Iterator<Item = (usize, u64)> {
         let within = |at: usize| (at + self.skew).saturating_sub(number * self.span).min(self.span);
-        let (first, end) = (within(range.start) / BIT_BYTES, within(range.end).div_ceil(BIT_BYTES));
+        let first = within(range.start) / BIT_BYTES;
+        let end = within(range.end).div_ceil(BIT_BYTES);
         (first / 64..end.div_ceil(64)).map(move |word| {
-            let (low, high) = (first.saturating_sub(word * 64), (end - word * 64).min(64));
+            let low = first.saturating_sub(word * 64);
+            let high = (end - word * 64).min(64);
             (word, (u64::MAX << low) & (u64::MAX >> (64 - high)))
         })
     }

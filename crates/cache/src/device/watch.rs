@@ -174,7 +174,8 @@ mod tests {
 
     #[test]
     fn a_pause_of_the_process_is_no_stall() {
-        let (watch, pause) = (DiskWatch::default(), Duration::from_secs(3));
+        let watch = DiskWatch::default();
+        let pause = Duration::from_secs(3);
         let _unfinished = watch.begin();
         watch.0.lock().clock.last_read = Instant::now().checked_sub(pause);
         assert_eq!(watch.oldest(), Some(MAX_STEP));
@@ -183,7 +184,8 @@ mod tests {
 
     #[tokio::test]
     async fn an_unfinished_operation_ends_the_waits_until_it_is_finished() {
-        let (watch, timeout) = (DiskWatch::default(), GRACE);
+        let watch = DiskWatch::default();
+        let timeout = GRACE;
         let stuck = watch.begin();
         let waited = watch.limit(timeout, pending::<Result<(), _>>).await;
         assert!(matches!(waited, Err(CacheError::Stalled)));

@@ -31,8 +31,8 @@ impl DiskCharge {
             stems.insert(stem.clone(), held(slot, stem, *bytes).await?);
         }
         let claimed = sum(wanted.keys().map(|stem| slot.claim_for(stem)));
-        let (limit, others) =
-            (slot.cache.keep_limit(), slot.cache.kept_bytes().saturating_sub(claimed));
+        let limit = slot.cache.keep_limit();
+        let others = slot.cache.kept_bytes().saturating_sub(claimed);
         let room = limit.saturating_sub(others).saturating_sub(sum(stems.values().copied()));
         Ok(Self { stems, claimed, capacity: slot.capacity(), limit, room })
     }
@@ -101,7 +101,9 @@ fn divide(disks: &mut [DiskCharge], stem: &str, bytes: u64, weight: fn(&DiskChar
 
 /// The bytes of the bodies under a stem, up to `at_most`.
 async fn held(slot: &Slot, stem: &str, at_most: u64) -> Result<u64, CacheError> {
-    let (prefix, mut keys, mut bytes) = (format!("{stem}#"), vec![stem.to_owned()], 0);
+    let prefix = format!("{stem}#");
+    let mut keys = vec![stem.to_owned()];
+    let mut bytes = 0;
     let mut after = None;
     while bytes < at_most && !keys.is_empty() {
         for key in &keys {
@@ -111,7 +113,8 @@ async fn held(slot: &Slot, stem: &str, at_most: u64) -> Result<u64, CacheError> 
         let Some(next) = slot.cache.sorted_keys(&prefix, after.as_deref(), PAGE).await else {
             return Ok(slot.claim_for(stem).max(bytes).min(at_most));
         };
-        (after, keys) = (next.last().cloned(), next);
+        after = next.last().cloned();
+        keys = next;
     }
     Ok(bytes.min(at_most))
 }

@@ -76,7 +76,8 @@ impl FoundDisk {
         policy: DiskPolicy,
     ) -> Result<Self, CacheError> {
         let Self { slot, builder, .. } = self;
-        let (path, stats) = (builder.path.display(), slot.cache.stats());
+        let path = builder.path.display();
+        let stats = slot.cache.stats();
         tracing::warn!(%path, objects = stats.objects, bytes = stats.bytes, "the disk is emptied, because the node has run without it and it keeps nothing");
         let mut builder = builder.size(slot.cache.engine().disk.layout.size);
         builder.erase = true;

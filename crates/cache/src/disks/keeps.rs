@@ -17,7 +17,8 @@ impl Disks {
     }
 
     pub async fn release(&self, name: &str) -> Result<bool, CacheError> {
-        let (turn, before) = (self.0.keeping.lock().await, self.kept_until_ms());
+        let turn = self.0.keeping.lock().await;
+        let before = self.kept_until_ms();
         let work: Vec<_> = self.each().map(|disk| disk.release(name)).collect();
         let was_kept = side_by_side(work).await?.contains(&true);
         drop(turn);
@@ -27,7 +28,8 @@ impl Disks {
 
     /// The keep as one disk has it, with that disk's share of the bytes.
     pub async fn read_keep(&self, name: &str) -> Result<Option<Keep>, CacheError> {
-        let (disks, mut outcome): (Vec<&RawDiskCache>, _) = (self.each().collect(), Ok(None));
+        let disks: Vec<&RawDiskCache> = self.each().collect();
+        let mut outcome = Ok(None);
         for disk in disks {
             match disk.read_keep(name).await {
                 Ok(None) => {}
@@ -108,7 +110,8 @@ impl Disks {
             let limit = if may_refuse { self.keep_limit() } else { u64::MAX };
             return self.first().keep_within(keep, limit).await;
         }
-        let (slots, capacity): (Vec<&Slot>, _) = (self.active().collect(), self.capacity());
+        let slots: Vec<&Slot> = self.active().collect();
+        let capacity = self.capacity();
         let wanted = stems_of(&keep);
         let work: Vec<_> = slots.iter().map(|slot| DiskCharge::of(slot, &wanted)).collect();
         let mut charges = side_by_side(work).await?;

@@ -52,7 +52,8 @@ impl Disks {
         policy: DiskPolicy,
     ) -> Result<(Self, bool), CacheError> {
         check_count(builders.len())?;
-        let (purges, is_several) = (Arc::<Purges>::default(), builders.len() > 1);
+        let purges = Arc::<Purges>::default();
+        let is_several = builders.len() > 1;
         let paths: Vec<PathBuf> = builders.iter().map(|builder| builder.path.clone()).collect();
         let path = witness.clone();
         let witnessed = tokio::task::spawn_blocking(move || Roster::read_file(&path)).await;
@@ -86,7 +87,8 @@ impl Disks {
         let mut slots: Vec<Slot> = if is_alone {
             found.into_iter().map(|disk| disk.slot).collect()
         } else {
-            let (outdated, keeps) = (evidence.outdated(&found)?, evidence.keeps(&found).await?);
+            let outdated = evidence.outdated(&found)?;
+            let keeps = evidence.keeps(&found).await?;
             tell_departed(&found, &Roster { secret, ..known.clone() }).await;
             let reception = Reception { keeps: &keeps, purges: &purges, policy };
             bring_up_to_date(found, &outdated, &reception, &mut faults).await?
@@ -172,7 +174,8 @@ impl Disks {
         roster: &mut Roster,
     ) -> Result<(), CacheError> {
         check_count(self.opened().count() + 1)?;
-        let (purges, policy) = (&self.0.purges, self.0.policy);
+        let purges = &self.0.purges;
+        let policy = self.0.policy;
         builder.memory = Some(self.first().engine().disk.memory.clone());
         let mut found = FoundDisk::open(builder, purges, policy, true).await?;
         let has_left = roster.departed.contains(&found.slot.id);
@@ -183,7 +186,8 @@ impl Disks {
         // A purge of a kept object changes its keep first, so it waits until this disk takes part.
         let _keeping = self.0.keeping.lock().await;
         let keeps = keeps_of(self.active().collect()).await?;
-        let (reception, mut keys) = (Reception { keeps: &keeps, purges, policy }, Vec::new());
+        let reception = Reception { keeps: &keeps, purges, policy };
+        let mut keys = Vec::new();
         if has_left || is_stranger {
             (found, keys) = reception.take_back(found, self.active().collect()).await?;
         }
@@ -268,7 +272,8 @@ async fn open_all(
     } else {
         results = join_all(work).await;
     }
-    let (mut found, mut faults) = (Vec::new(), Faults::new());
+    let mut found = Vec::new();
+    let mut faults = Faults::new();
     for (path, opened) in paths.iter().zip(results) {
         match opened {
             Ok(one) => found.push(one),
@@ -372,7 +377,8 @@ async fn agree(slots: &mut Vec<Slot>, mut roster: Roster, faults: &mut Faults) -
 }
 
 async fn record(slot: &Slot, roster: &Roster) -> Result<(), CacheError> {
-    let (cache, roster) = (slot.cache.clone(), Roster { own: Some(slot.id), ..roster.clone() });
+    let cache = slot.cache.clone();
+    let roster = Roster { own: Some(slot.id), ..roster.clone() };
     let recording = async {
         let turn = slot.recording.clone().lock_owned().await;
         let writing = tokio::task::spawn_blocking(move || {

@@ -79,7 +79,8 @@ impl Disks {
         let found = home.cache.find_expired(key, false).await?;
         let Some(object) = found.filter(Object::is_empty) else { return Ok(()) };
         let Some((other, upload)) = self.begin_spare(home, &object) else { return Ok(()) };
-        let (meta, annex) = (object.meta(), object.description().annex.clone());
+        let meta = object.meta();
+        let annex = object.description().annex.clone();
         let content = Box::new(Content {
             meta: ObjectMeta { expires_ms: Some(meta.stored_ms), ..meta.clone() },
             annex,

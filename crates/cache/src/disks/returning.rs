@@ -40,8 +40,9 @@ impl Reception<'_> {
             is_spared(key, tags).then(|| noted.lock().push(key.to_owned())).is_some()
         };
         disk.slot.cache.retain("the node has run without the disk", Arc::new(note)).await?;
-        let (spared, mut keys, mut replaced) =
-            (std::mem::take(&mut *spared.lock()), Vec::new(), Vec::new());
+        let spared = std::mem::take(&mut *spared.lock());
+        let mut keys = Vec::new();
+        let mut replaced = Vec::new();
         for key in spared {
             if prevails(&disk.slot, &others, &key, self.policy).await? {
                 keys.push(key);

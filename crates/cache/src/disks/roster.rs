@@ -75,7 +75,8 @@ impl Roster {
     /// Replaces that file. Makes its folder and none above, because that may be a mount point without its disk. Blocks.
     pub(super) fn write_file(&self, path: &Path) -> io::Result<()> {
         let path = std::path::absolute(path)?;
-        let (folder, new) = (path.parent().unwrap_or(&path), path.with_extension("new"));
+        let folder = path.parent().unwrap_or(&path);
+        let new = path.with_extension("new");
         if !folder.exists() {
             std::fs::create_dir(folder)?;
         }
@@ -104,7 +105,8 @@ impl Roster {
             let len = r.u16()?;
             (0..len).map(|_| r.u64()).collect()
         };
-        let (members, departed) = (list()?, list()?);
+        let members = list()?;
+        let departed = list()?;
         let (own, kept_until_ms) = if r.is_empty() { (0, 0) } else { (r.u64()?, r.u64()?) };
         Ok(Self { secret, members, departed, own: (own != 0).then_some(own), kept_until_ms })
     }

@@ -329,7 +329,8 @@ impl Slot {
 
     /// Makes all changes of the index durable.
     pub(super) async fn flush(&self) -> Result<(), CacheError> {
-        let (drops, errors) = (self.drops(), self.catalog().counters.io_errors.read());
+        let drops = self.drops();
+        let errors = self.catalog().counters.io_errors.read();
         self.cache.sync().await?;
         self.flushed_drops.fetch_max(drops, Ordering::Relaxed);
         self.flushed_errors.fetch_max(errors, Ordering::Relaxed);

@@ -127,7 +127,8 @@ impl Disks {
         &self,
         note: fn(&std::path::Path, Presence, Presence),
     ) -> Result<(), CacheError> {
-        let (slots, mut outcome): (Vec<&Slot>, _) = (self.active().collect(), Ok(()));
+        let slots: Vec<&Slot> = self.active().collect();
+        let mut outcome = Ok(());
         for slot in slots {
             match slot.cache.presence().await {
                 Ok(now) => {

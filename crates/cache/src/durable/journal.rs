@@ -145,7 +145,8 @@ impl Journal {
             }
             // Requested each time, because a checkpoint releases only the blocks before the previous one, and that may
             // be none.
-            (retention.wanted, retention.full) = (true, true);
+            retention.wanted = true;
+            retention.full = true;
             self.moved.notify_all();
             late = self.moved.wait_until(&mut retention, deadline).timed_out();
         }

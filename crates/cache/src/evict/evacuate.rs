@@ -42,7 +42,9 @@ impl<'a> Evacuation<'a> {
     /// Makes the copies of a turn. Kept objects go to segments of their own. Others go to a segment of the same kind if this is a
     /// compaction, and otherwise to main. Extents that do not fit stay.
     pub(super) fn run(&mut self, turn: &Turn<'_>) {
-        let (disk, segment, compaction) = (&self.eviction.disk, &turn.segment, turn.is_compaction);
+        let disk = &self.eviction.disk;
+        let segment = &turn.segment;
+        let compaction = turn.is_compaction;
         let failed_flushes = (!turn.kept.is_empty()).then(|| *disk.failed_flushes.lock());
         // Small objects share blocks, and only one thread may write these. The packer writes those of new objects, so
         // the copies go to another kind.

@@ -118,15 +118,18 @@ impl<'a> KeptSegments<'a> {
         let (catalog, Some(table)) = (self.catalog, &self.table) else {
             return KeptContent::default();
         };
-        let (now_ms, tolerated) = (catalog.clock.now_ms(), self.tolerated_excess());
-        let (mut stems, mut excess) = (HashMap::new(), self.excess);
+        let now_ms = catalog.clock.now_ms();
+        let tolerated = self.tolerated_excess();
+        let mut stems = HashMap::new();
+        let mut excess = self.excess;
         turn.protect(|object: &Description, footprint| {
             let is_over = object.meta.is_expired(now_ms) && !object.annex.outlives;
             let cover = table.cover(&catalog.secret, &object.meta.key);
             let Some(cover) = cover.filter(|_| !is_over && !catalog.rules.is_purged(object)) else {
                 return false;
             };
-            let (stem, weight) = (cover.stem, self.weight(footprint));
+            let stem = cover.stem;
+            let weight = self.weight(footprint);
             let before = self.weight_of(stem) + stems.get(&stem).unwrap_or(&0);
             let more = self.excess_of(stem, before + weight) - self.excess_of(stem, before);
             // Only one object has the stem itself as its key, and the others are of little use without it.
@@ -138,7 +141,8 @@ impl<'a> KeptSegments<'a> {
             }
             is_kept
         });
-        let (bytes, live_bytes) = (turn.kept_bytes, turn.segment.live_bytes);
+        let bytes = turn.kept_bytes;
+        let live_bytes = turn.segment.live_bytes;
         KeptContent { stems: stems.into_iter().collect(), bytes, live_bytes }
     }
 

@@ -96,14 +96,16 @@ impl Order {
         {
             return Some(Choice::Sparse(leader));
         }
-        let ([probation, main], [on_probation, in_main]) = (&self.queues, self.queue_bytes);
+        let [probation, main] = &self.queues;
+        let [on_probation, in_main] = self.queue_bytes;
         let main_first = on_probation * 100 < (on_probation + in_main) * wish.probation_percent;
         let (first, second) = if main_first { (main, probation) } else { (probation, main) };
         first.iter().chain(second).find_map(idle).map(Choice::Oldest)
     }
 
     pub(super) fn queues(&self) -> Queues {
-        let ([probation, main], [on_probation, in_main]) = (&self.queues, self.queue_bytes);
+        let [probation, main] = &self.queues;
+        let [on_probation, in_main] = self.queue_bytes;
         Queues {
             youngest: probation.last().max(main.last()).map_or(0, |(age, _)| *age),
             oldest_in_main: main.first().map(|(age, _)| *age),

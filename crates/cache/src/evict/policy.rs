@@ -118,7 +118,8 @@ pub fn pick_run(segments: &[SegmentView], total: u32, regions: u32) -> Option<Ra
 /// The first of the cheapest windows of `len` costs without an impossible one; one that costs nothing is no victim.
 fn cheapest(costs: &[Option<u64>], len: u32) -> Option<Range<u32>> {
     let len_usize = len as usize;
-    let (mut sum, mut impossible) = (0u64, 0usize);
+    let mut sum = 0u64;
+    let mut impossible = 0usize;
     let mut best: Option<(u64, u32)> = None;
     for (end, entering) in (1u32..).zip(costs) {
         match entering {
@@ -210,10 +211,12 @@ mod tests {
             (chosen[0].reason, chosen.iter().map(|one| one.leader).collect::<Vec<_>>())
         };
         assert_eq!(chosen(&all), (Reason::Oldest, vec![0, 1]));
-        (all[4].live_bytes, all[5].live_bytes) = (75, 60);
+        all[4].live_bytes = 75;
+        all[5].live_bytes = 60;
         assert_eq!(chosen(&all), (Reason::Sparse, vec![5]));
         assert_eq!(victims(&all, 8, 100, 1, 59)[0].reason, Reason::Oldest);
-        (all[6].live_bytes, all[7].live_bytes) = (0, 0);
+        all[6].live_bytes = 0;
+        all[7].live_bytes = 0;
         assert_eq!(chosen(&all), (Reason::Dead, vec![6, 7]));
         for one in &mut all {
             one.pinned = true;

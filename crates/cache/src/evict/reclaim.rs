@@ -177,7 +177,9 @@ impl<'a> Reclaimer<'a> {
             room: if crowded { 0 } else { free * catalog.layout.region_size },
             probation_percent: catalog.ghosts.probation_percent(),
         };
-        let (mut spared, mut set_aside, mut failures) = (0, 0, 0);
+        let mut spared = 0;
+        let mut set_aside = 0;
+        let mut failures = 0;
         while failures < MAX_FAILURES {
             let turns = match self.survey.choose(wish) {
                 None => return false,
@@ -352,7 +354,8 @@ impl<'a> Reclaimer<'a> {
     fn leave(&self, segment: &Segment) {
         let mut space = self.eviction.catalog.segments.space.lock();
         if let Some(segment) = space.map.segment_mut(segment.first) {
-            (segment.draining, segment.freeing) = (false, false);
+            segment.draining = false;
+            segment.freeing = false;
         }
         self.eviction.catalog.segments.pins.seal(segment.first);
     }
@@ -370,7 +373,8 @@ impl<'a> Reclaimer<'a> {
     }
 
     fn leave_ghost(&self, hash: u64, bytes: u64, is_used: bool, segment: &Segment) {
-        let (from_main, unused_since) = (segment.kind.is_main(), (!is_used).then_some(segment.age));
+        let from_main = segment.kind.is_main();
+        let unused_since = (!is_used).then_some(segment.age);
         self.eviction.catalog.ghosts.add(Evicted { hash, bytes, from_main, unused_since });
     }
 

@@ -154,7 +154,8 @@ impl<'a> Survey<'a> {
 
     fn standing(&self, map: &SpaceMap, segment: &Segment) -> Standing {
         let region_bytes = self.catalog.layout.region_size;
-        let (bytes, live_bytes) = (u64::from(segment.regions) * region_bytes, segment.live_bytes);
+        let bytes = u64::from(segment.regions) * region_bytes;
+        let live_bytes = segment.live_bytes;
         let history = self.histories.get(&segment.first);
         let is_stuck = history.and_then(|it| it.stuck_at).is_some_and(|then| then <= live_bytes);
         // The copies leave the end of their segment unused too, unless this one was closed early.
@@ -164,7 +165,8 @@ impl<'a> Survey<'a> {
         let kept_gain = self.kept.gain(segment);
         let gain_bytes =
             if is_stuck { 0 } else { kept_gain.unwrap_or(bytes.saturating_sub(no_gain)) };
-        let (age, is_main) = (segment.age, segment.kind.is_main());
+        let age = segment.age;
+        let is_main = segment.kind.is_main();
         Standing { age, is_main, is_set_aside: kept_gain.is_some(), bytes, live_bytes, gain_bytes }
     }
 

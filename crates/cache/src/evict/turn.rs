@@ -73,7 +73,6 @@ impl<'a> Turn<'a> {
         let (required, mut unread): (Vec<Extent>, Vec<Extent>) =
             extents.iter().partition(|(hash, at)| catalog.must_stay(*hash, *at));
         unread.retain(|(_, at)| at.role() == Role::Part);
-        let (copies, owners) = (Vec::new(), HashMap::new());
         Some(Self {
             eviction,
             segment,
@@ -81,9 +80,9 @@ impl<'a> Turn<'a> {
             required,
             kept: HashSet::new(),
             kept_bytes: 0,
-            copies,
+            copies: Vec::new(),
             is_compaction: false,
-            owners,
+            owners: HashMap::new(),
             unread,
             inconclusive_reads: catalog.counters.inconclusive_reads.read(),
             may_hide_kept: false,

@@ -61,7 +61,10 @@ impl Head {
 
     pub(crate) fn decode(block: &[u8; BLOCK_BYTES]) -> Result<Self, FormatError> {
         let mut r = unseal(block, HEAD_MAGIC, "a checkpoint's header")?;
-        let (epoch, number, journal_start, next_seq) = (r.u64()?, r.u64()?, r.u64()?, r.u64()?);
+        let epoch = r.u64()?;
+        let number = r.u64()?;
+        let journal_start = r.u64()?;
+        let next_seq = r.u64()?;
         let segments = r.u64()?;
         let many = FormatError::Field { what: "segments", value: segments, reason: "too many" };
         Ok(Self {

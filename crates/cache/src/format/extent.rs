@@ -328,7 +328,8 @@ impl<'a> ExtentView<'a> {
                 return Err(FormatError::Field { what: "part size", value, reason });
             }
             if self.body_len > MAX_FILE_BYTES {
-                let (value, reason) = (self.body_len, "is more than a cache file holds");
+                let value = self.body_len;
+                let reason = "is more than a cache file holds";
                 return Err(FormatError::Field { what: "body length", value, reason });
             }
             self.divided = Some(divided);

@@ -79,8 +79,11 @@ impl Keep {
     pub(crate) fn decode(record: &[u8]) -> Result<(Self, u64), FormatError> {
         let mut r = Reader::new(record, WHAT);
         r.take(START_BYTES)?;
-        let (sequence, until_ms, name) = (r.u64()?, r.u64()?, text(&mut r)?);
-        let (note, mut stems) = (Bytes::copy_from_slice(counted(&mut r)?), Vec::new());
+        let sequence = r.u64()?;
+        let until_ms = r.u64()?;
+        let name = text(&mut r)?;
+        let note = Bytes::copy_from_slice(counted(&mut r)?);
+        let mut stems = Vec::new();
         while !r.is_empty() {
             stems.push(KeepStem { bytes: r.u64()?, stem: text(&mut r)? });
         }

@@ -54,7 +54,9 @@ impl Rule {
     }
 
     pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Self, FormatError> {
-        let (generation, kind, len) = (r.u64()?, r.u8()?, usize::from(r.u16()?));
+        let generation = r.u64()?;
+        let kind = r.u8()?;
+        let len = usize::from(r.u16()?);
         let bad = |what, value, reason| FormatError::Field { what, value, reason };
         let text = std::str::from_utf8(r.take(len)?)
             .map_err(|_| bad("a purge rule's text", len as u64, "not UTF-8"))?;

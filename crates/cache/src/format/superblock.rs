@@ -76,9 +76,13 @@ impl Superblock {
         if unknown != 0 {
             return Err(FormatError::UnknownFeature { bits: unknown });
         }
-        let (epoch, secret, created_ms) = (r.u64()?, r.array()?, r.u64()?);
-        let (size, average_object) = (r.u64()?, r.u64()?);
-        let (region_size, data_offset) = (r.u64()?, r.u64()?);
+        let epoch = r.u64()?;
+        let secret = r.array()?;
+        let created_ms = r.u64()?;
+        let size = r.u64()?;
+        let average_object = r.u64()?;
+        let region_size = r.u64()?;
+        let data_offset = r.u64()?;
         let layout = if version == 2 {
             let planned = Layout::plan_2(size, block_size, average_object)?;
             if (planned.region_size, planned.data_offset) != (region_size, data_offset) {

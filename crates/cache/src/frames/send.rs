@@ -84,7 +84,8 @@ fn splice(arena: &Arena, socket: BorrowedFd<'_>, run: &[IoSlice<'_>]) -> Option<
 
 /// Sends a frame, fills it anew, and only then reads the socket. Returns whether that gives the old bytes.
 fn reuse_queued_frame() -> io::Result<bool> {
-    let (arena, (sender, mut receiver)) = (Arena::new(1)?, socket_pair()?);
+    let arena = Arena::new(1)?;
+    let (sender, mut receiver) = socket_pair()?;
     let filled = |byte| {
         let mut space = arena.take(1)?.cut(PROBE_BYTES)?;
         space.unfilled().fill(byte);

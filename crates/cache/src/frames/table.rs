@@ -149,7 +149,8 @@ impl FrameTable {
 
     /// Evicts one frame, where `limit` may stay. `false`: all are lent.
     pub(super) fn evict(&mut self, limit: usize) -> bool {
-        let (candidate, probation) = (self.oldest(Queue::Probation), probation_frames(limit));
+        let candidate = self.oldest(Queue::Probation);
+        let probation = probation_frames(limit);
         // If most frames on probation are lent, the others may not have met their first reader yet.
         let age = candidate
             .and_then(|index| self.frames.get(&index))
@@ -183,9 +184,11 @@ impl FrameTable {
             self.enqueue(oldest, Queue::Protected);
         }
         self.frames.entry(frame.index()).or_insert_with(|| {
-            let (queue, turn) = (Queue::Probation, self.next_turn);
+            let queue = Queue::Probation;
+            let turn = self.next_turn;
             let number = self.admitted;
-            (self.next_turn, self.admitted) = (turn + 1, number + 1);
+            self.next_turn = turn + 1;
+            self.admitted = number + 1;
             self.queues[queue as usize].insert(turn, frame.index());
             Resident { frame: frame.clone(), windows: Vec::new(), queue, turn, number }
         })
@@ -199,7 +202,8 @@ impl FrameTable {
     fn enqueue(&mut self, index: usize, queue: Queue) {
         let Some(resident) = self.frames.get_mut(&index) else { return };
         self.queues[resident.queue as usize].remove(&resident.turn);
-        (resident.queue, resident.turn) = (queue, self.next_turn);
+        resident.queue = queue;
+        resident.turn = self.next_turn;
         self.queues[queue as usize].insert(self.next_turn, index);
         self.next_turn += 1;
     }
@@ -269,7 +273,8 @@ mod tests {
 
         /// Reads each window of a body in eight ranges, and counts those that were in memory. No page is touched.
         fn read(&self, body: u64, windows: u64) -> u64 {
-            let (frames, body) = (&self.0, body.wrapping_mul(0xd6e8_feb8_6659_fd93));
+            let frames = &self.0;
+            let body = body.wrapping_mul(0xd6e8_feb8_6659_fd93);
             let is_hit = |number: &u64| {
                 let key = WindowKey { body, number: *number };
                 let is_hit = frames.peek(key).is_some();

@@ -29,7 +29,8 @@ pub(super) struct UseHistory {
 
 impl UseHistory {
     pub(super) fn count(&self, uses: &UseCount) -> u32 {
-        let (stored, now) = (uses.0.load(Ordering::Relaxed), self.halvings.load(Ordering::Relaxed));
+        let stored = uses.0.load(Ordering::Relaxed);
+        let now = self.halvings.load(Ordering::Relaxed);
         let age = (now << COUNT_BITS).wrapping_sub(stored & !MOST) >> COUNT_BITS;
         (stored & MOST).checked_shr(age).unwrap_or(0)
     }
@@ -38,7 +39,8 @@ impl UseHistory {
     pub(super) fn add(&self, uses: &UseCount, bytes: usize, len: usize) {
         let share = (bytes * ONE_READ as usize).div_ceil(len.max(1));
         let share = u32::try_from(share).unwrap_or(ONE_READ);
-        let (before, now) = (self.count(uses), self.halvings.load(Ordering::Relaxed));
+        let before = self.count(uses);
+        let now = self.halvings.load(Ordering::Relaxed);
         uses.0.store(now << COUNT_BITS | (before + share).min(MOST), Ordering::Relaxed);
         let remembered = (self.ghosts.len() + self.windows) as u64;
         let period = READS_BEFORE_HALVING * remembered * u64::from(ONE_READ);

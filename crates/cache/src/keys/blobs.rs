@@ -55,9 +55,8 @@ pub(crate) mod memory {
 
     impl Default for MemoryBlobs {
         fn default() -> Self {
-            let (blobs, read_bytes) = (Mutex::default(), Mutex::default());
             let [changes_left, room] = [usize::MAX; 2].map(Mutex::new);
-            Self { blobs, changes_left, room, read_bytes }
+            Self { blobs: Mutex::default(), changes_left, room, read_bytes: Mutex::default() }
         }
     }
 

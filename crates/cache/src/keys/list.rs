@@ -96,9 +96,12 @@ impl List {
     fn decode(block: &[u8; BLOCK_BYTES]) -> Result<Self, FormatError> {
         let mut r = unseal(block, MAGIC, "the list of key runs")?;
         let since = r.u64()?.checked_sub(1).map_or(Since::Ever, Since::Stored);
-        let (next_run, runs, retired) = (r.u32()?, r.u32()?, r.u32()?);
+        let next_run = r.u32()?;
+        let runs = r.u32()?;
+        let retired = r.u32()?;
         let runs = (0..runs).map(|_| {
-            let (number, parts) = (r.u32()?, r.u32()?);
+            let number = r.u32()?;
+            let parts = r.u32()?;
             Ok(Listed { number, parts, size: Size { keys: r.u64()?, tags: r.u64()? } })
         });
         let runs = runs.collect::<Result<_, FormatError>>()?;

@@ -52,8 +52,10 @@ mod tests {
     /// Stores `sets` full sets of keys, of which the newest `live` keys exist, and merges whenever the plan says so.
     /// Gives the most runs, the most keys in them, and the keys written by merges.
     fn simulate(sets: u64, live: u64) -> (usize, u64, u64) {
-        let (mut sizes, mut written) = (Vec::new(), 0);
-        let (mut most_runs, mut most_keys) = (0usize, 0u64);
+        let mut sizes = Vec::new();
+        let mut written = 0;
+        let mut most_runs = 0usize;
+        let mut most_keys = 0u64;
         let set = MAX_FRESH_NAMES as u64;
         for stored in 1..=sets {
             sizes.push(keys(set));

@@ -72,7 +72,8 @@ impl Run {
     pub(super) fn search(&self, blobs: &dyn Blobs, from: &[u8]) -> io::Result<(usize, usize)> {
         let number = self.parts.partition_point(|part| *part.first <= *from).saturating_sub(1);
         let Some(part) = self.parts.get(number) else { return Ok((0, 0)) };
-        let (mut data_block, mut name) = (0, Vec::new());
+        let mut data_block = 0;
+        let mut name = Vec::new();
         let mut bytes = vec![0; part.counts.tables * BLOCK];
         let blob = blob_of(self.number, number);
         if !bytes.is_empty() {

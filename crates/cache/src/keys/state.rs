@@ -75,8 +75,11 @@ impl State {
             // Counts from before a crash cannot be compared with those after it.
             self.lose(Since::Ever);
         }
-        (self.runs, self.retired, self.next_run) = (loaded.runs, loaded.retired, loaded.next_run);
-        (self.is_loaded, self.is_unlisted) = (true, true);
+        self.runs = loaded.runs;
+        self.retired = loaded.retired;
+        self.next_run = loaded.next_run;
+        self.is_loaded = true;
+        self.is_unlisted = true;
     }
 
     pub(super) fn take_run_number(&mut self) -> u32 {

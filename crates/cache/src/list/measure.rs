@@ -35,7 +35,8 @@ fn scan(
     needs_header: impl Fn(&str, Location) -> bool,
     mut visit: impl FnMut(&str, u64, &[u8]),
 ) -> bool {
-    let (keeper, catalog) = (Keeper(listing), &listing.catalog);
+    let keeper = Keeper(listing);
+    let catalog = &listing.catalog;
     let mut unread = Vec::new();
     for (done, prefix) in prefixes.iter().enumerate() {
         let Some(keys) = listing.keys.with_prefix(&keeper, prefix, None) else {

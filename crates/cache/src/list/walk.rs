@@ -42,7 +42,8 @@ pub(crate) struct Header<'a> {
 /// `false`: some were not visited, because `visit` returned `false` or they could not be read. Blocks.
 pub(crate) fn walk(reads: &Arc<ReadSide>, mut visit: impl FnMut(&Header<'_>) -> bool) -> bool {
     let index = &reads.catalog.index;
-    let (mut entries, mut shard_entries) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut shard_entries = Vec::new();
     for shard in 0..index.shards() {
         index.copy_shard(shard, &mut shard_entries);
         entries.extend(shard_entries.drain(..).filter(|(_, at)| !at.is_internal()));
@@ -99,7 +100,8 @@ fn visit_pinned(
     let Some(object) = object else {
         return reads.catalog.is_gone(hash, location);
     };
-    let (meta, generation) = (object.meta(), object.description().generation);
+    let meta = object.meta();
+    let generation = object.description().generation;
     let tags = meta.tags.iter().map(String::as_str).collect();
     visit(&Header {
         hash,
@@ -157,9 +159,12 @@ impl Window<'_> {
         let header = ExtentHeader::parse(&self.buffer[start..]).ok()?;
         let is_genuine =
             header.key_hash() == hash && Location::seq_low(header.seq()) == location.seq_bits();
-        let (generation, key, tags) = (header.generation(), header.key(), header.tags().collect());
-        let (attributes, body_len, divided) =
-            (header.attributes(), header.body_len(), header.divided());
+        let generation = header.generation();
+        let key = header.key();
+        let tags = header.tags().collect();
+        let attributes = header.attributes();
+        let body_len = header.body_len();
+        let divided = header.divided();
         let header =
             Header { hash, location, generation, key, tags, attributes, body_len, divided };
         is_genuine.then(|| visit(&header))

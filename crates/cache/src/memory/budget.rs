@@ -166,7 +166,8 @@ impl MemoryBudget {
             state.estimate = Some(Estimate { ceiling: state.ceiling().min(resident), slack: 0 });
             return RETRY_PAUSE;
         };
-        let (shared, slack) = (decide::ceiling(resident, &rooms), decide::slack(&rooms));
+        let shared = decide::ceiling(resident, &rooms);
+        let slack = decide::slack(&rooms);
         let most = shared / 3;
         let for_page_cache = self.for_page_cache.fetch_min(most, Ordering::Relaxed).min(most);
         state.estimate = Some(Estimate { ceiling: shared - for_page_cache, slack });

@@ -112,7 +112,8 @@ mod tests {
             assert!(cache.purge(purge).await.is_err());
         }
         for object in &objects {
-            let (key, known) = (&object.meta().key, object.known());
+            let key = &object.meta().key;
+            let known = object.known();
             let found = [
                 cache.contains(key).await.expect("read"),
                 cache.open_known(&known).is_some(),

@@ -78,7 +78,8 @@ mod tests {
         let cache = builder.verify_ahead(0).open().await.expect("opens");
         cache.store("k", vec![7; 20 << 20].into()).await.expect("stored");
         let object = cache.open("k").await.expect("looked up").expect("found");
-        let (len, window) = (object.len(), object.window_at(0).end);
+        let len = object.len();
+        let window = object.window_at(0).end;
 
         let until = object.read_ahead(&(0..len), 0, true);
         assert!((4 << 20..8 << 20).contains(&until), "{until}");

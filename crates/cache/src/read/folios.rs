@@ -32,7 +32,9 @@ impl ReadSide {
         let Some(file) = self.disk.mapped_file().filter(|_| !self.is_memory_short()) else {
             return false;
         };
-        let (mut at, end, mut has_all) = (range.offset, range.offset + range.len, true);
+        let mut at = range.offset;
+        let end = range.offset + range.len;
+        let mut has_all = true;
         while at < end {
             let start = at / FOLIO_BYTES * FOLIO_BYTES;
             let folio = start..start + FOLIO_BYTES;
@@ -98,8 +100,8 @@ mod tests {
     }
 
     fn wait_until_settled(cache: &RawDiskCache) {
-        let (start, segments) =
-            (cache.engine().disk.layout.data_offset, &cache.engine().catalog.segments);
+        let start = cache.engine().disk.layout.data_offset;
+        let segments = &cache.engine().catalog.segments;
         wait_until("the writers are done", || {
             let mut folios = (0..8).map(|number| start + number * FOLIO_BYTES);
             folios.any(|at| segments.is_settled(&(at..at + FOLIO_BYTES)))

@@ -118,7 +118,8 @@ impl Following {
         self.progress.change_parts(|part| {
             let Some((location, seq, pin)) = self.pin(*part) else { return };
             // The index forgets where a moved part lies once its object is removed.
-            (part.location, part.seq) = (location, seq);
+            part.location = location;
+            part.seq = seq;
             if leaders.last() != Some(&pin.leader) {
                 leaders.push(pin.keep().1);
             }

@@ -97,7 +97,8 @@ impl Object {
         reason: Reason,
     ) -> Result<Bytes, CacheError> {
         self.check(&range)?;
-        let (mut copy, mut at) = (None, range.start);
+        let mut copy = None;
+        let mut at = range.start;
         while at < range.end {
             let window = self.window(divided, at);
             let Some(bytes) = self.in_frame(&window, &(at..range.end)).await? else {
@@ -145,7 +146,8 @@ impl Object {
 
     /// Verifies the windows that are not in memory, unless that was done since the cache was opened.
     pub(super) async fn verify_framed(&self, divided: Divided) -> Result<(), CacheError> {
-        let (whole, mut ahead) = (0..self.len(), 0);
+        let whole = 0..self.len();
+        let mut ahead = 0;
         if self.are_parts_verified(divided, &whole) {
             return Ok(());
         }

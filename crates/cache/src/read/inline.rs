@@ -16,7 +16,8 @@ impl Object {
     /// Whether to read the body by [`Self::read`] and not by [`Self::slices`]. True for small objects while memory is
     /// short, because the system then drops pages of the mapping that are in use.
     pub fn is_better_copied(&self) -> bool {
-        let (reads, len) = (&self.0.reads, self.len());
+        let reads = &self.0.reads;
+        let len = self.len();
         self.is_memory_short()
             && len <= KEPT_BODY_BYTES
             && len < reads.zero_copy.config().mmap_threshold as u64
@@ -110,7 +111,8 @@ impl Object {
     /// A range of the copy that an earlier reader made.
     fn kept(&self, range: &Range<u64>) -> Option<Bytes> {
         let body = self.0.reads.kept.find(self.version())?;
-        let (start, end) = (usize::try_from(range.start).ok()?, usize::try_from(range.end).ok()?);
+        let start = usize::try_from(range.start).ok()?;
+        let end = usize::try_from(range.end).ok()?;
         let bytes = (start <= end && end <= body.len()).then(|| body.slice(start..end))?;
         self.0.reads.zero_copy.record(ReadPath::Pread, bytes.len() as u64);
         Some(bytes)
@@ -188,7 +190,8 @@ mod tests {
             cache.store("k", vec![byte; 1000].into()).await.expect("stored");
             let object = cache.open("k").await.expect("looked up").expect("found");
             let is_copied = async |range: Range<u64>, reason| {
-                let (before, len) = (copied(), range.clone().count());
+                let before = copied();
+                let len = range.clone().count();
                 assert_eq!(object.read(range, reason).await.expect("read"), vec![byte; len]);
                 copied() > before
             };

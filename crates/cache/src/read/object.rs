@@ -171,7 +171,8 @@ impl Object {
 
     /// The same object with its parts pinned, so that they can be read.
     pub(crate) fn holding(self) -> Self {
-        let (reads, description) = (self.reads(), self.description().clone());
+        let reads = self.reads();
+        let description = self.description().clone();
         let hold = reads.hold(&description);
         // Pinned once more, because the first pin is released with `self`.
         if hold.is_none() || !reads.catalog.segments.pins.pin_leader(self.0.leader) {
@@ -231,15 +232,14 @@ impl Unpin<'_> {
         hold: Option<Hold>,
     ) -> Object {
         let (reads, leader) = self.keep();
-        let (revoked, lent, since) =
-            (AtomicBool::new(false), AtomicBool::new(false), Instant::now());
+        let since = Instant::now();
         Object(Arc::new(Pinned {
             reads,
             description,
             location,
             leader,
-            revoked,
-            lent,
+            revoked: AtomicBool::new(false),
+            lent: AtomicBool::new(false),
             since,
             hold,
         }))

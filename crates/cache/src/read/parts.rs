@@ -28,7 +28,8 @@ impl Object {
         divided: Divided,
         range: &Range<u64>,
     ) -> impl Iterator<Item = Piece> + use<> {
-        let (len, range) = (self.len(), range.clone());
+        let len = self.len();
+        let range = range.clone();
         let mut at = range.start;
         std::iter::from_fn(move || {
             if at >= range.end {
@@ -81,8 +82,8 @@ impl Object {
         }
         if let Some(divided) = self.divided() {
             let body = divided.range(part, self.len());
-            let (offset, len) =
-                (location.unit() * UNIT_BYTES, large_extent_len(body.end - body.start));
+            let offset = location.unit() * UNIT_BYTES;
+            let len = large_extent_len(body.end - body.start);
             self.reads().read_folios_of_part(FileRange { offset, len }, self.len());
         }
         let found = self.unshared_part(part)?;

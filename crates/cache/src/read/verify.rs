@@ -113,7 +113,8 @@ impl Pinned {
         let index = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
         for chunk in range.start / CHUNK..range.end.div_ceil(CHUNK) {
             let whole = chunk * CHUNK..((chunk + 1) * CHUNK).min(self.description.meta.len);
-            let (start, end) = (whole.start.max(range.start), whole.end.min(range.end));
+            let start = whole.start.max(range.start);
+            let end = whole.end.min(range.end);
             let copied = &copy[index(start - range.start)..index(end - range.start)];
             if (start..end) == whole {
                 self.check_chunk(chunk, copied)?;
@@ -135,7 +136,8 @@ impl Pinned {
 
     /// Reads bytes of the body from `start` on, not verified. `false`: some are not in memory.
     fn read(&self, buffer: &mut [u8], start: u64, wait: Wait) -> Result<bool, CacheError> {
-        let (device, offset) = (&self.reads.disk.device, self.description.body + start);
+        let device = &self.reads.disk.device;
+        let offset = self.description.body + start;
         if wait == Wait::ForDisk {
             self.read_from_disk(buffer, offset)?;
             return Ok(true);
@@ -158,7 +160,8 @@ impl Pinned {
     /// Reads a part of the file that belongs to another object into the page cache.
     pub(super) fn read_through(&self, part: FileRange) -> Result<(), CacheError> {
         let mut buffer = self.reads.disk.memory.short.acquire(CHUNK_BYTES)?;
-        let (mut at, end) = (part.offset, part.offset.saturating_add(part.len));
+        let mut at = part.offset;
+        let end = part.offset.saturating_add(part.len);
         while at < end {
             let len = usize::try_from(end - at).unwrap_or(CHUNK_BYTES).min(CHUNK_BYTES);
             buffer.set_len(len)?;
@@ -182,7 +185,8 @@ impl Pinned {
             if self.is_ready(&bytes) {
                 continue;
             }
-            let (file, place) = (self.reads.disk.mapped_file(), self.place(&bytes));
+            let file = self.reads.disk.mapped_file();
+            let place = self.place(&bytes);
             if self.has_passed(&bytes) && file.is_some_and(|file| !file.is_resident(place)) {
                 self.note_dropped();
             }

@@ -46,7 +46,8 @@ impl Object {
         range: &Range<u64>,
         memory: &mut [u8],
     ) -> Result<(), CacheError> {
-        let (disk, pieces) = (&self.reads().disk, self.window_pieces(divided, range)?);
+        let disk = &self.reads().disk;
+        let pieces = self.window_pieces(divided, range)?;
         let mut around = disk.memory.short.acquire(pieces.len() * AROUND_BYTES)?;
         around.set_len(pieces.len() * AROUND_BYTES)?;
         let mut segments = Vec::with_capacity(3 * pieces.len());
@@ -121,7 +122,8 @@ fn split<'a>(
 
 /// Reads into buffers from their offsets, with one call for each run of adjacent ones.
 fn read_segments(device: &dyn Device, segments: &mut [(u64, &mut [u8])]) -> io::Result<()> {
-    let (mut run, mut place) = (Vec::with_capacity(segments.len()), 0..0);
+    let mut run = Vec::with_capacity(segments.len());
+    let mut place = 0..0;
     for (offset, buffer) in segments.iter_mut().filter(|(_, buffer)| !buffer.is_empty()) {
         if *offset != place.end {
             device.read_direct(&mut run, place.start)?;

@@ -229,7 +229,8 @@ mod models {
             let bytes = Arc::new(AtomicU64::new(1));
             table.open(0, 1, 1);
             let reader = {
-                let (table, bytes) = (table.clone(), bytes.clone());
+                let table = table.clone();
+                let bytes = bytes.clone();
                 loom::thread::spawn(move || {
                     if let Some((leader, seq)) = table.try_pin(0, 1) {
                         assert_eq!(bytes.load(Ordering::Acquire), seq);
@@ -256,7 +257,8 @@ mod models {
             let bytes = Arc::new(AtomicU64::new(1));
             table.open(0, 2, 1);
             let reader = {
-                let (table, bytes) = (table.clone(), bytes.clone());
+                let table = table.clone();
+                let bytes = bytes.clone();
                 loom::thread::spawn(move || {
                     if let Some((leader, seq)) = table.try_pin(1, 1) {
                         assert_eq!((leader, seq, bytes.load(Ordering::Acquire)), (0, 1, 1));
@@ -286,7 +288,8 @@ mod models {
             assert!(table.pin_leader(0));
             table.drain(0);
             let reader = {
-                let (table, is_wanted) = (table.clone(), is_wanted.clone());
+                let table = table.clone();
+                let is_wanted = is_wanted.clone();
                 loom::thread::spawn(move || {
                     table.unpin(0);
                     is_wanted.load(Ordering::Relaxed) == 1

@@ -158,7 +158,8 @@ impl Run {
 
 impl Drop for Claim {
     fn drop(&mut self) {
-        let (claims, body) = (&self.claims, self.divided.body);
+        let claims = &self.claims;
+        let body = self.divided.body;
         claims.shared.lock().remove(&body);
         for hash in &self.unpinned {
             claims.unpinned.lock().remove(hash);

@@ -204,7 +204,8 @@ mod tests {
                 ghosts.add(object);
                 (ghosts.take(object.hash), ghosts.probation_percent())
             };
-            let (earlier, later) = (evicted(1, Some(oldest - 1)), evicted(1, Some(oldest + 1)));
+            let earlier = evicted(1, Some(oldest - 1));
+            let later = evicted(1, Some(oldest + 1));
             assert_eq!(outcome(full(oldest), earlier), (false, 10));
             assert_eq!(outcome(full(oldest), later), (true, 14));
             assert_eq!(outcome(full(oldest), evicted(1, None)), (true, 14));

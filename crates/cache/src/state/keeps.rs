@@ -114,7 +114,8 @@ impl Keeps {
         if !self.is_any.load(Ordering::Acquire) {
             return None;
         }
-        let (now_ms, table) = (now_ms(), self.table.read().clone());
+        let now_ms = now_ms();
+        let table = self.table.read().clone();
         if now_ms < table.first_end_ms() {
             return Some(table);
         }
@@ -174,7 +175,8 @@ impl KeepLimits {
         before: &KeepTable,
         most_bytes: u64,
     ) -> Result<(), CacheError> {
-        let (needed, allowed) = (next.claimed().bytes, self.bytes);
+        let needed = next.claimed().bytes;
+        let allowed = self.bytes;
         if needed > allowed.max(most_bytes).max(before.claimed().bytes) {
             let regions = (needed - allowed).div_ceil(keepable_in_region(&self.layout));
             let more = regions.saturating_mul(self.layout.region_size);
@@ -202,7 +204,9 @@ impl KeepEntry {
         stems.dedup_by_key(|(hash, _)| *hash);
         let bytes = stems.iter().fold(0u64, |sum, (_, bytes)| sum.saturating_add(*bytes));
         let stems = stems.iter().map(|&(hash, bytes)| (hash, bytes.min(MAX_FILE_BYTES))).collect();
-        let (name, until_ms, record_bytes) = (keep.name.clone(), keep.until_ms, keep.encoded_len());
+        let name = keep.name.clone();
+        let until_ms = keep.until_ms;
+        let record_bytes = keep.encoded_len();
         Arc::new(Self { name, sequence, slot, until_ms, bytes, record_bytes, stems })
     }
 }

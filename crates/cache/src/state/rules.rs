@@ -193,7 +193,8 @@ impl Rules {
 
     fn judge(&self, description: &Description) -> bool {
         if self.has_overdue() {
-            let (overdue, meta) = (self.overdue.read(), &description.meta);
+            let overdue = self.overdue.read();
+            let meta = &description.meta;
             if overdue.covers_key(description.hash, Some(description.location()))
                 || overdue.covers_name(&meta.key, &meta.tags)
             {

@@ -161,10 +161,12 @@ mod tests {
     #[test]
     fn a_change_copies_one_leaf_and_leaves_clones_as_they_are() {
         const COUNT: u32 = 6007;
-        let (mut set, mut model) = (SharedSet::default(), BTreeSet::new());
+        let mut set = SharedSet::default();
+        let mut model = BTreeSet::new();
         // Each stride toggles every item, so the set fills and empties twice.
         for stride in [2311, 1, COUNT - 1, 977] {
-            let (snapshot, expected) = (set.clone(), model.clone());
+            let snapshot = set.clone();
+            let expected = model.clone();
             for item in (1..=COUNT).map(|step| step * stride % COUNT) {
                 let before = set.clone();
                 set.remove(&item);

@@ -369,7 +369,8 @@ mod tests {
     #[test]
     fn spaces_are_aligned_and_apart() {
         let frame = Arena::new(1).expect("addresses").take(1).expect("a frame");
-        let (first, second) = (filled(&frame, 1, 5000), filled(&frame, 2, 100));
+        let first = filled(&frame, 1, 5000);
+        let second = filled(&frame, 2, 100);
         assert!(first.as_ref() == [1; 5000] && second.as_ref() == [2; 100]);
         assert_eq!(first.as_ref().as_ptr().addr() % FRAME_BYTES, 0);
         assert_eq!(second.as_ref().as_ptr().addr() % FRAME_BYTES, 2 * ALIGN);

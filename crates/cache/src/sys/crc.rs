@@ -60,7 +60,8 @@ fn checksum(chunk: &[u8; CHUNK_BYTES]) -> u32 {
         total = append(total, words_of_lane(lane));
     }
     for (sum, factor) in sums.into_iter().zip(TO_END) {
-        let (sum, factor) = (_mm_cvtsi64_si128(sum.cast_signed()), _mm_cvtsi64_si128(factor));
+        let sum = _mm_cvtsi64_si128(sum.cast_signed());
+        let factor = _mm_cvtsi64_si128(factor);
         let product = _mm_cvtsi128_si64(_mm_clmulepi64_si128::<0>(sum, factor));
         total ^= _mm_crc32_u64(0, product.cast_unsigned());
     }
@@ -96,12 +97,15 @@ const fn to_end(stream: usize) -> i64 {
 /// The factor that has the effect of this many zero bytes: x to the power of their bits, modulo the polynomial. The multiplication and
 /// the reduction of its product supply 33 of these bits.
 const fn shift(bytes: usize) -> i64 {
-    let (mut power, mut square, mut bits) = (ONE, ONE >> 1, 8 * bytes - 33);
+    let mut power = ONE;
+    let mut square = ONE >> 1;
+    let mut bits = 8 * bytes - 33;
     while bits > 0 {
         if bits % 2 == 1 {
             power = multiply(power, square);
         }
-        (square, bits) = (multiply(square, square), bits / 2);
+        square = multiply(square, square);
+        bits = bits / 2;
     }
     power as i64
 }
@@ -111,7 +115,8 @@ const fn multiply(mut left: u32, mut right: u32) -> u32 {
     let mut product = 0;
     while left != 0 {
         product ^= (left / ONE) * right;
-        (left, right) = (left << 1, (right >> 1) ^ ((right & 1) * POLYNOMIAL));
+        left = left << 1;
+        right = (right >> 1) ^ ((right & 1) * POLYNOMIAL);
     }
     product
 }
@@ -127,7 +132,8 @@ mod tests {
     #[test]
     fn the_checksum_is_that_of_the_library_at_any_address() {
         let random = random_bytes(1, CHUNK_BYTES + 64);
-        let (zeros, ones) = (vec![0; CHUNK_BYTES], vec![0xff; CHUNK_BYTES]);
+        let zeros = vec![0; CHUNK_BYTES];
+        let ones = vec![0xff; CHUNK_BYTES];
         for bytes in random.windows(CHUNK_BYTES).chain([&zeros[..], &ones[..]]) {
             let Some(sum) = if_supported(bytes.try_into().expect("a chunk")) else {
                 return println!("SKIP this processor has no VPCLMULQDQ");

@@ -61,7 +61,8 @@ fn a_move_hides_nothing() {
 fn a_growth_hides_nothing() {
     loom::model(|| {
         // The last point of the line: in the last bucket at any size.
-        let (moving, staying) = (u64::MAX << 32, hash(1, 1, 0));
+        let moving = u64::MAX << 32;
+        let staying = hash(1, 1, 0);
         let table = table([moving, staying]);
         let found = beside(
             &table,

@@ -152,7 +152,8 @@ pub(super) fn shard_of(hash: u64) -> u32 {
 
 /// The hash's upper half, and a point that the lower half picks in a part ahead of that.
 fn positions(hash: u64) -> [u64; 2] {
-    let (first, rest) = (hash >> LINE_BITS, hash & ((1 << LINE_BITS) - 1));
+    let first = hash >> LINE_BITS;
+    let rest = hash & ((1 << LINE_BITS) - 1);
     let ahead = AHEAD[usize::try_from(rest >> (LINE_BITS - 2)).unwrap_or(0)];
     let part = ((first >> PART_BITS) + ahead) % u64::from(SHARDS);
     [first, part << PART_BITS | rest & ((1 << PART_BITS) - 1)]

@@ -55,7 +55,8 @@ pub(super) fn check(image: &Image, keys: &[String], model: &Model, now_ms: u64, 
 /// The offset and the header of the extent of a hash, if the header is the one that the index means.
 fn whole_header(image: &Image, recovered: &mut Recovered, hash: u64) -> Option<(u64, Vec<u8>)> {
     let location = recovered.index.find(hash)?;
-    let (offset, seq) = (location.unit() * UNIT_BYTES, recovered.map.segment_of_mut(location)?.seq);
+    let offset = location.unit() * UNIT_BYTES;
+    let seq = recovered.map.segment_of_mut(location)?.seq;
     let bytes = header_at(image, offset)?;
     let is_meant =
         ExtentHeader::parse(&bytes).is_ok_and(|it| it.seq() == seq && it.key_hash() == hash);

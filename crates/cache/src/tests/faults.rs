@@ -16,7 +16,8 @@ impl World {
             2 => layout.data_offset..layout.size,
             _ => 0..layout.size,
         };
-        let (after, times) = (random.below(8), random.one_of(&[1, 1, 2, 6]));
+        let after = random.below(8);
+        let times = random.one_of(&[1, 1, 2, 6]);
         Fault { effect: random.one_of(effects), area, after, times }
     }
 

@@ -75,7 +75,8 @@ fn a_removal_after_a_failed_flush_survives_a_power_failure() {
 fn a_removal_in_a_journal_block_that_cannot_be_read_is_not_undone() {
     let mut world = world();
     world.remove(KEY, None);
-    let (layout, newest) = (world.layout, world.cache().engine().committer.journal.head() - 1);
+    let layout = world.layout;
+    let newest = world.cache().engine().committer.journal.head() - 1;
     world.crash(Crash::Kill, 8);
     for copy in layout.journal {
         let at = copy + newest % u64::from(layout.journal_blocks) * 4096;

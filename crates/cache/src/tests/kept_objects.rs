@@ -46,8 +46,8 @@ struct Fixture {
 
 impl Fixture {
     async fn new(size: u64) -> Self {
-        let (dir, clock) =
-            (tempfile::tempdir().expect("a folder"), Arc::new(ManualClock::new(1000)));
+        let dir = tempfile::tempdir().expect("a folder");
+        let clock = Arc::new(ManualClock::new(1000));
         let builder = RawDiskCache::builder(dir.path().join("cache")).size(size);
         let builder = builder.clock(clock.clone()).pin_wait(PATIENCE);
         builder.clone().open().await.expect("formatted").close().await.expect("closed");

@@ -159,7 +159,8 @@ pub(super) fn read_blocks(
     offset: u64,
     mut block: impl FnMut(usize) -> Option<Block>,
 ) -> usize {
-    let (offset, mut done) = (usize::try_from(offset).expect("a small disk"), 0);
+    let offset = usize::try_from(offset).expect("a small disk");
+    let mut done = 0;
     while done < buffer.len()
         && let Some(bytes) = block((offset + done) / BLOCK_BYTES)
     {

@@ -32,7 +32,8 @@ impl World {
             if !object.is_framed() || from.is_multiple_of(2) == to.is_multiple_of(2) {
                 return object.read(from as u64..to as u64, Reason::SmallRead).await.map(Vec::from);
             }
-            let (mut bytes, mut ahead) = (Vec::new(), 0);
+            let mut bytes = Vec::new();
+            let mut ahead = 0;
             while from + bytes.len() < to {
                 let rest = (from + bytes.len()) as u64..to as u64;
                 ahead = object.read_ahead(&rest, ahead, true);
@@ -72,7 +73,9 @@ impl World {
             return;
         };
         self.note(format!("follow version {}", version.id));
-        let (body, copies, mut at) = (version.body(), random.one_in(2), 0);
+        let body = version.body();
+        let copies = random.one_in(2);
+        let mut at = 0;
         let next = async |at: usize| {
             let at = at as u64;
             if copies { following.copy(at, 50_000).await } else { following.read(at).await }
@@ -94,7 +97,8 @@ impl World {
     }
 
     async fn difference(&self, prefix: &str) -> Option<String> {
-        let (cache, errors) = (self.cache(), self.disk.errors());
+        let cache = self.cache();
+        let errors = self.disk.errors();
         // Lists also show expired objects that are kept.
         let mut found = BTreeSet::new();
         for key in self.keys.iter().filter(|key| key.starts_with(prefix)) {

@@ -36,7 +36,8 @@ async fn a_disk_that_returns_has_its_kept_objects_and_nothing_purged_or_replaced
     let first = setting("SIM_SEED").unwrap_or(1);
     for seed in first..first + setting("SIM_SETS").unwrap_or(rounds(3, 20)) {
         let mut site = Site::new(seed);
-        let (mut disks, mut away) = (site.open(&["a", "b"]).await.expect("opens"), None);
+        let mut disks = site.open(&["a", "b"]).await.expect("opens");
+        let mut away = None;
         for step in 0..STEPS {
             if site.random.one_in(5) {
                 disks = site.move_disk(disks, &mut away).await;

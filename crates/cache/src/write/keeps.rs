@@ -69,7 +69,8 @@ impl KeepRecords {
         let in_force: Vec<_> = newest.into_values().collect();
         catalog.keeps.publish(KeepTable::of(&in_force, &catalog.keeps.limits));
         if let Some(table) = catalog.keep_table() {
-            let (needed, allowed) = (table.claimed().entries, catalog.keeps.limits.entries);
+            let needed = table.claimed().entries;
+            let allowed = catalog.keeps.limits.entries;
             if needed > allowed {
                 tracing::warn!(
                     needed,
@@ -91,7 +92,8 @@ impl KeepRecords {
         check_key(&keep.name)?;
         keep.stems.iter().try_for_each(|it| check_key(&it.stem))?;
         check_limit("bytes in the record of one keep", keep.encoded_len(), MAX_RECORD_BYTES)?;
-        let (catalog, before) = (&writes.catalog, self.clear_unused(writes)?);
+        let catalog = &writes.catalog;
+        let before = self.clear_unused(writes)?;
         let next_slot = u32::try_from(self.used.len()).unwrap_or(u32::MAX);
         let slot = self.gaps.first().copied().unwrap_or(next_slot);
         let entry = KeepEntry::new(keep, slot, self.next_sequence, &catalog.secret);
@@ -120,7 +122,8 @@ impl KeepRecords {
         writes: &Arc<WriteSide>,
         name: &str,
     ) -> Result<bool, CacheError> {
-        let (keeps, before) = (&writes.catalog.keeps, self.clear_unused(writes)?);
+        let keeps = &writes.catalog.keeps;
+        let before = self.clear_unused(writes)?;
         let Some(entry) = before.find(name) else { return Ok(false) };
         let mut next = KeepTable::clone(&before);
         next.remove(&entry, &keeps.limits);
@@ -178,7 +181,8 @@ fn piece_bytes(writes: &WriteSide) -> usize {
 }
 
 fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), CacheError> {
-    let (catalog, disk) = (&writes.catalog, &writes.disk);
+    let catalog = &writes.catalog;
+    let disk = &writes.disk;
     // Pieces are left if the first one of an earlier record was damaged.
     clear_slot(writes, slot)?;
     let failed = |source: io::Error| {

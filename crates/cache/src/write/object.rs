@@ -288,7 +288,8 @@ impl ObjectWriter {
             part,
             renews: false,
         });
-        let (packer, is_urgent) = (&self.writes.packer, !self.shares_writes);
+        let packer = &self.writes.packer;
+        let is_urgent = !self.shares_writes;
         let committed = packer.store(content, current, self.upload, claim, is_urgent).await?;
         let Some(version) = committed.version else {
             return Err(CacheError::PreconditionFailed { key: self.key });

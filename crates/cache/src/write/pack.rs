@@ -85,7 +85,8 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut Pack, batch: Vec<Needle>) {
             writes.reserve_blocking(at_most, Kind::SmallProbation, len, UNIT_BYTES)
         };
         let Needle { content, current, upload, claim, reply, permit, .. } = needle;
-        let (catalog, renews) = (&writes.catalog, content.renews);
+        let catalog = &writes.catalog;
+        let renews = content.renews;
         pack.replaces_kept |= catalog.kept_until(&content.meta.key).is_some()
             && catalog.index.find(content.hash).is_some();
         match held.and_then(|held| Ok((place(writes, pack, *content, &held)?, held))) {
@@ -323,7 +324,8 @@ mod tests {
         let dir = tempfile::tempdir().expect("a folder");
         let builder = RawDiskCache::builder(dir.path().join("cache")).size(16 << 20);
         let (cache, device) = RawDiskCache::on_faulty_device(builder).expect("opens");
-        let (writes, (queue, receiver)) = (cache.engine().writes.clone(), PackQueue::new());
+        let writes = cache.engine().writes.clone();
+        let (queue, receiver) = PackQueue::new();
         device.hold(writes.disk.layout.journal[0]..writes.disk.layout.checkpoint[0]);
         let store = queue.store(content(), Current::Any, writes.catalog.rules.begin(7), None, true);
         assert!(store.now_or_never().is_none());

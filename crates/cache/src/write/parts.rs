@@ -147,8 +147,10 @@ impl PartWriter {
 
     /// Takes room in the budget for a part that is not the last one, and a lane if the body is long.
     fn admit_part(&mut self) -> Result<(), CacheError> {
-        let (writes, divided) = (&self.writes, self.common.divided);
-        let (bytes, now_ms) = (u64::from(divided.part_bytes), writes.catalog.clock.now_ms());
+        let writes = &self.writes;
+        let divided = self.common.divided;
+        let bytes = u64::from(divided.part_bytes);
+        let now_ms = writes.catalog.clock.now_ms();
         let share = self.share.get_or_insert_with(|| {
             let (budget, kept) = writes.budget_for(self.common.kind.is_kept());
             budget.enter(self.announced, now_ms, kept)
@@ -276,7 +278,9 @@ impl PartWriter {
         let hash = writes.catalog.hash(&meta.key);
         let header = ExtentHeader::new(&meta, hash, self.common.generation, &self.common.owner);
         let shape = header.large_shape();
-        let (len, align, lane) = (shape.extent_len, writes.disk.align, self.lane.clone());
+        let len = shape.extent_len;
+        let align = writes.disk.align;
+        let lane = self.lane.clone();
         let held = writes.reserve(Need { kind: self.common.kind, len, align, lane }).await?;
         let reservation = held.reservation;
         let mut buffers = Vec::with_capacity(chunks.len() + 4);
@@ -302,7 +306,8 @@ impl PartWriter {
         self.parts += 1;
         self.placed = writes.parts_placed.fetch_add(1, Ordering::Relaxed) + 1;
         let part = Written { hash, location, seq: reservation.seq };
-        let (offset, progress) = (reservation.offset, self.progress.clone());
+        let offset = reservation.offset;
+        let progress = self.progress.clone();
         Ok((PendingPart { buffers, offset, part, body_bytes: meta.len, progress }, keep))
     }
 }
@@ -364,7 +369,8 @@ mod tests {
         let file = CacheFile::open_existing(&path, Access { portable: true }).expect("a file");
         let device = Arc::new(Pairing { file, parts: Mutex::new(0), arrived: Condvar::new() });
         let opened = crate::open::open_on(builder(), device).and_then(RawDiskCache::start);
-        let (cache, body) = (opened.expect("opens"), Bytes::from(random_bytes(1, 3 << 20)));
+        let cache = opened.expect("opens");
+        let body = Bytes::from(random_bytes(1, 3 << 20));
         cache.store("k", body.clone()).await.expect("stored");
         assert!(cache.lookup("k").await.expect("read") == Some(body));
     }

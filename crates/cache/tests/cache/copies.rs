@@ -161,7 +161,8 @@ async fn a_body_of_known_length_is_copied_into_long_buffers_from_pieces_of_any_l
     let all = body(3, 3 * MIB + 5000);
     // Each fourth piece is shared, so it may come between two chunks of a long buffer.
     for (step, shares) in [(1000, false), (100_000, false), (64 * KIB, true), (48 * KIB, true)] {
-        let (len, pool) = (Some(all.len() as u64), cache.buffers());
+        let len = Some(all.len() as u64);
+        let pool = cache.buffers();
         let mut writer = cache.writer("k", len, StoreOptions::default()).await.expect("a writer");
         let acquired = || pool.stats().hits + pool.stats().allocations;
         let before = acquired();

@@ -32,7 +32,8 @@ fn flip(path: &Path, offset: u64, bit: u8) {
 
 /// The number of objects that are served correctly, and of those that are missing. A wrong one fails the test.
 async fn audit(cache: &RawDiskCache) -> (u64, u64) {
-    let (mut right, mut missing) = (0, 0);
+    let mut right = 0;
+    let mut missing = 0;
     for key in 0..OBJECTS {
         match cache.lookup_zero_copy(&format!("k{key}")).await.expect("looked up") {
             Some(bytes) => {

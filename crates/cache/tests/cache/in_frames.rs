@@ -83,7 +83,8 @@ async fn a_stored_body_is_read_from_its_frames_and_later_from_the_disk_without_a
         for (key, len) in (0..).zip(EDGES) {
             assert!(whole(&cache, key).await == random_bytes(key, len), "{len}");
         }
-        let (paths, memory) = (cache.zero_copy_stats_now(), cache.memory_stats());
+        let paths = cache.zero_copy_stats_now();
+        let memory = cache.memory_stats();
         assert_eq!((paths.cold_reads, paths.bytes_copied), (cold_reads, 0));
         assert_eq!((memory.bytes_from_memory, memory.bytes_from_disk), (bytes, from_disk));
         empty_frames(&cache);
@@ -93,7 +94,8 @@ async fn a_stored_body_is_read_from_its_frames_and_later_from_the_disk_without_a
 #[tokio::test]
 async fn ranges_and_copies_cross_windows_and_a_cipher_gets_the_frame_itself() {
     let (_dir, cache) = cache_with(64, &[5 * MIB]).await;
-    let (body, object) = (random_bytes(0, 5 * MIB), object(&cache, 0).await);
+    let body = random_bytes(0, 5 * MIB);
+    let object = object(&cache, 0).await;
     empty_frames(&cache);
     for range in [2 * MIB - 1..2 * MIB + 1, 17..4 * MIB + 5, 5 * MIB - 1..5 * MIB, 9..9] {
         let wanted = range.start as u64..range.end as u64;
@@ -187,7 +189,8 @@ async fn bytes_in_the_queue_of_a_socket_stay_when_their_frames_are_used_again() 
     let sender = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
     let mut receiver = listener.accept().unwrap().0;
     sender.set_nonblocking(true).unwrap();
-    let (object, mut sent) = (object(&cache, 0).await, 0);
+    let object = object(&cache, 0).await;
+    let mut sent = 0;
     'full: while sent < object.len() {
         let mut bytes = object.next_bytes(sent..object.len()).await.unwrap();
         while !bytes.is_empty() {

@@ -130,7 +130,8 @@ async fn a_reader_that_follows_a_writer_gets_no_damaged_byte() {
         let scratch = Scratch::new();
         let cache = scratch.builder(32 * MIB).io(io).open().await.expect("opened");
         let mut writer = cache.writer("k", None, StoreOptions::default()).await.expect("a writer");
-        let (following, bytes) = (writer.follow(), body(1, 4 * MIB));
+        let following = writer.follow();
+        let bytes = body(1, 4 * MIB);
         writer.write(&bytes).await.expect("written");
         if was_read {
             assert_eq!(following.copy(0, 100).await.expect("read"), Some(bytes.slice(..100)));
@@ -167,7 +168,8 @@ async fn readers_of_the_same_cold_bytes_verify_them_once() {
     let mut windows = 0;
     let mut at = 0;
     while at < object.len() {
-        (at, windows) = (object.window_at(at).end, windows + 1);
+        at = object.window_at(at).end;
+        windows = windows + 1;
     }
     object.prefetch(0..at);
     let readers = (0..6).map(|_| object.prepare(0..at));

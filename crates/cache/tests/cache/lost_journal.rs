@@ -98,7 +98,8 @@ async fn a_lost_block_costs_objects_and_never_brings_back_older_ones() {
     drop(cache);
     let blocks = journal_blocks(&image);
     assert!(blocks.len() >= 20 && blocks.values().all(|places| places.len() == 2), "{blocks:?}");
-    let (mut empty, mut partial) = (0, 0);
+    let mut empty = 0;
+    let mut partial = 0;
     for places in blocks.values() {
         let mut damaged = image.clone();
         for place in places {

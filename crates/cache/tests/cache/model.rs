@@ -151,7 +151,8 @@ async fn concurrent_changes_of_the_same_keys_never_go_back_in_time() {
         Arc::new((0..KEYS).map(|_| AtomicU64::new(0)).collect());
     let mut tasks = Vec::new();
     for key in 0..KEYS {
-        let (cache, acknowledged) = (cache.clone(), acknowledged.clone());
+        let cache = cache.clone();
+        let acknowledged = acknowledged.clone();
         tasks.push(tokio::spawn(async move {
             for version in 1..=60u64 {
                 let len = 1000 + usize::try_from(version * 7919 % 200_000).expect("small");
@@ -168,7 +169,8 @@ async fn concurrent_changes_of_the_same_keys_never_go_back_in_time() {
         }));
     }
     for reader in 0..4usize {
-        let (cache, acknowledged) = (cache.clone(), acknowledged.clone());
+        let cache = cache.clone();
+        let acknowledged = acknowledged.clone();
         tasks.push(tokio::spawn(async move {
             for round in 0..300usize {
                 let key = (round + reader) % KEYS;

@@ -158,7 +158,8 @@ async fn bodies_that_share_writes_survive_a_restart_wherever_their_checksums_beg
     let scratch = Scratch::new();
     let cache = scratch.cache(128 * MIB).await;
     let store = async |len: usize| {
-        let (key, bytes) = (len.to_string(), body(len as u64, len));
+        let key = len.to_string();
+        let bytes = body(len as u64, len);
         let mut writer = cache.writer(&key, None, StoreOptions::default()).await.expect("a writer");
         writer.share_writes();
         let following = writer.follow();

@@ -19,7 +19,8 @@ async fn store(cache: &RawDiskCache, key: &str, tags: &[&str]) {
 }
 
 async fn keys(cache: &RawDiskCache) -> Vec<String> {
-    let (mut walk, mut keys) = (cache.iter(), Vec::new());
+    let mut walk = cache.iter();
+    let mut keys = Vec::new();
     while let Some(object) = walk.next().await {
         keys.push(object.expect("readable").key);
     }
@@ -128,7 +129,9 @@ async fn an_upload_that_began_before_its_key_was_purged_is_discarded() {
         writer.write(b"old").await.expect("written");
         writer
     };
-    let (first, second, other) = (begin("k").await, begin("k").await, begin("l").await);
+    let first = begin("k").await;
+    let second = begin("k").await;
+    let other = begin("l").await;
     cache.purge(Purge::Key("k".into())).await.expect("purged");
     first.finish(None).await.expect("taken");
     assert!(!cache.contains("k").await.expect("looked up"));
@@ -194,7 +197,8 @@ async fn an_object_moved_during_the_sweep_stays_purged() {
     let cache = scratch.cache(8 * MIB).await;
     for round in 0..3_u64 {
         let filling = {
-            let (cache, filler) = (cache.clone(), body(round, 64 * KIB));
+            let cache = cache.clone();
+            let filler = body(round, 64 * KIB);
             tokio::spawn(async move {
                 for n in 0..150 {
                     cache.store(&format!("q/{round}/{n}"), filler.clone()).await.expect("stored");

@@ -59,7 +59,8 @@ async fn a_blocking_socket_is_sent_to_by_reference_and_keeps_its_timeout() {
     assert_eq!(writer.write_timeout().expect("the limit"), Some(PATIENCE));
     drop(writer);
     assert!(received.join().expect("ended") == body(1, 10 * MIB));
-    let (stats, transfers) = (cache.zero_copy_stats().await, u64::from(cache.info().sendfile));
+    let stats = cache.zero_copy_stats().await;
+    let transfers = u64::from(cache.info().sendfile);
     assert_eq!(stats.sendfile_transfers, transfers);
     assert_eq!(stats.sendfile_bytes, transfers * 10 * MIB as u64);
 }

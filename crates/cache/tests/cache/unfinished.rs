@@ -20,7 +20,8 @@ async fn a_slow_body_and_its_slow_reader_leave_the_other_space_to_others() {
     for announced in [Some(6 * MIB), None] {
         let scratch = Scratch::new();
         let cache = scratch.cache(32 * MIB).await;
-        let (bytes, other) = (body(1, 6 * MIB), body(2, 400 * KIB));
+        let bytes = body(1, 6 * MIB);
+        let other = body(2, 400 * KIB);
         let mut slow = begin(&cache, "slow", announced).await;
         for chunk in bytes.chunks(64 * KIB) {
             slow.write(chunk).await.expect("written");
@@ -43,7 +44,8 @@ async fn many_slow_bodies_survive_while_eviction_laps_the_cache() {
     let other = body(99, 250 * KIB);
     let mut slow = Vec::new();
     for seed in 0..80 {
-        let (key, bytes) = (format!("slow/{seed}"), body(seed, 140 * KIB));
+        let key = format!("slow/{seed}");
+        let bytes = body(seed, 140 * KIB);
         let mut writer = begin(&cache, &key, (seed % 2 == 0).then_some(bytes.len())).await;
         writer.write(&bytes[..128 * KIB]).await.expect("written");
         slow.push((key, bytes, writer));

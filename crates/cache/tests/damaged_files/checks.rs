@@ -96,7 +96,8 @@ impl Sample {
             return false;
         }
         // The fields of eight bytes are aligned in most structures.
-        let (at, word) = (offset + place % used, offset + place % used / 8 * 8);
+        let at = offset + place % used;
+        let word = offset + place % used / 8 * 8;
         let word = word.min(file.len() - 8);
         match how % 16 {
             0..=3 => file[at] ^= 1 << (value % 8),

@@ -23,7 +23,8 @@ fn a_damaged_file_is_refused_or_serves_only_right_bytes() {
         print(panic);
     }));
     let setting = |name, usual| std::env::var(name).map_or(usual, |text| text.parse().expect(name));
-    let (first, cases): (u64, u64) = (setting("MUTATION_SEED", 0), setting("MUTATION_CASES", 24));
+    let first: u64 = setting("MUTATION_SEED", 0);
+    let cases: u64 = setting("MUTATION_CASES", 24);
     let sample = checks::Sample::new();
     assert_eq!(sample.check(&[]), Some(6), "the undamaged file has all objects");
     let seeded = (first..first + cases).map(|seed| {

@@ -117,7 +117,8 @@ async fn disks_that_have_run_without_each_other_are_both_emptied() {
 
 #[tokio::test]
 async fn the_objects_of_another_cache_are_neither_served_nor_erased_unasked() {
-    let ((dir, disks), (other_dir, other)) = (filled("a").await, filled("a").await);
+    let (dir, disks) = filled("a").await;
+    let (other_dir, other) = filled("a").await;
     other.close().await.expect("closed");
     drop(other);
     std::fs::rename(other_dir.path().join("a"), dir.path().join("b")).expect("moved");
@@ -194,7 +195,8 @@ async fn a_spare_is_not_listed_and_never_outlasts_its_version() {
         assert!(!disks.lacks_spare(&key));
     }
     assert_eq!(disks.stats().objects, 120);
-    let (mut listed, mut cursor) = (Vec::new(), 0);
+    let mut listed = Vec::new();
+    let mut cursor = 0;
     loop {
         let mut walk = disks.walk_prefix("k/", cursor).await;
         let Some(meta) = walk.next().await else { break };
@@ -231,7 +233,8 @@ impl Observer for Heard {
 
 #[tokio::test]
 async fn a_purge_is_reported_once() {
-    let (dir, heard) = (tempfile::tempdir().expect("a folder"), Arc::new(Heard::default()));
+    let dir = tempfile::tempdir().expect("a folder");
+    let heard = Arc::new(Heard::default());
     let builders = "abc".chars().map(|name| builder(dir.path(), name).observer(heard.clone()));
     let opened = Disks::open(builders.collect(), dir.path().join("witness"), rank).await;
     let (disks, _) = opened.expect("opens");
@@ -334,7 +337,8 @@ async fn a_new_disk_alone_vouches_for_the_kept_objects_of_the_others() {
 
 #[tokio::test]
 async fn formatting_spares_the_disk_with_keeps_wherever_it_is_named() {
-    let (dir, (other_dir, other)) = (all_kept("a").await, filled("a").await);
+    let dir = all_kept("a").await;
+    let (other_dir, other) = filled("a").await;
     other.close().await.expect("closed");
     drop(other);
     std::fs::rename(other_dir.path().join("a"), dir.path().join("b")).expect("moved");
@@ -352,7 +356,8 @@ async fn kept_bytes_are_charged_to_their_disk_and_further_ones_go_where_there_is
     let warm = async |name: &str| {
         disks.keep(keep_of(name, slices * SLICE)).await.expect("kept");
         for slice in 0..slices {
-            let (key, options) = (format!("{name}#{slice}"), StoreOptions::default());
+            let key = format!("{name}#{slice}");
+            let options = StoreOptions::default();
             let mut writer =
                 disks.writer_up_to(SLICE, &key, Some(SLICE), options).await.expect("begun");
             writer.write(&vec![7; 256 << 10]).await.expect("written");

@@ -23,7 +23,8 @@ async fn no_older_version_returns_and_only_faults_cost_objects() {
 }
 
 async fn run(seed: u64) {
-    let (mut random, mut latest) = (Random::new(seed), Latest::new());
+    let mut random = Random::new(seed);
+    let mut latest = Latest::new();
     let mut below = |limit: usize| usize::try_from(random.below(limit as u64)).expect("small");
     let keys: Vec<String> = (0..12).map(|at| format!("{}/{at}", at % 3)).collect();
     let dir = tempfile::tempdir().expect("a folder");
@@ -76,7 +77,8 @@ async fn run(seed: u64) {
             }
         }
         for key in &keys {
-            let (found, known) = (version(&disks, key).await, latest.get(key).copied());
+            let found = version(&disks, key).await;
+            let known = latest.get(key).copied();
             let is_excused = found.is_none() && known.is_some_and(|(_, may_be_lost)| may_be_lost);
             let expected = known.map(|(version, _)| version);
             assert!(found == expected || is_excused, "seed {seed}, step {step}, {key}: {found:?}");

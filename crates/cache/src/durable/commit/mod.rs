@@ -156,7 +156,8 @@ impl Decided {
                 return self.accepted.push((op, None));
             }
             Change::Insert { description, current, upload, claim, renews } => {
-                let (hash, location) = (description.hash, description.location());
+                let hash = description.hash;
+                let location = description.location();
                 let previous = now(&self.overlay, hash);
                 let may_escape =
                     upload.retags && (upload.has_met_a_rule() || !self.purges.is_empty());
@@ -309,8 +310,14 @@ struct JournalWriter {
 impl JournalWriter {
     fn new(durable: &DurableState) -> io::Result<Self> {
         let block = durable.disk.journal_block()?;
-        let (displaced, unflushed) = (Vec::new(), HashSet::new());
-        Ok(Self { block, synced: 0, failed_flushes: None, written_below: 0, displaced, unflushed })
+        Ok(Self {
+            block,
+            synced: 0,
+            failed_flushes: None,
+            written_below: 0,
+            displaced: Vec::new(),
+            unflushed: HashSet::new(),
+        })
     }
 
     /// Writes the records. Returns the new head, which is the block after the last written one.

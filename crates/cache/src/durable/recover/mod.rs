@@ -106,7 +106,8 @@ pub(crate) fn recover(
     let journal = Resume { head: 1, from: 1, newest: 1, number, gap: true, lost: true };
     let map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
     let index_memory = index_memory.unwrap_or_else(|| default_index_memory(layout.size));
-    let (index, purges) = (Table::new(index_memory), Purges::default());
+    let index = Table::new(index_memory);
+    let purges = Purges::default();
     Ok(Recovered {
         index,
         index_memory,
@@ -253,7 +254,8 @@ fn replay(
     damage: &mut Vec<String>,
 ) -> io::Result<Resume> {
     let ring = u64::from(layout.journal_blocks);
-    let (mut seq, mut is_unreadable) = (head.journal_start, false);
+    let mut seq = head.journal_start;
+    let mut is_unreadable = false;
     while seq < head.journal_start + ring {
         let block = match sound_block(device, layout, epoch, seq, damage)? {
             Slot::Sound(block) => block,
@@ -303,10 +305,13 @@ fn sound_block(
     damage: &mut Vec<String>,
 ) -> io::Result<Slot> {
     let slot = seq % u64::from(layout.journal_blocks) * BLOCK_BYTES;
-    let (mut bad, mut has_read_error, mut is_unwritten) = (0, false, false);
+    let mut bad = 0;
+    let mut has_read_error = false;
+    let mut is_unwritten = false;
     for copy in layout.journal {
         let Some(block) = read_block(device, copy + slot)? else {
-            (bad, has_read_error) = (bad + 1, true);
+            bad = bad + 1;
+            has_read_error = true;
             continue;
         };
         match BlockView::parse(&block) {
@@ -337,7 +342,8 @@ fn scan_ahead(
     epoch: u64,
     seq: u64,
 ) -> io::Result<(u64, u64)> {
-    let (mut max_seen, mut max_synced) = (0, 0);
+    let mut max_seen = 0;
+    let mut max_synced = 0;
     let mut chunk = vec![0; 16 * crate::format::BLOCK_BYTES];
     for copy in layout.journal {
         let end = copy + u64::from(layout.journal_blocks) * BLOCK_BYTES;

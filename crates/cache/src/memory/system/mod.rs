@@ -96,7 +96,8 @@ impl SystemMemory {
             Some(known) => known,
             none => none.insert((Instant::now(), self.find_limits(machine)?)),
         };
-        let (mut rooms, mut is_at_limit) = (Vec::from_iter(machine), false);
+        let mut rooms = Vec::from_iter(machine);
+        let mut is_at_limit = false;
         for &(version, ref folder, limit) in &limits.groups {
             let (usage, of_files) = version.usage(folder)?;
             let available = limit.saturating_sub(usage.saturating_sub(of_files));
@@ -114,7 +115,8 @@ impl SystemMemory {
         else {
             return Ok(Limits { groups: Vec::new(), is_hidden: true });
         };
-        let (total, mut groups) = (machine.map_or(u64::MAX, |machine| machine.limit), Vec::new());
+        let total = machine.map_or(u64::MAX, |machine| machine.limit);
+        let mut groups = Vec::new();
         for folder in own.ancestors().take_while(|folder| folder.starts_with(&mount.folder)) {
             let limit = version.limit(folder, folder == own)?.filter(|limit| *limit < total);
             groups.extend(limit.map(|limit| (version, folder.to_owned(), limit)));
@@ -136,7 +138,8 @@ impl Mount {
             _ => return None,
         };
         let mut paths = place.split(' ').skip(3).map(unescaped);
-        let (group, folder) = (paths.next()?.into(), paths.next()?);
+        let group = paths.next()?.into();
+        let folder = paths.next()?;
         Some(Self { version, group, folder: root.join(folder.trim_start_matches('/')) })
     }
 

@@ -46,7 +46,8 @@ impl Ballast {
 
     /// The bytes that the kernel has not taken back.
     pub(crate) fn resident(&mut self) -> io::Result<usize> {
-        let (at, states) = (self.at(0).cast(), self.states.as_mut_ptr().cast());
+        let at = self.at(0).cast();
+        let states = self.states.as_mut_ptr().cast();
         // SAFETY: mincore(2): "addr" is a multiple of the page size, and "vec" holds a byte for each page of "length".
         if unsafe { libc::mincore(at, self.len, states) } != 0 {
             return Err(io::Error::last_os_error());

@@ -72,7 +72,8 @@ fn is_the_default() -> bool {
 }
 
 fn disable(is_disabled: bool, flags: libc::c_ulong) -> io::Result<()> {
-    let (value, unused): (libc::c_ulong, libc::c_ulong) = (is_disabled.into(), 0);
+    let value: libc::c_ulong = is_disabled.into();
+    let unused: libc::c_ulong = 0;
     // SAFETY: PR_SET_THP_DISABLE(2const): all arguments are numbers, and the call changes no byte of memory.
     let result = unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, value, flags, unused, unused) };
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }

@@ -37,11 +37,13 @@ impl Mapping {
 
     /// Frees the page tables that a range touches, by mapping their part of `file` anew. `file` is the mapped file.
     pub(crate) fn release_tables(&self, file: &File, range: &Range<usize>) -> io::Result<()> {
-        let (span, address) = (table_span(), self.address());
+        let span = table_span();
+        let address = self.address();
         let start = ((address + range.start) / span * span).saturating_sub(address);
         let end = ((address + range.end).next_multiple_of(span) - address).min(self.len());
         let old = self.map.get(start..end).ok_or(io::ErrorKind::InvalidInput)?;
-        let (at, flags) = (old.as_ptr().cast_mut().cast(), MapFlags::SHARED | MapFlags::FIXED);
+        let at = old.as_ptr().cast_mut().cast();
+        let flags = MapFlags::SHARED | MapFlags::FIXED;
         // SAFETY: mmap(2): MAP_FIXED replaces the pages in one step, and they all lie in this mapping. They get the same bytes of the same
         // file with the same protection, so no holder of a slice sees a change.
         let mapped =
@@ -121,7 +123,8 @@ mod tests {
         let Ok(page_map) = crate::sys::page_map::PageMap::open() else {
             return println!("SKIP this system does not show its page tables");
         };
-        let (file, len) = (tempfile::tempfile().expect("a file"), 3 << 20);
+        let file = tempfile::tempfile().expect("a file");
+        let len = 3 << 20;
         file.set_len(len as u64).expect("a length");
         let mapping = Mapping::without_read_ahead(&file, len).expect("mapped");
         mapping.touch(100, len - 100).expect("touched");

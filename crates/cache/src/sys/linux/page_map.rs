@@ -61,7 +61,8 @@ impl PageMap {
     /// Whether all pages that a slice touches have an entry, by one cheap call. `None`: Linux is older than 6.7.
     /// Does not read the slice.
     pub(crate) fn has_all(&self, mapped: &[u8]) -> Option<bool> {
-        let (page, start) = (page_bytes() as u64, mapped.as_ptr() as u64);
+        let page = page_bytes() as u64;
+        let start = mapped.as_ptr() as u64;
         // A `page_region`: start, end, categories.
         let mut first_absent = [0_u64; 3];
         let mut request = ScanRequest {
@@ -84,8 +85,10 @@ impl PageMap {
     /// Calls `found` with the address of each page that a slice touches, and whether the page has an entry. Does not read
     /// the slice.
     pub(crate) fn scan(&self, mapped: &[u8], mut found: impl FnMut(usize, bool)) -> io::Result<()> {
-        let (page, start) = (page_bytes(), mapped.as_ptr() as usize);
-        let (mut next, end) = (start / page, (start + mapped.len()).div_ceil(page));
+        let page = page_bytes();
+        let start = mapped.as_ptr() as usize;
+        let mut next = start / page;
+        let end = (start + mapped.len()).div_ceil(page);
         let mut entries = [[0; ENTRY_BYTES]; PAGES_AT_ONCE];
         while next < end {
             let entries = &mut entries[..(end - next).min(PAGES_AT_ONCE)];
@@ -111,10 +114,13 @@ mod tests {
     #[test]
     fn both_ways_find_the_pages_without_an_entry() {
         let Ok(map) = PageMap::open() else { return println!("SKIP there is no page map") };
-        let (page, far) = (page_bytes(), 2 * table_span());
+        let page = page_bytes();
+        let far = 2 * table_span();
         let mut memory = memmap2::MmapMut::map_anon(far + page).expect("memory");
         drop(memory.advise(memmap2::Advice::NoHugePage));
-        (memory[0], memory[page], memory[3 * page]) = (1, 1, 1);
+        memory[0] = 1;
+        memory[page] = 1;
+        memory[3 * page] = 1;
         // The last page has not even a page table.
         let cases = [
             (1..2 * page, true),

@@ -76,6 +76,7 @@ pub(crate) fn tick_ms() -> u64 {
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: clock_gettime(2) fills the structure that "tp" points to.
     unsafe { libc::clock_gettime(libc::CLOCK_MONOTONIC_COARSE, &raw mut now) };
-    let (seconds, nanos) = (u64::try_from(now.tv_sec), u64::try_from(now.tv_nsec));
+    let seconds = u64::try_from(now.tv_sec);
+    let nanos = u64::try_from(now.tv_nsec);
     seconds.unwrap_or(0) * 1000 + nanos.unwrap_or(0) / 1_000_000
 }

@@ -43,7 +43,8 @@ impl Joined {
         let mut places = Vec::with_capacity(ranges.len());
         let mut at = 0;
         for range in ranges {
-            let (part, offset) = (usize::try_from(range.len), libc::off_t::try_from(range.offset));
+            let part = usize::try_from(range.len);
+            let offset = libc::off_t::try_from(range.offset);
             let part = part.map_err(io::Error::other)?;
             let offset = offset.map_err(io::Error::other)?;
             let place = start.wrapping_byte_add(at);

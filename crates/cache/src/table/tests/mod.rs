@@ -41,7 +41,8 @@ proptest! {
         let mut model: HashMap<u64, Location> = HashMap::new();
         for (op, start, keys, version) in ops {
             for key in start..start + keys {
-                let (hash, location) = (mix(key), place(key * 10 + version));
+                let hash = mix(key);
+                let location = place(key * 10 + version);
                 match op {
                     0 | 1 => prop_assert_eq!(
                         table.insert(hash, location),

@@ -27,7 +27,8 @@ async fn an_extent_that_a_reader_dropped_first_is_subtracted_from_its_segment_on
         // The committer has decided on the change by now, and writes its record.
         engine.catalog.drop_found(&description, location, Removal::Expired);
         assert_eq!(living(), both - own);
-        let (hash, current) = (description.hash, Current::Any);
+        let hash = description.hash;
+        let current = Current::Any;
         engine.durable.apply(
             if stored_again {
                 let upload = engine.catalog.rules.begin(hash);
