@@ -75,7 +75,10 @@ impl State {
         });
         if self.acknowledged.is_some() {
             for node in &mut self.nodes {
-                (node.wait, node.recorded, node.reported, node.removed) = (0, 0, 0, 0);
+                node.wait = 0;
+                node.recorded = 0;
+                node.reported = 0;
+                node.removed = 0;
             }
         }
     }

@@ -23,8 +23,12 @@ impl Node {
 
     /// Clears the state that only a leader has.
     fn step_down(&mut self) {
-        (self.leads, self.matched, self.wait) = (false, [0; 3], 0);
-        (self.recorded, self.reported, self.round) = (0, 0, Round::None);
+        self.leads = false;
+        self.matched = [0; 3];
+        self.wait = 0;
+        self.recorded = 0;
+        self.reported = 0;
+        self.round = Round::None;
     }
 
     fn append(&mut self, me: usize, kind: Kind) {
@@ -93,12 +97,16 @@ impl State {
         // The learner applies every commit that it receives. Receiving it later is the same as applying it later.
         let learner = &mut self.nodes[LEARNER];
         learner.applied = learner.applied.max(learner.commit);
-        (learner.term, learner.commit, learner.log) = (0, 0, Few::new());
+        learner.term = 0;
+        learner.commit = 0;
+        learner.log = Few::new();
         self.reported = learner.applied;
         if setup.chain {
             // Node 0 leads from the start or never, node 2 never.
-            (self.nodes[0].removed, self.nodes[2].removed) = (0, 0);
-            (self.nodes[2].commit, self.nodes[2].applied) = (0, 0);
+            self.nodes[0].removed = 0;
+            self.nodes[2].removed = 0;
+            self.nodes[2].commit = 0;
+            self.nodes[2].applied = 0;
         }
     }
 
@@ -126,7 +134,8 @@ impl State {
             self.nodes[id].term = term;
         }
         let leader = &mut self.nodes[node];
-        (leader.leads, leader.wait) = (true, RECORDED);
+        leader.leads = true;
+        leader.wait = RECORDED;
         leader.append(node, Kind::Noop);
         self.elections += 1;
         true
@@ -197,7 +206,8 @@ impl State {
         let node = &mut self.nodes[setup.subject];
         node.step_down();
         node.applied = 0;
-        (self.asks, self.leases) = (Few::new(), Few::new());
+        self.asks = Few::new();
+        self.leases = Few::new();
         if !setup.rules.fresh_seq {
             self.next_seq = 0;
         }
