@@ -59,14 +59,18 @@ impl Threads {
         let scrubbing = scrub.clone();
         let start = || -> io::Result<Running> {
             Ok(Running {
-                committer: spawn("sw-commit", &engine.durable, move |it| {
-                    commit::run(it, &commits);
+                committer: spawn("sw-commit", &engine.durable, move |durable| {
+                    commit::run(durable, &commits);
                 })?,
-                packer: spawn("sw-pack", &engine.writes, move |it| pack::run(it, &needles))?,
+                packer: spawn("sw-pack", &engine.writes, move |writes| {
+                    pack::run(writes, &needles)
+                })?,
                 reclaimer: spawn("sw-reclaim", &engine.eviction, reclaim::run)?,
-                checkpointer: spawn("sw-checkpoint", &engine.durable, |it| checkpoint::run(it))?,
-                scrubber: spawn("sw-scrub", &engine.reads, move |it| {
-                    scrub::run(it, &scrubbing, scrub_rate);
+                checkpointer: spawn("sw-checkpoint", &engine.durable, |durable| {
+                    checkpoint::run(durable)
+                })?,
+                scrubber: spawn("sw-scrub", &engine.reads, move |reads| {
+                    scrub::run(reads, &scrubbing, scrub_rate);
                 })?,
                 sweeper: spawn("sw-sweep", &engine.purging, sweep::run)?,
                 keys: spawn("sw-keys", &engine.listing, names::run)?,

@@ -13,8 +13,9 @@ impl RawDiskCache {
         let has_keeps = self.kept_bytes() > 0;
         let was_hit = segments.last_hits.within(time);
         let space = segments.space.lock();
-        let ordinary = space.map.segments().filter(|it| !(has_keeps && it.kind.is_kept()));
-        ordinary.filter(|it| was_hit(it.first)).map(|it| it.live_bytes).sum()
+        let ordinary =
+            space.map.segments().filter(|segment| !(has_keeps && segment.kind.is_kept()));
+        ordinary.filter(|segment| was_hit(segment.first)).map(|segment| segment.live_bytes).sum()
     }
 
     /// Visits each object whose key begins with one of `prefixes`, of which none may begin with another. `visit` gets the key, the

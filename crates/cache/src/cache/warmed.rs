@@ -20,8 +20,9 @@ impl RawDiskCache {
     #[doc(hidden)]
     pub async fn flush(&self) -> Result<(), CacheError> {
         let disk = &self.engine().disk;
-        let own = disk.clone();
-        let flushed = disk.blocking.run(move || own.flush()).await.ok_or(CacheError::Closed)?;
+        let shared_disk = disk.clone();
+        let flushed =
+            disk.blocking.run(move || shared_disk.flush()).await.ok_or(CacheError::Closed)?;
         flushed.map(drop).map_err(|source| disk.io_error("flushing", source))
     }
 }

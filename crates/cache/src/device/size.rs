@@ -32,12 +32,12 @@ pub(crate) fn reachable(share: u64, layout: &Layout, path: &Path) -> u64 {
 
 /// What to do about a `size` above the `limit` of the file at `path`.
 pub(crate) fn beyond_limit(path: &Path, size: u64, limit: u64) -> String {
-    let most = limit >> 20;
+    let limit_mib = limit >> 20;
     let path = path.display();
-    let rest = (size - (most << 20)).div_ceil(1 << 30);
+    let rest = (size - (limit_mib << 20)).div_ceil(1 << 30);
     format!(
-        "this file can grow to at most {most}MiB. To keep its objects, put the rest into a second file: \
-         --cache {path}={most}MiB --cache {path}.2={rest}GiB"
+        "this file can grow to at most {limit_mib}MiB. To keep its objects, put the rest into a second file: \
+         --cache {path}={limit_mib}MiB --cache {path}.2={rest}GiB"
     )
 }
 
@@ -47,7 +47,7 @@ fn whole_steps(bytes: u64) -> u64 {
 }
 
 fn free_space_with(path: &Path) -> io::Result<u64> {
-    let (place, own) = match std::fs::metadata(path) {
+    let (place, allocated) = match std::fs::metadata(path) {
         Ok(file) => (path, allocated_bytes(&file)),
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
@@ -55,7 +55,7 @@ fn free_space_with(path: &Path) -> io::Result<u64> {
         }
         Err(error) => return Err(error),
     };
-    Ok(free_bytes(place)?.saturating_add(own))
+    Ok(free_bytes(place)?.saturating_add(allocated))
 }
 
 #[cfg(test)]

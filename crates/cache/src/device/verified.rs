@@ -65,7 +65,7 @@ impl VerifiedPages {
         let page_map = PageMap::open()?;
         let witness = Mapping::without_read_ahead(file, shared.len())?;
         let span = table_span();
-        let this = Self {
+        let pages = Self {
             skew: witness.address() % span,
             witness,
             shared,
@@ -76,11 +76,11 @@ impl VerifiedPages {
             order: Mutex::default(),
             max_tables: 2 * memory_bytes() / span,
         };
-        let before = this.has_entries(&(0..1));
-        this.witness.populate(0, 1);
-        let works = !before && this.has_entries(&(0..1));
-        this.release(file, 0);
-        if works { Ok(this) } else { Err(io::ErrorKind::Unsupported.into()) }
+        let before = pages.has_entries(&(0..1));
+        pages.witness.populate(0, 1);
+        let works = !before && pages.has_entries(&(0..1));
+        pages.release(file, 0);
+        if works { Ok(pages) } else { Err(io::ErrorKind::Unsupported.into()) }
     }
 
     /// Whether the range is in memory, in the very pages that passed [`Self::verify`]. Does not wait for the disk.

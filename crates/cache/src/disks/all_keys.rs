@@ -13,9 +13,9 @@ impl Disks {
     pub async fn purge(&self, what: Purge) -> Result<Purged, CacheError> {
         let (mask, _purging) = self.begin_purge(&what);
         let work: Vec<_> = self.among(mask).map(|slot| slot.cache.purge(what.clone())).collect();
-        let each = Box::pin(self.finish_purge(mask, work)).await?;
-        let objects = each.iter().map(|one| one.objects).sum();
-        Ok(Purged { objects, complete: each.iter().all(|one| one.complete) })
+        let by_disk = Box::pin(self.finish_purge(mask, work)).await?;
+        let objects = by_disk.iter().map(|purged| purged.objects).sum();
+        Ok(Purged { objects, complete: by_disk.iter().all(|purged| purged.complete) })
     }
 
     pub async fn start_purge(&self, what: Purge) -> Result<(), CacheError> {
@@ -44,11 +44,12 @@ impl Disks {
             if claimants.count_ones() > 1 {
                 Box::pin(self.remove_spare(key)).await?;
             }
-            for (_, own) in by_disk.iter_mut().filter(|(slot, _)| slot.bit & claimants != 0) {
-                own.push(key.clone());
+            for (_, disk_keys) in by_disk.iter_mut().filter(|(slot, _)| slot.bit & claimants != 0) {
+                disk_keys.push(key.clone());
             }
         }
-        let work: Vec<_> = by_disk.iter().map(|(slot, own)| slot.cache.discard(own)).collect();
+        let work: Vec<_> =
+            by_disk.iter().map(|(slot, disk_keys)| slot.cache.discard(disk_keys)).collect();
         side_by_side(work).await?;
         side_by_side(self.among(elsewhere).map(Slot::flush).collect()).await.map(drop)
     }
@@ -89,8 +90,8 @@ impl Disks {
         let work: Vec<_> =
             self.each().map(|disk| disk.sorted_keys(prefix, after, at_most)).collect();
         let mut keys = Vec::new();
-        for own in join_all(work).await {
-            keys.append(&mut own?);
+        for disk_keys in join_all(work).await {
+            keys.append(&mut disk_keys?);
         }
         // This sort merges runs that are in order already.
         keys.sort();

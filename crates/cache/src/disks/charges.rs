@@ -43,14 +43,16 @@ impl DiskCharge {
 
     /// The keep with this disk's bytes.
     pub(super) fn applied_to(&self, mut keep: Keep) -> Keep {
-        for own in &mut keep.stems {
-            own.bytes = self.stems.get(&own.stem).copied().unwrap_or(0);
+        for declared in &mut keep.stems {
+            declared.bytes = self.stems.get(&declared.stem).copied().unwrap_or(0);
         }
         keep
     }
 
     fn add(&mut self, stem: &str, bytes: u64) {
-        self.stems.entry(stem.to_owned()).and_modify(|own| *own = own.saturating_add(bytes));
+        self.stems
+            .entry(stem.to_owned())
+            .and_modify(|charged| *charged = charged.saturating_add(bytes));
         self.room = self.room.saturating_sub(bytes);
     }
 }
@@ -58,9 +60,9 @@ impl DiskCharge {
 /// The distinct stems of a keep.
 pub(super) fn stems_of(keep: &Keep) -> StemBytes {
     let mut stems = StemBytes::new();
-    for own in &keep.stems {
-        let bytes = stems.entry(own.stem.clone()).or_default();
-        *bytes = own.bytes.max(*bytes);
+    for declared in &keep.stems {
+        let bytes = stems.entry(declared.stem.clone()).or_default();
+        *bytes = declared.bytes.max(*bytes);
     }
     stems
 }

@@ -34,11 +34,11 @@ impl FoundDisk {
         }
         let (observer, source) = purges.observe(builder.observer.clone());
         let cache = (policy.open)(builder.clone().observer(observer)).await?;
-        let own = cache.clone();
-        let read = tokio::task::spawn_blocking(move || Roster::read(&own)).await;
+        let shared_cache = cache.clone();
+        let read = tokio::task::spawn_blocking(move || Roster::read(&shared_cache)).await;
         let roster = read.map_err(|_| CacheError::Closed)??;
         let mut slot = Slot::new(cache, source);
-        slot.id = roster.as_ref().and_then(|roster| roster.own).unwrap_or(slot.seed);
+        slot.id = roster.as_ref().and_then(|roster| roster.disk_id).unwrap_or(slot.seed);
         Ok(Self { slot, roster, builder })
     }
 

@@ -118,9 +118,9 @@ impl Disks {
         let fits = spread(&mut charges, &wanted, may_refuse);
         let mut changed = Vec::new();
         for (slot, charge) in slots.into_iter().zip(charges) {
-            let own = charge.applied_to(keep.clone());
+            let disk_keep = charge.applied_to(keep.clone());
             let earlier = slot.cache.settled_keep(&keep.name).await;
-            if matches!(&earlier, Ok(Some(earlier)) if *earlier == own) {
+            if matches!(&earlier, Ok(Some(earlier)) if *earlier == disk_keep) {
                 continue;
             }
             let limit = match slot.cache.keep_limit() {
@@ -129,7 +129,7 @@ impl Disks {
                 limit if fits => limit + limit / 8,
                 limit => limit,
             };
-            if let Err(error) = slot.cache.keep_within(own, limit).await {
+            if let Err(error) = slot.cache.keep_within(disk_keep, limit).await {
                 undo(&keep.name, changed).await;
                 return Err(for_all(error, capacity, slot.capacity()));
             }
@@ -155,10 +155,10 @@ async fn undo(name: &str, changed: Vec<(&RawDiskCache, Option<Keep>)>) {
 }
 
 /// The refusal of one disk, with the bytes of all.
-fn for_all(error: CacheError, capacity: u64, own: u64) -> CacheError {
+fn for_all(error: CacheError, capacity: u64, disk_capacity: u64) -> CacheError {
     let CacheError::KeepTooLarge { needed, allowed, size } = error else { return error };
     let [needed, allowed] = [needed, allowed].map(|bytes| {
-        u64::try_from(u128::from(bytes) * u128::from(capacity) / u128::from(own.max(1)))
+        u64::try_from(u128::from(bytes) * u128::from(capacity) / u128::from(disk_capacity.max(1)))
             .unwrap_or(u64::MAX)
     });
     CacheError::KeepTooLarge { needed, allowed, size }

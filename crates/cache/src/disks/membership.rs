@@ -59,14 +59,16 @@ impl Disks {
         let witnessed = tokio::task::spawn_blocking(move || Roster::read_file(&path)).await;
         let witnessed = witnessed.ok().flatten().unwrap_or_default();
         let needs_successor = !policy.has_other_record
-            && builders.iter().any(|it| !it.format && it.clock.now_ms() < witnessed.kept_until_ms);
+            && builders
+                .iter()
+                .any(|builder| !builder.format && builder.clock.now_ms() < witnessed.kept_until_ms);
         // Before new files are made below an empty mount point.
         if needs_successor && !paths.iter().any(|path| path.exists()) {
             return Err(missing_disks(&witness));
         }
         let (found, mut faults) = open_all(builders, &purges, policy).await?;
         let mut known = Roster::default();
-        for roster in found.iter().filter_map(|one| one.roster.as_ref()) {
+        for roster in found.iter().filter_map(|disk| disk.roster.as_ref()) {
             known.merge(roster);
         }
         // The witness of a single disk only tells of its keeps.
@@ -83,7 +85,7 @@ impl Disks {
             Some(roster) => roster.members.first().copied(),
             None => Some(anchor.slot.id),
         });
-        let secret = secret_of(anchor.or_else(|| found.iter().find(|it| it.has_keeps())))?;
+        let secret = secret_of(anchor.or_else(|| found.iter().find(|disk| disk.has_keeps())))?;
         let mut slots: Vec<Slot> = if is_alone {
             found.into_iter().map(|disk| disk.slot).collect()
         } else {
@@ -96,7 +98,7 @@ impl Disks {
         known.secret = secret;
         let roster = if is_alone {
             let secret = slots.first().map_or(known.secret, |only| only.cache.secret());
-            Roster { secret, members: slots.iter().map(|it| it.id).collect(), ..known }
+            Roster { secret, members: slots.iter().map(|slot| slot.id).collect(), ..known }
         } else {
             agree(&mut slots, known, &mut faults).await
         };
@@ -193,7 +195,8 @@ impl Disks {
         }
         let slot = found.slot;
         reception.copy_keeps(&slot).await?;
-        let next = roster.with_members(self.active().map(|it| it.id).chain([slot.id]).collect());
+        let next =
+            roster.with_members(self.active().map(|member| member.id).chain([slot.id]).collect());
         // The others first. A disk that they do not know would not be missed, and must not take itself for a member.
         self.record(self.arrangement(), &next).await?;
         slot.cache.zero_copy().set_config(self.zero_copy(None).config());
@@ -261,13 +264,13 @@ async fn open_all(
     let memory = MemoryPools::new()?;
     let work: Vec<_> = builders
         .into_iter()
-        .map(|it| CacheBuilder { memory: Some(memory.clone()), ..it })
-        .map(|it| FoundDisk::open(it, purges, policy, paths.len() > 1))
+        .map(|builder| CacheBuilder { memory: Some(memory.clone()), ..builder })
+        .map(|builder| FoundDisk::open(builder, purges, policy, paths.len() > 1))
         .collect();
     let mut results = Vec::new();
     if is_in_turn {
-        for one in work {
-            results.push(one.await);
+        for opening in work {
+            results.push(opening.await);
         }
     } else {
         results = join_all(work).await;
@@ -276,7 +279,7 @@ async fn open_all(
     let mut faults = Faults::new();
     for (path, opened) in paths.iter().zip(results) {
         match opened {
-            Ok(one) => found.push(one),
+            Ok(disk) => found.push(disk),
             Err(error) if is_failure(path, &error) => faults.push((path.clone(), error)),
             Err(error) => return Err(error),
         }
@@ -288,7 +291,9 @@ async fn open_all(
 fn secret_of(disk: Option<&FoundDisk>) -> Result<[u8; 16], CacheError> {
     let mut secret = [0; 16];
     match disk {
-        Some(disk) => Ok(disk.roster.as_ref().map_or(disk.slot.cache.secret(), |it| it.secret)),
+        Some(disk) => {
+            Ok(disk.roster.as_ref().map_or(disk.slot.cache.secret(), |roster| roster.secret))
+        }
         None => getrandom::fill(&mut secret).map(|()| secret).map_err(|_| CacheError::Closed),
     }
 }
@@ -319,9 +324,9 @@ pub(super) fn describe(error: &CacheError) -> String {
 
 /// Only a disk that is about to be emptied may know that another one has left, so each is told first.
 async fn tell_departed(found: &[FoundDisk], known: &Roster) {
-    let departed = found.iter().filter(|one| known.departed.contains(&one.slot.id));
-    let told = known.with_members(found.iter().map(|it| it.slot.id).collect());
-    let work: Vec<_> = departed.map(|it| record(&it.slot, &told)).collect();
+    let departed = found.iter().filter(|disk| known.departed.contains(&disk.slot.id));
+    let next_roster = known.with_members(found.iter().map(|disk| disk.slot.id).collect());
+    let work: Vec<_> = departed.map(|disk| record(&disk.slot, &next_roster)).collect();
     // A disk that fails here gets a new number next, or fails again.
     drop(join_all(work).await);
 }
@@ -378,7 +383,7 @@ async fn agree(slots: &mut Vec<Slot>, mut roster: Roster, faults: &mut Faults) -
 
 async fn record(slot: &Slot, roster: &Roster) -> Result<(), CacheError> {
     let cache = slot.cache.clone();
-    let roster = Roster { own: Some(slot.id), ..roster.clone() };
+    let roster = Roster { disk_id: Some(slot.id), ..roster.clone() };
     let recording = async {
         let turn = slot.recording.clone().lock_owned().await;
         let writing = tokio::task::spawn_blocking(move || {

@@ -162,10 +162,12 @@ impl Disks {
 
     /// A new kept object goes where its keep has claimed the space.
     fn home_of_kept(&self, key: &str) -> Option<&Slot> {
-        let claims =
-            self.active().map(|slot| (slot, slot.claim_for(key))).filter(|(_, it)| *it > 0);
+        let claims = self
+            .active()
+            .map(|slot| (slot, slot.claim_for(key)))
+            .filter(|(_, claimed)| *claimed > 0);
         let ranked = claims.map(|(slot, bytes)| ((self.0.rank)(key, slot.seed, bytes), slot));
-        ranked.max_by(|one, other| one.0.total_cmp(&other.0)).map(|(_, slot)| slot)
+        ranked.max_by(|first, other| first.0.total_cmp(&other.0)).map(|(_, slot)| slot)
     }
 
     /// Returns once no crash can bring the key back on another disk than its home.

@@ -40,6 +40,7 @@ impl Default for DiskPolicy {
 fn unchanged(earlier: &[Keep], present: &[Keep]) -> SpareTest {
     let notes: HashMap<_, _> = earlier.iter().map(|keep| (&keep.name, &keep.note)).collect();
     let same = present.iter().filter(|keep| notes.get(&keep.name) == Some(&&keep.note));
-    let stems: HashSet<_> = same.flat_map(|keep| &keep.stems).map(|it| it.stem.clone()).collect();
+    let stems: HashSet<_> =
+        same.flat_map(|keep| &keep.stems).map(|declared| declared.stem.clone()).collect();
     Arc::new(move |key, _| Keep::stems_of(key).any(|stem| stems.contains(stem)))
 }

@@ -66,8 +66,9 @@ impl Purges {
     /// Notes that a disk has applied a purge. Returns whether no other disk is awaited, which also holds once the caller has left.
     fn is_last(&self, source: u64, what: &Purge) -> bool {
         let mut under_way = self.under_way.lock();
-        let found =
-            under_way.iter_mut().find(|it| it.what == *what && it.sources.contains(&source));
+        let found = under_way
+            .iter_mut()
+            .find(|purge| purge.what == *what && purge.sources.contains(&source));
         found.is_none_or(|purge| {
             purge.sources.retain(|other| *other != source);
             purge.sources.is_empty()

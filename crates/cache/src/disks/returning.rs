@@ -59,16 +59,21 @@ impl Reception<'_> {
     /// Gives a disk exactly the keeps that hold. Every member needs them, because it may be the only one that is there when another returns.
     pub(super) async fn copy_keeps(&self, slot: &Slot) -> Result<(), CacheError> {
         for keep in self.keeps {
-            if !slot.cache.settled_keep(&keep.name).await?.is_some_and(|own| own.is_same(keep)) {
+            if !slot
+                .cache
+                .settled_keep(&keep.name)
+                .await?
+                .is_some_and(|stored| stored.is_same(keep))
+            {
                 let unbounded = stems_of(keep).into_keys().map(|stem| (stem, u64::MAX)).collect();
-                let own = DiskCharge::of(slot, &unbounded).await?.applied_to(keep.clone());
-                slot.cache.keep_within(own, u64::MAX).await?;
+                let disk_keep = DiskCharge::of(slot, &unbounded).await?.applied_to(keep.clone());
+                slot.cache.keep_within(disk_keep, u64::MAX).await?;
             }
         }
         let names: HashSet<&str> = self.keeps.iter().map(|keep| &*keep.name).collect();
-        for own in slot.cache.keeps() {
-            if !names.contains(&*own.name) {
-                slot.cache.release(&own.name).await?;
+        for summary in slot.cache.keeps() {
+            if !names.contains(&*summary.name) {
+                slot.cache.release(&summary.name).await?;
             }
         }
         Ok(())
@@ -79,10 +84,10 @@ impl Reception<'_> {
 pub(super) async fn keeps_of(slots: Vec<&Slot>) -> Result<Vec<Keep>, CacheError> {
     let mut keeps = BTreeMap::new();
     for slot in slots {
-        for own in slot.cache.keeps() {
-            if !keeps.contains_key(&own.name) {
-                let keep = slot.cache.settled_keep(&own.name).await?;
-                keeps.extend(keep.map(|keep| (own.name, keep)));
+        for summary in slot.cache.keeps() {
+            if !keeps.contains_key(&summary.name) {
+                let keep = slot.cache.settled_keep(&summary.name).await?;
+                keeps.extend(keep.map(|keep| (summary.name, keep)));
             }
         }
     }
@@ -117,6 +122,9 @@ async fn recency(
     key: &str,
     policy: DiskPolicy,
 ) -> Result<Option<(u64, bool)>, CacheError> {
-    let object = slot.cache.find_expired(key, false).await?.filter(|it| !(policy.is_stopgap)(it));
-    Ok(object.map(|it| (it.meta().stored_ms, !it.meta().is_expired(it.meta().stored_ms))))
+    let object =
+        slot.cache.find_expired(key, false).await?.filter(|object| !(policy.is_stopgap)(object));
+    Ok(object.map(|object| {
+        (object.meta().stored_ms, !object.meta().is_expired(object.meta().stored_ms))
+    }))
 }

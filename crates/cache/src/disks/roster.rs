@@ -23,7 +23,7 @@ pub(super) struct Roster {
     /// The numbers of the disks that have missed changes, the latest one last.
     pub(super) departed: Vec<u64>,
     /// On a disk: its own number. `None`: the one that it got when it was formatted.
-    pub(super) own: Option<u64>,
+    pub(super) disk_id: Option<u64>,
     /// In the witness: the end of the members' last keep. 0: they have none.
     pub(super) kept_until_ms: u64,
 }
@@ -93,7 +93,7 @@ impl Roster {
             bytes.extend(u16::try_from(list.len()).unwrap_or(u16::MAX).to_le_bytes());
             bytes.extend(list.iter().flat_map(|id| id.to_le_bytes()));
         }
-        bytes.extend(self.own.unwrap_or(0).to_le_bytes());
+        bytes.extend(self.disk_id.unwrap_or(0).to_le_bytes());
         bytes.extend(self.kept_until_ms.to_le_bytes());
         bytes
     }
@@ -107,8 +107,14 @@ impl Roster {
         };
         let members = list()?;
         let departed = list()?;
-        let (own, kept_until_ms) = if r.is_empty() { (0, 0) } else { (r.u64()?, r.u64()?) };
-        Ok(Self { secret, members, departed, own: (own != 0).then_some(own), kept_until_ms })
+        let (disk_id, kept_until_ms) = if r.is_empty() { (0, 0) } else { (r.u64()?, r.u64()?) };
+        Ok(Self {
+            secret,
+            members,
+            departed,
+            disk_id: (disk_id != 0).then_some(disk_id),
+            kept_until_ms,
+        })
     }
 }
 

@@ -42,7 +42,8 @@ impl Disks {
             return self.first().send_verified(None, socket, slices, way);
         };
         // A disk would take the mapped bytes of another one for plain memory, and send them unverified.
-        let end = stored.find(|(_, other)| other.bit != slot.bit).map_or(slices.len(), |it| it.0);
+        let end =
+            stored.find(|(_, other)| other.bit != slot.bit).map_or(slices.len(), |entry| entry.0);
         let object = object.filter(|object| slot.has_opened(object));
         slot.cache.send_verified(object, socket, &slices[..end], way)
     }

@@ -270,7 +270,7 @@ impl Disks {
         slots: impl Iterator<Item = &'a Slot>,
     ) -> Option<&'a Slot> {
         let ranked = slots.map(|slot| (self.rank(key, slot), slot));
-        ranked.max_by(|one, other| one.0.total_cmp(&other.0)).map(|(_, slot)| slot)
+        ranked.max_by(|first, other| first.0.total_cmp(&other.0)).map(|(_, slot)| slot)
     }
 
     pub(super) fn rank(&self, key: &str, slot: &Slot) -> f64 {
@@ -313,7 +313,7 @@ impl Slot {
         let (catalog, Some(table)) = (self.catalog(), self.catalog().keep_table()) else {
             return 0;
         };
-        table.cover(&catalog.secret, key).and_then(|it| table.declared(it.stem)).unwrap_or(0)
+        table.cover(&catalog.secret, key).and_then(|cover| table.declared(cover.stem)).unwrap_or(0)
     }
 
     /// Whether an object was opened on this disk.

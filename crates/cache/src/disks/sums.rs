@@ -28,7 +28,7 @@ pub struct DiskReport {
 
 /// Adds the named fields of one struct to those of another.
 macro_rules! add {
-    ($sum:ident, $one:ident: $($field:ident),*) => { $($sum.$field += $one.$field;)* };
+    ($sum:ident, $addend:ident: $($field:ident),*) => { $($sum.$field += $addend.$field;)* };
 }
 
 impl Disks {
@@ -56,14 +56,14 @@ impl Disks {
 
     /// Sizes are sums, and a property holds if it does for all disks.
     pub fn info(&self) -> CacheInfo {
-        let all = self.each().map(|disk| disk.info().clone()).reduce(|mut sum, one| {
-            add!(sum, one: capacity, regions, index_slots, index_bytes, index_limit, recovered_objects);
-            sum.direct &= one.direct;
-            sum.mapped &= one.mapped;
-            sum.sendfile &= one.sendfile;
-            sum.region_size = sum.region_size.max(one.region_size);
-            sum.max_object = sum.max_object.min(one.max_object);
-            sum.recovery_us = sum.recovery_us.max(one.recovery_us);
+        let all = self.each().map(|disk| disk.info().clone()).reduce(|mut sum, info| {
+            add!(sum, info: capacity, regions, index_slots, index_bytes, index_limit, recovered_objects);
+            sum.direct &= info.direct;
+            sum.mapped &= info.mapped;
+            sum.sendfile &= info.sendfile;
+            sum.region_size = sum.region_size.max(info.region_size);
+            sum.max_object = sum.max_object.min(info.max_object);
+            sum.recovery_us = sum.recovery_us.max(info.recovery_us);
             sum
         });
         all.unwrap_or_else(|| self.first().info().clone())
@@ -73,21 +73,21 @@ impl Disks {
     pub fn stats(&self) -> CacheStats {
         let active = self.arrangement();
         self.opened().fold(CacheStats::default(), |mut sum, slot| {
-            let one = slot.cache.stats();
+            let stats = slot.cache.stats();
             if slot.bit & active != 0 {
-                add!(sum, one: objects, bytes, capacity);
+                add!(sum, stats: objects, bytes, capacity);
             }
-            add!(sum, one: hits, misses, stores, removes, purged, evictions, index_evictions, expired, reinsertions);
-            add!(sum, one: checksum_failures, io_errors, no_space, checkpoints, journal_flushes, scrubbed_bytes);
+            add!(sum, stats: hits, misses, stores, removes, purged, evictions, index_evictions, expired, reinsertions);
+            add!(sum, stats: checksum_failures, io_errors, no_space, checkpoints, journal_flushes, scrubbed_bytes);
             sum
         })
     }
 
     pub fn zero_copy_stats(&self) -> ZeroCopyStats {
         self.opened().fold(ZeroCopyStats::default(), |mut sum, slot| {
-            let one = slot.cache.zero_copy_stats_now();
-            add!(sum, one: mmap_reads, mmap_bytes, sendfile_transfers, sendfile_bytes, mmap_skipped, writev_transfers);
-            add!(sum, one: writev_bytes, pread_reads, pread_bytes, bytes_copied, bytes_served, cold_reads, pins_held);
+            let stats = slot.cache.zero_copy_stats_now();
+            add!(sum, stats: mmap_reads, mmap_bytes, sendfile_transfers, sendfile_bytes, mmap_skipped, writev_transfers);
+            add!(sum, stats: writev_bytes, pread_reads, pread_bytes, bytes_copied, bytes_served, cold_reads, pins_held);
             sum
         })
     }

@@ -31,26 +31,27 @@ impl Evidence<'_> {
 
     /// The disk by which the others are judged: one that the witness knows, or else one with keeps, or else one of the largest set.
     pub(super) fn anchor<'a>(&self, found: &'a [FoundDisk]) -> Option<&'a FoundDisk> {
-        let used =
-            found.iter().filter(|it| (it.has_objects() || it.has_keeps()) && !self.has_left(it));
-        used.min_by_key(|one| {
-            let others = found.iter().filter(|other| other.slot.id != one.slot.id);
-            let related = others.filter(|other| one.knows(other.slot.id)).count();
-            let is_witnessed = self.witnessed.members.contains(&one.slot.id);
-            Reverse((is_witnessed, one.has_keeps(), related, one.has_objects()))
+        let used = found
+            .iter()
+            .filter(|disk| (disk.has_objects() || disk.has_keeps()) && !self.has_left(disk));
+        used.min_by_key(|disk| {
+            let others = found.iter().filter(|other| other.slot.id != disk.slot.id);
+            let related = others.filter(|other| disk.knows(other.slot.id)).count();
+            let is_witnessed = self.witnessed.members.contains(&disk.slot.id);
+            Reverse((is_witnessed, disk.has_keeps(), related, disk.has_objects()))
         })
     }
 
     /// For each disk whether its objects may have missed purges.
     pub(super) fn outdated(&self, found: &[FoundDisk]) -> Result<Vec<bool>, CacheError> {
         let anchor = self.anchor(found);
-        let judge = |(at, one): (usize, &FoundDisk)| {
-            let is_copy = found[..at].iter().any(|other| other.slot.id == one.slot.id);
-            let is_related = anchor.is_some_and(|it| is_of_set(one, it));
-            if !self.has_left(one) && (is_copy || one.has_objects() && !is_related) {
-                return one.check_erasable().map(|()| true);
+        let judge = |(at, disk): (usize, &FoundDisk)| {
+            let is_copy = found[..at].iter().any(|other| other.slot.id == disk.slot.id);
+            let is_related = anchor.is_some_and(|anchor| is_of_set(disk, anchor));
+            if !self.has_left(disk) && (is_copy || disk.has_objects() && !is_related) {
+                return disk.check_erasable().map(|()| true);
             }
-            Ok(self.has_left(one))
+            Ok(self.has_left(disk))
         };
         found.iter().enumerate().map(judge).collect()
     }
@@ -59,10 +60,10 @@ impl Evidence<'_> {
     pub(super) async fn keeps(&self, found: &[FoundDisk]) -> Result<Vec<Keep>, CacheError> {
         let anchor = self.anchor(found);
         let (mut returned, mut current): (Vec<_>, Vec<_>) =
-            found.iter().partition(|it| self.has_left(it));
+            found.iter().partition(|disk| self.has_left(disk));
         current.retain(|disk| anchor.is_none_or(|anchor| is_of_set(disk, anchor)));
         let is_judged = |disk: &&FoundDisk| {
-            !disk.has_keeps() || current.iter().any(|it| has_outlived(it, disk))
+            !disk.has_keeps() || current.iter().any(|survivor| has_outlived(survivor, disk))
         };
         if returned.iter().all(is_judged) {
             return keeps_of(current.iter().map(|disk| &disk.slot).collect()).await;
@@ -75,9 +76,9 @@ impl Evidence<'_> {
         // Each has run without the others. If they agree, none has seen a purge of a kept object.
         let keeps = keeps_of(returned.pop().iter().map(|disk| &disk.slot).collect()).await?;
         for disk in returned {
-            let own = keeps_of(vec![&disk.slot]).await?;
-            if own.len() != keeps.len()
-                || own.iter().zip(&keeps).any(|(one, other)| !one.is_same(other))
+            let disk_keeps = keeps_of(vec![&disk.slot]).await?;
+            if disk_keeps.len() != keeps.len()
+                || disk_keeps.iter().zip(&keeps).any(|(keep, other)| !keep.is_same(other))
             {
                 let reason = format!(
                     "{} and another disk have run without each other, and their keeps differ. Start with only the disks whose keeps \
@@ -94,8 +95,9 @@ impl Evidence<'_> {
 /// Whether the history of a disk continues that of one that has left. If that has run without one of its members, the two have forked.
 fn has_outlived(disk: &FoundDisk, left: &FoundDisk) -> bool {
     let mut missed = left.roster.iter().flat_map(|roster| &roster.departed);
-    disk.roster.as_ref().is_some_and(|own| {
-        own.names(left.slot.id) && !missed.any(|id| *id != left.slot.id && own.members.contains(id))
+    disk.roster.as_ref().is_some_and(|roster| {
+        roster.names(left.slot.id)
+            && !missed.any(|id| *id != left.slot.id && roster.members.contains(id))
     })
 }
 

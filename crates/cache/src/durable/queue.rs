@@ -132,7 +132,8 @@ impl Committer {
             let (ops, answers): (Vec<_>, Vec<_>) = some.unzip();
             self.sender.send_all(ops);
             let outcomes = answers.into_iter().map(|answer| answer.blocking_recv().ok()?.ok());
-            applied.extend(outcomes.map(|outcome| outcome.is_some_and(|it| it.applied)));
+            applied
+                .extend(outcomes.map(|outcome| outcome.is_some_and(|committed| committed.applied)));
         }
         applied
     }

@@ -54,7 +54,7 @@ impl<'a> Evacuation<'a> {
         for (hash, location) in &turn.copies {
             let kind = if turn.kept.contains(hash) { kind.kept() } else { kind };
             match self.copy(segment, kind, (*hash, *location), compaction) {
-                Ok(one) => copied.extend(one),
+                Ok(copy) => copied.extend(copy),
                 Err(error) => tracing::debug!(%error, "an object was not copied forward"),
             }
         }
@@ -94,7 +94,8 @@ impl<'a> Evacuation<'a> {
             eviction.catalog.drop_found(&description, from, Removal::Expired);
             return Ok(None);
         }
-        let first_part = description.annex.divided.map(|it| eviction.catalog.part_hash(it.body, 0));
+        let first_part =
+            description.annex.divided.map(|divided| eviction.catalog.part_hash(divided.body, 0));
         if first_part.is_some_and(|part| eviction.catalog.index.find(part).is_none()) {
             // It was renewed while its parts were evicted. Only a part evicts a record, so it would stay for good.
             eviction.catalog.drop_found(&description, from, Removal::Evicted);

@@ -52,7 +52,7 @@ impl<'a> KeptSegments<'a> {
         if table.as_ref().map(Arc::as_ptr) == self.table.as_ref().map(Arc::as_ptr) {
             return;
         }
-        let [before, now] = [&self.table, &table].map(|it| it.clone().unwrap_or_default());
+        let [before, now] = [&self.table, &table].map(|table| table.clone().unwrap_or_default());
         let mut changed = now.changed_stems(&before);
         changed.retain(|stem| self.weights.contains_key(stem));
         self.excess -= self.excess_of_all(&changed);
@@ -167,7 +167,7 @@ impl<'a> KeptSegments<'a> {
     /// Puts a segment of kept objects on probation, because they were released or have too many others between them.
     pub(super) fn demote(&self, leader: u32) {
         let map = &mut self.catalog.segments.space.lock().map;
-        if let Some(segment) = map.segment_mut(leader).filter(|it| it.kind.is_kept()) {
+        if let Some(segment) = map.segment_mut(leader).filter(|segment| segment.kind.is_kept()) {
             segment.kind =
                 if segment.kind.is_small() { Kind::SmallProbation } else { Kind::LargeProbation };
             map.contents.note_changed(leader);

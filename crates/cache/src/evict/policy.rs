@@ -69,23 +69,25 @@ pub fn victims(
         .filter(|segment| !segment.pinned && !segment.open && !segment.draining)
         .collect();
     let victims = |chosen: &mut dyn Iterator<Item = &&SegmentView>, reason| -> Vec<Victim> {
-        chosen.take(count).map(|one| Victim { leader: one.first_region, reason }).collect()
+        chosen.take(count).map(|segment| Victim { leader: segment.first_region, reason }).collect()
     };
-    let dead = victims(&mut idle.iter().filter(|one| one.live_bytes == 0), Reason::Dead);
+    let dead = victims(&mut idle.iter().filter(|segment| segment.live_bytes == 0), Reason::Dead);
     if !dead.is_empty() {
         return dead;
     }
-    let dead_share = |one: &SegmentView| {
-        let bytes = u64::from(one.regions).saturating_mul(region_bytes).max(1);
+    let dead_share = |segment: &SegmentView| {
+        let bytes = u64::from(segment.regions).saturating_mul(region_bytes).max(1);
         // Compares shares in thousandths, so that the sizes of segments do not matter.
-        bytes.saturating_sub(one.live_bytes).saturating_mul(1000) / bytes
+        bytes.saturating_sub(segment.live_bytes).saturating_mul(1000) / bytes
     };
-    let sparsest =
-        idle.iter().filter(|one| one.live_bytes <= room).max_by_key(|one| dead_share(one));
-    if let Some(one) =
-        sparsest.filter(|one| dead_share(one) * SPARSE_SHARE.1 >= 1000 * SPARSE_SHARE.0)
+    let sparsest = idle
+        .iter()
+        .filter(|segment| segment.live_bytes <= room)
+        .max_by_key(|segment| dead_share(segment));
+    if let Some(segment) =
+        sparsest.filter(|segment| dead_share(segment) * SPARSE_SHARE.1 >= 1000 * SPARSE_SHARE.0)
     {
-        return victims(&mut std::iter::once(one), Reason::Sparse);
+        return victims(&mut std::iter::once(segment), Reason::Sparse);
     }
     sort_by_turn(&mut idle, segments, total);
     victims(&mut idle.iter(), Reason::Oldest)
@@ -203,12 +205,12 @@ mod tests {
     #[test]
     fn dead_segments_are_freed_first_then_sparse_ones_then_the_oldest() {
         let mut all: Vec<_> = (0..8).map(|n| segment(n, 1, u64::from(n))).collect();
-        for one in &mut all {
-            one.live_bytes = 80;
+        for segment in &mut all {
+            segment.live_bytes = 80;
         }
         let chosen = |all: &[SegmentView]| {
             let chosen = victims(all, 8, 100, 2, 100);
-            (chosen[0].reason, chosen.iter().map(|one| one.leader).collect::<Vec<_>>())
+            (chosen[0].reason, chosen.iter().map(|victim| victim.leader).collect::<Vec<_>>())
         };
         assert_eq!(chosen(&all), (Reason::Oldest, vec![0, 1]));
         all[4].live_bytes = 75;
@@ -218,8 +220,8 @@ mod tests {
         all[6].live_bytes = 0;
         all[7].live_bytes = 0;
         assert_eq!(chosen(&all), (Reason::Dead, vec![6, 7]));
-        for one in &mut all {
-            one.pinned = true;
+        for segment in &mut all {
+            segment.pinned = true;
         }
         assert!(victims(&all, 8, 100, 2, 100).is_empty());
     }

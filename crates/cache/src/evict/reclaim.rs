@@ -194,7 +194,7 @@ impl<'a> Reclaimer<'a> {
                 Some(Choice::Oldest(leader)) => {
                     let mut turn = Turn::begin(self.eviction, leader).map(Turn::gather_marks);
                     if let Some(turn) =
-                        turn.take_if(|it| spared < MOST_SPARED && it.is_mostly_used())
+                        turn.take_if(|turn| spared < MOST_SPARED && turn.is_mostly_used())
                     {
                         if turn.segment.kind.is_main() {
                             wish.probation_percent = LEAST_PROBATION_PERCENT;
@@ -284,8 +284,9 @@ impl<'a> Reclaimer<'a> {
     fn empty(&mut self, mut turns: Vec<Turn<'_>>, for_index: bool) -> bool {
         let eviction = self.eviction;
         turns.retain(|turn| self.evacuate(turn));
-        let losers =
-            turns.iter().flat_map(|turn| turn.losers().into_iter().map(|it| (it, &turn.segment)));
+        let losers = turns
+            .iter()
+            .flat_map(|turn| turn.losers().into_iter().map(|evicted| (evicted, &turn.segment)));
         let losers: Vec<(Loser, &Segment)> = losers.collect();
         let mut changes: Vec<Change> = losers.iter().map(|(loser, _)| loser.removal()).collect();
         changes.extend(losers.iter().flat_map(|(loser, _)| loser.removals_of_parts()));

@@ -41,8 +41,8 @@ impl<'a> Survey<'a> {
         if catalog.keep_table().is_some() {
             // The file does not say which segments of main were set aside.
             let map = &catalog.segments.space.lock().map;
-            let main = map.segments().filter(|it| it.kind == Kind::LargeMain);
-            maybe_kept.extend(main.map(|it| it.first));
+            let main = map.segments().filter(|segment| segment.kind == Kind::LargeMain);
+            maybe_kept.extend(main.map(|segment| segment.first));
         }
         let (order, open, histories) = Default::default();
         Self { catalog, order, kept, open, maybe_kept, histories }
@@ -138,14 +138,18 @@ impl<'a> Survey<'a> {
             let map = &mut space.lock().map;
             let Some(leader) = map.contents.next_changed() else { return };
             let segment = map.segment(leader);
-            if self.histories.get(&leader).map(|it| it.seq) != segment.map(|it| it.seq) {
+            if self.histories.get(&leader).map(|history| history.seq)
+                != segment.map(|segment| segment.seq)
+            {
                 self.histories.remove(&leader);
             }
             if segment.is_some_and(|segment| segment.open) {
                 self.open.insert(leader);
             }
             let closed = segment.filter(|segment| !segment.open);
-            if closed.is_some_and(|it| it.kind.is_kept() && self.kept.gain(it).is_none()) {
+            if closed
+                .is_some_and(|segment| segment.kind.is_kept() && self.kept.gain(segment).is_none())
+            {
                 self.maybe_kept.insert(leader);
             }
             self.order.set(leader, closed.map(|segment| self.standing(map, segment)));
@@ -157,11 +161,13 @@ impl<'a> Survey<'a> {
         let bytes = u64::from(segment.regions) * region_bytes;
         let live_bytes = segment.live_bytes;
         let history = self.histories.get(&segment.first);
-        let is_stuck = history.and_then(|it| it.stuck_at).is_some_and(|then| then <= live_bytes);
+        let is_stuck =
+            history.and_then(|history| history.stuck_at).is_some_and(|then| then <= live_bytes);
         // The copies leave the end of their segment unused too, unless this one was closed early.
         let unused = (map.region_offset(segment.first) + bytes).saturating_sub(segment.cursor);
-        let no_gain =
-            live_bytes + unused.min(region_bytes / 2) + history.map_or(0, |it| it.evicted_bytes);
+        let no_gain = live_bytes
+            + unused.min(region_bytes / 2)
+            + history.map_or(0, |history| history.evicted_bytes);
         let kept_gain = self.kept.gain(segment);
         let gain_bytes =
             if is_stuck { 0 } else { kept_gain.unwrap_or(bytes.saturating_sub(no_gain)) };

@@ -56,7 +56,8 @@ impl<'a> Turn<'a> {
     pub(super) fn begin(eviction: &'a Eviction, leader: u32) -> Option<Self> {
         let catalog = &eviction.catalog;
         let mut space = catalog.segments.space.lock();
-        let segment = space.map.segment_mut(leader).filter(|it| !it.draining && !it.open)?;
+        let segment =
+            space.map.segment_mut(leader).filter(|segment| !segment.draining && !segment.open)?;
         segment.draining = true;
         let segment = segment.clone();
         let hashes = space.map.contents.hashes(leader).to_vec();
@@ -96,19 +97,20 @@ impl<'a> Turn<'a> {
         let align =
             if self.segment.kind.is_small() { UNIT_BYTES } else { self.eviction.disk.align };
         let footprint = |extents: &[Extent]| Footprint {
-            bytes: extents.iter().map(|one| bytes_of([one]).next_multiple_of(align)).sum(),
+            bytes: extents.iter().map(|extent| bytes_of([extent]).next_multiple_of(align)).sum(),
             entries: extents.len() as u64,
         };
         let mut headers = HeaderReader::new(self.eviction, &self.segment);
         let whole = self.extents.iter().filter(|extent| match extent.1.role() {
             Role::Internal => true,
             Role::Part => false,
-            Role::Object | Role::Divided => {
-                headers.describe(extent.1).is_some_and(|it| is_kept(&it, footprint(&[**extent])))
-            }
+            Role::Object | Role::Divided => headers
+                .describe(extent.1)
+                .is_some_and(|description| is_kept(&description, footprint(&[**extent]))),
         });
         let mut kept: Vec<Extent> = whole.copied().collect();
-        let owners = self.owners.values().filter(|it| is_kept(&it.record, footprint(&it.parts)));
+        let owners =
+            self.owners.values().filter(|owner| is_kept(&owner.record, footprint(&owner.parts)));
         kept.extend(owners.flat_map(|owner| &owner.parts));
         self.kept = kept.iter().map(|(hash, _)| *hash).collect();
         self.required.extend(kept.iter().filter(|(_, at)| at.role() != Role::Internal));
@@ -158,7 +160,9 @@ impl<'a> Turn<'a> {
             catalog.index.cool(*hash, *at);
         }
         let map = &mut catalog.segments.space.lock().map;
-        if let Some(segment) = map.segment_mut(self.segment.first).filter(|it| !it.kind.is_kept()) {
+        if let Some(segment) =
+            map.segment_mut(self.segment.first).filter(|segment| !segment.kind.is_kept())
+        {
             segment.kind = segment.kind.promoted();
         }
         map.renew(self.segment.first);
@@ -170,12 +174,15 @@ impl<'a> Turn<'a> {
         if !self.extents.is_empty() {
             allowance.earn(self.bytes());
         }
-        let whole = self.extents.chunks(1).filter(|one| one[0].1.role() == Role::Object);
-        let whole = whole.map(|one| Candidate::new(one, bytes_of(one)));
-        let divided = self.owners.values().map(|it| Candidate::new(&it.parts, it.record.meta.len));
+        let whole = self.extents.chunks(1).filter(|extent| extent[0].1.role() == Role::Object);
+        let whole = whole.map(|extent| Candidate::new(extent, bytes_of(extent)));
+        let divided =
+            self.owners.values().map(|owner| Candidate::new(&owner.parts, owner.record.meta.len));
         let mut candidates: Vec<Candidate<'_>> = whole.chain(divided).collect();
-        candidates.retain(|it| !it.extents.iter().any(|(hash, _)| self.kept.contains(hash)));
-        candidates.sort_by_key(|it| (Reverse(it.uses), it.bytes));
+        candidates.retain(|candidate| {
+            !candidate.extents.iter().any(|(hash, _)| self.kept.contains(hash))
+        });
+        candidates.sort_by_key(|candidate| (Reverse(candidate.uses), candidate.bytes));
         // A record has a few bytes, and its parts decide whether the object stays.
         let records = self.extents.iter().filter(|(_, at)| at.role() == Role::Divided);
         let mut copies: Vec<Extent> = records.chain(&self.required).copied().collect();
@@ -205,7 +212,11 @@ impl<'a> Turn<'a> {
     /// The objects of which a part was not copied.
     pub(super) fn losers(&self) -> Vec<Loser> {
         let is_left = |owner: &&Owner| owner.parts.iter().any(|part| self.is_left(part));
-        self.owners.values().filter(is_left).filter_map(|it| self.eviction.loser(it)).collect()
+        self.owners
+            .values()
+            .filter(is_left)
+            .filter_map(|owner| self.eviction.loser(owner))
+            .collect()
     }
 
     fn find_owners(&mut self, is_wanted: impl Fn(Location) -> bool) {

@@ -62,7 +62,7 @@ impl Eviction {
         });
         let mut sparse: Vec<_> = sparse.collect();
         drop(space);
-        sparse.sort_unstable_by(|one, other| other.cmp(one));
+        sparse.sort_unstable_by(|first, other| other.cmp(first));
         let mut held = 0;
         let beyond = sparse.into_iter().filter(|(_, others, _)| {
             held += others;

@@ -52,7 +52,7 @@ impl Keep {
     }
 
     pub(crate) fn encoded_len(&self) -> u64 {
-        let stems: usize = self.stems.iter().map(|it| 8 + 4 + it.stem.len()).sum();
+        let stems: usize = self.stems.iter().map(|declared| 8 + 4 + declared.stem.len()).sum();
         (START_BYTES + 8 + 8 + 4 + self.name.len() + 4 + self.note.len() + stems) as u64
     }
 

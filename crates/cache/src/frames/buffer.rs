@@ -40,9 +40,9 @@ impl BodyBuffer {
         match &mut self.0 {
             Memory::Pooled(buffer) => buffer.unfilled(),
             Memory::Framed(space) => {
-                let most = LONG_BUFFER_BYTES - space.len();
+                let max_bytes = LONG_BUFFER_BYTES - space.len();
                 let unfilled = space.unfilled();
-                let len = unfilled.len().min(most);
+                let len = unfilled.len().min(max_bytes);
                 &mut unfilled[..len]
             }
         }

@@ -129,8 +129,8 @@ impl Frames {
     fn reserve(&self, wanted: usize) -> Option<&Arc<Arena>> {
         let arena = self.arena.get_or_init(|| {
             crate::sys::huge_pages::allow_advised(FRAME_BYTES);
-            let most = frames_in(self.most_bytes);
-            let arena = Arena::new(most).or_else(|_| Arena::new(wanted.min(most)));
+            let max_frames = frames_in(self.most_bytes);
+            let arena = Arena::new(max_frames).or_else(|_| Arena::new(wanted.min(max_frames)));
             let arena = arena.inspect_err(|error| {
                 tracing::warn!(%error, "the system gives no memory for frames; long bodies pass the page cache");
             });

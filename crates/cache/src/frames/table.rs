@@ -125,7 +125,7 @@ impl FrameTable {
         let Some(window) = self.windows.remove(&key) else { return };
         let index = window.bytes.frame().index();
         let Some(resident) = self.frames.get_mut(&index) else { return };
-        resident.windows.retain(|own| *own != key);
+        resident.windows.retain(|window_key| *window_key != key);
         if resident.windows.is_empty() {
             self.drop_frame(index);
         }
@@ -154,7 +154,7 @@ impl FrameTable {
         // If most frames on probation are lent, the others may not have met their first reader yet.
         let age = candidate
             .and_then(|index| self.frames.get(&index))
-            .map(|own| self.admitted - own.number);
+            .map(|resident| self.admitted - resident.number);
         let is_due = self.len(Queue::Protected) <= limit - probation && age > Some(probation / 4);
         let victim = match (candidate, self.least_used()) {
             (Some(candidate), Some((protected, worth))) if is_due => {
@@ -239,7 +239,9 @@ impl FrameTable {
     fn worth(&self, index: usize) -> u64 {
         let keys = self.frames.get(&index).into_iter().flat_map(|resident| &resident.windows);
         let windows = keys.filter_map(|key| self.windows.get(key));
-        windows.map(|own| own.bytes.len() as u64 * u64::from(self.history.count(&own.uses))).sum()
+        windows
+            .map(|window| window.bytes.len() as u64 * u64::from(self.history.count(&window.uses)))
+            .sum()
     }
 
     fn drop_frame(&mut self, index: usize) {

@@ -70,7 +70,7 @@ impl UseHistory {
     /// The count with which a window returns.
     pub(super) fn recall(&self, hash: u64) -> UseCount {
         let (place, mark) = self.place(hash);
-        let ghost = self.ghosts.get(place).filter(|(own, _)| *own == mark);
+        let ghost = self.ghosts.get(place).filter(|(ghost_mark, _)| *ghost_mark == mark);
         UseCount(AtomicU32::new(ghost.map_or(0, |(_, uses)| *uses)))
     }
 

@@ -101,8 +101,10 @@ impl ObjectIter {
         self.pass(hash);
         let catalog = &self.reads.catalog;
         let listed = found.map(|found| {
-            let shown = found
-                .filter(|it| it.is_listed(catalog.clock.now_ms()) && !catalog.rules.is_purged(it));
+            let shown = found.filter(|description| {
+                description.is_listed(catalog.clock.now_ms())
+                    && !catalog.rules.is_purged(description)
+            });
             shown.map(|description| description.meta.clone())
         });
         (listed.transpose(), true)

@@ -40,7 +40,7 @@ fn scan(
     let mut unread = Vec::new();
     for (done, prefix) in prefixes.iter().enumerate() {
         let Some(keys) = listing.keys.with_prefix(&keeper, prefix, None) else {
-            let is_left = |key: &str| prefixes[done..].iter().any(|one| key.starts_with(one));
+            let is_left = |key: &str| prefixes[done..].iter().any(|prefix| key.starts_with(prefix));
             return read(listing, &mut unread, &mut visit)
                 && walk(&listing.reads, |header| {
                     if is_left(header.key) {

@@ -113,8 +113,9 @@ impl MemoryBudget {
     pub(crate) fn claim(&self, resident: u64, bytes: u64) -> Option<u64> {
         let mut state = self.state.lock();
         let is_full = |state: &State| state.hidden.as_ref().is_some_and(HiddenLimit::is_full);
-        let has_slack =
-            |state: &State| state.estimate.is_none_or(|it| state.claimed + bytes <= it.slack);
+        let has_slack = |state: &State| {
+            state.estimate.is_none_or(|estimate| state.claimed + bytes <= estimate.slack)
+        };
         if is_full(&state) {
             return None;
         }
@@ -168,8 +169,9 @@ impl MemoryBudget {
         };
         let shared = decide::ceiling(resident, &rooms);
         let slack = decide::slack(&rooms);
-        let most = shared / 3;
-        let for_page_cache = self.for_page_cache.fetch_min(most, Ordering::Relaxed).min(most);
+        let max_bytes = shared / 3;
+        let for_page_cache =
+            self.for_page_cache.fetch_min(max_bytes, Ordering::Relaxed).min(max_bytes);
         state.estimate = Some(Estimate { ceiling: shared - for_page_cache, slack });
         state.is_at_limit = is_at_limit;
         state.hidden = is_hidden.then(|| state.hidden.take().unwrap_or_default());

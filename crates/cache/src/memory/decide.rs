@@ -16,8 +16,8 @@ const MOST_HEADROOM_BYTES: u64 = 4 << 30;
 /// The memory for the frames of `size` bytes of cache where none is given. A cgroup's limit is meant for this process, whereas a machine
 /// may be shared.
 pub(crate) fn default_setting(size: u64, machine: u64, group_limit: Option<u64>) -> u64 {
-    let most = group_limit.map_or(machine / 2, |limit| limit.saturating_sub(headroom(limit)));
-    if size > SMALL_CACHE_BYTES { size.min(most) } else { 0 }
+    let max_bytes = group_limit.map_or(machine / 2, |limit| limit.saturating_sub(headroom(limit)));
+    if size > SMALL_CACHE_BYTES { size.min(max_bytes) } else { 0 }
 }
 
 /// The most bytes that frames may take, so that each room keeps its headroom. They take `resident` bytes now.
@@ -69,7 +69,7 @@ mod tests {
     #[test]
     fn frames_leave_a_headroom_and_short_memory_is_read_more_often() {
         // Limit and available memory of each room, the frames, their ceiling (all in MiB), and the pause in ms.
-        for (rooms, resident, most, pause_ms) in [
+        for (rooms, resident, max_bytes, pause_ms) in [
             (&[(16_384, 15_000)][..], 0, 12_952, 1000),
             (&[(16_384, 2048)], 5000, 5000, 256),
             (&[(16_384, 1000)], 5000, 3952, 10),
@@ -86,7 +86,7 @@ mod tests {
             };
             let rooms: Vec<_> = rooms.iter().map(room).collect();
             let decided = (ceiling(resident * MIB, &rooms) / MIB, pause(slack(&rooms)).as_millis());
-            assert_eq!(decided, (most, pause_ms), "{rooms:?}");
+            assert_eq!(decided, (max_bytes, pause_ms), "{rooms:?}");
         }
         assert_eq!((ceiling(0, &[]), pause(slack(&[]))), (u64::MAX, LONGEST_PAUSE));
     }

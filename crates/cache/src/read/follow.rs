@@ -74,7 +74,7 @@ impl Following {
         }
     }
 
-    /// As [`Self::read`], but never mapped, and at most `most` bytes: for bytes that this program itself reads, such as to encrypt
+    /// As [`Self::read`], but never mapped, and at most `max_len` bytes: for bytes that this program itself reads, such as to encrypt
     /// them, and for a socket that must not wait for the disk.
     ///
     /// # Errors
@@ -82,26 +82,26 @@ impl Following {
     ///
     /// # Cancel safety
     /// Dropping the future loses nothing.
-    pub async fn copy(&self, at: u64, most: usize) -> Result<Option<Bytes>, CacheError> {
+    pub async fn copy(&self, at: u64, max_len: usize) -> Result<Option<Bytes>, CacheError> {
         // Before the wait too, because the bytes are in their frame before they are on the device.
-        if let Some(bytes) = self.in_frame(at, most) {
+        if let Some(bytes) = self.in_frame(at, max_len) {
             return Ok(Some(bytes));
         }
         let Some((part, from, to)) = self.progress.part_at(at).await? else { return Ok(None) };
-        if let Some(bytes) = self.in_frame(at, most) {
+        if let Some(bytes) = self.in_frame(at, max_len) {
             return Ok(Some(bytes));
         }
-        let range = from..to.min(from.saturating_add(most as u64));
+        let range = from..to.min(from.saturating_add(max_len as u64));
         self.open(part).await?.read(range, Reason::SmallRead).await.map(Some)
     }
 
     /// The bytes from `at` on, if they are still in the frame that received them.
-    fn in_frame(&self, at: u64, most: usize) -> Option<Bytes> {
+    fn in_frame(&self, at: u64, max_len: usize) -> Option<Bytes> {
         let frames = &self.reads.disk.memory.frames;
         let window = frames
             .peek(WindowKey { body: *self.progress.body.get()?, number: at / FRAME_WINDOW })?;
         let start = index(at % FRAME_WINDOW);
-        let bytes = window.slice(start..window.len().min(start.saturating_add(most)));
+        let bytes = window.slice(start..window.len().min(start.saturating_add(max_len)));
         let bytes = bytes.filter(|bytes| bytes.len() > 0)?;
         frames.bytes_from_memory.add(bytes.len() as u64);
         frames.lend(&bytes).or_else(|| {

@@ -95,7 +95,8 @@ impl Object {
         let hold = self.hold().filter(|_| catalog.kept_until(&self.meta().key).is_some());
         hold.is_some_and(|hold| {
             let map = &catalog.segments.space.lock().map;
-            let is_kept = |leader| map.segment(leader).is_some_and(|it| it.kind.is_kept());
+            let is_kept =
+                |leader| map.segment(leader).is_some_and(|segment| segment.kind.is_kept());
             hold.places.segments.iter().all(|(leader, _)| is_kept(*leader))
         })
     }

@@ -82,7 +82,7 @@ mod tests {
                     runs.give(run);
                 }
                 let all: Vec<u32> = free.iter().copied().collect();
-                let long_enough = all.chunk_by(|one, next| one + 1 == *next).filter(|run| run.len() >= len as usize);
+                let long_enough = all.chunk_by(|region, next| region + 1 == *next).filter(|run| run.len() >= len as usize);
                 prop_assert_eq!(runs.shortest(len), long_enough.min_by_key(|run| run.len()).map(|run| run[0]));
                 prop_assert_eq!(runs.regions() as usize, all.len());
             }

@@ -33,7 +33,8 @@ impl LastHits {
 
     /// Tells for a leader whether its segment was hit in this last time. The first millisecond of that time may be left out.
     pub(crate) fn within(&self, time: Duration) -> impl Fn(u32) -> bool + '_ {
-        let before = self.start.elapsed().checked_sub(time).map_or(0, |it| it.as_millis() + 1);
+        let before =
+            self.start.elapsed().checked_sub(time).map_or(0, |elapsed| elapsed.as_millis() + 1);
         move |leader| u128::from(self.ticks[leader as usize].load(Ordering::Relaxed)) > before
     }
 }

@@ -171,10 +171,10 @@ impl SpaceMap {
         align: u64,
         spare: u32,
     ) -> Option<(Reservation, Option<Opened>)> {
-        let most = self.free_regions().saturating_sub(spare);
+        let max_regions = self.free_regions().saturating_sub(spare);
         let open = self.open[kind as usize].and_then(|leader| self.segments.get(&leader));
         let is_for_copies = open.zip(self.copies_from).map(|(open, from)| open.seq >= from);
-        if spare > 0 && most == 0 && is_for_copies == Some(true) {
+        if spare > 0 && max_regions == 0 && is_for_copies == Some(true) {
             // Writers would fill the segment that the reclaimer has just opened for copies, and it would never finish.
             return None;
         }
@@ -183,11 +183,13 @@ impl SpaceMap {
         }
         // The reclaimer's copies do not extend the writers' segment either.
         let extends = spare > 0 || is_for_copies != Some(false);
-        if let Some(opened) = extends.then(|| self.extend_open(kind, len, align, most)).flatten() {
+        if let Some(opened) =
+            extends.then(|| self.extend_open(kind, len, align, max_regions)).flatten()
+        {
             return self.reserve_in_open(kind, len, align).map(|r| (r, Some(opened)));
         }
         let wanted = self.regions_for(len);
-        let first = self.free.shortest(wanted).filter(|_| wanted <= most)?;
+        let first = self.free.shortest(wanted).filter(|_| wanted <= max_regions)?;
         let opened = self.open_segment(first, wanted, kind);
         self.reserve_in_open(kind, len, align).map(|r| (r, Some(opened)))
     }
@@ -201,21 +203,21 @@ impl SpaceMap {
         align: u64,
         spare: u32,
     ) -> Option<(Reservation, Option<Opened>)> {
-        let (reserved, shared) = if let Some(own) = self.lanes.get(&body) {
-            let shared = self.open[kind as usize].replace(*own);
+        let (reserved, shared) = if let Some(lane_leader) = self.lanes.get(&body) {
+            let shared = self.open[kind as usize].replace(*lane_leader);
             (self.reserve(kind, len, align, spare), shared)
         } else {
             let reserved = self.reserve(kind, len, align, spare)?;
             // Each lane keeps half a region empty on average.
-            let most = (self.owner.len() / 16).clamp(4, 64).min(self.owner.len() / 4);
+            let max_lanes = (self.owner.len() / 16).clamp(4, 64).min(self.owner.len() / 4);
             // The reclaimer may need the shared segment for its copies.
-            if self.lanes.len() >= most || self.copies_from.is_some() {
+            if self.lanes.len() >= max_lanes || self.copies_from.is_some() {
                 return Some(reserved);
             }
             (Some(reserved), None)
         };
-        let own = std::mem::replace(&mut self.open[kind as usize], shared);
-        self.lanes.extend(own.map(|leader| (body, leader)));
+        let lane_leader = std::mem::replace(&mut self.open[kind as usize], shared);
+        self.lanes.extend(lane_leader.map(|leader| (body, leader)));
         reserved
     }
 
@@ -239,7 +241,8 @@ impl SpaceMap {
     /// If the shared segment has no room for `len` bytes, replaces it by that of an ended lane. Returns the segment
     /// that this closed.
     pub(crate) fn continue_ended_lane(&mut self, kind: Kind, len: u64, align: u64) -> Option<u32> {
-        let is_of_kind = |leader: &u32| self.segment(*leader).is_some_and(|it| it.kind == kind);
+        let is_of_kind =
+            |leader: &u32| self.segment(*leader).is_some_and(|segment| segment.kind == kind);
         let at = self.ended_lanes.iter().position(is_of_kind)?;
         if self.place_in_open(kind, len, align).is_some() {
             return None;
@@ -501,8 +504,14 @@ impl SpaceMap {
         Some(reservation)
     }
 
-    /// Extends the open segment over at most `most` free regions behind it, so that its end is not wasted.
-    fn extend_open(&mut self, kind: Kind, len: u64, align: u64, most: u32) -> Option<Opened> {
+    /// Extends the open segment over at most `max_regions` free regions behind it, so that its end is not wasted.
+    fn extend_open(
+        &mut self,
+        kind: Kind,
+        len: u64,
+        align: u64,
+        max_regions: u32,
+    ) -> Option<Opened> {
         let leader = self.open[kind as usize]?;
         let segment = self.segments.get(&leader)?;
         let end = self.segment_end(segment);
@@ -516,7 +525,7 @@ impl SpaceMap {
         let room = (from..from.checked_add(gain)?)
             .all(|region| self.owner.get(region as usize).is_some_and(Option::is_none));
         let cap = MAX_EXTENDED_REGIONS.max(self.regions_for(len) + 1);
-        if !room || gain > most || segment.regions + gain > cap {
+        if !room || gain > max_regions || segment.regions + gain > cap {
             return None;
         }
         self.free.take(from..from + gain);

@@ -122,7 +122,9 @@ impl Keeps {
         let mut table = self.table.write();
         if now_ms >= table.first_end_ms() {
             let mut next = KeepTable::clone(&table);
-            while let Some((_, ended)) = next.by_end.first().filter(|it| it.0 <= now_ms).cloned() {
+            while let Some((_, ended)) =
+                next.by_end.first().filter(|ending| ending.0 <= now_ms).cloned()
+            {
                 next.remove(&ended, &self.limits);
             }
             *table = Arc::new(next);
@@ -197,10 +199,11 @@ pub(crate) fn check_limit(what: &'static str, needed: u64, allowed: u64) -> Resu
 
 impl KeepEntry {
     pub(crate) fn new(keep: &Keep, slot: u32, sequence: u64, secret: &[u8; 16]) -> Arc<Self> {
-        let stems = keep.stems.iter().map(|it| (hash_key(secret, &it.stem), it.bytes));
+        let stems =
+            keep.stems.iter().map(|declared| (hash_key(secret, &declared.stem), declared.bytes));
         let mut stems: Vec<(u64, u64)> = stems.collect();
         // Of equal stems, the largest comes first and stays.
-        stems.sort_unstable_by(|one, other| other.cmp(one));
+        stems.sort_unstable_by(|first, other| other.cmp(first));
         stems.dedup_by_key(|(hash, _)| *hash);
         let bytes = stems.iter().fold(0u64, |sum, (_, bytes)| sum.saturating_add(*bytes));
         let stems = stems.iter().map(|&(hash, bytes)| (hash, bytes.min(MAX_FILE_BYTES))).collect();
@@ -220,7 +223,7 @@ impl KeepTable {
             stem_ends: SharedSet::from_sorted(&sorted_values(entries, |entry, _| entry.until_ms)),
             ..Self::default()
         };
-        for of_stem in stem_bytes.chunk_by(|one, next| one.hash == next.hash) {
+        for of_stem in stem_bytes.chunk_by(|entry, next| entry.hash == next.hash) {
             table.replace_claim(None, of_stem.last().map(|greatest| greatest.value), limits);
         }
         for entry in entries {
@@ -285,7 +288,7 @@ impl KeepTable {
     /// Claims the room for a body of `new` bytes instead of one of `old` bytes.
     fn replace_claim(&mut self, old: Option<u64>, new: Option<u64>, limits: &KeepLimits) {
         let [old, new] =
-            [old, new].map(|len| len.map(|it| limits.footprint(it)).unwrap_or_default());
+            [old, new].map(|len| len.map(|len| limits.footprint(len)).unwrap_or_default());
         self.claimed_bytes += u128::from(new.bytes);
         self.claimed_bytes -= u128::from(old.bytes);
         self.claimed_entries += u128::from(new.entries);
@@ -308,13 +311,20 @@ impl KeepTable {
     }
 
     pub(crate) fn find(&self, name: &str) -> Option<Arc<KeepEntry>> {
-        self.by_name.last_where(|it| it.name.as_str() <= name).filter(|it| it.name == name).cloned()
+        self.by_name
+            .last_where(|entry| entry.name.as_str() <= name)
+            .filter(|entry| entry.name == name)
+            .cloned()
     }
 
     pub(crate) fn summaries(&self) -> Vec<KeepSummary> {
         let mut all = Vec::new();
-        self.by_name.for_each(&mut |it| {
-            all.push(KeepSummary { name: it.name.clone(), until_ms: it.until_ms, bytes: it.bytes });
+        self.by_name.for_each(&mut |entry| {
+            all.push(KeepSummary {
+                name: entry.name.clone(),
+                until_ms: entry.until_ms,
+                bytes: entry.bytes,
+            });
         });
         all
     }
@@ -334,8 +344,8 @@ impl KeepTable {
     /// The distinct stems whose declared bytes may differ in another table. The cost follows the changes between the two.
     pub(crate) fn changed_stems(&self, other: &Self) -> Vec<u64> {
         let mut stems = Vec::new();
-        self.stem_bytes.for_each_unshared(&other.stem_bytes, &mut |it| stems.push(it.hash));
-        other.stem_bytes.for_each_unshared(&self.stem_bytes, &mut |it| stems.push(it.hash));
+        self.stem_bytes.for_each_unshared(&other.stem_bytes, &mut |entry| stems.push(entry.hash));
+        other.stem_bytes.for_each_unshared(&self.stem_bytes, &mut |entry| stems.push(entry.hash));
         stems.sort_unstable();
         stems.dedup();
         stems
@@ -358,5 +368,8 @@ fn sorted_values(
 }
 
 fn greatest(values: &SharedSet<StemValue>, stem: u64) -> Option<u64> {
-    values.last_where(|it| it.hash <= stem).filter(|it| it.hash == stem).map(|it| it.value)
+    values
+        .last_where(|entry| entry.hash <= stem)
+        .filter(|entry| entry.hash == stem)
+        .map(|entry| entry.value)
 }

@@ -249,7 +249,7 @@ impl Rules {
     /// Forgets overdue purges that are durable and applied.
     pub(crate) fn remove_overdue(&self, targets: &[Target]) {
         if !targets.is_empty() {
-            self.change_overdue(|overdue| targets.iter().for_each(|one| overdue.remove(one)));
+            self.change_overdue(|overdue| targets.iter().for_each(|target| overdue.remove(target)));
         }
     }
 

@@ -111,7 +111,7 @@ impl<T: Ord + Clone> SharedSet<T> {
                 // Doubling would waste a third of the memory.
                 items.reserve_exact(MAX_ITEMS / 8);
             }
-            items.insert(items.partition_point(|it| *it < item), item);
+            items.insert(items.partition_point(|present| *present < item), item);
         }
         (items.len() > MAX_ITEMS).then(|| {
             let upper = items.split_off(items.len() / 2);
@@ -122,7 +122,7 @@ impl<T: Ord + Clone> SharedSet<T> {
 
     /// The index of an item, or of the child to which it belongs.
     fn position(&self, item: &T) -> usize {
-        self.0.items.partition_point(|it| it <= item).saturating_sub(1)
+        self.0.items.partition_point(|present| present <= item).saturating_sub(1)
     }
 
     fn has_node(&self, node: &Self) -> bool {
@@ -139,7 +139,7 @@ mod tests {
 
     fn unshared(set: &SharedSet<u32>, other: &SharedSet<u32>) -> Vec<u32> {
         let mut items = Vec::new();
-        set.for_each_unshared(other, &mut |it| items.push(*it));
+        set.for_each_unshared(other, &mut |item| items.push(*item));
         items
     }
 
@@ -179,7 +179,10 @@ mod tests {
                 };
                 assert!(changed.contains(&item) && changed.len() <= MAX_ITEMS + 1);
                 assert_eq!(set.first(), model.first());
-                assert_eq!(set.last_where(|it| *it <= item), model.range(..=item).next_back());
+                assert_eq!(
+                    set.last_where(|present| *present <= item),
+                    model.range(..=item).next_back()
+                );
             }
             assert!(unshared(&snapshot, &SharedSet::default()).iter().eq(&expected));
         }

@@ -248,7 +248,8 @@ impl Table {
             counter.store(count + u64::from(now) - u64::from(was), Ordering::Relaxed);
         };
         change(&self.len, was.is_some(), now.is_some());
-        let is_client = |location: Option<Location>| location.is_some_and(|it| !it.is_internal());
+        let is_client =
+            |location: Option<Location>| location.is_some_and(|location| !location.is_internal());
         change(&self.client_objects, is_client(was), is_client(now));
         self.changes.fetch_add(1, Ordering::Release);
     }

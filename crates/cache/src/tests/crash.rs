@@ -58,8 +58,8 @@ fn whole_header(image: &Image, recovered: &mut Recovered, hash: u64) -> Option<(
     let offset = location.unit() * UNIT_BYTES;
     let seq = recovered.map.segment_of_mut(location)?.seq;
     let bytes = header_at(image, offset)?;
-    let is_meant =
-        ExtentHeader::parse(&bytes).is_ok_and(|it| it.seq() == seq && it.key_hash() == hash);
+    let is_meant = ExtentHeader::parse(&bytes)
+        .is_ok_and(|header| header.seq() == seq && header.key_hash() == hash);
     is_meant.then_some((offset, bytes))
 }
 

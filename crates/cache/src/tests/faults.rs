@@ -43,8 +43,8 @@ impl World {
         (0..catalog.index.shards()).for_each(|shard| catalog.index.copy_shard(shard, &mut entries));
         entries.sort_unstable_by_key(|(_, location)| location.unit());
         let any = entries.get(below(random, entries.len().max(1))).map(|(_, location)| *location);
-        let own = catalog.index.find(catalog.hash(key)).filter(|_| random.one_in(2));
-        let Some(location) = own.or(any) else { return };
+        let key_location = catalog.index.find(catalog.hash(key)).filter(|_| random.one_in(2));
+        let Some(location) = key_location.or(any) else { return };
         let offset =
             location.unit() * UNIT_BYTES + random.below(location.size_units() * UNIT_BYTES);
         self.flip(offset.min(self.layout.size - 1), random);

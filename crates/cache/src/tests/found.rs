@@ -119,7 +119,8 @@ fn a_new_header_does_not_serve_the_body_that_was_in_its_place_before() {
         world.look_up(key).expect("stored").0
     });
     world.settle();
-    let [earlier, later] = versions.map(|one| world.find_block(&one.body()[..64]).expect("a part"));
+    let [earlier, later] =
+        versions.map(|version| world.find_block(&version.body()[..64]).expect("a part"));
     // The body and its checksums, as they are if the place was reused and only the header was written.
     let mut body = vec![0; 65_536 + 4096];
     world.disk.read_at(&mut body, earlier).expect("read");

@@ -33,7 +33,7 @@ impl KeepModel {
         let found = found.filter(is_live);
         let allowed = self.allowed.get(name).map_or(&[None][..], Vec::as_slice);
         assert!(
-            allowed.iter().any(|it| it.as_ref().filter(is_live) == found)
+            allowed.iter().any(|keep| keep.as_ref().filter(is_live) == found)
                 || found.is_none() && !is_sound,
             "the keep {name} is {found:?}; allowed: {allowed:?}"
         );
@@ -69,7 +69,7 @@ impl World {
             }
         });
         let lasting =
-            keep.filter(|it| it.until_ms == Keep::FOREVER && outcome.is_ok() && cut.is_none());
+            keep.filter(|keep| keep.until_ms == Keep::FOREVER && outcome.is_ok() && cut.is_none());
         for KeepStem { stem, .. } in lasting.into_iter().flat_map(|keep| keep.stems) {
             if self.look_up(&stem).is_some_and(|(_, object)| object.meta().expires_ms.is_none()) {
                 self.model.keeps.guarded.push((stem, name));

@@ -102,97 +102,107 @@ fn keep(name: &str, stem: &str, bytes: u64) -> Keep {
 
 #[tokio::test]
 async fn mixed_objects_are_copied_once_and_stay_until_their_keep_ends() {
-    let it = Fixture::new(32 * MIB).await;
+    let fixture = Fixture::new(32 * MIB).await;
     for number in 0..40 {
-        it.store(&format!("a#b#large{number}"), 350_000).await;
-        it.store(&format!("a#b#small{number}"), 20_000).await;
-        it.store(&format!("a#bc{number}"), 150_000).await;
+        fixture.store(&format!("a#b#large{number}"), 350_000).await;
+        fixture.store(&format!("a#b#small{number}"), 20_000).await;
+        fixture.store(&format!("a#bc{number}"), 150_000).await;
     }
     let made = Keep { until_ms: 2000, ..keep("model", "a#b", 40 * 370_000) };
-    it.cache.keep(made.clone()).await.expect("kept");
-    it.traffic(32, MIB).await;
-    let it = it.restart().await;
-    let written = it.traffic(48, MIB).await;
+    fixture.cache.keep(made.clone()).await.expect("kept");
+    fixture.traffic(32, MIB).await;
+    let fixture = fixture.restart().await;
+    let written = fixture.traffic(48, MIB).await;
     assert!(written < 125, "headers of parts take an eighth here, and copies nothing: {written}");
-    assert_eq!(it.cache.read_keep("model").await.expect("read"), Some(made));
-    assert_eq!((it.found("a#b#large", 0..40).await, it.found("a#b#small", 0..40).await), (40, 40));
-    assert!(it.found("a#bc", 0..40).await < 5);
+    assert_eq!(fixture.cache.read_keep("model").await.expect("read"), Some(made));
     assert_eq!(
-        ["a#b", "a#b#", "a#bc", "a"].map(|key| it.cache.kept_until(key).is_some()),
+        (fixture.found("a#b#large", 0..40).await, fixture.found("a#b#small", 0..40).await),
+        (40, 40)
+    );
+    assert!(fixture.found("a#bc", 0..40).await < 5);
+    assert_eq!(
+        ["a#b", "a#b#", "a#bc", "a"].map(|key| fixture.cache.kept_until(key).is_some()),
         [true, true, false, false]
     );
-    it.clock.advance(1000);
-    assert_eq!((it.cache.keeps(), it.cache.kept_bytes()), (Vec::new(), 0));
-    it.traffic(48, MIB).await;
-    assert!(it.found("a#b#large", 0..40).await < 20);
+    fixture.clock.advance(1000);
+    assert_eq!((fixture.cache.keeps(), fixture.cache.kept_bytes()), (Vec::new(), 0));
+    fixture.traffic(48, MIB).await;
+    assert!(fixture.found("a#b#large", 0..40).await < 20);
 }
 
 #[tokio::test]
 async fn a_cache_that_keeps_all_it_can_goes_on_storing_and_purging() {
-    let it = Fixture::new(128 * MIB).await;
-    it.traffic(30, 4 * MIB).await;
-    it.cache.keep(keep("all", "kept", 80 * MIB)).await.expect("five eighths of the file");
-    it.cache.keep(keep("again", "kept", 80 * MIB)).await.expect("a stem counts once");
-    let refused = it.cache.keep(keep("more", "more", 8 * MIB)).await;
+    let fixture = Fixture::new(128 * MIB).await;
+    fixture.traffic(30, 4 * MIB).await;
+    fixture.cache.keep(keep("all", "kept", 80 * MIB)).await.expect("five eighths of the file");
+    fixture.cache.keep(keep("again", "kept", 80 * MIB)).await.expect("a stem counts once");
+    let refused = fixture.cache.keep(keep("more", "more", 8 * MIB)).await;
     let Err(CacheError::KeepTooLarge { size, .. }) = refused else { panic!("{refused:?}") };
     for number in 0..20 {
-        it.store(&format!("kept#{number}"), 4 * MIB).await;
-        it.traffic(1, 500_000).await;
+        fixture.store(&format!("kept#{number}"), 4 * MIB).await;
+        fixture.traffic(1, 500_000).await;
     }
-    it.traffic(10, 10_000).await;
-    let written = it.traffic(40, MIB).await;
+    fixture.traffic(10, 10_000).await;
+    let written = fixture.traffic(40, MIB).await;
     assert!(written < 115, "{written}");
-    assert_eq!((it.found("kept#", 0..20).await, it.found("other/", 97..100).await), (20, 3));
-    let too_long = it.cache.writer("long", Some(30 * MIB), crate::StoreOptions::default()).await;
+    assert_eq!(
+        (fixture.found("kept#", 0..20).await, fixture.found("other/", 97..100).await),
+        (20, 3)
+    );
+    let too_long =
+        fixture.cache.writer("long", Some(30 * MIB), crate::StoreOptions::default()).await;
     assert!(matches!(too_long, Err(CacheError::NoSpace { .. })), "{too_long:?}");
     drop(too_long);
 
-    it.cache.purge(Purge::All).await.expect("purged");
-    assert_eq!(it.found("kept#", 0..20).await, 0);
-    assert!(it.cache.release("again").await.expect("released"));
-    assert!(!it.cache.release("again").await.expect("released"));
-    let Fixture { cache, builder, .. } = it;
+    fixture.cache.purge(Purge::All).await.expect("purged");
+    assert_eq!(fixture.found("kept#", 0..20).await, 0);
+    assert!(fixture.cache.release("again").await.expect("released"));
+    assert!(!fixture.cache.release("again").await.expect("released"));
+    let Fixture { cache, builder, .. } = fixture;
     cache.close().await.expect("closed");
     drop(cache);
     let grown = builder.size(size).open().await.expect("opens");
     grown.keep(keep("more", "more", 8 * MIB)).await.expect("the size in the error suffices");
-    assert_eq!(grown.keeps().iter().map(|it| &it.name[..]).collect::<Vec<_>>(), ["all", "more"]);
+    assert_eq!(
+        grown.keeps().iter().map(|keep| &keep.name[..]).collect::<Vec<_>>(),
+        ["all", "more"]
+    );
 }
 
 #[tokio::test]
 async fn kept_objects_outlast_a_full_index_and_a_start_with_a_smaller_one() {
-    let mut it = Fixture::new(8 * MIB).await;
+    let mut fixture = Fixture::new(8 * MIB).await;
     let stems = (0..100).map(|n| KeepStem { stem: format!("kept{n}"), bytes: 100 }).collect();
     let many = Keep { stems, note: vec![1; 200_000].into(), ..keep("many", "", 0) };
-    it.cache.keep(many.clone()).await.expect("kept");
+    fixture.cache.keep(many.clone()).await.expect("kept");
     for number in 0..100 {
-        it.store(&format!("kept{number}"), 100).await;
-        it.traffic(4, 3000).await;
+        fixture.store(&format!("kept{number}"), 100).await;
+        fixture.traffic(4, 3000).await;
     }
-    it.builder.index_memory = Some(300 * 18);
-    let it = it.restart().await;
-    it.traffic(500, 3000).await;
-    assert!(it.cache.stats().index_evictions > 500);
-    assert_eq!(it.found("kept", 0..100).await, 100);
-    assert!(it.cache.read_keep("many").await.expect("read") == Some(many));
+    fixture.builder.index_memory = Some(300 * 18);
+    let fixture = fixture.restart().await;
+    fixture.traffic(500, 3000).await;
+    assert!(fixture.cache.stats().index_evictions > 500);
+    assert_eq!(fixture.found("kept", 0..100).await, 100);
+    assert!(fixture.cache.read_keep("many").await.expect("read") == Some(many));
     let stems = (0..200).map(|n| KeepStem { stem: format!("more{n}"), bytes: 1 }).collect();
-    let refused = it.cache.keep(Keep { stems, ..keep("more", "", 0) }).await;
+    let refused = fixture.cache.keep(Keep { stems, ..keep("more", "", 0) }).await;
     assert!(matches!(refused, Err(CacheError::KeepOverLimit { .. })), "{refused:?}");
 }
 
 #[tokio::test]
 async fn a_stem_that_covers_far_more_than_was_declared_does_not_take_the_cache() {
-    let it = Fixture::new(16 * MIB).await;
-    it.cache.keep(keep("honest", "honest", 4 * MIB)).await.expect("kept");
-    it.cache.keep(keep("growing", "growing", 1000)).await.expect("kept");
+    let fixture = Fixture::new(16 * MIB).await;
+    fixture.cache.keep(keep("honest", "honest", 4 * MIB)).await.expect("kept");
+    fixture.cache.keep(keep("growing", "growing", 1000)).await.expect("kept");
     for number in 0..600 {
-        it.store(&format!("growing#{number}"), 50_000).await;
+        fixture.store(&format!("growing#{number}"), 50_000).await;
         if number >= 584 {
-            it.store(&format!("honest#{}", number - 584), MIB / 4).await;
+            fixture.store(&format!("honest#{}", number - 584), MIB / 4).await;
         }
     }
-    it.traffic(64, MIB / 4).await;
-    assert_eq!(it.found("honest#", 0..16).await, 16);
+    fixture.traffic(64, MIB / 4).await;
+    assert_eq!(fixture.found("honest#", 0..16).await, 16);
 }
 
 #[tokio::test]
@@ -211,47 +221,47 @@ async fn a_stem_of_unknown_size_leaves_room_for_the_margin_of_another() {
 
 #[tokio::test]
 async fn every_slot_holds_a_keep_and_is_reused_after_a_release_or_an_end() {
-    let it = Fixture::new(8 * MIB).await;
-    let most = it.cache.engine().catalog.layout.capacity() / (16 << 10);
+    let fixture = Fixture::new(8 * MIB).await;
+    let max_keeps = fixture.cache.engine().catalog.layout.capacity() / (16 << 10);
     let numbered = |n: u64| Keep { until_ms: 2000 + n, ..keep(&format!("k{n}"), "shared", n) };
-    for number in 0..most {
-        it.cache.keep(numbered(number)).await.expect("kept");
+    for number in 0..max_keeps {
+        fixture.cache.keep(numbered(number)).await.expect("kept");
     }
-    let refused = it.cache.keep(numbered(most)).await;
+    let refused = fixture.cache.keep(numbered(max_keeps)).await;
     assert!(matches!(refused, Err(CacheError::KeepOverLimit { what: "keeps", .. })), "{refused:?}");
-    it.cache.keep(numbered(50)).await.expect("replaced");
-    assert!(it.cache.release(&numbered(most - 1).name).await.expect("released"));
-    assert_eq!(it.cache.kept_until("shared#1"), Some(2000 + most - 2));
-    let before = (it.cache.keeps(), it.cache.kept_bytes());
-    let it = it.restart().await;
-    assert_eq!((it.cache.keeps(), it.cache.kept_bytes()), before);
-    it.clock.advance(1009);
-    for number in most - 1..most + 10 {
-        it.cache.keep(numbered(number)).await.expect("kept");
+    fixture.cache.keep(numbered(50)).await.expect("replaced");
+    assert!(fixture.cache.release(&numbered(max_keeps - 1).name).await.expect("released"));
+    assert_eq!(fixture.cache.kept_until("shared#1"), Some(2000 + max_keeps - 2));
+    let before = (fixture.cache.keeps(), fixture.cache.kept_bytes());
+    let fixture = fixture.restart().await;
+    assert_eq!((fixture.cache.keeps(), fixture.cache.kept_bytes()), before);
+    fixture.clock.advance(1009);
+    for number in max_keeps - 1..max_keeps + 10 {
+        fixture.cache.keep(numbered(number)).await.expect("kept");
     }
-    let it = it.restart().await;
+    let fixture = fixture.restart().await;
     // A read does not wait for a change.
-    let _changing = it.cache.engine().keep_records.lock().await;
-    for number in 0..most + 10 {
-        let found = it.cache.read_keep(&numbered(number).name).await.expect("read");
+    let _changing = fixture.cache.engine().keep_records.lock().await;
+    for number in 0..max_keeps + 10 {
+        let found = fixture.cache.read_keep(&numbered(number).name).await.expect("read");
         assert_eq!(found, (number >= 10).then(|| numbered(number)));
     }
 }
 
 #[tokio::test]
 async fn a_keep_is_readable_while_it_is_replaced_and_its_slot_is_reused() {
-    let it = Fixture::new(16 * MIB).await;
-    it.cache.keep(keep("one", "stem", 0)).await.expect("kept");
+    let fixture = Fixture::new(16 * MIB).await;
+    fixture.cache.keep(keep("one", "stem", 0)).await.expect("kept");
     let writing = async {
         for bytes in 1..=100 {
-            it.cache.keep(keep("one", "stem", bytes)).await.expect("replaced");
-            it.cache.keep(keep("other", "stem", 0)).await.expect("kept");
+            fixture.cache.keep(keep("one", "stem", bytes)).await.expect("replaced");
+            fixture.cache.keep(keep("other", "stem", 0)).await.expect("kept");
         }
     };
     let reading = async {
         let mut latest = 0;
         while latest < 100 {
-            let found = it.cache.read_keep("one").await.expect("read").expect("a keep");
+            let found = fixture.cache.read_keep("one").await.expect("read").expect("a keep");
             assert!(found.name == "one" && found.stems[0].bytes >= latest, "{found:?}");
             latest = found.stems[0].bytes;
         }

@@ -223,6 +223,9 @@ fn recovers(world: &mut World, random: &mut Random) {
     wait_until("the end of all reclaiming and writing", || {
         let segments = &world.cache().engine().catalog.segments;
         let space = segments.space.lock();
-        space.map.segments().all(|one| !one.draining && !segments.pins.is_pinned(one.first))
+        space
+            .map
+            .segments()
+            .all(|segment| !segment.draining && !segments.pins.is_pinned(segment.first))
     });
 }

@@ -46,7 +46,7 @@ async fn a_disk_that_returns_has_its_kept_objects_and_nothing_purged_or_replaced
             }
             for key in (0..KEYS).map(|key| key.to_string()) {
                 let object = disks.disk_of(&key).open_expired(&key).await.expect("read");
-                let found = object.map(|it| it.meta().len);
+                let found = object.map(|object| object.meta().len);
                 let known = site.latest.get(&key).copied();
                 let is_excused =
                     found.is_none() && known.is_some_and(|(_, is_kept)| !is_kept || away.is_some());

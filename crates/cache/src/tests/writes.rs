@@ -59,16 +59,16 @@ impl World {
     }
 
     fn any_len(&self, random: &mut Random) -> usize {
-        let most = usize::try_from(self.cache().info().max_object).expect("small");
+        let max_len = usize::try_from(self.cache().info().max_object).expect("small");
         let len = match random.below(16) {
             // Few lengths, so that a new extent often has the shape of the one whose place it takes.
             0..=3 => random.one_of(&[0, 1, 3000, 3000, 20_000, 20_000]),
             4..=5 => random.one_of(&[65_535, 65_536, 65_537, 100_000, 100_000]),
             6..=10 => below(random, 5000),
             11..=13 => below(random, 70_000),
-            _ => below(random, most / 2),
+            _ => below(random, max_len / 2),
         };
-        len.min(most).min(MAX_BODY_BYTES)
+        len.min(max_len).min(MAX_BODY_BYTES)
     }
 
     fn writer(

@@ -78,7 +78,7 @@ impl Budget {
     /// objects, and for dead space that is not worth reclaiming. A single body may be longer, and still leaves some room for others.
     fn fits(
         &self,
-        own: u64,
+        body_len: u64,
         others: impl Iterator<Item = u64>,
         with_slack: bool,
         kept: u64,
@@ -86,9 +86,9 @@ impl Budget {
         let capacity = self.capacity.saturating_sub(kept);
         let slack = if with_slack { capacity / 16 } else { 0 };
         let (sum, longest) =
-            others.fold((own, own), |(sum, longest), len| (sum + len, longest.max(len)));
+            others.fold((body_len, body_len), |(sum, longest), len| (sum + len, longest.max(len)));
         // Without keeps, the limit on an object holds for a single body.
-        (kept == 0 || own <= capacity)
+        (kept == 0 || body_len <= capacity)
             && sum <= (capacity / 4 * 3 + slack).max(longest + capacity / 32)
     }
 }

@@ -55,12 +55,12 @@ impl KeepRecords {
             let source = io::Error::other("the disk fails reads; check it, and start again");
             return Err(writes.disk.io_error("reading the keeps", source));
         }
-        entries.sort_unstable_by_key(|it| (it.sequence, it.slot));
+        entries.sort_unstable_by_key(|entry| (entry.sequence, entry.slot));
         let below_last = 0..slots.last().copied().unwrap_or(0);
         let mut records = Self {
             used: slots.iter().map(|slot| (ENDED, *slot)).collect(),
             gaps: below_last.filter(|slot| slots.binary_search(slot).is_err()).collect(),
-            next_sequence: entries.last().map_or(0, |it| it.sequence.saturating_add(1)),
+            next_sequence: entries.last().map_or(0, |entry| entry.sequence.saturating_add(1)),
         };
         let mut newest = BTreeMap::new();
         for entry in &entries {
@@ -90,7 +90,7 @@ impl KeepRecords {
         limit: u64,
     ) -> Result<(), CacheError> {
         check_key(&keep.name)?;
-        keep.stems.iter().try_for_each(|it| check_key(&it.stem))?;
+        keep.stems.iter().try_for_each(|declared| check_key(&declared.stem))?;
         check_limit("bytes in the record of one keep", keep.encoded_len(), MAX_RECORD_BYTES)?;
         let catalog = &writes.catalog;
         let before = self.clear_unused(writes)?;
@@ -220,11 +220,11 @@ fn read_entries(writes: &Arc<WriteSide>, slots: &[u32]) -> Vec<Arc<KeepEntry>> {
     };
     let read = |share: &[u32]| share.iter().filter_map(read_one).collect::<Vec<_>>();
     let mut shares = slots.chunks(slots.len().div_ceil(MAX_READERS).max(RECORDS_PER_READER));
-    let own = shares.next().unwrap_or_default();
+    let first_share = shares.next().unwrap_or_default();
     thread::scope(|scope| {
         let spawn = |share| thread::Builder::new().spawn_scoped(scope, move || read(share));
         let readers: Vec<_> = shares.map(|share| (share, spawn(share))).collect();
-        let mut entries = read(own);
+        let mut entries = read(first_share);
         for (share, reader) in readers {
             entries.extend(match reader {
                 Ok(reader) => reader.join().unwrap_or_else(|cause| panic::resume_unwind(cause)),

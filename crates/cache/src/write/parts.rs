@@ -186,8 +186,8 @@ impl PartWriter {
         last: Tail,
     ) -> Result<(Claim, Option<PendingPart>), CacheError> {
         let gathered = self.gathered(last.len());
-        let most = MAX_SHARED_BYTES.min(self.common.divided.last_bytes());
-        if self.parts > 0 || gathered > most {
+        let max_len = MAX_SHARED_BYTES.min(self.common.divided.last_bytes());
+        if self.parts > 0 || gathered > max_len {
             return Ok((self.finish(last).await?, None));
         }
         // The pin keeps the reclaimer from taking the part for a written one.

@@ -46,9 +46,9 @@ async fn expired_objects_do_not_keep_dead_space_from_being_used_again() {
         let options = StoreOptions { ttl, ..StoreOptions::default() };
         cache.store_with(&format!("{key}"), body(key, MIB / 2), options).await.expect("stored");
         // Objects in one extent, whose space is dead as soon as they are purged.
-        for one in 0..8u64 {
-            let key = format!("purged/{key}/{one}");
-            cache.store(&key, body(one, 60 * KIB)).await.expect("stored");
+        for number in 0..8u64 {
+            let key = format!("purged/{key}/{number}");
+            cache.store(&key, body(number, 60 * KIB)).await.expect("stored");
         }
     }
     clock.advance(61_000);

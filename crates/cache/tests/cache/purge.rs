@@ -143,8 +143,8 @@ async fn an_upload_that_began_before_its_key_was_purged_is_discarded() {
     assert_eq!(cache.lookup("k").await.expect("looked up").map(|body| body.len()), Some(100 * KIB));
     third.finish(None).await.expect("stored");
     assert_eq!(cache.lookup("k").await.expect("looked up").as_deref(), Some(&b"old"[..]));
-    let told = ["purged Key(\"k\")", "stored k", "stored l", "stored k"];
-    assert_eq!(*heard.0.lock(), told, "a failed upload is not reported");
+    let expected = ["purged Key(\"k\")", "stored k", "stored l", "stored k"];
+    assert_eq!(*heard.0.lock(), expected, "a failed upload is not reported");
     let cache = crash(&scratch, cache, 16 * MIB).await;
     assert_eq!(keys(&cache).await, ["k", "l"]);
 }

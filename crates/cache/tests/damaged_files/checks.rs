@@ -56,7 +56,8 @@ impl Sample {
     #[allow(dead_code, reason = "the fuzz target chooses its own")]
     pub(crate) fn places_of(&self, magic: &[u8]) -> impl Iterator<Item = u8> {
         let all = (0..=u8::MAX).zip(&self.sealed);
-        all.filter(|(_, one)| self.file[one.offset..].starts_with(magic)).map(|(place, _)| place)
+        all.filter(|(_, sealed)| self.file[sealed.offset..].starts_with(magic))
+            .map(|(place, _)| place)
     }
 
     /// Damages the file and uses the cache in it. Returns the number of objects that were read. `None`: the file was refused.

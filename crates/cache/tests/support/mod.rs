@@ -63,7 +63,7 @@ pub async fn nothing_is_pinned(cache: &RawDiskCache) {
     only_pinned(cache, 0).await;
 }
 
-/// As [`nothing_is_pinned`], while the test itself has `own` pins.
+/// As [`nothing_is_pinned`], while the test itself holds `pins` pins.
 pub async fn only_pinned(cache: &RawDiskCache, pins: u64) {
     let deadline = Instant::now() + PATIENCE;
     while cache.zero_copy_stats().await.pins_held != pins {

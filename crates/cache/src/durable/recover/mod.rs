@@ -491,7 +491,8 @@ fn settle(
     if !was_closed {
         // Extents whose records were lost may lie behind the cursors. If a key were stored at such a place again, and
         // only its record survived the next power failure, the record would lead to the older extent.
-        let open: Vec<u32> = map.segments().filter(|one| one.open).map(|one| one.first).collect();
+        let open: Vec<u32> =
+            map.segments().filter(|segment| segment.open).map(|segment| segment.first).collect();
         for leader in open {
             map.close(leader);
         }

@@ -10,7 +10,7 @@ use crate::table::{self, Table};
 pub(super) fn shrink(index: &Table, map: &mut SpaceMap, memory: u64) -> Table {
     let room = table::entries_in(memory);
     // If objects must be dropped, drop enough that the reclaimer does not evict more at once.
-    let most = if index.len() > room { room / 16 * 15 } else { room };
+    let max_entries = if index.len() > room { room / 16 * 15 } else { room };
     let mut age_of = |location: Location| map.segment_of_mut(location).map(|segment| segment.age);
     let mut entries_by_age: BTreeMap<u64, u64> = BTreeMap::new();
     let mut entries = Vec::new();
@@ -23,20 +23,20 @@ pub(super) fn shrink(index: &Table, map: &mut SpaceMap, memory: u64) -> Table {
     let mut kept = 0;
     let oldest = entries_by_age.iter().rev().find(|(_, entries)| {
         kept += **entries;
-        kept > most
+        kept > max_entries
     });
     // Drops all objects of the segment that exceeds the limit, unless it is the youngest one.
     let youngest = entries_by_age.last_key_value().map_or(0, |(age, _)| *age);
     let oldest = oldest.map_or(0, |(age, _)| (age + 1).min(youngest));
 
     let smaller = Table::new(memory);
-    smaller.reserve(most.min(index.len()));
+    smaller.reserve(max_entries.min(index.len()));
     for shard in 0..index.shards() {
         index.copy_shard(shard, &mut entries);
         for (hash, location) in entries.drain(..) {
             // The sorted keys take few entries, and a long time to collect again.
             let stays = location.role() == Role::Internal
-                || age_of(location).is_some_and(|age| age >= oldest) && smaller.len() < most;
+                || age_of(location).is_some_and(|age| age >= oldest) && smaller.len() < max_entries;
             if stays && smaller.insert(hash, location).is_err() {
                 tracing::debug!("an object had no room in the index");
             }

@@ -111,14 +111,18 @@ impl SystemMemory {
         let groups = text(&self.proc, "self/cgroup")?;
         let Some((version, group)) = own_group(&groups) else { return Ok(Limits::default()) };
         let mut mounts = self.mounts.iter().filter(|mount| mount.version == version);
-        let Some((own, mount)) = mounts.find_map(|mount| Some((mount.folder_of(group)?, mount)))
+        let Some((group_folder, mount)) =
+            mounts.find_map(|mount| Some((mount.folder_of(group)?, mount)))
         else {
             return Ok(Limits { groups: Vec::new(), is_hidden: true });
         };
         let total = machine.map_or(u64::MAX, |machine| machine.limit);
         let mut groups = Vec::new();
-        for folder in own.ancestors().take_while(|folder| folder.starts_with(&mount.folder)) {
-            let limit = version.limit(folder, folder == own)?.filter(|limit| *limit < total);
+        for folder in
+            group_folder.ancestors().take_while(|folder| folder.starts_with(&mount.folder))
+        {
+            let limit =
+                version.limit(folder, folder == group_folder)?.filter(|limit| *limit < total);
             groups.extend(limit.map(|limit| (version, folder.to_owned(), limit)));
         }
         // Only the true root of version 2 lacks this file. Version 1 tells the limits above a container.
@@ -186,10 +190,11 @@ fn machine(meminfo: &str) -> Option<MemoryRoom> {
 /// The group that accounts for the memory of the process. A controller that version 1 has is missing in version 2.
 fn own_group(groups: &str) -> Option<(Version, &Path)> {
     let lines = || groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
-    let one = lines().find(|(controllers, _)| names_memory(controllers));
-    let two = || lines().find(|(controllers, _)| controllers.is_empty());
-    one.map(|(_, group)| (Version::One, Path::new(group)))
-        .or_else(|| two().map(|(_, group)| (Version::Two, Path::new(group))))
+    let version_1 = lines().find(|(controllers, _)| names_memory(controllers));
+    let version_2 = || lines().find(|(controllers, _)| controllers.is_empty());
+    version_1
+        .map(|(_, group)| (Version::One, Path::new(group)))
+        .or_else(|| version_2().map(|(_, group)| (Version::Two, Path::new(group))))
 }
 
 fn names_memory(list: &str) -> bool {

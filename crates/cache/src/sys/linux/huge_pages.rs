@@ -99,8 +99,10 @@ mod tests {
 
     #[test]
     fn pieces_that_are_smaller_than_a_huge_page_get_none() {
-        let told = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/hpage_pmd_size");
-        let huge = told.map_or(super::table_span(), |text| text.trim().parse().expect("bytes"));
+        let size_text =
+            std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/hpage_pmd_size");
+        let huge =
+            size_text.map_or(super::table_span(), |text| text.trim().parse().expect("bytes"));
         assert_eq!(super::advice_for(huge), super::Advice::HugePage);
         assert_eq!(super::advice_for(huge / 2), super::Advice::NoHugePage);
     }

@@ -140,9 +140,9 @@ fn readers_never_miss_a_stable_key() {
     const STABLE: u64 = 500;
     let table = Table::new(1 << 19);
     // The unit modulo STABLE identifies the key.
-    let own = |key: u64, round: u64| place(key + STABLE * round);
+    let place_of = |key: u64, round: u64| place(key + STABLE * round);
     for key in 0..STABLE {
-        assert_eq!(table.insert(mix(key), own(key, 0)), Ok(None));
+        assert_eq!(table.insert(mix(key), place_of(key, 0)), Ok(None));
     }
     let done = AtomicBool::new(false);
     let passing = |round: u64| mix(1 << 32 | round);
@@ -162,7 +162,7 @@ fn readers_never_miss_a_stable_key() {
         while table.insert(passing(round), place(round)).is_ok() {
             round += 1;
             let key = round % STABLE;
-            assert!(table.insert(mix(key), own(key, round)).is_ok_and(|was| was.is_some()));
+            assert!(table.insert(mix(key), place_of(key, round)).is_ok_and(|was| was.is_some()));
             if round % 3 == 0 {
                 assert!(table.remove(passing(round / 3)).is_some());
             }

@@ -88,18 +88,18 @@ proptest! {
 fn a_lane_has_segments_of_its_own_and_leaves_their_rest_to_others() {
     let mut map = map(16);
     let kind = Kind::LargeProbation;
-    let mut own = Vec::new();
+    let mut lane_parts = Vec::new();
     let mut others = Vec::new();
     for _ in 0..6 {
-        own.push(map.reserve_in_lane(7, kind, REGION / 4, 4096, 0).expect("room").0);
+        lane_parts.push(map.reserve_in_lane(7, kind, REGION / 4, 4096, 0).expect("room").0);
         others.push(map.reserve(kind, REGION, 4096, 0).expect("room").0.leader);
     }
-    assert!(own.iter().all(|part| !others.contains(&part.leader)));
+    assert!(lane_parts.iter().all(|part| !others.contains(&part.leader)));
     assert_eq!(map.free_regions(), 16 - 2 - 6);
     map.end_lane(7);
     assert_eq!(map.continue_ended_lane(kind, 4096, 4096), others.last().copied());
     let (next, _) = map.reserve(kind, 4096, 4096, 0).expect("room");
-    assert_eq!(next.offset, own[5].offset + own[5].len);
+    assert_eq!(next.offset, lane_parts[5].offset + lane_parts[5].len);
 }
 
 #[test]

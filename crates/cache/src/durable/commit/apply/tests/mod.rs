@@ -22,11 +22,11 @@ async fn an_extent_that_a_reader_dropped_first_is_subtracted_from_its_segment_on
         space.map.segment_of_mut(location).map_or(0, |segment| segment.live_bytes)
     };
     let both = living();
-    let own = location.size_units() * UNIT_BYTES;
+    let extent_bytes = location.size_units() * UNIT_BYTES;
     for stored_again in [true, false] {
         // The committer has decided on the change by now, and writes its record.
         engine.catalog.drop_found(&description, location, Removal::Expired);
-        assert_eq!(living(), both - own);
+        assert_eq!(living(), both - extent_bytes);
         let hash = description.hash;
         let current = Current::Any;
         engine.durable.apply(
@@ -44,6 +44,6 @@ async fn an_extent_that_a_reader_dropped_first_is_subtracted_from_its_segment_on
             },
             Some(location),
         );
-        assert_eq!(living(), if stored_again { both } else { both - own });
+        assert_eq!(living(), if stored_again { both } else { both - extent_bytes });
     }
 }
