@@ -115,13 +115,13 @@ impl State {
     fn begin(&mut self, setup: &Setup, leader: usize, seq: u8) -> bool {
         let node = &mut self.nodes[leader];
         let read = node.commit;
-        let own = node.entry(read).0 == node.term || !setup.rules.own_term;
+        let is_current_term = node.entry(read).0 == node.term || !setup.rules.own_term;
         node.round = if setup.rules.confirm {
             Round::Begun { seq, read }
         } else {
             Round::Confirmed { seq, read }
         };
-        own
+        is_current_term
     }
 
     fn grant(&mut self, setup: &Setup, leader: usize) -> bool {
