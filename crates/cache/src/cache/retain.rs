@@ -51,8 +51,8 @@ impl RawDiskCache {
         let is_whole = walk(&engine.reads, |header| {
             if !is_spared(header.key, &header.tags) {
                 hashes.push(header.hash);
-                objects = objects + 1;
-                bytes = bytes + header.body_len;
+                objects += 1;
+                bytes += header.body_len;
             }
             hashes.len() < BATCH || commit(&mut hashes)
         });

@@ -42,8 +42,14 @@ pub(super) struct KeptContent {
 
 impl<'a> KeptSegments<'a> {
     pub(super) fn new(catalog: &'a Catalog) -> Self {
-        let (by_leader, weights) = Default::default();
-        Self { catalog, table: None, by_leader, weights, excess: 0, used_margins: 0 }
+        Self {
+            catalog,
+            table: None,
+            by_leader: HashMap::new(),
+            weights: HashMap::new(),
+            excess: 0,
+            used_margins: 0,
+        }
     }
 
     /// Looks at the keeps, and gives those segments a turn again whose objects may have lost theirs.

@@ -44,8 +44,14 @@ impl<'a> Survey<'a> {
             let main = map.segments().filter(|segment| segment.kind == Kind::LargeMain);
             maybe_kept.extend(main.map(|segment| segment.first));
         }
-        let (order, open, histories) = Default::default();
-        Self { catalog, order, kept, open, maybe_kept, histories }
+        Self {
+            catalog,
+            order: Order::default(),
+            kept,
+            open: BTreeSet::new(),
+            maybe_kept,
+            histories: HashMap::new(),
+        }
     }
 
     /// A segment that should be checked for kept objects before its turn.

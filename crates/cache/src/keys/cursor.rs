@@ -77,7 +77,7 @@ impl<'a> RunCursor<'a> {
             return Ok(());
         };
         if self.next_block >= part.counts.data {
-            self.part = self.part + 1;
+            self.part += 1;
             self.next_block = 0;
             self.read = 0..0;
             let Some(next) = self.run.parts.get(self.part) else {

@@ -43,17 +43,16 @@ impl ReadSide {
         verify_ahead: u64,
         opened: Instant,
     ) -> Self {
-        let (joined, lent, kept, pressure, last_cold_part) = Default::default();
         Self {
             disk,
             catalog,
             zero_copy,
-            joined,
-            lent,
-            kept,
-            pressure,
+            joined: JoinedMaps::default(),
+            lent: Mutex::default(),
+            kept: Kept::default(),
+            pressure: Pressure::default(),
             bad_sectors: Mutex::default(),
-            last_cold_part,
+            last_cold_part: AtomicU64::default(),
             verify_ahead,
             opened,
         }

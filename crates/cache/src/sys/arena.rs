@@ -136,8 +136,12 @@ impl Arena {
             self.return_without_pages(index);
             return None;
         }
-        let (cut, loans) = Default::default();
-        let frame = Arc::new(Frame { arena: self.clone(), index, cut, loans });
+        let frame = Arc::new(Frame {
+            arena: self.clone(),
+            index,
+            cut: AtomicUsize::new(0),
+            loans: AtomicUsize::new(0),
+        });
         *self.slots[index].frame.lock() = Arc::downgrade(&frame);
         Some(frame)
     }

@@ -105,7 +105,7 @@ const fn shift(bytes: usize) -> i64 {
             power = multiply(power, square);
         }
         square = multiply(square, square);
-        bits = bits / 2;
+        bits /= 2;
     }
     power as i64
 }
@@ -115,7 +115,7 @@ const fn multiply(mut left: u32, mut right: u32) -> u32 {
     let mut product = 0;
     while left != 0 {
         product ^= (left / ONE) * right;
-        left = left << 1;
+        left <<= 1;
         right = (right >> 1) ^ ((right & 1) * POLYNOMIAL);
     }
     product

@@ -186,7 +186,9 @@ fn recovers(world: &mut World, random: &mut Random) {
     const LEN: usize = 30_000;
     world.note("the faults end".to_owned());
     world.disk.heal();
-    (world.uploads, world.followers, world.readers) = Default::default();
+    world.uploads.clear();
+    world.followers.clear();
+    world.readers.clear();
     world.list(random);
     readable(world);
     world.check_keeps();

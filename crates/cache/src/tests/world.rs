@@ -224,7 +224,9 @@ impl World {
     }
 
     fn drop_cache(&mut self) {
-        (self.uploads, self.followers, self.readers) = Default::default();
+        self.uploads.clear();
+        self.followers.clear();
+        self.readers.clear();
         self.cache = None;
         self.is_damaged |= self.disk.errors() > 0;
     }
@@ -242,7 +244,10 @@ impl World {
             let open = || open_on(self.builder.clone(), self.disk.clone());
             let (cache, threads) = Watched::started_by(|| open().and_then(RawDiskCache::start));
             match cache {
-                Ok(cache) => (self.cache, self.threads) = (Some(cache), threads),
+                Ok(cache) => {
+                    self.cache = Some(cache);
+                    self.threads = threads;
+                }
                 Err(error) => assert!(self.disk.errors() > errors, "no start: {error:?}"),
             }
         }

@@ -169,7 +169,7 @@ async fn readers_of_the_same_cold_bytes_verify_them_once() {
     let mut at = 0;
     while at < object.len() {
         at = object.window_at(at).end;
-        windows = windows + 1;
+        windows += 1;
     }
     object.prefetch(0..at);
     let readers = (0..6).map(|_| object.prepare(0..at));

@@ -310,7 +310,7 @@ fn sound_block(
     let mut is_unwritten = false;
     for copy in layout.journal {
         let Some(block) = read_block(device, copy + slot)? else {
-            bad = bad + 1;
+            bad += 1;
             has_read_error = true;
             continue;
         };
