@@ -10,9 +10,9 @@ use std::sync::Arc;
 use crate::durable::DurableState;
 use crate::durable::queue::Committer;
 use crate::error::CacheError;
-use crate::evict::Eviction;
-use crate::list::Listing;
-use crate::purge::Purging;
+use crate::evict::EvictionContext;
+use crate::list::ListContext;
+use crate::purge::PurgeContext;
 use crate::read::ReadSide;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
@@ -28,9 +28,9 @@ pub(crate) struct Engine {
     pub(crate) reads: Arc<ReadSide>,
     pub(crate) writes: Arc<WriteSide>,
     pub(crate) durable: Arc<DurableState>,
-    pub(crate) listing: Arc<Listing>,
-    pub(crate) eviction: Arc<Eviction>,
-    pub(crate) purging: Arc<Purging>,
+    pub(crate) listing: Arc<ListContext>,
+    pub(crate) eviction: Arc<EvictionContext>,
+    pub(crate) purging: Arc<PurgeContext>,
     pub(crate) keep_records: Arc<tokio::sync::Mutex<KeepRecords>>,
 }
 
@@ -40,20 +40,20 @@ impl Engine {
         let writes = Arc::new(writes);
         let durable = Arc::new(durable);
         let WriteSide { disk, catalog, reads, committer, .. } = &*writes;
-        let listing = Arc::new(Listing {
+        let listing = Arc::new(ListContext {
             keys: durable.keys.clone(),
             catalog: catalog.clone(),
             reads: reads.clone(),
             writes: writes.clone(),
             durable: durable.clone(),
         });
-        let eviction = Arc::new(Eviction {
+        let eviction = Arc::new(EvictionContext {
             disk: disk.clone(),
             catalog: catalog.clone(),
             reads: reads.clone(),
             committer: committer.clone(),
         });
-        let purging = Arc::new(Purging {
+        let purging = Arc::new(PurgeContext {
             catalog: catalog.clone(),
             reads: reads.clone(),
             listing: listing.clone(),

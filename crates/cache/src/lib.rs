@@ -73,7 +73,7 @@ pub use clock::{Clock, ManualClock, SystemClock};
 pub use config::CacheBuilder;
 pub use device::watch::{DiskWait, DiskWatch};
 #[doc(hidden)]
-pub use disks::{DiskPolicy, DiskReport, DiskWalk, Disks, MAX_DISKS, Rank, Revision};
+pub use disks::{DiskPolicy, DiskRankFn, DiskReport, DiskWalk, Disks, MAX_DISKS, Revision};
 pub use error::CacheError;
 pub use evict::policy;
 #[doc(hidden)]

@@ -6,24 +6,24 @@ use std::time::Instant;
 use parking_lot::Mutex;
 use straightway_buffer::LargeBufferPool;
 
-use crate::check::presence::Place;
+use crate::check::presence::FileAtPath;
 use crate::config::{CacheBuilder, DEFAULT_SIZE};
-use crate::device::file::{self, Access};
+use crate::device::file::{self, FileAccess};
 use crate::device::size::{beyond_limit, reachable, share_of_space};
 use crate::device::{CacheFile, Device};
 use crate::durable::checkpoint;
 use crate::durable::queue::Committer;
-use crate::durable::recover::{Purges, Recovered, recover};
+use crate::durable::recover::{RecoveredPurges, RecoveredState, recover};
 use crate::engine::Engine;
 use crate::error::CacheError;
-use crate::format::layout::{Layout, PROBE_BYTES};
+use crate::format::layout::{FileLayout, PROBE_BYTES};
 use crate::format::superblock::{Superblock, VERSION};
 use crate::format::units::BLOCK_BYTES;
 use crate::format::{BLOCK_BYTES as BLOCK, FormatError};
 use crate::frames::pools::MemoryPools;
 use crate::info::CacheInfo;
 use crate::io::pool::BlockingPool;
-use crate::io::probe::{Hazard, rewrite_hazard};
+use crate::io::probe::{RewriteSafety, rewrite_hazard};
 use crate::io::standard::StandardEngine;
 use crate::io::{IoEngine, IoMode};
 use crate::keys::KeyIndex;
@@ -31,31 +31,31 @@ use crate::keys::KeyIndex;
 use crate::durable::DurableState;
 use crate::read::ReadSide;
 use crate::segment::pin::PinTable;
-use crate::segment::reserve::Segments;
+use crate::segment::reserve::SegmentAllocator;
 use crate::segment::space::SpaceMap;
 use crate::state::catalog::Catalog;
-use crate::state::claim::Claims;
-use crate::state::description::Descriptions;
+use crate::state::claim::BodyClaims;
+use crate::state::description::DescriptionCache;
 use crate::state::disk::Disk;
-use crate::state::dropped::Dropped;
-use crate::state::ghosts::Ghosts;
-use crate::state::keeps::Keeps;
-use crate::state::orphans::Orphans;
-use crate::state::rules::Rules;
-use crate::stats::Counters;
+use crate::state::dropped::DroppedEntries;
+use crate::state::ghosts::GhostTable;
+use crate::state::keeps::ActiveKeeps;
+use crate::state::orphans::OrphanQueue;
+use crate::state::rules::PurgeRules;
+use crate::stats::CacheCounters;
 use crate::table;
-use crate::write::budget::Budget;
+use crate::write::budget::UploadBudget;
 use crate::write::{WriteSide, keeps};
 
-use crate::threads::Queues;
+use crate::threads::ThreadQueues;
 use crate::write::queue::PackQueue;
 use crate::zero_copy::ZeroCopyManager;
 
 /// A cache whose threads are not started yet.
-pub(crate) struct Opened {
+pub(crate) struct UnstartedCache {
     pub(crate) engine: Engine,
-    pub(crate) place: Place,
-    pub(crate) queues: Queues,
+    pub(crate) place: FileAtPath,
+    pub(crate) queues: ThreadQueues,
     pub(crate) info: CacheInfo,
     pub(crate) scrub_rate: u64,
 }
@@ -67,11 +67,11 @@ const IO_THREADS: usize = 8;
 pub(crate) fn open(
     builder: CacheBuilder,
     device: impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>,
-) -> Result<Opened, CacheError> {
+) -> Result<UnstartedCache, CacheError> {
     let started = Instant::now();
     let (size, planned) = plan(&builder)?;
     let portable = builder.io == IoMode::Portable;
-    let opened = CacheFile::open(&builder.path, size, Access { portable })?;
+    let opened = CacheFile::open(&builder.path, size, FileAccess { portable })?;
     let mut file = opened.file;
     let fresh = opened.fresh;
     let memory = builder.memory.clone().map_or_else(MemoryPools::new, Ok)?;
@@ -100,7 +100,7 @@ pub(crate) fn open(
 pub(crate) fn open_on(
     builder: CacheBuilder,
     device: Arc<dyn Device>,
-) -> Result<Opened, CacheError> {
+) -> Result<UnstartedCache, CacheError> {
     let started = Instant::now();
     let memory = builder.memory.clone().map_or_else(MemoryPools::new, Ok)?;
     let buffers = memory.short.clone();
@@ -114,7 +114,8 @@ pub(crate) fn open_on(
         BlockingPool::with_start(2, || {}).map_err(failed(&builder, "starting a thread"))?,
     );
     let io = Arc::new(StandardEngine::new("portable", device.clone(), blocking.clone()));
-    let backend = Backend { device, io, blocking, place: Place::nowhere(), sendfile_safe: false };
+    let backend =
+        Backend { device, io, blocking, place: FileAtPath::nowhere(), sendfile_safe: false };
     assemble(builder, backend, memory, &superblock, recovered, started)
 }
 
@@ -123,7 +124,7 @@ struct Backend {
     device: Arc<dyn Device>,
     io: Arc<dyn IoEngine>,
     blocking: Arc<BlockingPool>,
-    place: Place,
+    place: FileAtPath,
     sendfile_safe: bool,
 }
 
@@ -131,11 +132,11 @@ impl Backend {
     fn of_file(
         builder: &CacheBuilder,
         file: CacheFile,
-        hazard: Hazard,
+        hazard: RewriteSafety,
         device: impl FnOnce(Arc<CacheFile>) -> Arc<dyn Device>,
     ) -> Result<Self, CacheError> {
-        let place =
-            Place::of(&builder.path, &file).map_err(failed(builder, "measuring the cache file"))?;
+        let place = FileAtPath::of(&builder.path, &file)
+            .map_err(failed(builder, "measuring the cache file"))?;
         let file = Arc::new(file);
         let blocking =
             Arc::new(BlockingPool::new(IO_THREADS).map_err(failed(builder, "starting a thread"))?);
@@ -152,7 +153,7 @@ fn failed(builder: &CacheBuilder, what: &'static str) -> impl FnOnce(io::Error) 
 fn existing_superblock(
     device: &dyn Device,
     builder: &CacheBuilder,
-    planned: &Layout,
+    planned: &FileLayout,
     fresh: bool,
     buffers: &LargeBufferPool,
 ) -> Result<Option<Superblock>, CacheError> {
@@ -175,7 +176,7 @@ fn restore(
     builder: &CacheBuilder,
     buffers: &LargeBufferPool,
     formatted: bool,
-) -> Result<Recovered, CacheError> {
+) -> Result<RecoveredState, CacheError> {
     let Superblock { layout, secret, epoch, .. } = *superblock;
     let has_keeps = |index: &_| !keeps::used_slots(index, &layout, &secret).is_empty();
     let mut recovered = recover(device, &layout, epoch, builder.index_memory, has_keeps)
@@ -210,14 +211,14 @@ fn usual_size(builder: &CacheBuilder) -> u64 {
 }
 
 /// The size and layout that a new cache would have.
-pub(crate) fn plan(builder: &CacheBuilder) -> Result<(u64, Layout), CacheError> {
+pub(crate) fn plan(builder: &CacheBuilder) -> Result<(u64, FileLayout), CacheError> {
     let size = match (builder.size, builder.size_share) {
         (Some(size), _) => size,
         (None, Some(percent)) => share_of_space(&builder.path, percent)
             .map_err(failed(builder, "measuring the free space for the cache file"))?,
         (None, None) => usual_size(builder),
     };
-    let layout = Layout::plan(size, builder.block_size, builder.average_object);
+    let layout = FileLayout::plan(size, builder.block_size, builder.average_object);
     Ok((size, layout.map_err(|error| geometry(&error))?))
 }
 
@@ -234,7 +235,7 @@ fn geometry(error: &FormatError) -> CacheError {
 fn read_superblock(
     file: &dyn Device,
     builder: &CacheBuilder,
-    planned: &Layout,
+    planned: &FileLayout,
     fresh: bool,
 ) -> Result<Option<(Superblock, bool)>, CacheError> {
     if fresh || builder.erase {
@@ -344,7 +345,7 @@ fn grow(
 /// Writes the superblocks of an empty cache.
 fn format(
     file: &dyn Device,
-    layout: Layout,
+    layout: FileLayout,
     builder: &CacheBuilder,
     buffers: &LargeBufferPool,
 ) -> Result<Superblock, CacheError> {
@@ -394,8 +395,13 @@ pub(crate) fn write_superblock(
 }
 
 /// Tests which operations are safe on this file, and disables the others.
-fn probe(file: &mut CacheFile, buffers: &LargeBufferPool, scratch: u64, portable: bool) -> Hazard {
-    let none = Hazard { coherent: false, sendfile_safe: false };
+fn probe(
+    file: &mut CacheFile,
+    buffers: &LargeBufferPool,
+    scratch: u64,
+    portable: bool,
+) -> RewriteSafety {
+    let none = RewriteSafety { coherent: false, sendfile_safe: false };
     if portable {
         return none;
     }
@@ -464,9 +470,9 @@ fn assemble(
     backend: Backend,
     memory: MemoryPools,
     superblock: &Superblock,
-    recovered: Recovered,
+    recovered: RecoveredState,
     started: Instant,
-) -> Result<Opened, CacheError> {
+) -> Result<UnstartedCache, CacheError> {
     let Superblock { epoch, secret, layout, .. } = *superblock;
     let Backend { device, io, blocking, place, sendfile_safe } = backend;
     let (mapped, direct) =
@@ -474,16 +480,16 @@ fn assemble(
     let (committer, commits) = Committer::new(epoch, &recovered.journal);
     let (packer, needles) = PackQueue::new();
     let sendfile = mapped && sendfile_safe;
-    let orphans = Arc::new(Orphans::default());
+    let orphans = Arc::new(OrphanQueue::default());
     if let Some(search) = recovered.separated {
         orphans.search(search);
     }
     let recovered_objects = recovered.index.client_objects();
     let index_limit = recovered.index_memory;
     let max_entries = layout.max_entries().min(table::entries_in(index_limit));
-    let Purges { generation, rules } = recovered.purges;
+    let RecoveredPurges { generation, rules } = recovered.purges;
     let pins = pin_words(&recovered.map, layout.regions);
-    let counters = Arc::new(Counters::default());
+    let counters = Arc::new(CacheCounters::default());
     let disk = Arc::new(Disk {
         pack_tail: Arc::default(),
         path: builder.path,
@@ -501,14 +507,14 @@ fn assemble(
         secret,
         index: recovered.index,
         max_entries,
-        segments: Segments::new(recovered.map, pins, layout.regions),
-        rules: Rules::new(generation, rules, layout.rule_bytes()),
-        descriptions: Descriptions::new(builder.metadata_cache),
-        dropped: Dropped::default(),
-        claims: Claims::new(orphans.clone()),
+        segments: SegmentAllocator::new(recovered.map, pins, layout.regions),
+        rules: PurgeRules::new(generation, rules, layout.rule_bytes()),
+        descriptions: DescriptionCache::new(builder.metadata_cache),
+        dropped: DroppedEntries::default(),
+        claims: BodyClaims::new(orphans.clone()),
         orphans,
-        ghosts: Ghosts::new(layout.capacity(), max_entries),
-        keeps: Keeps::new(layout, max_entries),
+        ghosts: GhostTable::new(layout.capacity(), max_entries),
+        keeps: ActiveKeeps::new(layout, max_entries),
         clock: builder.clock,
         observer: builder.observer,
         counters,
@@ -525,8 +531,8 @@ fn assemble(
         reads: Arc::new(reads),
         committer: committer.clone(),
         packer,
-        budget: Budget::new(&layout),
-        kept_budget: Budget::with_capacity(catalog.keeps.limits.bytes / 3 * 4),
+        budget: UploadBudget::new(&layout),
+        kept_budget: UploadBudget::with_capacity(catalog.keeps.limits.bytes / 3 * 4),
         parts_placed: 0.into(),
         ttl: builder.ttl,
         max_object: builder.max_object.unwrap_or(layout.size / 4).min(largest_possible),
@@ -558,10 +564,10 @@ fn assemble(
         recovered_objects,
         recovery_us: u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX),
     };
-    Ok(Opened {
+    Ok(UnstartedCache {
         engine,
         place,
-        queues: Queues { commits, needles },
+        queues: ThreadQueues { commits, needles },
         info,
         scrub_rate: builder.scrub_rate,
     })

@@ -77,7 +77,7 @@ pub struct ZeroCopyStats {
 
 /// The raw counters behind [`CacheStats`].
 #[derive(Debug, Default)]
-pub(crate) struct Counters {
+pub(crate) struct CacheCounters {
     pub(crate) hits: Counter,
     pub(crate) misses: Counter,
     pub(crate) stores: Counter,
@@ -97,7 +97,7 @@ pub(crate) struct Counters {
     pub(crate) scrubbed_bytes: Counter,
 }
 
-impl Counters {
+impl CacheCounters {
     /// The counters as statistics. Values that are measured elsewhere stay zero.
     pub(crate) fn snapshot(&self) -> CacheStats {
         CacheStats {

@@ -5,7 +5,7 @@ use std::thread::JoinHandle;
 
 use parking_lot::Mutex;
 
-use crate::check::scrub::{self, Scrub};
+use crate::check::scrub::{self, ScrubControl};
 use crate::durable::checkpoint;
 use crate::durable::commit;
 use crate::durable::queue::CommitQueue;
@@ -17,20 +17,20 @@ use crate::list::names;
 use crate::purge::sweep;
 use crate::queue::Receiver;
 use crate::write::pack;
-use crate::write::queue::Needle;
+use crate::write::queue::QueuedObject;
 
 /// The running threads.
 #[derive(Debug)]
-pub(crate) struct Threads {
+pub(crate) struct CacheThreads {
     running: Mutex<Option<Running>>,
-    scrub: Arc<Scrub>,
+    scrub: Arc<ScrubControl>,
 }
 
 /// The ends of the queues that the threads drain.
 #[derive(Debug)]
-pub(crate) struct Queues {
+pub(crate) struct ThreadQueues {
     pub(crate) commits: CommitQueue,
-    pub(crate) needles: Receiver<Needle>,
+    pub(crate) needles: Receiver<QueuedObject>,
 }
 
 #[derive(Debug)]
@@ -48,14 +48,14 @@ struct Running {
     memory: Option<JoinHandle<()>>,
 }
 
-impl Threads {
+impl CacheThreads {
     pub(crate) fn start(
         engine: &Engine,
-        queues: Queues,
+        queues: ThreadQueues,
         scrub_rate: u64,
     ) -> Result<Self, CacheError> {
-        let Queues { commits, needles } = queues;
-        let scrub = Arc::new(Scrub::default());
+        let ThreadQueues { commits, needles } = queues;
+        let scrub = Arc::new(ScrubControl::default());
         let scrubbing = scrub.clone();
         let start = || -> io::Result<Running> {
             Ok(Running {

@@ -61,12 +61,12 @@ pub struct ZeroCopyManager {
     mapped: bool,
     sendfile_safe: bool,
     classes: Vec<SizeClass>,
-    pub(crate) counters: Counters,
+    pub(crate) counters: ZeroCopyCounters,
 }
 
 /// The raw counters behind [`ZeroCopyStats`].
 #[derive(Debug, Default)]
-pub(crate) struct Counters {
+pub(crate) struct ZeroCopyCounters {
     pub(crate) mmap_reads: AtomicU64,
     pub(crate) mmap_bytes: AtomicU64,
     pub(crate) sendfile_transfers: AtomicU64,
@@ -102,7 +102,7 @@ impl ZeroCopyManager {
             mapped,
             sendfile_safe,
             classes: (0..SIZE_CLASSES).map(|_| SizeClass::default()).collect(),
-            counters: Counters::default(),
+            counters: ZeroCopyCounters::default(),
         }
     }
 

@@ -7,7 +7,7 @@ use rustix::fd::AsFd;
 use straightway_buffer::Reason;
 
 use crate::cache::RawDiskCache;
-use crate::cache::transfer::Transfer;
+use crate::cache::transfer::SocketTransfer;
 use crate::error::CacheError;
 use crate::stats::ZeroCopyStats;
 
@@ -60,7 +60,7 @@ impl RawDiskCache {
         socket: impl AsFd,
     ) -> Result<Option<u64>, CacheError> {
         match self.open(key).await? {
-            Some(object) => Transfer::new(self, object, socket.as_fd()).run().await.map(Some),
+            Some(object) => SocketTransfer::new(self, object, socket.as_fd()).run().await.map(Some),
             None => Ok(None),
         }
     }

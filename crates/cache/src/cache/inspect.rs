@@ -4,7 +4,7 @@ use bytes::Bytes;
 use crate::cache::RawDiskCache;
 use crate::check::read_back::ReadBack;
 use crate::error::CacheError;
-use crate::format::location::Role;
+use crate::format::location::ExtentRole;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::list::measure::each_key;
 use crate::read::Object;
@@ -23,7 +23,7 @@ impl RawDiskCache {
     pub fn longest_body(&self, key: &str) -> Option<u64> {
         let catalog = &self.engine().catalog;
         let location = catalog.index.find(catalog.hash(key))?;
-        let is_divided = location.role() == Role::Divided;
+        let is_divided = location.role() == ExtentRole::Divided;
         Some(if is_divided { u64::MAX } else { location.size_units() * UNIT_BYTES })
     }
 

@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use crate::cache::RawDiskCache;
-use crate::durable::change::Change;
+use crate::durable::change::IndexChange;
 use crate::error::CacheError;
 use crate::format::keep::Keep;
 use crate::state::keeps::KeepSummary;
@@ -89,7 +89,7 @@ impl RawDiskCache {
     #[doc(hidden)]
     pub async fn sync(&self) -> Result<(), CacheError> {
         let engine = self.engine();
-        engine.committer.commit(Change::flush(&engine.catalog), None).await.map(drop)
+        engine.committer.commit(IndexChange::flush(&engine.catalog), None).await.map(drop)
     }
 
     /// Runs work on the records on a thread that may block, one caller at a time. It goes on if the future is dropped.

@@ -20,14 +20,14 @@ use bytes::Bytes;
 use futures_core::Stream;
 use straightway_buffer::{LargeBufferPool, Reason};
 
-use crate::cache::transfer::Transfers;
-use crate::check::presence::{Place, Presence};
+use crate::cache::transfer::TransferState;
+use crate::check::presence::{FileAtPath, Presence};
 use crate::config::CacheBuilder;
 use crate::device::CacheFile;
 #[cfg(test)]
-use crate::device::faulty::Faulty;
+use crate::device::faulty::FaultyDevice;
 use crate::device::watch::DiskWatch;
-use crate::durable::change::{Change, Current, Why};
+use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::engine::Engine;
 use crate::error::CacheError;
 use crate::format::location::Location;
@@ -35,13 +35,13 @@ use crate::info::{CacheInfo, SegmentInfo, SegmentKind};
 use crate::list::iter::ObjectIter;
 use crate::list::names;
 use crate::meta::{ObjectMeta, check_key};
-use crate::open::{Opened, open, plan};
+use crate::open::{UnstartedCache, open, plan};
 use crate::purge::{Purged, overdue};
 use crate::read::{Known, Object};
 use crate::scope::Purge;
-use crate::segment::space::Kind;
+use crate::segment::space::SegmentClass;
 use crate::stats::{CacheStats, ZeroCopyStats};
-use crate::threads::Threads;
+use crate::threads::CacheThreads;
 use crate::write::object::{Expect, ObjectWriter, StoreOptions, Stored};
 use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
@@ -56,10 +56,10 @@ pub struct RawDiskCache(Arc<OpenCache>);
 #[derive(Debug)]
 struct OpenCache {
     engine: Engine,
-    threads: Threads,
+    threads: CacheThreads,
     info: CacheInfo,
-    place: Arc<Place>,
-    transfers: Transfers,
+    place: Arc<FileAtPath>,
+    transfers: TransferState,
 }
 
 impl CacheBuilder {
@@ -112,22 +112,22 @@ impl RawDiskCache {
     #[cfg(test)]
     pub(crate) fn on_faulty_device(
         builder: CacheBuilder,
-    ) -> Result<(Self, Arc<Faulty>), CacheError> {
+    ) -> Result<(Self, Arc<FaultyDevice>), CacheError> {
         let mut faulty = None;
-        let opened = open(builder, |file| faulty.insert(Faulty::new(file)).clone())?;
+        let opened = open(builder, |file| faulty.insert(FaultyDevice::new(file)).clone())?;
         Ok((Self::start(opened)?, faulty.ok_or(CacheError::Closed)?))
     }
 
-    pub(crate) fn start(opened: Opened) -> Result<Self, CacheError> {
-        let Opened { engine, place, queues, info, scrub_rate } = opened;
-        let threads = Threads::start(&engine, queues, scrub_rate)?;
+    pub(crate) fn start(opened: UnstartedCache) -> Result<Self, CacheError> {
+        let UnstartedCache { engine, place, queues, info, scrub_rate } = opened;
+        let threads = CacheThreads::start(&engine, queues, scrub_rate)?;
         let place = Arc::new(place);
         Ok(Self(Arc::new(OpenCache {
             engine,
             threads,
             info,
             place,
-            transfers: Transfers::default(),
+            transfers: TransferState::default(),
         })))
     }
 
@@ -289,10 +289,10 @@ impl RawDiskCache {
     pub async fn discard(&self, keys: &[String]) -> Result<(), CacheError> {
         let engine = &self.0.engine;
         for some in keys.chunks(DISCARDED_TOGETHER) {
-            let change = |key: &String| Change::Remove {
+            let change = |key: &String| IndexChange::Remove {
                 hash: engine.catalog.hash(key),
-                current: Current::Any,
-                why: Why::Discarded,
+                current: ExpectedExtent::Any,
+                why: RemovalCause::Discarded,
             };
             engine.committer.commit_all(some.iter().map(change).collect()).await?;
         }
@@ -518,10 +518,10 @@ impl RawDiskCache {
             first_region: segment.first,
             regions: segment.regions,
             kind: match segment.kind {
-                Kind::SmallProbation => SegmentKind::SmallNew,
-                Kind::LargeProbation => SegmentKind::LargeNew,
-                Kind::SmallMain | Kind::SmallKept => SegmentKind::SmallKept,
-                Kind::LargeMain | Kind::LargeKept => SegmentKind::LargeKept,
+                SegmentClass::SmallProbation => SegmentKind::SmallNew,
+                SegmentClass::LargeProbation => SegmentKind::LargeNew,
+                SegmentClass::SmallMain | SegmentClass::SmallKept => SegmentKind::SmallKept,
+                SegmentClass::LargeMain | SegmentClass::LargeKept => SegmentKind::LargeKept,
             },
             live_bytes: segment.live_bytes,
             open: segment.open,

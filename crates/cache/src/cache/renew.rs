@@ -6,17 +6,17 @@ use bytes::Bytes;
 use straightway_buffer::Reason;
 
 use crate::cache::RawDiskCache;
-use crate::durable::change::Current;
+use crate::durable::change::ExpectedExtent;
 use crate::engine::Engine;
 use crate::error::CacheError;
-use crate::format::extent::Annex;
+use crate::format::extent::HeaderAnnex;
 use crate::format::units::CHUNK_BYTES;
 use crate::meta::{ObjectMeta, Version};
 use crate::read::Object;
-use crate::state::claim::Claim;
+use crate::state::claim::BodyClaim;
 use crate::write::parts::PartWriter;
-use crate::write::queue::Content;
-use crate::write::tail::Tail;
+use crate::write::queue::ExtentContent;
+use crate::write::tail::BodyTail;
 
 impl RawDiskCache {
     /// Gives a stored object new attributes and a new lifetime, which starts now (the cache's own if `None`). The rest
@@ -68,16 +68,16 @@ impl RawDiskCache {
         let divided = claim.as_ref().map(|claim| claim.divided).or(description.annex.divided);
         let mut meta = ObjectMeta { tags, ..description.meta.clone() };
         meta.expires_ms = engine.writes.expires_ms(engine.catalog.clock.now_ms(), ttl);
-        let content = Box::new(Content {
+        let content = Box::new(ExtentContent {
             meta,
-            annex: Annex { attributes, divided, ..description.annex.clone() },
+            annex: HeaderAnnex { attributes, divided, ..description.annex.clone() },
             hash: description.hash,
             generation,
             body,
             part: None,
             renews: true,
         });
-        let current = Current::Is(Some(object.location()));
+        let current = ExpectedExtent::Is(Some(object.location()));
         let committed = engine.writes.packer.store(content, current, upload, claim, true).await?;
         committed.version.ok_or_else(changed)
     }
@@ -111,7 +111,7 @@ impl RawDiskCache {
 }
 
 /// Copies a large body that lies in one extent into parts.
-async fn divide(engine: &Engine, object: &Object) -> Result<Claim, CacheError> {
+async fn divide(engine: &Engine, object: &Object) -> Result<BodyClaim, CacheError> {
     let description = object.description();
     let mut parts =
         PartWriter::new(&engine.writes, description.hash, description.generation, Arc::default())?;
@@ -120,12 +120,12 @@ async fn divide(engine: &Engine, object: &Object) -> Result<Claim, CacheError> {
         let end = object.len().min(at + CHUNK_BYTES as u64);
         let bytes = object.read(at..end, Reason::Relocate).await?;
         if bytes.is_empty() {
-            return parts.finish(Tail::default()).await;
+            return parts.finish(BodyTail::default()).await;
         }
         let mut chunk = engine.disk.memory.short.acquire(CHUNK_BYTES)?;
         chunk.fill_from(&bytes, Reason::Relocate);
         if bytes.len() < CHUNK_BYTES {
-            return parts.finish(Tail::Own(chunk)).await;
+            return parts.finish(BodyTail::Own(chunk)).await;
         }
         parts.put(chunk.freeze()).await?;
         at = end;

@@ -3,7 +3,7 @@ use std::io;
 use std::sync::Arc;
 
 use crate::cache::RawDiskCache;
-use crate::durable::change::{Change, Current, Why};
+use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::error::CacheError;
 use crate::list::walk::walk;
 
@@ -40,8 +40,11 @@ impl RawDiskCache {
     fn drop_others(&self, is_spared: &SpareTest) -> Option<(u64, u64)> {
         let engine = self.engine();
         let commit = |hashes: &mut Vec<u64>| {
-            let removal =
-                |hash| Change::Remove { hash, current: Current::Any, why: Why::Discarded };
+            let removal = |hash| IndexChange::Remove {
+                hash,
+                current: ExpectedExtent::Any,
+                why: RemovalCause::Discarded,
+            };
             let changes = hashes.drain(..).map(|hash| (removal(hash), None)).collect();
             !engine.committer.commit_together(changes).contains(&false)
         };

@@ -33,14 +33,14 @@ pub(crate) const SENDING: &str = "sending an object";
 
 /// The state that the transfers of a cache share.
 #[derive(Debug, Default)]
-pub(super) struct Transfers {
+pub(super) struct TransferState {
     /// Started when a socket is full for the first time.
     reactor: Mutex<Option<Arc<Reactor>>>,
     /// When `sendfile` last waited for a blocking socket.
     last_wait: Mutex<Option<Instant>>,
 }
 
-impl Transfers {
+impl TransferState {
     async fn writable(&self, socket: BorrowedFd<'_>) -> io::Result<()> {
         let reactor = match &mut *self.reactor.lock() {
             Some(reactor) => reactor.clone(),
@@ -57,7 +57,7 @@ impl Transfers {
 }
 
 /// One object on its way to one socket.
-pub(super) struct Transfer<'a> {
+pub(super) struct SocketTransfer<'a> {
     cache: &'a RawDiskCache,
     object: Object,
     socket: BorrowedFd<'a>,
@@ -71,7 +71,7 @@ pub(super) struct Transfer<'a> {
     mapped_bytes: u64,
 }
 
-impl<'a> Transfer<'a> {
+impl<'a> SocketTransfer<'a> {
     pub(super) fn new(cache: &'a RawDiskCache, object: Object, socket: BorrowedFd<'a>) -> Self {
         Self {
             cache,

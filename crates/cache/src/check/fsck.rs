@@ -3,14 +3,16 @@ use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 
-use crate::device::file::Access;
+use crate::device::file::FileAccess;
 use crate::device::{CacheFile, Device};
-use crate::durable::recover::{Recovered, recover};
+use crate::durable::recover::{RecoveredState, recover};
 use crate::error::CacheError;
-use crate::format::extent::{ExtentHeader, ExtentView, MAX_HEADER_BYTES, STAMP_BYTES, Stamp};
+use crate::format::extent::{
+    ChecksumStamp, ExtentHeader, ExtentView, MAX_HEADER_BYTES, STAMP_BYTES,
+};
 use crate::format::hash::{hash_bytes, hash_key};
 use crate::format::location::Location;
-use crate::format::rule::Rule;
+use crate::format::rule::PurgeRule;
 use crate::format::superblock::Superblock;
 use crate::format::units::{BLOCK, BLOCK_BYTES, CHUNK_BYTES, UNIT_BYTES};
 use crate::format::{BLOCK_BYTES as BLOCK_LEN, FormatError, crc32c, part};
@@ -94,14 +96,14 @@ pub fn fsck(
     let path = path.as_ref();
     let failed =
         |what| move |source: io::Error| CacheError::Io { what, path: path.to_path_buf(), source };
-    let file = CacheFile::open_existing(path, Access { portable: false })?;
+    let file = CacheFile::open_existing(path, FileAccess { portable: false })?;
     let (superblock, metadata_damage) = superblock(&file, path)?;
     // Twice the memory that the entries need, so that none is left out.
     let index_memory = superblock.layout.max_entries().saturating_mul(32);
     let recovered =
         recover(&file, &superblock.layout, superblock.epoch, Some(index_memory), |_| false)
             .map_err(failed("reading the index"))?;
-    let Recovered { index, map, purges, damage, .. } = recovered;
+    let RecoveredState { index, map, purges, damage, .. } = recovered;
     let mut check = Check {
         file: &file,
         superblock: &superblock,
@@ -166,7 +168,7 @@ fn superblock(file: &CacheFile, path: &Path) -> Result<(Superblock, Vec<String>)
 struct Check<'a> {
     file: &'a CacheFile,
     superblock: &'a Superblock,
-    rules: &'a [Rule],
+    rules: &'a [PurgeRule],
     report: FsckReport,
     /// Hashes of undamaged parts.
     parts: HashSet<u64>,
@@ -202,7 +204,7 @@ impl Check<'_> {
             let what = "the header does not match the index entry".to_owned();
             self.damaged(Some(view.key()), offset, what);
         }
-        let purged = |rule: &Rule| rule.covers(view.generation(), view.key(), view.tags());
+        let purged = |rule: &PurgeRule| rule.covers(view.generation(), view.key(), view.tags());
         if !genuine || is_object && self.rules.iter().any(purged) {
             // Readers cannot find a purged object, even if the sweep has not removed it yet.
             return Ok(());
@@ -261,7 +263,8 @@ impl Check<'_> {
             vec![0; 4 * usize::try_from(chunks).map_err(io::Error::other)? + STAMP_BYTES];
         self.file.read_at(&mut trailer, offset + view.trailer_offset())?;
         let (sums, found) = trailer.split_at(trailer.len() - STAMP_BYTES);
-        Ok(Stamp { hash: view.key_hash(), stored_ms: view.stored_ms() }.after(sums) == found)
+        Ok(ChecksumStamp { hash: view.key_hash(), stored_ms: view.stored_ms() }.after(sums)
+            == found)
     }
 
     fn damaged(&mut self, key: Option<&str>, offset: u64, what: String) {

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::device::{CacheFile, Device};
 use crate::sys::file::identity_and_len;
-use crate::sys::identity::Identity;
+use crate::sys::identity::FileIdentity;
 
 /// Whether the file of an open cache is still at its path, as it was when the cache was opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,14 +27,14 @@ pub enum Presence {
 
 /// The path and identity of an open cache file.
 #[derive(Debug)]
-pub(crate) struct Place {
+pub(crate) struct FileAtPath {
     path: PathBuf,
-    identity: Identity,
+    identity: FileIdentity,
     len: u64,
     shortest: AtomicU64,
 }
 
-impl Place {
+impl FileAtPath {
     /// The path and identity of an open file. The identity comes from the open file, because the path may lead to
     /// another one by now.
     pub(crate) fn of(path: &Path, file: &CacheFile) -> io::Result<Self> {
@@ -50,7 +50,7 @@ impl Place {
     /// The place of a device that is no file.
     #[cfg(all(test, not(loom)))]
     pub(crate) fn nowhere() -> Self {
-        let identity = Identity::BlockDevice(0);
+        let identity = FileIdentity::BlockDevice(0);
         Self { path: PathBuf::new(), identity, len: 0, shortest: AtomicU64::new(0) }
     }
 
@@ -81,10 +81,10 @@ mod tests {
     use std::fs::{self, File};
 
     use super::*;
-    use crate::device::file::Access;
+    use crate::device::file::FileAccess;
 
     fn open(path: &Path) -> CacheFile {
-        CacheFile::open_existing(path, Access { portable: true }).expect("opened")
+        CacheFile::open_existing(path, FileAccess { portable: true }).expect("opened")
     }
 
     #[test]
@@ -95,7 +95,7 @@ mod tests {
         let file = open(&path);
         fs::rename(&path, &aside).expect("moved");
         fs::copy(&aside, &path).expect("copied");
-        let place = Place::of(&path, &file).expect("a place");
+        let place = FileAtPath::of(&path, &file).expect("a place");
         assert_eq!(place.look().expect("a look"), Presence::Replaced);
     }
 
@@ -105,7 +105,7 @@ mod tests {
         let [path, aside] = ["cache", "aside"].map(|name| dir.path().join(name));
         let file = File::create(&path).expect("made");
         file.set_len(8192).expect("filled");
-        let place = Place::of(&path, &open(&path)).expect("a place");
+        let place = FileAtPath::of(&path, &open(&path)).expect("a place");
         let look = || place.look().expect("a look");
         assert_eq!(look(), Presence::InPlace);
         fs::rename(&path, &aside).expect("moved");

@@ -12,12 +12,12 @@ use crate::error::CacheError;
 use crate::format::crc32c;
 use crate::format::extent::ExtentHeader;
 use crate::format::location::Location;
-use crate::format::part::Divided;
+use crate::format::part::DividedBody;
 use crate::format::units::{BLOCK_BYTES, CHUNK_BYTES, LONG_BUFFER_BYTES, UNIT_BYTES};
 use crate::meta::Version;
 use crate::observe::Removal;
 use crate::read::ReadSide;
-use crate::read::pin::Unpin;
+use crate::read::pin::PinGuard;
 use crate::state::description::Description;
 
 const CHUNK: u64 = CHUNK_BYTES as u64;
@@ -55,7 +55,7 @@ struct ExtentReader<'a> {
     blocks: PooledBuffer,
     /// The file offset of `blocks`.
     start: u64,
-    _pin: Unpin<'a>,
+    _pin: PinGuard<'a>,
 }
 
 impl ReadBack {
@@ -167,7 +167,12 @@ impl ReadBack {
     }
 
     /// Returns the range of the body, which has `len` bytes, that the part holds.
-    fn check_part(&self, divided: Divided, part: u64, len: u64) -> Result<Range<u64>, StepFailure> {
+    fn check_part(
+        &self,
+        divided: DividedBody,
+        part: u64,
+        len: u64,
+    ) -> Result<Range<u64>, StepFailure> {
         let catalog = &self.reads.catalog;
         let hash = catalog.part_hash(divided.body, part);
         let Some(pinned) = catalog.pin_now(hash) else {
@@ -193,7 +198,7 @@ impl<'a> ExtentReader<'a> {
         reads: &'a Arc<ReadSide>,
         (location, (leader, seq)): (Location, (u32, u64)),
     ) -> Result<Self, StepFailure> {
-        let pin = Unpin::new(reads, leader);
+        let pin = PinGuard::new(reads, leader);
         let blocks = reads.disk.memory.spare.acquire(LONG_BUFFER_BYTES);
         let blocks = blocks.map_err(|error| StepFailure::Other(error.into()))?;
         let version = Version { unit: location.unit(), seq };

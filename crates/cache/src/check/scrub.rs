@@ -9,7 +9,7 @@ use crate::read::ReadSide;
 
 /// Stops the scrubber's thread.
 #[derive(Debug, Default)]
-pub(crate) struct Scrub {
+pub(crate) struct ScrubControl {
     stopped: Mutex<bool>,
     changed: Condvar,
 }
@@ -17,7 +17,7 @@ pub(crate) struct Scrub {
 /// Pause between two walks over all objects.
 const REST: Duration = Duration::from_mins(1);
 
-impl Scrub {
+impl ScrubControl {
     pub(crate) fn stop(&self) {
         *self.stopped.lock() = true;
         self.changed.notify_all();
@@ -33,8 +33,8 @@ impl Scrub {
     }
 }
 
-/// The scrubber's thread. Returns after [`Scrub::stop`], or at once if the rate is zero.
-pub(crate) fn run(reads: &Arc<ReadSide>, scrub: &Scrub, rate: u64) {
+/// The scrubber's thread. Returns after [`ScrubControl::stop`], or at once if the rate is zero.
+pub(crate) fn run(reads: &Arc<ReadSide>, scrub: &ScrubControl, rate: u64) {
     if rate == 0 {
         return;
     }

@@ -8,7 +8,7 @@ use parking_lot::{Condvar, Mutex};
 use crate::device::file::{CacheFile, Device};
 
 /// The device, and the range of the file that it refuses to write.
-pub(crate) struct Faulty {
+pub(crate) struct FaultyDevice {
     inner: Arc<dyn Device>,
     refused: Mutex<Range<u64>>,
     unreadable: Mutex<Range<u64>>,
@@ -17,7 +17,7 @@ pub(crate) struct Faulty {
     released: Condvar,
 }
 
-impl Faulty {
+impl FaultyDevice {
     /// A device that writes everywhere until [`Self::refuse`].
     pub(crate) fn new(inner: Arc<dyn Device>) -> Arc<Self> {
         Arc::new(Self {
@@ -50,7 +50,7 @@ impl Faulty {
     }
 }
 
-impl Device for Faulty {
+impl Device for FaultyDevice {
     fn len(&self) -> u64 {
         self.inner.len()
     }

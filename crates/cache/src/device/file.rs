@@ -15,8 +15,8 @@ use crate::device::watch::DiskWatch;
 use crate::error::CacheError;
 use crate::format::units::FOLIO_BYTES;
 use crate::sys::file::{self, FileExt, ReadHandles, allocate, length};
-use crate::sys::identity::Identity;
-use crate::sys::joined::Joined;
+use crate::sys::identity::FileIdentity;
+use crate::sys::joined::JoinedMapping;
 use crate::sys::mapping::{MappedSlice, Mapping};
 use crate::sys::page_map::{self, table_span};
 use crate::sys::ring::Descriptors;
@@ -73,7 +73,7 @@ const LOCK_WAIT: Duration = Duration::from_secs(3);
 
 /// How to open the file.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Access {
+pub(crate) struct FileAccess {
     /// Nothing but positioned reads and writes.
     pub(crate) portable: bool,
 }
@@ -104,7 +104,11 @@ pub(crate) struct OpenedFile {
 
 impl CacheFile {
     /// Opens the file, or creates one of `size` bytes with all blocks allocated. Never changes an existing file.
-    pub(crate) fn open(path: &Path, size: u64, access: Access) -> Result<OpenedFile, CacheError> {
+    pub(crate) fn open(
+        path: &Path,
+        size: u64,
+        access: FileAccess,
+    ) -> Result<OpenedFile, CacheError> {
         let failed = |what: &'static str| {
             let path = path.to_path_buf();
             move |source: io::Error| CacheError::Io { what, path, source }
@@ -157,7 +161,7 @@ impl CacheFile {
     }
 
     /// Opens an existing file for reading.
-    pub(crate) fn open_existing(path: &Path, access: Access) -> Result<Self, CacheError> {
+    pub(crate) fn open_existing(path: &Path, access: FileAccess) -> Result<Self, CacheError> {
         if let Err(source) = std::fs::metadata(path) {
             return Err(CacheError::Io {
                 what: "opening the cache file",
@@ -197,7 +201,7 @@ impl CacheFile {
         self.buffered.metadata()
     }
 
-    pub(crate) fn identity(&self) -> io::Result<Identity> {
+    pub(crate) fn identity(&self) -> io::Result<FileIdentity> {
         file::identity(&self.buffered)
     }
 
@@ -254,8 +258,8 @@ impl CacheFile {
     }
 
     /// Ranges of the file as one slice of memory.
-    pub(crate) fn join(&self, ranges: &[FileRange]) -> io::Result<Joined> {
-        Joined::new(&self.buffered, ranges)
+    pub(crate) fn join(&self, ranges: &[FileRange]) -> io::Result<JoinedMapping> {
+        JoinedMapping::new(&self.buffered, ranges)
     }
 
     /// The range in the file of a slice of memory, if it is part of the mapping.

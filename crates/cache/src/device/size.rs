@@ -3,7 +3,7 @@ use std::io;
 use std::path::Path;
 
 use crate::device::file::block_device_len;
-use crate::format::layout::Layout;
+use crate::format::layout::FileLayout;
 use crate::format::location::MAX_FILE_BYTES;
 use crate::sys::file::{allocated_bytes, free_bytes};
 
@@ -21,7 +21,7 @@ pub(crate) fn share_of_space(path: &Path, percent: u8) -> io::Result<u64> {
 }
 
 /// As much of a share of the free space as an existing cache can grow to.
-pub(crate) fn reachable(share: u64, layout: &Layout, path: &Path) -> u64 {
+pub(crate) fn reachable(share: u64, layout: &FileLayout, path: &Path) -> u64 {
     let limit = whole_steps(layout.max_size());
     if share > limit {
         let reason = beyond_limit(path, share, limit);

@@ -42,7 +42,7 @@ pub(crate) struct VerifiedPages {
     span: usize,
     /// The distance of the file's first byte from the start of its page table.
     skew: usize,
-    tables: RwLock<BTreeMap<usize, Arc<Table>>>,
+    tables: RwLock<BTreeMap<usize, Arc<VerifiedBits>>>,
     /// The keys of `tables`, in the order in which they are examined.
     order: Mutex<VecDeque<usize>>,
     /// Limit on the tables: they may cover twice the machine's memory.
@@ -51,7 +51,7 @@ pub(crate) struct VerifiedPages {
 
 /// The bits for the pages of one page table.
 #[derive(Debug)]
-struct Table {
+struct VerifiedBits {
     words: Box<[AtomicU64]>,
     /// [`OtherWriters::count`] when the bits were last cleared. They are void once it has changed.
     writers: AtomicU64,
@@ -132,7 +132,7 @@ impl VerifiedPages {
         &self,
         file: &File,
         range: &Range<usize>,
-        work: impl FnOnce(&[(usize, Arc<Table>)]) -> T,
+        work: impl FnOnce(&[(usize, Arc<VerifiedBits>)]) -> T,
     ) -> T {
         let tables: Vec<_> =
             self.numbers(range).map(|number| (number, self.table(file, number))).collect();
@@ -169,7 +169,7 @@ impl VerifiedPages {
     }
 
     /// Clears the bits of the pages that have no entry.
-    fn clear_dropped(&self, number: usize, table: &Table) {
+    fn clear_dropped(&self, number: usize, table: &VerifiedBits) {
         let clear = |words: &[AtomicU64]| {
             for word in words {
                 word.store(0, Ordering::Release);
@@ -201,7 +201,7 @@ impl VerifiedPages {
     }
 
     /// The table of this number, which is made if there is none.
-    fn table(&self, file: &File, number: usize) -> Arc<Table> {
+    fn table(&self, file: &File, number: usize) -> Arc<VerifiedBits> {
         if let Some(table) = self.tables.read().get(&number) {
             return table.clone();
         }
@@ -212,7 +212,7 @@ impl VerifiedPages {
             self.order.lock().push_back(number);
             let words = (0..self.span / WORD_BYTES).map(|_| AtomicU64::new(0)).collect();
             let writers = AtomicU64::new(self.writers.count());
-            Arc::new(Table { words, writers, checking: Mutex::default() })
+            Arc::new(VerifiedBits { words, writers, checking: Mutex::default() })
         };
         self.tables.write().entry(number).or_insert_with(new).clone()
     }

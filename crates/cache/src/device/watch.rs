@@ -54,12 +54,12 @@ struct Unfinished {
 
 /// An operation of the disk, until this is dropped.
 #[derive(Debug)]
-pub(crate) struct Watched {
+pub(crate) struct WatchedOperation {
     watch: DiskWatch,
     number: u64,
 }
 
-impl Drop for Watched {
+impl Drop for WatchedOperation {
     fn drop(&mut self) {
         self.watch.0.lock().began.remove(&self.number);
     }
@@ -71,13 +71,13 @@ impl Drop for Watched {
 pub struct DiskWait(Option<(RunningClock, Pin<Box<Sleep>>)>);
 
 impl DiskWatch {
-    pub(crate) fn begin(&self) -> Watched {
+    pub(crate) fn begin(&self) -> WatchedOperation {
         let mut unfinished = self.0.lock();
         let number = unfinished.next;
         unfinished.next += 1;
         let now = unfinished.clock.read();
         unfinished.began.insert(number, now);
-        Watched { watch: self.clone(), number }
+        WatchedOperation { watch: self.clone(), number }
     }
 
     /// The age of the oldest unfinished operation.

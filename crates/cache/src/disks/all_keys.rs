@@ -1,8 +1,8 @@
 //! Operations on many keys, which concern all disks.
 use futures_util::future::{join, join_all};
 
-use super::purges::Purging;
-use super::set::{Disks, Slot, side_by_side};
+use super::purges::PurgeGuard;
+use super::set::{DiskSlot, Disks, side_by_side};
 use super::walk::DiskWalk;
 use crate::cache::RawDiskCache;
 use crate::error::CacheError;
@@ -34,7 +34,7 @@ impl Disks {
         if let Some(only) = self.only() {
             return only.discard(keys).await;
         }
-        let mut by_disk: Vec<(&Slot, Vec<String>)> =
+        let mut by_disk: Vec<(&DiskSlot, Vec<String>)> =
             self.active().map(|slot| (slot, Vec::new())).collect();
         // A later purge looks for a key only where it would be placed, so its removal elsewhere must survive a crash.
         let mut elsewhere = 0;
@@ -51,7 +51,7 @@ impl Disks {
         let work: Vec<_> =
             by_disk.iter().map(|(slot, disk_keys)| slot.cache.discard(disk_keys)).collect();
         side_by_side(work).await?;
-        side_by_side(self.among(elsewhere).map(Slot::flush).collect()).await.map(drop)
+        side_by_side(self.among(elsewhere).map(DiskSlot::flush).collect()).await.map(drop)
     }
 
     /// Returns once the changes are visible that the disks have accepted so far.
@@ -125,12 +125,12 @@ impl Disks {
         })
     }
 
-    fn is_spare(&self, slot: &Slot, key: &str) -> bool {
+    fn is_spare(&self, slot: &DiskSlot, key: &str) -> bool {
         self.only().is_none() && self.home(key, self.holders(key) | slot.bit).bit != slot.bit
     }
 
     /// Chooses the disks for a purge. That of a key spares the others, so that it does not depend on them.
-    fn begin_purge(&self, what: &Purge) -> (u64, Purging<'_>) {
+    fn begin_purge(&self, what: &Purge) -> (u64, PurgeGuard<'_>) {
         let _placing = self.0.placing.lock();
         let mask = match what {
             Purge::Key(key) => {

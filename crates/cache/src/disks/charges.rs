@@ -1,7 +1,7 @@
 //! Divides the bytes of a keep among the disks. Each is charged what it holds, and the rest goes where there is room.
 use std::collections::BTreeMap;
 
-use super::set::Slot;
+use super::set::DiskSlot;
 use crate::error::CacheError;
 use crate::format::keep::Keep;
 
@@ -25,7 +25,7 @@ pub(super) struct DiskCharge {
 
 impl DiskCharge {
     /// Charges a disk what it holds.
-    pub(super) async fn of(slot: &Slot, wanted: &StemBytes) -> Result<Self, CacheError> {
+    pub(super) async fn of(slot: &DiskSlot, wanted: &StemBytes) -> Result<Self, CacheError> {
         let mut stems = StemBytes::new();
         for (stem, bytes) in wanted {
             stems.insert(stem.clone(), held(slot, stem, *bytes).await?);
@@ -102,7 +102,7 @@ fn divide(disks: &mut [DiskCharge], stem: &str, bytes: u64, weight: fn(&DiskChar
 }
 
 /// The bytes of the bodies under a stem, up to `at_most`.
-async fn held(slot: &Slot, stem: &str, at_most: u64) -> Result<u64, CacheError> {
+async fn held(slot: &DiskSlot, stem: &str, at_most: u64) -> Result<u64, CacheError> {
     let prefix = format!("{stem}#");
     let mut keys = vec![stem.to_owned()];
     let mut bytes = 0;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 
 use super::membership::describe;
-use super::set::{Disks, Slot};
+use super::set::{DiskSlot, Disks};
 use crate::error::CacheError;
 
 /// A disk is given up after this many failed checks in a row. That costs its objects, so a hiccup must not be enough.
@@ -17,7 +17,7 @@ const STALL: Duration = Duration::from_secs(2);
 impl Disks {
     /// Checks the disks, and gives up those that keep failing. To be called once a second.
     pub async fn check(&self) {
-        let slots: Vec<&Slot> = self.active().collect();
+        let slots: Vec<&DiskSlot> = self.active().collect();
         if slots.len() < 2 {
             return;
         }
@@ -43,7 +43,7 @@ impl Disks {
         }
     }
 
-    async fn give_up(&self, failed: Vec<(&Slot, CacheError)>) -> Result<(), CacheError> {
+    async fn give_up(&self, failed: Vec<(&DiskSlot, CacheError)>) -> Result<(), CacheError> {
         let mut roster = self.0.roster.lock().await;
         let mask = failed.iter().fold(0, |mask, (slot, _)| mask | slot.bit);
         let others = self.arrangement() & !mask;
@@ -64,7 +64,7 @@ impl Disks {
 }
 
 /// Only a disk that has had trouble gets a read and a write to do.
-async fn examine(slot: &Slot) -> Result<(), CacheError> {
+async fn examine(slot: &DiskSlot) -> Result<(), CacheError> {
     let watch = slot.cache.disk_watch();
     // One operation must stay unfinished through all checks. A disk that is only slow finishes each of them.
     let failed = Duration::from_secs(slot.failed_checks.load(Ordering::Relaxed).into());
@@ -82,7 +82,7 @@ async fn examine(slot: &Slot) -> Result<(), CacheError> {
 }
 
 /// A disk that fails all reads may still flush.
-async fn probe(slot: &Slot) -> Result<(), CacheError> {
+async fn probe(slot: &DiskSlot) -> Result<(), CacheError> {
     let engine = slot.cache.engine();
     let reads = engine.reads.clone();
     let job = engine.disk.blocking.run(move || reads.probe_disk());

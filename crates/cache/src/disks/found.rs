@@ -3,14 +3,14 @@ use std::io;
 use std::sync::Arc;
 
 use super::policy::DiskPolicy;
-use super::purges::Purges;
+use super::purges::PendingPurges;
 use super::roster::Roster;
-use super::set::Slot;
+use super::set::DiskSlot;
 use crate::config::CacheBuilder;
 use crate::error::CacheError;
 
 pub(super) struct FoundDisk {
-    pub(super) slot: Slot,
+    pub(super) slot: DiskSlot,
     pub(super) roster: Option<Roster>,
     pub(super) builder: CacheBuilder,
 }
@@ -18,7 +18,7 @@ pub(super) struct FoundDisk {
 impl FoundDisk {
     pub(super) async fn open(
         builder: CacheBuilder,
-        purges: &Arc<Purges>,
+        purges: &Arc<PendingPurges>,
         policy: DiskPolicy,
         is_one_of_several: bool,
     ) -> Result<Self, CacheError> {
@@ -37,7 +37,7 @@ impl FoundDisk {
         let shared_cache = cache.clone();
         let read = tokio::task::spawn_blocking(move || Roster::read(&shared_cache)).await;
         let roster = read.map_err(|_| CacheError::Closed)??;
-        let mut slot = Slot::new(cache, source);
+        let mut slot = DiskSlot::new(cache, source);
         slot.id = roster.as_ref().and_then(|roster| roster.disk_id).unwrap_or(slot.seed);
         Ok(Self { slot, roster, builder })
     }
@@ -72,7 +72,7 @@ impl FoundDisk {
     /// Formats the disk, which gives it a new number.
     pub(super) async fn emptied(
         self,
-        purges: &Arc<Purges>,
+        purges: &Arc<PendingPurges>,
         policy: DiskPolicy,
     ) -> Result<Self, CacheError> {
         let Self { slot, builder, .. } = self;

@@ -1,6 +1,6 @@
 //! Keeps on several disks. Each disk has the whole record, and claims its own part of the bytes.
 use super::charges::{DiskCharge, spread, stems_of};
-use super::set::{Disks, Slot, side_by_side};
+use super::set::{DiskSlot, Disks, side_by_side};
 use crate::cache::RawDiskCache;
 use crate::error::CacheError;
 use crate::format::keep::Keep;
@@ -110,7 +110,7 @@ impl Disks {
             let limit = if may_refuse { self.keep_limit() } else { u64::MAX };
             return self.first().keep_within(keep, limit).await;
         }
-        let slots: Vec<&Slot> = self.active().collect();
+        let slots: Vec<&DiskSlot> = self.active().collect();
         let capacity = self.capacity();
         let wanted = stems_of(&keep);
         let work: Vec<_> = slots.iter().map(|slot| DiskCharge::of(slot, &wanted)).collect();

@@ -10,11 +10,11 @@ use tokio::time::timeout;
 
 use super::found::FoundDisk;
 use super::policy::DiskPolicy;
-use super::purges::Purges;
-use super::returning::{Reception, keeps_of};
+use super::purges::PendingPurges;
+use super::returning::{JoinContext, keeps_of};
 use super::roster::Roster;
-use super::set::{Disks, MAX_DISKS, Rank, Slot, side_by_side};
-use super::verdict::{Evidence, missing_disks};
+use super::set::{DiskRankFn, DiskSlot, Disks, MAX_DISKS, side_by_side};
+use super::verdict::{RosterEvidence, missing_disks};
 use crate::config::CacheBuilder;
 use crate::error::CacheError;
 use crate::frames::pools::MemoryPools;
@@ -32,7 +32,7 @@ impl Disks {
     pub async fn open(
         builders: Vec<CacheBuilder>,
         witness: PathBuf,
-        rank: Rank,
+        rank: DiskRankFn,
     ) -> Result<(Self, bool), CacheError> {
         Self::open_with(builders, witness, rank, DiskPolicy::default()).await
     }
@@ -48,11 +48,11 @@ impl Disks {
     pub async fn open_with(
         builders: Vec<CacheBuilder>,
         witness: PathBuf,
-        rank: Rank,
+        rank: DiskRankFn,
         policy: DiskPolicy,
     ) -> Result<(Self, bool), CacheError> {
         check_count(builders.len())?;
-        let purges = Arc::<Purges>::default();
+        let purges = Arc::<PendingPurges>::default();
         let is_several = builders.len() > 1;
         let paths: Vec<PathBuf> = builders.iter().map(|builder| builder.path.clone()).collect();
         let path = witness.clone();
@@ -75,7 +75,7 @@ impl Disks {
         if is_several || witnessed.members.len() + witnessed.departed.len() > 1 {
             known.merge(&witnessed);
         }
-        let evidence = Evidence { known: &known, witnessed: &witnessed, witness: &witness };
+        let evidence = RosterEvidence { known: &known, witnessed: &witnessed, witness: &witness };
         if needs_successor && !found.is_empty() && !evidence.has_successor(&found) {
             return Err(missing_disks(&witness));
         }
@@ -86,13 +86,13 @@ impl Disks {
             None => Some(anchor.slot.id),
         });
         let secret = secret_of(anchor.or_else(|| found.iter().find(|disk| disk.has_keeps())))?;
-        let mut slots: Vec<Slot> = if is_alone {
+        let mut slots: Vec<DiskSlot> = if is_alone {
             found.into_iter().map(|disk| disk.slot).collect()
         } else {
             let outdated = evidence.outdated(&found)?;
             let keeps = evidence.keeps(&found).await?;
             tell_departed(&found, &Roster { secret, ..known.clone() }).await;
-            let reception = Reception { keeps: &keeps, purges: &purges, policy };
+            let reception = JoinContext { keeps: &keeps, purges: &purges, policy };
             bring_up_to_date(found, &outdated, &reception, &mut faults).await?
         };
         known.secret = secret;
@@ -188,7 +188,7 @@ impl Disks {
         // A purge of a kept object changes its keep first, so it waits until this disk takes part.
         let _keeping = self.0.keeping.lock().await;
         let keeps = keeps_of(self.active().collect()).await?;
-        let reception = Reception { keeps: &keeps, purges, policy };
+        let reception = JoinContext { keeps: &keeps, purges, policy };
         let mut keys = Vec::new();
         if has_left || is_stranger {
             (found, keys) = reception.take_back(found, self.active().collect()).await?;
@@ -214,7 +214,7 @@ impl Disks {
     }
 
     /// Begins to use a disk that has these keys, at a moment when no other disk has one of them.
-    async fn join_with(&self, slot: Slot, mut keys: Vec<String>) -> Result<(), CacheError> {
+    async fn join_with(&self, slot: DiskSlot, mut keys: Vec<String>) -> Result<(), CacheError> {
         loop {
             let replaced: Vec<String> = {
                 let _placing = self.0.placing.lock();
@@ -255,7 +255,7 @@ fn check_count(count: usize) -> Result<(), CacheError> {
 
 async fn open_all(
     builders: Vec<CacheBuilder>,
-    purges: &Arc<Purges>,
+    purges: &Arc<PendingPurges>,
     policy: DiskPolicy,
 ) -> Result<(Vec<FoundDisk>, Faults), CacheError> {
     let paths: Vec<PathBuf> = builders.iter().map(|builder| builder.path.clone()).collect();
@@ -335,9 +335,9 @@ async fn tell_departed(found: &[FoundDisk], known: &Roster) {
 async fn bring_up_to_date(
     found: Vec<FoundDisk>,
     outdated: &[bool],
-    reception: &Reception<'_>,
+    reception: &JoinContext<'_>,
     faults: &mut Faults,
-) -> Result<Vec<Slot>, CacheError> {
+) -> Result<Vec<DiskSlot>, CacheError> {
     let mut found: Vec<_> = found.into_iter().enumerate().collect();
     found.sort_by_key(|(at, _)| outdated[*at]);
     let mut ready = BTreeMap::new();
@@ -359,10 +359,10 @@ async fn bring_up_to_date(
 }
 
 /// Writes the same roster to all disks. Those that fail are left out of it.
-async fn agree(slots: &mut Vec<Slot>, mut roster: Roster, faults: &mut Faults) -> Roster {
+async fn agree(slots: &mut Vec<DiskSlot>, mut roster: Roster, faults: &mut Faults) -> Roster {
     // Members first, or a disk that has been alone, for the reason given in `admit`.
     let members = roster.members.clone();
-    let order = |slots: &[Slot]| {
+    let order = |slots: &[DiskSlot]| {
         let mut order: Vec<usize> = (0..slots.len()).collect();
         order.sort_by_key(|at| {
             (!members.contains(&slots[*at].id), slots[*at].cache.stats().objects == 0)
@@ -381,7 +381,7 @@ async fn agree(slots: &mut Vec<Slot>, mut roster: Roster, faults: &mut Faults) -
     }
 }
 
-async fn record(slot: &Slot, roster: &Roster) -> Result<(), CacheError> {
+async fn record(slot: &DiskSlot, roster: &Roster) -> Result<(), CacheError> {
     let cache = slot.cache.clone();
     let roster = Roster { disk_id: Some(slot.id), ..roster.clone() };
     let recording = async {

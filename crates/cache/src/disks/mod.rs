@@ -31,6 +31,6 @@ mod verdict;
 mod walk;
 
 pub use policy::DiskPolicy;
-pub use set::{Disks, MAX_DISKS, Rank, Revision};
+pub use set::{DiskRankFn, Disks, MAX_DISKS, Revision};
 pub use sums::DiskReport;
 pub use walk::DiskWalk;

@@ -7,21 +7,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::set::{Disks, Slot, side_by_side};
-use crate::durable::change::{Change, Current, Why};
+use super::set::{DiskSlot, Disks, side_by_side};
+use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::error::CacheError;
 use crate::meta::{ObjectMeta, Version};
 use crate::read::{Known, Object};
-use crate::state::rules::Upload;
+use crate::state::rules::UploadTicket;
 use crate::write::object::{Expect, ObjectWriter, StoreOptions};
-use crate::write::queue::Content;
+use crate::write::queue::ExtentContent;
 
 /// A change of a key that is about to begin. While it exists, the key keeps its home and gets no spare.
 struct Placed<'a> {
-    home: &'a Slot,
+    home: &'a DiskSlot,
     /// The other disks that have the key.
     others: u64,
-    _upload: Upload,
+    _upload: UploadTicket,
 }
 
 impl Disks {
@@ -81,7 +81,7 @@ impl Disks {
         let Some((other, upload)) = self.begin_spare(home, &object) else { return Ok(()) };
         let meta = object.meta();
         let annex = object.description().annex.clone();
-        let content = Box::new(Content {
+        let content = Box::new(ExtentContent {
             meta: ObjectMeta { expires_ms: Some(meta.stored_ms), ..meta.clone() },
             annex,
             hash: other.catalog().hash(key),
@@ -91,7 +91,7 @@ impl Disks {
             renews: false,
         });
         let packer = &other.cache.engine().writes.packer;
-        packer.store(content, Current::Is(None), upload, None, true).await.map(drop)
+        packer.store(content, ExpectedExtent::Is(None), upload, None, true).await.map(drop)
     }
 
     /// Whether a key lies on one disk, and another one could have its spare. Never waits for the disk.
@@ -133,8 +133,11 @@ impl Disks {
 
     /// Flushes the disks of `mask` from which a crash could bring back an object that their indexes have lost.
     pub(super) async fn flush_drops(&self, mask: u64) -> Result<(), CacheError> {
-        let work: Vec<_> =
-            self.among(mask).filter(|slot| slot.has_unflushed_drops()).map(Slot::flush).collect();
+        let work: Vec<_> = self
+            .among(mask)
+            .filter(|slot| slot.has_unflushed_drops())
+            .map(DiskSlot::flush)
+            .collect();
         side_by_side(work).await.map(drop)
     }
 
@@ -161,7 +164,7 @@ impl Disks {
     }
 
     /// A new kept object goes where its keep has claimed the space.
-    fn home_of_kept(&self, key: &str) -> Option<&Slot> {
+    fn home_of_kept(&self, key: &str) -> Option<&DiskSlot> {
         let claims = self
             .active()
             .map(|slot| (slot, slot.claim_for(key)))
@@ -177,14 +180,18 @@ impl Disks {
             let hash = slot.catalog().hash(key);
             slot.catalog().rules.purge_uploads(hash);
             // Flushed, and not reported.
-            let change = Change::Remove { hash, current: Current::Any, why: Why::Overdue };
+            let change = IndexChange::Remove {
+                hash,
+                current: ExpectedExtent::Any,
+                why: RemovalCause::Overdue,
+            };
             work.push(slot.cache.engine().committer.commit(change, None));
         }
         side_by_side(work).await?;
         self.flush_drops(self.arrangement() & !placed.home.bit).await
     }
 
-    fn begin_spare(&self, home: &Slot, object: &Object) -> Option<(&Slot, Upload)> {
+    fn begin_spare(&self, home: &DiskSlot, object: &Object) -> Option<(&DiskSlot, UploadTicket)> {
         let key = &object.meta().key;
         let other = self.next_in_rank(key, home)?;
         let _placing = self.0.placing.lock();
@@ -199,13 +206,13 @@ impl Disks {
         is_current.then_some((other, upload))
     }
 
-    fn next_in_rank(&self, key: &str, home: &Slot) -> Option<&Slot> {
+    fn next_in_rank(&self, key: &str, home: &DiskSlot) -> Option<&DiskSlot> {
         let rank = self.rank(key, home);
         self.highest(key, self.active().filter(|slot| self.rank(key, slot) < rank))
     }
 
     /// Found by the index alone, because the rules of one disk must not judge the description of another.
-    fn slot_of(&self, known: &Known) -> Option<&Slot> {
+    fn slot_of(&self, known: &Known) -> Option<&DiskSlot> {
         self.active().find(|slot| slot.catalog().index.find(known.0.hash).is_some())
     }
 }

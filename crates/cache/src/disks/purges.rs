@@ -10,7 +10,7 @@ use crate::scope::Purge;
 
 /// Has one entry for each caller that waits.
 #[derive(Debug, Default)]
-pub(super) struct Purges {
+pub(super) struct PendingPurges {
     under_way: Mutex<Vec<UnderWay>>,
     next_number: AtomicU64,
 }
@@ -24,8 +24,8 @@ struct UnderWay {
 }
 
 /// A purge is under way until this is dropped.
-pub(super) struct Purging<'a> {
-    purges: &'a Purges,
+pub(super) struct PurgeGuard<'a> {
+    purges: &'a PendingPurges,
     number: u64,
 }
 
@@ -33,11 +33,11 @@ pub(super) struct Purging<'a> {
 #[derive(Debug)]
 struct DiskObserver {
     source: u64,
-    purges: Arc<Purges>,
+    purges: Arc<PendingPurges>,
     observer: Arc<dyn Observer>,
 }
 
-impl Purges {
+impl PendingPurges {
     /// The observer for a further disk, and the number by which [`Self::begin`] knows that disk.
     pub(super) fn observe(
         self: &Arc<Self>,
@@ -47,10 +47,10 @@ impl Purges {
         (Arc::new(DiskObserver { source, purges: self.clone(), observer }), source)
     }
 
-    pub(super) fn begin(&self, what: Purge, sources: Vec<u64>) -> Purging<'_> {
+    pub(super) fn begin(&self, what: Purge, sources: Vec<u64>) -> PurgeGuard<'_> {
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         self.under_way.lock().push(UnderWay { number, what, sources });
-        Purging { purges: self, number }
+        PurgeGuard { purges: self, number }
     }
 
     /// Whether a purge of an object is under way.
@@ -76,7 +76,7 @@ impl Purges {
     }
 }
 
-impl Drop for Purging<'_> {
+impl Drop for PurgeGuard<'_> {
     fn drop(&mut self) {
         self.purges.under_way.lock().retain(|purge| purge.number != self.number);
     }

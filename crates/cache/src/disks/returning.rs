@@ -9,26 +9,26 @@ use parking_lot::Mutex;
 use super::charges::{DiskCharge, stems_of};
 use super::found::FoundDisk;
 use super::policy::DiskPolicy;
-use super::purges::Purges;
-use super::set::Slot;
-use crate::durable::change::{Change, Current, Why};
+use super::purges::PendingPurges;
+use super::set::DiskSlot;
+use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::error::CacheError;
 use crate::format::keep::Keep;
 
 /// The set that a disk is about to join.
-pub(super) struct Reception<'a> {
+pub(super) struct JoinContext<'a> {
     /// The keeps that hold.
     pub(super) keeps: &'a [Keep],
-    pub(super) purges: &'a Arc<Purges>,
+    pub(super) purges: &'a Arc<PendingPurges>,
     pub(super) policy: DiskPolicy,
 }
 
-impl Reception<'_> {
+impl JoinContext<'_> {
     /// Drops what a disk may not serve after an absence, and gives it a new number. Also returns the keys that it still has.
     pub(super) async fn take_back(
         &self,
         mut disk: FoundDisk,
-        others: Vec<&Slot>,
+        others: Vec<&DiskSlot>,
     ) -> Result<(FoundDisk, Vec<String>), CacheError> {
         if !disk.has_keeps() {
             return Ok((disk.emptied(self.purges, self.policy).await?, Vec::new()));
@@ -57,7 +57,7 @@ impl Reception<'_> {
     }
 
     /// Gives a disk exactly the keeps that hold. Every member needs them, because it may be the only one that is there when another returns.
-    pub(super) async fn copy_keeps(&self, slot: &Slot) -> Result<(), CacheError> {
+    pub(super) async fn copy_keeps(&self, slot: &DiskSlot) -> Result<(), CacheError> {
         for keep in self.keeps {
             if !slot
                 .cache
@@ -81,7 +81,7 @@ impl Reception<'_> {
 }
 
 /// The keeps that any of these disks has, by name.
-pub(super) async fn keeps_of(slots: Vec<&Slot>) -> Result<Vec<Keep>, CacheError> {
+pub(super) async fn keeps_of(slots: Vec<&DiskSlot>) -> Result<Vec<Keep>, CacheError> {
     let mut keeps = BTreeMap::new();
     for slot in slots {
         for summary in slot.cache.keeps() {
@@ -96,8 +96,8 @@ pub(super) async fn keeps_of(slots: Vec<&Slot>) -> Result<Vec<Keep>, CacheError>
 
 /// Whether a disk has the latest version of a key. Removes earlier ones from the others: spares, and those of another disk that was away.
 async fn prevails(
-    slot: &Slot,
-    others: &[&Slot],
+    slot: &DiskSlot,
+    others: &[&DiskSlot],
     key: &str,
     policy: DiskPolicy,
 ) -> Result<bool, CacheError> {
@@ -107,8 +107,11 @@ async fn prevails(
         if recency(other, key, policy).await? >= recency(slot, key, policy).await? {
             return Ok(false);
         }
-        let removal =
-            Change::Remove { hash, current: Current::Is(Some(location)), why: Why::Overdue };
+        let removal = IndexChange::Remove {
+            hash,
+            current: ExpectedExtent::Is(Some(location)),
+            why: RemovalCause::Overdue,
+        };
         if !other.cache.engine().committer.commit(removal, None).await?.applied {
             return Ok(false);
         }
@@ -118,7 +121,7 @@ async fn prevails(
 
 /// Orders versions by the time of their store. A spare has that of its original, and comes before it.
 async fn recency(
-    slot: &Slot,
+    slot: &DiskSlot,
     key: &str,
     policy: DiskPolicy,
 ) -> Result<Option<(u64, bool)>, CacheError> {

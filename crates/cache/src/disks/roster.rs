@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::cache::RawDiskCache;
 use crate::error::CacheError;
 use crate::format::superblock::Superblock;
-use crate::format::{BLOCK_BYTES, FormatError, Reader};
+use crate::format::{BLOCK_BYTES, FieldReader, FormatError};
 use crate::open::write_superblock;
 
 /// The latest disks that have left are remembered. An earlier one counts as a stranger, whose objects are not served either.
@@ -99,7 +99,7 @@ impl Roster {
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, FormatError> {
-        let mut r = Reader::new(bytes, "the list of disks");
+        let mut r = FieldReader::new(bytes, "the list of disks");
         let secret = r.array()?;
         let mut list = || -> Result<Vec<u64>, FormatError> {
             let len = r.u16()?;

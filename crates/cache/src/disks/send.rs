@@ -4,7 +4,7 @@ use std::io::{self, IoSlice};
 use bytes::Bytes;
 use rustix::fd::BorrowedFd;
 
-use super::set::{Disks, Slot};
+use super::set::{DiskSlot, Disks};
 use crate::cache::send::Sending;
 use crate::error::CacheError;
 use crate::read::Object;
@@ -77,7 +77,7 @@ impl Disks {
         }
     }
 
-    fn slot_with(&self, slice: &[u8]) -> Option<&Slot> {
+    fn slot_with(&self, slice: &[u8]) -> Option<&DiskSlot> {
         self.opened().find(|slot| slot.cache.locate(slice).is_some())
     }
 }

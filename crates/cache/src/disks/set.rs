@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 
 use super::policy::DiskPolicy;
-use super::purges::Purges;
+use super::purges::PendingPurges;
 use super::roster::Roster;
 use crate::cache::RawDiskCache;
 use crate::check::presence::Presence;
@@ -22,26 +22,26 @@ pub const MAX_DISKS: usize = 64;
 
 /// The rank of a disk for a key, from the disk's number and its weight. The highest one gets the key.
 #[doc(hidden)]
-pub type Rank = fn(&str, u64, u64) -> f64;
+pub type DiskRankFn = fn(&str, u64, u64) -> f64;
 
 /// One or more caches that act as one. Clones share them. Methods without documentation of their own are those of [`RawDiskCache`].
 #[doc(hidden)]
 #[derive(Debug, Clone)]
-pub struct Disks(pub(super) Arc<Shared>);
+pub struct Disks(pub(super) Arc<DiskSetState>);
 
 #[derive(Debug)]
-pub(super) struct Shared {
-    first: Slot,
+pub(super) struct DiskSetState {
+    first: DiskSlot,
     /// A slot is never emptied, because a socket may still hold slices of a disk that has left.
-    further: Box<[OnceLock<Slot>]>,
+    further: Box<[OnceLock<DiskSlot>]>,
     is_several: AtomicBool,
     /// The bits of the disks in use.
     active: AtomicU64,
-    pub(super) rank: Rank,
+    pub(super) rank: DiskRankFn,
     pub(super) policy: DiskPolicy,
     /// Held from the choice of a key's disk until an upload there shows that choice to others.
     pub(super) placing: Mutex<()>,
-    pub(super) purges: Arc<Purges>,
+    pub(super) purges: Arc<PendingPurges>,
     pub(super) watch: DiskWatch,
     pub(super) secret: [u8; 16],
     /// Locked while a disk joins or leaves.
@@ -66,7 +66,7 @@ pub struct Revision {
 
 /// An open disk.
 #[derive(Debug)]
-pub(super) struct Slot {
+pub(super) struct DiskSlot {
     pub(super) cache: RawDiskCache,
     /// Drawn when the disk is formatted. Ranks follow from it.
     pub(super) seed: u64,
@@ -74,7 +74,7 @@ pub(super) struct Slot {
     pub(super) id: u64,
     /// Its bit in masks of disks.
     pub(super) bit: u64,
-    /// How [`Purges`] knows it.
+    /// How [`PendingPurges`] knows it.
     pub(super) source: u64,
     /// Held by a write of the roster, which may outlast its caller.
     pub(super) recording: Arc<tokio::sync::Mutex<()>>,
@@ -90,7 +90,7 @@ impl From<RawDiskCache> for Disks {
     fn from(cache: RawDiskCache) -> Self {
         let roster = Roster { secret: cache.secret(), ..Roster::default() };
         Self::new(
-            Slot::new(cache, 0),
+            DiskSlot::new(cache, 0),
             roster,
             Arc::default(),
             None,
@@ -123,7 +123,7 @@ impl Disks {
         }
         let holders = self.holders(key);
         let home = self.home(key, holders);
-        for catalog in self.among(holders & !home.bit).map(Slot::catalog) {
+        for catalog in self.among(holders & !home.bit).map(DiskSlot::catalog) {
             let hash = catalog.hash(key);
             if let Some(location) = catalog.index.find(hash) {
                 catalog.index.touch(hash, location);
@@ -174,14 +174,14 @@ impl Disks {
     }
 
     pub(super) fn new(
-        first: Slot,
+        first: DiskSlot,
         roster: Roster,
-        purges: Arc<Purges>,
+        purges: Arc<PendingPurges>,
         witness: Option<PathBuf>,
-        rank: Rank,
+        rank: DiskRankFn,
         policy: DiskPolicy,
     ) -> Self {
-        let disks = Self(Arc::new(Shared {
+        let disks = Self(Arc::new(DiskSetState {
             active: first.bit.into(),
             first,
             further: (1..MAX_DISKS).map(|_| OnceLock::new()).collect(),
@@ -203,7 +203,7 @@ impl Disks {
     }
 
     /// Begins to use a disk. Callers take turns, and have checked that there is room.
-    pub(super) fn join(&self, mut slot: Slot) {
+    pub(super) fn join(&self, mut slot: DiskSlot) {
         let number = self.opened().count();
         let Some(place) = self.0.further.get(number - 1) else { return };
         slot.bit = 1 << number;
@@ -230,15 +230,15 @@ impl Disks {
     }
 
     /// All disks, also those that have left.
-    pub(super) fn opened(&self) -> impl Iterator<Item = &Slot> {
+    pub(super) fn opened(&self) -> impl Iterator<Item = &DiskSlot> {
         std::iter::once(&self.0.first).chain(self.0.further.iter().map_while(OnceLock::get))
     }
 
-    pub(super) fn among(&self, mask: u64) -> impl Iterator<Item = &Slot> {
+    pub(super) fn among(&self, mask: u64) -> impl Iterator<Item = &DiskSlot> {
         self.opened().filter(move |slot| slot.bit & mask != 0)
     }
 
-    pub(super) fn active(&self) -> impl Iterator<Item = &Slot> {
+    pub(super) fn active(&self) -> impl Iterator<Item = &DiskSlot> {
         self.among(self.arrangement())
     }
 
@@ -257,7 +257,7 @@ impl Disks {
     }
 
     /// The disk that ranks highest for a key among `holders`, or among all if there are none.
-    pub(super) fn home(&self, key: &str, holders: u64) -> &Slot {
+    pub(super) fn home(&self, key: &str, holders: u64) -> &DiskSlot {
         let mask = if holders == 0 { self.arrangement() } else { holders };
         let mut slots = self.among(mask);
         let home = if mask.is_power_of_two() { slots.next() } else { self.highest(key, slots) };
@@ -267,18 +267,18 @@ impl Disks {
     pub(super) fn highest<'a>(
         &self,
         key: &str,
-        slots: impl Iterator<Item = &'a Slot>,
-    ) -> Option<&'a Slot> {
+        slots: impl Iterator<Item = &'a DiskSlot>,
+    ) -> Option<&'a DiskSlot> {
         let ranked = slots.map(|slot| (self.rank(key, slot), slot));
         ranked.max_by(|first, other| first.0.total_cmp(&other.0)).map(|(_, slot)| slot)
     }
 
-    pub(super) fn rank(&self, key: &str, slot: &Slot) -> f64 {
+    pub(super) fn rank(&self, key: &str, slot: &DiskSlot) -> f64 {
         (self.0.rank)(key, slot.seed, slot.capacity())
     }
 }
 
-impl Slot {
+impl DiskSlot {
     pub(super) fn new(cache: RawDiskCache, source: u64) -> Self {
         // No key holds a NUL, so this hash tells nothing about those of keys.
         let seed = cache.engine().catalog.hash("\0disk");

@@ -2,7 +2,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::set::{Disks, Slot};
+use super::set::{DiskSlot, Disks};
 use crate::cache::RawDiskCache;
 use crate::cache::memory::{MemoryStats, suggested_memory};
 use crate::check::presence::Presence;
@@ -127,7 +127,7 @@ impl Disks {
         &self,
         note: fn(&std::path::Path, Presence, Presence),
     ) -> Result<(), CacheError> {
-        let slots: Vec<&Slot> = self.active().collect();
+        let slots: Vec<&DiskSlot> = self.active().collect();
         let mut outcome = Ok(());
         for slot in slots {
             match slot.cache.presence().await {

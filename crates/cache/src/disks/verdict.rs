@@ -9,14 +9,14 @@ use crate::error::CacheError;
 use crate::format::keep::Keep;
 
 /// What the rosters say.
-pub(super) struct Evidence<'a> {
+pub(super) struct RosterEvidence<'a> {
     /// All copies together.
     pub(super) known: &'a Roster,
     pub(super) witnessed: &'a Roster,
     pub(super) witness: &'a Path,
 }
 
-impl Evidence<'_> {
+impl RosterEvidence<'_> {
     pub(super) fn has_left(&self, disk: &FoundDisk) -> bool {
         self.known.departed.contains(&disk.slot.id)
     }

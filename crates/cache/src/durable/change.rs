@@ -5,23 +5,23 @@ use tokio::sync::oneshot;
 
 use crate::error::CacheError;
 use crate::format::location::Location;
-use crate::format::rule::Rule;
+use crate::format::rule::PurgeRule;
 use crate::meta::Version;
 use crate::state::catalog::Catalog;
-use crate::state::claim::{Claim, NewPart};
+use crate::state::claim::{BodyClaim, NewPart};
 use crate::state::description::Description;
-use crate::state::rules::{Tally, Upload};
+use crate::state::rules::{PurgeTally, UploadTicket};
 
 /// The current extent that a key must have for a change to take effect.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Current {
+pub(crate) enum ExpectedExtent {
     Any,
     Is(Option<Location>),
 }
 
 /// The outcome of a change.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Committed {
+pub(crate) struct CommitOutcome {
     /// Whether it took effect.
     pub(crate) applied: bool,
     /// The previous location in the index.
@@ -31,18 +31,18 @@ pub(crate) struct Committed {
 }
 
 /// The sending end for the outcome of a change.
-pub(crate) type Reply = oneshot::Sender<Result<Committed, CacheError>>;
+pub(crate) type CommitReply = oneshot::Sender<Result<CommitOutcome, CacheError>>;
 
 /// A change to the index.
 #[derive(Debug)]
-pub(crate) enum Change {
+pub(crate) enum IndexChange {
     /// `upload` is dropped when the change is rejected, or after the object is in the index. Until then, a purge covers it.
     Insert {
         description: Arc<Description>,
-        current: Current,
-        upload: Upload,
+        current: ExpectedExtent,
+        upload: UploadTicket,
         /// The new parts of its body, if any. The last of them are committed with it.
-        claim: Option<Claim>,
+        claim: Option<BodyClaim>,
         /// Whether it takes over the body of the object that it replaces.
         renews: bool,
     },
@@ -58,8 +58,8 @@ pub(crate) enum Change {
     },
     Remove {
         hash: u64,
-        current: Current,
-        why: Why,
+        current: ExpectedExtent,
+        why: RemovalCause,
     },
     Free {
         seq: u64,
@@ -67,30 +67,34 @@ pub(crate) enum Change {
     },
     /// The committer sets the generation of the rule.
     Purge {
-        rule: Rule,
-        tally: Arc<Tally>,
+        rule: PurgeRule,
+        tally: Arc<PurgeTally>,
     },
 }
 
-impl Change {
+impl IndexChange {
     /// A change without an effect that is flushed, together with all before it. No object has the key that it removes.
     pub(crate) fn flush(catalog: &Catalog) -> Self {
-        Self::Remove { hash: catalog.hash("\0flush"), current: Current::Any, why: Why::Overdue }
+        Self::Remove {
+            hash: catalog.hash("\0flush"),
+            current: ExpectedExtent::Any,
+            why: RemovalCause::Overdue,
+        }
     }
 
-    pub(super) fn outcome(&self, applied: bool, previous: Option<Location>) -> Committed {
+    pub(super) fn outcome(&self, applied: bool, previous: Option<Location>) -> CommitOutcome {
         let version = match self {
             Self::Insert { description, .. } if applied => Some(description.version),
             _ => None,
         };
-        Committed { applied, previous, version }
+        CommitOutcome { applied, previous, version }
     }
 }
 
 /// Why an object leaves the index. The committer itself flushes, counts and reports a requested removal. If the caller
 /// did so, a later store of the key could be reported first, and a cancelled caller would lose the event.
 #[derive(Debug)]
-pub(crate) enum Why {
+pub(crate) enum RemovalCause {
     /// It is covered by a purge that is durable and was reported.
     Swept,
     /// The caller no longer uses the key. Neither flushed nor reported.

@@ -10,12 +10,12 @@ use straightway_buffer::PooledBuffer;
 
 use crate::durable::state::DurableState;
 use crate::format::checkpoint::{
-    Head, SegmentEntry, encode_entries, encode_rules, encode_segments, rule_runs,
+    CheckpointHeader, SegmentEntry, encode_entries, encode_rules, encode_segments, rule_runs,
 };
 use crate::format::layout::{ENTRIES_PER_PAGE, SEGMENTS_PER_PAGE};
 use crate::format::location::Location;
 use crate::format::units::BLOCK_BYTES;
-use crate::segment::reserve::Segments;
+use crate::segment::reserve::SegmentAllocator;
 
 /// If only marks of use have changed, a checkpoint waits one more [`INTERVAL`] for this many entries of the index.
 const ENTRIES_PER_ROUND: u64 = 1 << 20;
@@ -94,7 +94,7 @@ fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
     let entries = dump.put_index()?;
     dump.flush()?;
     durable.disk.flush_since(failed_flushes)?;
-    let head = Head {
+    let head = CheckpointHeader {
         epoch: journal.epoch,
         number,
         journal_start: start,
@@ -115,7 +115,7 @@ fn write_with(durable: &DurableState, searching: bool) -> io::Result<()> {
     Ok(())
 }
 
-fn segments(segments: &Segments) -> (Vec<SegmentEntry>, u64) {
+fn segments(segments: &SegmentAllocator) -> (Vec<SegmentEntry>, u64) {
     let space = segments.space.lock();
     let entry = |segment: &crate::segment::space::Segment| SegmentEntry {
         first: segment.first,

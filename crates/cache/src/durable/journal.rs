@@ -12,7 +12,7 @@ const ROOM_WAIT: Duration = Duration::from_secs(30);
 
 /// The position at which the journal continues after recovery.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Resume {
+pub(crate) struct ResumePoint {
     /// The next block to write.
     pub(crate) head: u64,
     /// The oldest block that a checkpoint still needs.
@@ -53,7 +53,7 @@ struct Retention {
 }
 
 impl Journal {
-    pub(crate) fn new(epoch: u64, resume: &Resume) -> Self {
+    pub(crate) fn new(epoch: u64, resume: &ResumePoint) -> Self {
         let retention = Retention {
             from: resume.from,
             newest: resume.newest,
@@ -162,7 +162,7 @@ mod tests {
     const RING: u64 = 64;
 
     fn journal(from: u64, head: u64) -> Journal {
-        let resume = Resume { head, from, newest: head, number: 2, gap: false, lost: false };
+        let resume = ResumePoint { head, from, newest: head, number: 2, gap: false, lost: false };
         Journal::new(1, &resume)
     }
 

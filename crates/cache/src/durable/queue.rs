@@ -3,18 +3,18 @@ use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::durable::change::{Change, Committed, Reply};
-use crate::durable::journal::{Journal, Resume};
+use crate::durable::change::{CommitOutcome, CommitReply, IndexChange};
+use crate::durable::journal::{Journal, ResumePoint};
 use crate::error::CacheError;
 use crate::queue::{self, Receiver, Sender};
-use crate::segment::reserve::Held;
+use crate::segment::reserve::HeldSpace;
 
 /// A queued change.
-pub(crate) struct Op {
-    pub(super) change: Change,
-    pub(super) reply: Reply,
+pub(crate) struct QueuedChange {
+    pub(super) change: IndexChange,
+    pub(super) reply: CommitReply,
     /// Keeps the new extent's segment from being reclaimed until the index points to it.
-    pub(super) held: Option<Held>,
+    pub(super) held: Option<HeldSpace>,
     /// Belongs to the change and not to its caller, who may give up while the change is queued.
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -22,17 +22,17 @@ pub(crate) struct Op {
 /// The sending end of the committer's queue, and the journal's position.
 #[derive(Debug)]
 pub(crate) struct Committer {
-    sender: Sender<Op>,
+    sender: Sender<QueuedChange>,
     permits: Arc<Semaphore>,
     pub(crate) journal: Journal,
 }
 
-impl Op {
+impl QueuedChange {
     /// A change whose `permit` is from the sender's own limit.
     pub(crate) fn new(
-        change: Change,
-        held: Held,
-        reply: Reply,
+        change: IndexChange,
+        held: HeldSpace,
+        reply: CommitReply,
         permit: OwnedSemaphorePermit,
     ) -> Self {
         Self { change, reply, held: Some(held), _permit: Some(permit) }
@@ -43,12 +43,12 @@ impl Op {
     }
 
     /// A change of the committer's own, for which no caller waits.
-    pub(super) fn unanswered(change: Change) -> Self {
+    pub(super) fn unanswered(change: IndexChange) -> Self {
         Self { change, reply: oneshot::channel().0, held: None, _permit: None }
     }
 }
 
-impl std::fmt::Debug for Op {
+impl std::fmt::Debug for QueuedChange {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.change.fmt(f)
     }
@@ -62,7 +62,7 @@ const MAX_TOGETHER: usize = 256;
 
 impl Committer {
     /// The handle, and the end that [`super::commit::run`] drains.
-    pub(crate) fn new(epoch: u64, resume: &Resume) -> (Self, CommitQueue) {
+    pub(crate) fn new(epoch: u64, resume: &ResumePoint) -> (Self, CommitQueue) {
         // Twice the permits, because the background threads queue changes without a permit.
         let (sender, receiver) = queue::bounded(2 * MAX_CHANGES);
         let journal = Journal::new(epoch, resume);
@@ -75,18 +75,18 @@ impl Committer {
     /// A queued change happens even if the caller drops this future.
     pub(crate) async fn commit(
         &self,
-        change: Change,
-        held: Option<Held>,
-    ) -> Result<Committed, CacheError> {
+        change: IndexChange,
+        held: Option<HeldSpace>,
+    ) -> Result<CommitOutcome, CacheError> {
         let permits = self.permits.clone();
         let permit = permits.acquire_owned().await.map_err(|_| CacheError::Closed)?;
         let (reply, answer) = oneshot::channel();
-        self.queue(Op { change, reply, held, _permit: Some(permit) })?;
+        self.queue(QueuedChange { change, reply, held, _permit: Some(permit) })?;
         answer.await.map_err(|_| CacheError::Closed)?
     }
 
     /// As [`Self::commit`] for at most 64 changes, which share as few batches as possible. Returns the first error.
-    pub(crate) async fn commit_all(&self, changes: Vec<Change>) -> Result<(), CacheError> {
+    pub(crate) async fn commit_all(&self, changes: Vec<IndexChange>) -> Result<(), CacheError> {
         let together = u32::try_from(changes.len()).unwrap_or(u32::MAX);
         // All permits at once. If callers took them one by one, several of them could wait for each other forever.
         let permits = self.permits.clone().acquire_many_owned(together).await;
@@ -94,7 +94,7 @@ impl Committer {
         let mut answers = Vec::with_capacity(changes.len());
         for change in changes {
             let (reply, answer) = oneshot::channel();
-            self.queue(Op { change, reply, held: None, _permit: permits.split(1) })?;
+            self.queue(QueuedChange { change, reply, held: None, _permit: permits.split(1) })?;
             answers.push(answer);
         }
         for answer in answers {
@@ -106,28 +106,31 @@ impl Committer {
     /// As [`Self::commit`], from a thread that may block.
     pub(crate) fn commit_blocking(
         &self,
-        change: Change,
-        held: Option<Held>,
-    ) -> Result<Committed, CacheError> {
+        change: IndexChange,
+        held: Option<HeldSpace>,
+    ) -> Result<CommitOutcome, CacheError> {
         let (reply, answer) = oneshot::channel();
         self.hand_in(change, held, reply)?;
         answer.blocking_recv().map_err(|_| CacheError::Closed)?
     }
 
     /// Queues several changes, which share a batch. If the committer has stopped, their replies are dropped.
-    pub(crate) fn hand_in_all(&self, ops: Vec<Op>) {
+    pub(crate) fn hand_in_all(&self, ops: Vec<QueuedChange>) {
         self.sender.send_all(ops);
     }
 
     /// Commits changes in their order and in as few batches as possible, from a thread that may block. Returns whether
     /// each one took effect.
-    pub(crate) fn commit_together(&self, changes: Vec<(Change, Option<Held>)>) -> Vec<bool> {
+    pub(crate) fn commit_together(
+        &self,
+        changes: Vec<(IndexChange, Option<HeldSpace>)>,
+    ) -> Vec<bool> {
         let mut applied = Vec::with_capacity(changes.len());
         let mut changes = changes.into_iter().peekable();
         while changes.peek().is_some() {
             let some = changes.by_ref().take(MAX_TOGETHER).map(|(change, held)| {
                 let (reply, answer) = oneshot::channel();
-                (Op { change, reply, held, _permit: None }, answer)
+                (QueuedChange { change, reply, held, _permit: None }, answer)
             });
             let (ops, answers): (Vec<_>, Vec<_>) = some.unzip();
             self.sender.send_all(ops);
@@ -146,21 +149,21 @@ impl Committer {
     /// Queues a change whose outcome is sent to `reply`. Blocks while the queue is full.
     pub(crate) fn hand_in(
         &self,
-        change: Change,
-        held: Option<Held>,
-        reply: Reply,
+        change: IndexChange,
+        held: Option<HeldSpace>,
+        reply: CommitReply,
     ) -> Result<(), CacheError> {
-        self.queue(Op { change, reply, held, _permit: None })
+        self.queue(QueuedChange { change, reply, held, _permit: None })
     }
 
-    fn queue(&self, op: Op) -> Result<(), CacheError> {
+    fn queue(&self, op: QueuedChange) -> Result<(), CacheError> {
         self.sender.send(op).map_err(|_| CacheError::Closed)
     }
 }
 
 /// The receiving end of the committer.
 #[derive(Debug)]
-pub(crate) struct CommitQueue(pub(super) Receiver<Op>);
+pub(crate) struct CommitQueue(pub(super) Receiver<QueuedChange>);
 
 #[cfg(test)]
 mod tests {
@@ -171,9 +174,10 @@ mod tests {
     /// Otherwise, callers that give up could fill the queue, and the next one would block its thread.
     #[test]
     fn queued_changes_keep_their_permits_when_the_caller_gives_up() {
-        let resume = Resume { head: 1, from: 1, newest: 1, number: 1, gap: false, lost: false };
+        let resume =
+            ResumePoint { head: 1, from: 1, newest: 1, number: 1, gap: false, lost: false };
         let (committer, queue) = Committer::new(1, &resume);
-        let change = || Change::DropParts(Vec::new());
+        let change = || IndexChange::DropParts(Vec::new());
         assert!(committer.commit(change(), None).now_or_never().is_none());
         let several = vec![change(), change(), change()];
         assert!(committer.commit_all(several).now_or_never().is_none());

@@ -3,7 +3,7 @@ use crate::format::units::CHUNK_BYTES;
 
 /// A token bucket of bytes. It starts full, so that a hot set can be saved from the first scan.
 #[derive(Debug)]
-pub(super) struct Allowance {
+pub(super) struct CopyAllowance {
     bytes: u64,
     full: u64,
 }
@@ -13,7 +13,7 @@ const RATE_PERCENT: u64 = 2;
 /// ... up to this percentage of the cache.
 const FULL_PERCENT: u64 = 25;
 
-impl Allowance {
+impl CopyAllowance {
     pub(super) fn new(capacity: u64) -> Self {
         let full = capacity / 100 * FULL_PERCENT;
         Self { bytes: full, full }
@@ -50,13 +50,13 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn copies(allowance: &mut Allowance, uses: u64) -> usize {
+    fn copies(allowance: &mut CopyAllowance, uses: u64) -> usize {
         std::iter::from_fn(|| allowance.spend(MIB, MIB, uses).then_some(())).count()
     }
 
     #[test]
     fn objects_with_fewer_uses_leave_the_allowance_to_those_with_more() {
-        let mut allowance = Allowance::new(1000 * MIB);
+        let mut allowance = CopyAllowance::new(1000 * MIB);
         let granted = [0, 1, 2, 3].map(|uses| copies(&mut allowance, uses));
         assert!(granted[0] == 0 && !granted[1..].contains(&0), "{granted:?}");
         assert!(allowance.spend(MIB, 100 * MIB, 1), "one part saves a hundred");

@@ -3,25 +3,25 @@ use std::collections::HashSet;
 use std::io;
 use std::sync::Arc;
 
-use crate::durable::change::Change;
-use crate::evict::Eviction;
-use crate::evict::owners::{Extent, owner_hash};
-use crate::evict::turn::Turn;
+use crate::durable::change::IndexChange;
+use crate::evict::EvictionContext;
+use crate::evict::owners::{IndexEntry, owner_hash};
+use crate::evict::turn::SegmentTurn;
 use crate::format::extent;
-use crate::format::location::{Location, Role};
+use crate::format::location::{ExtentRole, Location};
 use crate::format::units::{BLOCK, BLOCK_BYTES, UNIT_BYTES};
 use crate::meta::Version;
 use crate::observe::Removal;
-use crate::segment::reserve::Held;
-use crate::segment::space::{Kind, Segment};
+use crate::segment::reserve::HeldSpace;
+use crate::segment::space::{Segment, SegmentClass};
 use crate::state::description::Description;
-use crate::write::pack::Pack;
+use crate::write::pack::PackBuffer;
 
 /// Copies objects for the reclaimer.
-pub(crate) struct Evacuation<'a> {
-    eviction: &'a Arc<Eviction>,
+pub(crate) struct Evacuator<'a> {
+    eviction: &'a Arc<EvictionContext>,
     /// Small objects on their way to another segment.
-    pack: Pack,
+    pack: PackBuffer,
 }
 
 /// An object that was copied and not yet moved in the index.
@@ -29,19 +29,19 @@ struct Copied {
     hash: u64,
     from: Location,
     to: Location,
-    held: Held,
+    held: HeldSpace,
     /// The hash of the object that the extent belongs to. `None`: it is the cache's own.
     object: Option<u64>,
 }
 
-impl<'a> Evacuation<'a> {
-    pub(crate) fn new(eviction: &'a Arc<Eviction>) -> io::Result<Self> {
-        Ok(Self { eviction, pack: Pack::new(&eviction.disk, std::sync::Arc::default())? })
+impl<'a> Evacuator<'a> {
+    pub(crate) fn new(eviction: &'a Arc<EvictionContext>) -> io::Result<Self> {
+        Ok(Self { eviction, pack: PackBuffer::new(&eviction.disk, std::sync::Arc::default())? })
     }
 
     /// Makes the copies of a turn. Kept objects go to segments of their own. Others go to a segment of the same kind if this is a
     /// compaction, and otherwise to main. Extents that do not fit stay.
-    pub(super) fn run(&mut self, turn: &Turn<'_>) {
+    pub(super) fn run(&mut self, turn: &SegmentTurn<'_>) {
         let disk = &self.eviction.disk;
         let segment = &turn.segment;
         let compaction = turn.is_compaction;
@@ -64,7 +64,7 @@ impl<'a> Evacuation<'a> {
             return tracing::warn!(%error, "live objects could not be copied forward; those that are not kept are evicted");
         }
         let moves = copied.into_iter().map(|Copied { hash, from, to, held, object }| {
-            (object, (Change::Move { hash, from, to, units: to.size_units() }, Some(held)))
+            (object, (IndexChange::Move { hash, from, to, units: to.size_units() }, Some(held)))
         });
         let (objects, moves): (Vec<_>, Vec<_>) = moves.unzip();
         let applied = objects.into_iter().zip(self.eviction.committer.commit_together(moves));
@@ -76,8 +76,8 @@ impl<'a> Evacuation<'a> {
     fn copy(
         &mut self,
         segment: &Segment,
-        kind: Kind,
-        (hash, from): Extent,
+        kind: SegmentClass,
+        (hash, from): IndexEntry,
         compaction: bool,
     ) -> io::Result<Option<Copied>> {
         let eviction = self.eviction;
@@ -131,9 +131,9 @@ impl<'a> Evacuation<'a> {
             Location::new(reservation.offset / UNIT_BYTES, reservation.seq, description.units());
         let to = to.with_role(from.role()).with_freq(from.freq());
         let object = match from.role() {
-            Role::Object | Role::Divided => Some(hash),
-            Role::Part => owner_hash(&description),
-            Role::Internal => None,
+            ExtentRole::Object | ExtentRole::Divided => Some(hash),
+            ExtentRole::Part => owner_hash(&description),
+            ExtentRole::Internal => None,
         };
         Ok(Some(Copied { hash, from, to, held, object }))
     }
@@ -144,7 +144,7 @@ impl<'a> Evacuation<'a> {
             description.meta.is_expired(self.eviction.catalog.clock.now_ms())
                 && !description.annex.outlives
         };
-        if at.role() != Role::Part {
+        if at.role() != ExtentRole::Part {
             return is_over(description);
         }
         let owner =
@@ -161,7 +161,12 @@ impl<'a> Evacuation<'a> {
 }
 
 /// Copies a large extent in pieces, and puts the new segment's number into its header.
-fn copy_large(eviction: &Eviction, from: u64, held: &Held, extent_len: u64) -> io::Result<()> {
+fn copy_large(
+    eviction: &EvictionContext,
+    from: u64,
+    held: &HeldSpace,
+    extent_len: u64,
+) -> io::Result<()> {
     let mut buffer = eviction.disk.aligned(64 * 1024)?;
     let mut done = 0;
     while done < extent_len {
@@ -198,7 +203,7 @@ mod tests {
         for shard in 0..engine.catalog.index.shards() {
             engine.catalog.index.copy_shard(shard, &mut entries);
         }
-        entries.retain(|(_, location)| location.role() == Role::Part);
+        entries.retain(|(_, location)| location.role() == ExtentRole::Part);
         let (hash, part) = entries[0];
         let segment = engine
             .catalog
@@ -209,7 +214,7 @@ mod tests {
             .segment_of_mut(part)
             .expect("its segment")
             .clone();
-        let mut evacuation = Evacuation::new(&engine.eviction).expect("a buffer");
+        let mut evacuation = Evacuator::new(&engine.eviction).expect("a buffer");
         let mut copy =
             || evacuation.copy(&segment, segment.kind, (hash, part), false).expect("read");
         assert!(copy().is_some(), "in time");

@@ -1,7 +1,7 @@
 //! Reads the descriptions of a segment's objects. Small objects share reads, because a segment may have 100,000 of them.
 use std::sync::Arc;
 
-use crate::evict::Eviction;
+use crate::evict::EvictionContext;
 use crate::format::location::Location;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::meta::Version;
@@ -13,7 +13,7 @@ const WINDOW_BYTES: u64 = 256 * 1024;
 
 /// Reads headers of a draining segment, in the order of the file.
 pub(super) struct HeaderReader<'a> {
-    eviction: &'a Eviction,
+    eviction: &'a EvictionContext,
     segment: &'a Segment,
     window: Vec<u8>,
     /// The bytes of the file whose headers the window should have.
@@ -21,7 +21,7 @@ pub(super) struct HeaderReader<'a> {
 }
 
 impl<'a> HeaderReader<'a> {
-    pub(super) fn new(eviction: &'a Eviction, segment: &'a Segment) -> Self {
+    pub(super) fn new(eviction: &'a EvictionContext, segment: &'a Segment) -> Self {
         Self { eviction, segment, window: Vec::new(), covered: 0..0 }
     }
 

@@ -5,10 +5,10 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
-use crate::evict::turn::Turn;
-use crate::format::part::{self, Divided};
+use crate::evict::turn::SegmentTurn;
+use crate::format::part::{self, DividedBody};
 use crate::format::units::{CHUNK_BYTES, large_extent_len};
-use crate::segment::space::{Kind, Segment};
+use crate::segment::space::{Segment, SegmentClass};
 use crate::state::catalog::Catalog;
 use crate::state::description::Description;
 use crate::state::keeps::{Footprint, KeepTable};
@@ -119,7 +119,7 @@ impl<'a> KeptSegments<'a> {
     ///
     /// Stems may cover more than was declared, as far as the limit on keeps has room. Beyond that, further objects under such stems are
     /// ordinary ones, because they could otherwise fill the cache for good.
-    pub(super) fn judge(&mut self, turn: &mut Turn<'_>) -> KeptContent {
+    pub(super) fn judge(&mut self, turn: &mut SegmentTurn<'_>) -> KeptContent {
         self.forget(turn.segment.first);
         let (catalog, Some(table)) = (self.catalog, &self.table) else {
             return KeptContent::default();
@@ -174,8 +174,11 @@ impl<'a> KeptSegments<'a> {
     pub(super) fn demote(&self, leader: u32) {
         let map = &mut self.catalog.segments.space.lock().map;
         if let Some(segment) = map.segment_mut(leader).filter(|segment| segment.kind.is_kept()) {
-            segment.kind =
-                if segment.kind.is_small() { Kind::SmallProbation } else { Kind::LargeProbation };
+            segment.kind = if segment.kind.is_small() {
+                SegmentClass::SmallProbation
+            } else {
+                SegmentClass::LargeProbation
+            };
             map.contents.note_changed(leader);
         }
     }
@@ -192,7 +195,8 @@ impl<'a> KeptSegments<'a> {
         let bytes = u64::from(segment.regions) * layout.region_size;
         let end = layout.data_offset + u64::from(segment.first) * layout.region_size + bytes;
         // The copies would leave such a gap at the end of their segment too.
-        let part = Divided { body: 0, part_bytes: part::bytes(layout.region_size) }.last_bytes();
+        let part =
+            DividedBody { body: 0, part_bytes: part::bytes(layout.region_size) }.last_bytes();
         let gap = end.saturating_sub(segment.cursor).min(large_extent_len(part));
         bytes.saturating_sub(kept_bytes + gap)
     }

@@ -27,7 +27,7 @@ use crate::state::disk::Disk;
 
 /// What the threads that make space may touch. They store no object, so they never wait for space themselves.
 #[derive(Debug)]
-pub(crate) struct Eviction {
+pub(crate) struct EvictionContext {
     pub(crate) disk: Arc<Disk>,
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) reads: Arc<ReadSide>,

@@ -1,11 +1,11 @@
 //! The order in which segments are freed. It is kept up to date segment by segment, so a choice never looks at all.
 use std::collections::{BTreeSet, HashMap};
 
-use crate::state::ghosts::Queues;
+use crate::state::ghosts::QueueSnapshot;
 
 /// A closed segment, as the order sees it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Standing {
+pub(super) struct SegmentStanding {
     /// Smaller is older.
     pub(super) age: u64,
     pub(super) is_main: bool,
@@ -19,7 +19,7 @@ pub(super) struct Standing {
 
 /// The next step towards free space.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Choice {
+pub(super) enum ReclaimChoice {
     /// Segments without live objects.
     Dead(Vec<u32>),
     /// A segment whose live objects are copied, so that nothing is evicted.
@@ -30,7 +30,7 @@ pub(super) enum Choice {
 
 /// What a choice depends on besides the segments.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Wish {
+pub(super) struct ChoiceLimits {
     /// Limit on the dead segments of a choice.
     pub(super) at_most: usize,
     /// Free bytes for the copies from a sparse segment.
@@ -41,8 +41,8 @@ pub(super) struct Wish {
 
 /// All closed segments, by their leaders.
 #[derive(Debug, Default)]
-pub(super) struct Order {
-    standings: HashMap<u32, Standing>,
+pub(super) struct ReclaimOrder {
+    standings: HashMap<u32, SegmentStanding>,
     /// Probation and main, by age.
     queues: [BTreeSet<(u64, u32)>; 2],
     queue_bytes: [u64; 2],
@@ -58,9 +58,9 @@ const SPARSE_KEPT_PERMILLE: u64 = 125;
 /// Limit on the sparse segments that a choice passes over because their objects have no room.
 const SPARSE_TRIED: usize = 64;
 
-impl Order {
+impl ReclaimOrder {
     /// Enters, changes or removes a segment.
-    pub(super) fn set(&mut self, leader: u32, standing: Option<Standing>) {
+    pub(super) fn set(&mut self, leader: u32, standing: Option<SegmentStanding>) {
         if let Some(old) = self.standings.remove(&leader) {
             if self.queues[usize::from(old.is_main)].remove(&(old.age, leader)) {
                 self.queue_bytes[usize::from(old.is_main)] -= old.bytes;
@@ -83,30 +83,34 @@ impl Order {
     }
 
     /// Chooses among the segments for which `is_idle` holds: dead ones, else the sparsest, else the oldest.
-    pub(super) fn choose(&self, wish: Wish, is_idle: impl Fn(u32) -> bool) -> Option<Choice> {
+    pub(super) fn choose(
+        &self,
+        wish: ChoiceLimits,
+        is_idle: impl Fn(u32) -> bool,
+    ) -> Option<ReclaimChoice> {
         let dead = self.dead.iter().copied().filter(|leader| is_idle(*leader));
         let dead: Vec<u32> = dead.take(wish.at_most).collect();
         if !dead.is_empty() {
-            return Some(Choice::Dead(dead));
+            return Some(ReclaimChoice::Dead(dead));
         }
         let idle = |&(_, leader): &(u64, u32)| is_idle(leader).then_some(leader);
         let fits = |leader: &u32| self.standings[leader].live_bytes <= wish.room;
         if let Some(leader) =
             self.sparse.iter().rev().filter_map(idle).take(SPARSE_TRIED).find(fits)
         {
-            return Some(Choice::Sparse(leader));
+            return Some(ReclaimChoice::Sparse(leader));
         }
         let [probation, main] = &self.queues;
         let [on_probation, in_main] = self.queue_bytes;
         let main_first = on_probation * 100 < (on_probation + in_main) * wish.probation_percent;
         let (first, second) = if main_first { (main, probation) } else { (probation, main) };
-        first.iter().chain(second).find_map(idle).map(Choice::Oldest)
+        first.iter().chain(second).find_map(idle).map(ReclaimChoice::Oldest)
     }
 
-    pub(super) fn queues(&self) -> Queues {
+    pub(super) fn queues(&self) -> QueueSnapshot {
         let [probation, main] = &self.queues;
         let [on_probation, in_main] = self.queue_bytes;
-        Queues {
+        QueueSnapshot {
             youngest: probation.last().max(main.last()).map_or(0, |(age, _)| *age),
             oldest_in_main: main.first().map(|(age, _)| *age),
             probation_percent: on_probation * 100 / (on_probation + in_main).max(1),
@@ -114,7 +118,7 @@ impl Order {
     }
 }
 
-impl Standing {
+impl SegmentStanding {
     fn gain_permille(&self) -> u64 {
         self.gain_bytes * 1000 / self.bytes.max(1)
     }
@@ -126,10 +130,10 @@ mod tests {
 
     use super::*;
 
-    const WISH: Wish = Wish { at_most: 2, room: 100, probation_percent: 10 };
+    const WISH: ChoiceLimits = ChoiceLimits { at_most: 2, room: 100, probation_percent: 10 };
 
-    fn standing(age: u32, is_main: bool, live_bytes: u64) -> Standing {
-        Standing {
+    fn standing(age: u32, is_main: bool, live_bytes: u64) -> SegmentStanding {
+        SegmentStanding {
             age: age.into(),
             is_main,
             is_set_aside: false,
@@ -140,8 +144,8 @@ mod tests {
     }
 
     /// Full segments, of which the `main` oldest ones are in main.
-    fn full(segments: u32, main: u32) -> Order {
-        let mut order = Order::default();
+    fn full(segments: u32, main: u32) -> ReclaimOrder {
+        let mut order = ReclaimOrder::default();
         (0..segments).for_each(|at| order.set(at, Some(standing(at, at < main, 100))));
         order
     }
@@ -150,27 +154,30 @@ mod tests {
     fn dead_segments_come_first_then_the_sparsest_that_fits_then_the_oldest() {
         let mut order = full(9, 0);
         order.set(3, Some(standing(3, false, 76)));
-        assert_eq!(order.choose(WISH, |_| true), Some(Choice::Oldest(0)));
-        assert_eq!(order.choose(WISH, |leader| leader != 0), Some(Choice::Oldest(1)));
+        assert_eq!(order.choose(WISH, |_| true), Some(ReclaimChoice::Oldest(0)));
+        assert_eq!(order.choose(WISH, |leader| leader != 0), Some(ReclaimChoice::Oldest(1)));
         order.set(4, Some(standing(4, false, 75)));
         order.set(5, Some(standing(5, false, 60)));
-        assert_eq!(order.choose(WISH, |_| true), Some(Choice::Sparse(5)));
-        assert_eq!(order.choose(Wish { room: 59, ..WISH }, |_| true), Some(Choice::Oldest(0)));
+        assert_eq!(order.choose(WISH, |_| true), Some(ReclaimChoice::Sparse(5)));
+        assert_eq!(
+            order.choose(ChoiceLimits { room: 59, ..WISH }, |_| true),
+            Some(ReclaimChoice::Oldest(0))
+        );
         (6..9).for_each(|at| order.set(at, Some(standing(at, false, 0))));
-        assert_eq!(order.choose(WISH, |_| true), Some(Choice::Dead(vec![6, 7])));
+        assert_eq!(order.choose(WISH, |_| true), Some(ReclaimChoice::Dead(vec![6, 7])));
         assert_eq!(order.choose(WISH, |_| false), None);
         (5..9).for_each(|at| order.set(at, None));
-        assert_eq!(order.choose(WISH, |_| true), Some(Choice::Sparse(4)));
+        assert_eq!(order.choose(WISH, |_| true), Some(ReclaimChoice::Sparse(4)));
     }
 
     #[test]
     fn main_gives_way_while_probation_is_below_its_share() {
         let order = full(20, 14);
-        let wish = |probation_percent| Wish { probation_percent, ..WISH };
-        assert_eq!(order.choose(wish(30), |_| true), Some(Choice::Oldest(14)));
-        assert_eq!(order.choose(wish(31), |_| true), Some(Choice::Oldest(0)));
-        assert_eq!(order.choose(wish(31), |leader| leader > 15), Some(Choice::Oldest(16)));
-        let queues = Queues { youngest: 19, oldest_in_main: Some(0), probation_percent: 30 };
+        let wish = |probation_percent| ChoiceLimits { probation_percent, ..WISH };
+        assert_eq!(order.choose(wish(30), |_| true), Some(ReclaimChoice::Oldest(14)));
+        assert_eq!(order.choose(wish(31), |_| true), Some(ReclaimChoice::Oldest(0)));
+        assert_eq!(order.choose(wish(31), |leader| leader > 15), Some(ReclaimChoice::Oldest(16)));
+        let queues = QueueSnapshot { youngest: 19, oldest_in_main: Some(0), probation_percent: 30 };
         assert_eq!(order.queues(), queues);
     }
 
@@ -178,6 +185,6 @@ mod tests {
     fn a_choice_among_many_segments_looks_at_one() {
         let looks = Cell::new(0);
         let choice = full(50_000, 20_000).choose(WISH, |_| looks.replace(looks.get() + 1) == 0);
-        assert_eq!((choice, looks.get()), (Some(Choice::Oldest(20_000)), 1));
+        assert_eq!((choice, looks.get()), (Some(ReclaimChoice::Oldest(20_000)), 1));
     }
 }

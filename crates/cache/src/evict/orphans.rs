@@ -1,18 +1,18 @@
 //! Removes parts whose object is gone.
 use std::sync::Arc;
 
-use crate::durable::change::Change;
-use crate::evict::Eviction;
+use crate::durable::change::IndexChange;
+use crate::evict::EvictionContext;
 use crate::format::part;
 use crate::read::Object;
 use crate::state::description::Description;
-use crate::state::orphans::{Orphan, Search};
+use crate::state::orphans::{Orphan, OrphanSearch};
 
 /// Parts that are removed together.
 const TOGETHER: usize = 128;
 
-/// The thread that removes them: returns after [`Orphans::stop`](crate::state::orphans::Orphans::stop).
-pub(crate) fn run(eviction: &Arc<Eviction>) {
+/// The thread that removes them: returns after [`OrphanQueue::stop`](crate::state::orphans::OrphanQueue::stop).
+pub(crate) fn run(eviction: &Arc<EvictionContext>) {
     while let Some(orphan) = eviction.catalog.orphans.next() {
         match orphan {
             Orphan::Search(search) => {
@@ -31,7 +31,7 @@ pub(crate) fn run(eviction: &Arc<Eviction>) {
                     let hashes = (from..parts.min(from + TOGETHER as u64))
                         .map(|part| eviction.catalog.part_hash(body, part))
                         .collect();
-                    eviction.committer.commit_blocking(Change::DropParts(hashes), None).is_ok()
+                    eviction.committer.commit_blocking(IndexChange::DropParts(hashes), None).is_ok()
                 });
                 if !removed {
                     // The journal could not be written. The parts stay claimed, so the next start searches for them.
@@ -43,7 +43,7 @@ pub(crate) fn run(eviction: &Arc<Eviction>) {
 }
 
 /// Removes the remaining orphans when the cache is closed. This needs no journal, because the last checkpoint follows.
-pub(crate) fn settle(eviction: &Eviction) {
+pub(crate) fn settle(eviction: &EvictionContext) {
     let waiting = eviction.catalog.orphans.take_all();
     for (body, parts) in waiting.into_iter().filter_map(|orphan| eviction.body_of(&orphan)) {
         for part in 0..parts {
@@ -54,10 +54,10 @@ pub(crate) fn settle(eviction: &Eviction) {
     }
 }
 
-impl Search {
+impl OrphanSearch {
     /// Reads some more records. After the last one, removes the parts that no record names. Bodies written since the
     /// start are not affected. `Some`: there are more records.
-    fn go_on(mut self, eviction: &Arc<Eviction>) -> Option<Self> {
+    fn go_on(mut self, eviction: &Arc<EvictionContext>) -> Option<Self> {
         let some = self.records.len().saturating_sub(TOGETHER);
         for (hash, location) in self.records.drain(some..) {
             let Ok(record) = Object::try_pin_latest(&eviction.reads, hash, location) else {
@@ -85,7 +85,7 @@ impl Search {
             );
         }
         let removed = unclaimed.chunks(TOGETHER).all(|some| {
-            eviction.committer.commit_blocking(Change::DropParts(some.to_vec()), None).is_ok()
+            eviction.committer.commit_blocking(IndexChange::DropParts(some.to_vec()), None).is_ok()
         });
         eviction.catalog.orphans.end_search(removed);
         None
@@ -97,7 +97,7 @@ fn parts_of(description: &Description) -> Option<(u64, u64)> {
     Some((divided.body, divided.parts(description.meta.len)))
 }
 
-impl Eviction {
+impl EvictionContext {
     fn body_of(&self, orphan: &Orphan) -> Option<(u64, u64)> {
         match *orphan {
             Orphan::Body { body, parts } => Some((body, parts)),
@@ -124,10 +124,10 @@ mod tests {
     use super::*;
     use crate::RawDiskCache;
     use crate::engine::Engine;
-    use crate::format::location::Role;
+    use crate::format::location::ExtentRole;
     use crate::format::units::CHUNK_BYTES;
     use crate::write::parts::PartWriter;
-    use crate::write::tail::Tail;
+    use crate::write::tail::BodyTail;
 
     /// A crash after the parts were journaled, and before their record was.
     #[tokio::test]
@@ -155,8 +155,8 @@ mod tests {
             chunk.set_len(CHUNK_BYTES).expect("fits");
             writer.put(chunk.freeze()).await.expect("written");
         }
-        let claim = writer.finish(Tail::default()).await.expect("written");
-        let journaled = Change::Parts(claim.last().to_vec());
+        let claim = writer.finish(BodyTail::default()).await.expect("written");
+        let journaled = IndexChange::Parts(claim.last().to_vec());
         engine.committer.commit(journaled, None).await.expect("committed");
         let with_parts = parts(engine);
         if after_checkpoint {
@@ -199,6 +199,6 @@ mod tests {
         let mut entries = Vec::new();
         (0..engine.catalog.index.shards())
             .for_each(|shard| engine.catalog.index.copy_shard(shard, &mut entries));
-        entries.iter().filter(|(_, location)| location.role() == Role::Part).count() as u64
+        entries.iter().filter(|(_, location)| location.role() == ExtentRole::Part).count() as u64
     }
 }

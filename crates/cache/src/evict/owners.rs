@@ -7,9 +7,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::durable::change::{Change, Current, Why};
-use crate::evict::Eviction;
-use crate::format::location::{Location, Role};
+use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
+use crate::evict::EvictionContext;
+use crate::format::location::{ExtentRole, Location};
 use crate::format::part::body_of;
 use crate::meta::Version;
 use crate::read::Object;
@@ -17,52 +17,52 @@ use crate::state::claim::TOGETHER;
 use crate::state::description::Description;
 
 /// An entry of the index.
-pub(super) type Extent = (u64, Location);
+pub(super) type IndexEntry = (u64, Location);
 
 /// An object with parts in a segment.
 #[derive(Debug)]
-pub(super) struct Owner {
+pub(super) struct PartOwner {
     pub(super) record: Arc<Description>,
     /// Its parts in that segment.
-    pub(super) parts: Vec<Extent>,
+    pub(super) parts: Vec<IndexEntry>,
 }
 
 /// An object in parts that is about to be evicted.
 #[derive(Debug)]
-pub(super) struct Loser {
+pub(super) struct VictimObject {
     pub(super) record: Arc<Description>,
     /// Its parts in all segments, and its record.
-    pub(super) extents: Vec<Extent>,
+    pub(super) extents: Vec<IndexEntry>,
 }
 
-impl Loser {
+impl VictimObject {
     /// Whether all its parts have marks of use.
     pub(super) fn is_used(&self) -> bool {
-        let mut parts = self.extents.iter().filter(|(_, at)| at.role() == Role::Part);
+        let mut parts = self.extents.iter().filter(|(_, at)| at.role() == ExtentRole::Part);
         parts.all(|(_, at)| at.freq() > 0)
     }
 
     /// The removal of the record, which must precede those of the parts.
-    pub(super) fn removal(&self) -> Change {
-        let current = Current::Is(Some(self.record.location()));
-        let why = Why::Evicted { key: self.record.meta.key.clone() };
-        Change::Remove { hash: self.record.hash, current, why }
+    pub(super) fn removal(&self) -> IndexChange {
+        let current = ExpectedExtent::Is(Some(self.record.location()));
+        let why = RemovalCause::Evicted { key: self.record.meta.key.clone() };
+        IndexChange::Remove { hash: self.record.hash, current, why }
     }
 
     /// The removals of the parts. They are not left to the thread for orphans, because the reclaimer's next choice must
     /// see their space as dead.
-    pub(super) fn removals_of_parts(&self) -> Vec<Change> {
-        let parts = self.extents.iter().filter(|(_, at)| at.role() == Role::Part);
+    pub(super) fn removals_of_parts(&self) -> Vec<IndexChange> {
+        let parts = self.extents.iter().filter(|(_, at)| at.role() == ExtentRole::Part);
         let hashes: Vec<u64> = parts.map(|(hash, _)| *hash).collect();
-        hashes.chunks(TOGETHER).map(|some| Change::DropParts(some.to_vec())).collect()
+        hashes.chunks(TOGETHER).map(|some| IndexChange::DropParts(some.to_vec())).collect()
     }
 }
 
-impl Eviction {
+impl EvictionContext {
     /// The record of a part's object, if the object still has this part.
     pub(super) fn owner_of(&self, part: &Description) -> Option<Object> {
         let hash = owner_hash(part)?;
-        let now = self.catalog.index.find(hash).filter(|now| now.role() == Role::Divided)?;
+        let now = self.catalog.index.find(hash).filter(|now| now.role() == ExtentRole::Divided)?;
         let record = Object::pin_latest(&self.reads, hash, now)?;
         // If the key was stored again since, it has another body.
         let body = record.description().annex.divided.map(|divided| divided.body);
@@ -70,8 +70,12 @@ impl Eviction {
     }
 
     /// Groups parts of the segment `seq` by their objects. Parts without an object are left out.
-    pub(super) fn owners(&self, seq: u64, parts: impl Iterator<Item = Extent>) -> Vec<Owner> {
-        let mut owners: Vec<Owner> = Vec::new();
+    pub(super) fn owners(
+        &self,
+        seq: u64,
+        parts: impl Iterator<Item = IndexEntry>,
+    ) -> Vec<PartOwner> {
+        let mut owners: Vec<PartOwner> = Vec::new();
         let mut by_body = HashMap::new();
         for (hash, location) in parts {
             let version = Version { unit: location.unit(), seq };
@@ -81,7 +85,7 @@ impl Eviction {
             };
             let at = by_body.entry(body_of(&part.meta.key)).or_insert_with(|| {
                 let record = self.owner_of(&part)?.description().clone();
-                owners.push(Owner { record, parts: Vec::new() });
+                owners.push(PartOwner { record, parts: Vec::new() });
                 Some(owners.len() - 1)
             });
             if let Some(at) = *at {
@@ -102,11 +106,11 @@ impl Eviction {
     }
 
     /// Prepares the eviction of an object with all its parts. `None`: it is gone already.
-    pub(super) fn loser(&self, owner: &Owner) -> Option<Loser> {
+    pub(super) fn loser(&self, owner: &PartOwner) -> Option<VictimObject> {
         let record = self.current(&owner.record)?;
-        let mut extents: Vec<Extent> = self.parts_of(&record).collect();
+        let mut extents: Vec<IndexEntry> = self.parts_of(&record).collect();
         extents.push((record.hash, record.location()));
-        Some(Loser { record, extents })
+        Some(VictimObject { record, extents })
     }
 
     /// The record that has the body of `record` now. It is another one after a renewal.
@@ -119,7 +123,7 @@ impl Eviction {
         (renewed.annex.divided == record.annex.divided).then_some(renewed)
     }
 
-    fn parts_of(&self, record: &Description) -> impl Iterator<Item = Extent> {
+    fn parts_of(&self, record: &Description) -> impl Iterator<Item = IndexEntry> {
         let len = record.meta.len;
         let hashes = record.annex.divided.into_iter().flat_map(move |divided| {
             (0..divided.parts(len)).map(move |part| self.catalog.part_hash(divided.body, part))

@@ -8,21 +8,21 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::durable::change::Change;
-use crate::evict::Eviction;
-use crate::evict::allowance::Allowance;
-use crate::evict::evacuate::Evacuation;
-use crate::evict::order::{Choice, Wish};
-use crate::evict::owners::Loser;
-use crate::evict::survey::Survey;
-use crate::evict::turn::Turn;
+use crate::durable::change::IndexChange;
+use crate::evict::EvictionContext;
+use crate::evict::allowance::CopyAllowance;
+use crate::evict::evacuate::Evacuator;
+use crate::evict::order::{ChoiceLimits, ReclaimChoice};
+use crate::evict::owners::VictimObject;
+use crate::evict::survey::SegmentSurvey;
+use crate::evict::turn::SegmentTurn;
 use crate::format::location::Location;
 use crate::format::units::UNIT_BYTES;
 use crate::meta::Version;
 use crate::observe::Removal;
-use crate::segment::reserve::{Work, low_water};
+use crate::segment::reserve::{ReclaimWork, low_water};
 use crate::segment::space::Segment;
-use crate::state::ghosts::Evicted;
+use crate::state::ghosts::EvictedObject;
 
 /// After emptying segments for this long without space for a writer, overdue pins are revoked.
 const IN_VAIN: Duration = Duration::from_secs(1);
@@ -46,9 +46,9 @@ const CHECKED_AT_ONCE: u32 = 4;
 /// While the segments of main are spared, it may grow until probation has this percentage of the used space.
 const LEAST_PROBATION_PERCENT: u64 = 5;
 
-/// The reclaimer's thread: returns after [`Demand::stop`](crate::segment::reserve::Demand::stop).
-pub(crate) fn run(eviction: &Arc<Eviction>) {
-    let evacuation = match Evacuation::new(eviction) {
+/// The reclaimer's thread: returns after [`SpaceDemand::stop`](crate::segment::reserve::SpaceDemand::stop).
+pub(crate) fn run(eviction: &Arc<EvictionContext>) {
+    let evacuation = match Evacuator::new(eviction) {
         Ok(evacuation) => evacuation,
         Err(error) => {
             return tracing::error!(%error, "the reclaimer could not allocate its copy buffer and has stopped, so no space will be freed; restart with more memory");
@@ -58,16 +58,16 @@ pub(crate) fn run(eviction: &Arc<Eviction>) {
         eviction,
         draining: Vec::new(),
         evacuation,
-        survey: Survey::new(&eviction.catalog),
-        allowance: Allowance::new(eviction.disk.layout.capacity()),
+        survey: SegmentSurvey::new(&eviction.catalog),
+        allowance: CopyAllowance::new(eviction.disk.layout.capacity()),
         was_crowded: false,
         in_vain_since: None,
     };
     while let Some(work) = eviction.catalog.segments.demand.wait(!reclaimer.draining.is_empty()) {
         reclaimer.free_drained();
         match work {
-            Work::Reserve(len) => reclaimer.serve(len),
-            Work::FreeAhead => {
+            ReclaimWork::Reserve(len) => reclaimer.serve(len),
+            ReclaimWork::FreeAhead => {
                 reclaimer.in_vain_since = None;
                 reclaimer.fill_up();
             }
@@ -76,12 +76,12 @@ pub(crate) fn run(eviction: &Arc<Eviction>) {
 }
 
 struct Reclaimer<'a> {
-    eviction: &'a Arc<Eviction>,
+    eviction: &'a Arc<EvictionContext>,
     /// Emptied segments that readers still hold.
     draining: Vec<u32>,
-    evacuation: Evacuation<'a>,
-    survey: Survey<'a>,
-    allowance: Allowance,
+    evacuation: Evacuator<'a>,
+    survey: SegmentSurvey<'a>,
+    allowance: CopyAllowance,
     /// Whether it was logged that the index is full.
     was_crowded: bool,
     /// Since when segments have been emptied without any space for the waiting writers, and in how many turns.
@@ -172,7 +172,7 @@ impl<'a> Reclaimer<'a> {
         // Copying objects frees no entry of the index.
         let crowded = catalog.index_is_crowded();
         let free = u64::from(catalog.segments.space.lock().map.free_regions());
-        let mut wish = Wish {
+        let mut wish = ChoiceLimits {
             at_most: count as usize,
             room: if crowded { 0 } else { free * catalog.layout.region_size },
             probation_percent: catalog.ghosts.probation_percent(),
@@ -183,16 +183,17 @@ impl<'a> Reclaimer<'a> {
         while failures < MAX_FAILURES {
             let turns = match self.survey.choose(wish) {
                 None => return false,
-                Some(Choice::Dead(leaders)) => self.evict(&leaders),
-                Some(Choice::Sparse(leader)) => {
-                    let mut turn = Turn::begin(self.eviction, leader);
+                Some(ReclaimChoice::Dead(leaders)) => self.evict(&leaders),
+                Some(ReclaimChoice::Sparse(leader)) => {
+                    let mut turn = SegmentTurn::begin(self.eviction, leader);
                     if let Some(turn) = &mut turn {
                         self.survey.kept.judge(turn);
                     }
-                    turn.map(Turn::compact).into_iter().collect()
+                    turn.map(SegmentTurn::compact).into_iter().collect()
                 }
-                Some(Choice::Oldest(leader)) => {
-                    let mut turn = Turn::begin(self.eviction, leader).map(Turn::gather_marks);
+                Some(ReclaimChoice::Oldest(leader)) => {
+                    let mut turn =
+                        SegmentTurn::begin(self.eviction, leader).map(SegmentTurn::gather_marks);
                     if let Some(turn) =
                         turn.take_if(|turn| spared < MOST_SPARED && turn.is_mostly_used())
                     {
@@ -239,7 +240,7 @@ impl<'a> Reclaimer<'a> {
             let Some(leader) = self.survey.next_maybe_kept() else { return };
             // An unfinished body pins parts that the index does not have yet.
             let is_pinned = self.eviction.catalog.segments.pins.is_pinned(leader);
-            let Some(mut turn) = Turn::begin(self.eviction, leader) else { continue };
+            let Some(mut turn) = SegmentTurn::begin(self.eviction, leader) else { continue };
             let kept = &mut self.survey.kept;
             let content = kept.judge(&mut turn);
             if kept.is_nearly_all(&turn.segment, &content) {
@@ -261,14 +262,18 @@ impl<'a> Reclaimer<'a> {
     }
 
     /// Begins to evict segments that cannot be spared.
-    fn evict(&mut self, leaders: &[u32]) -> Vec<Turn<'a>> {
+    fn evict(&mut self, leaders: &[u32]) -> Vec<SegmentTurn<'a>> {
         let eviction = self.eviction;
-        let turns = leaders.iter().filter_map(|leader| Turn::begin(eviction, *leader));
+        let turns = leaders.iter().filter_map(|leader| SegmentTurn::begin(eviction, *leader));
         turns.filter_map(|turn| self.set_aside_or_select(turn.gather_marks(), false)).collect()
     }
 
     /// Chooses the objects to copy. `None`: the segment stays, because of its kept objects. `for_index`: the index is full.
-    fn set_aside_or_select(&mut self, mut turn: Turn<'a>, for_index: bool) -> Option<Turn<'a>> {
+    fn set_aside_or_select(
+        &mut self,
+        mut turn: SegmentTurn<'a>,
+        for_index: bool,
+    ) -> Option<SegmentTurn<'a>> {
         let kept = &mut self.survey.kept;
         let content = kept.judge(&mut turn);
         if kept.is_nearly_all(&turn.segment, &content) || for_index && turn.is_all_kept() {
@@ -281,21 +286,22 @@ impl<'a> Reclaimer<'a> {
 
     /// Copies the objects worth keeping out of draining segments, evicts the others, and frees the segments with one
     /// flush. `for_index`: the index is full. Returns `false` if all segments stay.
-    fn empty(&mut self, mut turns: Vec<Turn<'_>>, for_index: bool) -> bool {
+    fn empty(&mut self, mut turns: Vec<SegmentTurn<'_>>, for_index: bool) -> bool {
         let eviction = self.eviction;
         turns.retain(|turn| self.evacuate(turn));
         let losers = turns
             .iter()
             .flat_map(|turn| turn.losers().into_iter().map(|evicted| (evicted, &turn.segment)));
-        let losers: Vec<(Loser, &Segment)> = losers.collect();
-        let mut changes: Vec<Change> = losers.iter().map(|(loser, _)| loser.removal()).collect();
+        let losers: Vec<(VictimObject, &Segment)> = losers.collect();
+        let mut changes: Vec<IndexChange> =
+            losers.iter().map(|(loser, _)| loser.removal()).collect();
         changes.extend(losers.iter().flat_map(|(loser, _)| loser.removals_of_parts()));
         let first_free = changes.len();
         for Segment { seq, first, .. } in turns.iter().map(|turn| &turn.segment) {
             if let Some(segment) = eviction.catalog.segments.space.lock().map.segment_mut(*first) {
                 segment.freeing = true;
             }
-            changes.push(Change::Free { seq: *seq, first: *first });
+            changes.push(IndexChange::Free { seq: *seq, first: *first });
         }
         let changes = changes.into_iter().map(|change| (change, None)).collect();
         let applied = eviction.committer.commit_together(changes);
@@ -326,7 +332,7 @@ impl<'a> Reclaimer<'a> {
     }
 
     /// Copies the chosen objects out of a segment. `false`: the segment has to stay.
-    fn evacuate(&mut self, turn: &Turn<'_>) -> bool {
+    fn evacuate(&mut self, turn: &SegmentTurn<'_>) -> bool {
         let segments = &self.eviction.catalog.segments;
         // Copies that take the last free regions and do not empty the segment would leave no room for those of any other.
         let free = u64::from(segments.space.lock().map.free_regions().max(1));
@@ -376,7 +382,7 @@ impl<'a> Reclaimer<'a> {
     fn leave_ghost(&self, hash: u64, bytes: u64, is_used: bool, segment: &Segment) {
         let from_main = segment.kind.is_main();
         let unused_since = (!is_used).then_some(segment.age);
-        self.eviction.catalog.ghosts.add(Evicted { hash, bytes, from_main, unused_since });
+        self.eviction.catalog.ghosts.add(EvictedObject { hash, bytes, from_main, unused_since });
     }
 
     /// Frees the emptied segments that have no readers any more.

@@ -1,18 +1,18 @@
-//! The reclaimer's view of the segments. It follows the changes of the map, and keeps the [`Order`] up to date.
+//! The reclaimer's view of the segments. It follows the changes of the map, and keeps the [`ReclaimOrder`] up to date.
 use std::collections::{BTreeSet, HashMap};
 
 use crate::evict::kept::KeptSegments;
-use crate::evict::order::{Choice, Order, Standing, Wish};
-use crate::evict::owners::Extent;
+use crate::evict::order::{ChoiceLimits, ReclaimChoice, ReclaimOrder, SegmentStanding};
+use crate::evict::owners::IndexEntry;
 use crate::evict::policy::{self, SegmentView};
 use crate::format::units::UNIT_BYTES;
-use crate::segment::space::{Kind, Segment, SpaceMap};
+use crate::segment::space::{Segment, SegmentClass, SpaceMap};
 use crate::state::catalog::Catalog;
 
 /// Chooses the segments to free.
-pub(super) struct Survey<'a> {
+pub(super) struct SegmentSurvey<'a> {
     catalog: &'a Catalog,
-    order: Order,
+    order: ReclaimOrder,
     pub(super) kept: KeptSegments<'a>,
     /// Segments that were open at the last look. They enter the order once they are closed.
     open: BTreeSet<u32>,
@@ -34,19 +34,19 @@ struct History {
     stuck_at: Option<u64>,
 }
 
-impl<'a> Survey<'a> {
+impl<'a> SegmentSurvey<'a> {
     pub(super) fn new(catalog: &'a Catalog) -> Self {
         let kept = KeptSegments::new(catalog);
         let mut maybe_kept = BTreeSet::new();
         if catalog.keep_table().is_some() {
             // The file does not say which segments of main were set aside.
             let map = &catalog.segments.space.lock().map;
-            let main = map.segments().filter(|segment| segment.kind == Kind::LargeMain);
+            let main = map.segments().filter(|segment| segment.kind == SegmentClass::LargeMain);
             maybe_kept.extend(main.map(|segment| segment.first));
         }
         Self {
             catalog,
-            order: Order::default(),
+            order: ReclaimOrder::default(),
             kept,
             open: BTreeSet::new(),
             maybe_kept,
@@ -60,7 +60,7 @@ impl<'a> Survey<'a> {
     }
 
     /// The next step. If there is none, open segments without a writer are closed and it chooses again.
-    pub(super) fn choose(&mut self, wish: Wish) -> Option<Choice> {
+    pub(super) fn choose(&mut self, wish: ChoiceLimits) -> Option<ReclaimChoice> {
         self.choose_closed(wish).or_else(|| {
             self.close_idle();
             self.choose_closed(wish)
@@ -97,7 +97,7 @@ impl<'a> Survey<'a> {
     }
 
     /// Notes the extents of an evicted object.
-    pub(super) fn note_evicted(&mut self, extents: &[Extent]) {
+    pub(super) fn note_evicted(&mut self, extents: &[IndexEntry]) {
         for (_, location) in extents {
             let map = &mut self.catalog.segments.space.lock().map;
             if let Some(segment) = map.segment_of_mut(*location) {
@@ -115,7 +115,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn choose_closed(&mut self, wish: Wish) -> Option<Choice> {
+    fn choose_closed(&mut self, wish: ChoiceLimits) -> Option<ReclaimChoice> {
         self.catch_up();
         self.catalog.ghosts.follow(self.order.queues());
         let segments = &self.catalog.segments;
@@ -162,7 +162,7 @@ impl<'a> Survey<'a> {
         }
     }
 
-    fn standing(&self, map: &SpaceMap, segment: &Segment) -> Standing {
+    fn standing(&self, map: &SpaceMap, segment: &Segment) -> SegmentStanding {
         let region_bytes = self.catalog.layout.region_size;
         let bytes = u64::from(segment.regions) * region_bytes;
         let live_bytes = segment.live_bytes;
@@ -179,7 +179,14 @@ impl<'a> Survey<'a> {
             if is_stuck { 0 } else { kept_gain.unwrap_or(bytes.saturating_sub(no_gain)) };
         let age = segment.age;
         let is_main = segment.kind.is_main();
-        Standing { age, is_main, is_set_aside: kept_gain.is_some(), bytes, live_bytes, gain_bytes }
+        SegmentStanding {
+            age,
+            is_main,
+            is_set_aside: kept_gain.is_some(),
+            bytes,
+            live_bytes,
+            gain_bytes,
+        }
     }
 
     fn history(&mut self, segment: &Segment) -> &mut History {

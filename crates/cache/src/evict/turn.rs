@@ -2,11 +2,11 @@
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
-use crate::evict::Eviction;
-use crate::evict::allowance::Allowance;
+use crate::evict::EvictionContext;
+use crate::evict::allowance::CopyAllowance;
 use crate::evict::headers::HeaderReader;
-use crate::evict::owners::{Extent, Loser, Owner};
-use crate::format::location::{Location, Role};
+use crate::evict::owners::{IndexEntry, PartOwner, VictimObject};
+use crate::format::location::{ExtentRole, Location};
 use crate::format::units::UNIT_BYTES;
 use crate::segment::space::Segment;
 use crate::state::description::Description;
@@ -18,25 +18,25 @@ const SPARE_PERCENT: u64 = 50;
 const SPARE_SMALL_PERCENT: u64 = 40;
 
 /// A draining segment.
-pub(super) struct Turn<'a> {
-    eviction: &'a Eviction,
+pub(super) struct SegmentTurn<'a> {
+    eviction: &'a EvictionContext,
     pub(super) segment: Segment,
     /// The extents in it that the index points to, in the order of the file.
-    pub(super) extents: Vec<Extent>,
+    pub(super) extents: Vec<IndexEntry>,
     /// Those that must be copied before the segment is freed.
-    required: Vec<Extent>,
+    required: Vec<IndexEntry>,
     /// The hashes of those that go to segments of kept objects.
     pub(super) kept: HashSet<u64>,
     /// Their bytes.
     pub(super) kept_bytes: u64,
     /// Those to copy, with the marks of use that the copies get.
-    pub(super) copies: Vec<Extent>,
+    pub(super) copies: Vec<IndexEntry>,
     /// Whether all are copied, to win back the dead space between them.
     pub(super) is_compaction: bool,
     /// The known objects of its parts, by the hashes of their keys.
-    owners: HashMap<u64, Owner>,
+    owners: HashMap<u64, PartOwner>,
     /// Parts whose objects are not known yet.
-    unread: Vec<Extent>,
+    unread: Vec<IndexEntry>,
     /// The count of the cache's inconclusive reads when the turn began.
     inconclusive_reads: u64,
     /// Whether a failed read may have hidden a kept object.
@@ -45,15 +45,15 @@ pub(super) struct Turn<'a> {
 
 /// An object that competes for a copy.
 struct Candidate<'a> {
-    extents: &'a [Extent],
+    extents: &'a [IndexEntry],
     bytes: u64,
     object_bytes: u64,
     uses: u64,
 }
 
-impl<'a> Turn<'a> {
+impl<'a> SegmentTurn<'a> {
     /// Marks a segment as draining. `None`: it has come into use since it was chosen.
-    pub(super) fn begin(eviction: &'a Eviction, leader: u32) -> Option<Self> {
+    pub(super) fn begin(eviction: &'a EvictionContext, leader: u32) -> Option<Self> {
         let catalog = &eviction.catalog;
         let mut space = catalog.segments.space.lock();
         let segment =
@@ -68,12 +68,12 @@ impl<'a> Turn<'a> {
                 && catalog.region_of(*at).is_some_and(|region| regions.contains(&region))
         };
         let find = |hash: u64| Some((hash, catalog.index.find(hash).filter(is_here)?));
-        let mut extents: Vec<Extent> = hashes.into_iter().filter_map(find).collect();
+        let mut extents: Vec<IndexEntry> = hashes.into_iter().filter_map(find).collect();
         extents.sort_unstable_by_key(|(hash, at)| (at.unit(), *hash));
         extents.dedup_by_key(|(hash, _)| *hash);
-        let (required, mut unread): (Vec<Extent>, Vec<Extent>) =
+        let (required, mut unread): (Vec<IndexEntry>, Vec<IndexEntry>) =
             extents.iter().partition(|(hash, at)| catalog.must_stay(*hash, *at));
-        unread.retain(|(_, at)| at.role() == Role::Part);
+        unread.retain(|(_, at)| at.role() == ExtentRole::Part);
         Some(Self {
             eviction,
             segment,
@@ -96,24 +96,24 @@ impl<'a> Turn<'a> {
         self.find_owners(|_| true);
         let align =
             if self.segment.kind.is_small() { UNIT_BYTES } else { self.eviction.disk.align };
-        let footprint = |extents: &[Extent]| Footprint {
+        let footprint = |extents: &[IndexEntry]| Footprint {
             bytes: extents.iter().map(|extent| bytes_of([extent]).next_multiple_of(align)).sum(),
             entries: extents.len() as u64,
         };
         let mut headers = HeaderReader::new(self.eviction, &self.segment);
         let whole = self.extents.iter().filter(|extent| match extent.1.role() {
-            Role::Internal => true,
-            Role::Part => false,
-            Role::Object | Role::Divided => headers
+            ExtentRole::Internal => true,
+            ExtentRole::Part => false,
+            ExtentRole::Object | ExtentRole::Divided => headers
                 .describe(extent.1)
                 .is_some_and(|description| is_kept(&description, footprint(&[**extent]))),
         });
-        let mut kept: Vec<Extent> = whole.copied().collect();
+        let mut kept: Vec<IndexEntry> = whole.copied().collect();
         let owners =
             self.owners.values().filter(|owner| is_kept(&owner.record, footprint(&owner.parts)));
         kept.extend(owners.flat_map(|owner| &owner.parts));
         self.kept = kept.iter().map(|(hash, _)| *hash).collect();
-        self.required.extend(kept.iter().filter(|(_, at)| at.role() != Role::Internal));
+        self.required.extend(kept.iter().filter(|(_, at)| at.role() != ExtentRole::Internal));
         self.kept_bytes = footprint(&kept).bytes;
         self.may_hide_kept = self.kept.len() < self.extents.len()
             && self.eviction.catalog.counters.inconclusive_reads.read() != self.inconclusive_reads;
@@ -148,7 +148,7 @@ impl<'a> Turn<'a> {
 
     /// Whether so much of the segment would be copied that it had better stay.
     pub(super) fn is_mostly_used(&self) -> bool {
-        let is_used = |(_, at): &&Extent| at.freq() > 0 || at.role() == Role::Divided;
+        let is_used = |(_, at): &&IndexEntry| at.freq() > 0 || at.role() == ExtentRole::Divided;
         let required = self.required.iter().filter(|extent| !is_used(extent));
         bytes_of(self.extents.iter().filter(is_used).chain(required)) >= self.copy_limit()
     }
@@ -156,7 +156,7 @@ impl<'a> Turn<'a> {
     /// Makes the segment the youngest of main. Each object pays one mark of use.
     pub(super) fn spare(&self) {
         let catalog = &self.eviction.catalog;
-        for (hash, at) in self.extents.iter().filter(|(_, at)| at.role() != Role::Divided) {
+        for (hash, at) in self.extents.iter().filter(|(_, at)| at.role() != ExtentRole::Divided) {
             catalog.index.cool(*hash, *at);
         }
         let map = &mut catalog.segments.space.lock().map;
@@ -169,12 +169,13 @@ impl<'a> Turn<'a> {
     }
 
     /// Has the used objects copied, as far as the allowance goes. Each pays one mark of use.
-    pub(super) fn select(mut self, allowance: &mut Allowance) -> Self {
+    pub(super) fn select(mut self, allowance: &mut CopyAllowance) -> Self {
         self.find_owners(|_| true);
         if !self.extents.is_empty() {
             allowance.earn(self.bytes());
         }
-        let whole = self.extents.chunks(1).filter(|extent| extent[0].1.role() == Role::Object);
+        let whole =
+            self.extents.chunks(1).filter(|extent| extent[0].1.role() == ExtentRole::Object);
         let whole = whole.map(|extent| Candidate::new(extent, bytes_of(extent)));
         let divided =
             self.owners.values().map(|owner| Candidate::new(&owner.parts, owner.record.meta.len));
@@ -184,13 +185,14 @@ impl<'a> Turn<'a> {
         });
         candidates.sort_by_key(|candidate| (Reverse(candidate.uses), candidate.bytes));
         // A record has a few bytes, and its parts decide whether the object stays.
-        let records = self.extents.iter().filter(|(_, at)| at.role() == Role::Divided);
-        let mut copies: Vec<Extent> = records.chain(&self.required).copied().collect();
+        let records = self.extents.iter().filter(|(_, at)| at.role() == ExtentRole::Divided);
+        let mut copies: Vec<IndexEntry> = records.chain(&self.required).copied().collect();
         let mut room = self.copy_limit();
         for Candidate { extents, bytes, object_bytes, uses } in candidates {
             if bytes <= room && allowance.spend(bytes, object_bytes, uses) {
                 room -= bytes;
-                let paid = |(hash, at): &Extent| (*hash, at.with_freq(at.freq().saturating_sub(1)));
+                let paid =
+                    |(hash, at): &IndexEntry| (*hash, at.with_freq(at.freq().saturating_sub(1)));
                 copies.extend(extents.iter().map(paid));
             }
         }
@@ -198,7 +200,7 @@ impl<'a> Turn<'a> {
     }
 
     /// Kept objects come first, so that the others do not take their room.
-    fn with_copies(self, mut copies: Vec<Extent>) -> Self {
+    fn with_copies(self, mut copies: Vec<IndexEntry>) -> Self {
         copies.sort_unstable_by_key(|(hash, at)| (!self.kept.contains(hash), at.unit()));
         copies.dedup_by_key(|(hash, _)| *hash);
         Self { copies, ..self }
@@ -210,8 +212,8 @@ impl<'a> Turn<'a> {
     }
 
     /// The objects of which a part was not copied.
-    pub(super) fn losers(&self) -> Vec<Loser> {
-        let is_left = |owner: &&Owner| owner.parts.iter().any(|part| self.is_left(part));
+    pub(super) fn losers(&self) -> Vec<VictimObject> {
+        let is_left = |owner: &&PartOwner| owner.parts.iter().any(|part| self.is_left(part));
         self.owners
             .values()
             .filter(is_left)
@@ -221,13 +223,13 @@ impl<'a> Turn<'a> {
 
     fn find_owners(&mut self, is_wanted: impl Fn(Location) -> bool) {
         let wanted = self.unread.extract_if(.., |(_, at)| is_wanted(*at));
-        for Owner { record, parts } in self.eviction.owners(self.segment.seq, wanted) {
+        for PartOwner { record, parts } in self.eviction.owners(self.segment.seq, wanted) {
             let known = self.owners.entry(record.hash);
-            known.or_insert(Owner { record, parts: Vec::new() }).parts.extend(parts);
+            known.or_insert(PartOwner { record, parts: Vec::new() }).parts.extend(parts);
         }
     }
 
-    fn is_left(&self, (hash, at): &Extent) -> bool {
+    fn is_left(&self, (hash, at): &IndexEntry) -> bool {
         self.eviction.catalog.index.find(*hash).is_some_and(|now| now.same_place(*at))
     }
 
@@ -244,12 +246,12 @@ impl<'a> Turn<'a> {
 }
 
 impl<'a> Candidate<'a> {
-    fn new(extents: &'a [Extent], object_bytes: u64) -> Self {
+    fn new(extents: &'a [IndexEntry], object_bytes: u64) -> Self {
         let uses = extents.iter().map(|(_, at)| at.freq()).min().unwrap_or(0);
         Self { extents, bytes: bytes_of(extents), object_bytes, uses }
     }
 }
 
-fn bytes_of<'a>(extents: impl IntoIterator<Item = &'a Extent>) -> u64 {
+fn bytes_of<'a>(extents: impl IntoIterator<Item = &'a IndexEntry>) -> u64 {
     extents.into_iter().map(|(_, at)| at.size_units() * UNIT_BYTES).sum()
 }

@@ -4,21 +4,21 @@
 //! index, the reclaimer copies them out of a segment like any extent that must stay.
 use std::collections::{HashMap, HashSet};
 
-use crate::durable::change::Change;
-use crate::evict::Eviction;
+use crate::durable::change::IndexChange;
+use crate::evict::EvictionContext;
 use crate::format::units::UNIT_BYTES;
-use crate::state::claim::{Claim, NewPart, Run, TOGETHER};
+use crate::state::claim::{BodyClaim, NewPart, PinnedRun, TOGETHER};
 
-impl Eviction {
+impl EvictionContext {
     /// Releases pins until they hold at most an eighth of the space that the pinned parts leave. `is_pressed`: no
     /// segment could be freed, so all pins are released that are worth it.
     pub(crate) fn unpin_unfinished(&self, is_pressed: bool) {
         let shared = self.catalog.claims.all();
         // A claim that its writer has locked is left for the next time.
         let mut locked: Vec<_> = shared.iter().filter_map(|claim| claim.try_lock().ok()).collect();
-        let mut claims: Vec<&mut Claim> =
+        let mut claims: Vec<&mut BodyClaim> =
             locked.iter_mut().filter_map(|claim| claim.as_mut()).collect();
-        let runs: Vec<&Run> = claims.iter().flat_map(|claim| claim.pinned()).collect();
+        let runs: Vec<&PinnedRun> = claims.iter().flat_map(|claim| claim.pinned()).collect();
         let leaders = self.wasteful(&runs, is_pressed);
         let mut parts: Vec<NewPart> = Vec::new();
         for claim in &mut claims {
@@ -30,7 +30,7 @@ impl Eviction {
             }
         }
         let commit = |some: &[NewPart]| {
-            self.committer.commit_blocking(Change::Parts(some.to_vec()), None).is_ok()
+            self.committer.commit_blocking(IndexChange::Parts(some.to_vec()), None).is_ok()
         };
         if parts.chunks(TOGETHER).all(commit) {
             for claim in claims {
@@ -40,7 +40,7 @@ impl Eviction {
     }
 
     /// The segments to release, of those with the smallest share of pinned parts.
-    fn wasteful(&self, runs: &[&Run], is_pressed: bool) -> HashSet<u32> {
+    fn wasteful(&self, runs: &[&PinnedRun], is_pressed: bool) -> HashSet<u32> {
         // The bytes of the parts in each segment, and whether one of them is still being written.
         let mut pinned: HashMap<u32, (u64, bool)> = HashMap::new();
         for run in runs {

@@ -7,15 +7,15 @@
 //! matches the pages.
 use crate::format::layout::{ENTRIES_PER_PAGE, SEGMENTS_PER_PAGE};
 use crate::format::location::Location;
-use crate::format::rule::Rule;
-use crate::format::{BLOCK_BYTES, FormatError, Writer, seal, unseal};
+use crate::format::rule::PurgeRule;
+use crate::format::{BLOCK_BYTES, FieldWriter, FormatError, seal, unseal};
 
 const HEAD_MAGIC: [u8; 8] = *b"SwChkHed";
 const PAGE_MAGIC: [u8; 8] = *b"SwChkPag";
 
 /// The header of a checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct CheckpointHeader {
     pub(crate) epoch: u64,
     /// The number of the checkpoint. Newer ones have higher numbers.
     pub(crate) number: u64,
@@ -36,10 +36,10 @@ pub(crate) struct Head {
     pub(crate) searching: bool,
 }
 
-impl Head {
+impl CheckpointHeader {
     pub(crate) fn encode(&self) -> [u8; BLOCK_BYTES] {
         let mut block = [0; BLOCK_BYTES];
-        let mut w = Writer::new(&mut block);
+        let mut w = FieldWriter::new(&mut block);
         w.put(&HEAD_MAGIC);
         for field in [
             self.epoch,
@@ -125,7 +125,7 @@ pub(crate) fn encode_segments(
 const RULES_PER_PAGE_BYTES: usize = BLOCK_BYTES - 8 - 8 - 8 - 4 - 4;
 
 /// Splits rules into runs that fit into a page each.
-pub(crate) fn rule_runs(rules: &[Rule]) -> Vec<&[Rule]> {
+pub(crate) fn rule_runs(rules: &[PurgeRule]) -> Vec<&[PurgeRule]> {
     let mut runs = Vec::new();
     let mut rest = rules;
     while !rest.is_empty() {
@@ -142,7 +142,7 @@ pub(crate) fn rule_runs(rules: &[Rule]) -> Vec<&[Rule]> {
 }
 
 /// Encodes page `page` of checkpoint `number` from a run of rules.
-pub(crate) fn encode_rules(number: u64, page: u64, rules: &[Rule]) -> [u8; BLOCK_BYTES] {
+pub(crate) fn encode_rules(number: u64, page: u64, rules: &[PurgeRule]) -> [u8; BLOCK_BYTES] {
     encode_page(number, page, rules, |w, rule| rule.encode(w))
 }
 
@@ -151,8 +151,8 @@ pub(crate) fn decode_rules(
     block: &[u8; BLOCK_BYTES],
     number: u64,
     page: u64,
-) -> Result<Vec<Rule>, FormatError> {
-    decode_page(block, number, page, Rule::decode)
+) -> Result<Vec<PurgeRule>, FormatError> {
+    decode_page(block, number, page, PurgeRule::decode)
 }
 
 /// Encodes page `page` of checkpoint `number` from at most [`ENTRIES_PER_PAGE`] entries.
@@ -171,10 +171,10 @@ fn encode_page<T>(
     number: u64,
     page: u64,
     items: &[T],
-    put: impl Fn(&mut Writer<'_>, &T),
+    put: impl Fn(&mut FieldWriter<'_>, &T),
 ) -> [u8; BLOCK_BYTES] {
     let mut block = [0; BLOCK_BYTES];
-    let mut w = Writer::new(&mut block[..BLOCK_BYTES - 4]);
+    let mut w = FieldWriter::new(&mut block[..BLOCK_BYTES - 4]);
     w.put(&PAGE_MAGIC);
     w.u64(number);
     w.u64(page);
@@ -222,7 +222,7 @@ fn decode_page<T>(
     block: &[u8; BLOCK_BYTES],
     number: u64,
     page: u64,
-    take: impl Fn(&mut crate::format::Reader<'_>) -> Result<T, FormatError>,
+    take: impl Fn(&mut crate::format::FieldReader<'_>) -> Result<T, FormatError>,
 ) -> Result<Vec<T>, FormatError> {
     let mut r = unseal(block, PAGE_MAGIC, "a checkpoint's page")?;
     for (what, wanted) in [("checkpoint number", number), ("page number", page)] {
@@ -260,8 +260,8 @@ mod tests {
             let segment = SegmentEntry { first, regions, seq, age, cursor, kind, open };
             let all = vec![segment; usize::try_from(SEGMENTS_PER_PAGE).expect("small")];
             prop_assert_eq!(decode_segments(&encode_segments(1, 2, &all), 1, 2).expect("sound"), all);
-            let head = Head { epoch: seq, number: age, journal_start: cursor, next_seq: seq ^ age, segments: first, entries: age, generation: seq, rule_pages: regions, stored: cursor, searching: open };
-            prop_assert_eq!(Head::decode(&head.encode()), Ok(head));
+            let head = CheckpointHeader { epoch: seq, number: age, journal_start: cursor, next_seq: seq ^ age, segments: first, entries: age, generation: seq, rule_pages: regions, stored: cursor, searching: open };
+            prop_assert_eq!(CheckpointHeader::decode(&head.encode()), Ok(head));
         }
 
         #[test]
@@ -270,7 +270,7 @@ mod tests {
             let mut bytes = 0;
             for (generation, len) in lens.into_iter().enumerate() {
                 let text: String = ('a'..='z').cycle().skip(generation).take(len).collect();
-                let rule = Rule { generation: generation as u64, scope: RuleScope::Prefix(text.into()) };
+                let rule = PurgeRule { generation: generation as u64, scope: RuleScope::Prefix(text.into()) };
                 bytes += rule.encoded_len();
                 if bytes > blocks * 2000 {
                     break;
@@ -295,7 +295,7 @@ mod tests {
             drop(decode_segments(&page, 0, 0));
             drop(decode_entries(&page, 0, 0));
             drop(decode_rules(&page, 0, 0));
-            drop(Head::decode(&checks::sealed(HEAD_MAGIC, &content)));
+            drop(CheckpointHeader::decode(&checks::sealed(HEAD_MAGIC, &content)));
         }
     }
 
@@ -307,7 +307,7 @@ mod tests {
         checks::every_flipped_bit_is_noticed(&segments, |b| decode_segments(b, 7, 0).is_ok());
         let entries = encode_entries(7, 1, &[(1, Location::new(9, 3, 2)); 240]);
         checks::every_flipped_bit_is_noticed(&entries, |b| decode_entries(b, 7, 1).is_ok());
-        let head = Head {
+        let head = CheckpointHeader {
             epoch: 1,
             number: 7,
             journal_start: 2,
@@ -319,7 +319,9 @@ mod tests {
             stored: 5,
             searching: true,
         };
-        checks::every_flipped_bit_is_noticed(&head.encode(), |b| Head::decode(b).is_ok());
+        checks::every_flipped_bit_is_noticed(&head.encode(), |b| {
+            CheckpointHeader::decode(b).is_ok()
+        });
     }
 
     #[test]

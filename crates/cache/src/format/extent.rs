@@ -8,16 +8,16 @@
 //! key. So a client that stores bytes which look like a header cannot forge one without the cache's secret.
 //!
 //! A power failure may leave a new header in front of the body and checksums of the extent that was there before. The
-//! [`Stamp`] tells them apart.
+//! [`ChecksumStamp`] tells them apart.
 //!
-//! The body of a large object may lie in parts, which are large extents of their own ([`Divided`]). The object's own extent
+//! The body of a large object may lie in parts, which are large extents of their own ([`DividedBody`]). The object's own extent
 //! then has no body.
 use bytes::Bytes;
 
 use crate::format::location::MAX_FILE_BYTES;
-use crate::format::part::Divided;
+use crate::format::part::DividedBody;
 use crate::format::units::{CHUNK_BYTES, large_extent_len, trailer_len};
-use crate::format::{FormatError, Reader, Writer, crc32c};
+use crate::format::{FieldReader, FieldWriter, FormatError, crc32c};
 use crate::meta::ObjectMeta;
 
 /// Longest content type in bytes.
@@ -60,33 +60,33 @@ pub(crate) struct ExtentHeader<'a> {
     meta: &'a ObjectMeta,
     hash: u64,
     generation: u64,
-    annex: &'a Annex,
+    annex: &'a HeaderAnnex,
 }
 
 /// The fields of a header besides the description that clients of the cache see.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Annex {
+pub(crate) struct HeaderAnnex {
     /// The caller's own bytes. For a part: the hash of the object's key.
     pub(crate) attributes: Bytes,
     /// The parts of the body, if it does not lie behind the header.
-    pub(crate) divided: Option<Divided>,
+    pub(crate) divided: Option<DividedBody>,
     /// Whether the object stays after its lifetime until its space is needed.
     pub(crate) outlives: bool,
 }
 
 /// Binds the checksums of a body to its header. It leaves out the segment's number, which changes in a copy.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Stamp {
+pub(crate) struct ChecksumStamp {
     /// The keyed hash of the key.
     pub(crate) hash: u64,
     pub(crate) stored_ms: u64,
 }
 
-impl Stamp {
+impl ChecksumStamp {
     /// The bytes that follow these checksums.
     pub(crate) fn after(self, checksums: &[u8]) -> [u8; STAMP_BYTES] {
         let mut fields = [0; 20];
-        let mut w = Writer::new(&mut fields);
+        let mut w = FieldWriter::new(&mut fields);
         w.u64(self.hash);
         w.u64(self.stored_ms);
         w.u32(crc32c(checksums));
@@ -96,7 +96,7 @@ impl Stamp {
 
 /// The offsets in an extent, from its start.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Shape {
+pub(crate) struct ExtentShape {
     pub(crate) header_len: usize,
     pub(crate) body_offset: u32,
     pub(crate) trailer_offset: u64,
@@ -105,7 +105,12 @@ pub(crate) struct Shape {
 
 impl<'a> ExtentHeader<'a> {
     /// `generation`: the generation of purges ([`crate::purge`]) to which the object belongs.
-    pub(crate) fn new(meta: &'a ObjectMeta, hash: u64, generation: u64, annex: &'a Annex) -> Self {
+    pub(crate) fn new(
+        meta: &'a ObjectMeta,
+        hash: u64,
+        generation: u64,
+        annex: &'a HeaderAnnex,
+    ) -> Self {
         Self { meta, hash, generation, annex }
     }
 
@@ -121,8 +126,8 @@ impl<'a> ExtentHeader<'a> {
             + 4
     }
 
-    pub(crate) fn stamp(&self) -> Stamp {
-        Stamp { hash: self.hash, stored_ms: self.meta.stored_ms }
+    pub(crate) fn stamp(&self) -> ChecksumStamp {
+        ChecksumStamp { hash: self.hash, stored_ms: self.meta.stored_ms }
     }
 
     fn flags(&self) -> u16 {
@@ -135,13 +140,13 @@ impl<'a> ExtentHeader<'a> {
     }
 
     /// The shape of a small extent.
-    pub(crate) fn needle_shape(&self) -> Shape {
+    pub(crate) fn needle_shape(&self) -> ExtentShape {
         let header_len = self.header_len();
         let body_offset = header_len.next_multiple_of(8);
         let inline = if self.annex.divided.is_some() { 0 } else { self.meta.len };
         let trailer_offset = body_offset as u64 + inline;
         let extent_len = (trailer_offset + trailer_len(inline, true)).next_multiple_of(UNIT);
-        Shape {
+        ExtentShape {
             header_len,
             body_offset: u32::try_from(body_offset).unwrap_or(u32::MAX),
             trailer_offset,
@@ -150,10 +155,10 @@ impl<'a> ExtentHeader<'a> {
     }
 
     /// The shape of a large extent.
-    pub(crate) fn large_shape(&self) -> Shape {
+    pub(crate) fn large_shape(&self) -> ExtentShape {
         let trailer_offset = LARGE_HEADER_BYTES + self.meta.len;
         let extent_len = large_extent_len(self.meta.len);
-        Shape {
+        ExtentShape {
             header_len: self.header_len(),
             body_offset: LARGE_HEADER,
             trailer_offset,
@@ -166,7 +171,7 @@ impl<'a> ExtentHeader<'a> {
         &self,
         bytes: &mut [u8],
         seq: u64,
-        shape: &Shape,
+        shape: &ExtentShape,
     ) -> Result<(), FormatError> {
         let meta = self.meta;
         let found = bytes.len();
@@ -175,7 +180,7 @@ impl<'a> ExtentHeader<'a> {
             needed: shape.header_len,
             found,
         })?;
-        let mut w = Writer::new(bytes);
+        let mut w = FieldWriter::new(bytes);
         w.put(&MAGIC);
         w.u16(u16::try_from(shape.header_len).unwrap_or(u16::MAX));
         w.u16(self.flags());
@@ -217,7 +222,7 @@ impl<'a> ExtentHeader<'a> {
     /// Parses a header. Never panics, whatever the bytes are.
     pub(crate) fn parse(bytes: &[u8]) -> Result<ExtentView<'_>, FormatError> {
         let (header, header_len) = checked_header(bytes)?;
-        let mut r = Reader::new(&header[8..header_len - 4], WHAT);
+        let mut r = FieldReader::new(&header[8..header_len - 4], WHAT);
         let flags = u16::from_le_bytes([header[6], header[7]]);
         let view = ExtentView {
             header_len,
@@ -295,11 +300,11 @@ pub(crate) struct ExtentView<'a> {
     body_offset: u32,
     digest: [u8; 32],
     lens: (u16, u16, u16),
-    texts: Reader<'a>,
+    texts: FieldReader<'a>,
     key: &'a str,
     content_type: &'a str,
     attributes: &'a [u8],
-    divided: Option<Divided>,
+    divided: Option<DividedBody>,
     outlives: bool,
     pub(crate) is_stamped: bool,
 }
@@ -321,7 +326,7 @@ impl<'a> ExtentView<'a> {
             text(tags.take(len)?, "tag")?;
         }
         if flags & FLAG_DIVIDED != 0 {
-            let divided = Divided { body: tags.u64()?, part_bytes: tags.u32()? };
+            let divided = DividedBody { body: tags.u64()?, part_bytes: tags.u32()? };
             let value = u64::from(divided.part_bytes);
             if value == 0 || !value.is_multiple_of(CHUNK_BYTES as u64) {
                 let reason = "is not made of whole chunks";
@@ -407,16 +412,16 @@ impl<'a> ExtentView<'a> {
     pub(crate) fn inline_len(&self) -> u64 {
         if self.divided.is_some() { 0 } else { self.body_len }
     }
-    pub(crate) fn divided(&self) -> Option<Divided> {
+    pub(crate) fn divided(&self) -> Option<DividedBody> {
         self.divided
     }
     pub(crate) fn attributes(&self) -> &'a [u8] {
         self.attributes
     }
     /// The fields of the header besides the description.
-    pub(crate) fn annex(&self) -> Annex {
+    pub(crate) fn annex(&self) -> HeaderAnnex {
         let attributes = Bytes::copy_from_slice(self.attributes);
-        Annex { attributes, divided: self.divided, outlives: self.outlives }
+        HeaderAnnex { attributes, divided: self.divided, outlives: self.outlives }
     }
     pub(crate) fn body_offset(&self) -> u32 {
         self.body_offset
@@ -443,7 +448,7 @@ pub(crate) fn rewrite_seq(bytes: &mut [u8], seq: u64) -> Result<(), FormatError>
 }
 
 /// Writes a small body and its checksum into the space of its extent.
-pub(crate) fn put_body(room: &mut [u8], shape: &Shape, body: &[u8], stamp: Stamp) {
+pub(crate) fn put_body(room: &mut [u8], shape: &ExtentShape, body: &[u8], stamp: ChecksumStamp) {
     let start = shape.body_offset as usize;
     room[start..start + body.len()].copy_from_slice(body);
     if !body.is_empty() {
@@ -453,7 +458,7 @@ pub(crate) fn put_body(room: &mut [u8], shape: &Shape, body: &[u8], stamp: Stamp
 }
 
 /// The checksums and the stamp as they lie behind a large body.
-pub(crate) fn trailer(checksums: &[u32], stamp: Stamp) -> Vec<u8> {
+pub(crate) fn trailer(checksums: &[u32], stamp: ChecksumStamp) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(4 * checksums.len() + STAMP_BYTES);
     bytes.extend(checksums.iter().flat_map(|sum| sum.to_le_bytes()));
     if !bytes.is_empty() {

@@ -1,7 +1,7 @@
 //! The journal: ordered changes to the index, in blocks of a ring of which there are two copies.
 use crate::format::location::Location;
-use crate::format::rule::Rule;
-use crate::format::{BLOCK_BYTES as BLOCK, FormatError, Reader, Writer, seal, unseal};
+use crate::format::rule::PurgeRule;
+use crate::format::{BLOCK_BYTES as BLOCK, FieldReader, FieldWriter, FormatError, seal, unseal};
 
 /// Bytes of a journal block.
 pub(crate) const BLOCK_BYTES: usize = BLOCK;
@@ -13,7 +13,7 @@ const HEAD_BYTES: usize = 8 + 8 + 8 + 8 + 2;
 
 /// A change.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Record {
+pub(crate) enum JournalRecord {
     /// A key leads to a new extent.
     Insert { hash: u64, location: Location, extent_units: u64 },
     /// A key leads to a copy of its extent, unless it leads elsewhere by now.
@@ -25,7 +25,7 @@ pub(crate) enum Record {
     /// A segment is freed. Entries that point into it are void.
     SegmentFree { seq: u64, first_region: u32 },
     /// Older objects of a scope are purged.
-    Purge(Rule),
+    Purge(PurgeRule),
 }
 
 /// A block being filled.
@@ -44,43 +44,43 @@ impl BlockBuilder {
     }
 
     /// Adds a record; `false`: it does not fit.
-    pub(crate) fn push(&mut self, record: &Record) -> bool {
-        if let Record::Purge(rule) = record {
+    pub(crate) fn push(&mut self, record: &JournalRecord) -> bool {
+        if let JournalRecord::Purge(rule) = record {
             return self.push_rule(rule);
         }
         let mut bytes = [0; 40];
-        let mut w = Writer::new(&mut bytes);
+        let mut w = FieldWriter::new(&mut bytes);
         match *record {
-            Record::Insert { hash, location, extent_units } => {
+            JournalRecord::Insert { hash, location, extent_units } => {
                 w.u8(1);
                 w.u64(hash);
                 w.u64(location.get());
                 w.u64(extent_units);
             }
-            Record::Move { hash, from, to, extent_units } => {
+            JournalRecord::Move { hash, from, to, extent_units } => {
                 w.u8(2);
                 w.u64(hash);
                 w.u64(from.get());
                 w.u64(to.get());
                 w.u64(extent_units);
             }
-            Record::Remove { hash } => {
+            JournalRecord::Remove { hash } => {
                 w.u8(3);
                 w.u64(hash);
             }
-            Record::SegmentOpen { seq, first_region, regions, class } => {
+            JournalRecord::SegmentOpen { seq, first_region, regions, class } => {
                 w.u8(4);
                 w.u64(seq);
                 w.u32(first_region);
                 w.u32(regions);
                 w.u8(class);
             }
-            Record::SegmentFree { seq, first_region } => {
+            JournalRecord::SegmentFree { seq, first_region } => {
                 w.u8(5);
                 w.u64(seq);
                 w.u32(first_region);
             }
-            Record::Purge(_) => {}
+            JournalRecord::Purge(_) => {}
         }
         let len = w.at();
         let end = self.at + len;
@@ -93,12 +93,12 @@ impl BlockBuilder {
         true
     }
 
-    fn push_rule(&mut self, rule: &Rule) -> bool {
+    fn push_rule(&mut self, rule: &PurgeRule) -> bool {
         let end = self.at + 1 + rule.encoded_len();
         if end > BLOCK - 4 {
             return false;
         }
-        let mut w = Writer::new(&mut self.block[self.at..end]);
+        let mut w = FieldWriter::new(&mut self.block[self.at..end]);
         w.u8(6);
         rule.encode(&mut w);
         self.at = end;
@@ -108,7 +108,7 @@ impl BlockBuilder {
 
     /// Writes the finished block.
     pub(crate) fn finish(mut self, out: &mut [u8; BLOCK]) {
-        let mut w = Writer::new(&mut self.block[..]);
+        let mut w = FieldWriter::new(&mut self.block[..]);
         w.put(&MAGIC);
         for field in self.head {
             w.u64(field);
@@ -126,7 +126,7 @@ pub(crate) struct BlockView<'a> {
     pub(crate) seq: u64,
     pub(crate) synced: u64,
     count: u16,
-    records: Reader<'a>,
+    records: FieldReader<'a>,
 }
 
 impl<'a> BlockView<'a> {
@@ -136,7 +136,9 @@ impl<'a> BlockView<'a> {
     }
 
     /// The records in order; an error ends them.
-    pub(crate) fn records(&self) -> impl Iterator<Item = Result<Record, FormatError>> + use<'a> {
+    pub(crate) fn records(
+        &self,
+    ) -> impl Iterator<Item = Result<JournalRecord, FormatError>> + use<'a> {
         let mut reader = self.records.clone();
         let mut failed = false;
         (0..self.count).map_while(move |_| {
@@ -150,7 +152,7 @@ impl<'a> BlockView<'a> {
     }
 }
 
-fn record(r: &mut Reader<'_>) -> Result<Record, FormatError> {
+fn record(r: &mut FieldReader<'_>) -> Result<JournalRecord, FormatError> {
     let place = |raw: u64| {
         Location::from_raw(raw).ok_or(FormatError::Field {
             what: "location",
@@ -160,22 +162,26 @@ fn record(r: &mut Reader<'_>) -> Result<Record, FormatError> {
     };
     let kind = r.u8()?;
     Ok(match kind {
-        1 => Record::Insert { hash: r.u64()?, location: place(r.u64()?)?, extent_units: r.u64()? },
-        2 => Record::Move {
+        1 => JournalRecord::Insert {
+            hash: r.u64()?,
+            location: place(r.u64()?)?,
+            extent_units: r.u64()?,
+        },
+        2 => JournalRecord::Move {
             hash: r.u64()?,
             from: place(r.u64()?)?,
             to: place(r.u64()?)?,
             extent_units: r.u64()?,
         },
-        3 => Record::Remove { hash: r.u64()? },
-        4 => Record::SegmentOpen {
+        3 => JournalRecord::Remove { hash: r.u64()? },
+        4 => JournalRecord::SegmentOpen {
             seq: r.u64()?,
             first_region: r.u32()?,
             regions: r.u32()?,
             class: r.u8()?,
         },
-        5 => Record::SegmentFree { seq: r.u64()?, first_region: r.u32()? },
-        6 => Record::Purge(Rule::decode(r)?),
+        5 => JournalRecord::SegmentFree { seq: r.u64()?, first_region: r.u32()? },
+        6 => JournalRecord::Purge(PurgeRule::decode(r)?),
         other => {
             return Err(FormatError::Field {
                 what: "record kind",
@@ -193,29 +199,38 @@ mod tests {
     use crate::format::rule::RuleScope;
     use proptest::prelude::*;
 
-    fn any_record() -> impl Strategy<Value = Record> {
+    fn any_record() -> impl Strategy<Value = JournalRecord> {
         let place = (1..1u64 << 38, any::<u64>(), 0..1u64 << 30)
             .prop_map(|(unit, seq, units)| Location::new(unit, seq, units));
         prop_oneof![
             (any::<u64>(), place.clone(), any::<u64>()).prop_map(
-                |(hash, location, extent_units)| Record::Insert { hash, location, extent_units }
+                |(hash, location, extent_units)| JournalRecord::Insert {
+                    hash,
+                    location,
+                    extent_units
+                }
             ),
             (any::<u64>(), place.clone(), place, any::<u64>()).prop_map(
-                |(hash, from, to, extent_units)| Record::Move { hash, from, to, extent_units }
+                |(hash, from, to, extent_units)| JournalRecord::Move {
+                    hash,
+                    from,
+                    to,
+                    extent_units
+                }
             ),
-            any::<u64>().prop_map(|hash| Record::Remove { hash }),
+            any::<u64>().prop_map(|hash| JournalRecord::Remove { hash }),
             any::<(u64, u32, u32, u8)>().prop_map(|(seq, first_region, regions, class)| {
-                Record::SegmentOpen { seq, first_region, regions, class }
+                JournalRecord::SegmentOpen { seq, first_region, regions, class }
             }),
             any::<(u64, u32)>()
-                .prop_map(|(seq, first_region)| Record::SegmentFree { seq, first_region }),
+                .prop_map(|(seq, first_region)| JournalRecord::SegmentFree { seq, first_region }),
             any::<(u64, bool, String)>().prop_map(|(generation, prefix, text)| {
                 let scope = if prefix {
                     RuleScope::Prefix(text.into())
                 } else {
                     RuleScope::Tag(text.into())
                 };
-                Record::Purge(Rule { generation, scope })
+                JournalRecord::Purge(PurgeRule { generation, scope })
             }),
         ]
     }
@@ -230,7 +245,7 @@ mod tests {
             builder.finish(&mut block);
             let view = BlockView::parse(&block).expect("sound");
             prop_assert_eq!((view.epoch, view.seq, view.synced), (epoch, seq, synced));
-            let back: Result<Vec<Record>, _> = view.records().collect();
+            let back: Result<Vec<JournalRecord>, _> = view.records().collect();
             prop_assert_eq!(back.expect("sound"), &records[..fitted]);
         }
 
@@ -253,12 +268,12 @@ mod tests {
         let mut builder = BlockBuilder::new(1, 2, 3);
         let location = Location::new(9, 8, 7);
         let records = [
-            Record::Insert { hash: 1, location, extent_units: 7 },
-            Record::Move { hash: 1, from: location, to: location, extent_units: 7 },
-            Record::Remove { hash: 1 },
-            Record::SegmentOpen { seq: 4, first_region: 5, regions: 6, class: 1 },
-            Record::SegmentFree { seq: 4, first_region: 5 },
-            Record::Purge(Rule { generation: 3, scope: RuleScope::Tag("red".into()) }),
+            JournalRecord::Insert { hash: 1, location, extent_units: 7 },
+            JournalRecord::Move { hash: 1, from: location, to: location, extent_units: 7 },
+            JournalRecord::Remove { hash: 1 },
+            JournalRecord::SegmentOpen { seq: 4, first_region: 5, regions: 6, class: 1 },
+            JournalRecord::SegmentFree { seq: 4, first_region: 5 },
+            JournalRecord::Purge(PurgeRule { generation: 3, scope: RuleScope::Tag("red".into()) }),
         ];
         assert!(records.iter().all(|record| builder.push(record)));
         let mut block = [0; BLOCK];

@@ -1,8 +1,8 @@
 //! The record of a keep, and the blobs in which it lies.
 use bytes::Bytes;
 
-use crate::format::layout::Layout;
-use crate::format::{FormatError, Reader};
+use crate::format::layout::FileLayout;
+use crate::format::{FieldReader, FormatError};
 
 const MAGIC: [u8; 8] = *b"SwKeeper";
 const WHAT: &str = "the record of a keep";
@@ -77,7 +77,7 @@ impl Keep {
 
     /// The keep and the sequence number of a whole record.
     pub(crate) fn decode(record: &[u8]) -> Result<(Self, u64), FormatError> {
-        let mut r = Reader::new(record, WHAT);
+        let mut r = FieldReader::new(record, WHAT);
         r.take(START_BYTES)?;
         let sequence = r.u64()?;
         let until_ms = r.u64()?;
@@ -93,7 +93,7 @@ impl Keep {
 
 /// The length of the record that begins with these bytes.
 pub(crate) fn record_len(start: &[u8]) -> Result<usize, FormatError> {
-    let mut r = Reader::new(start, WHAT);
+    let mut r = FieldReader::new(start, WHAT);
     if r.array()? != MAGIC {
         return Err(FormatError::Magic { what: WHAT });
     }
@@ -103,7 +103,7 @@ pub(crate) fn record_len(start: &[u8]) -> Result<usize, FormatError> {
 }
 
 /// The number of slots for records. A start looks for each, so a small file has few. One is left free for a replacement.
-pub(crate) fn slots(layout: &Layout) -> u32 {
+pub(crate) fn slots(layout: &FileLayout) -> u32 {
     u32::try_from((layout.capacity() / (16 << 10)).min(MAX_KEEPS) + 1).unwrap_or(u32::MAX)
 }
 
@@ -112,12 +112,12 @@ pub(crate) fn blob_number(slot: u32, piece: u64) -> u64 {
     1 << 62 | u64::from(slot) << 24 | piece
 }
 
-fn counted<'a>(r: &mut Reader<'a>) -> Result<&'a [u8], FormatError> {
+fn counted<'a>(r: &mut FieldReader<'a>) -> Result<&'a [u8], FormatError> {
     let len = r.u32()?;
     r.take(len as usize)
 }
 
-fn text(r: &mut Reader<'_>) -> Result<String, FormatError> {
+fn text(r: &mut FieldReader<'_>) -> Result<String, FormatError> {
     let bytes = counted(r)?;
     let value = bytes.len() as u64;
     let invalid = FormatError::Field { what: "text of a keep", value, reason: "not UTF-8" };

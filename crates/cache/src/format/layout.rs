@@ -9,7 +9,7 @@ use crate::format::{BLOCK_BYTES, FormatError};
 
 /// Offsets and sizes, all in bytes unless they say otherwise; every offset is a multiple of 4096.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Layout {
+pub(crate) struct FileLayout {
     pub(crate) size: u64,
     pub(crate) block_size: u32,
     pub(crate) region_size: u64,
@@ -63,7 +63,7 @@ impl Sizes {
     }
 }
 
-impl Layout {
+impl FileLayout {
     /// Plans a file of `size` bytes for objects of `average_object` bytes, or of any size.
     pub(crate) fn plan(
         size: u64,
@@ -264,7 +264,7 @@ mod tests {
         fn areas_follow_each_other_and_fit(blocks in 0..1u64 << 22, shift in 9..21u32, average in proptest::option::of(64..1u64 << 24)) {
             let block_size = 1u32 << shift;
             let size = (MIN_FILE_BYTES + blocks * 4096).next_multiple_of(u64::from(block_size));
-            if let Ok(layout) = Layout::plan(size, block_size, average) {
+            if let Ok(layout) = FileLayout::plan(size, block_size, average) {
                 let ring = u64::from(layout.journal_blocks) * BLOCK;
                 let dump = u64::from(layout.checkpoint_blocks) * BLOCK;
                 prop_assert_eq!(layout.probe, 2 * BLOCK);
@@ -282,7 +282,7 @@ mod tests {
                 prop_assert!(layout.is_sound());
                 if let Ok(grown) = layout.grown(2 * size) {
                     prop_assert!(grown.is_sound() && grown.regions >= 2 * layout.regions);
-                    prop_assert_eq!(Layout { size: layout.size, regions: layout.regions, ..grown }, layout);
+                    prop_assert_eq!(FileLayout { size: layout.size, regions: layout.regions, ..grown }, layout);
                 }
             }
         }
@@ -290,20 +290,20 @@ mod tests {
 
     #[test]
     fn the_default_cache_gives_nearly_all_of_itself_to_data() {
-        let layout = Layout::plan(1 << 30, 4096, None).expect("plans");
+        let layout = FileLayout::plan(1 << 30, 4096, None).expect("plans");
         assert_eq!(layout.region_size, 4 << 20);
         assert!(layout.data_offset.is_multiple_of(FOLIO_BYTES), "{layout:?}");
         assert!(layout.capacity() >= (1 << 30) * 93 / 100, "{layout:?}");
         assert!(layout.max_entries() >= 1_600_000, "{layout:?}");
-        Layout::plan(1 << 20, 4096, None).expect("the smallest");
-        Layout::plan(1 << 44, 4096, None).expect("the largest");
-        let large = Layout::plan(1 << 40, 4096, None).expect("plans");
+        FileLayout::plan(1 << 20, 4096, None).expect("the smallest");
+        FileLayout::plan(1 << 44, 4096, None).expect("the largest");
+        let large = FileLayout::plan(1 << 40, 4096, None).expect("plans");
         assert!(large.capacity() >= (1 << 40) / 100 * 99, "{large:?}");
     }
 
     #[test]
     fn a_larger_file_holds_more_and_can_grow() {
-        let plan = |mib: u64| Layout::plan(mib << 20, 4096, None).expect("plans");
+        let plan = |mib: u64| FileLayout::plan(mib << 20, 4096, None).expect("plans");
         assert_eq!(plan(1100).region_size, plan(1024).region_size);
         assert!(plan(1100).capacity() >= plan(1024).capacity() + (68 << 20));
         assert!(plan(8192).capacity() >= (8 << 30) / 100 * 97);
@@ -313,7 +313,7 @@ mod tests {
     /// This plan must never change, because files of version 2 derive everything from their size.
     #[test]
     fn version_2_is_laid_out_as_it_was() {
-        let layout = Layout::plan_2(1 << 30, 4096, 8192).expect("plans");
+        let layout = FileLayout::plan_2(1 << 30, 4096, 8192).expect("plans");
         assert_eq!(
             (layout.region_size, layout.regions, layout.data_offset),
             (16 << 20, 61, 39_378_944)
@@ -336,7 +336,7 @@ mod tests {
             (1 << 30, 4096, 63, ("average object size", 63)),
             (1 << 44, 4096, 4096, ("average object size", 4096)),
         ] {
-            match Layout::plan(size, block_size, Some(average)) {
+            match FileLayout::plan(size, block_size, Some(average)) {
                 Err(FormatError::Field { what, value, .. }) => assert_eq!((what, value), expected),
                 other => panic!("{size} {block_size} {average}: {other:?}"),
             }

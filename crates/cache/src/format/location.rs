@@ -24,7 +24,7 @@ const PLACE_MASK: u64 = !(0b1111);
 
 /// The role of an extent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
-pub(crate) enum Role {
+pub(crate) enum ExtentRole {
     /// An object with its body.
     #[default]
     Object,
@@ -87,23 +87,23 @@ impl Location {
     }
 
     /// The role of the extent.
-    pub(crate) fn role(self) -> Role {
+    pub(crate) fn role(self) -> ExtentRole {
         match self.get() & ROLE_MASK {
-            0 => Role::Object,
-            1 => Role::Divided,
-            2 => Role::Part,
-            _ => Role::Internal,
+            0 => ExtentRole::Object,
+            1 => ExtentRole::Divided,
+            2 => ExtentRole::Part,
+            _ => ExtentRole::Internal,
         }
     }
 
-    pub(crate) fn with_role(self, role: Role) -> Self {
+    pub(crate) fn with_role(self, role: ExtentRole) -> Self {
         let raw = self.get() & !ROLE_MASK | role as u64;
         Self(NonZeroU64::MIN.saturating_add(raw - 1))
     }
 
     /// Whether no client knows of the extent: it is neither counted nor listed.
     pub(crate) fn is_internal(self) -> bool {
-        matches!(self.role(), Role::Part | Role::Internal)
+        matches!(self.role(), ExtentRole::Part | ExtentRole::Internal)
     }
 
     /// Whether both lead to the same extent, whatever its use.
@@ -147,11 +147,11 @@ mod tests {
             prop_assert_eq!(Location::from_raw(location.get()), Some(location));
             prop_assert!(location.same_place(Location::new(unit, seq, units)));
             prop_assert!(!location.same_place(Location::new(unit, seq + 1, units)));
-            for role in [Role::Object, Role::Divided, Role::Part, Role::Internal] {
+            for role in [ExtentRole::Object, ExtentRole::Divided, ExtentRole::Part, ExtentRole::Internal] {
                 let marked = location.with_role(role);
                 prop_assert_eq!((marked.role(), marked.freq()), (role, freq));
                 prop_assert!(marked.same_place(location));
-                prop_assert_eq!(marked.with_role(Role::Object), location);
+                prop_assert_eq!(marked.with_role(ExtentRole::Object), location);
             }
         }
 

@@ -45,12 +45,12 @@ pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 /// Puts fixed-width little-endian fields one after the other.
-pub(crate) struct Writer<'a> {
+pub(crate) struct FieldWriter<'a> {
     bytes: &'a mut [u8],
     at: usize,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> FieldWriter<'a> {
     pub(crate) fn new(bytes: &'a mut [u8]) -> Self {
         Self { bytes, at: 0 }
     }
@@ -86,12 +86,12 @@ impl<'a> Writer<'a> {
 
 /// Takes fixed-width little-endian fields one after the other.
 #[derive(Debug, Clone)]
-pub(crate) struct Reader<'a> {
+pub(crate) struct FieldReader<'a> {
     bytes: &'a [u8],
     what: &'static str,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> FieldReader<'a> {
     pub(crate) fn new(bytes: &'a [u8], what: &'static str) -> Self {
         Self { bytes, what }
     }
@@ -142,7 +142,7 @@ pub(crate) fn unseal<'a>(
     block: &'a [u8; BLOCK_BYTES],
     magic: [u8; 8],
     what: &'static str,
-) -> Result<Reader<'a>, FormatError> {
+) -> Result<FieldReader<'a>, FormatError> {
     let (body, sum) = block.split_at(BLOCK_BYTES - 4);
     if !body.starts_with(&magic) {
         return Err(FormatError::Magic { what });
@@ -150,7 +150,7 @@ pub(crate) fn unseal<'a>(
     if crc32c(body).to_le_bytes() != sum {
         return Err(FormatError::Checksum { what });
     }
-    Ok(Reader::new(&body[magic.len()..], what))
+    Ok(FieldReader::new(&body[magic.len()..], what))
 }
 
 #[cfg(test)]

@@ -13,14 +13,14 @@ const CHUNK: u64 = CHUNK_BYTES as u64;
 
 /// A body in parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Divided {
+pub(crate) struct DividedBody {
     /// The body's number; no two bodies of a cache have the same.
     pub(crate) body: u64,
     /// Bytes in each part but the last one: whole chunks.
     pub(crate) part_bytes: u32,
 }
 
-impl Divided {
+impl DividedBody {
     /// Most bytes in the last part.
     pub(crate) fn last_bytes(self) -> u64 {
         let part = u64::from(self.part_bytes);
@@ -105,7 +105,7 @@ mod tests {
     proptest! {
         #[test]
         fn parts_cover_a_body_without_gaps_or_a_tiny_last_part(len in 1..200_000_000u64, region in 16..27u32) {
-            let divided = Divided { body: 1, part_bytes: bytes(1 << region) };
+            let divided = DividedBody { body: 1, part_bytes: bytes(1 << region) };
             let mut at = 0;
             for part in 0..divided.parts(len) {
                 let range = divided.range(part, len);
@@ -126,11 +126,11 @@ mod tests {
         assert_eq!(body_of(&text(0xabc, 17)), Some(0xabc));
         assert!(is_key(&text(u64::MAX, 5)) && !is_key("0000000000000000000000000"));
         for region in [1 << 20, 2 << 20, 4 << 20, 16 << 20, 64 << 20] {
-            let divided = Divided { body: 1, part_bytes: bytes(region) };
+            let divided = DividedBody { body: 1, part_bytes: bytes(region) };
             assert!(large_extent_len(divided.last_bytes()) <= region);
             assert!(region == 2 << 20 || bytes_in_region(region) >= region / 16 * 15, "{region}");
         }
-        let usual = Divided { body: 1, part_bytes: bytes(16 << 20) };
+        let usual = DividedBody { body: 1, part_bytes: bytes(16 << 20) };
         assert_eq!(usual.parts(1 << 20), 1, "a mebibyte is not divided");
     }
 }

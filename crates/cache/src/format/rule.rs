@@ -4,7 +4,7 @@
 //! generation u64 | kind u8 (1 prefix, 2 tag) | length u16 | text
 //! ```
 //! The empty prefix covers all objects.
-use crate::format::{FormatError, Reader, Writer};
+use crate::format::{FieldReader, FieldWriter, FormatError};
 
 /// The keys or tags that a rule covers.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,20 +29,20 @@ impl RuleScope {
 
 /// Purges the objects of this scope that belong to an older generation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Rule {
+pub(crate) struct PurgeRule {
     pub(crate) generation: u64,
     pub(crate) scope: RuleScope,
 }
 
 const FIXED_BYTES: usize = 8 + 1 + 2;
 
-impl Rule {
+impl PurgeRule {
     /// Bytes that [`Self::encode`] writes. At most the length of a key, so that a block has room for at least one rule.
     pub(crate) fn encoded_len(&self) -> usize {
         FIXED_BYTES + self.text().len()
     }
 
-    pub(crate) fn encode(&self, w: &mut Writer<'_>) {
+    pub(crate) fn encode(&self, w: &mut FieldWriter<'_>) {
         let kind = match self.scope {
             RuleScope::Prefix(_) => 1,
             RuleScope::Tag(_) => 2,
@@ -53,7 +53,7 @@ impl Rule {
         w.put(self.text().as_bytes());
     }
 
-    pub(crate) fn decode(r: &mut Reader<'_>) -> Result<Self, FormatError> {
+    pub(crate) fn decode(r: &mut FieldReader<'_>) -> Result<Self, FormatError> {
         let generation = r.u64()?;
         let kind = r.u8()?;
         let len = usize::from(r.u16()?);
@@ -93,7 +93,7 @@ mod tests {
     fn covers_only_older_objects_in_its_scope() {
         let tags = ["red", "reddish"];
         let covers = |scope, generation| {
-            let rule = Rule { generation: 5, scope };
+            let rule = PurgeRule { generation: 5, scope };
             rule.covers(generation, "a/b", tags.iter())
         };
         assert!(

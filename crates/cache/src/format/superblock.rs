@@ -1,7 +1,7 @@
 //! The superblock: the identity and layout of a cache file. There are two equal copies, and the first undamaged one
 //! counts.
-use crate::format::layout::Layout;
-use crate::format::{BLOCK_BYTES, FormatError, Writer, seal, unseal};
+use crate::format::layout::FileLayout;
+use crate::format::{BLOCK_BYTES, FieldWriter, FormatError, seal, unseal};
 
 /// The format that this program writes.
 ///
@@ -25,7 +25,7 @@ pub(crate) struct Superblock {
     pub(crate) created_ms: u64,
     /// Zero: not given.
     pub(crate) average_object: u64,
-    pub(crate) layout: Layout,
+    pub(crate) layout: FileLayout,
     /// The version that was read. The newest version is always written.
     pub(crate) version: u32,
     /// The list of the disks that this one belongs to. Empty: it has always been alone.
@@ -35,7 +35,7 @@ pub(crate) struct Superblock {
 impl Superblock {
     pub(crate) fn encode(&self) -> [u8; BLOCK_BYTES] {
         let mut block = [0; BLOCK_BYTES];
-        let mut w = Writer::new(&mut block);
+        let mut w = FieldWriter::new(&mut block);
         w.put(&MAGIC);
         w.u32(VERSION);
         w.u32(self.layout.block_size);
@@ -84,14 +84,14 @@ impl Superblock {
         let region_size = r.u64()?;
         let data_offset = r.u64()?;
         let layout = if version == 2 {
-            let planned = Layout::plan_2(size, block_size, average_object)?;
+            let planned = FileLayout::plan_2(size, block_size, average_object)?;
             if (planned.region_size, planned.data_offset) != (region_size, data_offset) {
                 let reason = "does not follow from the file's size";
                 return Err(FormatError::Field { what: "data offset", value: data_offset, reason });
             }
             planned
         } else {
-            Layout {
+            FileLayout {
                 size,
                 block_size,
                 region_size,
@@ -127,7 +127,7 @@ mod tests {
     use proptest::prelude::*;
 
     fn sample() -> Superblock {
-        let layout = Layout::plan(64 << 20, 4096, None).expect("plans");
+        let layout = FileLayout::plan(64 << 20, 4096, None).expect("plans");
         let layout = layout.grown(96 << 20).expect("grows");
         Superblock {
             epoch: 3,

@@ -2,7 +2,7 @@
 use bytes::Bytes;
 use straightway_buffer::{AppendBuffer, BufferError, PooledBuffer};
 
-use super::{FRAME_WINDOW, Frames, WindowKey, WindowSource};
+use super::{FRAME_WINDOW, FrameCache, WindowKey, WindowSource};
 use crate::format::units::{CHUNK_BYTES, LONG_BUFFER_BYTES};
 use crate::sys::arena::{FRAME_BYTES, FrameBytes, FrameSpace};
 
@@ -75,7 +75,7 @@ impl BodyBuffer {
     }
 }
 
-impl Frames {
+impl FrameCache {
     /// A buffer in a frame, if a window of a long body begins `at` this offset. `left` is the number of missing bytes, if it is known.
     pub(crate) fn buffer(&self, at: u64, left: Option<u64>) -> Option<BodyBuffer> {
         // A body of unknown length is mostly short, until it has filled a window.
@@ -106,7 +106,7 @@ impl WindowKeeper {
     }
 
     /// Takes the next chunk of the body, from which its checksum was made.
-    pub(crate) fn add(&mut self, frames: &Frames, chunk: &Bytes, is_last: bool) {
+    pub(crate) fn add(&mut self, frames: &FrameCache, chunk: &Bytes, is_last: bool) {
         if self.written.is_multiple_of(FRAME_WINDOW) {
             self.window = frames.arena().and_then(|arena| arena.adopt(chunk));
         } else if !chunk.is_empty() {

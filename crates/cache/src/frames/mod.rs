@@ -52,7 +52,7 @@ const MOST_AHEAD: usize = 4;
 
 /// The frames of a cache, or of all disks of a set. Takes no memory until it has a limit.
 #[derive(Debug)]
-pub(crate) struct Frames {
+pub(crate) struct FrameCache {
     /// `None` inside: the system has refused the addresses.
     arena: OnceLock<Option<Arc<Arena>>>,
     /// Bytes above which no limit is of use.
@@ -88,7 +88,7 @@ impl Drop for LoadTicket {
     }
 }
 
-impl Frames {
+impl FrameCache {
     pub(crate) fn new(most_bytes: u64) -> Self {
         Self {
             arena: OnceLock::new(),

@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use straightway_buffer::{BufferError, BufferPool, LargeBufferPool, PoolConfig};
 
-use super::Frames;
+use super::FrameCache;
 use crate::format::units::LONG_BUFFER_BYTES;
 use crate::memory::system::usable_memory;
 use crate::sys::memory::memory_bytes;
@@ -14,7 +14,7 @@ pub(crate) const KEPT_LONG_BUFFERS: usize = 48;
 /// Clones share the memory. So a further disk adds none, and the disk with the hottest bodies gets the most frames.
 #[derive(Debug, Clone)]
 pub(crate) struct MemoryPools {
-    pub(crate) frames: Arc<Frames>,
+    pub(crate) frames: Arc<FrameCache>,
     pub(crate) short: LargeBufferPool,
     /// For long bodies that get no frame. A pool of its own, because idle buffers of one size would leave no room in a pool for those of another.
     pub(crate) long: BufferPool,
@@ -33,7 +33,7 @@ impl MemoryPools {
             ..PoolConfig::tiered()
         };
         Ok(Self {
-            frames: Arc::new(Frames::new(usable_memory().unwrap_or(memory_bytes() as u64))),
+            frames: Arc::new(FrameCache::new(usable_memory().unwrap_or(memory_bytes() as u64))),
             short: LargeBufferPool::new(short),
             long: BufferPool::in_huge_pages("long", LONG_BUFFER_BYTES, KEPT_LONG_BUFFERS)?,
             spare: BufferPool::new(spare)?,

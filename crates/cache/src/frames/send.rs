@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use rustix::fd::{AsFd as _, BorrowedFd};
 
-use super::Frames;
+use super::FrameCache;
 use crate::io::probe::socket_pair;
 use crate::sys::arena::Arena;
 use crate::sys::splice::SplicePipe;
@@ -20,7 +20,7 @@ thread_local! {
     static REFUSED: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-impl Frames {
+impl FrameCache {
     /// The first run of slices that lie in frames, if they can be sent by reference.
     pub(crate) fn first_run(&self, slices: &[IoSlice<'_>]) -> Option<Range<usize>> {
         let arena = self.arena().filter(|_| self.is_splice_safe())?;

@@ -260,15 +260,15 @@ impl FrameTable {
 #[cfg(not(any(miri, loom)))]
 mod tests {
     use super::*;
-    use crate::frames::{FRAME_WINDOW, Frames};
+    use crate::frames::{FRAME_WINDOW, FrameCache};
 
     const LIMIT: u64 = 32;
 
-    struct Trial(Frames);
+    struct Trial(FrameCache);
 
     impl Trial {
         fn new() -> Self {
-            let frames = Frames::new(LIMIT * FRAME_WINDOW);
+            let frames = FrameCache::new(LIMIT * FRAME_WINDOW);
             frames.set_limit(LIMIT * FRAME_WINDOW);
             Self(frames)
         }

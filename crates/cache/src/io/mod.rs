@@ -38,24 +38,24 @@ pub(crate) trait IoEngine: Send + Sync + 'static {
 
     /// Writes buffers one behind the other. Address and length of each are multiples of 4096. `keep` is dropped once
     /// the device is done, even if the caller stops waiting for it.
-    fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: Keep) -> Completion<()>;
+    fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: IoGuard) -> Completion<()>;
 
     /// Fills a buffer with exactly `len` bytes.
     fn read(&self, buffer: PooledBuffer, offset: u64, len: usize) -> Completion<PooledBuffer>;
 }
 
 /// A value that is kept until an operation is complete.
-pub(crate) type Keep = Arc<dyn Send + Sync>;
+pub(crate) type IoGuard = Arc<dyn Send + Sync>;
 
 /// An operation under way. Dropping it does not stop the operation.
 #[derive(Debug)]
 pub(crate) struct Completion<T>(oneshot::Receiver<io::Result<T>>);
 
 /// The other end of a [`Completion`].
-pub(crate) type Done<T> = oneshot::Sender<io::Result<T>>;
+pub(crate) type CompletionSender<T> = oneshot::Sender<io::Result<T>>;
 
 impl<T> Completion<T> {
-    pub(crate) fn pair() -> (Done<T>, Self) {
+    pub(crate) fn pair() -> (CompletionSender<T>, Self) {
         let (done, waiting) = oneshot::channel();
         (done, Self(waiting))
     }

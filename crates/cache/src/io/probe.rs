@@ -11,7 +11,7 @@ use crate::zero_copy::FileRange;
 
 /// The results of rewriting space that is read at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Hazard {
+pub(crate) struct RewriteSafety {
     /// Reads return bytes that were written with `O_DIRECT`.
     pub(crate) coherent: bool,
     /// Bytes that `sendfile` has queued on a socket do not change when the file is rewritten.
@@ -28,7 +28,7 @@ pub(crate) fn rewrite_hazard(
     file: &CacheFile,
     buffer: &mut PooledBuffer,
     scratch: u64,
-) -> io::Result<Hazard> {
+) -> io::Result<RewriteSafety> {
     let len = buffer.capacity();
     buffer.set_len(len).map_err(io::Error::other)?;
     write_pattern(file, buffer, scratch, 0xa5)?;
@@ -47,7 +47,7 @@ pub(crate) fn rewrite_hazard(
     };
     let sendfile_safe = coherent && sendfile_safe;
     file.allow_sendfile(sendfile_safe);
-    Ok(Hazard { coherent, sendfile_safe })
+    Ok(RewriteSafety { coherent, sendfile_safe })
 }
 
 fn write_pattern(

@@ -7,7 +7,7 @@ use straightway_buffer::PooledBuffer;
 
 use crate::device::Device;
 use crate::io::pool::BlockingPool;
-use crate::io::{Completion, IoEngine, Keep};
+use crate::io::{Completion, IoEngine, IoGuard};
 
 /// The backend that works everywhere.
 pub(crate) struct StandardEngine {
@@ -42,7 +42,7 @@ impl IoEngine for StandardEngine {
         self.name
     }
 
-    fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: Keep) -> Completion<()> {
+    fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: IoGuard) -> Completion<()> {
         self.start(move |device| {
             let slices: Vec<IoSlice<'_>> =
                 buffers.iter().map(|buffer| IoSlice::new(buffer)).collect();

@@ -12,8 +12,8 @@ use crossbeam_channel::{Receiver, Sender};
 use straightway_buffer::PooledBuffer;
 
 use crate::device::CacheFile;
-use crate::device::watch::Watched;
-use crate::io::{Completion, Done, IoEngine, Keep};
+use crate::device::watch::WatchedOperation;
+use crate::io::{Completion, CompletionSender, IoEngine, IoGuard};
 use crate::sys::ring::{EventFd, Operation, Ring};
 
 /// The backend.
@@ -27,13 +27,13 @@ struct Request {
     operation: Operation,
     done: Finish,
     /// Set once the kernel has the operation.
-    watched: Option<Watched>,
+    watched: Option<WatchedOperation>,
 }
 
 enum Finish {
     /// The operation, and the value that is kept until it is complete.
-    Write(Done<()>, Keep),
-    Read(Done<PooledBuffer>),
+    Write(CompletionSender<()>, IoGuard),
+    Read(CompletionSender<PooledBuffer>),
 }
 
 /// Operations in the kernel at once.
@@ -73,7 +73,7 @@ impl IoEngine for UringEngine {
         "io_uring"
     }
 
-    fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: Keep) -> Completion<()> {
+    fn write(&self, buffers: Vec<Bytes>, offset: u64, keep: IoGuard) -> Completion<()> {
         let (done, completion) = Completion::pair();
         self.submit(Operation::write(buffers, offset), Finish::Write(done, keep));
         completion

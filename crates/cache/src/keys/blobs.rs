@@ -5,7 +5,7 @@ use std::io;
 pub(crate) const MAX_BLOB_BYTES: usize = 1 << 20;
 
 /// Numbered blobs of at most [`MAX_BLOB_BYTES`] that stay until they are removed.
-pub(crate) trait Blobs: Sync {
+pub(crate) trait BlobStore: Sync {
     /// Stores a blob, or replaces the one with the same number. After an error or a crash, the earlier blob is
     /// unchanged. When this returns, the blob survives a crash.
     fn write(&self, number: u64, bytes: &[u8]) -> io::Result<()>;
@@ -18,7 +18,7 @@ pub(crate) trait Blobs: Sync {
 }
 
 /// The objects that exist, by the keyed hash of their keys.
-pub(crate) trait Objects: Sync {
+pub(crate) trait ObjectLookup: Sync {
     fn hash(&self, key: &str) -> u64;
 
     /// Whether the index has an object. It must have it before the object is passed to [`super::KeyIndex::add`].
@@ -68,7 +68,7 @@ pub(crate) mod memory {
         }
     }
 
-    impl Blobs for MemoryBlobs {
+    impl BlobStore for MemoryBlobs {
         fn write(&self, number: u64, bytes: &[u8]) -> io::Result<()> {
             assert!(bytes.len() <= MAX_BLOB_BYTES, "{} bytes", bytes.len());
             self.change()?;
@@ -101,7 +101,7 @@ pub(crate) mod memory {
         pub(crate) settled: Mutex<usize>,
     }
 
-    impl Objects for MemoryObjects {
+    impl ObjectLookup for MemoryObjects {
         fn hash(&self, key: &str) -> u64 {
             let mut hasher = DefaultHasher::new();
             key.hash(&mut hasher);

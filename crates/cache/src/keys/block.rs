@@ -9,7 +9,7 @@
 use std::io;
 
 use super::name::MAX_NAME_BYTES;
-use crate::format::{BLOCK_BYTES, FormatError, Reader, Writer, crc32c};
+use crate::format::{BLOCK_BYTES, FieldReader, FieldWriter, FormatError, crc32c};
 
 /// Size of a block in bytes.
 pub(super) const BLOCK: usize = BLOCK_BYTES;
@@ -30,13 +30,13 @@ pub(super) fn place(blob: u64, block: usize) -> u64 {
 
 /// Blocks that are being filled.
 #[derive(Debug, Default)]
-pub(super) struct Blocks {
+pub(super) struct NameBlocks {
     /// Full blocks, then the one that is being filled, without its zeros.
     bytes: Vec<u8>,
     last: Vec<u8>,
 }
 
-impl Blocks {
+impl NameBlocks {
     /// The number of blocks, the one that is being filled included.
     pub(super) fn count(&self) -> usize {
         self.bytes.len().div_ceil(BLOCK)
@@ -92,7 +92,7 @@ impl Blocks {
         self.bytes.extend_from_slice(&tables.bytes);
         for (number, block) in self.bytes.chunks_exact_mut(BLOCK).enumerate() {
             let used = [block[USED_AT], block[USED_AT + 1]];
-            let mut head = Writer::new(&mut block[SUM_BYTES..HEAD_BYTES]);
+            let mut head = FieldWriter::new(&mut block[SUM_BYTES..HEAD_BYTES]);
             head.u64(place(blob, number));
             head.put(&used);
             head.put(&counts);
@@ -111,19 +111,19 @@ impl Blocks {
 
 /// The blocks of the part of a run that a block lies in.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct BlockCounts {
     pub(super) data: usize,
     pub(super) tables: usize,
 }
 
 /// Checks a block that was read from `place`. Returns its counts, and a reader of its names.
-pub(super) fn open(block: &[u8], place: u64) -> io::Result<(Counts, Names)> {
+pub(super) fn open(block: &[u8], place: u64) -> io::Result<(BlockCounts, NameReader)> {
     let (counts, used) = parse_head(block, place).map_err(damaged)?;
-    Ok((counts, Names { at: HEAD_BYTES, end: used }))
+    Ok((counts, NameReader { at: HEAD_BYTES, end: used }))
 }
 
-fn parse_head(block: &[u8], place: u64) -> Result<(Counts, usize), FormatError> {
-    let mut head = Reader::new(block, WHAT);
+fn parse_head(block: &[u8], place: u64) -> Result<(BlockCounts, usize), FormatError> {
+    let mut head = FieldReader::new(block, WHAT);
     let sum = head.u32()?;
     if crc32c(&block[SUM_BYTES..]) != sum {
         return Err(FormatError::Checksum { what: WHAT });
@@ -138,7 +138,7 @@ fn parse_head(block: &[u8], place: u64) -> Result<(Counts, usize), FormatError> 
         });
     }
     let used = usize::from(head.u16()?);
-    let counts = Counts { data: usize::from(head.u8()?), tables: usize::from(head.u8()?) };
+    let counts = BlockCounts { data: usize::from(head.u8()?), tables: usize::from(head.u8()?) };
     if used > block.len() || used < HEAD_BYTES || counts.data == 0 {
         let reason = "contradicts the block's size";
         return Err(FormatError::Field {
@@ -152,12 +152,12 @@ fn parse_head(block: &[u8], place: u64) -> Result<(Counts, usize), FormatError> 
 
 /// A reader of a block's names.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Names {
+pub(super) struct NameReader {
     at: usize,
     end: usize,
 }
 
-impl Names {
+impl NameReader {
     /// Replaces `name`, which must be the previous name, by the next one. `false`: the block has no more names.
     pub(super) fn next(&mut self, block: &[u8], name: &mut Vec<u8>) -> io::Result<bool> {
         if self.at >= self.end {
@@ -236,12 +236,12 @@ mod tests {
     proptest! {
         #[test]
         fn names_come_back(names in proptest::collection::btree_set("[ab]{0,3}[a-z]{0,4}|a{0,99}", 1..300), blob in 0..1u64 << 56) {
-            let mut blocks = Blocks::default();
+            let mut blocks = NameBlocks::default();
             for name in &names {
                 blocks.push(name.as_bytes());
             }
             let count = blocks.count();
-            let bytes = blocks.seal(&mut Blocks::default(), blob);
+            let bytes = blocks.seal(&mut NameBlocks::default(), blob);
             prop_assert_eq!(bytes.len(), count * BLOCK);
             let back: BTreeSet<_> = read(bytes, blob).expect("sound").into_iter().map(|name| String::from_utf8(name).expect("text")).collect();
             prop_assert_eq!(back, names);
@@ -260,9 +260,9 @@ mod tests {
 
     #[test]
     fn every_flipped_bit_is_noticed() {
-        let mut blocks = Blocks::default();
+        let mut blocks = NameBlocks::default();
         (0..100).for_each(|n| blocks.push(format!("key/{n:04}").as_bytes()));
-        let sealed = blocks.seal(&mut Blocks::default(), 5);
+        let sealed = blocks.seal(&mut NameBlocks::default(), 5);
         let block: &[u8; BLOCK] = sealed.first_chunk().expect("one block");
         crate::format::checks::every_flipped_bit_is_noticed(block, |block| read(block, 5).is_ok());
     }

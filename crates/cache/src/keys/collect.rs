@@ -1,20 +1,20 @@
 //! Adds the names of objects that were stored earlier. Needed after a crash, after damage, or in a cache without runs.
 use parking_lot::MutexGuard;
 
-use super::fresh::Since;
+use super::fresh::MissingSince;
 use super::index::KeyIndex;
-use super::state::State;
+use super::state::KeyIndexState;
 
 impl KeyIndex {
     /// Waits until names are missing. For the thread that collects them. `None`: it is time to stop.
-    pub(crate) fn wait_until_missing(&self) -> Option<Collection<'_>> {
+    pub(crate) fn wait_until_missing(&self) -> Option<NameCollection<'_>> {
         let mut state = self.state.lock();
         loop {
             if state.is_stopped {
                 return None;
             }
             if let Some(since) = state.missing.filter(|_| state.is_loaded) {
-                return Some(Collection::new(self, since, state.losses));
+                return Some(NameCollection::new(self, since, state.losses));
             }
             self.changed.wait(&mut state);
         }
@@ -23,20 +23,20 @@ impl KeyIndex {
 
 /// A collection of missing names. It waits for the thread that writes runs, so that memory stays bounded.
 #[derive(Debug)]
-pub(crate) struct Collection<'a> {
+pub(crate) struct NameCollection<'a> {
     keys: &'a KeyIndex,
-    since: Since,
+    since: MissingSince,
     losses: u64,
 }
 
-impl<'a> Collection<'a> {
-    fn new(keys: &'a KeyIndex, since: Since, losses: u64) -> Self {
+impl<'a> NameCollection<'a> {
+    fn new(keys: &'a KeyIndex, since: MissingSince, losses: u64) -> Self {
         Self { keys, since, losses }
     }
 
     /// The first object whose names are missing.
     #[cfg(test)]
-    pub(crate) fn since(&self) -> Since {
+    pub(crate) fn since(&self) -> MissingSince {
         self.since
     }
 
@@ -75,7 +75,7 @@ impl<'a> Collection<'a> {
         true
     }
 
-    fn wait_for_room(&self) -> MutexGuard<'_, State> {
+    fn wait_for_room(&self) -> MutexGuard<'_, KeyIndexState> {
         let mut state = self.keys.state.lock();
         while !state.full.is_empty() && !state.is_stopped {
             self.keys.changed.wait(&mut state);

@@ -3,17 +3,17 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-use super::blobs::Blobs;
-use super::block::{self, BLOCK, Names, place};
-use super::run::{Run, blob_of};
+use super::blobs::BlobStore;
+use super::block::{self, BLOCK, NameReader, place};
+use super::run::{SortedRun, blob_of};
 
 /// Limit on the blocks that a cursor reads at once. It begins with one.
 const MAX_READ_BLOCKS: usize = 16;
 
 /// A position in a run.
 pub(super) struct RunCursor<'a> {
-    blobs: &'a dyn Blobs,
-    run: Arc<Run>,
+    blobs: &'a dyn BlobStore,
+    run: Arc<SortedRun>,
     part: usize,
     /// The data block after the current one.
     next_block: usize,
@@ -22,14 +22,18 @@ pub(super) struct RunCursor<'a> {
     read: Range<usize>,
     /// Where the current block lies in the buffer.
     start: usize,
-    names: Names,
+    names: NameReader,
     name: Vec<u8>,
     at_end: bool,
 }
 
 impl<'a> RunCursor<'a> {
     /// A cursor at the first name that is not below `from`.
-    pub(super) fn new(blobs: &'a dyn Blobs, run: Arc<Run>, from: &[u8]) -> io::Result<Self> {
+    pub(super) fn new(
+        blobs: &'a dyn BlobStore,
+        run: Arc<SortedRun>,
+        from: &[u8],
+    ) -> io::Result<Self> {
         let (part, next_block) = run.search(blobs, from)?;
         let mut cursor = Self {
             blobs,
@@ -39,7 +43,7 @@ impl<'a> RunCursor<'a> {
             buffer: Vec::new(),
             read: 0..0,
             start: 0,
-            names: Names::default(),
+            names: NameReader::default(),
             name: Vec::new(),
             at_end: false,
         };
@@ -51,7 +55,7 @@ impl<'a> RunCursor<'a> {
     }
 
     /// The run that it reads.
-    pub(super) fn run(&self) -> &Arc<Run> {
+    pub(super) fn run(&self) -> &Arc<SortedRun> {
         &self.run
     }
 

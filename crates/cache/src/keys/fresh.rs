@@ -15,7 +15,7 @@ const NAME_OVERHEAD_BYTES: usize = 48;
 /// The first object whose names may be missing. Objects are numbered as they are stored
 /// ([`KeyIndex::stored`](super::KeyIndex::stored)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Since {
+pub(crate) enum MissingSince {
     /// Any object.
     Ever,
     /// Only objects that were stored after this many others.
@@ -24,7 +24,7 @@ pub(crate) enum Since {
 
 /// A set of names that is not written yet.
 #[derive(Debug)]
-pub(super) struct Fresh {
+pub(super) struct FreshNames {
     names: Mutex<Names>,
 }
 
@@ -32,17 +32,17 @@ pub(super) struct Fresh {
 struct Names {
     set: BTreeSet<Box<[u8]>>,
     bytes: usize,
-    since: Since,
+    since: MissingSince,
 }
 
-impl Fresh {
+impl FreshNames {
     /// A set for the objects that are stored after the first `since` ones.
-    pub(super) fn new(since: Since) -> Arc<Self> {
+    pub(super) fn new(since: MissingSince) -> Arc<Self> {
         Arc::new(Self { names: Mutex::new(Names { set: BTreeSet::new(), bytes: 0, since }) })
     }
 
     /// The first object whose names may be here.
-    pub(super) fn since(&self) -> Since {
+    pub(super) fn since(&self) -> MissingSince {
         self.names.lock().since
     }
 
@@ -51,7 +51,7 @@ impl Fresh {
     pub(super) fn add(
         &self,
         added: impl Iterator<Item = Box<[u8]>>,
-        since: Since,
+        since: MissingSince,
     ) -> (usize, usize) {
         let mut names = self.names.lock();
         names.since = names.since.min(since);
@@ -78,7 +78,7 @@ impl Fresh {
 /// A position in a set; names that are added behind it are seen.
 #[derive(Debug)]
 pub(super) struct FreshCursor {
-    fresh: Arc<Fresh>,
+    fresh: Arc<FreshNames>,
     /// The current name, and some of those after it.
     names: VecDeque<Box<[u8]>>,
     /// The number that it has asked for last.
@@ -87,7 +87,7 @@ pub(super) struct FreshCursor {
 
 impl FreshCursor {
     /// A cursor at the first name that is not below `from`.
-    pub(super) fn new(fresh: Arc<Fresh>, from: &[u8]) -> Self {
+    pub(super) fn new(fresh: Arc<FreshNames>, from: &[u8]) -> Self {
         let names = fresh.copy(Bound::Included(from), FIRST_COPIED_NAMES);
         Self { fresh, names, copied: FIRST_COPIED_NAMES }
     }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex};
 
-use super::fresh::Since;
-use super::merge::Unreadable;
-use super::state::State;
+use super::fresh::MissingSince;
+use super::merge::UnreadableRun;
+use super::state::KeyIndexState;
 use super::{name, plan};
 
 /// Memory that the names of one set take at most.
@@ -20,7 +20,7 @@ const FIRST_COUNT: u64 = 1 << 62;
 /// The names of all objects, in order.
 #[derive(Debug)]
 pub(crate) struct KeyIndex {
-    pub(super) state: Mutex<State>,
+    pub(super) state: Mutex<KeyIndexState>,
     pub(super) changed: Condvar,
     pub(super) stored_at_start: u64,
     /// Names of a full set.
@@ -40,7 +40,7 @@ impl KeyIndex {
     }
 
     pub(super) fn with_full_sets_of(max_fresh_names: usize, stored: u64) -> Self {
-        let state = Mutex::new(State::new(stored));
+        let state = Mutex::new(KeyIndexState::new(stored));
         Self {
             state,
             changed: Condvar::new(),
@@ -56,7 +56,7 @@ impl KeyIndex {
             return;
         }
         let mut state = self.state.lock();
-        let since = Since::Stored(state.stored);
+        let since = MissingSince::Stored(state.stored);
         state.stored += 1;
         self.add_names(&mut state, key, tags, hash, since);
         self.count_change();
@@ -73,11 +73,11 @@ impl KeyIndex {
 
     pub(super) fn add_names<'t>(
         &self,
-        state: &mut State,
+        state: &mut KeyIndexState,
         key: &str,
         tags: impl Iterator<Item = &'t str>,
         hash: u64,
-        since: Since,
+        since: MissingSince,
     ) {
         if name::is_internal(key) {
             return;
@@ -111,7 +111,7 @@ impl KeyIndex {
             let mut state = self.state.lock();
             if state.full.is_empty() && state.merging.is_none() {
                 state.runs.clear();
-                state.newest = super::fresh::Fresh::new(Since::Ever);
+                state.newest = super::fresh::FreshNames::new(MissingSince::Ever);
                 return;
             }
         }
@@ -122,7 +122,7 @@ impl KeyIndex {
     pub(crate) fn lose_for_good(&self) {
         self.change(|state| {
             state.is_stopped = true;
-            state.lose(Since::Ever);
+            state.lose(MissingSince::Ever);
         });
     }
 
@@ -150,7 +150,7 @@ impl KeyIndex {
     }
 
     /// Changes the state and wakes all waiting threads.
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut KeyIndexState) -> T) -> T {
         let result = change(&mut self.state.lock());
         self.count_change();
         self.changed.notify_all();
@@ -158,12 +158,12 @@ impl KeyIndex {
     }
 
     /// Removes an unreadable run from use, and has its names collected again. Returns the error.
-    pub(super) fn give_up(&self, unreadable: Unreadable) -> io::Error {
-        let Unreadable { run, error } = unreadable;
+    pub(super) fn give_up(&self, unreadable: UnreadableRun) -> io::Error {
+        let UnreadableRun { run, error } = unreadable;
         self.change(|state| {
             if state.retire(run.number) {
                 tracing::warn!(%error, run = run.number, "a run of keys cannot be read; the keys are collected again");
-                state.lose(Since::Ever);
+                state.lose(MissingSince::Ever);
             }
         });
         error

@@ -6,12 +6,12 @@
 //! ```
 use std::io;
 
-use super::blobs::Blobs;
+use super::blobs::BlobStore;
 use super::block::damaged;
-use super::fresh::Since;
+use super::fresh::MissingSince;
 use super::plan::MAX_RUNS;
-use super::run::{Size, blob_of};
-use crate::format::{BLOCK_BYTES, FormatError, Writer, seal, unseal};
+use super::run::{RunSize, blob_of};
+use crate::format::{BLOCK_BYTES, FieldWriter, FormatError, seal, unseal};
 
 const MAGIC: [u8; 8] = *b"SwKeyRun";
 const HEAD_BYTES: usize = 8 + 8 + 4 + 4 + 4;
@@ -25,33 +25,33 @@ const _: () =
 
 /// A run in the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Listed {
+pub(super) struct ListedRun {
     pub(super) number: u32,
     pub(super) parts: u32,
-    pub(super) size: Size,
+    pub(super) size: RunSize,
 }
 
 /// The state that a restart needs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct List {
+pub(super) struct RunList {
     /// The first object whose names are missing in the runs.
-    pub(super) since: Since,
+    pub(super) since: MissingSince,
     /// The number of the next run. All listed runs have lower ones.
     pub(super) next_run: u32,
-    pub(super) runs: Vec<Listed>,
+    pub(super) runs: Vec<ListedRun>,
     /// Runs whose blobs are still to be removed: their numbers and parts.
     pub(super) retired: Vec<(u32, u32)>,
 }
 
-impl List {
+impl RunList {
     /// Writes both copies.
-    pub(super) fn write(&self, blobs: &dyn Blobs) -> io::Result<()> {
+    pub(super) fn write(&self, blobs: &dyn BlobStore) -> io::Result<()> {
         let block = self.encode();
         (0..2).try_for_each(|copy| blobs.write(blob_of(0, copy), &block))
     }
 
     /// Reads the first undamaged copy. `None`: there is no list.
-    pub(super) fn read(blobs: &dyn Blobs) -> io::Result<Option<Self>> {
+    pub(super) fn read(blobs: &dyn BlobStore) -> io::Result<Option<Self>> {
         let mut result = Ok(None);
         for copy in 0..2 {
             let mut block = [0; BLOCK_BYTES];
@@ -70,11 +70,11 @@ impl List {
     fn encode(&self) -> [u8; BLOCK_BYTES] {
         let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
         let mut block = [0; BLOCK_BYTES];
-        let mut w = Writer::new(&mut block);
+        let mut w = FieldWriter::new(&mut block);
         w.put(&MAGIC);
         w.u64(match self.since {
-            Since::Ever => 0,
-            Since::Stored(objects) => objects.saturating_add(1),
+            MissingSince::Ever => 0,
+            MissingSince::Stored(objects) => objects.saturating_add(1),
         });
         w.u32(self.next_run);
         w.u32(count(self.runs.len()));
@@ -95,14 +95,14 @@ impl List {
 
     fn decode(block: &[u8; BLOCK_BYTES]) -> Result<Self, FormatError> {
         let mut r = unseal(block, MAGIC, "the list of key runs")?;
-        let since = r.u64()?.checked_sub(1).map_or(Since::Ever, Since::Stored);
+        let since = r.u64()?.checked_sub(1).map_or(MissingSince::Ever, MissingSince::Stored);
         let next_run = r.u32()?;
         let runs = r.u32()?;
         let retired = r.u32()?;
         let runs = (0..runs).map(|_| {
             let number = r.u32()?;
             let parts = r.u32()?;
-            Ok(Listed { number, parts, size: Size { keys: r.u64()?, tags: r.u64()? } })
+            Ok(ListedRun { number, parts, size: RunSize { keys: r.u64()?, tags: r.u64()? } })
         });
         let runs = runs.collect::<Result<_, FormatError>>()?;
         let retired = (0..retired).map(|_| Ok((r.u32()?, r.u32()?)));
@@ -116,29 +116,32 @@ mod tests {
     use crate::format::checks;
     use crate::keys::blobs::memory::MemoryBlobs;
 
-    fn full() -> List {
-        let size = Size { keys: 5, tags: u64::MAX };
-        let runs = (0..).take(MAX_RUNS).map(|number| Listed { number, parts: 3, size }).collect();
+    fn full() -> RunList {
+        let size = RunSize { keys: 5, tags: u64::MAX };
+        let runs =
+            (0..).take(MAX_RUNS).map(|number| ListedRun { number, parts: 3, size }).collect();
         let retired = (0..).take(MAX_RETIRED).map(|number| (number, 7)).collect();
-        List { since: Since::Stored(0), next_run: 9, runs, retired }
+        RunList { since: MissingSince::Stored(0), next_run: 9, runs, retired }
     }
 
     #[test]
     fn the_longest_list_comes_back_and_every_flipped_bit_is_noticed() {
-        assert_eq!(List::decode(&full().encode()), Ok(full()));
-        checks::every_flipped_bit_is_noticed(&full().encode(), |block| List::decode(block).is_ok());
-        let ever = List { since: Since::Ever, ..full() };
-        assert_eq!(List::decode(&ever.encode()), Ok(ever));
+        assert_eq!(RunList::decode(&full().encode()), Ok(full()));
+        checks::every_flipped_bit_is_noticed(&full().encode(), |block| {
+            RunList::decode(block).is_ok()
+        });
+        let ever = RunList { since: MissingSince::Ever, ..full() };
+        assert_eq!(RunList::decode(&ever.encode()), Ok(ever));
     }
 
     #[test]
     fn one_sound_copy_is_enough() {
         let blobs = MemoryBlobs::default();
-        assert_eq!(List::read(&blobs).expect("none is no error"), None);
+        assert_eq!(RunList::read(&blobs).expect("none is no error"), None);
         full().write(&blobs).expect("written");
         for damaged in [0, 1] {
             blobs.blobs.lock().get_mut(&damaged).expect("written")[99] ^= 1;
-            assert_eq!(List::read(&blobs).ok(), (damaged == 0).then(|| Some(full())));
+            assert_eq!(RunList::read(&blobs).ok(), (damaged == 0).then(|| Some(full())));
         }
     }
 }

@@ -2,15 +2,15 @@
 use std::io;
 use std::sync::Arc;
 
-use super::blobs::Blobs;
+use super::blobs::BlobStore;
 use super::cursor::RunCursor;
-use super::fresh::{Fresh, FreshCursor};
-use super::run::Run;
+use super::fresh::{FreshCursor, FreshNames};
+use super::run::SortedRun;
 
 /// A run that could not be read.
 #[derive(Debug)]
-pub(super) struct Unreadable {
-    pub(super) run: Arc<Run>,
+pub(super) struct UnreadableRun {
+    pub(super) run: Arc<SortedRun>,
     pub(super) error: io::Error,
 }
 
@@ -27,10 +27,10 @@ impl Source<'_> {
         }
     }
 
-    fn advance(&mut self) -> Result<(), Unreadable> {
+    fn advance(&mut self) -> Result<(), UnreadableRun> {
         match self {
             Self::Run(cursor) => {
-                cursor.advance().map_err(|error| Unreadable { run: cursor.run().clone(), error })
+                cursor.advance().map_err(|error| UnreadableRun { run: cursor.run().clone(), error })
             }
             Self::Fresh(cursor) => {
                 cursor.advance();
@@ -41,22 +41,22 @@ impl Source<'_> {
 }
 
 /// Walks over the names of several sources in order.
-pub(super) struct Merge<'a> {
+pub(super) struct MergeCursor<'a> {
     sources: Vec<Source<'a>>,
 }
 
-impl<'a> Merge<'a> {
+impl<'a> MergeCursor<'a> {
     /// A walk from the first name that is not below `from`.
     pub(super) fn new(
-        blobs: &'a dyn Blobs,
-        runs: &[Arc<Run>],
-        fresh: Vec<Arc<Fresh>>,
+        blobs: &'a dyn BlobStore,
+        runs: &[Arc<SortedRun>],
+        fresh: Vec<Arc<FreshNames>>,
         from: &[u8],
-    ) -> Result<Self, Unreadable> {
+    ) -> Result<Self, UnreadableRun> {
         let mut sources = Vec::with_capacity(runs.len() + fresh.len());
         for run in runs {
             let cursor = RunCursor::new(blobs, run.clone(), from)
-                .map_err(|error| Unreadable { run: run.clone(), error })?;
+                .map_err(|error| UnreadableRun { run: run.clone(), error })?;
             sources.push(Source::Run(cursor));
         }
         let fresh = fresh.into_iter().map(|fresh| Source::Fresh(FreshCursor::new(fresh, from)));
@@ -66,7 +66,7 @@ impl<'a> Merge<'a> {
     }
 
     /// Puts the next name into `name`. `false`: the end.
-    pub(super) fn next(&mut self, name: &mut Vec<u8>) -> Result<bool, Unreadable> {
+    pub(super) fn next(&mut self, name: &mut Vec<u8>) -> Result<bool, UnreadableRun> {
         // There are about ten sources. To compare all of them is as fast as to keep them sorted.
         let Some(least) = self.sources.iter().filter_map(Source::name).min() else {
             return Ok(false);

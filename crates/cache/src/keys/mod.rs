@@ -9,7 +9,7 @@
 //! scan: all of these, merged on the way                          cursor, recent, merge, scan
 //! ```
 //! *Either complete or unavailable.* If names are missing, because of a crash, damage, or too many stores at once, a scan is
-//! refused and the caller walks over the index instead, until a [`collect::Collection`] has added what is missing.
+//! refused and the caller walks over the index instead, until a [`collect::NameCollection`] has added what is missing.
 mod blobs;
 mod block;
 mod collect;
@@ -26,7 +26,7 @@ mod scan;
 mod state;
 mod worker;
 
-pub(crate) use blobs::{Blobs, Objects};
+pub(crate) use blobs::{BlobStore, ObjectLookup};
 pub(crate) use index::KeyIndex;
 
 #[cfg(test)]

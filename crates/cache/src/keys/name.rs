@@ -45,13 +45,13 @@ pub(super) fn of_tag(tag: &str, hash: u64) -> Option<Vec<u8>> {
 
 /// A name in its parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Name<'a> {
+pub(super) enum ParsedName<'a> {
     Key(&'a str),
     /// The hash of the key of an object that has the tag.
     Tagged(u64),
 }
 
-impl<'a> Name<'a> {
+impl<'a> ParsedName<'a> {
     /// `None`: no name that this module made.
     pub(super) fn parse(name: &'a [u8]) -> Option<Self> {
         if name.first()? == &NUL {
@@ -69,10 +69,10 @@ mod tests {
     #[test]
     fn tags_and_keys_are_distinguished() {
         let name = of_tag("news", 7).expect("a tag");
-        assert_eq!(Name::parse(&name), Some(Name::Tagged(7)));
+        assert_eq!(ParsedName::parse(&name), Some(ParsedName::Tagged(7)));
         assert!(name.as_slice() < FIRST_KEY && name.len() <= MAX_NAME_BYTES);
-        assert_eq!(Name::parse(b"news/1"), Some(Name::Key("news/1")));
-        assert_eq!(Name::parse(b"\xff"), None);
+        assert_eq!(ParsedName::parse(b"news/1"), Some(ParsedName::Key("news/1")));
+        assert_eq!(ParsedName::parse(b"\xff"), None);
         assert_eq!((of_tag("", 7), of_tag("a\0b", 7)), (None, None), "no purge names these");
         let other = of_tag("news2", 7).expect("a tag");
         assert!(!other.starts_with(&tag_prefix("news").expect("a tag")));

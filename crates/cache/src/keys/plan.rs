@@ -1,5 +1,5 @@
 //! Chooses the runs to merge next.
-use super::run::Size;
+use super::run::RunSize;
 
 /// Limit on the names in memory before they become a run.
 pub(super) const MAX_FRESH_NAMES: usize = 1 << 16;
@@ -14,7 +14,7 @@ const NAMES_PER_OBJECT: u64 = 1 + crate::format::extent::MAX_TAGS as u64;
 
 /// Positions of the runs to merge into one. `fruitless`: the number of names that the last merge of all runs left, if it
 /// dropped hardly any; 0 otherwise.
-pub(super) fn next_merge(sizes: &[Size], objects: u64, fruitless: u64) -> Option<Vec<usize>> {
+pub(super) fn next_merge(sizes: &[RunSize], objects: u64, fruitless: u64) -> Option<Vec<usize>> {
     let (keys, names) =
         sizes.iter().fold((0, 0), |(keys, names), size| (keys + size.keys, names + size.names()));
     // At least half of the keys are dead or repeated. So these merges write each key about twice.
@@ -30,14 +30,14 @@ pub(super) fn next_merge(sizes: &[Size], objects: u64, fruitless: u64) -> Option
 }
 
 /// Runs of one class differ by less than a factor of eight; a full set in memory lies in the middle of a class.
-fn class(size: Size) -> u32 {
+fn class(size: RunSize) -> u32 {
     let smallest = MAX_FRESH_NAMES as u64 / 2;
     (size.names() / smallest).checked_ilog(MERGED_RUNS as u64).map_or(0, |class| class + 1)
 }
 
 /// Whether a merged run has so many tags that most of them must be those of replaced objects. Merging keeps them,
 /// because only the record of an object says which tags it has.
-pub(super) fn has_stale_tags(size: Size, objects: u64) -> bool {
+pub(super) fn has_stale_tags(size: RunSize, objects: u64) -> bool {
     size.names() > 2 * NAMES_PER_OBJECT * objects + TOLERATED_NAMES
 }
 
@@ -45,8 +45,8 @@ pub(super) fn has_stale_tags(size: Size, objects: u64) -> bool {
 mod tests {
     use super::*;
 
-    fn keys(keys: u64) -> Size {
-        Size { keys, tags: 0 }
+    fn keys(keys: u64) -> RunSize {
+        RunSize { keys, tags: 0 }
     }
 
     /// Stores `sets` full sets of keys, of which the newest `live` keys exist, and merges whenever the plan says so.

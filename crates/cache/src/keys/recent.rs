@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use super::blobs::Blobs;
+use super::blobs::BlobStore;
 use super::block::BLOCK;
 
 /// Enough for the table and the data block at each of a few places.
@@ -25,10 +25,10 @@ struct Read {
 }
 
 impl RecentReads {
-    /// As [`Blobs::read`], for blobs that never change.
+    /// As [`BlobStore::read`], for blobs that never change.
     pub(super) fn read(
         &self,
-        blobs: &dyn Blobs,
+        blobs: &dyn BlobStore,
         blob: u64,
         offset: usize,
         buffer: &mut [u8],

@@ -8,9 +8,9 @@
 //! table and one data block.
 use std::io;
 
-use super::blobs::{Blobs, MAX_BLOB_BYTES};
-use super::block::{self, BLOCK, Blocks, Counts, place};
-use super::name::Name;
+use super::blobs::{BlobStore, MAX_BLOB_BYTES};
+use super::block::{self, BLOCK, BlockCounts, NameBlocks, place};
+use super::name::ParsedName;
 use super::recent::RecentReads;
 
 const MAX_PART_BLOCKS: usize = MAX_BLOB_BYTES / BLOCK;
@@ -24,12 +24,12 @@ pub(super) fn blob_of(run: u32, part: usize) -> u64 {
 
 /// The size of a run.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Size {
+pub(super) struct RunSize {
     pub(super) keys: u64,
     pub(super) tags: u64,
 }
 
-impl Size {
+impl RunSize {
     pub(super) fn names(self) -> u64 {
         self.keys + self.tags
     }
@@ -37,24 +37,29 @@ impl Size {
 
 /// A written run.
 #[derive(Debug)]
-pub(super) struct Run {
+pub(super) struct SortedRun {
     /// Unique number, from 1 on.
     pub(super) number: u32,
-    pub(super) parts: Vec<Part>,
-    pub(super) size: Size,
+    pub(super) parts: Vec<RunPart>,
+    pub(super) size: RunSize,
     pub(super) recent: RecentReads,
 }
 
 /// A part of a run.
 #[derive(Debug)]
-pub(super) struct Part {
+pub(super) struct RunPart {
     pub(super) first: Box<[u8]>,
-    pub(super) counts: Counts,
+    pub(super) counts: BlockCounts,
 }
 
-impl Run {
+impl SortedRun {
     /// Opens a run that was written earlier. Fails if a part is missing, or damaged at its beginning.
-    pub(super) fn find(blobs: &dyn Blobs, number: u32, parts: u32, size: Size) -> io::Result<Self> {
+    pub(super) fn find(
+        blobs: &dyn BlobStore,
+        number: u32,
+        parts: u32,
+        size: RunSize,
+    ) -> io::Result<Self> {
         let mut bytes = vec![0; BLOCK];
         let mut found = Vec::new();
         for part in 0..parts as usize {
@@ -63,13 +68,13 @@ impl Run {
             let (counts, mut names) = block::open(&bytes, place(blob, 0))?;
             let mut first = Vec::new();
             names.next(&bytes, &mut first)?;
-            found.push(Part { first: first.into(), counts });
+            found.push(RunPart { first: first.into(), counts });
         }
         Ok(Self { number, parts: found, size, recent: RecentReads::default() })
     }
 
     /// The part and the data block with the first name that is not below `from`, or the block before it.
-    pub(super) fn search(&self, blobs: &dyn Blobs, from: &[u8]) -> io::Result<(usize, usize)> {
+    pub(super) fn search(&self, blobs: &dyn BlobStore, from: &[u8]) -> io::Result<(usize, usize)> {
         let number = self.parts.partition_point(|part| *part.first <= *from).saturating_sub(1);
         let Some(part) = self.parts.get(number) else { return Ok((0, 0)) };
         let mut data_block = 0;
@@ -95,25 +100,25 @@ impl Run {
 /// Writes a run from names in order.
 #[derive(Debug)]
 pub(super) struct RunWriter {
-    run: Run,
+    run: SortedRun,
     first: Vec<u8>,
-    data: Blocks,
-    table: Blocks,
+    data: NameBlocks,
+    table: NameBlocks,
 }
 
 impl RunWriter {
     pub(super) fn new(number: u32) -> Self {
-        let run = Run {
+        let run = SortedRun {
             number,
             parts: Vec::new(),
-            size: Size::default(),
+            size: RunSize::default(),
             recent: RecentReads::default(),
         };
-        Self { run, first: Vec::new(), data: Blocks::default(), table: Blocks::default() }
+        Self { run, first: Vec::new(), data: NameBlocks::default(), table: NameBlocks::default() }
     }
 
     /// Appends a name that is greater than the last one.
-    pub(super) fn push(&mut self, blobs: &dyn Blobs, name: &[u8]) -> io::Result<()> {
+    pub(super) fn push(&mut self, blobs: &dyn BlobStore, name: &[u8]) -> io::Result<()> {
         if !self.data.has_room_for(name) {
             // One block for the name, and perhaps one for its entry in the table.
             if self.data.count() + self.table.count() + 2 > MAX_PART_BLOCKS {
@@ -127,21 +132,21 @@ impl RunWriter {
             }
         }
         self.data.push(name);
-        match Name::parse(name) {
-            Some(Name::Tagged(_)) => self.run.size.tags += 1,
+        match ParsedName::parse(name) {
+            Some(ParsedName::Tagged(_)) => self.run.size.tags += 1,
             _ => self.run.size.keys += 1,
         }
         Ok(())
     }
 
-    fn write_part(&mut self, blobs: &dyn Blobs) -> io::Result<()> {
+    fn write_part(&mut self, blobs: &dyn BlobStore) -> io::Result<()> {
         if self.run.parts.len() == MAX_PARTS {
             return Err(io::Error::other("a run of keys has too many parts"));
         }
-        let counts = Counts { data: self.data.count(), tables: self.table.count() };
+        let counts = BlockCounts { data: self.data.count(), tables: self.table.count() };
         let blob = blob_of(self.run.number, self.run.parts.len());
         // Recorded before the write, so that a part whose write failed is removed with the others.
-        self.run.parts.push(Part { first: self.first.as_slice().into(), counts });
+        self.run.parts.push(RunPart { first: self.first.as_slice().into(), counts });
         blobs.write(blob, self.data.seal(&mut self.table, blob))?;
         self.data.clear();
         self.table.clear();
@@ -149,7 +154,7 @@ impl RunWriter {
     }
 
     /// Writes the rest. `None`: the run has no names.
-    pub(super) fn finish(&mut self, blobs: &dyn Blobs) -> io::Result<Option<Run>> {
+    pub(super) fn finish(&mut self, blobs: &dyn BlobStore) -> io::Result<Option<SortedRun>> {
         if self.data.count() > 0 {
             self.write_part(blobs)?;
         }
@@ -158,8 +163,8 @@ impl RunWriter {
     }
 
     /// The parts written so far.
-    pub(super) fn abandon(&mut self) -> Run {
-        Run {
+    pub(super) fn abandon(&mut self) -> SortedRun {
+        SortedRun {
             parts: std::mem::take(&mut self.run.parts),
             recent: RecentReads::default(),
             ..self.run

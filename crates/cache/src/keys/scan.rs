@@ -1,10 +1,10 @@
 //! Scans the names with a common beginning.
 use std::io;
 
-use super::blobs::Blobs;
+use super::blobs::BlobStore;
 use super::index::KeyIndex;
-use super::merge::Merge;
-use super::name::{self, Name};
+use super::merge::MergeCursor;
+use super::name::{self, ParsedName};
 
 impl KeyIndex {
     /// The keys that begin with `prefix` and come after `after`. `None`: names are missing.
@@ -12,25 +12,29 @@ impl KeyIndex {
     /// Reads from the device, so call it on a thread that may block.
     pub(crate) fn with_prefix<'a>(
         &'a self,
-        blobs: &'a dyn Blobs,
+        blobs: &'a dyn BlobStore,
         prefix: &str,
         after: Option<&str>,
-    ) -> Option<Keys<'a>> {
+    ) -> Option<KeyScan<'a>> {
         // The lowest name after `after` is `after` with a NUL byte appended.
         let after = after.map_or(Vec::new(), |after| [after.as_bytes(), &[0]].concat());
         let from = name::FIRST_KEY.max(prefix.as_bytes()).max(&after);
-        Some(Keys::new(self, self.merge(blobs, from)?, prefix))
+        Some(KeyScan::new(self, self.merge(blobs, from)?, prefix))
     }
 
     /// The hashes of the keys of all objects with a tag. `None`: names are missing, or no purge can name such a tag.
     ///
     /// Reads from the device, so call it on a thread that may block.
-    pub(crate) fn with_tag<'a>(&'a self, blobs: &'a dyn Blobs, tag: &str) -> Option<Tagged<'a>> {
+    pub(crate) fn with_tag<'a>(
+        &'a self,
+        blobs: &'a dyn BlobStore,
+        tag: &str,
+    ) -> Option<TagScan<'a>> {
         let prefix = name::tag_prefix(tag)?;
-        Some(Tagged::new(self, self.merge(blobs, &prefix)?, prefix))
+        Some(TagScan::new(self, self.merge(blobs, &prefix)?, prefix))
     }
 
-    fn merge<'a>(&'a self, blobs: &'a dyn Blobs, from: &[u8]) -> Option<Merge<'a>> {
+    fn merge<'a>(&'a self, blobs: &'a dyn BlobStore, from: &[u8]) -> Option<MergeCursor<'a>> {
         let (runs, sets) = {
             let state = self.state.lock();
             if !state.is_loaded || state.missing.is_some() {
@@ -39,22 +43,24 @@ impl KeyIndex {
             let sets = state.full.iter().chain([&state.newest]).cloned().collect();
             (state.runs.clone(), sets)
         };
-        Merge::new(blobs, &runs, sets, from).map_err(|unreadable| self.give_up(unreadable)).ok()
+        MergeCursor::new(blobs, &runs, sets, from)
+            .map_err(|unreadable| self.give_up(unreadable))
+            .ok()
     }
 }
 
 /// Names with a common beginning, in order.
-struct Names<'a> {
+struct NameScan<'a> {
     keys: &'a KeyIndex,
-    merge: Merge<'a>,
+    merge: MergeCursor<'a>,
     prefix: Vec<u8>,
     name: Vec<u8>,
     at_end: bool,
 }
 
-impl Names<'_> {
+impl NameScan<'_> {
     /// The next name; after an error or the end there is none.
-    fn next(&mut self) -> Option<io::Result<Name<'_>>> {
+    fn next(&mut self) -> Option<io::Result<ParsedName<'_>>> {
         if self.at_end {
             return None;
         }
@@ -62,7 +68,7 @@ impl Names<'_> {
         match self.merge.next(&mut self.name) {
             Ok(found) if !found || !self.name.starts_with(&self.prefix) => None,
             Ok(_) => {
-                let name = Name::parse(&self.name)?;
+                let name = ParsedName::parse(&self.name)?;
                 self.at_end = false;
                 Some(Ok(name))
             }
@@ -74,21 +80,21 @@ impl Names<'_> {
 /// Keys with a common prefix, in order. Those of removed objects may be among them, so that each has to be looked up.
 ///
 /// An error means that keys are missing; the thread that collects keys has been notified.
-pub(crate) struct Keys<'a>(Names<'a>);
+pub(crate) struct KeyScan<'a>(NameScan<'a>);
 
-impl<'a> Keys<'a> {
-    fn new(keys: &'a KeyIndex, merge: Merge<'a>, prefix: &str) -> Self {
-        Self(Names::new(keys, merge, prefix.as_bytes().to_vec()))
+impl<'a> KeyScan<'a> {
+    fn new(keys: &'a KeyIndex, merge: MergeCursor<'a>, prefix: &str) -> Self {
+        Self(NameScan::new(keys, merge, prefix.as_bytes().to_vec()))
     }
 }
 
-impl Iterator for Keys<'_> {
+impl Iterator for KeyScan<'_> {
     type Item = io::Result<String>;
 
     fn next(&mut self) -> Option<Self::Item> {
         match self.0.next()? {
-            Ok(Name::Key(key)) => Some(Ok(key.to_owned())),
-            Ok(Name::Tagged(_)) => None,
+            Ok(ParsedName::Key(key)) => Some(Ok(key.to_owned())),
+            Ok(ParsedName::Tagged(_)) => None,
             Err(error) => Some(Err(error)),
         }
     }
@@ -97,29 +103,29 @@ impl Iterator for Keys<'_> {
 /// The hashes of the keys of the objects with a tag, in no useful order. An object may have been removed, or replaced by one without the
 /// tag.
 ///
-/// An error means the same as for [`Keys`].
-pub(crate) struct Tagged<'a>(Names<'a>);
+/// An error means the same as for [`KeyScan`].
+pub(crate) struct TagScan<'a>(NameScan<'a>);
 
-impl<'a> Tagged<'a> {
-    fn new(keys: &'a KeyIndex, merge: Merge<'a>, prefix: Vec<u8>) -> Self {
-        Self(Names::new(keys, merge, prefix))
+impl<'a> TagScan<'a> {
+    fn new(keys: &'a KeyIndex, merge: MergeCursor<'a>, prefix: Vec<u8>) -> Self {
+        Self(NameScan::new(keys, merge, prefix))
     }
 }
 
-impl Iterator for Tagged<'_> {
+impl Iterator for TagScan<'_> {
     type Item = io::Result<u64>;
 
     fn next(&mut self) -> Option<Self::Item> {
         match self.0.next()? {
-            Ok(Name::Tagged(hash)) => Some(Ok(hash)),
-            Ok(Name::Key(_)) => None,
+            Ok(ParsedName::Tagged(hash)) => Some(Ok(hash)),
+            Ok(ParsedName::Key(_)) => None,
             Err(error) => Some(Err(error)),
         }
     }
 }
 
-impl<'a> Names<'a> {
-    fn new(keys: &'a KeyIndex, merge: Merge<'a>, prefix: Vec<u8>) -> Self {
+impl<'a> NameScan<'a> {
+    fn new(keys: &'a KeyIndex, merge: MergeCursor<'a>, prefix: Vec<u8>) -> Self {
         Self { keys, merge, prefix, name: Vec::new(), at_end: false }
     }
 }

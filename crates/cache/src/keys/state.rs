@@ -5,10 +5,10 @@ use std::io;
 use std::mem;
 use std::sync::{Arc, Weak};
 
-use super::blobs::Blobs;
-use super::fresh::{Fresh, Since};
-use super::list::{List, Listed, MAX_RETIRED};
-use super::run::{Run, blob_of};
+use super::blobs::BlobStore;
+use super::fresh::{FreshNames, MissingSince};
+use super::list::{ListedRun, MAX_RETIRED, RunList};
+use super::run::{SortedRun, blob_of};
 
 /// Full sets that may wait to be written. If more are filled meanwhile, their names are dropped and collected again.
 const MAX_FULL: usize = 2;
@@ -18,19 +18,19 @@ const UNLISTED_RUNS: u32 = 8;
 
 #[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "four independent facts")]
-pub(super) struct State {
+pub(super) struct KeyIndexState {
     /// Objects stored so far.
     pub(super) stored: u64,
-    pub(super) newest: Arc<Fresh>,
+    pub(super) newest: Arc<FreshNames>,
     /// The oldest first.
-    pub(super) full: VecDeque<Arc<Fresh>>,
-    pub(super) runs: Vec<Arc<Run>>,
-    pub(super) retired: Vec<Retired>,
+    pub(super) full: VecDeque<Arc<FreshNames>>,
+    pub(super) runs: Vec<Arc<SortedRun>>,
+    pub(super) retired: Vec<RetiredRun>,
     /// The run that a merge is writing. It is listed as retired, because after a crash it is of no use.
-    pub(super) merging: Option<Retired>,
+    pub(super) merging: Option<RetiredRun>,
     next_run: u32,
     /// The first object whose names are neither in the runs nor in the sets.
-    pub(super) missing: Option<Since>,
+    pub(super) missing: Option<MissingSince>,
     /// Counts events that caused names to be missing: a collection that began before one is incomplete.
     pub(super) losses: u64,
     /// Whether the stored list differs from the runs.
@@ -44,17 +44,17 @@ pub(super) struct State {
 
 /// A run that is no longer used; its blobs are removed after its last reader.
 #[derive(Debug)]
-pub(super) struct Retired {
+pub(super) struct RetiredRun {
     pub(super) number: u32,
     pub(super) parts: u32,
-    pub(super) readers: Weak<Run>,
+    pub(super) readers: Weak<SortedRun>,
 }
 
-impl State {
+impl KeyIndexState {
     pub(super) fn new(stored: u64) -> Self {
         Self {
             stored,
-            newest: Fresh::new(Since::Stored(stored)),
+            newest: FreshNames::new(MissingSince::Stored(stored)),
             full: VecDeque::new(),
             runs: Vec::new(),
             retired: Vec::new(),
@@ -70,10 +70,10 @@ impl State {
     }
 
     /// Takes over the runs of the last start. They are complete if they end with the count that the cache was opened with.
-    pub(super) fn load(&mut self, loaded: Loaded, stored: u64) {
-        if loaded.since != Since::Stored(stored) {
+    pub(super) fn load(&mut self, loaded: LoadedRuns, stored: u64) {
+        if loaded.since != MissingSince::Stored(stored) {
             // Counts from before a crash cannot be compared with those after it.
-            self.lose(Since::Ever);
+            self.lose(MissingSince::Ever);
         }
         self.runs = loaded.runs;
         self.retired = loaded.retired;
@@ -90,7 +90,7 @@ impl State {
 
     /// Queues the newest set to be written, and begins another one.
     pub(super) fn set_newest_aside(&mut self) {
-        let next = Fresh::new(Since::Stored(self.stored));
+        let next = FreshNames::new(MissingSince::Stored(self.stored));
         let full = mem::replace(&mut self.newest, next);
         if self.full.len() < MAX_FULL || self.is_stopped {
             self.full.push_back(full);
@@ -101,7 +101,7 @@ impl State {
     }
 
     /// Records that names are missing.
-    pub(super) fn lose(&mut self, since: Since) {
+    pub(super) fn lose(&mut self, since: MissingSince) {
         self.missing = Some(self.missing.map_or(since, |missing| missing.min(since)));
         self.losses += 1;
         self.is_unlisted = true;
@@ -112,21 +112,21 @@ impl State {
     pub(super) fn retire(&mut self, number: u32) -> bool {
         let Some(at) = self.runs.iter().position(|run| run.number == number) else { return false };
         let run = self.runs.remove(at);
-        self.retired.push(Retired::new(&run));
+        self.retired.push(RetiredRun::new(&run));
         self.is_unlisted = true;
         true
     }
 
     /// The list for a restart at this moment.
-    pub(super) fn list(&self) -> List {
+    pub(super) fn list(&self) -> RunList {
         let sets = self.full.iter().chain([&self.newest]).map(|set| set.since());
-        let since = sets.chain(self.missing).min().unwrap_or(Since::Ever);
-        let listed = |run: &Arc<Run>| Listed {
+        let since = sets.chain(self.missing).min().unwrap_or(MissingSince::Ever);
+        let listed = |run: &Arc<SortedRun>| ListedRun {
             number: run.number,
             parts: count(run.parts.len()),
             size: run.size,
         };
-        List {
+        RunList {
             since,
             next_run: self.next_run,
             runs: self.runs.iter().map(listed).collect(),
@@ -141,13 +141,13 @@ impl State {
     }
 }
 
-impl Retired {
-    pub(super) fn new(run: &Arc<Run>) -> Self {
+impl RetiredRun {
+    pub(super) fn new(run: &Arc<SortedRun>) -> Self {
         Self { number: run.number, parts: count(run.parts.len()), readers: Arc::downgrade(run) }
     }
 
     /// The run that a merge will write, with more parts than it can have.
-    pub(super) fn of_merge(number: u32, inputs: &[Arc<Run>]) -> Self {
+    pub(super) fn of_merge(number: u32, inputs: &[Arc<SortedRun>]) -> Self {
         let parts: usize = inputs.iter().map(|run| run.parts.len()).sum();
         // Its blocks may be only half as full as those of the inputs.
         Self::without_readers(number, count(2 * parts + 1))
@@ -158,7 +158,7 @@ impl Retired {
     }
 
     /// Removes the blobs; one that does not exist was removed earlier.
-    pub(super) fn remove(&self, blobs: &dyn Blobs) -> io::Result<()> {
+    pub(super) fn remove(&self, blobs: &dyn BlobStore) -> io::Result<()> {
         (0..self.parts as usize)
             .try_for_each(|part| blobs.remove(blob_of(self.number, part)).map(|_| ()))
     }
@@ -166,28 +166,28 @@ impl Retired {
 
 /// The runs that an earlier start left.
 #[derive(Debug)]
-pub(super) struct Loaded {
-    since: Since,
+pub(super) struct LoadedRuns {
+    since: MissingSince,
     next_run: u32,
-    runs: Vec<Arc<Run>>,
-    retired: Vec<Retired>,
+    runs: Vec<Arc<SortedRun>>,
+    retired: Vec<RetiredRun>,
 }
 
-impl Loaded {
+impl LoadedRuns {
     /// Reads the list and the beginning of each part. Runs that are damaged there are retired, and all names missing.
-    pub(super) fn read(blobs: &dyn Blobs) -> Self {
-        let list = List::read(blobs).unwrap_or_else(|error| {
+    pub(super) fn read(blobs: &dyn BlobStore) -> Self {
+        let list = RunList::read(blobs).unwrap_or_else(|error| {
             tracing::warn!(%error, "the list of key runs is damaged; the keys are collected again");
             None
         });
-        let list = list.unwrap_or(List {
-            since: Since::Ever,
+        let list = list.unwrap_or(RunList {
+            since: MissingSince::Ever,
             next_run: 1,
             runs: Vec::new(),
             retired: Vec::new(),
         });
         let retired =
-            list.retired.iter().map(|(run, parts)| Retired::without_readers(*run, *parts));
+            list.retired.iter().map(|(run, parts)| RetiredRun::without_readers(*run, *parts));
         let mut loaded = Self {
             since: list.since,
             next_run: list.next_run.saturating_add(UNLISTED_RUNS),
@@ -195,12 +195,12 @@ impl Loaded {
             retired: retired.collect(),
         };
         for run in list.runs {
-            match Run::find(blobs, run.number, run.parts, run.size) {
+            match SortedRun::find(blobs, run.number, run.parts, run.size) {
                 Ok(found) => loaded.runs.push(Arc::new(found)),
                 Err(error) => {
                     tracing::warn!(%error, run = run.number, "a run of keys is damaged; the keys are collected again");
-                    loaded.since = Since::Ever;
-                    loaded.retired.push(Retired::without_readers(run.number, run.parts));
+                    loaded.since = MissingSince::Ever;
+                    loaded.retired.push(RetiredRun::without_readers(run.number, run.parts));
                 }
             }
         }
@@ -210,7 +210,7 @@ impl Loaded {
                 |part: &u32| blobs.read(blob_of(number, *part as usize), 0, &mut [0]).is_ok();
             let parts = count((0..u32::MAX).take_while(exists).count());
             if parts > 0 {
-                loaded.retired.push(Retired::without_readers(number, parts));
+                loaded.retired.push(RetiredRun::without_readers(number, parts));
             }
         }
         loaded

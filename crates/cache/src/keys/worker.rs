@@ -6,14 +6,14 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::blobs::{Blobs, Objects};
-use super::fresh::Since;
+use super::blobs::{BlobStore, ObjectLookup};
+use super::fresh::MissingSince;
 use super::index::KeyIndex;
-use super::merge::Merge;
-use super::name::Name;
+use super::merge::MergeCursor;
+use super::name::ParsedName;
 use super::plan::{MAX_RUNS, has_stale_tags, next_merge};
-use super::run::{Run, RunWriter};
-use super::state::{Loaded, Retired};
+use super::run::{RunWriter, SortedRun};
+use super::state::{LoadedRuns, RetiredRun};
 
 /// Number of names that a merge reads in a step.
 const NAMES_PER_STEP: usize = 1 << 14;
@@ -26,12 +26,12 @@ const READERS_PAUSE: Duration = Duration::from_secs(1);
 
 impl KeyIndex {
     /// The thread that writes and merges runs: returns after [`Self::stop`], when all names are written.
-    pub(crate) fn run(&self, blobs: &dyn Blobs, objects: &dyn Objects) {
-        let mut worker = Worker::start(self, blobs, objects);
+    pub(crate) fn run(&self, blobs: &dyn BlobStore, objects: &dyn ObjectLookup) {
+        let mut worker = KeyIndexWorker::start(self, blobs, objects);
         loop {
             let pause = match worker.step() {
-                Ok(Step::Worked) => Some(Duration::ZERO),
-                Ok(Step::Idle { has_retired }) => has_retired.then_some(READERS_PAUSE),
+                Ok(StepOutcome::Worked) => Some(Duration::ZERO),
+                Ok(StepOutcome::Idle { has_retired }) => has_retired.then_some(READERS_PAUSE),
                 Err(error) => {
                     tracing::warn!(%error, "keys could not be written or merged; it is tried again");
                     Some(RETRY)
@@ -49,7 +49,7 @@ impl KeyIndex {
 
 /// The result of a step.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum StepOutcome {
     Worked,
     /// There is nothing to do, except for runs that may have readers.
     Idle {
@@ -58,10 +58,10 @@ pub(super) enum Step {
 }
 
 /// The state of the thread.
-pub(super) struct Worker<'a> {
+pub(super) struct KeyIndexWorker<'a> {
     keys: &'a KeyIndex,
-    blobs: &'a dyn Blobs,
-    objects: &'a dyn Objects,
+    blobs: &'a dyn BlobStore,
+    objects: &'a dyn ObjectLookup,
     merging: Option<Merging<'a>>,
     /// Whether a merge dropped the names of removed objects. Those removals must be made durable before the next list is written,
     /// because a crash could otherwise bring back an object that no run names.
@@ -72,38 +72,38 @@ pub(super) struct Worker<'a> {
 
 /// A merge under way.
 struct Merging<'a> {
-    inputs: Vec<Arc<Run>>,
-    merge: Merge<'a>,
+    inputs: Vec<Arc<SortedRun>>,
+    merge: MergeCursor<'a>,
     writer: RunWriter,
     dropped: u64,
     is_of_all: bool,
 }
 
-impl<'a> Worker<'a> {
+impl<'a> KeyIndexWorker<'a> {
     /// Reads the list of runs that the last start left.
     pub(super) fn start(
         keys: &'a KeyIndex,
-        blobs: &'a dyn Blobs,
-        objects: &'a dyn Objects,
+        blobs: &'a dyn BlobStore,
+        objects: &'a dyn ObjectLookup,
     ) -> Self {
-        let loaded = Loaded::read(blobs);
+        let loaded = LoadedRuns::read(blobs);
         keys.change(|state| state.load(loaded, keys.stored_at_start));
         Self { keys, blobs, objects, merging: None, is_unsettled: false, fruitless: 0 }
     }
 
     /// Does the most urgent work. After an error, the next step tries it again.
-    pub(super) fn step(&mut self) -> io::Result<Step> {
+    pub(super) fn step(&mut self) -> io::Result<StepOutcome> {
         // The list first: the next start finds only a few runs that were begun after it.
         if self.write_list()? || self.write_full_set()? {
-            return Ok(Step::Worked);
+            return Ok(StepOutcome::Worked);
         }
         let has_retired = self.remove_retired()?;
         if let Some(merging) = self.merging.take() {
             self.go_on(merging)?;
         } else if !self.begin_merge() {
-            return Ok(Step::Idle { has_retired });
+            return Ok(StepOutcome::Idle { has_retired });
         }
-        Ok(Step::Worked)
+        Ok(StepOutcome::Worked)
     }
 
     /// Writes the remaining names, so that the next start finds all of them.
@@ -143,9 +143,10 @@ impl<'a> Worker<'a> {
     fn write_run(
         &self,
         writer: &mut RunWriter,
-        set: Arc<super::fresh::Fresh>,
-    ) -> io::Result<Option<Run>> {
-        let mut merge = Merge::new(self.blobs, &[], vec![set], &[]).map_err(|none| none.error)?;
+        set: Arc<super::fresh::FreshNames>,
+    ) -> io::Result<Option<SortedRun>> {
+        let mut merge =
+            MergeCursor::new(self.blobs, &[], vec![set], &[]).map_err(|none| none.error)?;
         let mut name = Vec::new();
         while merge.next(&mut name).map_err(|none| none.error)? {
             writer.push(self.blobs, &name)?;
@@ -174,7 +175,7 @@ impl<'a> Worker<'a> {
     fn remove_retired(&self) -> io::Result<bool> {
         loop {
             let next = self.keys.change(|state| {
-                let unread = |run: &Retired| run.readers.strong_count() == 0;
+                let unread = |run: &RetiredRun| run.readers.strong_count() == 0;
                 state.retired.iter().position(unread).map(|at| state.retired.swap_remove(at))
             });
             let Some(run) = next else { break };
@@ -196,11 +197,11 @@ impl<'a> Worker<'a> {
             let chosen = next_merge(&sizes, objects, self.fruitless)?;
             let inputs: Vec<_> = chosen.iter().map(|run| state.runs[*run].clone()).collect();
             let number = state.take_run_number();
-            state.merging = Some(Retired::of_merge(number, &inputs));
+            state.merging = Some(RetiredRun::of_merge(number, &inputs));
             Some((inputs, chosen.len() == sizes.len(), number))
         });
         let Some((inputs, is_of_all, number)) = next else { return false };
-        match Merge::new(self.blobs, &inputs, Vec::new(), &[]) {
+        match MergeCursor::new(self.blobs, &inputs, Vec::new(), &[]) {
             Ok(merge) => {
                 let writer = RunWriter::new(number);
                 self.merging = Some(Merging { inputs, merge, writer, dropped: 0, is_of_all });
@@ -235,9 +236,9 @@ impl<'a> Worker<'a> {
     }
 
     fn is_dead(&self, name: &[u8]) -> bool {
-        match Name::parse(name) {
-            Some(Name::Key(key)) => !self.objects.exists(self.objects.hash(key)),
-            Some(Name::Tagged(hash)) => !self.objects.exists(hash),
+        match ParsedName::parse(name) {
+            Some(ParsedName::Key(key)) => !self.objects.exists(self.objects.hash(key)),
+            Some(ParsedName::Tagged(hash)) => !self.objects.exists(hash),
             None => true,
         }
     }
@@ -264,7 +265,7 @@ impl<'a> Worker<'a> {
                 while let Some(number) = state.runs.first().map(|run| run.number) {
                     state.retire(number);
                 }
-                state.lose(Since::Ever);
+                state.lose(MissingSince::Ever);
             }
         });
         Ok(())
@@ -273,7 +274,7 @@ impl<'a> Worker<'a> {
     /// Removes the parts of a run that is not finished, because the next attempt may need their space. Any part that cannot be removed now
     /// is removed later.
     fn abandon(&self, writer: &mut RunWriter) {
-        let unfinished = Retired::new(&Arc::new(writer.abandon()));
+        let unfinished = RetiredRun::new(&Arc::new(writer.abandon()));
         let is_left = unfinished.remove(self.blobs).is_err();
         self.keys.change(|state| {
             state.merging.take_if(|merging| merging.number == unfinished.number);

@@ -5,11 +5,11 @@ use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::format::rule::RuleScope;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
-use crate::list::{Listing, names};
+use crate::list::{ListContext, names};
 use crate::meta::{ObjectMeta, Version};
 use crate::read::Object;
 use crate::read::ReadSide;
-use crate::read::pin::Unpin;
+use crate::read::pin::PinGuard;
 
 /// Walks over the objects in an order of their own; objects stored or removed meanwhile may or may not be seen.
 ///
@@ -44,12 +44,12 @@ impl ObjectIter {
     }
 
     /// A walk over the objects whose keys begin with `prefix`, and perhaps others. Blocks.
-    pub(crate) fn with_prefix(listing: &Arc<Listing>, prefix: &str, cursor: u64) -> Self {
+    pub(crate) fn with_prefix(listing: &Arc<ListContext>, prefix: &str, cursor: u64) -> Self {
         Self::within(listing, &RuleScope::Prefix(prefix.into()), cursor)
     }
 
     /// A walk over the objects that a scope covers, and perhaps others. Blocks.
-    pub(crate) fn within(listing: &Arc<Listing>, scope: &RuleScope, cursor: u64) -> Self {
+    pub(crate) fn within(listing: &Arc<ListContext>, scope: &RuleScope, cursor: u64) -> Self {
         let mut walk = Self::new(listing.reads.clone(), cursor);
         // If many objects match, a walk over all objects finds them soon enough.
         let many = (walk.reads.catalog.index.client_objects() / 8).clamp(1000, MOST_LISTED);
@@ -186,13 +186,13 @@ impl ObjectIter {
     }
 }
 
-fn pin(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, Unpin<'_>)> {
+fn pin(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'_>)> {
     let (leader, seq) = reads.catalog.try_pin(location)?;
-    Some((Version { unit: location.unit(), seq }, Unpin::new(reads, leader)))
+    Some((Version { unit: location.unit(), seq }, PinGuard::new(reads, leader)))
 }
 
 /// Pins an extent if its description is not in memory.
-fn unknown(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, Unpin<'_>)> {
+fn unknown(reads: &Arc<ReadSide>, location: Location) -> Option<(Version, PinGuard<'_>)> {
     pin(reads, location).filter(|(version, _)| reads.catalog.descriptions.peek(*version).is_none())
 }
 

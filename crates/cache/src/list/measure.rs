@@ -1,28 +1,33 @@
 //! The space that objects take, from the sorted keys and the index. Headers are read only where those two do not know enough.
 use std::sync::Arc;
 
-use crate::format::location::{Location, Role};
+use crate::format::location::{ExtentRole, Location};
 use crate::format::units::UNIT_BYTES;
-use crate::list::Listing;
-use crate::list::names::Keeper;
-use crate::list::walk::{Header, walk, walk_over};
+use crate::list::ListContext;
+use crate::list::names::KeyIndexBackend;
+use crate::list::walk::{VisitedHeader, walk, walk_over};
 
 /// Headers that are read in one pass over the file. Their entries take 8 MiB.
 const READ_TOGETHER: usize = 512 * 1024;
 
 /// See [`crate::RawDiskCache::measure`].
 pub(crate) fn measure(
-    listing: &Arc<Listing>,
+    listing: &Arc<ListContext>,
     prefixes: &[String],
     needs_attributes: impl Fn(&str) -> bool,
     visit: impl FnMut(&str, u64, &[u8]),
 ) -> bool {
-    scan(listing, prefixes, |key, at| at.role() == Role::Divided || needs_attributes(key), visit)
+    scan(
+        listing,
+        prefixes,
+        |key, at| at.role() == ExtentRole::Divided || needs_attributes(key),
+        visit,
+    )
 }
 
 /// See [`crate::RawDiskCache::each_key`].
 pub(crate) fn each_key(
-    listing: &Arc<Listing>,
+    listing: &Arc<ListContext>,
     prefixes: &[String],
     mut visit: impl FnMut(&str),
 ) -> bool {
@@ -30,12 +35,12 @@ pub(crate) fn each_key(
 }
 
 fn scan(
-    listing: &Arc<Listing>,
+    listing: &Arc<ListContext>,
     prefixes: &[String],
     needs_header: impl Fn(&str, Location) -> bool,
     mut visit: impl FnMut(&str, u64, &[u8]),
 ) -> bool {
-    let keeper = Keeper(listing);
+    let keeper = KeyIndexBackend(listing);
     let catalog = &listing.catalog;
     let mut unread = Vec::new();
     for (done, prefix) in prefixes.iter().enumerate() {
@@ -68,7 +73,7 @@ fn scan(
 
 /// Visits these entries with their headers, and empties the list.
 fn read(
-    listing: &Listing,
+    listing: &ListContext,
     entries: &mut Vec<(u64, Location)>,
     visit: &mut impl FnMut(&str, u64, &[u8]),
 ) -> bool {
@@ -81,7 +86,7 @@ fn read(
     is_whole
 }
 
-fn bytes(header: &Header<'_>) -> u64 {
+fn bytes(header: &VisitedHeader<'_>) -> u64 {
     let parts = header.divided.map_or(0, |divided| divided.extents_len(header.body_len));
     header.location.size_units() * UNIT_BYTES + parts
 }

@@ -15,7 +15,7 @@ use crate::write::WriteSide;
 
 /// The sorted keys, with what stores their runs and finds missing names.
 #[derive(Debug)]
-pub(crate) struct Listing {
+pub(crate) struct ListContext {
     pub(crate) keys: Arc<KeyIndex>,
 
     pub(crate) catalog: Arc<Catalog>,

@@ -7,14 +7,14 @@ use crate::durable::checkpoint;
 
 use crate::format::rule::RuleScope;
 
-use crate::keys::{Blobs, Objects};
-use crate::list::Listing;
-use crate::list::walk::{Header, walk};
+use crate::keys::{BlobStore, ObjectLookup};
+use crate::list::ListContext;
+use crate::list::walk::{VisitedHeader, walk};
 
 /// The engine, as the sorted keys use it.
-pub(crate) struct Keeper<'a>(pub(crate) &'a Arc<Listing>);
+pub(crate) struct KeyIndexBackend<'a>(pub(crate) &'a Arc<ListContext>);
 
-impl Blobs for Keeper<'_> {
+impl BlobStore for KeyIndexBackend<'_> {
     fn write(&self, number: u64, bytes: &[u8]) -> io::Result<()> {
         self.0.writes.write_blob(number, bytes)
     }
@@ -28,7 +28,7 @@ impl Blobs for Keeper<'_> {
     }
 }
 
-impl Objects for Keeper<'_> {
+impl ObjectLookup for KeyIndexBackend<'_> {
     fn hash(&self, key: &str) -> u64 {
         self.0.catalog.hash(key)
     }
@@ -48,14 +48,14 @@ impl Objects for Keeper<'_> {
 }
 
 /// The thread that writes and merges runs. Returns after the keys are stopped.
-pub(crate) fn run(listing: &Arc<Listing>) {
-    listing.keys.run(&Keeper(listing), &Keeper(listing));
+pub(crate) fn run(listing: &Arc<ListContext>) {
+    listing.keys.run(&KeyIndexBackend(listing), &KeyIndexBackend(listing));
 }
 
 /// The thread that finds missing names. Returns after the keys are stopped.
-pub(crate) fn collect(listing: &Arc<Listing>) {
+pub(crate) fn collect(listing: &Arc<ListContext>) {
     while let Some(collection) = listing.keys.wait_until_missing() {
-        let add = |header: &Header<'_>| {
+        let add = |header: &VisitedHeader<'_>| {
             collection.add(header.key, header.tags.iter().copied(), header.hash)
         };
         if walk(&listing.reads, add) {
@@ -66,12 +66,12 @@ pub(crate) fn collect(listing: &Arc<Listing>) {
 
 /// At most `at_most` keys of objects that begin with `prefix` and come after `after`, in order. `None`: names are missing. Blocks.
 pub(crate) fn sorted(
-    listing: &Arc<Listing>,
+    listing: &Arc<ListContext>,
     prefix: &str,
     after: Option<&str>,
     at_most: usize,
 ) -> Option<Vec<String>> {
-    let keeper = Keeper(listing);
+    let keeper = KeyIndexBackend(listing);
     let mut keys = Vec::new();
     let mut found = listing.keys.with_prefix(&keeper, prefix, after)?;
     while keys.len() < at_most
@@ -87,8 +87,12 @@ pub(crate) fn sorted(
 
 /// The hashes of all keys that a scope covers, and perhaps of others. `None`: names are missing, or there are more than
 /// `at_most` hashes. Blocks.
-pub(crate) fn covered(listing: &Arc<Listing>, scope: &RuleScope, at_most: u64) -> Option<Vec<u64>> {
-    let keeper = Keeper(listing);
+pub(crate) fn covered(
+    listing: &Arc<ListContext>,
+    scope: &RuleScope,
+    at_most: u64,
+) -> Option<Vec<u64>> {
+    let keeper = KeyIndexBackend(listing);
     let mut hashes = Vec::new();
     let mut add = |hash| {
         hashes.push(hash);

@@ -7,7 +7,7 @@ use straightway_buffer::PooledBuffer;
 
 use crate::format::extent::ExtentHeader;
 use crate::format::location::Location;
-use crate::format::part::Divided;
+use crate::format::part::DividedBody;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 use crate::read::{Object, ReadSide};
 use crate::state::disk::Disk;
@@ -27,7 +27,7 @@ const MAX_LOST: u32 = 8;
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
 /// What a walk tells of an object.
-pub(crate) struct Header<'a> {
+pub(crate) struct VisitedHeader<'a> {
     pub(crate) hash: u64,
     pub(crate) location: Location,
     pub(crate) generation: u64,
@@ -35,12 +35,15 @@ pub(crate) struct Header<'a> {
     pub(crate) tags: Vec<&'a str>,
     pub(crate) attributes: &'a [u8],
     pub(crate) body_len: u64,
-    pub(crate) divided: Option<Divided>,
+    pub(crate) divided: Option<DividedBody>,
 }
 
 /// Visits every object that is in the index from the walk's beginning to its end, even if it is moved meanwhile.
 /// `false`: some were not visited, because `visit` returned `false` or they could not be read. Blocks.
-pub(crate) fn walk(reads: &Arc<ReadSide>, mut visit: impl FnMut(&Header<'_>) -> bool) -> bool {
+pub(crate) fn walk(
+    reads: &Arc<ReadSide>,
+    mut visit: impl FnMut(&VisitedHeader<'_>) -> bool,
+) -> bool {
     let index = &reads.catalog.index;
     let mut entries = Vec::new();
     let mut shard_entries = Vec::new();
@@ -62,7 +65,7 @@ pub(crate) fn walk(reads: &Arc<ReadSide>, mut visit: impl FnMut(&Header<'_>) -> 
 pub(crate) fn walk_over(
     reads: &Arc<ReadSide>,
     entries: &mut [(u64, Location)],
-    visit: &mut impl FnMut(&Header<'_>) -> bool,
+    visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
 ) -> bool {
     let Ok(buffer) = reads.disk.aligned(DENSE_READ_BYTES) else { return false };
     let mut window = Window { disk: &reads.disk, buffer, held: 0..0, has_failed: false };
@@ -91,7 +94,7 @@ fn visit_pinned(
     reads: &Arc<ReadSide>,
     hash: u64,
     location: Location,
-    visit: &mut impl FnMut(&Header<'_>) -> bool,
+    visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
 ) -> bool {
     let Ok(object) = Object::try_pin_latest(reads, hash, location) else {
         std::thread::sleep(FAILURE_PAUSE);
@@ -103,7 +106,7 @@ fn visit_pinned(
     let meta = object.meta();
     let generation = object.description().generation;
     let tags = meta.tags.iter().map(String::as_str).collect();
-    visit(&Header {
+    visit(&VisitedHeader {
         hash,
         location: object.location(),
         generation,
@@ -142,7 +145,7 @@ impl Window<'_> {
         hash: u64,
         location: Location,
         is_dense: bool,
-        visit: &mut impl FnMut(&Header<'_>) -> bool,
+        visit: &mut impl FnMut(&VisitedHeader<'_>) -> bool,
     ) -> Option<bool> {
         let offset = location.unit() * UNIT_BYTES;
         if offset < self.held.start || self.held.end < offset + BLOCK_BYTES {
@@ -166,7 +169,7 @@ impl Window<'_> {
         let body_len = header.body_len();
         let divided = header.divided();
         let header =
-            Header { hash, location, generation, key, tags, attributes, body_len, divided };
+            VisitedHeader { hash, location, generation, key, tags, attributes, body_len, divided };
         is_genuine.then(|| visit(&header))
     }
 }

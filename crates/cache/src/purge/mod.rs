@@ -17,25 +17,25 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::durable::change::Change;
+use crate::durable::change::IndexChange;
 use crate::durable::queue::Committer;
-use crate::list::Listing;
+use crate::list::ListContext;
 use crate::read::ReadSide;
 use crate::state::catalog::Catalog;
 
 use crate::error::CacheError;
-use crate::format::rule::{Rule, RuleScope};
+use crate::format::rule::{PurgeRule, RuleScope};
 use crate::meta::check_key;
 use crate::scope::Purge;
-use crate::state::overdue::Target;
-use crate::state::rules::{MAX_RULES, Tally};
+use crate::state::overdue::PurgeTarget;
+use crate::state::rules::{MAX_RULES, PurgeTally};
 
 /// What purges and their sweep may touch.
 #[derive(Debug)]
-pub(crate) struct Purging {
+pub(crate) struct PurgeContext {
     pub(crate) catalog: Arc<Catalog>,
     pub(crate) reads: Arc<ReadSide>,
-    pub(crate) listing: Arc<Listing>,
+    pub(crate) listing: Arc<ListContext>,
     pub(crate) committer: Arc<Committer>,
 }
 
@@ -54,7 +54,7 @@ const COUNT_WAIT: Duration = Duration::from_secs(5);
 const ROOM_WAIT: Duration = Duration::from_secs(10);
 
 /// As [`crate::RawDiskCache::purge`].
-pub(crate) async fn purge(purging: &Arc<Purging>, what: Purge) -> Result<Purged, CacheError> {
+pub(crate) async fn purge(purging: &Arc<PurgeContext>, what: Purge) -> Result<Purged, CacheError> {
     let scope = match what {
         Purge::Key(key) => {
             let objects = remove::purge_key(purging, key).await?.into();
@@ -62,7 +62,7 @@ pub(crate) async fn purge(purging: &Arc<Purging>, what: Purge) -> Result<Purged,
         }
         what => scope_of(what)?,
     };
-    let tally = Arc::new(Tally::default());
+    let tally = Arc::new(PurgeTally::default());
     let mut counted = tally.counted.subscribe();
     commit(purging, scope, &tally).await?;
     let complete = tokio::time::timeout(COUNT_WAIT, counted.wait_for(|done| *done)).await;
@@ -71,7 +71,7 @@ pub(crate) async fn purge(purging: &Arc<Purging>, what: Purge) -> Result<Purged,
 }
 
 /// As [`purge`], without waiting for the number of objects.
-pub(crate) async fn start(purging: &Arc<Purging>, what: Purge) -> Result<(), CacheError> {
+pub(crate) async fn start(purging: &Arc<PurgeContext>, what: Purge) -> Result<(), CacheError> {
     match what {
         Purge::Key(key) => remove::purge_key(purging, key).await.map(drop),
         what => commit(purging, scope_of(what)?, &Arc::default()).await,
@@ -94,16 +94,16 @@ fn checked(text: &str) -> Result<Box<str>, CacheError> {
 
 /// Makes a rule durable and applies it. Waits while there are too many rules.
 async fn commit(
-    purging: &Arc<Purging>,
+    purging: &Arc<PurgeContext>,
     scope: RuleScope,
-    tally: &Arc<Tally>,
+    tally: &Arc<PurgeTally>,
 ) -> Result<(), CacheError> {
     let deadline = tokio::time::Instant::now() + ROOM_WAIT;
-    let attempt = overdue::Attempt::purge(purging, Target::Scope(scope.clone()));
+    let attempt = overdue::PurgeAttempt::purge(purging, PurgeTarget::Scope(scope.clone()));
     loop {
         let room = purging.catalog.rules.room();
-        let rule = Rule { generation: 0, scope: scope.clone() };
-        let change = Change::Purge { rule, tally: tally.clone() };
+        let rule = PurgeRule { generation: 0, scope: scope.clone() };
+        let change = IndexChange::Purge { rule, tally: tally.clone() };
         if purging.committer.commit(change, None).await?.applied {
             attempt.decided();
             return Ok(());

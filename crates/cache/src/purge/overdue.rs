@@ -1,23 +1,23 @@
 //! Turns a removal or a purge that fails into an overdue one ([`crate::state::overdue`]), and waits for the overdue ones.
-use super::Purging;
-use crate::durable::change::Change;
+use super::PurgeContext;
+use crate::durable::change::IndexChange;
 use crate::error::CacheError;
-use crate::state::overdue::Target;
+use crate::state::overdue::PurgeTarget;
 use crate::state::rules::MAX_RULES;
 
 /// A removal or a purge under way. It is overdue if this is dropped before [`Self::decided`], after an error or with its future.
-pub(super) struct Attempt<'a> {
-    purging: &'a Purging,
-    target: Option<Target>,
+pub(super) struct PurgeAttempt<'a> {
+    purging: &'a PurgeContext,
+    target: Option<PurgeTarget>,
     covers_uploads: bool,
 }
 
-impl<'a> Attempt<'a> {
-    pub(super) fn removal(purging: &'a Purging, target: Target) -> Self {
+impl<'a> PurgeAttempt<'a> {
+    pub(super) fn removal(purging: &'a PurgeContext, target: PurgeTarget) -> Self {
         Self { purging, target: Some(target), covers_uploads: false }
     }
 
-    pub(super) fn purge(purging: &'a Purging, target: Target) -> Self {
+    pub(super) fn purge(purging: &'a PurgeContext, target: PurgeTarget) -> Self {
         Self { purging, target: Some(target), covers_uploads: true }
     }
 
@@ -27,12 +27,12 @@ impl<'a> Attempt<'a> {
     }
 }
 
-impl Drop for Attempt<'_> {
+impl Drop for PurgeAttempt<'_> {
     fn drop(&mut self) {
         let Some(target) = self.target.take() else { return };
         let catalog = &self.purging.catalog;
         let mut is_present = false;
-        if let Target::Key { hash, .. } = target {
+        if let PurgeTarget::Key { hash, .. } = target {
             if self.covers_uploads {
                 catalog.rules.purge_uploads(hash);
             }
@@ -43,12 +43,12 @@ impl Drop for Attempt<'_> {
 }
 
 /// Has the committer work until no purge is overdue, or until a batch has not lowered their number.
-pub(crate) async fn settle(purging: &Purging) -> Result<(), CacheError> {
+pub(crate) async fn settle(purging: &PurgeContext) -> Result<(), CacheError> {
     let rules = &purging.catalog.rules;
     let mut left = rules.count_overdue();
     while left > 0 {
         // A change without an effect: any batch takes the overdue purges.
-        purging.committer.commit(Change::DropParts(Vec::new()), None).await?;
+        purging.committer.commit(IndexChange::DropParts(Vec::new()), None).await?;
         let before = std::mem::replace(&mut left, rules.count_overdue());
         if left >= before {
             return Err(CacheError::TooManyPurges { limit: MAX_RULES });
@@ -59,7 +59,7 @@ pub(crate) async fn settle(purging: &Purging) -> Result<(), CacheError> {
 
 /// Returns once no overdue purge covers an object that is about to be written.
 pub(crate) async fn settle_for(
-    purging: &Purging,
+    purging: &PurgeContext,
     key: &str,
     tags: &[String],
 ) -> Result<(), CacheError> {
@@ -77,7 +77,7 @@ mod tests {
     use std::path::Path;
     use std::sync::Arc;
 
-    use crate::device::faulty::Faulty;
+    use crate::device::faulty::FaultyDevice;
     use crate::{CacheBuilder, Expect, Purge, RawDiskCache, StoreOptions};
 
     const EVERYWHERE: std::ops::Range<u64> = 0..u64::MAX;
@@ -93,7 +93,7 @@ mod tests {
     }
 
     /// A cache in which each of [`KEYS`] was removed in another way while its device refused all writes.
-    async fn with_refused_purges(folder: &Path) -> (RawDiskCache, Arc<Faulty>) {
+    async fn with_refused_purges(folder: &Path) -> (RawDiskCache, Arc<FaultyDevice>) {
         let (cache, device) = RawDiskCache::on_faulty_device(builder(folder)).expect("opens");
         let mut objects = Vec::new();
         for key in KEYS.into_iter().chain(["other"]) {
@@ -147,7 +147,7 @@ mod tests {
         let from = engine.catalog.index.find(hash).expect("not removed yet");
         let to = engine.catalog.index.find(engine.catalog.hash("other")).expect("stored");
         device.refuse(0..0);
-        let change = super::Change::Move { hash, from, to, units: to.size_units() };
+        let change = super::IndexChange::Move { hash, from, to, units: to.size_units() };
         assert!(!engine.committer.commit(change, None).await.expect("answered").applied);
         cache.settle_purges().await.expect("durable");
         assert_eq!(engine.catalog.index.find(hash), None);

@@ -1,21 +1,21 @@
 //! Removals and purges of one key.
-use super::Purging;
-use super::overdue::Attempt;
-use crate::durable::change::{Change, Current, Why};
+use super::PurgeContext;
+use super::overdue::PurgeAttempt;
+use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::error::CacheError;
 use crate::meta::check_key;
-use crate::state::overdue::Target;
+use crate::state::overdue::PurgeTarget;
 use crate::write::object::Expect;
 
 /// As [`crate::RawDiskCache::remove_if`].
 pub(crate) async fn remove_if(
-    purging: &Purging,
+    purging: &PurgeContext,
     key: &str,
     expect: Expect,
 ) -> Result<bool, CacheError> {
     check_key(key)?;
     let hash = purging.catalog.hash(key);
-    let begin = |only_at| Attempt::removal(purging, Target::Key { hash, only_at });
+    let begin = |only_at| PurgeAttempt::removal(purging, PurgeTarget::Key { hash, only_at });
     let failed = || CacheError::PreconditionFailed { key: key.to_owned() };
     let unconditional = (expect == Expect::Any).then(|| begin(None));
     let found = purging.reads.peek(key).await;
@@ -26,16 +26,17 @@ pub(crate) async fn remove_if(
         found => found?,
     };
     let (attempt, current) = match (unconditional, expect, &found) {
-        (Some(attempt), ..) => (attempt, Current::Any),
+        (Some(attempt), ..) => (attempt, ExpectedExtent::Any),
         (None, Expect::Absent, None) => return Ok(false),
         (None, Expect::Version(version), Some(description)) if description.version == version => {
             let location = Some(description.location());
-            (begin(location), Current::Is(location))
+            (begin(location), ExpectedExtent::Is(location))
         }
         _ => return Err(failed()),
     };
-    let why = Why::Removed { key: key.to_owned(), live };
-    let committed = purging.committer.commit(Change::Remove { hash, current, why }, None).await?;
+    let why = RemovalCause::Removed { key: key.to_owned(), live };
+    let committed =
+        purging.committer.commit(IndexChange::Remove { hash, current, why }, None).await?;
     attempt.decided();
     if !committed.applied {
         return Err(failed());
@@ -44,16 +45,20 @@ pub(crate) async fn remove_if(
 }
 
 /// Removes the object of a key and ends its uploads. Returns whether lists showed an object.
-pub(super) async fn purge_key(purging: &Purging, key: String) -> Result<bool, CacheError> {
+pub(super) async fn purge_key(purging: &PurgeContext, key: String) -> Result<bool, CacheError> {
     check_key(&key)?;
     let hash = purging.catalog.hash(&key);
-    let attempt = Attempt::purge(purging, Target::Key { hash, only_at: None });
+    let attempt = PurgeAttempt::purge(purging, PurgeTarget::Key { hash, only_at: None });
     let live = match purging.reads.is_listed(&key).await {
         // A kept object that cannot be read now.
         Err(CacheError::Io { .. }) => true,
         is_listed => is_listed?,
     };
-    let change = Change::Remove { hash, current: Current::Any, why: Why::Purged { key, live } };
+    let change = IndexChange::Remove {
+        hash,
+        current: ExpectedExtent::Any,
+        why: RemovalCause::Purged { key, live },
+    };
     let committed = purging.committer.commit(change, None).await?;
     attempt.decided();
     Ok(live && committed.previous.is_some())

@@ -1,18 +1,18 @@
 //! Many rules, arranged so that the time to judge an object does not grow with their number.
 use std::collections::{BTreeSet, HashMap};
 
-use crate::format::rule::{Rule, RuleScope};
+use crate::format::rule::{PurgeRule, RuleScope};
 
 /// The newest generation that purges each prefix and each tag.
 #[derive(Debug, Default)]
-pub(super) struct Scopes<'a> {
+pub(super) struct ScopeIndex<'a> {
     prefixes: HashMap<&'a str, u64>,
     prefix_lens: BTreeSet<usize>,
     tags: HashMap<&'a str, u64>,
 }
 
-impl<'a> Scopes<'a> {
-    pub(super) fn of(rules: impl Iterator<Item = &'a Rule>) -> Self {
+impl<'a> ScopeIndex<'a> {
+    pub(super) fn of(rules: impl Iterator<Item = &'a PurgeRule>) -> Self {
         let mut scopes = Self::default();
         for rule in rules {
             let newest = match &rule.scope {
@@ -27,7 +27,7 @@ impl<'a> Scopes<'a> {
         scopes
     }
 
-    /// Whether any of the rules [covers](Rule::covers) an object.
+    /// Whether any of the rules [covers](PurgeRule::covers) an object.
     pub(super) fn cover(&self, generation: u64, key: &str, tags: &[&str]) -> bool {
         let prefixes = self.prefix_lens.range(..=key.len()).filter_map(|len| key.get(..*len));
         let by_prefix = prefixes.filter_map(|prefix| self.prefixes.get(prefix));
@@ -51,12 +51,12 @@ mod tests {
         ) {
             let rule = |(generation, is_tag, text): (u64, bool, String)| {
                 let scope = if is_tag { RuleScope::Tag } else { RuleScope::Prefix };
-                Rule { generation, scope: scope(text.into()) }
+                PurgeRule { generation, scope: scope(text.into()) }
             };
-            let rules: Vec<Rule> = rules.into_iter().map(rule).collect();
+            let rules: Vec<PurgeRule> = rules.into_iter().map(rule).collect();
             let tags: Vec<&str> = tags.iter().map(String::as_str).collect();
             let expected = rules.iter().any(|rule| rule.covers(generation, &key, tags.iter()));
-            prop_assert_eq!(Scopes::of(rules.iter()).cover(generation, &key, &tags), expected);
+            prop_assert_eq!(ScopeIndex::of(rules.iter()).cover(generation, &key, &tags), expected);
         }
     }
 }

@@ -6,22 +6,22 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use crate::durable::change::{Change, Current, Why};
+use crate::durable::change::{ExpectedExtent, IndexChange, RemovalCause};
 use crate::format::location::Location;
 use crate::list::names;
 use crate::list::walk::walk;
-use crate::purge::Purging;
-use crate::purge::scopes::Scopes;
+use crate::purge::PurgeContext;
+use crate::purge::scopes::ScopeIndex;
 use crate::read::Object;
-use crate::state::rules::{Live, Rules};
+use crate::state::rules::{LiveRule, PurgeRules};
 
 /// Removals that are handed to the committer together.
 const SWEEP_BATCH: usize = 256;
 /// While there is room for more rules, the sweep rests this many times as long as its last walk took.
 const REST_FACTOR: u32 = 100;
 
-/// The sweep's thread: returns after [`Rules::stop`].
-pub(crate) fn run(purging: &Arc<Purging>) {
+/// The sweep's thread: returns after [`PurgeRules::stop`].
+pub(crate) fn run(purging: &Arc<PurgeContext>) {
     let rules = &purging.catalog.rules;
     let mut rested = Instant::now();
     while rules.wait() {
@@ -40,7 +40,7 @@ pub(crate) fn run(purging: &Arc<Purging>) {
 
 /// Removes and counts the objects of new rules. `false`: some rules need a walk for that, because the sorted keys
 /// are incomplete or name too many objects.
-fn count_by_names(purging: &Arc<Purging>) -> bool {
+fn count_by_names(purging: &Arc<PurgeContext>) -> bool {
     let index = &purging.catalog.index;
     let mut is_counted = true;
     for live in purging.catalog.rules.unswept().iter().filter(|live| !*live.tally.counted.borrow())
@@ -55,7 +55,7 @@ fn count_by_names(purging: &Arc<Purging>) -> bool {
         // In the order of the file, so that neighbouring headers are read together.
         entries.sort_unstable_by_key(|(_, location)| location.unit());
         entries.dedup();
-        let mut removal = Removal::new(purging);
+        let mut removal = RemovalBatch::new(purging);
         if entries.into_iter().all(|(hash, location)| removal.add(hash, location))
             && removal.finish()
         {
@@ -66,13 +66,13 @@ fn count_by_names(purging: &Arc<Purging>) -> bool {
 }
 
 /// Removes all objects that the present rules cover, and ends those rules of which that is then proved.
-fn remove_by_walk(purging: &Arc<Purging>) {
+fn remove_by_walk(purging: &Arc<PurgeContext>) {
     let rules = &purging.catalog.rules;
     let provable = rules.provable();
     let mut generation = rules.generation();
     let present = rules.unswept();
-    let scopes = Scopes::of(present.iter().map(|live| &live.rule));
-    let mut removal = Removal::new(purging);
+    let scopes = ScopeIndex::of(present.iter().map(|live| &live.rule));
+    let mut removal = RemovalBatch::new(purging);
     let is_whole = walk(&purging.reads, |header| {
         // A purge that arrives during a long walk waits for its count.
         if generation != rules.generation() {
@@ -86,7 +86,7 @@ fn remove_by_walk(purging: &Arc<Purging>) {
         }
     });
     if removal.finish() && is_whole {
-        Rules::proved(&provable);
+        PurgeRules::proved(&provable);
         for live in &present {
             live.tally.counted.send_replace(true);
         }
@@ -94,15 +94,15 @@ fn remove_by_walk(purging: &Arc<Purging>) {
 }
 
 /// Removes purged objects in batches.
-struct Removal<'a> {
-    purging: &'a Arc<Purging>,
+struct RemovalBatch<'a> {
+    purging: &'a Arc<PurgeContext>,
     found: Vec<Covered>,
     /// Whether an object may have been left in the index.
     failed: bool,
 }
 
-impl<'a> Removal<'a> {
-    fn new(purging: &'a Arc<Purging>) -> Self {
+impl<'a> RemovalBatch<'a> {
+    fn new(purging: &'a Arc<PurgeContext>) -> Self {
         Self { purging, found: Vec::new(), failed: false }
     }
 
@@ -135,13 +135,14 @@ impl<'a> Removal<'a> {
 
     /// Removes the found objects in order with all other changes. One that was moved meanwhile is found again.
     fn commit(&mut self) {
-        let Purging { catalog, committer, .. } = &**self.purging;
+        let PurgeContext { catalog, committer, .. } = &**self.purging;
         // Each removed large object leaves parts to be removed.
         catalog.orphans.wait_while_crowded();
         while !self.found.is_empty() {
             let hand_in = |covered: Covered| {
-                let current = Current::Is(Some(covered.location));
-                let change = Change::Remove { hash: covered.hash, current, why: Why::Swept };
+                let current = ExpectedExtent::Is(Some(covered.location));
+                let change =
+                    IndexChange::Remove { hash: covered.hash, current, why: RemovalCause::Swept };
                 let (reply, answer) = tokio::sync::oneshot::channel();
                 // If the committer has stopped, the answer is an error too.
                 drop(committer.hand_in(change, None, reply));
@@ -170,7 +171,7 @@ impl<'a> Removal<'a> {
 }
 
 struct Covered {
-    live: Arc<Live>,
+    live: Arc<LiveRule>,
     hash: u64,
     location: Location,
     listed: bool,

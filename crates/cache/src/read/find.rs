@@ -5,8 +5,8 @@
 //! miss, and never another object's bytes.
 use std::sync::Arc;
 
-use super::object::{Object, Pinned};
-use super::pin::Unpin;
+use super::object::{Object, PinnedExtent};
+use super::pin::PinGuard;
 use crate::error::CacheError;
 use crate::format::location::Location;
 use crate::meta::{Version, check_key};
@@ -17,7 +17,7 @@ use crate::state::description::Description;
 impl Object {
     /// Gives the object a mark of use, and notes the hit in its segments.
     pub(super) fn note_use(&self) {
-        let Pinned { reads, description, location, leader, since, hold, .. } = &*self.0;
+        let PinnedExtent { reads, description, location, leader, since, hold, .. } = &*self.0;
         reads.catalog.index.touch(description.hash, *location);
         let last_hits = &reads.catalog.segments.last_hits;
         // A record without bytes says nothing about its neighbours, and is also read to store other objects.
@@ -111,7 +111,7 @@ impl ReadSide {
     ) -> Result<Option<Object>, CacheError> {
         let Some((leader, seq)) = self.catalog.try_pin(location) else { return Ok(None) };
         let version = Version { unit: location.unit(), seq };
-        let guard = Unpin::new(self, leader);
+        let guard = PinGuard::new(self, leader);
         let known = self.catalog.descriptions.find(version);
         let description = if known.is_some() {
             known

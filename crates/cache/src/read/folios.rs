@@ -57,7 +57,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::segment::space::Kind;
+    use crate::segment::space::SegmentClass;
     use crate::{CacheError, Object, RawDiskCache};
 
     const MIB: usize = 1 << 20;
@@ -155,7 +155,7 @@ mod tests {
         assert!(!is_resident(&cache, folio));
         let segments = &cache.engine().catalog.segments;
         let is_settled = || segments.is_settled(&(folio.offset..folio.offset + folio.len));
-        let unwritten = segments.try_reserve(Kind::LargeProbation, FOLIO_BYTES, 4096);
+        let unwritten = segments.try_reserve(SegmentClass::LargeProbation, FOLIO_BYTES, 4096);
         assert!(unwritten.is_some() && !is_settled());
         drop(unwritten);
         wait_until("the writers are done", is_settled);

@@ -11,10 +11,10 @@ use crate::frames::{FRAME_WINDOW, WindowKey};
 use crate::meta::Version;
 use crate::read::Object;
 use crate::read::object::OVERDUE;
-use crate::read::pin::Unpin;
+use crate::read::pin::PinGuard;
 use crate::read::side::ReadSide;
 use crate::read::window::index;
-use crate::state::progress::{Progress, Written};
+use crate::state::progress::{WriteProgress, WrittenPart};
 
 /// A large body that is still being written. Readers get the bytes that are on the device or in a frame, whether the object is ever
 /// stored or not.
@@ -24,7 +24,7 @@ use crate::state::progress::{Progress, Written};
 #[derive(Debug, Clone)]
 pub struct Following {
     reads: Arc<ReadSide>,
-    progress: Arc<Progress>,
+    progress: Arc<WriteProgress>,
 }
 
 /// Pins on the segments of a [`Following`]. Its bytes stay readable, even if the object is removed or never stored.
@@ -52,7 +52,7 @@ impl Drop for PinnedParts {
 }
 
 impl Following {
-    pub(crate) fn new(reads: Arc<ReadSide>, progress: Arc<Progress>) -> Self {
+    pub(crate) fn new(reads: Arc<ReadSide>, progress: Arc<WriteProgress>) -> Self {
         Self { reads, progress }
     }
 
@@ -128,7 +128,7 @@ impl Following {
     }
 
     /// A part as an object, so that it is read and verified like any other.
-    async fn open(&self, part: Written) -> Result<Object, CacheError> {
+    async fn open(&self, part: WrittenPart) -> Result<Object, CacheError> {
         let (location, seq, pin) = self.pin(part).ok_or(CacheError::Closed)?;
         let version = Version { unit: location.unit(), seq };
         let known = self.reads.catalog.descriptions.find(version);
@@ -139,16 +139,16 @@ impl Following {
     }
 
     /// Pins a part where it was written, or where it has been moved since. Also returns the number of its segment.
-    fn pin(&self, part: Written) -> Option<(Location, u64, Unpin<'_>)> {
+    fn pin(&self, part: WrittenPart) -> Option<(Location, u64, PinGuard<'_>)> {
         if let Some((leader, seq)) = self.reads.catalog.try_pin(part.location) {
-            let pin = Unpin::new(&self.reads, leader);
+            let pin = PinGuard::new(&self.reads, leader);
             // Another segment may have taken the place, with the same low bits in its number.
             if seq == part.seq {
                 return Some((part.location, seq, pin));
             }
         }
         let (location, (leader, seq)) = self.reads.catalog.pin_now(part.hash)?;
-        Some((location, seq, Unpin::new(&self.reads, leader)))
+        Some((location, seq, PinGuard::new(&self.reads, leader)))
     }
 }
 

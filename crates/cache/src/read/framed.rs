@@ -8,16 +8,16 @@ use straightway_buffer::{Reason, copy_counted};
 use super::object::Object;
 use super::window::index;
 use crate::error::CacheError;
-use crate::format::part::Divided;
+use crate::format::part::DividedBody;
 use crate::format::units::CHUNK_BYTES;
-use crate::frames::{FRAME_WINDOW, Frames, LoadTicket, WindowKey, WindowSource};
+use crate::frames::{FRAME_WINDOW, FrameCache, LoadTicket, WindowKey, WindowSource};
 use crate::sys::arena::FrameBytes;
 use crate::zero_copy::ReadPath;
 
 /// A window of an object's body.
 #[derive(Debug, Clone)]
 struct BodyWindow {
-    divided: Divided,
+    divided: DividedBody,
     key: WindowKey,
     /// In the body.
     range: Range<u64>,
@@ -85,14 +85,14 @@ impl Object {
     }
 
     /// How the body is divided, if it is read through frames.
-    pub(super) fn framed(&self) -> Option<Divided> {
+    pub(super) fn framed(&self) -> Option<DividedBody> {
         self.divided().filter(|_| self.frames().is_on() && self.hold().is_some())
     }
 
     /// As [`Self::read`]. Bytes for a cipher need no copy if they lie in one frame.
     pub(super) async fn read_framed(
         &self,
-        divided: Divided,
+        divided: DividedBody,
         range: Range<u64>,
         reason: Reason,
     ) -> Result<Bytes, CacheError> {
@@ -124,7 +124,7 @@ impl Object {
     /// Starts to read the next windows of `rest`, as [`Self::read_ahead`].
     pub(super) fn read_windows_ahead(
         &self,
-        divided: Divided,
+        divided: DividedBody,
         rest: &Range<u64>,
         until: u64,
     ) -> u64 {
@@ -145,7 +145,7 @@ impl Object {
     }
 
     /// Verifies the windows that are not in memory, unless that was done since the cache was opened.
-    pub(super) async fn verify_framed(&self, divided: Divided) -> Result<(), CacheError> {
+    pub(super) async fn verify_framed(&self, divided: DividedBody) -> Result<(), CacheError> {
         let whole = 0..self.len();
         let mut ahead = 0;
         if self.are_parts_verified(divided, &whole) {
@@ -219,7 +219,7 @@ impl Object {
     }
 
     /// The window with a byte of the body.
-    fn window(&self, divided: Divided, at: u64) -> BodyWindow {
+    fn window(&self, divided: DividedBody, at: u64) -> BodyWindow {
         let number = at / FRAME_WINDOW;
         let range = number * FRAME_WINDOW..((number + 1) * FRAME_WINDOW).min(self.len());
         BodyWindow { divided, key: WindowKey { body: divided.body, number }, range }
@@ -230,7 +230,7 @@ impl Object {
         self.frames().peek(window.key)?.slice(0..window.len())
     }
 
-    fn frames(&self) -> &Frames {
+    fn frames(&self) -> &FrameCache {
         &self.reads().disk.memory.frames
     }
 }

@@ -5,20 +5,20 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 
 use crate::format::location::Location;
-use crate::format::part::Divided;
+use crate::format::part::DividedBody;
 use crate::read::side::ReadSide;
 use crate::state::description::Description;
-use crate::state::places::Places;
+use crate::state::places::PartLocations;
 
 /// Pins on all segments that have parts of a body. A reader can read the body to its end, even if the object is removed
 /// or replaced meanwhile.
 #[derive(Debug)]
-pub(crate) struct Hold {
+pub(crate) struct PartPins {
     reads: Arc<ReadSide>,
-    pub(super) places: Arc<Places>,
+    pub(super) places: Arc<PartLocations>,
 }
 
-impl Drop for Hold {
+impl Drop for PartPins {
     fn drop(&mut self) {
         let segments = &self.places.segments;
         self.reads.catalog.segments.pins.more_pins(-signed(segments.len()));
@@ -28,7 +28,7 @@ impl Drop for Hold {
 
 impl ReadSide {
     /// Pins all parts of a divided object. `None`: a part is missing.
-    pub(crate) fn hold(self: &Arc<Self>, description: &Description) -> Option<Hold> {
+    pub(crate) fn hold(self: &Arc<Self>, description: &Description) -> Option<PartPins> {
         let divided = description.annex.divided?;
         let known = description.places.lock().clone();
         let places = if let Some(known) = known.filter(|known| self.pin_all(&known.segments)) {
@@ -40,11 +40,11 @@ impl ReadSide {
             found
         };
         self.catalog.segments.pins.more_pins(signed(places.segments.len()));
-        Some(Hold { reads: self.clone(), places })
+        Some(PartPins { reads: self.clone(), places })
     }
 
     /// Finds and pins the parts of a body.
-    fn find_parts(&self, divided: Divided, len: u64) -> Option<Places> {
+    fn find_parts(&self, divided: DividedBody, len: u64) -> Option<PartLocations> {
         let mut segments: Vec<(u32, u64)> = Vec::new();
         let parts = (0..divided.parts(len)).map(|part| {
             let (location, pinned) =
@@ -63,7 +63,7 @@ impl ReadSide {
             return None;
         };
         let verified = parts.iter().map(|_| AtomicBool::default()).collect();
-        Some(Places { segments: segments.into(), parts, verified, joined: Mutex::default() })
+        Some(PartLocations { segments: segments.into(), parts, verified, joined: Mutex::default() })
     }
 
     fn unpin_all(&self, segments: &[(u32, u64)]) {

@@ -7,7 +7,7 @@ use straightway_buffer::{Reason, copy_counted};
 
 use super::kept::KEPT_BODY_BYTES;
 use super::object::{HOT_READS, Object};
-use super::verify::Wait;
+use super::verify::WaitPolicy;
 use crate::error::CacheError;
 use crate::state::description::{Description, WINDOW_BYTES};
 use crate::zero_copy::ReadPath;
@@ -86,7 +86,7 @@ impl Object {
             && self.is_memory_short()
             && (self.0.reads.disk.mapped_file())
                 .is_some_and(|file| !file.is_resident(self.0.place(&range)));
-        if is_dropped || !self.0.copy(&mut buffer, &range, Wait::Never)? {
+        if is_dropped || !self.0.copy(&mut buffer, &range, WaitPolicy::Never)? {
             let object = self.clone();
             let job = self.0.reads.disk.blocking.run(move || {
                 object.fill_from_disk(&mut buffer, &range)?;
@@ -130,7 +130,9 @@ impl Object {
         range: &Range<u64>,
     ) -> Result<(), CacheError> {
         // Where the file is not mapped, only such a read notices missing pages and counts them.
-        if self.0.reads.disk.mapped_file().is_none() && self.0.copy(buffer, range, Wait::Never)? {
+        if self.0.reads.disk.mapped_file().is_none()
+            && self.0.copy(buffer, range, WaitPolicy::Never)?
+        {
             return Ok(());
         }
         self.fill_from_disk(buffer, range)
@@ -142,7 +144,7 @@ impl Object {
         buffer: &mut [u8],
         range: &Range<u64>,
     ) -> Result<(), CacheError> {
-        self.0.copy(buffer, range, Wait::ForDisk).map(drop)
+        self.0.copy(buffer, range, WaitPolicy::ForDisk).map(drop)
     }
 
     /// Reads whole windows, because the next read is likely to follow this one.
@@ -154,7 +156,7 @@ impl Object {
         {
             self.0.warm(range)?;
         }
-        self.0.copy(buffer, range, Wait::ForDisk).map(drop)
+        self.0.copy(buffer, range, WaitPolicy::ForDisk).map(drop)
     }
 
     /// Verifies the whole body, in memory or not, on a thread that may block. Ends early when `go_on` returns `false`; it is called

@@ -8,7 +8,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::{Mutex, RwLock};
 
-use crate::sys::joined::Joined;
+use crate::sys::joined::JoinedMapping;
 use crate::zero_copy::FileRange;
 
 /// A place in a joined mapping is expressed as its address plus this offset, which is beyond the end of any file.
@@ -23,8 +23,8 @@ const MAX_PARTS: usize = 32 * 1024;
 #[derive(Debug, Default)]
 pub(crate) struct JoinedMaps {
     count: AtomicUsize,
-    by_address: RwLock<BTreeMap<usize, Weak<Joined>>>,
-    kept: Mutex<VecDeque<Arc<Joined>>>,
+    by_address: RwLock<BTreeMap<usize, Weak<JoinedMapping>>>,
+    kept: Mutex<VecDeque<Arc<JoinedMapping>>>,
 }
 
 impl JoinedMaps {
@@ -35,7 +35,7 @@ impl JoinedMaps {
         used.sum::<usize>() + parts <= MAX_PARTS
     }
 
-    pub(crate) fn add(&self, joined: &Arc<Joined>) {
+    pub(crate) fn add(&self, joined: &Arc<JoinedMapping>) {
         let mut kept = self.kept.lock();
         kept.push_back(joined.clone());
         let mut parts: usize = kept.iter().map(|joined| joined.parts()).sum();
@@ -67,7 +67,7 @@ impl JoinedMaps {
         Some(FileRange { len: place.len.min(range.len), ..place })
     }
 
-    fn find(&self, address: usize) -> Option<(Arc<Joined>, usize)> {
+    fn find(&self, address: usize) -> Option<(Arc<JoinedMapping>, usize)> {
         if self.count.load(Ordering::Acquire) == 0 {
             return None;
         }

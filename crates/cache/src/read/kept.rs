@@ -22,7 +22,7 @@ const OVERHEAD_BYTES: u64 = 96;
 
 /// The copies. The least used ones make room for others. Takes no memory until the first one.
 #[derive(Debug, Default)]
-pub(crate) struct Kept(OnceLock<Cache<Version, Bytes, ByLength>>);
+pub(crate) struct SmallBodyCache(OnceLock<Cache<Version, Bytes, ByLength>>);
 
 #[derive(Debug, Clone)]
 struct ByLength;
@@ -33,7 +33,7 @@ impl Weighter<Version, Bytes> for ByLength {
     }
 }
 
-impl Kept {
+impl SmallBodyCache {
     pub(crate) fn find(&self, version: Version) -> Option<Bytes> {
         self.0.get()?.get(&version)
     }
@@ -51,7 +51,7 @@ mod tests {
 
     #[test]
     fn copies_stay_within_their_limit() {
-        let kept = Kept::default();
+        let kept = SmallBodyCache::default();
         let len = usize::try_from(KEPT_BODY_BYTES).expect("small");
         let body = Bytes::from(vec![7; len]);
         for unit in 0..3 * KEPT_BYTES / KEPT_BODY_BYTES {

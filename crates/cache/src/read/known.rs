@@ -2,7 +2,7 @@
 use std::sync::Arc;
 
 use super::object::Object;
-use super::pin::Unpin;
+use super::pin::PinGuard;
 use crate::read::side::ReadSide;
 use crate::state::description::Description;
 
@@ -25,7 +25,7 @@ impl ReadSide {
         }
         let location = self.catalog.index.find(description.hash)?;
         let (leader, seq) = self.catalog.try_pin(location)?;
-        let guard = Unpin::new(self, leader);
+        let guard = PinGuard::new(self, leader);
         // The index has only the low bits of the segment's number. The pin returns all of it.
         if location.unit() != description.version.unit || seq != description.version.seq {
             return None;

@@ -5,7 +5,7 @@
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
-use super::object::{Object, Pinned};
+use super::object::{Object, PinnedExtent};
 use super::side::ReadSide;
 use crate::zero_copy::FileRange;
 
@@ -17,7 +17,8 @@ impl ReadSide {
         }
         // Not searched under the lock, for which network threads wait.
         let objects = self.lent.lock().clone();
-        let open = objects.iter().filter_map(|object| object.upgrade()?.downcast::<Pinned>().ok());
+        let open =
+            objects.iter().filter_map(|object| object.upgrade()?.downcast::<PinnedExtent>().ok());
         open.map(Object).find(|object| object.owns(range))
     }
 }
@@ -36,7 +37,7 @@ impl Object {
             let open = objects.len();
             objects.reserve(open);
         }
-        let object: Weak<Pinned> = Arc::downgrade(&self.0);
+        let object: Weak<PinnedExtent> = Arc::downgrade(&self.0);
         objects.push(object);
     }
 

@@ -7,23 +7,23 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use straightway_buffer::{PooledBuffer, Reason};
 
-use super::pin::{MappedBody, Unpin};
+use super::pin::{MappedBody, PinGuard};
 use crate::error::CacheError;
 use crate::format::location::Location;
-use crate::format::part::Divided;
+use crate::format::part::DividedBody;
 use crate::meta::{ObjectMeta, Version};
 use crate::observe::Removal;
-use crate::read::hold::Hold;
+use crate::read::hold::PartPins;
 use crate::read::side::ReadSide;
 use crate::state::description::Description;
 use crate::zero_copy::ReadPath;
 
 /// A stored object, pinned: its bytes stay where they are until the last clone of it, or of its [`Bytes`], is dropped.
 #[derive(Debug, Clone)]
-pub struct Object(pub(super) Arc<Pinned>);
+pub struct Object(pub(super) Arc<PinnedExtent>);
 
 #[derive(Debug)]
-pub(super) struct Pinned {
+pub(super) struct PinnedExtent {
     pub(super) reads: Arc<ReadSide>,
     pub(super) description: Arc<Description>,
     pub(super) location: Location,
@@ -34,7 +34,7 @@ pub(super) struct Pinned {
     pub(super) lent: AtomicBool,
     pub(super) since: Instant,
     /// Keeps the parts of a divided body where they are.
-    pub(super) hold: Option<Hold>,
+    pub(super) hold: Option<PartPins>,
 }
 
 /// If stores find no space, pins that are older than this are revoked.
@@ -43,7 +43,7 @@ pub(super) const OVERDUE: Duration = Duration::from_secs(10);
 /// An object is hot if it is read this often in one timer tick.
 pub(super) const HOT_READS: u64 = 8;
 
-impl Drop for Pinned {
+impl Drop for PinnedExtent {
     fn drop(&mut self) {
         self.reads.catalog.segments.unpin(self.leader);
     }
@@ -112,7 +112,7 @@ impl Object {
         Bytes::from_owner(MappedBody { slice, _pinned: self.0.clone() })
     }
 
-    pub(crate) fn hold(&self) -> Option<&Hold> {
+    pub(crate) fn hold(&self) -> Option<&PartPins> {
         self.0.hold.as_ref()
     }
 
@@ -121,7 +121,7 @@ impl Object {
     }
 
     /// How the body is divided into parts. `None`: it lies in one extent.
-    pub(crate) fn divided(&self) -> Option<Divided> {
+    pub(crate) fn divided(&self) -> Option<DividedBody> {
         self.description().annex.divided
     }
 
@@ -132,7 +132,7 @@ impl Object {
         location: Location,
     ) -> Result<Self, CacheError> {
         let (leader, seq) = reads.catalog.try_pin(location).ok_or(CacheError::Closed)?;
-        let guard = Unpin::new(reads, leader);
+        let guard = PinGuard::new(reads, leader);
         let version = Version { unit: location.unit(), seq };
         let description = match reads.catalog.descriptions.find(version) {
             Some(description) => description,
@@ -179,7 +179,7 @@ impl Object {
         if hold.is_none() || !reads.catalog.segments.pins.pin_leader(self.0.leader) {
             return self;
         }
-        Unpin::new(reads, self.0.leader).into_object(description, self.0.location, hold)
+        PinGuard::new(reads, self.0.leader).into_object(description, self.0.location, hold)
     }
 
     pub(crate) fn location(&self) -> Location {
@@ -224,17 +224,17 @@ impl Object {
     }
 }
 
-impl Unpin<'_> {
+impl PinGuard<'_> {
     /// The pinned extent as an object, which takes over the pin.
     pub(crate) fn into_object(
         self,
         description: Arc<Description>,
         location: Location,
-        hold: Option<Hold>,
+        hold: Option<PartPins>,
     ) -> Object {
         let (reads, leader) = self.keep();
         let since = Instant::now();
-        Object(Arc::new(Pinned {
+        Object(Arc::new(PinnedExtent {
             reads,
             description,
             location,

@@ -8,14 +8,14 @@ use straightway_buffer::Reason;
 
 use crate::error::CacheError;
 use crate::format::location::Location;
-use crate::format::part::Divided;
+use crate::format::part::DividedBody;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES, large_extent_len};
 use crate::meta::Version;
 use crate::observe::Removal;
 use crate::read::Object;
-use crate::read::pin::Unpin;
+use crate::read::pin::PinGuard;
 use crate::state::description::Description;
-use crate::sys::joined::Joined;
+use crate::sys::joined::JoinedMapping;
 use crate::zero_copy::FileRange;
 
 /// The number of a part, and a range of its bytes.
@@ -25,7 +25,7 @@ impl Object {
     /// The parts that a range touches, each with the touched bytes.
     pub(crate) fn pieces(
         &self,
-        divided: Divided,
+        divided: DividedBody,
         range: &Range<u64>,
     ) -> impl Iterator<Item = Piece> + use<> {
         let len = self.len();
@@ -61,7 +61,7 @@ impl Object {
     ) -> Result<Object, CacheError> {
         let reads = self.reads();
         let (leader, _) = reads.catalog.try_pin(location).ok_or(CacheError::Closed)?;
-        let guard = Unpin::new(reads, leader);
+        let guard = PinGuard::new(reads, leader);
         Ok(guard.into_object(description, location, None))
     }
 
@@ -102,7 +102,7 @@ impl Object {
     }
 
     /// Whether a range is known to have been verified since the cache was opened.
-    pub(crate) fn are_parts_verified(&self, divided: Divided, range: &Range<u64>) -> bool {
+    pub(crate) fn are_parts_verified(&self, divided: DividedBody, range: &Range<u64>) -> bool {
         self.pieces(divided, range).all(|(part, wanted)| {
             self.is_part_verified(part)
                 || self.known_part(part).is_some_and(|description| {
@@ -125,7 +125,7 @@ impl Object {
         self.hold()?.places.verified.get(usize::try_from(part).ok()?)
     }
 
-    pub(crate) fn are_parts_ready(&self, divided: Divided, range: &Range<u64>) -> bool {
+    pub(crate) fn are_parts_ready(&self, divided: DividedBody, range: &Range<u64>) -> bool {
         self.are_parts_verified(divided, range)
             && self
                 .pieces(divided, range)
@@ -142,7 +142,11 @@ impl Object {
     }
 
     /// Where a range lies in the file, if it lies in one part.
-    pub(crate) fn place_in_part(&self, divided: Divided, range: &Range<u64>) -> Option<FileRange> {
+    pub(crate) fn place_in_part(
+        &self,
+        divided: DividedBody,
+        range: &Range<u64>,
+    ) -> Option<FileRange> {
         let mut pieces = self.pieces(divided, range);
         let (part, wanted) = pieces.next()?;
         if pieces.next().is_some() {
@@ -154,21 +158,21 @@ impl Object {
     /// Brings a range into memory, verified.
     pub(crate) async fn prepare_parts(
         &self,
-        divided: Divided,
+        divided: DividedBody,
         range: Range<u64>,
     ) -> Result<(), CacheError> {
         self.prepare_runs(range, |run| self.are_parts_ready(divided, run)).await
     }
 
     /// Verifies the parts that were not verified since the cache was opened.
-    pub(crate) async fn verify_parts(&self, divided: Divided) -> Result<(), CacheError> {
+    pub(crate) async fn verify_parts(&self, divided: DividedBody) -> Result<(), CacheError> {
         self.prepare_runs(0..self.len(), |run| self.are_parts_verified(divided, run)).await
     }
 
     /// Copies a range into a buffer. If it touches several parts, a thread that may block copies them.
     pub(crate) async fn read_parts(
         &self,
-        divided: Divided,
+        divided: DividedBody,
         range: Range<u64>,
         reason: Reason,
     ) -> Result<Bytes, CacheError> {
@@ -194,7 +198,7 @@ impl Object {
 
     pub(crate) fn prepare_parts_blocking(
         &self,
-        divided: Divided,
+        divided: DividedBody,
         range: &Range<u64>,
     ) -> Result<(), CacheError> {
         for (part, wanted) in self.pieces(divided, range) {
@@ -212,7 +216,7 @@ impl Object {
     /// As [`Object::verify_blocking`].
     pub(crate) fn verify_parts_blocking(
         &self,
-        divided: Divided,
+        divided: DividedBody,
         go_on: &mut dyn FnMut(u64) -> bool,
     ) -> Result<(), CacheError> {
         let mut goes_on = true;
@@ -249,7 +253,7 @@ impl Object {
     /// Copies a range that may touch several parts.
     pub(crate) fn fill_from_parts(
         &self,
-        divided: Divided,
+        divided: DividedBody,
         range: &Range<u64>,
         buffer: &mut [u8],
     ) -> Result<(), CacheError> {
@@ -265,7 +269,7 @@ impl Object {
     }
 
     /// The whole body as one slice, for a body of several parts, which are mapped side by side.
-    pub(crate) fn joined_bytes(&self, divided: Divided) -> Option<Bytes> {
+    pub(crate) fn joined_bytes(&self, divided: DividedBody) -> Option<Bytes> {
         let whole = 0..self.len();
         let reads = self.reads();
         let file = reads.disk.mapped_file()?;
@@ -312,7 +316,7 @@ impl Object {
 }
 
 /// A joined mapping as the owner of bytes.
-struct JoinedBytes(Arc<Joined>);
+struct JoinedBytes(Arc<JoinedMapping>);
 
 impl AsRef<[u8]> for JoinedBytes {
     fn as_ref(&self) -> &[u8] {

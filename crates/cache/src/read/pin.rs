@@ -16,12 +16,12 @@ impl<S: AsRef<[u8]>, P> AsRef<[u8]> for MappedBody<S, P> {
 }
 
 /// Releases a pin when it is dropped, unless [`Self::keep`] passed the pin on.
-pub(crate) struct Unpin<'a> {
+pub(crate) struct PinGuard<'a> {
     reads: &'a Arc<ReadSide>,
     pub(super) leader: u32,
 }
 
-impl<'a> Unpin<'a> {
+impl<'a> PinGuard<'a> {
     pub(crate) fn new(reads: &'a Arc<ReadSide>, leader: u32) -> Self {
         Self { reads, leader }
     }
@@ -34,7 +34,7 @@ impl<'a> Unpin<'a> {
     }
 }
 
-impl Drop for Unpin<'_> {
+impl Drop for PinGuard<'_> {
     fn drop(&mut self) {
         self.reads.catalog.segments.pins.unpin(self.leader);
     }

@@ -6,13 +6,13 @@ const LASTS_MS: u64 = 60_000;
 
 /// The last sign of short memory.
 #[derive(Debug, Default)]
-pub(crate) struct Pressure {
+pub(crate) struct MemoryPressure {
     /// When a page that had been in memory was last found missing, in milliseconds since the cache was opened; 0:
     /// never.
     dropped_ms: AtomicU64,
 }
 
-impl Pressure {
+impl MemoryPressure {
     /// Notes that the system has dropped pages that were in memory.
     pub(crate) fn note_dropped(&self, now_ms: u64) {
         self.dropped_ms.store(now_ms.max(1), Ordering::Relaxed);
@@ -31,7 +31,7 @@ mod tests {
 
     #[test]
     fn it_lasts_a_minute_from_the_last_dropped_page() {
-        let pressure = Pressure::default();
+        let pressure = MemoryPressure::default();
         assert!(!pressure.is_on(|| unreachable!("the clock is not read")));
         pressure.note_dropped(0);
         assert!(pressure.is_on(|| LASTS_MS));

@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 
 use super::bad_sectors::BadSectors;
 use super::joined::JoinedMaps;
-use super::kept::Kept;
-use super::pressure::Pressure;
+use super::kept::SmallBodyCache;
+use super::pressure::MemoryPressure;
 use crate::device::CacheFile;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
@@ -24,8 +24,8 @@ pub(crate) struct ReadSide {
     pub(crate) joined: JoinedMaps,
     /// Open objects whose slices may reach a socket without them: see `lent.rs`. Their type is erased, because it names this one.
     pub(super) lent: Mutex<Vec<Weak<dyn Any + Send + Sync>>>,
-    pub(super) kept: Kept,
-    pub(super) pressure: Pressure,
+    pub(super) kept: SmallBodyCache,
+    pub(super) pressure: MemoryPressure,
     pub(super) bad_sectors: Mutex<BadSectors>,
     /// Where the last part lies whose header was read from the disk: see `folios.rs`.
     pub(super) last_cold_part: AtomicU64,
@@ -49,8 +49,8 @@ impl ReadSide {
             zero_copy,
             joined: JoinedMaps::default(),
             lent: Mutex::default(),
-            kept: Kept::default(),
-            pressure: Pressure::default(),
+            kept: SmallBodyCache::default(),
+            pressure: MemoryPressure::default(),
             bad_sectors: Mutex::default(),
             last_cold_part: AtomicU64::default(),
             verify_ahead,

@@ -2,7 +2,7 @@
 //!
 //! That an extent passed its checksums once says nothing about the next read from the disk. So bytes leave only in two ways:
 //!
-//! - A copy is compared with the checksums after it was made ([`Pinned::copy`]).
+//! - A copy is compared with the checksums after it was made ([`PinnedExtent::copy`]).
 //! - Pages are sent, or copied without that comparison, only while they are the very pages that passed ([`crate::device::verified`]).
 //!
 //! Other readers of the file need no care, because the pages that they bring into memory do not count as verified.
@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use super::folios::LONG_BODY_BYTES;
-use super::object::Pinned;
+use super::object::PinnedExtent;
 use crate::error::CacheError;
 use crate::format::crc32c;
 use crate::format::units::{BLOCK_BYTES, CHUNK_BYTES};
@@ -30,12 +30,12 @@ const CHUNK: u64 = CHUNK_BYTES as u64;
 
 /// Whether a read may wait for the disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Wait {
+pub(super) enum WaitPolicy {
     Never,
     ForDisk,
 }
 
-impl Pinned {
+impl PinnedExtent {
     /// The file range that holds a range of the body.
     pub(super) fn place(&self, range: &Range<u64>) -> FileRange {
         FileRange { offset: self.description.body + range.start, len: range.end - range.start }
@@ -85,12 +85,13 @@ impl Pinned {
         &self,
         buffer: &mut [u8],
         range: &Range<u64>,
-        wait: Wait,
+        wait: WaitPolicy,
     ) -> Result<bool, CacheError> {
         if range.is_empty() {
             return Ok(true);
         }
-        if wait == Wait::Never && !(self.has_passed(range) && self.description.sums.get().is_some())
+        if wait == WaitPolicy::Never
+            && !(self.has_passed(range) && self.description.sums.get().is_some())
         {
             return Ok(false);
         }
@@ -109,7 +110,12 @@ impl Pinned {
     }
 
     /// Compares a copy with the checksums. Chunks of which it has only a part are read whole.
-    fn check_copy(&self, copy: &[u8], range: &Range<u64>, wait: Wait) -> Result<bool, CacheError> {
+    fn check_copy(
+        &self,
+        copy: &[u8],
+        range: &Range<u64>,
+        wait: WaitPolicy,
+    ) -> Result<bool, CacheError> {
         let index = |at: u64| usize::try_from(at).unwrap_or(usize::MAX);
         for chunk in range.start / CHUNK..range.end.div_ceil(CHUNK) {
             let whole = chunk * CHUNK..((chunk + 1) * CHUNK).min(self.description.meta.len);
@@ -135,10 +141,10 @@ impl Pinned {
     }
 
     /// Reads bytes of the body from `start` on, not verified. `false`: some are not in memory.
-    fn read(&self, buffer: &mut [u8], start: u64, wait: Wait) -> Result<bool, CacheError> {
+    fn read(&self, buffer: &mut [u8], start: u64, wait: WaitPolicy) -> Result<bool, CacheError> {
         let device = &self.reads.disk.device;
         let offset = self.description.body + start;
-        if wait == Wait::ForDisk {
+        if wait == WaitPolicy::ForDisk {
             self.read_from_disk(buffer, offset)?;
             return Ok(true);
         }
@@ -240,7 +246,7 @@ impl Pinned {
         let mut buffer = self.reads.disk.memory.short.acquire(CHUNK_BYTES)?;
         for at in bytes.clone().step_by(CHUNK_BYTES) {
             buffer.set_len(usize::try_from((bytes.end - at).min(CHUNK)).unwrap_or(CHUNK_BYTES))?;
-            self.read(&mut buffer, at, Wait::ForDisk)?;
+            self.read(&mut buffer, at, WaitPolicy::ForDisk)?;
             self.check_chunk(at / CHUNK, &buffer)?;
         }
         self.description.set_verified(window);

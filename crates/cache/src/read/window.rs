@@ -10,7 +10,7 @@ use super::object::Object;
 use crate::device::Device;
 use crate::error::CacheError;
 use crate::format::crc32c;
-use crate::format::part::Divided;
+use crate::format::part::DividedBody;
 use crate::format::units::{BLOCK, BLOCK_BYTES, CHUNK_BYTES, UNIT_BYTES, large_extent_len};
 use crate::meta::Version;
 
@@ -42,7 +42,7 @@ impl Object {
     /// Fills aligned memory with the verified bytes of a range that begins at a chunk, and ends at one or with the body. Blocks.
     pub(super) fn read_window(
         &self,
-        divided: Divided,
+        divided: DividedBody,
         range: &Range<u64>,
         memory: &mut [u8],
     ) -> Result<(), CacheError> {
@@ -74,7 +74,7 @@ impl Object {
 
     fn window_pieces(
         &self,
-        divided: Divided,
+        divided: DividedBody,
         range: &Range<u64>,
     ) -> Result<Vec<Piece>, CacheError> {
         let piece = |(part, wanted): (u64, Range<u64>)| {

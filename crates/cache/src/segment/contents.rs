@@ -3,13 +3,13 @@ use std::collections::{BTreeSet, HashMap};
 
 /// The hashes that lead into each segment, and the segments that the eviction policy must look at again.
 #[derive(Debug, Default)]
-pub(crate) struct Contents {
-    by_leader: HashMap<u32, Listed>,
+pub(crate) struct SegmentContents {
+    by_leader: HashMap<u32, SegmentHashes>,
     changed: BTreeSet<u32>,
 }
 
 #[derive(Debug, Default)]
-struct Listed {
+struct SegmentHashes {
     /// Has every hash that leads into the segment, and some that no longer do.
     hashes: Vec<u64>,
     /// Number of hashes that no longer do.
@@ -19,7 +19,7 @@ struct Listed {
 /// Outdated hashes that any list may have, so that a short list is not pruned at each removal.
 const SLACK: usize = 16;
 
-impl Contents {
+impl SegmentContents {
     /// Notes an extent that has entered the index.
     pub(crate) fn add(&mut self, leader: u32, hash: u64) {
         let hashes = &mut self.by_leader.entry(leader).or_default().hashes;
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn overwrites_do_not_lengthen_a_list() {
-        let mut contents = Contents::default();
+        let mut contents = SegmentContents::default();
         (0..100).for_each(|hash| contents.add(7, hash));
         for round in 0..10_000 {
             contents.add(7, 1000 + round % 2);

@@ -1,6 +1,6 @@
 //! Space for writers: reservations, the pins that hold them, and the writers that wait for space.
 //!
-//! Lock order: the lock of [`Demand`] is taken before that of [`Space`]. `Space` is a leaf: nothing is locked, awaited or read from
+//! Lock order: the lock of [`SpaceDemand`] is taken before that of [`AllocatorState`]. `AllocatorState` is a leaf: nothing is locked, awaited or read from
 //! the device while it is held.
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -11,17 +11,17 @@ use std::time::{Duration, Instant};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
-use crate::io::Keep;
+use crate::io::IoGuard;
 use crate::segment::last_hits::LastHits;
 use crate::segment::pin::PinTable;
-use crate::segment::space::{Kind, Opened, Reservation, SpaceMap};
+use crate::segment::space::{ExtentReservation, SegmentClass, SegmentOpening, SpaceMap};
 
 /// The segments of the data area: their map, their pins, and the writers that wait for space in them.
 #[derive(Debug)]
-pub(crate) struct Segments {
+pub(crate) struct SegmentAllocator {
     pub(crate) pins: PinTable,
-    pub(crate) space: Mutex<Space>,
-    pub(crate) demand: Demand,
+    pub(crate) space: Mutex<AllocatorState>,
+    pub(crate) demand: SpaceDemand,
     pub(crate) last_hits: LastHits,
     /// The number of reservations that may still be written, by the first region of their segment. Grows only under the lock of `space`.
     writers: Box<[AtomicU32]>,
@@ -31,29 +31,29 @@ pub(crate) struct Segments {
 
 /// The map of the data area, with the openings that are not journaled yet.
 #[derive(Debug)]
-pub(crate) struct Space {
+pub(crate) struct AllocatorState {
     pub(crate) map: SpaceMap,
     /// In order; the committer journals them before anything that was put into them.
-    pub(crate) opens: Vec<Opened>,
+    pub(crate) opens: Vec<SegmentOpening>,
 }
 
 /// A reservation. Its segment is not reclaimed before this and all that [`Self::keep`] returned are dropped.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct HeldSpace {
     pinned: Arc<PinnedForWriting>,
-    pub(crate) reservation: Reservation,
+    pub(crate) reservation: ExtentReservation,
 }
 
 #[derive(Debug)]
 struct PinnedForWriting {
-    segments: Arc<Segments>,
+    segments: Arc<SegmentAllocator>,
     leader: u32,
 }
 
 /// The space that a writer asks for.
 #[derive(Debug, Clone)]
-pub(crate) struct Need {
-    pub(crate) kind: Kind,
+pub(crate) struct SpaceNeed {
+    pub(crate) kind: SegmentClass,
     pub(crate) len: u64,
     pub(crate) align: u64,
     pub(crate) lane: Option<Arc<Lane>>,
@@ -62,7 +62,7 @@ pub(crate) struct Need {
 /// A body's wish for segments of its own ([`crate::segment::space`]). The lane ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Lane {
-    segments: Arc<Segments>,
+    segments: Arc<SegmentAllocator>,
     body: u64,
 }
 
@@ -70,7 +70,7 @@ pub(crate) struct Lane {
 /// reads it, and the neighbouring pins change with every hit.
 #[derive(Debug, Default)]
 #[repr(align(64))]
-pub(crate) struct Demand {
+pub(crate) struct SpaceDemand {
     state: Mutex<State>,
     changed: Condvar,
     /// Whether `state` has requests. Changed under its lock, and read without it.
@@ -88,15 +88,15 @@ struct State {
 
 #[derive(Debug)]
 struct Request {
-    need: Need,
+    need: SpaceNeed,
     /// `None`: the deadline is too far away to represent.
     deadline: Option<Instant>,
-    reply: oneshot::Sender<Held>,
+    reply: oneshot::Sender<HeldSpace>,
 }
 
 /// Work for the reclaimer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Work {
+pub(crate) enum ReclaimWork {
     /// A writer waits for this many bytes.
     Reserve(u64),
     /// No writer waits: space is freed ahead of need.
@@ -119,13 +119,13 @@ pub(crate) fn low_water(regions: u32) -> u32 {
     wanted.max(spare_regions(regions) + 1).min(regions / 4)
 }
 
-impl Segments {
+impl SegmentAllocator {
     /// The segments of a data area of `regions` regions.
     pub(crate) fn new(map: SpaceMap, pins: PinTable, regions: u32) -> Arc<Self> {
-        let space = Mutex::new(Space { map, opens: Vec::new() });
+        let space = Mutex::new(AllocatorState { map, opens: Vec::new() });
         let writers = (0..regions).map(|_| AtomicU32::new(0)).collect();
         let last_hits = LastHits::new(regions);
-        Arc::new(Self { pins, space, demand: Demand::default(), last_hits, writers, regions })
+        Arc::new(Self { pins, space, demand: SpaceDemand::default(), last_hits, writers, regions })
     }
 
     /// Whether a range of the file lies in one segment of large extents, and is not written again before that segment is freed.
@@ -136,12 +136,17 @@ impl Segments {
     }
 
     /// Reserves and pins space if some is free.
-    pub(crate) fn try_reserve(self: &Arc<Self>, kind: Kind, len: u64, align: u64) -> Option<Held> {
-        self.try_meet(&Need::shared(kind, len, align))
+    pub(crate) fn try_reserve(
+        self: &Arc<Self>,
+        kind: SegmentClass,
+        len: u64,
+        align: u64,
+    ) -> Option<HeldSpace> {
+        self.try_meet(&SpaceNeed::shared(kind, len, align))
     }
 
     /// As [`Self::try_reserve`], in the lane of `need` if it has one.
-    pub(crate) fn try_meet(self: &Arc<Self>, need: &Need) -> Option<Held> {
+    pub(crate) fn try_meet(self: &Arc<Self>, need: &SpaceNeed) -> Option<HeldSpace> {
         self.try_meet_but(spare_regions(self.regions), need)
     }
 
@@ -154,15 +159,15 @@ impl Segments {
     pub(crate) fn try_reserve_but(
         self: &Arc<Self>,
         spare: u32,
-        kind: Kind,
+        kind: SegmentClass,
         len: u64,
         align: u64,
-    ) -> Option<Held> {
-        self.try_meet_but(spare, &Need::shared(kind, len, align))
+    ) -> Option<HeldSpace> {
+        self.try_meet_but(spare, &SpaceNeed::shared(kind, len, align))
     }
 
-    fn try_meet_but(self: &Arc<Self>, spare: u32, need: &Need) -> Option<Held> {
-        let Need { kind, len, align, .. } = *need;
+    fn try_meet_but(self: &Arc<Self>, spare: u32, need: &SpaceNeed) -> Option<HeldSpace> {
+        let SpaceNeed { kind, len, align, .. } = *need;
         let body = need.lane.as_ref().map(|lane| lane.body);
         let mut space = self.space.lock();
         if !body.is_some_and(|body| space.map.has_lane(body))
@@ -188,10 +193,10 @@ impl Segments {
         self.writers[reservation.leader as usize].fetch_add(1, Ordering::Relaxed);
         drop(space);
         let pinned = PinnedForWriting { segments: self.clone(), leader: reservation.leader };
-        Some(Held { pinned: Arc::new(pinned), reservation })
+        Some(HeldSpace { pinned: Arc::new(pinned), reservation })
     }
 
-    fn install_pins(&self, opened: &Opened) {
+    fn install_pins(&self, opened: &SegmentOpening) {
         if let Some(sealed) = opened.sealed {
             self.pins.seal(sealed);
         }
@@ -233,9 +238,9 @@ impl Segments {
     }
 }
 
-impl Need {
+impl SpaceNeed {
     /// Space in the segment that all writers share.
-    pub(crate) fn shared(kind: Kind, len: u64, align: u64) -> Self {
+    pub(crate) fn shared(kind: SegmentClass, len: u64, align: u64) -> Self {
         Self { kind, len, align, lane: None }
     }
 }
@@ -253,10 +258,10 @@ impl Drop for PinnedForWriting {
     }
 }
 
-impl Held {
+impl HeldSpace {
     /// Keeps the segment for a write that is under way. The body may be abandoned before the write ends, and the write must not land
     /// in a segment that belongs to another object by then.
-    pub(crate) fn keep(&self) -> Keep {
+    pub(crate) fn keep(&self) -> IoGuard {
         self.pinned.clone()
     }
 
@@ -271,7 +276,7 @@ impl Held {
     }
 }
 
-impl Demand {
+impl SpaceDemand {
     /// Whether writers wait because everything is pinned.
     pub(crate) fn is_pressed(&self) -> bool {
         self.pressed.load(Ordering::Relaxed)
@@ -292,7 +297,11 @@ impl Demand {
     }
 
     /// Queues a request for space, which is given up after `at_most`; `None` when too many wait already.
-    pub(crate) fn ask(&self, at_most: Duration, need: Need) -> Option<oneshot::Receiver<Held>> {
+    pub(crate) fn ask(
+        &self,
+        at_most: Duration,
+        need: SpaceNeed,
+    ) -> Option<oneshot::Receiver<HeldSpace>> {
         let (reply, answer) = oneshot::channel();
         let mut state = self.state.lock();
         if state.stop || state.requests.len() >= MAX_WAITING {
@@ -342,7 +351,7 @@ impl Demand {
     }
 
     /// Waits for work, a short time only while emptied segments drain. `None`: it is time to stop.
-    pub(crate) fn wait(&self, is_draining: bool) -> Option<Work> {
+    pub(crate) fn wait(&self, is_draining: bool) -> Option<ReclaimWork> {
         let mut state = self.state.lock();
         let idle = state.requests.is_empty() && !state.nudged && !state.stop;
         if idle && !is_draining {
@@ -367,7 +376,7 @@ impl Demand {
             state
                 .requests
                 .front()
-                .map_or(Work::FreeAhead, |request| Work::Reserve(request.need.len)),
+                .map_or(ReclaimWork::FreeAhead, |request| ReclaimWork::Reserve(request.need.len)),
         )
     }
 
@@ -387,12 +396,12 @@ mod tests {
 
     #[test]
     fn readers_are_not_pressed_any_more_once_the_last_writer_gave_up() {
-        let demand = Demand::default();
+        let demand = SpaceDemand::default();
         let asked = demand
-            .ask(Duration::ZERO, Need::shared(Kind::SmallMain, 1, 1))
+            .ask(Duration::ZERO, SpaceNeed::shared(SegmentClass::SmallMain, 1, 1))
             .expect("a place in the queue");
         demand.set_pressed(true);
-        assert_eq!(demand.wait(false), Some(Work::FreeAhead), "its time is over");
+        assert_eq!(demand.wait(false), Some(ReclaimWork::FreeAhead), "its time is over");
         assert!(!demand.is_pressed());
         drop(asked);
     }

@@ -11,12 +11,12 @@ use std::ops::Range;
 
 use crate::format::location::Location;
 use crate::format::units::UNIT_BYTES;
-use crate::segment::contents::Contents;
+use crate::segment::contents::SegmentContents;
 use crate::segment::free::FreeRuns;
 
 /// The kind of objects in a segment. Objects that are likely to be removed together share segments.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Kind {
+pub(crate) enum SegmentClass {
     /// Small objects that were not copied forward yet.
     SmallProbation,
     /// Large objects that were not copied forward yet.
@@ -34,7 +34,7 @@ pub(crate) enum Kind {
 /// The number of kinds.
 const KINDS: usize = 6;
 
-impl Kind {
+impl SegmentClass {
     /// The kinds on disk.
     pub(crate) const ALL: [Self; 4] =
         [Self::SmallProbation, Self::LargeProbation, Self::SmallMain, Self::LargeMain];
@@ -74,7 +74,7 @@ impl Kind {
 
 /// Space for one extent. The caller of [`SpaceMap::reserve`] pins its segment for the writer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Reservation {
+pub(crate) struct ExtentReservation {
     pub(crate) leader: u32,
     pub(crate) seq: u64,
     pub(crate) offset: u64,
@@ -83,11 +83,11 @@ pub(crate) struct Reservation {
 
 /// The opening or growth of a segment. It is journaled before any extent in the segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Opened {
+pub(crate) struct SegmentOpening {
     pub(crate) seq: u64,
     pub(crate) first: u32,
     pub(crate) regions: u32,
-    pub(crate) kind: Kind,
+    pub(crate) kind: SegmentClass,
     /// The regions that it did not have before.
     pub(crate) gained_from: u32,
     /// The segment that was open before, now sealed.
@@ -102,7 +102,7 @@ pub(crate) struct Segment {
     pub(crate) seq: u64,
     /// Order of reclaim; renewed when the segment gets a second chance.
     pub(crate) age: u64,
-    pub(crate) kind: Kind,
+    pub(crate) kind: SegmentClass,
     /// Absolute offset of the first byte not yet reserved.
     pub(crate) cursor: u64,
     pub(crate) open: bool,
@@ -122,7 +122,7 @@ pub(crate) struct SpaceMap {
     owner: Vec<Option<u32>>,
     free: FreeRuns,
     segments: BTreeMap<u32, Segment>,
-    pub(crate) contents: Contents,
+    pub(crate) contents: SegmentContents,
     /// The sum over all segments.
     live_bytes: u64,
     open: [Option<u32>; KINDS],
@@ -151,7 +151,7 @@ impl SpaceMap {
             owner: vec![None; regions as usize],
             free,
             segments: BTreeMap::new(),
-            contents: Contents::default(),
+            contents: SegmentContents::default(),
             live_bytes: 0,
             open: [None; KINDS],
             lanes: BTreeMap::new(),
@@ -166,11 +166,11 @@ impl SpaceMap {
     /// new one. `None`: no run of free regions is long enough, or fewer than `spare` would be left.
     pub(crate) fn reserve(
         &mut self,
-        kind: Kind,
+        kind: SegmentClass,
         len: u64,
         align: u64,
         spare: u32,
-    ) -> Option<(Reservation, Option<Opened>)> {
+    ) -> Option<(ExtentReservation, Option<SegmentOpening>)> {
         let max_regions = self.free_regions().saturating_sub(spare);
         let open = self.open[kind as usize].and_then(|leader| self.segments.get(&leader));
         let is_for_copies = open.zip(self.copies_from).map(|(open, from)| open.seq >= from);
@@ -198,11 +198,11 @@ impl SpaceMap {
     pub(crate) fn reserve_in_lane(
         &mut self,
         body: u64,
-        kind: Kind,
+        kind: SegmentClass,
         len: u64,
         align: u64,
         spare: u32,
-    ) -> Option<(Reservation, Option<Opened>)> {
+    ) -> Option<(ExtentReservation, Option<SegmentOpening>)> {
         let (reserved, shared) = if let Some(lane_leader) = self.lanes.get(&body) {
             let shared = self.open[kind as usize].replace(*lane_leader);
             (self.reserve(kind, len, align, spare), shared)
@@ -240,7 +240,12 @@ impl SpaceMap {
 
     /// If the shared segment has no room for `len` bytes, replaces it by that of an ended lane. Returns the segment
     /// that this closed.
-    pub(crate) fn continue_ended_lane(&mut self, kind: Kind, len: u64, align: u64) -> Option<u32> {
+    pub(crate) fn continue_ended_lane(
+        &mut self,
+        kind: SegmentClass,
+        len: u64,
+        align: u64,
+    ) -> Option<u32> {
         let is_of_kind =
             |leader: &u32| self.segment(*leader).is_some_and(|segment| segment.kind == kind);
         let at = self.ended_lanes.iter().position(is_of_kind)?;
@@ -261,7 +266,7 @@ impl SpaceMap {
     }
 
     /// Gives back the unused end of a reservation, if nothing was reserved behind it.
-    pub(crate) fn shrink(&mut self, reservation: &Reservation, used: u64) {
+    pub(crate) fn shrink(&mut self, reservation: &ExtentReservation, used: u64) {
         if let Some(segment) = self.segments.get_mut(&reservation.leader) {
             let end = reservation.offset + reservation.len;
             if segment.seq == reservation.seq && segment.cursor == end {
@@ -271,7 +276,12 @@ impl SpaceMap {
     }
 
     /// Opens a segment over free regions, or over those that a reclaim has just freed.
-    pub(crate) fn open_segment(&mut self, first: u32, regions: u32, kind: Kind) -> Opened {
+    pub(crate) fn open_segment(
+        &mut self,
+        first: u32,
+        regions: u32,
+        kind: SegmentClass,
+    ) -> SegmentOpening {
         let sealed = self.open[kind as usize].take();
         if let Some(segment) = sealed.and_then(|leader| self.segments.get_mut(&leader)) {
             segment.open = false;
@@ -297,7 +307,7 @@ impl SpaceMap {
         });
         self.renew(first);
         self.open[kind as usize] = Some(first);
-        Opened { seq, first, regions, kind, gained_from: first, sealed }
+        SegmentOpening { seq, first, regions, kind, gained_from: first, sealed }
     }
 
     /// Inserts a segment from recovery. It replaces all segments that it overlaps.
@@ -490,15 +500,20 @@ impl SpaceMap {
         self.region_offset(segment.first + segment.regions)
     }
 
-    fn place_in_open(&self, kind: Kind, len: u64, align: u64) -> Option<Reservation> {
+    fn place_in_open(&self, kind: SegmentClass, len: u64, align: u64) -> Option<ExtentReservation> {
         let leader = self.open[kind as usize]?;
         let segment = self.segments.get(&leader)?;
         let offset = segment.cursor.next_multiple_of(align);
         let fits = offset.checked_add(len)? <= self.segment_end(segment);
-        fits.then_some(Reservation { leader, seq: segment.seq, offset, len })
+        fits.then_some(ExtentReservation { leader, seq: segment.seq, offset, len })
     }
 
-    fn reserve_in_open(&mut self, kind: Kind, len: u64, align: u64) -> Option<Reservation> {
+    fn reserve_in_open(
+        &mut self,
+        kind: SegmentClass,
+        len: u64,
+        align: u64,
+    ) -> Option<ExtentReservation> {
         let reservation = self.place_in_open(kind, len, align)?;
         self.segments.get_mut(&reservation.leader)?.cursor = reservation.offset + len;
         Some(reservation)
@@ -507,11 +522,11 @@ impl SpaceMap {
     /// Extends the open segment over at most `max_regions` free regions behind it, so that its end is not wasted.
     fn extend_open(
         &mut self,
-        kind: Kind,
+        kind: SegmentClass,
         len: u64,
         align: u64,
         max_regions: u32,
-    ) -> Option<Opened> {
+    ) -> Option<SegmentOpening> {
         let leader = self.open[kind as usize]?;
         let segment = self.segments.get(&leader)?;
         let end = self.segment_end(segment);
@@ -534,7 +549,7 @@ impl SpaceMap {
         }
         let segment = self.segments.get_mut(&leader)?;
         segment.regions += gain;
-        Some(Opened {
+        Some(SegmentOpening {
             seq: segment.seq,
             first: segment.first,
             regions: segment.regions,

@@ -4,42 +4,42 @@ use std::sync::Arc;
 
 use crate::clock::Clock;
 use crate::format::hash::{hash_bytes, hash_key};
-use crate::format::layout::Layout;
-use crate::format::location::{Location, Role};
+use crate::format::layout::FileLayout;
+use crate::format::location::{ExtentRole, Location};
 use crate::format::part;
 use crate::format::units::UNIT_BYTES;
 use crate::meta::Version;
 use crate::observe::{Observer, Removal};
-use crate::segment::reserve::Segments;
-use crate::state::claim::Claims;
-use crate::state::description::{Description, Descriptions};
-use crate::state::dropped::Dropped;
-use crate::state::ghosts::Ghosts;
-use crate::state::keeps::{KeepTable, Keeps};
-use crate::state::orphans::{Orphan, Orphans};
-use crate::state::rules::Rules;
-use crate::stats::Counters;
-use crate::table::Table;
+use crate::segment::reserve::SegmentAllocator;
+use crate::state::claim::BodyClaims;
+use crate::state::description::{Description, DescriptionCache};
+use crate::state::dropped::DroppedEntries;
+use crate::state::ghosts::GhostTable;
+use crate::state::keeps::{ActiveKeeps, KeepTable};
+use crate::state::orphans::{Orphan, OrphanQueue};
+use crate::state::rules::PurgeRules;
+use crate::stats::CacheCounters;
+use crate::table::IndexTable;
 
 /// The index, the segments that it points into, and what hides an indexed object: purges and the time. All of it
 /// is in memory, so nothing here waits for the disk.
 pub(crate) struct Catalog {
-    pub(crate) layout: Layout,
+    pub(crate) layout: FileLayout,
     pub(crate) secret: [u8; 16],
-    pub(crate) index: Table,
+    pub(crate) index: IndexTable,
     /// Limit on the entries of the index, set by its memory and by the space for a checkpoint.
     pub(crate) max_entries: u64,
-    pub(crate) segments: Arc<Segments>,
-    pub(crate) rules: Arc<Rules>,
-    pub(crate) descriptions: Descriptions,
-    pub(crate) dropped: Dropped,
-    pub(crate) orphans: Arc<Orphans>,
-    pub(crate) claims: Arc<Claims>,
-    pub(crate) ghosts: Ghosts,
-    pub(crate) keeps: Keeps,
+    pub(crate) segments: Arc<SegmentAllocator>,
+    pub(crate) rules: Arc<PurgeRules>,
+    pub(crate) descriptions: DescriptionCache,
+    pub(crate) dropped: DroppedEntries,
+    pub(crate) orphans: Arc<OrphanQueue>,
+    pub(crate) claims: Arc<BodyClaims>,
+    pub(crate) ghosts: GhostTable,
+    pub(crate) keeps: ActiveKeeps,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) observer: Arc<dyn Observer>,
-    pub(crate) counters: Arc<Counters>,
+    pub(crate) counters: Arc<CacheCounters>,
 }
 
 impl fmt::Debug for Catalog {
@@ -61,7 +61,8 @@ impl Catalog {
 
     /// Whether an extent may be moved, but not evicted: the cache's own data, or a part of an unfinished body.
     pub(crate) fn must_stay(&self, hash: u64, location: Location) -> bool {
-        location.role() == Role::Internal || location.role() == Role::Part && self.claims.has(hash)
+        location.role() == ExtentRole::Internal
+            || location.role() == ExtentRole::Part && self.claims.has(hash)
     }
 
     /// The keeps that have not ended. `None`: there are none.
@@ -197,7 +198,7 @@ impl Catalog {
 
     /// Has the parts removed of a record that has just left the index.
     pub(crate) fn orphan(&self, location: Location) {
-        if location.role() != Role::Divided {
+        if location.role() != ExtentRole::Divided {
             return;
         }
         // If its segment is freed already, the reclaimer finds the parts without an owner.

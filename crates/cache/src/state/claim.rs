@@ -9,10 +9,10 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 
 use crate::format::location::Location;
-use crate::format::part::Divided;
-use crate::io::Keep;
-use crate::segment::reserve::Held;
-use crate::state::orphans::{Orphan, Orphans};
+use crate::format::part::DividedBody;
+use crate::io::IoGuard;
+use crate::segment::reserve::HeldSpace;
+use crate::state::orphans::{Orphan, OrphanQueue};
 
 /// Parts that are journaled together.
 pub(crate) const TOGETHER: usize = 128;
@@ -27,18 +27,18 @@ pub(crate) struct NewPart {
 
 /// Consecutive parts of a body in one segment, with the pin on it.
 #[derive(Debug)]
-pub(crate) struct Run {
-    pub(crate) held: Held,
+pub(crate) struct PinnedRun {
+    pub(crate) held: HeldSpace,
     pub(crate) parts: Vec<NewPart>,
 }
 
 /// Keeps the parts of a body until its record is in the index. If the record is never committed, the parts are removed.
 #[derive(Debug)]
-pub(crate) struct Claim {
-    claims: Arc<Claims>,
-    pub(crate) divided: Divided,
+pub(crate) struct BodyClaim {
+    claims: Arc<BodyClaims>,
+    pub(crate) divided: DividedBody,
     parts: u64,
-    pinned: Vec<Run>,
+    pinned: Vec<PinnedRun>,
     /// Hashes of the parts that are in the index instead.
     unpinned: Vec<u64>,
     /// The last parts, which are journaled together with the record.
@@ -50,25 +50,25 @@ pub(crate) struct Claim {
 
 /// A claim that its writer shares with the reclaimer, until the writer takes it out to commit the record. The
 /// reclaimer holds the lock while it commits parts, so the record cannot overtake them.
-pub(crate) type SharedClaim = tokio::sync::Mutex<Option<Claim>>;
+pub(crate) type SharedClaim = tokio::sync::Mutex<Option<BodyClaim>>;
 
 /// The claims of all unfinished bodies.
 #[derive(Debug)]
-pub(crate) struct Claims {
-    orphans: Arc<Orphans>,
+pub(crate) struct BodyClaims {
+    orphans: Arc<OrphanQueue>,
     /// By the number of the body.
     shared: Mutex<HashMap<u64, Weak<SharedClaim>>>,
     unpinned: Mutex<HashSet<u64>>,
 }
 
-impl Claims {
-    pub(crate) fn new(orphans: Arc<Orphans>) -> Arc<Self> {
+impl BodyClaims {
+    pub(crate) fn new(orphans: Arc<OrphanQueue>) -> Arc<Self> {
         Arc::new(Self { orphans, shared: Mutex::default(), unpinned: Mutex::default() })
     }
 
     /// A claim for a body that has no parts yet.
-    pub(crate) fn begin(self: &Arc<Self>, divided: Divided) -> Arc<SharedClaim> {
-        let claim = Arc::new(SharedClaim::new(Some(Claim {
+    pub(crate) fn begin(self: &Arc<Self>, divided: DividedBody) -> Arc<SharedClaim> {
+        let claim = Arc::new(SharedClaim::new(Some(BodyClaim {
             claims: self.clone(),
             divided,
             parts: 0,
@@ -92,9 +92,9 @@ impl Claims {
     }
 }
 
-impl Claim {
+impl BodyClaim {
     /// Adds a part. Returns the pin for its write.
-    pub(crate) fn add(&mut self, part: NewPart, held: Held) -> Keep {
+    pub(crate) fn add(&mut self, part: NewPart, held: HeldSpace) -> IoGuard {
         self.parts += 1;
         let leader = held.reservation.leader;
         if let Some(run) = self.pinned.last_mut().filter(|run| run.leader() == leader) {
@@ -102,11 +102,11 @@ impl Claim {
             return run.held.keep();
         }
         let keep = held.keep();
-        self.pinned.push(Run { held, parts: vec![part] });
+        self.pinned.push(PinnedRun { held, parts: vec![part] });
         keep
     }
 
-    pub(crate) fn pinned(&self) -> &[Run] {
+    pub(crate) fn pinned(&self) -> &[PinnedRun] {
         &self.pinned
     }
 
@@ -150,13 +150,13 @@ impl Claim {
     }
 }
 
-impl Run {
+impl PinnedRun {
     pub(crate) fn leader(&self) -> u32 {
         self.held.reservation.leader
     }
 }
 
-impl Drop for Claim {
+impl Drop for BodyClaim {
     fn drop(&mut self) {
         let claims = &self.claims;
         let body = self.divided.body;

@@ -8,11 +8,11 @@ use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::sync::Cache;
 
-use crate::format::extent::{Annex, ExtentView, Stamp};
-use crate::format::location::{Location, Role};
+use crate::format::extent::{ChecksumStamp, ExtentView, HeaderAnnex};
+use crate::format::location::{ExtentRole, Location};
 use crate::format::units::{CHUNK_BYTES, UNIT_BYTES};
 use crate::meta::{ObjectMeta, Version};
-use crate::state::places::{PLACE_BYTES, Places};
+use crate::state::places::{PLACE_BYTES, PartLocations};
 use crate::state::tick_count::TickCount;
 
 /// An extent's description in memory: where its header, body and checksums lie in the file, and which bytes were
@@ -20,7 +20,7 @@ use crate::state::tick_count::TickCount;
 #[derive(Debug)]
 pub(crate) struct Description {
     pub(crate) meta: ObjectMeta,
-    pub(crate) annex: Annex,
+    pub(crate) annex: HeaderAnnex,
     pub(crate) hash: u64,
     /// The generation of the object: purges up to this one do not cover it.
     pub(crate) generation: u64,
@@ -45,7 +45,7 @@ pub(crate) struct Description {
     /// The [mark](super::pack_tail::PackTail::mark) from before it was last verified. 0: it had none.
     pub(crate) tail_mark: AtomicU64,
     /// The last known locations of the parts of a divided body.
-    pub(crate) places: Mutex<Option<Arc<Places>>>,
+    pub(crate) places: Mutex<Option<Arc<PartLocations>>>,
     /// How often the whole body was copied to be encrypted.
     pub(crate) copied: TickCount,
 }
@@ -59,15 +59,15 @@ impl Description {
         hash: u64,
         generation: u64,
         version: Version,
-        parts: Parts,
-        annex: Annex,
+        parts: ExtentOffsets,
+        annex: HeaderAnnex,
     ) -> Self {
         // Each part has its own description, which records what was verified.
         let inline = if annex.divided.is_some() { 0 } else { meta.len };
         let windows = inline.div_ceil(WINDOW_BYTES);
         let words = usize::try_from(windows.div_ceil(64)).unwrap_or(usize::MAX);
         let verified = (0..words).map(|_| AtomicU64::new(0)).collect();
-        let Parts { body, trailer, extent_len, is_stamped } = parts;
+        let ExtentOffsets { body, trailer, extent_len, is_stamped } = parts;
         Self {
             meta,
             annex,
@@ -101,7 +101,7 @@ impl Description {
             last_modified_ms: view.last_modified_ms(),
             digest: view.digest(),
         };
-        let parts = Parts {
+        let parts = ExtentOffsets {
             body: offset + u64::from(view.body_offset()),
             trailer: offset + view.trailer_offset(),
             extent_len: view.extent_len(),
@@ -117,15 +117,15 @@ impl Description {
         location.with_role(self.role())
     }
 
-    fn role(&self) -> Role {
+    fn role(&self) -> ExtentRole {
         if self.annex.divided.is_some() {
-            Role::Divided
+            ExtentRole::Divided
         } else if !self.meta.key.starts_with('\0') {
-            Role::Object
+            ExtentRole::Object
         } else if crate::format::part::is_key(&self.meta.key) {
-            Role::Part
+            ExtentRole::Part
         } else {
-            Role::Internal
+            ExtentRole::Internal
         }
     }
 
@@ -168,7 +168,7 @@ impl Description {
     /// The checksums with which these bytes begin, if they belong to this extent.
     pub(crate) fn sums_in<'a>(&self, trailer: &'a [u8]) -> Option<&'a [[u8; 4]]> {
         let (sums, rest) = trailer.as_chunks().0.split_at_checked(self.chunks())?;
-        let stamp = Stamp { hash: self.hash, stored_ms: self.meta.stored_ms };
+        let stamp = ChecksumStamp { hash: self.hash, stored_ms: self.meta.stored_ms };
         let is_own = !self.is_stamped || rest.first() == Some(&stamp.after(sums.as_flattened()));
         is_own.then_some(sums)
     }
@@ -220,7 +220,7 @@ impl Description {
 
 /// The file offsets of an extent's sections.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Parts {
+pub(crate) struct ExtentOffsets {
     pub(crate) body: u64,
     pub(crate) trailer: u64,
     pub(crate) extent_len: u64,
@@ -230,7 +230,7 @@ pub(crate) struct Parts {
 /// Descriptions of recently used extents, bounded in bytes. The keys are place and segment, which are unique for each
 /// extent.
 #[derive(Debug)]
-pub(crate) struct Descriptions {
+pub(crate) struct DescriptionCache {
     cache: Cache<Version, Arc<Description>, ByWeight>,
 }
 
@@ -243,7 +243,7 @@ impl Weighter<Version, Arc<Description>> for ByWeight {
     }
 }
 
-impl Descriptions {
+impl DescriptionCache {
     pub(crate) fn new(capacity_bytes: u64) -> Self {
         let expected = usize::try_from(capacity_bytes / 400).unwrap_or(usize::MAX).max(16);
         Self { cache: Cache::with_weighter(expected, capacity_bytes.max(1), ByWeight) }

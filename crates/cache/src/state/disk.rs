@@ -10,19 +10,19 @@ use straightway_buffer::{BufferError, PooledBuffer};
 use crate::device::{CacheFile, Device};
 use crate::error::CacheError;
 use crate::format::extent::{ExtentHeader, MAX_HEADER_BYTES};
-use crate::format::layout::Layout;
+use crate::format::layout::FileLayout;
 use crate::format::units::{BLOCK, BLOCK_BYTES, LONG_BUFFER_BYTES};
 use crate::frames::buffer::BodyBuffer;
 use crate::frames::pools::{KEPT_LONG_BUFFERS, MemoryPools};
 use crate::io::IoEngine;
 use crate::io::pool::BlockingPool;
 use crate::state::pack_tail::PackTail;
-use crate::stats::Counters;
+use crate::stats::CacheCounters;
 
 /// The cache file. It knows nothing of objects.
 pub(crate) struct Disk {
     pub(crate) path: PathBuf,
-    pub(crate) layout: Layout,
+    pub(crate) layout: FileLayout,
     /// Large extents begin at multiples of this many bytes.
     pub(crate) align: u64,
     /// For threads that may block.
@@ -31,7 +31,7 @@ pub(crate) struct Disk {
     pub(crate) io: Arc<dyn IoEngine>,
     pub(crate) blocking: Arc<BlockingPool>,
     pub(crate) memory: MemoryPools,
-    pub(crate) counters: Arc<Counters>,
+    pub(crate) counters: Arc<CacheCounters>,
     pub(crate) pack_tail: Arc<PackTail>,
     /// Locked during a flush.
     pub(crate) failed_flushes: Mutex<u64>,

@@ -1,4 +1,4 @@
-//! [`Dropped`], the entries that readers took out of the index, until the committer journals their removal.
+//! [`DroppedEntries`], the entries that readers took out of the index, until the committer journals their removal.
 use parking_lot::Mutex;
 
 /// Limit on the hashes that wait for the committer.
@@ -6,7 +6,7 @@ const MAX_WAITING: usize = 4096;
 
 /// Without a record, a crash would bring back such an entry, even after its key was stored again.
 #[derive(Debug, Default)]
-pub(crate) struct Dropped(Mutex<State>);
+pub(crate) struct DroppedEntries(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
@@ -15,7 +15,7 @@ struct State {
     has_overflowed: bool,
 }
 
-impl Dropped {
+impl DroppedEntries {
     /// Notes a hash if `remove` takes it out of the index, and returns whether it did. Both happen under one lock, so a
     /// thread that misses the entry finds the hash here.
     pub(crate) fn note(&self, hash: u64, remove: impl FnOnce() -> bool) -> bool {

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 /// The ghosts, and the share of probation that follows from those that returned.
 #[derive(Debug)]
-pub(crate) struct Ghosts {
+pub(crate) struct GhostTable {
     /// Bytes of the data area.
     capacity: u64,
     state: Mutex<State>,
@@ -15,7 +15,7 @@ pub(crate) struct Ghosts {
 
 /// An object that leaves a ghost.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Evicted {
+pub(crate) struct EvictedObject {
     pub(crate) hash: u64,
     pub(crate) bytes: u64,
     pub(crate) from_main: bool,
@@ -25,7 +25,7 @@ pub(crate) struct Evicted {
 
 /// The two queues, as the reclaimer saw them last. Ages are those of segments, so a smaller one is older.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Queues {
+pub(crate) struct QueueSnapshot {
     /// The age of the youngest segment.
     pub(crate) youngest: u64,
     /// `None`: main is empty.
@@ -42,7 +42,7 @@ struct State {
     evicted: [u64; 2],
     /// Bytes of the data area that probation should have.
     probation: u64,
-    queues: Queues,
+    queues: QueueSnapshot,
 }
 
 /// The clock of a queue ticks this often while it evicts as many bytes as the cache holds.
@@ -71,18 +71,25 @@ const AGE_MASK: u64 = (1 << (TAG_SHIFT - AGE_SHIFT)) - 1;
 const TICK_SHIFT: u32 = 7;
 const TICK_MASK: u64 = (1 << (AGE_SHIFT - TICK_SHIFT)) - 1;
 
-impl Ghosts {
+impl GhostTable {
     pub(crate) fn new(capacity: u64, max_entries: u64) -> Self {
         let slots = usize::try_from(max_entries / ENTRIES_PER_SLOT).unwrap_or(0).max(1024);
         let probation = capacity / 100 * PROBATION_PERCENT.0;
         // Zeroed memory becomes resident only when objects are evicted.
-        let state =
-            State { slots: vec![0; slots], evicted: [0; 2], probation, queues: Queues::default() };
+        let state = State {
+            slots: vec![0; slots],
+            evicted: [0; 2],
+            probation,
+            queues: QueueSnapshot::default(),
+        };
         Self { capacity, state: Mutex::new(state) }
     }
 
     /// Remembers an evicted object.
-    pub(crate) fn add(&self, Evicted { hash, bytes, from_main, unused_since }: Evicted) {
+    pub(crate) fn add(
+        &self,
+        EvictedObject { hash, bytes, from_main, unused_since }: EvictedObject,
+    ) {
         let mut state = self.state.lock();
         let evicted = &mut state.evicted[usize::from(from_main)];
         *evicted = evicted.wrapping_add(bytes);
@@ -97,9 +104,9 @@ impl Ghosts {
     }
 
     /// Notes the queues with which returning keys compete.
-    pub(crate) fn follow(&self, queues: Queues) {
+    pub(crate) fn follow(&self, queues: QueueSnapshot) {
         let known = &mut self.state.lock().queues;
-        *known = Queues { youngest: known.youngest.max(queues.youngest), ..queues };
+        *known = QueueSnapshot { youngest: known.youngest.max(queues.youngest), ..queues };
     }
 
     /// Whether a key has a ghost, however old.
@@ -119,7 +126,7 @@ impl Ghosts {
         let from_main = ghost & 1 == 1;
         let now = self.tick(state.evicted[usize::from(from_main)]);
         let ticks = now.wrapping_sub(ghost >> TICK_SHIFT) & TICK_MASK;
-        let Queues { youngest, oldest_in_main, probation_percent } = state.queues;
+        let QueueSnapshot { youngest, oldest_in_main, probation_percent } = state.queues;
         let used = youngest.saturating_sub(youngest.wrapping_sub(ghost >> AGE_SHIFT) & AGE_MASK);
         let beats_main = oldest_in_main.is_some_and(|oldest| used >= oldest);
         // Probation grows at the cost of the oldest objects of main. That gains nothing if the key was used before them.
@@ -173,19 +180,19 @@ mod tests {
         key << 44 | key
     }
 
-    fn evicted(key: u64, unused_since: Option<u64>) -> Evicted {
-        Evicted { hash: hash(key), bytes: MIB, from_main: false, unused_since }
+    fn evicted(key: u64, unused_since: Option<u64>) -> EvictedObject {
+        EvictedObject { hash: hash(key), bytes: MIB, from_main: false, unused_since }
     }
 
     /// Main has all of its share.
-    fn full(oldest_in_main: u64) -> Queues {
+    fn full(oldest_in_main: u64) -> QueueSnapshot {
         let youngest = oldest_in_main + 100;
-        Queues { youngest, oldest_in_main: Some(oldest_in_main), probation_percent: 10 }
+        QueueSnapshot { youngest, oldest_in_main: Some(oldest_in_main), probation_percent: 10 }
     }
 
     #[test]
     fn a_ghost_returns_once_and_only_within_four_caches_of_evictions() {
-        let ghosts = Ghosts::new(100 * MIB, 0);
+        let ghosts = GhostTable::new(100 * MIB, 0);
         ghosts.follow(full(0));
         (0..450).for_each(|key| ghosts.add(evicted(key, None)));
         assert!(!ghosts.take(hash(40)), "too old");
@@ -198,8 +205,8 @@ mod tests {
     fn a_key_takes_space_from_main_only_if_it_was_used_after_the_oldest_objects_there() {
         // The second age wraps in a slot.
         for oldest in [50, 3 * (AGE_MASK + 1)] {
-            let outcome = |queues, object: Evicted| {
-                let ghosts = Ghosts::new(100 * MIB, 0);
+            let outcome = |queues, object: EvictedObject| {
+                let ghosts = GhostTable::new(100 * MIB, 0);
                 ghosts.follow(queues);
                 ghosts.add(object);
                 (ghosts.take(object.hash), ghosts.probation_percent())
@@ -209,22 +216,32 @@ mod tests {
             assert_eq!(outcome(full(oldest), earlier), (false, 10));
             assert_eq!(outcome(full(oldest), later), (true, 14));
             assert_eq!(outcome(full(oldest), evicted(1, None)), (true, 14));
-            let with_room = Queues { probation_percent: 50, ..full(oldest) };
+            let with_room = QueueSnapshot { probation_percent: 50, ..full(oldest) };
             assert_eq!(outcome(with_room, earlier), (true, 10));
-            assert_eq!(outcome(Queues { oldest_in_main: None, ..with_room }, earlier), (true, 10));
-            assert_eq!(outcome(with_room, Evicted { from_main: true, ..earlier }), (false, 10));
+            assert_eq!(
+                outcome(QueueSnapshot { oldest_in_main: None, ..with_room }, earlier),
+                (true, 10)
+            );
+            assert_eq!(
+                outcome(with_room, EvictedObject { from_main: true, ..earlier }),
+                (false, 10)
+            );
         }
     }
 
     #[test]
     fn the_queue_whose_ghosts_return_soon_grows_within_limits() {
-        let ghosts = Ghosts::new(100 * MIB, 0);
+        let ghosts = GhostTable::new(100 * MIB, 0);
         ghosts.follow(full(0));
         for (from_main, times, percent) in
             [(false, 20, 30), (true, 5, 20), (false, 99, 90), (true, 99, 10)]
         {
             for key in 0..times {
-                ghosts.add(Evicted { bytes: MIB / STEP_FACTOR, from_main, ..evicted(key, None) });
+                ghosts.add(EvictedObject {
+                    bytes: MIB / STEP_FACTOR,
+                    from_main,
+                    ..evicted(key, None)
+                });
                 ghosts.take(hash(key));
             }
             assert_eq!(ghosts.probation_percent(), percent);

@@ -7,9 +7,9 @@ use parking_lot::{Mutex, RwLock};
 use crate::error::CacheError;
 use crate::format::hash::hash_key;
 use crate::format::keep::{self, Keep};
-use crate::format::layout::Layout;
+use crate::format::layout::FileLayout;
 use crate::format::location::MAX_FILE_BYTES;
-use crate::format::part::{self, Divided};
+use crate::format::part::{self, DividedBody};
 use crate::format::units::{CHUNK_BYTES, large_extent_len};
 use crate::state::shared_set::SharedSet;
 
@@ -32,7 +32,7 @@ pub struct KeepSummary {
 
 /// The keeps of an open cache.
 #[derive(Debug)]
-pub(crate) struct Keeps {
+pub(crate) struct ActiveKeeps {
     pub(crate) limits: KeepLimits,
     /// Whether `table` has a keep.
     is_any: AtomicBool,
@@ -44,7 +44,7 @@ pub(crate) struct Keeps {
 /// How much may be kept, and how it is counted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeepLimits {
-    layout: Layout,
+    layout: FileLayout,
     pub(crate) bytes: u64,
     /// Entries of the index.
     pub(crate) entries: u64,
@@ -76,7 +76,7 @@ pub(crate) struct Footprint {
 
 /// A stem that covers a key.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Cover {
+pub(crate) struct CoveringStem {
     pub(crate) stem: u64,
     pub(crate) until_ms: u64,
 }
@@ -102,8 +102,8 @@ struct StemValue {
     slot: u32,
 }
 
-impl Keeps {
-    pub(crate) fn new(layout: Layout, max_entries: u64) -> Self {
+impl ActiveKeeps {
+    pub(crate) fn new(layout: FileLayout, max_entries: u64) -> Self {
         let bytes = u64::from(layout.regions) * keepable_in_region(&layout);
         let limits = KeepLimits { layout, bytes, entries: max_entries / 4 * 3 };
         Self { limits, is_any: false.into(), table: RwLock::default(), evicting: Mutex::default() }
@@ -145,7 +145,7 @@ impl Keeps {
 }
 
 /// Three quarters of a region. Small regions lose more than a sixteenth to the gap behind their last part, and that is left out.
-fn keepable_in_region(layout: &Layout) -> u64 {
+fn keepable_in_region(layout: &FileLayout) -> u64 {
     let region = layout.region_size;
     (part::bytes_in_region(region) + region / 16).min(region) / 4 * 3
 }
@@ -161,7 +161,7 @@ impl KeepLimits {
         if len < CHUNK_BYTES as u64 {
             return Footprint { bytes: len + HEADER_BYTES, entries: 1 };
         }
-        let divided = Divided { body: 0, part_bytes: part::bytes(region) };
+        let divided = DividedBody { body: 0, part_bytes: part::bytes(region) };
         let parts = divided.parts(len);
         let last = divided.range(parts - 1, len);
         // Last parts of some lengths fill a region worse than whole parts do.
@@ -330,9 +330,9 @@ impl KeepTable {
     }
 
     /// The stem that keeps a key longest. Of several such stems, it is the longest one.
-    pub(crate) fn cover(&self, secret: &[u8; 16], key: &str) -> Option<Cover> {
+    pub(crate) fn cover(&self, secret: &[u8; 16], key: &str) -> Option<CoveringStem> {
         let stems = Keep::stems_of(key).map(|stem| hash_key(secret, stem));
-        let cover = |stem| Some(Cover { stem, until_ms: greatest(&self.stem_ends, stem)? });
+        let cover = |stem| Some(CoveringStem { stem, until_ms: greatest(&self.stem_ends, stem)? });
         stems.filter_map(cover).max_by_key(|cover| cover.until_ms)
     }
 

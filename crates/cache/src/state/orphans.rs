@@ -16,12 +16,12 @@ pub(crate) enum Orphan {
     /// A record that has left the index, and whose segment is pinned so that it can still be read.
     Record { leader: u32, version: Version },
     /// After a crash: the search for parts without a record.
-    Search(Search),
+    Search(OrphanSearch),
 }
 
 /// Entries that a crash may have separated, as they were in the index at the start.
 #[derive(Debug, Default)]
-pub(crate) struct Search {
+pub(crate) struct OrphanSearch {
     /// Records of large objects that were not read yet.
     pub(crate) records: Vec<(u64, Location)>,
     pub(crate) parts: Vec<(u64, Location)>,
@@ -31,7 +31,7 @@ pub(crate) struct Search {
 
 /// The queue of orphans. It has at most one entry for each removed object.
 #[derive(Debug, Default)]
-pub(crate) struct Orphans {
+pub(crate) struct OrphanQueue {
     state: Mutex<State>,
     changed: Condvar,
     /// Whether the search after a crash has not ended yet.
@@ -49,14 +49,14 @@ struct State {
 /// A thread that removes many objects waits while the queue is longer than this.
 const CROWDED: usize = 10_000;
 
-impl Orphans {
+impl OrphanQueue {
     pub(crate) fn push(&self, orphan: Orphan) {
         self.state.lock().waiting.push_back(orphan);
         self.changed.notify_all();
     }
 
     /// Begins the search after a crash.
-    pub(crate) fn search(&self, mut search: Search) {
+    pub(crate) fn search(&self, mut search: OrphanSearch) {
         // Sorted backwards, because the last ones are taken first. They are then read in the order of the file, so that
         // the disk reads ahead.
         search.records.sort_unstable_by_key(|(_, location)| Reverse(location.unit()));

@@ -17,7 +17,7 @@ const SCOPES_PER_BATCH: usize = 16;
 
 /// What a removal or a purge covers.
 #[derive(Debug, Clone)]
-pub(crate) enum Target {
+pub(crate) enum PurgeTarget {
     /// The object of a key. A conditional removal covers it only at this location.
     Key {
         hash: u64,
@@ -28,27 +28,29 @@ pub(crate) enum Target {
 
 /// The overdue purges of a cache.
 #[derive(Debug, Default)]
-pub(crate) struct Overdue {
+pub(crate) struct OverduePurges {
     keys: HashMap<u64, Option<Location>>,
     scopes: Vec<RuleScope>,
 }
 
-impl Overdue {
+impl OverduePurges {
     pub(crate) fn len(&self) -> usize {
         self.keys.len() + self.scopes.len()
     }
 
     /// `is_present`: the key has an object or an upload.
-    pub(super) fn add(&mut self, target: Target, is_present: bool) {
+    pub(super) fn add(&mut self, target: PurgeTarget, is_present: bool) {
         match target {
-            Target::Key { hash, only_at } if is_present || self.keys.len() < MAX_ABSENT_KEYS => {
+            PurgeTarget::Key { hash, only_at }
+                if is_present || self.keys.len() < MAX_ABSENT_KEYS =>
+            {
                 let known = self.keys.entry(hash).or_insert(only_at);
                 *known = known.and(only_at);
             }
-            Target::Key { .. } => {}
-            Target::Scope(scope) if self.scopes.contains(&scope) => {}
-            Target::Scope(scope) if self.scopes.len() < MAX_SCOPES => self.scopes.push(scope),
-            Target::Scope(scope) => {
+            PurgeTarget::Key { .. } => {}
+            PurgeTarget::Scope(scope) if self.scopes.contains(&scope) => {}
+            PurgeTarget::Scope(scope) if self.scopes.len() < MAX_SCOPES => self.scopes.push(scope),
+            PurgeTarget::Scope(scope) => {
                 tracing::error!(
                     ?scope,
                     "{MAX_SCOPES} purges wait for the disk; repeat this one later"
@@ -58,9 +60,9 @@ impl Overdue {
     }
 
     /// Forgets a target that is durable, unless a wider removal of its key was added meanwhile.
-    pub(super) fn remove(&mut self, target: &Target) {
+    pub(super) fn remove(&mut self, target: &PurgeTarget) {
         match target {
-            Target::Key { hash, only_at } => {
+            PurgeTarget::Key { hash, only_at } => {
                 let is_covered = |known: &Option<Location>| match (known, only_at) {
                     (_, None) => true,
                     (known, Some(done)) => known.is_some_and(|known| known.same_place(*done)),
@@ -69,7 +71,7 @@ impl Overdue {
                     self.keys.remove(hash);
                 }
             }
-            Target::Scope(scope) => self.scopes.retain(|known| known != scope),
+            PurgeTarget::Scope(scope) => self.scopes.retain(|known| known != scope),
         }
     }
 
@@ -92,9 +94,10 @@ impl Overdue {
     }
 
     /// The targets for the next batch.
-    pub(super) fn next_batch(&self) -> Vec<Target> {
+    pub(super) fn next_batch(&self) -> Vec<PurgeTarget> {
         let keys = self.keys.iter().take(KEYS_PER_BATCH);
-        let keys = keys.map(|(hash, only_at)| Target::Key { hash: *hash, only_at: *only_at });
-        keys.chain(self.scopes.iter().take(SCOPES_PER_BATCH).cloned().map(Target::Scope)).collect()
+        let keys = keys.map(|(hash, only_at)| PurgeTarget::Key { hash: *hash, only_at: *only_at });
+        keys.chain(self.scopes.iter().take(SCOPES_PER_BATCH).cloned().map(PurgeTarget::Scope))
+            .collect()
     }
 }

@@ -5,11 +5,11 @@ use std::sync::atomic::AtomicBool;
 use parking_lot::Mutex;
 
 use crate::format::location::Location;
-use crate::sys::joined::Joined;
+use crate::sys::joined::JoinedMapping;
 
 /// The locations of a body's parts. Kept with the object's description for the next reader.
 #[derive(Debug)]
-pub(crate) struct Places {
+pub(crate) struct PartLocations {
     /// Leaders and sequence numbers.
     pub(crate) segments: Box<[(u32, u64)]>,
     /// The location of each part, and the sequence number of its segment.
@@ -18,8 +18,8 @@ pub(crate) struct Places {
     /// memory earlier.
     pub(crate) verified: Box<[AtomicBool]>,
     /// The joined mapping of the parts.
-    pub(crate) joined: Mutex<Weak<Joined>>,
+    pub(crate) joined: Mutex<Weak<JoinedMapping>>,
 }
 
-/// Bytes of memory that [`Places`] take for a part.
+/// Bytes of memory that [`PartLocations`] take for a part.
 pub(crate) const PLACE_BYTES: usize = size_of::<(Location, u64)>() + size_of::<AtomicBool>();

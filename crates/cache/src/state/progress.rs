@@ -9,7 +9,7 @@ use crate::format::location::Location;
 
 /// The progress of a body's writer.
 #[derive(Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct WriteProgress {
     state: Mutex<State>,
     changed: Notify,
     /// The number of the body, once it has one.
@@ -18,7 +18,7 @@ pub(crate) struct Progress {
 
 /// A written part.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Written {
+pub(crate) struct WrittenPart {
     /// Leads to the part in the index, once it is committed.
     pub(crate) hash: u64,
     pub(crate) location: Location,
@@ -29,7 +29,7 @@ pub(crate) struct Written {
 #[derive(Debug, Default)]
 struct State {
     /// Parts that are on the device, and where in the body they end.
-    parts: Vec<(Written, u64)>,
+    parts: Vec<(WrittenPart, u64)>,
     outcome: Option<Outcome>,
 }
 
@@ -44,7 +44,7 @@ enum Outcome {
 /// The bytes at a position of the body.
 enum Step {
     /// The part, and the range of its bytes from there on.
-    Part((Written, u64, u64)),
+    Part((WrittenPart, u64, u64)),
     End(Outcome),
     Later,
 }
@@ -61,8 +61,8 @@ impl State {
     }
 }
 
-impl Progress {
-    pub(crate) fn add(&self, part: Written, bytes: u64) {
+impl WriteProgress {
+    pub(crate) fn add(&self, part: WrittenPart, bytes: u64) {
         let mut state = self.state.lock();
         let start = state.parts.last().map_or(0, |(_, end)| *end);
         state.parts.push((part, start + bytes));
@@ -75,7 +75,10 @@ impl Progress {
     }
 
     /// The part with the byte at `at`, and the range of its bytes from there on. Waits until the part is on the device.
-    pub(crate) async fn part_at(&self, at: u64) -> Result<Option<(Written, u64, u64)>, CacheError> {
+    pub(crate) async fn part_at(
+        &self,
+        at: u64,
+    ) -> Result<Option<(WrittenPart, u64, u64)>, CacheError> {
         loop {
             let changed = self.changed.notified();
             let step = self.state.lock().at(at);
@@ -89,7 +92,7 @@ impl Progress {
         }
     }
 
-    pub(crate) fn change_parts(&self, mut change: impl FnMut(&mut Written)) {
+    pub(crate) fn change_parts(&self, mut change: impl FnMut(&mut WrittenPart)) {
         self.state.lock().parts.iter_mut().for_each(|(part, _)| change(part));
     }
 
@@ -101,9 +104,9 @@ impl Progress {
 
 /// The writer's side. Notifies readers when the writer is dropped.
 #[derive(Debug, Default)]
-pub(crate) struct Reporter(pub(crate) Arc<Progress>);
+pub(crate) struct ProgressReporter(pub(crate) Arc<WriteProgress>);
 
-impl Drop for Reporter {
+impl Drop for ProgressReporter {
     fn drop(&mut self) {
         self.0.end(Outcome::Broken);
     }

@@ -9,9 +9,9 @@ use tokio::sync::futures::Notified;
 use tokio::sync::watch;
 
 use crate::format::location::Location;
-use crate::format::rule::Rule;
+use crate::format::rule::PurgeRule;
 use crate::state::description::Description;
-use crate::state::overdue::{Overdue, Target};
+use crate::state::overdue::{OverduePurges, PurgeTarget};
 
 /// Rules in force at a time.
 pub(crate) const MAX_RULES: usize = 1024;
@@ -21,14 +21,14 @@ const RECHECK: Duration = Duration::from_secs(1);
 
 /// The rules in force, and the generation that new objects belong to.
 #[derive(Debug)]
-pub(crate) struct Rules {
+pub(crate) struct PurgeRules {
     generation: AtomicU64,
     /// An object that was judged in this generation needs no other check. [`u64::MAX`] while purges are overdue. Only changed while
     /// `overdue` is locked.
     to_judge: AtomicU64,
     changes: AtomicU64,
-    overdue: RwLock<Overdue>,
-    live: RwLock<Vec<Arc<Live>>>,
+    overdue: RwLock<OverduePurges>,
+    live: RwLock<Vec<Arc<LiveRule>>>,
     /// Bytes that the rules may take in a checkpoint.
     max_bytes: usize,
     uploads: Mutex<Uploads>,
@@ -61,16 +61,16 @@ struct Wake {
 
 /// A rule in force.
 #[derive(Debug)]
-pub(crate) struct Live {
-    pub(crate) rule: Rule,
-    pub(crate) tally: Arc<Tally>,
-    /// Whether the index has no object that the rule covers, and can get none. Set only by [`Rules::proved`].
+pub(crate) struct LiveRule {
+    pub(crate) rule: PurgeRule,
+    pub(crate) tally: Arc<PurgeTally>,
+    /// Whether the index has no object that the rule covers, and can get none. Set only by [`PurgeRules::proved`].
     swept: AtomicBool,
 }
 
 /// The objects that the sweep removed for a rule.
 #[derive(Debug, Default)]
-pub(crate) struct Tally {
+pub(crate) struct PurgeTally {
     pub(crate) objects: AtomicU64,
     /// Turns true when all are counted that were stored before the purge.
     pub(crate) counted: watch::Sender<bool>,
@@ -78,16 +78,16 @@ pub(crate) struct Tally {
     pub(crate) is_repeat: bool,
 }
 
-impl Live {
-    fn new(rule: Rule, tally: Arc<Tally>) -> Arc<Self> {
+impl LiveRule {
+    fn new(rule: PurgeRule, tally: Arc<PurgeTally>) -> Arc<Self> {
         Arc::new(Self { rule, tally, swept: AtomicBool::new(false) })
     }
 }
 
 /// The position of an upload in the order of purges, kept until the upload is committed or given up.
 #[derive(Debug)]
-pub(crate) struct Upload {
-    rules: Arc<Rules>,
+pub(crate) struct UploadTicket {
+    rules: Arc<PurgeRules>,
     pub(crate) generation: u64,
     /// Whether it gives a stored object other tags. It is rejected after any new rule, which might cover only the former tags.
     pub(crate) retags: bool,
@@ -96,7 +96,7 @@ pub(crate) struct Upload {
     purges: u64,
 }
 
-impl Upload {
+impl UploadTicket {
     /// Whether a rule was applied since it began, or may be soon.
     pub(crate) fn has_met_a_rule(&self) -> bool {
         self.rules.generation() != self.generation || self.rules.has_overdue()
@@ -109,7 +109,7 @@ impl Upload {
     }
 }
 
-impl Drop for Upload {
+impl Drop for UploadTicket {
     fn drop(&mut self) {
         let mut uploads = self.rules.uploads.lock();
         if let Some(count) = uploads.by_generation.get_mut(&self.generation) {
@@ -127,9 +127,9 @@ impl Drop for Upload {
     }
 }
 
-impl Rules {
+impl PurgeRules {
     /// The rules and the generation that recovery found.
-    pub(crate) fn new(generation: u64, mut rules: Vec<Rule>, max_bytes: usize) -> Arc<Self> {
+    pub(crate) fn new(generation: u64, mut rules: Vec<PurgeRule>, max_bytes: usize) -> Arc<Self> {
         rules.sort_by_key(|rule| rule.generation);
         let pending = !rules.is_empty();
         Arc::new(Self {
@@ -138,7 +138,7 @@ impl Rules {
             changes: AtomicU64::new(0),
             overdue: RwLock::default(),
             live: RwLock::new(
-                rules.into_iter().map(|rule| Live::new(rule, Arc::default())).collect(),
+                rules.into_iter().map(|rule| LiveRule::new(rule, Arc::default())).collect(),
             ),
             max_bytes,
             uploads: Mutex::default(),
@@ -158,13 +158,13 @@ impl Rules {
     }
 
     /// Registers an upload that begins now.
-    pub(crate) fn begin(self: &Arc<Self>, hash: u64) -> Upload {
+    pub(crate) fn begin(self: &Arc<Self>, hash: u64) -> UploadTicket {
         let mut uploads = self.uploads.lock();
         let generation = self.generation();
         *uploads.by_generation.entry(generation).or_default() += 1;
         let key = uploads.by_key.entry(hash).or_default();
         key.under_way += 1;
-        Upload { rules: self.clone(), generation, retags: false, hash, purges: key.purges }
+        UploadTicket { rules: self.clone(), generation, retags: false, hash, purges: key.purges }
     }
 
     /// Makes the current uploads of a key fail at their commit.
@@ -237,23 +237,23 @@ impl Rules {
     }
 
     /// Hides the objects of a purge that did not become durable. `is_present`: its key has an object or an upload.
-    pub(crate) fn add_overdue(&self, target: Target, is_present: bool) {
+    pub(crate) fn add_overdue(&self, target: PurgeTarget, is_present: bool) {
         self.change_overdue(|overdue| overdue.add(target, is_present));
     }
 
     /// The overdue purges that the committer adds to its next batch.
-    pub(crate) fn next_overdue(&self) -> Vec<Target> {
+    pub(crate) fn next_overdue(&self) -> Vec<PurgeTarget> {
         if self.has_overdue() { self.overdue.read().next_batch() } else { Vec::new() }
     }
 
     /// Forgets overdue purges that are durable and applied.
-    pub(crate) fn remove_overdue(&self, targets: &[Target]) {
+    pub(crate) fn remove_overdue(&self, targets: &[PurgeTarget]) {
         if !targets.is_empty() {
             self.change_overdue(|overdue| targets.iter().for_each(|target| overdue.remove(target)));
         }
     }
 
-    fn change_overdue(&self, change: impl FnOnce(&mut Overdue)) {
+    fn change_overdue(&self, change: impl FnOnce(&mut OverduePurges)) {
         let mut overdue = self.overdue.write();
         change(&mut overdue);
         let to_judge = if overdue.len() > 0 { u64::MAX } else { self.generation() };
@@ -261,8 +261,8 @@ impl Rules {
         self.changes.fetch_add(1, Ordering::Release);
     }
 
-    pub(crate) fn covering(&self, description: &Description) -> Option<Arc<Live>> {
-        let covers = |live: &&Arc<Live>| {
+    pub(crate) fn covering(&self, description: &Description) -> Option<Arc<LiveRule>> {
+        let covers = |live: &&Arc<LiveRule>| {
             live.rule.covers(
                 description.generation,
                 &description.meta.key,
@@ -276,7 +276,7 @@ impl Rules {
     }
 
     /// Whether there is room for one more rule beside `pending` ones that are not applied yet.
-    pub(crate) fn fits(&self, rule: &Rule, pending: &[usize]) -> bool {
+    pub(crate) fn fits(&self, rule: &PurgeRule, pending: &[usize]) -> bool {
         let live = self.live.read();
         let used: usize =
             live.iter().map(|live| live.rule.encoded_len()).chain(pending.iter().copied()).sum();
@@ -284,9 +284,9 @@ impl Rules {
     }
 
     /// Applies a durable rule.
-    pub(crate) fn apply(&self, rule: Rule, tally: Arc<Tally>) {
+    pub(crate) fn apply(&self, rule: PurgeRule, tally: Arc<PurgeTally>) {
         let generation = rule.generation;
-        self.live.write().push(Live::new(rule, tally));
+        self.live.write().push(LiveRule::new(rule, tally));
         // Published after the rule, so that a reader that sees the generation also sees the rule.
         self.change_overdue(|_| self.generation.store(generation, Ordering::Release));
         self.wake.lock().pending = true;
@@ -294,7 +294,7 @@ impl Rules {
     }
 
     /// The rules in force, for a checkpoint.
-    pub(crate) fn snapshot(&self) -> (u64, Vec<Rule>) {
+    pub(crate) fn snapshot(&self) -> (u64, Vec<PurgeRule>) {
         let live = self.live.read();
         (self.generation(), live.iter().map(|live| live.rule.clone()).collect())
     }
@@ -330,7 +330,7 @@ impl Rules {
     }
 
     /// The rules that a walk can end if it begins now: no upload from before them is under way.
-    pub(crate) fn provable(&self) -> Vec<Arc<Live>> {
+    pub(crate) fn provable(&self) -> Vec<Arc<LiveRule>> {
         // Rules first. An upload that begins after a rule was read is not older than that rule.
         let mut rules = self.unswept();
         let oldest = self.oldest_upload();
@@ -339,13 +339,13 @@ impl Rules {
     }
 
     /// Ends rules that were [provable](Self::provable) before a walk over all objects, which left none that they cover.
-    pub(crate) fn proved(rules: &[Arc<Live>]) {
+    pub(crate) fn proved(rules: &[Arc<LiveRule>]) {
         for live in rules {
             live.swept.store(true, Ordering::Release);
         }
     }
 
-    pub(crate) fn unswept(&self) -> Vec<Arc<Live>> {
+    pub(crate) fn unswept(&self) -> Vec<Arc<LiveRule>> {
         let live = self.live.read();
         live.iter().filter(|live| !live.swept.load(Ordering::Acquire)).cloned().collect()
     }

@@ -14,7 +14,7 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use parking_lot::Mutex;
 
-use super::memory::{self, Reservation};
+use super::memory::{self, ReservedAddresses};
 
 /// Bytes of a frame: a huge page, where pages have 4 KiB.
 pub(crate) const FRAME_BYTES: usize = 2 << 20;
@@ -26,7 +26,7 @@ const ALIGN: usize = 4096;
 /// Invariant: the index of a slot belongs to at most one [`Frame`], or is in one list of `free`.
 #[derive(Debug)]
 pub(crate) struct Arena {
-    map: Reservation,
+    map: ReservedAddresses,
     /// The offset of the first frame in the mapping.
     start: usize,
     slots: Box<[Slot]>,

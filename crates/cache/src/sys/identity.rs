@@ -1,7 +1,7 @@
-//! [`Identity`] tells files apart, whatever their paths are.
+//! [`FileIdentity`] tells files apart, whatever their paths are.
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Identity {
+pub(crate) enum FileIdentity {
     /// Device and inode. The inode number is not given to another file while this one is open.
     File(u64, u64),
     /// Device number, because the node in `/dev` may be created again for the same device.

@@ -29,8 +29,8 @@ mod tests;
 
 use std::sync::atomic::AtomicBool;
 
-use search::Search;
-use shape::{SHARDS, Shape};
+use search::SlotSearch;
+use shape::{SHARDS, TableShape};
 
 use crate::format::location::Location;
 use crate::sync::{AtomicU64, Mutex, Ordering};
@@ -56,15 +56,15 @@ type ZeroedWords = Box<[AtomicU64]>;
 
 /// The table.
 #[derive(Debug)]
-pub(crate) struct Table {
+pub(crate) struct IndexTable {
     words: ZeroedWords,
     /// The number of buckets that the memory limit allows.
     max_buckets: u64,
-    /// A [`Shape`].
+    /// A [`TableShape`].
     shape: AtomicU64,
     /// Twice the number of times that a slot was cleared; odd while readers have to wait.
     vacated: AtomicU64,
-    writing: Mutex<Search>,
+    writing: Mutex<SlotSearch>,
     len: AtomicU64,
     client_objects: AtomicU64,
     /// Counts insertions and removals. It orders nothing within the table, so loom need not model it.
@@ -75,7 +75,7 @@ pub(crate) struct Table {
 
 /// The table has reached its memory limit. It is unchanged.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Full;
+pub(crate) struct IndexFull;
 
 /// A place for an entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -84,11 +84,11 @@ struct Slot {
     slot: usize,
 }
 
-impl Table {
+impl IndexTable {
     /// An empty table that may grow to `max_bytes`, or to 16 KiB if that is more.
     pub(crate) fn new(max_bytes: u64) -> Self {
         let limit = (max_bytes / BUCKET_BYTES).min(u64::from(u32::MAX));
-        let (shape, max_buckets) = Shape::growing_to(limit);
+        let (shape, max_buckets) = TableShape::growing_to(limit);
         let words = usize::try_from(max_buckets).unwrap_or(usize::MAX).saturating_mul(BUCKET_WORDS);
         #[cfg(not(loom))]
         let words = ZeroedWords::new(words);
@@ -99,7 +99,7 @@ impl Table {
             max_buckets,
             shape: AtomicU64::new(shape.word()),
             vacated: AtomicU64::new(0),
-            writing: Mutex::new(Search::default()),
+            writing: Mutex::new(SlotSearch::default()),
             len: AtomicU64::new(0),
             client_objects: AtomicU64::new(0),
             changes: 0.into(),
@@ -124,7 +124,11 @@ impl Table {
     }
 
     /// Inserts or replaces an entry, and returns the previous location. A full table still replaces entries.
-    pub(crate) fn insert(&self, hash: u64, location: Location) -> Result<Option<Location>, Full> {
+    pub(crate) fn insert(
+        &self,
+        hash: u64,
+        location: Location,
+    ) -> Result<Option<Location>, IndexFull> {
         let mut search = self.writing.lock();
         if let Some((slot, _)) = self.locate(hash) {
             // There is no moment at which the key is missing.
@@ -133,7 +137,7 @@ impl Table {
             self.count(was, Some(location));
             return Ok(was);
         }
-        let slot = self.room_for(hash, &mut search).ok_or(Full)?;
+        let slot = self.room_for(hash, &mut search).ok_or(IndexFull)?;
         self.fill(slot, hash, location);
         self.count(None, Some(location));
         Ok(None)
@@ -254,8 +258,8 @@ impl Table {
         self.changes.fetch_add(1, Ordering::Release);
     }
 
-    fn shape(&self) -> Shape {
-        Shape::from_word(self.shape.load(Ordering::Acquire))
+    fn shape(&self) -> TableShape {
+        TableShape::from_word(self.shape.load(Ordering::Acquire))
     }
 
     /// The hash's slot. Without the lock, a miss may be wrong: see [`Self::find`].

@@ -14,8 +14,8 @@ fn hash(first: u64, ahead: u64, n: u64) -> u64 {
 }
 
 /// A table of four buckets that may grow to five, each hash at a place of its own.
-fn table(hashes: impl IntoIterator<Item = u64>) -> Arc<Table> {
-    let table = Table::new(5 * BUCKET_BYTES);
+fn table(hashes: impl IntoIterator<Item = u64>) -> Arc<IndexTable> {
+    let table = IndexTable::new(5 * BUCKET_BYTES);
     for (hash, unit) in hashes.into_iter().zip(1..) {
         assert_eq!(table.insert(hash, place(unit)), Ok(None));
     }
@@ -24,9 +24,9 @@ fn table(hashes: impl IntoIterator<Item = u64>) -> Arc<Table> {
 
 /// Runs `read` concurrently with `write`, and returns the result of `read`.
 fn beside<T: 'static>(
-    table: &Arc<Table>,
-    read: impl FnOnce(&Table) -> T + 'static,
-    write: impl FnOnce(&Table),
+    table: &Arc<IndexTable>,
+    read: impl FnOnce(&IndexTable) -> T + 'static,
+    write: impl FnOnce(&IndexTable),
 ) -> T {
     let reader = {
         let table = table.clone();

@@ -1,7 +1,7 @@
 //! Makes room: moves entries to their other bucket, and grows the table. All of it happens under the table's lock.
-use super::search::{Reached, Search};
-use super::shape::{Shape, Step};
-use super::{SLOTS, Slot, Table, slots_of};
+use super::search::{ReachedBucket, SlotSearch};
+use super::shape::{GrowthStep, TableShape};
+use super::{IndexTable, SLOTS, Slot, slots_of};
 use crate::format::location::Location;
 use crate::sync::Ordering;
 
@@ -17,7 +17,7 @@ const FULL_ABOVE: (u64, u64) = (95, 100);
 /// by another 3 %.
 const STEPS: usize = 8;
 
-impl Table {
+impl IndexTable {
     /// Gives an empty table the size for `entries` entries, or its largest size. Filling it is then faster than growing
     /// it.
     pub(crate) fn reserve(&self, entries: u64) {
@@ -35,7 +35,7 @@ impl Table {
     }
 
     /// A free slot in one of the hash's buckets; none if the table can neither make room nor grow.
-    pub(super) fn room_for(&self, hash: u64, search: &mut Search) -> Option<Slot> {
+    pub(super) fn room_for(&self, hash: u64, search: &mut SlotSearch) -> Option<Slot> {
         if !self.grow_in_time(search) {
             return None;
         }
@@ -48,7 +48,7 @@ impl Table {
     }
 
     /// Grows the table a little if it is time to. False if it is full.
-    fn grow_in_time(&self, search: &mut Search) -> bool {
+    fn grow_in_time(&self, search: &mut SlotSearch) -> bool {
         let shape = self.shape();
         let slots = shape.buckets() * SLOTS as u64;
         let above = |(part, whole): (u64, u64)| self.len() * whole >= slots * part;
@@ -60,13 +60,13 @@ impl Table {
     }
 
     /// Grows the table to its next size. False if the limit forbids it.
-    fn grow_at_once(&self, search: &mut Search) -> bool {
+    fn grow_at_once(&self, search: &mut SlotSearch) -> bool {
         self.grow(usize::MAX, search) || self.rebuild(search)
     }
 
     /// Grows the table by at most `steps` steps. False if the limit forbids the next step, or the entries of a bucket
     /// find no room.
-    pub(super) fn grow(&self, steps: usize, search: &mut Search) -> bool {
+    pub(super) fn grow(&self, steps: usize, search: &mut SlotSearch) -> bool {
         for _ in 0..steps {
             let step = self.shape().next_step();
             if step.after.buckets() > self.max_buckets || !self.empty(step, search) {
@@ -83,7 +83,7 @@ impl Table {
     ///
     /// Needed where a part of the table is so full that its buckets cannot be emptied one by one. Hashes that arrive in
     /// random order never lead there, but a checkpoint is read back in their own order.
-    fn rebuild(&self, search: &mut Search) -> bool {
+    fn rebuild(&self, search: &mut SlotSearch) -> bool {
         let before = self.shape();
         if before.larger().buckets() > self.max_buckets {
             return false;
@@ -113,7 +113,7 @@ impl Table {
     }
 
     /// Empties the table and gives it a shape that is not smaller.
-    fn clear(&self, shape: Shape) {
+    fn clear(&self, shape: TableShape) {
         for slot in (0..shape.buckets()).flat_map(slots_of) {
             self.location(slot).store(0, Ordering::Release);
         }
@@ -122,7 +122,7 @@ impl Table {
 
     /// Copies the bucket's entries to their places in the next shape, publishes that shape, and clears the bucket.
     /// False, with nothing changed, if an entry finds no room.
-    fn empty(&self, step: Step, search: &mut Search) -> bool {
+    fn empty(&self, step: GrowthStep, search: &mut SlotSearch) -> bool {
         let mut copies: [Option<Slot>; SLOTS] = [None; SLOTS];
         let mut all = true;
         for (from, copy) in slots_of(step.bucket).zip(&mut copies) {
@@ -154,14 +154,14 @@ impl Table {
         &self,
         buckets: [u64; 2],
         closed: Option<u64>,
-        search: &mut Search,
+        search: &mut SlotSearch,
     ) -> Option<Slot> {
         let shape = self.shape();
         let reached = &mut search.0;
         reached.clear();
-        reached.extend(buckets.map(|bucket| Reached { bucket, from: None }));
+        reached.extend(buckets.map(|bucket| ReachedBucket { bucket, from: None }));
         let mut next = 0;
-        while let Some(Reached { bucket, .. }) = reached.get(next).copied() {
+        while let Some(ReachedBucket { bucket, .. }) = reached.get(next).copied() {
             if let Some(free) = slots_of(bucket).find(|slot| self.read(*slot).is_none()) {
                 return Some(self.move_along(reached, next, free));
             }
@@ -172,7 +172,7 @@ impl Table {
                 if reached.len() < MAX_BUCKETS_SEARCHED
                     && reached.iter().all(|reached| reached.bucket != other)
                 {
-                    reached.push(Reached { bucket: other, from: Some((next, from.slot)) });
+                    reached.push(ReachedBucket { bucket: other, from: Some((next, from.slot)) });
                 }
             }
             next += 1;
@@ -182,7 +182,7 @@ impl Table {
 
     /// Moves entries along the path that the search took to the bucket at `end`, the last one into `free`. Returns the
     /// slot that becomes free at the start of the path.
-    fn move_along(&self, reached: &[Reached], end: usize, mut free: Slot) -> Slot {
+    fn move_along(&self, reached: &[ReachedBucket], end: usize, mut free: Slot) -> Slot {
         let mut at = end;
         while let Some((before, slot)) = reached[at].from {
             let from = Slot { bucket: reached[before].bucket, slot };

@@ -26,7 +26,7 @@ const MIN_BUCKETS: u64 = SHARDS as u64 * if cfg!(loom) { 1 } else { 4 };
 
 /// How the buckets divide the line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Shape {
+pub(super) struct TableShape {
     buckets: u64,
     /// The buckets from this one on have been emptied into the larger table; equal to `buckets` while it does not grow.
     emptied_from: u64,
@@ -34,14 +34,14 @@ pub(super) struct Shape {
 
 /// The next step of a growth.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct GrowthStep {
     /// The bucket to empty.
     pub(super) bucket: u64,
     /// The shape in which it is empty.
-    pub(super) after: Shape,
+    pub(super) after: TableShape,
 }
 
-impl Shape {
+impl TableShape {
     fn new(buckets: u64) -> Self {
         Self { buckets, emptied_from: buckets }
     }
@@ -82,10 +82,10 @@ impl Shape {
     }
 
     /// The next step of the growth under way, or the first of a new one.
-    pub(super) fn next_step(self) -> Step {
+    pub(super) fn next_step(self) -> GrowthStep {
         let bucket = self.emptied_from - 1;
         let after = if bucket == 0 { self.larger() } else { Self { emptied_from: bucket, ..self } };
-        Step { bucket, after }
+        GrowthStep { bucket, after }
     }
 
     /// The two buckets of a hash.
@@ -104,10 +104,10 @@ impl Shape {
     }
 
     /// The parts of the line where a shard's entries lie.
-    pub(super) fn parts_of(self, shard: u32) -> impl Iterator<Item = Part> {
+    pub(super) fn parts_of(self, shard: u32) -> impl Iterator<Item = LinePart> {
         std::iter::once(0).chain(AHEAD).map(move |ahead| {
             let number = (u64::from(shard) + ahead) % u64::from(SHARDS);
-            Part { shape: self, shard, number }
+            LinePart { shape: self, shard, number }
         })
     }
 
@@ -123,13 +123,13 @@ impl Shape {
 
 /// A part of the line, in which the entries of one shard are looked for.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Part {
-    shape: Shape,
+pub(super) struct LinePart {
+    shape: TableShape,
     shard: u32,
     number: u64,
 }
 
-impl Part {
+impl LinePart {
     pub(super) fn buckets(self) -> RangeInclusive<u64> {
         let [start, next] = [self.number, self.number + 1].map(|part| part << PART_BITS);
         self.shape.bucket_at(start)..=self.shape.bucket_at(next - 1)

@@ -1,10 +1,10 @@
 //! Checks a crash point without starting a cache: recovers the index, and compares each key with the model.
 use super::keeps::NAMES;
-use super::medium::Image;
-use super::model::Model;
+use super::medium::CrashImage;
+use super::model::CacheModel;
 use crate::device::Device;
-use crate::durable::recover::{Recovered, recover};
-use crate::format::extent::{self, ExtentHeader, Stamp};
+use crate::durable::recover::{RecoveredState, recover};
+use crate::format::extent::{self, ChecksumStamp, ExtentHeader};
 use crate::format::hash::hash_key;
 use crate::format::keep::{Keep, blob_number};
 use crate::format::superblock::Superblock;
@@ -14,7 +14,13 @@ use crate::write::blobs::blob_hash;
 use crate::write::keeps::used_slots;
 
 /// Panics if a cache on this image would find a version that the model forbids. Bodies are not read.
-pub(super) fn check(image: &Image, keys: &[String], model: &Model, now_ms: u64, is_sound: bool) {
+pub(super) fn check(
+    image: &CrashImage,
+    keys: &[String],
+    model: &CacheModel,
+    now_ms: u64,
+    is_sound: bool,
+) {
     let superblock = [0, BLOCK_BYTES as u64].into_iter().find_map(|offset| {
         let mut block = [0; BLOCK_BYTES];
         image.read_at(&mut block, offset).expect("read");
@@ -53,7 +59,11 @@ pub(super) fn check(image: &Image, keys: &[String], model: &Model, now_ms: u64, 
 }
 
 /// The offset and the header of the extent of a hash, if the header is the one that the index means.
-fn whole_header(image: &Image, recovered: &mut Recovered, hash: u64) -> Option<(u64, Vec<u8>)> {
+fn whole_header(
+    image: &CrashImage,
+    recovered: &mut RecoveredState,
+    hash: u64,
+) -> Option<(u64, Vec<u8>)> {
     let location = recovered.index.find(hash)?;
     let offset = location.unit() * UNIT_BYTES;
     let seq = recovered.map.segment_of_mut(location)?.seq;
@@ -64,18 +74,18 @@ fn whole_header(image: &Image, recovered: &mut Recovered, hash: u64) -> Option<(
 }
 
 /// A record of one piece, with its sequence number.
-fn keep_of(image: &Image, recovered: &mut Recovered, hash: u64) -> Option<(Keep, u64)> {
+fn keep_of(image: &CrashImage, recovered: &mut RecoveredState, hash: u64) -> Option<(Keep, u64)> {
     let (offset, bytes) = whole_header(image, recovered, hash)?;
     let header = ExtentHeader::parse(&bytes).ok()?;
     let len = usize::try_from(header.body_len()).ok()?;
     let mut body = vec![0; len + 8];
     image.read_at(&mut body, offset + u64::from(header.body_offset())).ok()?;
     let (record, trailer) = body.split_at(len);
-    let stamp = Stamp { hash, stored_ms: header.stored_ms() };
+    let stamp = ChecksumStamp { hash, stored_ms: header.stored_ms() };
     Keep::decode(record).ok().filter(|_| trailer == extent::trailer(&[crc32c(record)], stamp))
 }
 
-fn header_at(image: &Image, offset: u64) -> Option<Vec<u8>> {
+fn header_at(image: &CrashImage, offset: u64) -> Option<Vec<u8>> {
     let mut start = [0; 8];
     image.read_at(&mut start, offset).ok()?;
     let mut header = vec![0; ExtentHeader::len_of(&start)?];

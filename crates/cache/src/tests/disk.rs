@@ -6,13 +6,13 @@ use std::sync::Arc;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use straightway_testing::Random;
 
-use super::medium::{Block, Crash, Event, Medium, block_at, read_blocks, tear};
+use super::medium::{Block, Crash, Medium, MediumEvent, block_at, read_blocks, tear};
 use crate::device::Device;
 use crate::format::BLOCK_BYTES;
 
 /// What a fault does to a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(super) enum FaultEffect {
     /// A read fails with EIO.
     ReadError,
     /// A write fails with EIO, after some of its sectors.
@@ -32,7 +32,7 @@ pub(super) enum Effect {
 /// A fault that lets `after` calls pass, and then hits `times` calls. Only reads and writes that begin in `area` count.
 #[derive(Debug, Clone)]
 pub(super) struct Fault {
-    pub(super) effect: Effect,
+    pub(super) effect: FaultEffect,
     pub(super) area: Range<u64>,
     pub(super) after: u64,
     pub(super) times: u64,
@@ -48,7 +48,7 @@ struct State {
     medium: Medium,
     /// The page cache. Reads fill it, and writes pass by it.
     pages: Vec<Option<Block>>,
-    events: Vec<Event>,
+    events: Vec<MediumEvent>,
     faults: Vec<Fault>,
     /// Calls that have failed.
     errors: u64,
@@ -58,7 +58,7 @@ struct State {
 }
 
 impl State {
-    fn hits(&mut self, effect: Effect, offset: Option<u64>) -> bool {
+    fn hits(&mut self, effect: FaultEffect, offset: Option<u64>) -> bool {
         let mut is_hit = false;
         for fault in &mut self.faults {
             if fault.effect == effect && offset.is_none_or(|at| fault.area.contains(&at)) {
@@ -71,7 +71,7 @@ impl State {
         is_hit
     }
 
-    fn record(&mut self, event: Event) {
+    fn record(&mut self, event: MediumEvent) {
         self.medium.apply(&event);
         self.events.push(event);
     }
@@ -109,9 +109,9 @@ impl SimulatedDisk {
     /// Lets stalled calls go on, and stalls no others.
     pub(super) fn release(&self) {
         let mut state = self.state.lock();
-        state
-            .faults
-            .retain(|fault| !matches!(fault.effect, Effect::WriteStall | Effect::FlushStall));
+        state.faults.retain(|fault| {
+            !matches!(fault.effect, FaultEffect::WriteStall | FaultEffect::FlushStall)
+        });
         state.releases += 1;
         self.released.notify_all();
     }
@@ -119,7 +119,7 @@ impl SimulatedDisk {
     /// Flips a bit on the medium. A cached page keeps the former value.
     pub(super) fn flip(&self, offset: u64, bit: usize) {
         let in_block = usize::try_from(offset).expect("a small disk") % BLOCK_BYTES;
-        self.state.lock().record(Event::Flip(block_at(offset), in_block * 8 + bit));
+        self.state.lock().record(MediumEvent::Flip(block_at(offset), in_block * 8 + bit));
     }
 
     pub(super) fn drop_pages(&self) {
@@ -127,7 +127,7 @@ impl SimulatedDisk {
     }
 
     /// The changes since the last call.
-    pub(super) fn take_events(&self) -> Vec<Event> {
+    pub(super) fn take_events(&self) -> Vec<MediumEvent> {
         std::mem::take(&mut self.state.lock().events)
     }
 
@@ -141,7 +141,7 @@ impl SimulatedDisk {
         self.state.lock().errors
     }
 
-    fn enter(&self, stall: Effect, offset: Option<u64>) -> MutexGuard<'_, State> {
+    fn enter(&self, stall: FaultEffect, offset: Option<u64>) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
         if state.hits(stall, offset) {
             let releases = state.releases;
@@ -152,7 +152,7 @@ impl SimulatedDisk {
 
     fn enter_read(&self, offset: u64) -> MutexGuard<'_, State> {
         let mut state = self.state.lock();
-        if state.hits(Effect::DropPages, Some(offset)) {
+        if state.hits(FaultEffect::DropPages, Some(offset)) {
             state.pages.fill(None);
         }
         state
@@ -166,7 +166,7 @@ impl Device for SimulatedDisk {
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<()> {
         let mut state = self.enter_read(offset);
-        if state.hits(Effect::ReadError, Some(offset)) {
+        if state.hits(FaultEffect::ReadError, Some(offset)) {
             return state.fail(libc::EIO);
         }
         let State { medium, pages, .. } = &mut *state;
@@ -203,28 +203,28 @@ impl Device for SimulatedDisk {
         let chunks = buffers.iter().flat_map(|buffer| buffer.as_chunks::<BLOCK_BYTES>().0);
         let blocks: Vec<Block> = chunks.map(|block| Arc::new(*block)).collect();
         let first = block_at(offset);
-        let mut state = self.enter(Effect::WriteStall, Some(offset));
-        if state.hits(Effect::NoSpace, Some(offset)) {
+        let mut state = self.enter(FaultEffect::WriteStall, Some(offset));
+        if state.hits(FaultEffect::NoSpace, Some(offset)) {
             return state.fail(libc::ENOSPC);
         }
         state.pages[first..][..blocks.len()].fill(None);
-        if state.hits(Effect::WriteError, Some(offset)) {
+        if state.hits(FaultEffect::WriteError, Some(offset)) {
             let mut torn = state.medium.blocks()[first..][..blocks.len()].to_vec();
             tear(&mut torn, &blocks, &mut state.random);
-            state.record(Event::Write(first, torn));
+            state.record(MediumEvent::Write(first, torn));
             return state.fail(libc::EIO);
         }
-        state.record(Event::Write(first, blocks));
+        state.record(MediumEvent::Write(first, blocks));
         Ok(())
     }
 
     fn sync(&self) -> io::Result<()> {
-        let mut state = self.enter(Effect::FlushStall, None);
-        if state.hits(Effect::FlushError, None) {
-            state.record(Event::FailedFlush);
+        let mut state = self.enter(FaultEffect::FlushStall, None);
+        if state.hits(FaultEffect::FlushError, None) {
+            state.record(MediumEvent::FailedFlush);
             return state.fail(libc::EIO);
         }
-        state.record(Event::Flush);
+        state.record(MediumEvent::Flush);
         Ok(())
     }
 }

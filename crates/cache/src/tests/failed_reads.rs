@@ -9,12 +9,12 @@ use parking_lot::Mutex;
 use straightway_buffer::Reason;
 use straightway_testing::{offset_of, random_bytes, wait_until};
 
-use crate::device::file::Access;
+use crate::device::file::FileAccess;
 use crate::device::{CacheFile, Device};
-use crate::format::location::Role;
+use crate::format::location::ExtentRole;
 use crate::format::units::UNIT_BYTES;
 use crate::open::open_on;
-use crate::state::orphans::{Orphan, Search};
+use crate::state::orphans::{Orphan, OrphanSearch};
 use crate::{CacheError, Keep, KeepStem, Purge, RawDiskCache};
 
 const KEY: &str = "kept";
@@ -89,7 +89,7 @@ impl Fixture {
         drop(cache);
 
         let in_body = offset_of(&path, &body[10_000..10_032]);
-        let file = CacheFile::open_existing(&path, Access { portable: true }).expect("a file");
+        let file = CacheFile::open_existing(&path, FileAccess { portable: true }).expect("a file");
         let device = Arc::new(Failing {
             file,
             range: Mutex::default(),
@@ -193,10 +193,10 @@ async fn the_search_after_a_crash_spares_the_parts_of_a_record_that_it_cannot_re
     (0..catalog.index.shards()).for_each(|shard| catalog.index.copy_shard(shard, &mut entries));
     let with_role = |role| entries.iter().filter(|(_, at)| at.role() == role).copied().collect();
     fixture.fail(WHOLE_DISK, ALWAYS);
-    catalog.orphans.search(Search {
-        records: with_role(Role::Divided),
-        parts: with_role(Role::Part),
-        ..Search::default()
+    catalog.orphans.search(OrphanSearch {
+        records: with_role(ExtentRole::Divided),
+        parts: with_role(ExtentRole::Part),
+        ..OrphanSearch::default()
     });
     // The turn of a further orphan shows that the search has ended.
     catalog.orphans.push(Orphan::Body { body: 0, parts: 0 });
@@ -258,7 +258,7 @@ async fn a_start_goes_on_without_a_keep_only_if_its_record_has_a_bad_sector() {
         drop(cache);
 
         let offset = offset_of(&path, name.as_bytes());
-        let file = CacheFile::open_existing(&path, Access { portable: true }).expect("a file");
+        let file = CacheFile::open_existing(&path, FileAccess { portable: true }).expect("a file");
         let range = Mutex::new(offset..offset + 1);
         let device = Arc::new(Failing { file, range, failures_left: ALWAYS.into(), kind });
         let start = || open_on(builder.clone(), device.clone()).and_then(RawDiskCache::start);

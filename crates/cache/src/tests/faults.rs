@@ -1,14 +1,14 @@
 //! The steps that arm faults and damage the medium.
 use straightway_testing::Random;
 
-use super::disk::{Effect, Fault};
+use super::disk::{Fault, FaultEffect};
 use super::medium::below;
 use super::world::World;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
 
 impl World {
     /// A fault with one of these effects, anywhere or in one area of the file.
-    pub(super) fn any_fault(&self, effects: &[Effect], random: &mut Random) -> Fault {
+    pub(super) fn any_fault(&self, effects: &[FaultEffect], random: &mut Random) -> Fault {
         let layout = &self.layout;
         let area = match random.below(5) {
             0 => layout.journal[0]..layout.checkpoint[0],
@@ -30,7 +30,12 @@ impl World {
     pub(super) fn checkpoint(&mut self, stalls: bool, random: &mut Random) {
         if stalls {
             let area = self.layout.checkpoint[0]..self.layout.data_offset;
-            self.arm(Fault { effect: Effect::WriteStall, area, after: random.below(3), times: 1 });
+            self.arm(Fault {
+                effect: FaultEffect::WriteStall,
+                area,
+                after: random.below(3),
+                times: 1,
+            });
         }
         self.note("checkpoint".to_owned());
         self.cache().engine().committer.journal.want_checkpoint();

@@ -1,7 +1,7 @@
 //! The faults that the simulator has found, each in its shortest form.
 use std::time::Duration;
 
-use super::disk::{Effect, Fault};
+use super::disk::{Fault, FaultEffect};
 use super::medium::{Crash, block_at};
 use super::world::World;
 use crate::device::Device;
@@ -18,7 +18,7 @@ fn world() -> World {
     world
 }
 
-fn arm(world: &mut World, effect: Effect, times: u64) {
+fn arm(world: &mut World, effect: FaultEffect, times: u64) {
     world.arm(Fault { effect, area: 0..u64::MAX, after: 0, times });
 }
 
@@ -38,7 +38,7 @@ fn stored_again_for_good(mut world: World) {
 fn an_unreadable_object_does_not_return_after_its_key_is_stored_again() {
     let mut world = world();
     // The second failure is that of the superblock, so the read is not repeated.
-    arm(&mut world, Effect::ReadError, 2);
+    arm(&mut world, FaultEffect::ReadError, 2);
     assert!(!world.read_whole(KEY));
     stored_again_for_good(world);
 }
@@ -65,7 +65,7 @@ fn an_object_that_expired_after_a_renewal_does_not_return_after_its_key_is_store
 fn a_removal_after_a_failed_flush_survives_a_power_failure() {
     let mut world = world();
     assert!(world.store_plain("unflushed", 10));
-    arm(&mut world, Effect::FlushError, 1);
+    arm(&mut world, FaultEffect::FlushError, 1);
     world.remove("other", None);
     world.remove(KEY, None);
     power_may_fail(&mut world);
@@ -80,7 +80,7 @@ fn a_removal_in_a_journal_block_that_cannot_be_read_is_not_undone() {
     world.crash(Crash::Kill, 8);
     for copy in layout.journal {
         let at = copy + newest % u64::from(layout.journal_blocks) * 4096;
-        world.arm(Fault { effect: Effect::ReadError, area: at..at + 1, after: 0, times: 9 });
+        world.arm(Fault { effect: FaultEffect::ReadError, area: at..at + 1, after: 0, times: 9 });
     }
     world.start(None);
     assert!(!world.read_whole(KEY));
@@ -93,7 +93,7 @@ fn an_outage_of_the_disk_during_recovery_does_not_empty_the_cache() {
     for after in 2..8 {
         world.crash(Crash::Kill, 8);
         let area = 0..world.layout.size;
-        world.start(Some(Fault { effect: Effect::ReadError, area, after, times: 20 }));
+        world.start(Some(Fault { effect: FaultEffect::ReadError, area, after, times: 20 }));
         world.disk.heal();
         assert!(world.read_whole(KEY), "after {after} reads");
     }

@@ -9,9 +9,9 @@ const MAX_LOOKS: usize = 2000;
 
 /// The `stat` files of some threads. Empty where there is no `/proc`.
 #[derive(Default)]
-pub(super) struct Watched(Vec<File>);
+pub(super) struct WatchedThreads(Vec<File>);
 
-impl Watched {
+impl WatchedThreads {
     /// The threads that begin during `start`. Some may belong to other tests of the same process.
     pub(super) fn started_by<T>(start: impl FnOnce() -> T) -> (T, Self) {
         let before = threads();

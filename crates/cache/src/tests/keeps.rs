@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use straightway_testing::Random;
 
 use super::world::World;
-use super::writes::Cut;
+use super::writes::CrashPoint;
 use crate::{CacheError, Clock, Keep, KeepStem};
 
 pub(super) const NAMES: [&str; 2] = ["one", "other"];
@@ -42,7 +42,7 @@ impl KeepModel {
 
 impl World {
     /// Makes, replaces or releases a keep.
-    pub(super) fn change_keep(&mut self, random: &mut Random, cut: Cut) {
+    pub(super) fn change_keep(&mut self, random: &mut Random, cut: CrashPoint) {
         self.check_keeps();
         let name = random.one_of(&NAMES);
         let keep = (!random.one_in(4)).then(|| self.any_keep(name, random));

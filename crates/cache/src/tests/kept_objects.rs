@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use straightway_testing::PATIENCE;
 
-use crate::device::file::Access;
+use crate::device::file::FileAccess;
 use crate::device::{CacheFile, Device};
 use crate::open::open_on;
 use crate::{CacheBuilder, CacheError, Keep, KeepStem, ManualClock, Purge, RawDiskCache};
@@ -57,7 +57,7 @@ impl Fixture {
     }
 
     fn open(builder: &CacheBuilder, written: &Arc<AtomicU64>) -> RawDiskCache {
-        let file = CacheFile::open_existing(&builder.path, Access { portable: true });
+        let file = CacheFile::open_existing(&builder.path, FileAccess { portable: true });
         let device = Arc::new(Counting(file.expect("a file"), written.clone()));
         open_on(builder.clone(), device).and_then(RawDiskCache::start).expect("opens")
     }

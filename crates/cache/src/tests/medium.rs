@@ -15,7 +15,7 @@ const SECTOR_BYTES: usize = 512;
 
 /// A change of the medium.
 #[derive(Clone)]
-pub(super) enum Event {
+pub(super) enum MediumEvent {
     /// One call wrote these blocks, from this block on.
     Write(usize, Vec<Block>),
     Flush,
@@ -56,19 +56,19 @@ impl Medium {
         &self.current
     }
 
-    pub(super) fn apply(&mut self, event: &Event) {
+    pub(super) fn apply(&mut self, event: &MediumEvent) {
         match event {
-            Event::Write(first, blocks) => {
+            MediumEvent::Write(first, blocks) => {
                 self.current[*first..][..blocks.len()].clone_from_slice(blocks);
                 self.unflushed.push((*first, blocks.clone()));
             }
-            Event::Flush => {
+            MediumEvent::Flush => {
                 for (first, blocks) in self.unflushed.drain(..) {
                     self.durable[first..][..blocks.len()].clone_from_slice(&blocks);
                 }
             }
-            Event::FailedFlush => self.unflushed.clear(),
-            Event::Flip(block, bit) => {
+            MediumEvent::FailedFlush => self.unflushed.clear(),
+            MediumEvent::Flip(block, bit) => {
                 for copy in [&mut self.current, &mut self.durable] {
                     Arc::make_mut(&mut copy[*block])[bit / 8] ^= 1 << (bit % 8);
                 }
@@ -81,7 +81,7 @@ impl Medium {
         if crash == Crash::Kill {
             return self.clone();
         }
-        let Image(blocks) = self.image(crash, random);
+        let CrashImage(blocks) = self.image(crash, random);
         Self { current: blocks.clone(), durable: blocks, unflushed: Vec::new() }
     }
 
@@ -93,9 +93,9 @@ impl Medium {
     }
 
     /// The blocks that reads find after a crash at this moment.
-    pub(super) fn image(&self, crash: Crash, random: &mut Random) -> Image {
+    pub(super) fn image(&self, crash: Crash, random: &mut Random) -> CrashImage {
         if crash == Crash::Kill {
-            return Image(self.current.clone());
+            return CrashImage(self.current.clone());
         }
         let mut image = self.durable.clone();
         let lost_of_8 = random.one_of(&[1, 1, 2, 4, 4, 8]);
@@ -107,7 +107,7 @@ impl Medium {
                 tear(place, blocks, random);
             }
         }
-        Image(image)
+        CrashImage(image)
     }
 }
 
@@ -132,9 +132,9 @@ pub(super) fn tear(place: &mut [Block], blocks: &[Block], random: &mut Random) {
 }
 
 /// A disk after a crash, for reading only.
-pub(super) struct Image(Vec<Block>);
+pub(super) struct CrashImage(Vec<Block>);
 
-impl Device for Image {
+impl Device for CrashImage {
     fn len(&self) -> u64 {
         (self.0.len() * BLOCK_BYTES) as u64
     }

@@ -25,7 +25,7 @@ mod two_disks;
 mod world;
 mod writes;
 
-use run::Totals;
+use run::RunTotals;
 use straightway_testing::rounds;
 
 /// Attempts to repeat the failure of a seed.
@@ -38,7 +38,7 @@ fn setting(name: &str) -> Option<u64> {
 /// `SIM_SEED` alone replays that seed. With `SIM_CRASHES`, seeds from there on run until that many crash points are checked.
 #[test]
 fn the_cache_keeps_its_promises_under_faults() {
-    let mut totals = Totals::default();
+    let mut totals = RunTotals::default();
     match (setting("SIM_SEED"), setting("SIM_CRASHES")) {
         (first, Some(crashes)) => {
             let mut seed = first.unwrap_or(0);

@@ -1,4 +1,4 @@
-//! [`Model`], the versions that each key may have. A miss is allowed, unless a keep guards the key.
+//! [`CacheModel`], the versions that each key may have. A miss is allowed, unless a keep guards the key.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
@@ -16,7 +16,7 @@ static BYTES: LazyLock<Bytes> = LazyLock::new(|| random_bytes(1, MAX_BODY_BYTES 
 
 /// An object that the driver has begun to store. Its attributes begin with its `id`.
 #[derive(Debug, Clone)]
-pub(super) struct Version {
+pub(super) struct ModelVersion {
     pub(super) id: usize,
     pub(super) key: String,
     pub(super) len: usize,
@@ -27,7 +27,7 @@ pub(super) struct Version {
     may_be_purged: bool,
 }
 
-impl Version {
+impl ModelVersion {
     pub(super) fn body(&self) -> Bytes {
         BYTES.slice(self.id..self.id + self.len)
     }
@@ -48,17 +48,17 @@ impl Version {
 
 /// An operation that failed or was cut off by a crash may or may not take effect. So only answers take versions away.
 #[derive(Debug, Default)]
-pub(super) struct Model {
-    versions: Vec<Version>,
+pub(super) struct CacheModel {
+    versions: Vec<ModelVersion>,
     allowed: BTreeMap<String, BTreeSet<usize>>,
     pub(super) keeps: KeepModel,
 }
 
-impl Model {
+impl CacheModel {
     /// Notes that an upload begins.
-    pub(super) fn begin(&mut self, key: &str, len: usize, tags: Vec<String>) -> Version {
+    pub(super) fn begin(&mut self, key: &str, len: usize, tags: Vec<String>) -> ModelVersion {
         let id = self.versions.len();
-        self.versions.push(Version {
+        self.versions.push(ModelVersion {
             id,
             key: key.to_owned(),
             len,
@@ -70,7 +70,7 @@ impl Model {
     }
 
     /// Notes that an upload is about to be finished.
-    pub(super) fn offer(&mut self, version: &Version) {
+    pub(super) fn offer(&mut self, version: &ModelVersion) {
         self.keeps.unguard(|key| key == version.key);
         if !self.versions[version.id].is_purged {
             self.allowed.entry(version.key.clone()).or_default().insert(version.id);
@@ -78,7 +78,7 @@ impl Model {
     }
 
     /// Notes that a store was answered. A purged upload counts as stored before its purge, so later versions may stay.
-    pub(super) fn stored(&mut self, version: &Version) {
+    pub(super) fn stored(&mut self, version: &ModelVersion) {
         if !self.versions[version.id].may_be_purged {
             self.allowed.insert(version.key.clone(), [version.id].into());
         }
@@ -108,7 +108,7 @@ impl Model {
     }
 
     /// The version that an object with these attributes is. Panics if the key must not have it.
-    pub(super) fn judge(&self, key: &str, attributes: &[u8]) -> Version {
+    pub(super) fn judge(&self, key: &str, attributes: &[u8]) -> ModelVersion {
         let id = usize::from_le_bytes(*attributes.first_chunk().expect("attributes with an id"));
         let allowed = self.allowed.get(key);
         assert!(

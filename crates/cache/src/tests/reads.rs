@@ -5,7 +5,7 @@ use straightway_buffer::Reason;
 use straightway_testing::Random;
 
 use super::medium::below;
-use super::model::Version;
+use super::model::ModelVersion;
 use super::world::World;
 use super::writes::{FOLDERS, MAX_KEPT};
 use crate::Object;
@@ -15,7 +15,7 @@ const LISTINGS: usize = 4;
 
 impl World {
     /// The object of a key. Panics if it is not one that the model allows.
-    pub(super) fn look_up(&mut self, key: &str) -> Option<(Version, Object)> {
+    pub(super) fn look_up(&mut self, key: &str) -> Option<(ModelVersion, Object)> {
         self.note(format!("look up {key}"));
         let found = self.drive(self.cache().open_expired(key));
         let object = found.inspect_err(|error| self.refused(error)).ok()??;
@@ -26,7 +26,13 @@ impl World {
     }
 
     /// Reads a range of an object. Returns whether that succeeded.
-    fn read_range(&mut self, version: &Version, object: &Object, from: usize, to: usize) -> bool {
+    fn read_range(
+        &mut self,
+        version: &ModelVersion,
+        object: &Object,
+        from: usize,
+        to: usize,
+    ) -> bool {
         self.note(format!("read {from}..{to} of version {}", version.id));
         let read = self.drive(async {
             if !object.is_framed() || from.is_multiple_of(2) == to.is_multiple_of(2) {

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use straightway_testing::{PATIENCE, Random, wait_until};
 
-use super::disk::Effect;
+use super::disk::FaultEffect;
 use super::keeps::NAMES;
 use super::medium::{Crash, below};
 use super::world::World;
@@ -20,7 +20,7 @@ const FEW_ENTRIES: u64 = 32;
 
 /// What some runs have covered.
 #[derive(Debug, Default)]
-pub(super) struct Totals {
+pub(super) struct RunTotals {
     pub(super) runs: u64,
     pub(super) crash_points: u64,
     pub(super) restarts: u64,
@@ -33,7 +33,7 @@ struct Trouble {
     crashes: &'static [Crash],
     /// One in this many steps ends in a crash.
     crash_every: u64,
-    effects: Vec<Effect>,
+    effects: Vec<FaultEffect>,
     flips_data: bool,
     /// The copy of the metadata in which bits flip.
     flipped_side: Option<usize>,
@@ -43,7 +43,7 @@ struct Trouble {
 
 impl Trouble {
     fn new(random: &mut Random) -> Self {
-        use Effect::{
+        use FaultEffect::{
             DropPages, FlushError, FlushStall, NoSpace, ReadError, WriteError, WriteStall,
         };
         let all = [ReadError, WriteError, NoSpace, FlushError, WriteStall, FlushStall];
@@ -62,7 +62,7 @@ impl Trouble {
 }
 
 /// Runs a seed, and checks one in `stride` of its crash points. Panics with a report if a promise is broken.
-pub(super) fn run(seed: u64, stride: u64, totals: &mut Totals) {
+pub(super) fn run(seed: u64, stride: u64, totals: &mut RunTotals) {
     let mut random = Random::new(seed);
     // From 8 MiB on, the journal is long enough for several starts without a checkpoint.
     let size = random.one_of(&[2, 2, 4, 8]) << 20;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use straightway_testing::{Random, rounds};
 
-use super::disk::{Effect, Fault, SimulatedDisk};
+use super::disk::{Fault, FaultEffect, SimulatedDisk};
 use super::medium::{Crash, Medium};
 use super::setting;
 use crate::format::hash::hash_key;
@@ -142,7 +142,7 @@ impl Site {
     /// After some writes, no further one reaches a disk.
     fn fail_soon(&mut self, name: &str) {
         let after = self.random.below(40);
-        let fault = Fault { effect: Effect::NoSpace, area: 0..SIZE, after, times: u64::MAX };
+        let fault = Fault { effect: FaultEffect::NoSpace, area: 0..SIZE, after, times: u64::MAX };
         DEVICES.with_borrow(|all| all[&self.folder.path().join(name)].arm(fault));
     }
 

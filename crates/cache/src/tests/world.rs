@@ -10,34 +10,34 @@ use tokio::runtime::Runtime;
 
 use super::crash;
 use super::disk::{Fault, SimulatedDisk};
-use super::idle::Watched;
-use super::medium::{Crash, Event, Medium, below, block_at};
-use super::model::{Model, Version};
-use crate::format::layout::Layout;
+use super::idle::WatchedThreads;
+use super::medium::{Crash, Medium, MediumEvent, below, block_at};
+use super::model::{CacheModel, ModelVersion};
+use crate::format::layout::FileLayout;
 use crate::format::superblock::{Superblock, VERSION};
 use crate::format::units::BLOCK_BYTES;
 use crate::open::{open_on, plan};
 use crate::{CacheBuilder, Clock, Following, ManualClock, Object, ObjectWriter, RawDiskCache};
 
 /// An upload that goes on over several steps.
-pub(super) struct Upload {
-    pub(super) version: Version,
+pub(super) struct SlowUpload {
+    pub(super) version: ModelVersion,
     pub(super) writer: ObjectWriter,
 }
 
 /// Everything that a run works on.
 pub(super) struct World {
-    pub(super) model: Model,
+    pub(super) model: CacheModel,
     pub(super) keys: Vec<String>,
-    pub(super) layout: Layout,
+    pub(super) layout: FileLayout,
     pub(super) builder: CacheBuilder,
     /// Bytes for frames.
     pub(super) memory: u64,
     pub(super) clock: Arc<ManualClock>,
     pub(super) disk: Arc<SimulatedDisk>,
-    pub(super) uploads: Vec<Upload>,
-    pub(super) followers: Vec<(Version, Following)>,
-    pub(super) readers: Vec<(Version, Object)>,
+    pub(super) uploads: Vec<SlowUpload>,
+    pub(super) followers: Vec<(ModelVersion, Following)>,
+    pub(super) readers: Vec<(ModelVersion, Object)>,
     /// What has happened, for the report of a failure.
     pub(super) history: Vec<String>,
     /// One in this many writes and flushes is checked as a crash point.
@@ -48,7 +48,7 @@ pub(super) struct World {
     /// Whether a bit was flipped or a call has failed, so that objects may be lost.
     pub(super) is_damaged: bool,
     cache: Option<RawDiskCache>,
-    threads: Watched,
+    threads: WatchedThreads,
     /// The medium after the events that are checked.
     checked: Medium,
     /// Decides what crashes leave. The number of events varies, so nothing else draws from it.
@@ -75,11 +75,11 @@ impl World {
         };
         let mut medium = Medium::zeroed(size);
         let block = Arc::new(superblock.encode());
-        medium.apply(&Event::Write(0, vec![block; 2]));
-        medium.apply(&Event::Flush);
+        medium.apply(&MediumEvent::Write(0, vec![block; 2]));
+        medium.apply(&MediumEvent::Flush);
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build();
         Self {
-            model: Model::default(),
+            model: CacheModel::default(),
             keys,
             layout,
             builder,
@@ -96,7 +96,7 @@ impl World {
             hits: 0,
             is_damaged: false,
             cache: None,
-            threads: Watched::default(),
+            threads: WatchedThreads::default(),
             checked: medium,
             losses: Random::new(!seed),
             runtime: runtime.expect("a runtime"),
@@ -174,7 +174,7 @@ impl World {
         self.pass(&events);
     }
 
-    fn pass(&mut self, events: &[Event]) {
+    fn pass(&mut self, events: &[MediumEvent]) {
         for event in events {
             self.checked.apply(event);
             self.note(format!("    {}", describe(event, &self.layout)));
@@ -242,7 +242,8 @@ impl World {
         while self.cache.is_none() {
             let errors = self.disk.errors();
             let open = || open_on(self.builder.clone(), self.disk.clone());
-            let (cache, threads) = Watched::started_by(|| open().and_then(RawDiskCache::start));
+            let (cache, threads) =
+                WatchedThreads::started_by(|| open().and_then(RawDiskCache::start));
             match cache {
                 Ok(cache) => {
                     self.cache = Some(cache);
@@ -293,7 +294,7 @@ impl Wake for Woken {
     }
 }
 
-fn describe(event: &Event, layout: &Layout) -> String {
+fn describe(event: &MediumEvent, layout: &FileLayout) -> String {
     let area = |block: usize| {
         let starts = [
             (layout.data_offset, "data"),
@@ -308,9 +309,9 @@ fn describe(event: &Event, layout: &Layout) -> String {
         format!("{name} block {}", block - start)
     };
     match event {
-        Event::Write(first, blocks) => format!("write {} at {}", blocks.len(), area(*first)),
-        Event::Flush => "flush".to_owned(),
-        Event::FailedFlush => "failed flush".to_owned(),
-        Event::Flip(block, bit) => format!("flip bit {bit} of {}", area(*block)),
+        MediumEvent::Write(first, blocks) => format!("write {} at {}", blocks.len(), area(*first)),
+        MediumEvent::Flush => "flush".to_owned(),
+        MediumEvent::FailedFlush => "failed flush".to_owned(),
+        MediumEvent::Flip(block, bit) => format!("flip bit {bit} of {}", area(*block)),
     }
 }

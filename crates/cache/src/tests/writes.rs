@@ -6,8 +6,8 @@ use futures_util::future::join_all;
 use straightway_testing::Random;
 
 use super::medium::{Crash, below};
-use super::model::{MAX_BODY_BYTES, Model, Version};
-use super::world::{Upload, World};
+use super::model::{CacheModel, MAX_BODY_BYTES, ModelVersion};
+use super::world::{SlowUpload, World};
 use crate::{CacheError, ObjectWriter, Purge, StoreOptions};
 
 /// Uploads, followers and readers that are kept over several steps, of each.
@@ -19,15 +19,15 @@ const TAGS: [&str; 3] = ["red", "green", "blue"];
 pub(super) const FOLDERS: [&str; 6] = ["a/", "b/", "c/", "d/", "e/", "f/"];
 
 /// A crash during an operation, after this many eighths of its writes.
-pub(super) type Cut = Option<(Crash, usize)>;
+pub(super) type CrashPoint = Option<(Crash, usize)>;
 
 impl World {
     /// Gives the model the answer of an operation, unless a crash comes first.
     pub(super) fn answer<T: Debug>(
         &mut self,
         outcome: &Result<T, CacheError>,
-        cut: Cut,
-        effect: impl FnOnce(&mut Model),
+        cut: CrashPoint,
+        effect: impl FnOnce(&mut CacheModel),
     ) {
         if cut.is_some() {
             return;
@@ -81,7 +81,7 @@ impl World {
         writer.inspect_err(|error| self.refused(error)).ok()
     }
 
-    fn begin(&mut self, key: &str, len: usize, random: &mut Random) -> Option<Upload> {
+    fn begin(&mut self, key: &str, len: usize, random: &mut Random) -> Option<SlowUpload> {
         let tags = TAGS.iter().filter(|_| random.one_in(5)).map(|tag| (*tag).to_owned());
         let version = self.model.begin(key, len, tags.collect());
         let ttl = any_ttl(random);
@@ -93,11 +93,11 @@ impl World {
         if random.one_in(8) {
             writer.keep_when_expired();
         }
-        Some(Upload { version, writer })
+        Some(SlowUpload { version, writer })
     }
 
     /// Writes the rest of an upload, and stores it. Returns whether that succeeded.
-    pub(super) fn finish(&mut self, upload: Upload, cut: Cut) -> bool {
+    pub(super) fn finish(&mut self, upload: SlowUpload, cut: CrashPoint) -> bool {
         let version = upload.version.clone();
         self.note(format!("finish version {} of {}", version.id, version.key));
         self.model.offer(&version);
@@ -106,7 +106,7 @@ impl World {
         outcome.is_ok()
     }
 
-    pub(super) fn store(&mut self, key: &str, random: &mut Random, cut: Cut) {
+    pub(super) fn store(&mut self, key: &str, random: &mut Random, cut: CrashPoint) {
         if let Some(upload) = self.begin(key, self.any_len(random), random) {
             self.finish(upload, cut);
         }
@@ -119,30 +119,31 @@ impl World {
             return false;
         };
         writer.set_attributes(version.attributes(0)).expect("short");
-        self.finish(Upload { version, writer }, None)
+        self.finish(SlowUpload { version, writer }, None)
     }
 
     /// Stores several keys at once, so that they share writes and journal blocks.
-    pub(super) fn store_together(&mut self, random: &mut Random, cut: Cut) {
+    pub(super) fn store_together(&mut self, random: &mut Random, cut: CrashPoint) {
         let first = below(random, self.keys.len() - 8);
         let keys = self.keys[first..first + 2 + below(random, 7)].to_vec();
         let lens = [0, 100, 3000, 3000, 20_000, 70_000];
-        let mut uploads: Vec<Upload> =
+        let mut uploads: Vec<SlowUpload> =
             keys.iter().filter_map(|key| self.begin(key, random.one_of(&lens), random)).collect();
-        let versions: Vec<Version> = uploads.iter().map(|upload| upload.version.clone()).collect();
+        let versions: Vec<ModelVersion> =
+            uploads.iter().map(|upload| upload.version.clone()).collect();
         // The last one ends the wait of the others.
         uploads.iter_mut().rev().skip(1).for_each(|upload| upload.writer.share_writes());
         for version in &versions {
             self.model.offer(version);
         }
-        let outcomes = self.drive(join_all(uploads.into_iter().map(Upload::finish)));
+        let outcomes = self.drive(join_all(uploads.into_iter().map(SlowUpload::finish)));
         for (version, outcome) in versions.iter().zip(&outcomes) {
             self.answer(outcome, cut, |model| model.stored(version));
         }
     }
 
     /// Begins, continues, finishes or abandons a slow upload.
-    pub(super) fn upload_slowly(&mut self, key: &str, random: &mut Random, cut: Cut) {
+    pub(super) fn upload_slowly(&mut self, key: &str, random: &mut Random, cut: CrashPoint) {
         let at = below(random, MAX_KEPT);
         if at >= self.uploads.len() {
             let len = self.any_len(random).max(random.one_of(&[0, 200_000, 200_000]));
@@ -168,7 +169,7 @@ impl World {
     }
 
     /// Renews the object of a key, or one that a reader has kept and that may be replaced by now.
-    pub(super) fn renew(&mut self, key: &str, random: &mut Random, cut: Cut) {
+    pub(super) fn renew(&mut self, key: &str, random: &mut Random, cut: CrashPoint) {
         let kept = self.readers.first().filter(|_| random.one_in(4)).cloned();
         let Some((version, object)) = kept.or_else(|| self.look_up(key)) else { return };
         let ttl = any_ttl(random);
@@ -178,7 +179,7 @@ impl World {
         self.answer(&outcome, cut, |_| {});
     }
 
-    pub(super) fn remove(&mut self, key: &str, cut: Cut) {
+    pub(super) fn remove(&mut self, key: &str, cut: CrashPoint) {
         self.note(format!("remove {key}"));
         self.model.keeps.unguard(|guarded| guarded == key);
         let outcome = self.drive(self.cache().remove(key));
@@ -186,14 +187,14 @@ impl World {
     }
 
     /// A crash may undo this removal, unless the key was stored again.
-    pub(super) fn discard(&mut self, key: &str, cut: Cut) {
+    pub(super) fn discard(&mut self, key: &str, cut: CrashPoint) {
         self.note(format!("discard {key}"));
         self.model.keeps.unguard(|guarded| guarded == key);
         let outcome = self.drive(self.cache().discard(&[key.to_owned()]));
         self.answer(&outcome, cut, |_| {});
     }
 
-    pub(super) fn purge(&mut self, key: &str, random: &mut Random, cut: Cut) {
+    pub(super) fn purge(&mut self, key: &str, random: &mut Random, cut: CrashPoint) {
         let purge = match random.below(16) {
             0 => Purge::All,
             1..=4 => Purge::Tag(random.one_of(&TAGS).to_owned()),
@@ -208,7 +209,7 @@ impl World {
     }
 }
 
-impl Upload {
+impl SlowUpload {
     fn rest(&self) -> bytes::Bytes {
         self.version.body().slice(usize::try_from(self.writer.written()).expect("small")..)
     }

@@ -2,17 +2,17 @@
 use std::io;
 use std::sync::Arc;
 
-use crate::durable::change::Change;
+use crate::durable::change::IndexChange;
 use crate::error::CacheError;
 use crate::format::crc32c;
-use crate::format::extent::{self, Annex, ExtentHeader};
+use crate::format::extent::{self, ExtentHeader, HeaderAnnex};
 use crate::format::hash::hash_key;
-use crate::format::location::{Location, Role};
+use crate::format::location::{ExtentRole, Location};
 use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
 use crate::meta::ObjectMeta;
 use crate::read::Object;
-use crate::segment::reserve::Held;
-use crate::segment::space::Kind;
+use crate::segment::reserve::HeldSpace;
+use crate::segment::space::SegmentClass;
 use crate::state::claim::NewPart;
 use crate::write::side::WriteSide;
 
@@ -38,20 +38,22 @@ impl WriteSide {
         let segments = &self.catalog.segments;
         self.write_blob_in(number, bytes, |len| {
             self.reserve_for_blob(len).or_else(|error| {
-                segments.try_reserve_but(1, Kind::LargeMain, len, self.disk.align).ok_or(error)
+                segments
+                    .try_reserve_but(1, SegmentClass::LargeMain, len, self.disk.align)
+                    .ok_or(error)
             })
         })
     }
 
-    fn reserve_for_blob(&self, len: u64) -> Result<Held, CacheError> {
-        self.reserve_blocking(self.pin_wait, Kind::LargeMain, len, self.disk.align)
+    fn reserve_for_blob(&self, len: u64) -> Result<HeldSpace, CacheError> {
+        self.reserve_blocking(self.pin_wait, SegmentClass::LargeMain, len, self.disk.align)
     }
 
     fn write_blob_in(
         &self,
         number: u64,
         bytes: &[u8],
-        reserve: impl FnOnce(u64) -> Result<Held, CacheError>,
+        reserve: impl FnOnce(u64) -> Result<HeldSpace, CacheError>,
     ) -> io::Result<()> {
         let now_ms = self.catalog.clock.now_ms();
         let meta = ObjectMeta {
@@ -65,7 +67,7 @@ impl WriteSide {
             digest: None,
         };
         let hash = self.catalog.hash(&meta.key);
-        let annex = Annex::default();
+        let annex = HeaderAnnex::default();
         let header = ExtentHeader::new(&meta, hash, self.catalog.rules.generation(), &annex);
         let shape = header.large_shape();
         let held = reserve(shape.extent_len).map_err(io::Error::other)?;
@@ -82,8 +84,8 @@ impl WriteSide {
         let units = shape.extent_len / UNIT_BYTES;
         let location =
             Location::new(held.reservation.offset / UNIT_BYTES, held.reservation.seq, units);
-        let location = location.with_role(Role::Internal);
-        let change = Change::Parts(vec![NewPart { hash, location, units }]);
+        let location = location.with_role(ExtentRole::Internal);
+        let change = IndexChange::Parts(vec![NewPart { hash, location, units }]);
         self.committer.commit_blocking(change, Some(held)).map_err(io::Error::other)?;
         self.disk.flush().map(drop)
     }
@@ -110,7 +112,7 @@ impl WriteSide {
     pub(crate) fn remove_blob(&self, number: u64) -> io::Result<bool> {
         let hash = self.catalog.hash(&key(number));
         let exists = self.catalog.index.find(hash).is_some();
-        let change = Change::DropParts(vec![hash]);
+        let change = IndexChange::DropParts(vec![hash]);
         self.committer.commit_blocking(change, None).map_err(io::Error::other)?;
         Ok(exists)
     }
@@ -172,8 +174,8 @@ mod tests {
         let builder = RawDiskCache::builder(dir.path().join("c")).size(16 << 20);
         let cache = builder.pin_wait(Duration::ZERO).open().await.expect("opens");
         let segments = &cache.engine().catalog.segments;
-        let reserve = || segments.try_reserve(Kind::LargeMain, BLOCK as u64, BLOCK as u64);
-        let _all_space: Vec<Held> = std::iter::from_fn(reserve).collect();
+        let reserve = || segments.try_reserve(SegmentClass::LargeMain, BLOCK as u64, BLOCK as u64);
+        let _all_space: Vec<HeldSpace> = std::iter::from_fn(reserve).collect();
         cache.store("body", vec![1; CHUNK_BYTES].into()).await.expect_err("no room");
 
         let name = "ledger".to_owned();
@@ -216,7 +218,7 @@ mod tests {
         let hash = engine.catalog.hash(&key(ONE));
         let now = engine.catalog.index.find(hash).expect("written");
         let gone = Location::new(now.unit(), now.seq_bits() + 1, now.size_units());
-        assert!(engine.catalog.index.insert(hash, gone.with_role(Role::Internal)).is_ok());
+        assert!(engine.catalog.index.insert(hash, gone.with_role(ExtentRole::Internal)).is_ok());
         let read = tokio::task::block_in_place(|| engine.writes.read_blob(ONE, 0, &mut [0]));
         assert_eq!(read.expect_err("gone").kind(), io::ErrorKind::NotFound);
     }

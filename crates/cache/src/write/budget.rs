@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use crate::format::layout::Layout;
+use crate::format::layout::FileLayout;
 use crate::format::part;
 use crate::segment::reserve::low_water;
 
@@ -22,7 +22,7 @@ const STALLED_MS: u64 = 2000;
 
 /// The unfinished bodies of several parts.
 #[derive(Debug)]
-pub(crate) struct Budget {
+pub(crate) struct UploadBudget {
     /// Bytes of bodies that fit into the cache.
     capacity: u64,
     /// In the order of their first parts.
@@ -31,8 +31,8 @@ pub(crate) struct Budget {
 
 /// A body's place in the budget, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Share {
-    budget: Arc<Budget>,
+pub(crate) struct BudgetShare {
+    budget: Arc<UploadBudget>,
     number: u64,
     /// Bytes that are not for the bodies of this budget.
     kept: u64,
@@ -48,8 +48,8 @@ struct Body {
     active_ms: AtomicU64,
 }
 
-impl Budget {
-    pub(crate) fn new(layout: &Layout) -> Arc<Self> {
+impl UploadBudget {
+    pub(crate) fn new(layout: &FileLayout) -> Arc<Self> {
         let regions = layout.regions - low_water(layout.regions);
         Self::with_capacity(u64::from(regions) * part::bytes_in_region(layout.region_size))
     }
@@ -65,13 +65,18 @@ impl Budget {
     }
 
     /// Adds a body that is about to write its first part.
-    pub(crate) fn enter(self: &Arc<Self>, announced: Option<u64>, now_ms: u64, kept: u64) -> Share {
+    pub(crate) fn enter(
+        self: &Arc<Self>,
+        announced: Option<u64>,
+        now_ms: u64,
+        kept: u64,
+    ) -> BudgetShare {
         let announced = announced.unwrap_or(0);
         let body = Arc::new(Body { announced, active_ms: now_ms.into(), ..Body::default() });
         let mut bodies = self.bodies.lock();
         let number = bodies.last_key_value().map_or(0, |(last, _)| last + 1);
         bodies.insert(number, body.clone());
-        Share { budget: self.clone(), number, kept, body }
+        BudgetShare { budget: self.clone(), number, kept, body }
     }
 
     /// Whether bodies of these lengths fit into three quarters of the cache, or `with_slack` a sixteenth more. The rest is for short
@@ -93,7 +98,7 @@ impl Budget {
     }
 }
 
-impl Share {
+impl BudgetShare {
     /// Notes that a chunk has arrived.
     pub(crate) fn note_active(&self, now_ms: u64) {
         self.body.active_ms.store(now_ms, Ordering::Relaxed);
@@ -121,7 +126,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for BudgetShare {
     fn drop(&mut self) {
         self.budget.bodies.lock().remove(&self.number);
     }
@@ -148,8 +153,9 @@ mod tests {
 
     /// Lets bodies of `len` bytes write in turn. Returns how many ended, and the bytes that the others wrote.
     fn race(bodies: usize, len: u64, announced: Option<u64>) -> (usize, u64) {
-        let budget = Budget::with_capacity(1000);
-        let mut shares: Vec<Share> = (0..bodies).map(|_| budget.enter(announced, 0, 0)).collect();
+        let budget = UploadBudget::with_capacity(1000);
+        let mut shares: Vec<BudgetShare> =
+            (0..bodies).map(|_| budget.enter(announced, 0, 0)).collect();
         let mut wasted = 0;
         for written in 0..len {
             let before = shares.len();
@@ -169,7 +175,7 @@ mod tests {
 
     #[test]
     fn long_bodies_leave_room_for_short_ones_and_stalled_ones_for_all() {
-        let budget = Budget::with_capacity(1000);
+        let budget = UploadBudget::with_capacity(1000);
         let long = [(); 3].map(|()| budget.enter(Some(250), 0, 0));
         assert!(long.iter().all(|share| share.grow(2, 0)));
         assert!(budget.has_room(180, 0, 0) && !budget.has_room(250, 0, 0));
@@ -185,7 +191,7 @@ mod tests {
 
     #[test]
     fn the_bytes_of_later_bodies_count_too() {
-        let budget = Budget::with_capacity(1000);
+        let budget = UploadBudget::with_capacity(1000);
         let early = budget.enter(Some(250), 0, 0);
         let late = [(); 3].map(|()| budget.enter(Some(250), STALLED_MS, 0));
         assert!(late.iter().all(|share| share.grow(240, STALLED_MS)));

@@ -6,14 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::{io, panic, thread};
 
-use crate::durable::change::Change;
+use crate::durable::change::IndexChange;
 use crate::error::CacheError;
 use crate::format::keep::{self, Keep, MAX_RECORD_BYTES, START_BYTES};
-use crate::format::layout::Layout;
+use crate::format::layout::FileLayout;
 use crate::format::part;
 use crate::meta::check_key;
 use crate::state::keeps::{KeepEntry, KeepTable, check_limit};
-use crate::table::Table;
+use crate::table::IndexTable;
 use crate::write::blobs::blob_hash;
 use crate::write::side::WriteSide;
 
@@ -36,7 +36,7 @@ pub(crate) struct KeepRecords {
 }
 
 /// The slots in which a record begins, in order.
-pub(crate) fn used_slots(index: &Table, layout: &Layout, secret: &[u8; 16]) -> Vec<u32> {
+pub(crate) fn used_slots(index: &IndexTable, layout: &FileLayout, secret: &[u8; 16]) -> Vec<u32> {
     let is_used = |slot: &u32| index.find(blob_hash(secret, keep::blob_number(*slot, 0))).is_some();
     let slots = if index.len() == 0 { 0 } else { keep::slots(layout) };
     (0..slots).filter(is_used).collect()
@@ -165,7 +165,7 @@ impl KeepRecords {
         let unused: Vec<_> = self.used.range(..(table.first_end_ms(), 0)).copied().collect();
         if !unused.is_empty() {
             unused.iter().try_for_each(|(_, slot)| clear_slot(writes, *slot))?;
-            writes.committer.commit_blocking(Change::flush(&writes.catalog), None)?;
+            writes.committer.commit_blocking(IndexChange::flush(&writes.catalog), None)?;
             for (end, slot) in unused {
                 self.used.remove(&(end, slot));
                 self.gaps.insert(slot);
@@ -197,7 +197,7 @@ fn write_slot(writes: &Arc<WriteSide>, slot: u32, record: &[u8]) -> Result<(), C
             return Err(writes.no_space(record.len() as u64));
         }
     }
-    writes.committer.commit_blocking(Change::flush(catalog), None)?;
+    writes.committer.commit_blocking(IndexChange::flush(catalog), None)?;
     disk.flush_since(failed_flushes).map_err(failed)
 }
 
@@ -255,5 +255,5 @@ fn clear_slot(writes: &WriteSide, slot: u32) -> Result<(), CacheError> {
     if hashes.is_empty() {
         return Ok(());
     }
-    writes.committer.commit_blocking(Change::DropParts(hashes), None).map(drop)
+    writes.committer.commit_blocking(IndexChange::DropParts(hashes), None).map(drop)
 }

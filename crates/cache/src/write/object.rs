@@ -9,10 +9,10 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes};
 use straightway_buffer::{BufferError, BufferTier, Reason, copy_counted};
 
-use crate::durable::change::Current;
+use crate::durable::change::ExpectedExtent;
 use crate::error::CacheError;
 use crate::format::extent::{
-    Annex, MAX_ATTRIBUTES_BYTES, MAX_CONTENT_TYPE_BYTES, MAX_TAG_BYTES, MAX_TAGS,
+    HeaderAnnex, MAX_ATTRIBUTES_BYTES, MAX_CONTENT_TYPE_BYTES, MAX_TAG_BYTES, MAX_TAGS,
     MAX_TAGS_AND_ATTRIBUTES_BYTES,
 };
 use crate::format::units::{BLOCK, CHUNK_BYTES};
@@ -20,12 +20,12 @@ use crate::frames::buffer::BodyBuffer;
 use crate::meta::{ObjectMeta, Version};
 use crate::read::follow::Following;
 use crate::state::disk::Disk;
-use crate::state::progress::Reporter;
-use crate::state::rules::Upload;
+use crate::state::progress::ProgressReporter;
+use crate::state::rules::UploadTicket;
 use crate::write::parts::PartWriter;
-use crate::write::queue::Content;
+use crate::write::queue::ExtentContent;
 use crate::write::side::WriteSide;
-use crate::write::tail::Tail;
+use crate::write::tail::BodyTail;
 
 /// A precondition for a store, checked at the moment when the store takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -75,16 +75,16 @@ pub struct ObjectWriter {
     /// Greatest length of the body.
     limit: u64,
     options: StoreOptions,
-    annex: Annex,
-    upload: Upload,
+    annex: HeaderAnnex,
+    upload: UploadTicket,
     written: u64,
     /// The chunk being filled.
-    tail: Tail,
+    tail: BodyTail,
     /// The buffer for the next chunks of a long body. If it ends inside a chunk, `tail` is that part of it.
     long: Option<BodyBuffer>,
     large: Option<Box<PartWriter>>,
     /// The state that readers of the unfinished body share, if there are any.
-    reporter: Option<Reporter>,
+    reporter: Option<ProgressReporter>,
     shares_writes: bool,
 }
 
@@ -127,9 +127,9 @@ impl ObjectWriter {
             announced,
             limit,
             options,
-            annex: Annex::default(),
+            annex: HeaderAnnex::default(),
             written: 0,
-            tail: Tail::default(),
+            tail: BodyTail::default(),
             long: None,
             large: None,
             reporter: None,
@@ -171,7 +171,7 @@ impl ObjectWriter {
     /// Lets others read the body while it is written: see [`Following`]. Call it before the first [`Self::write`],
     /// because bytes written earlier are not shown.
     pub fn follow(&mut self) -> Following {
-        let reporter = self.reporter.get_or_insert_with(Reporter::default);
+        let reporter = self.reporter.get_or_insert_with(ProgressReporter::default);
         Following::new(self.writes.reads.clone(), reporter.0.clone())
     }
 
@@ -197,7 +197,7 @@ impl ObjectWriter {
                 continue;
             }
             let mut buffer = match std::mem::take(&mut self.tail) {
-                Tail::Own(buffer) if buffer.remaining() > 0 => buffer,
+                BodyTail::Own(buffer) if buffer.remaining() > 0 => buffer,
                 tail if tail.is_empty() => {
                     self.writes.disk.memory.short.acquire(self.chunk_len(rest.len()))?
                 }
@@ -214,7 +214,7 @@ impl ObjectWriter {
             if buffer.len() >= CHUNK_BYTES {
                 self.put_chunk(buffer.freeze()).await?;
             } else {
-                self.tail = Tail::Own(buffer);
+                self.tail = BodyTail::Own(buffer);
             }
         }
         Ok(())
@@ -238,7 +238,7 @@ impl ObjectWriter {
         while chunk.len() >= CHUNK_BYTES {
             self.put_chunk(chunk.split_to(CHUNK_BYTES)).await?;
         }
-        self.tail = Tail::Shared(chunk);
+        self.tail = BodyTail::Shared(chunk);
         Ok(())
     }
 
@@ -277,9 +277,9 @@ impl ObjectWriter {
             Some(large) => (Bytes::new(), Some(Box::pin(large.finish(self.tail)).await?), None),
         };
         let divided = claim.as_ref().map(|claim| claim.divided);
-        let annex = Annex { divided, ..self.annex };
+        let annex = HeaderAnnex { divided, ..self.annex };
         let generation = self.upload.generation;
-        let content = Box::new(Content {
+        let content = Box::new(ExtentContent {
             meta,
             annex,
             hash: self.hash,
@@ -342,7 +342,7 @@ impl ObjectWriter {
         self.written += taken as u64;
         let mut tail = long.filled();
         tail.advance(start);
-        self.tail = Tail::Shared(tail);
+        self.tail = BodyTail::Shared(tail);
         self.long = if long.unfilled().is_empty() { long.into_next() } else { Some(long) };
         Ok(taken)
     }
@@ -392,7 +392,7 @@ impl ObjectWriter {
     }
 
     /// Converts the precondition for the committer, and returns whether a live object will be replaced.
-    async fn judge(&self) -> Result<(Current, bool), CacheError> {
+    async fn judge(&self) -> Result<(ExpectedExtent, bool), CacheError> {
         let seen = self.writes.catalog.index.find(self.hash);
         // Boxed, because most keys are new.
         let found = if seen.is_some() {
@@ -403,18 +403,18 @@ impl ObjectWriter {
         let live = match found {
             // A kept object that cannot be read now.
             Err(CacheError::Io { .. }) if self.options.expect == Expect::Any => {
-                return Ok((Current::Any, true));
+                return Ok((ExpectedExtent::Any, true));
             }
             found => found?,
         };
         let failed = || Err(CacheError::PreconditionFailed { key: self.key.clone() });
         match self.options.expect {
-            Expect::Any => Ok((Current::Any, live.is_some())),
+            Expect::Any => Ok((ExpectedExtent::Any, live.is_some())),
             Expect::Absent if live.is_some() => failed(),
-            Expect::Absent => Ok((Current::Is(seen), false)),
+            Expect::Absent => Ok((ExpectedExtent::Is(seen), false)),
             Expect::Version(version) => match live {
                 Some(description) if description.version == version => {
-                    Ok((Current::Is(Some(description.location())), true))
+                    Ok((ExpectedExtent::Is(Some(description.location())), true))
                 }
                 _ => failed(),
             },

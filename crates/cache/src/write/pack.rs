@@ -10,20 +10,20 @@ use std::time::Duration;
 use straightway_buffer::PooledBuffer;
 
 use crate::device::Device;
-use crate::durable::change::Change;
-use crate::durable::queue::Op;
+use crate::durable::change::IndexChange;
+use crate::durable::queue::QueuedChange;
 use crate::error::CacheError;
 use crate::format::extent::{self, ExtentHeader, MAX_HEADER_BYTES};
 use crate::format::units::{BLOCK, BLOCK_BYTES, UNIT_BYTES};
 use crate::meta::Version;
 use crate::queue::Receiver;
-use crate::segment::reserve::Held;
-use crate::segment::space::Kind;
-use crate::state::description::{Description, Parts};
+use crate::segment::reserve::HeldSpace;
+use crate::segment::space::SegmentClass;
+use crate::state::description::{Description, ExtentOffsets};
 use crate::state::disk::Disk;
 use crate::state::pack_tail::PackTail;
 use crate::write::pending;
-use crate::write::queue::{Content, Needle};
+use crate::write::queue::{ExtentContent, QueuedObject};
 use crate::write::side::WriteSide;
 
 /// How long a small object may wait for others that share its writes to the device ([`crate::ObjectWriter::share_writes`]).
@@ -35,8 +35,8 @@ const BATCH_BYTES: usize = 4 << 20;
 const PACK_BYTES: usize = 256 * 1024;
 
 /// The packer's thread: returns when [`PackQueue::stop`](super::queue::PackQueue::stop) was called and all objects are committed.
-pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<Needle>) {
-    let mut pack = match Pack::new(&writes.disk, writes.disk.pack_tail.clone()) {
+pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<QueuedObject>) {
+    let mut pack = match PackBuffer::new(&writes.disk, writes.disk.pack_tail.clone()) {
         Ok(pack) => pack,
         Err(error) => {
             return tracing::error!(%error, "the packer stops, because its buffer cannot be allocated");
@@ -60,10 +60,10 @@ pub(crate) fn run(writes: &Arc<WriteSide>, queue: &Receiver<Needle>) {
 
 /// Returns once the committer has applied or refused all objects that it was given.
 fn wait_for_commits(writes: &WriteSide) {
-    drop(writes.committer.commit_blocking(Change::Parts(Vec::new()), None));
+    drop(writes.committer.commit_blocking(IndexChange::Parts(Vec::new()), None));
 }
 
-fn store_batch(writes: &Arc<WriteSide>, pack: &mut Pack, batch: Vec<Needle>) {
+fn store_batch(writes: &Arc<WriteSide>, pack: &mut PackBuffer, batch: Vec<QueuedObject>) {
     let mut packed = Vec::with_capacity(batch.len());
     let parts = batch.iter().filter_map(|needle| needle.content.part.as_ref());
     let written = pending::write_all(&*writes.disk.device, parts.collect());
@@ -73,7 +73,8 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut Pack, batch: Vec<Needle>) {
             continue;
         }
         let len = header(&needle.content).needle_shape().extent_len;
-        let reserved = writes.catalog.segments.try_reserve(Kind::SmallProbation, len, UNIT_BYTES);
+        let reserved =
+            writes.catalog.segments.try_reserve(SegmentClass::SmallProbation, len, UNIT_BYTES);
         let held = if let Some(held) = reserved {
             Ok(held)
         } else {
@@ -82,17 +83,17 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut Pack, batch: Vec<Needle>) {
             settle(writes, pack, std::mem::take(&mut packed));
             wait_for_commits(writes);
             let at_most = writes.pin_wait.saturating_sub(needle.since.elapsed());
-            writes.reserve_blocking(at_most, Kind::SmallProbation, len, UNIT_BYTES)
+            writes.reserve_blocking(at_most, SegmentClass::SmallProbation, len, UNIT_BYTES)
         };
-        let Needle { content, current, upload, claim, reply, permit, .. } = needle;
+        let QueuedObject { content, current, upload, claim, reply, permit, .. } = needle;
         let catalog = &writes.catalog;
         let renews = content.renews;
         pack.replaces_kept |= catalog.kept_until(&content.meta.key).is_some()
             && catalog.index.find(content.hash).is_some();
         match held.and_then(|held| Ok((place(writes, pack, *content, &held)?, held))) {
             Ok((description, held)) => {
-                let change = Change::Insert { description, current, upload, claim, renews };
-                packed.push(Op::new(change, held, reply, permit));
+                let change = IndexChange::Insert { description, current, upload, claim, renews };
+                packed.push(QueuedChange::new(change, held, reply, permit));
             }
             Err(error) => drop(reply.send(Err(error))),
         }
@@ -101,7 +102,7 @@ fn store_batch(writes: &Arc<WriteSide>, pack: &mut Pack, batch: Vec<Needle>) {
 }
 
 /// Writes the packed objects, and leaves them to the committer, which answers their callers while the next ones are written.
-fn settle(writes: &WriteSide, pack: &mut Pack, packed: Vec<Op>) {
+fn settle(writes: &WriteSide, pack: &mut PackBuffer, packed: Vec<QueuedChange>) {
     // A power failure could otherwise keep the record in the journal and lose the new extent, so that neither version is left.
     let replaces_kept = std::mem::take(&mut pack.replaces_kept);
     let flush = |()| if replaces_kept { writes.disk.flush().map(drop) } else { Ok(()) };
@@ -123,14 +124,14 @@ fn copy_of(error: &io::Error) -> io::Error {
 /// Puts a small object into the pack.
 fn place(
     writes: &WriteSide,
-    pack: &mut Pack,
-    content: Content,
-    held: &Held,
+    pack: &mut PackBuffer,
+    content: ExtentContent,
+    held: &HeldSpace,
 ) -> Result<Arc<Description>, CacheError> {
     let header = header(&content);
     let shape = header.needle_shape();
     let reservation = held.reservation;
-    let parts = Parts {
+    let parts = ExtentOffsets {
         body: reservation.offset + u64::from(shape.body_offset),
         trailer: reservation.offset + shape.trailer_offset,
         extent_len: shape.extent_len,
@@ -144,17 +145,17 @@ fn place(
     })
     .map_err(|source| writes.disk.io_error("packing a small object", source))?;
     let version = Version { unit: reservation.offset / UNIT_BYTES, seq: reservation.seq };
-    let Content { meta, annex, hash, generation, .. } = content;
+    let ExtentContent { meta, annex, hash, generation, .. } = content;
     Ok(Arc::new(Description::new(meta, hash, generation, version, parts, annex)))
 }
 
-fn header(content: &Content) -> ExtentHeader<'_> {
-    let Content { meta, annex, hash, generation, .. } = content;
+fn header(content: &ExtentContent) -> ExtentHeader<'_> {
+    let ExtentContent { meta, annex, hash, generation, .. } = content;
     ExtentHeader::new(meta, *hash, *generation, annex)
 }
 
 /// Adjacent extents in memory, written as whole blocks.
-pub(crate) struct Pack {
+pub(crate) struct PackBuffer {
     buffer: PooledBuffer,
     /// Absolute offset of the buffer's first byte; a multiple of the block.
     base: u64,
@@ -169,7 +170,7 @@ pub(crate) struct Pack {
     tail: Arc<PackTail>,
 }
 
-impl Pack {
+impl PackBuffer {
     pub(crate) fn new(disk: &Disk, tail: Arc<PackTail>) -> io::Result<Self> {
         Ok(Self {
             buffer: disk.aligned(PACK_BYTES + 2 * (64 * 1024 + MAX_HEADER_BYTES))?,
@@ -247,13 +248,13 @@ mod tests {
 
     use super::*;
     use crate::RawDiskCache;
-    use crate::durable::change::Current;
-    use crate::format::extent::Annex;
+    use crate::durable::change::ExpectedExtent;
+    use crate::format::extent::HeaderAnnex;
     use crate::meta::ObjectMeta;
-    use crate::state::rules::Rules;
+    use crate::state::rules::PurgeRules;
     use crate::write::queue::PackQueue;
 
-    fn content() -> Box<Content> {
+    fn content() -> Box<ExtentContent> {
         let meta = ObjectMeta {
             key: "key".to_owned(),
             len: 5,
@@ -265,9 +266,9 @@ mod tests {
             digest: None,
         };
         let body = Bytes::from_static(b"bytes");
-        Box::new(Content {
+        Box::new(ExtentContent {
             meta,
-            annex: Annex::default(),
+            annex: HeaderAnnex::default(),
             hash: 7,
             generation: 0,
             body,
@@ -279,12 +280,12 @@ mod tests {
     #[test]
     fn a_full_queue_does_not_block_the_thread_of_a_store() {
         let (queue, receiver) = PackQueue::new();
-        let rules = Rules::new(0, Vec::new(), 0);
+        let rules = PurgeRules::new(0, Vec::new(), 0);
         let (report, reports) = mpsc::channel();
         std::thread::spawn(move || {
             // Each caller gives up at once, and its object stays in the queue.
             for _ in 0..1000 {
-                let store = queue.store(content(), Current::Any, rules.begin(7), None, true);
+                let store = queue.store(content(), ExpectedExtent::Any, rules.begin(7), None, true);
                 assert!(store.now_or_never().is_none());
             }
             report.send(()).expect("the test waits");
@@ -327,7 +328,8 @@ mod tests {
         let writes = cache.engine().writes.clone();
         let (queue, receiver) = PackQueue::new();
         device.hold(writes.disk.layout.journal[0]..writes.disk.layout.checkpoint[0]);
-        let store = queue.store(content(), Current::Any, writes.catalog.rules.begin(7), None, true);
+        let store =
+            queue.store(content(), ExpectedExtent::Any, writes.catalog.rules.begin(7), None, true);
         assert!(store.now_or_never().is_none());
         queue.stop();
         let packer = std::thread::spawn(move || {
@@ -346,16 +348,17 @@ mod tests {
         let builder = RawDiskCache::builder(dir.path().join("cache")).size(4 << 20).pin_wait(hour);
         let cache = builder.open().await.expect("opens");
         let writes = cache.engine().writes.clone();
-        let reserve =
-            |len| writes.catalog.segments.try_reserve(Kind::SmallProbation, len, UNIT_BYTES);
+        let reserve = |len| {
+            writes.catalog.segments.try_reserve(SegmentClass::SmallProbation, len, UNIT_BYTES)
+        };
         // Whole regions, and then the rest of the last one.
-        let mut all: Vec<Held> = std::iter::from_fn(|| reserve(60_000)).collect();
+        let mut all: Vec<HeldSpace> = std::iter::from_fn(|| reserve(60_000)).collect();
         all.extend(std::iter::from_fn(|| reserve(UNIT_BYTES)));
         let (reply, answer) = oneshot::channel();
         let permit = Arc::new(Semaphore::new(1)).try_acquire_owned().expect("one is free");
-        let late = Needle {
+        let late = QueuedObject {
             content: content(),
-            current: Current::Any,
+            current: ExpectedExtent::Any,
             upload: writes.catalog.rules.begin(7),
             claim: None,
             since: Instant::now().checked_sub(hour).expect("the clock goes back so far"),
@@ -363,7 +366,7 @@ mod tests {
             permit,
         };
         std::thread::spawn(move || {
-            let mut pack = Pack::new(&writes.disk, Arc::default()).expect("a buffer");
+            let mut pack = PackBuffer::new(&writes.disk, Arc::default()).expect("a buffer");
             store_batch(&writes, &mut pack, vec![late]);
         });
         let answer = tokio::time::timeout(PATIENCE, answer).await.expect("it waits no longer");

@@ -12,34 +12,34 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 
-use crate::durable::change::Change;
+use crate::durable::change::IndexChange;
 use crate::error::CacheError;
 use crate::format::crc32c;
-use crate::format::extent::{self, Annex, ExtentHeader};
-use crate::format::location::{Location, Role};
-use crate::format::part::{self, Divided};
+use crate::format::extent::{self, ExtentHeader, HeaderAnnex};
+use crate::format::location::{ExtentRole, Location};
+use crate::format::part::{self, DividedBody};
 use crate::format::units::{BLOCK, CHUNK_BYTES, UNIT_BYTES};
 use crate::frames::buffer::WindowKeeper;
-use crate::io::{Completion, Keep};
+use crate::io::{Completion, IoGuard};
 use crate::meta::ObjectMeta;
-use crate::segment::reserve::{Lane, Need};
-use crate::segment::space::Kind;
-use crate::state::claim::{Claim, NewPart, SharedClaim, TOGETHER};
-use crate::state::progress::{Progress, Written};
-use crate::write::budget::Share;
+use crate::segment::reserve::{Lane, SpaceNeed};
+use crate::segment::space::SegmentClass;
+use crate::state::claim::{BodyClaim, NewPart, SharedClaim, TOGETHER};
+use crate::state::progress::{WriteProgress, WrittenPart};
+use crate::write::budget::BudgetShare;
 use crate::write::pending::PendingPart;
 use crate::write::side::WriteSide;
-use crate::write::tail::Tail;
+use crate::write::tail::BodyTail;
 
 /// Properties that all parts of a body share.
 #[derive(Debug)]
 struct Common {
     /// The hash of the object's key, which leads from a part to its object.
-    owner: Annex,
+    owner: HeaderAnnex,
     generation: u64,
     now_ms: u64,
-    divided: Divided,
-    kind: Kind,
+    divided: DividedBody,
+    kind: SegmentClass,
 }
 
 /// Writes a body, part by part.
@@ -51,7 +51,7 @@ pub(crate) struct PartWriter {
     chunks: Vec<Bytes>,
     sums: Vec<u32>,
     /// The write of a part, with the number of its body bytes.
-    under_way: Option<(Completion<()>, Written, u64)>,
+    under_way: Option<(Completion<()>, WrittenPart, u64)>,
     announced: Option<u64>,
     /// Number of parts that have their space.
     parts: u64,
@@ -59,9 +59,9 @@ pub(crate) struct PartWriter {
     placed: u64,
     claim: Arc<SharedClaim>,
     /// `None` for a body of one part, which pins its space only while it is written.
-    share: Option<Share>,
+    share: Option<BudgetShare>,
     lane: Option<Arc<Lane>>,
-    progress: Arc<Progress>,
+    progress: Arc<WriteProgress>,
     windows: WindowKeeper,
 }
 
@@ -75,19 +75,19 @@ impl PartWriter {
         writes: &Arc<WriteSide>,
         owner: u64,
         generation: u64,
-        progress: Arc<Progress>,
+        progress: Arc<WriteProgress>,
     ) -> Result<Self, CacheError> {
         let mut body = [0; 8];
         getrandom::fill(&mut body)
             .map_err(|error| writes.disk.io_error("naming a body", std::io::Error::other(error)))?;
-        let divided = Divided {
+        let divided = DividedBody {
             body: u64::from_le_bytes(body),
             part_bytes: part::bytes(writes.disk.layout.region_size),
         };
         let returns = writes.catalog.ghosts.take(owner);
-        let kind = if returns { Kind::LargeMain } else { Kind::LargeProbation };
+        let kind = if returns { SegmentClass::LargeMain } else { SegmentClass::LargeProbation };
         let attributes = Bytes::copy_from_slice(&owner.to_le_bytes());
-        let owner = Annex { attributes, ..Annex::default() };
+        let owner = HeaderAnnex { attributes, ..HeaderAnnex::default() };
         let common =
             Common { owner, generation, now_ms: writes.catalog.clock.now_ms(), divided, kind };
         progress.body.get_or_init(|| divided.body);
@@ -116,7 +116,7 @@ impl PartWriter {
     /// Has the body written among kept objects, so that it need not be copied there later.
     pub(crate) fn kept_if(mut self, is_kept: bool) -> Self {
         if is_kept {
-            self.common.kind = Kind::LargeKept;
+            self.common.kind = SegmentClass::LargeKept;
         }
         self
     }
@@ -141,7 +141,7 @@ impl PartWriter {
         let whole = self.common.divided.part_bytes as usize / CHUNK_BYTES;
         let chunks = self.chunks.drain(..whole).collect();
         let sums: Vec<u32> = self.sums.drain(..whole).collect();
-        let (part, keep) = self.place(chunks, Tail::default(), &sums).await?;
+        let (part, keep) = self.place(chunks, BodyTail::default(), &sums).await?;
         self.send(part, keep).await
     }
 
@@ -170,7 +170,7 @@ impl PartWriter {
     /// Writes the remaining bytes. The last parts are committed together with the record that takes the claim, so they
     /// need no commit of their own. Earlier parts of a long body are committed here. All parts are removed unless the
     /// claim is kept.
-    pub(crate) async fn finish(mut self, last: Tail) -> Result<Claim, CacheError> {
+    pub(crate) async fn finish(mut self, last: BodyTail) -> Result<BodyClaim, CacheError> {
         self.send_full(last.len()).await?;
         let (part, keep) = self.place_last(last).await?;
         self.send(part, keep).await?;
@@ -183,8 +183,8 @@ impl PartWriter {
     /// its space.
     pub(crate) async fn finish_shared(
         mut self,
-        last: Tail,
-    ) -> Result<(Claim, Option<PendingPart>), CacheError> {
+        last: BodyTail,
+    ) -> Result<(BodyClaim, Option<PendingPart>), CacheError> {
         let gathered = self.gathered(last.len());
         let max_len = MAX_SHARED_BYTES.min(self.common.divided.last_bytes());
         if self.parts > 0 || gathered > max_len {
@@ -200,19 +200,19 @@ impl PartWriter {
         (self.chunks.len() * CHUNK_BYTES + more) as u64
     }
 
-    async fn place_last(&mut self, last: Tail) -> Result<(PendingPart, Keep), CacheError> {
+    async fn place_last(&mut self, last: BodyTail) -> Result<(PendingPart, IoGuard), CacheError> {
         let chunks = std::mem::take(&mut self.chunks);
         let mut sums = std::mem::take(&mut self.sums);
         if !last.is_empty() {
             sums.push(crc32c(&last));
         }
-        if let Tail::Shared(last) = &last {
+        if let BodyTail::Shared(last) = &last {
             self.windows.add(&self.writes.disk.memory.frames, last, true);
         }
         self.place(chunks, last, &sums).await
     }
 
-    async fn claim(self) -> Result<Claim, CacheError> {
+    async fn claim(self) -> Result<BodyClaim, CacheError> {
         let mut claim = self.claim.lock().await.take().ok_or(CacheError::Closed)?;
         let writes = &self.writes;
         // A full index or a damaged header may have dropped a part since the reclaimer entered it.
@@ -222,13 +222,13 @@ impl PartWriter {
         self.renew_own_segments(&claim);
         let early = claim.close();
         for some in early.chunks(TOGETHER) {
-            writes.committer.commit(Change::Parts(some.to_vec()), None).await?;
+            writes.committer.commit(IndexChange::Parts(some.to_vec()), None).await?;
         }
         Ok(claim)
     }
 
     /// Makes the segments that the body fills the youngest. Otherwise a slow body would be the next one to be evicted.
-    fn renew_own_segments(&self, claim: &Claim) {
+    fn renew_own_segments(&self, claim: &BodyClaim) {
         for run in claim.pinned().iter().filter(|_| self.lane.is_some()) {
             let bytes: u64 = run.parts.iter().map(|part| part.units * UNIT_BYTES).sum();
             if bytes > self.writes.disk.layout.region_size / 2 {
@@ -248,7 +248,7 @@ impl PartWriter {
     }
 
     /// Begins to write a part, and waits for the previous one. In this order, the device has the next write when it ends one.
-    async fn send(&mut self, pending: PendingPart, keep: Keep) -> Result<(), CacheError> {
+    async fn send(&mut self, pending: PendingPart, keep: IoGuard) -> Result<(), CacheError> {
         let PendingPart { buffers, offset, part, body_bytes, .. } = pending;
         let write = self.writes.disk.io.write(buffers, offset, keep);
         self.settle().await?;
@@ -260,9 +260,9 @@ impl PartWriter {
     async fn place(
         &mut self,
         chunks: Vec<Bytes>,
-        tail: Tail,
+        tail: BodyTail,
         sums: &[u32],
-    ) -> Result<(PendingPart, Keep), CacheError> {
+    ) -> Result<(PendingPart, IoGuard), CacheError> {
         let writes = self.writes.clone();
         let key = part::key(self.common.divided.body, self.parts);
         let meta = ObjectMeta {
@@ -281,7 +281,7 @@ impl PartWriter {
         let len = shape.extent_len;
         let align = writes.disk.align;
         let lane = self.lane.clone();
-        let held = writes.reserve(Need { kind: self.common.kind, len, align, lane }).await?;
+        let held = writes.reserve(SpaceNeed { kind: self.common.kind, len, align, lane }).await?;
         let reservation = held.reservation;
         let mut buffers = Vec::with_capacity(chunks.len() + 4);
         let mut block = writes.disk.memory.short.acquire(BLOCK)?;
@@ -299,13 +299,13 @@ impl PartWriter {
         )?;
         let units = shape.extent_len / UNIT_BYTES;
         let location = Location::new(reservation.offset / UNIT_BYTES, reservation.seq, units);
-        let location = location.with_role(Role::Part);
+        let location = location.with_role(ExtentRole::Part);
         let mut claim = self.claim.lock().await;
         let keep =
             claim.as_mut().ok_or(CacheError::Closed)?.add(NewPart { hash, location, units }, held);
         self.parts += 1;
         self.placed = writes.parts_placed.fetch_add(1, Ordering::Relaxed) + 1;
-        let part = Written { hash, location, seq: reservation.seq };
+        let part = WrittenPart { hash, location, seq: reservation.seq };
         let offset = reservation.offset;
         let progress = self.progress.clone();
         Ok((PendingPart { buffers, offset, part, body_bytes: meta.len, progress }, keep))
@@ -322,7 +322,7 @@ mod tests {
 
     use super::*;
     use crate::RawDiskCache;
-    use crate::device::file::Access;
+    use crate::device::file::FileAccess;
     use crate::device::{CacheFile, Device};
 
     /// A file that writes no part before the second one has reached it.
@@ -366,7 +366,7 @@ mod tests {
         let path = dir.path().join("cache");
         let builder = || RawDiskCache::builder(&path).size(64 << 20);
         builder().open().await.expect("formatted").close().await.expect("closed");
-        let file = CacheFile::open_existing(&path, Access { portable: true }).expect("a file");
+        let file = CacheFile::open_existing(&path, FileAccess { portable: true }).expect("a file");
         let device = Arc::new(Pairing { file, parts: Mutex::new(0), arrived: Condvar::new() });
         let opened = crate::open::open_on(builder(), device).and_then(RawDiskCache::start);
         let cache = opened.expect("opens");

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::device::Device;
-use crate::state::progress::{Progress, Written};
+use crate::state::progress::{WriteProgress, WrittenPart};
 
 /// A part that is ready to be written.
 #[derive(Debug)]
@@ -13,9 +13,9 @@ pub(crate) struct PendingPart {
     /// The whole extent, in whole blocks.
     pub(super) buffers: Vec<Bytes>,
     pub(super) offset: u64,
-    pub(super) part: Written,
+    pub(super) part: WrittenPart,
     pub(super) body_bytes: u64,
-    pub(super) progress: Arc<Progress>,
+    pub(super) progress: Arc<WriteProgress>,
 }
 
 impl PendingPart {
@@ -87,7 +87,7 @@ mod tests {
             PendingPart {
                 buffers: vec![buffer.freeze()],
                 offset: u64::from(block) * BLOCK_BYTES,
-                part: Written { hash: 1, location: Location::new(64, 1, 64), seq: 1 },
+                part: WrittenPart { hash: 1, location: Location::new(64, 1, 64), seq: 1 },
                 body_bytes: 1,
                 progress: Arc::default(),
             }

@@ -5,35 +5,35 @@ use std::time::Instant;
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::durable::change::{Committed, Current, Reply};
+use crate::durable::change::{CommitOutcome, CommitReply, ExpectedExtent};
 use crate::error::CacheError;
-use crate::format::extent::Annex;
+use crate::format::extent::HeaderAnnex;
 use crate::meta::ObjectMeta;
 use crate::queue::{self, Receiver, Sender};
-use crate::state::claim::Claim;
-use crate::state::rules::Upload;
+use crate::state::claim::BodyClaim;
+use crate::state::rules::UploadTicket;
 use crate::write::pending::PendingPart;
 
 /// A small object on its way to the device.
 #[derive(Debug)]
-pub(crate) struct Needle {
+pub(crate) struct QueuedObject {
     /// Boxed, because it is moved from queue to queue.
-    pub(crate) content: Box<Content>,
-    pub(crate) current: Current,
-    pub(crate) upload: Upload,
-    pub(crate) claim: Option<Claim>,
+    pub(crate) content: Box<ExtentContent>,
+    pub(crate) current: ExpectedExtent,
+    pub(crate) upload: UploadTicket,
+    pub(crate) claim: Option<BodyClaim>,
     /// When it was handed in. The time that it waited for those before it counts as waiting for space.
     pub(super) since: Instant,
-    pub(super) reply: Reply,
+    pub(super) reply: CommitReply,
     /// Belongs to the object until its commit, and not to its caller, who may give up earlier.
     pub(super) permit: OwnedSemaphorePermit,
 }
 
 /// The content of a small extent.
 #[derive(Debug)]
-pub(crate) struct Content {
+pub(crate) struct ExtentContent {
     pub(crate) meta: ObjectMeta,
-    pub(crate) annex: Annex,
+    pub(crate) annex: HeaderAnnex,
     pub(crate) hash: u64,
     /// The generation of the object: purges up to this one do not cover it.
     pub(crate) generation: u64,
@@ -44,7 +44,7 @@ pub(crate) struct Content {
     pub(crate) renews: bool,
 }
 
-impl Content {
+impl ExtentContent {
     /// Bytes of the body that the packer has to write.
     pub(super) fn unwritten_bytes(&self) -> usize {
         self.body.len() + self.part.as_ref().map_or(0, PendingPart::len)
@@ -54,7 +54,7 @@ impl Content {
 /// The sending end of the packer's queue.
 #[derive(Debug)]
 pub(crate) struct PackQueue {
-    sender: Sender<Needle>,
+    sender: Sender<QueuedObject>,
     permits: Arc<Semaphore>,
 }
 
@@ -64,7 +64,7 @@ const MAX_NEEDLES: usize = 256;
 
 impl PackQueue {
     /// The handle, and the end that [`super::pack::run`] drains.
-    pub(crate) fn new() -> (Self, Receiver<Needle>) {
+    pub(crate) fn new() -> (Self, Receiver<QueuedObject>) {
         let (sender, receiver) = queue::bounded(MAX_NEEDLES);
         (Self { sender, permits: Arc::new(Semaphore::new(MAX_NEEDLES)) }, receiver)
     }
@@ -72,17 +72,17 @@ impl PackQueue {
     /// Stores a small object; waits until it is committed.
     pub(crate) async fn store(
         &self,
-        content: Box<Content>,
-        current: Current,
-        upload: Upload,
-        claim: Option<Claim>,
+        content: Box<ExtentContent>,
+        current: ExpectedExtent,
+        upload: UploadTicket,
+        claim: Option<BodyClaim>,
         is_urgent: bool,
-    ) -> Result<Committed, CacheError> {
+    ) -> Result<CommitOutcome, CacheError> {
         let since = Instant::now();
         let permits = self.permits.clone();
         let permit = permits.acquire_owned().await.map_err(|_| CacheError::Closed)?;
         let (reply, answer) = oneshot::channel();
-        let needle = Needle { content, current, upload, claim, since, reply, permit };
+        let needle = QueuedObject { content, current, upload, claim, since, reply, permit };
         self.sender.send_as(needle, is_urgent).map_err(|_| CacheError::Closed)?;
         answer.await.map_err(|_| CacheError::Closed)?
     }

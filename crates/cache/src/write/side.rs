@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use tokio::sync::oneshot;
 
-use super::budget::Budget;
+use super::budget::UploadBudget;
 use super::queue::PackQueue;
 use crate::durable::queue::Committer;
 use crate::error::CacheError;
-use crate::format::part::{self, Divided};
+use crate::format::part::{self, DividedBody};
 use crate::read::ReadSide;
-use crate::segment::reserve::{Held, Need};
-use crate::segment::space::Kind;
+use crate::segment::reserve::{HeldSpace, SpaceNeed};
+use crate::segment::space::SegmentClass;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 
@@ -24,9 +24,9 @@ pub(crate) struct WriteSide {
     pub(crate) reads: Arc<ReadSide>,
     pub(crate) committer: Arc<Committer>,
     pub(crate) packer: PackQueue,
-    pub(crate) budget: Arc<Budget>,
+    pub(crate) budget: Arc<UploadBudget>,
     /// For bodies that keeps cover.
-    pub(crate) kept_budget: Arc<Budget>,
+    pub(crate) kept_budget: Arc<UploadBudget>,
     /// Counts the parts of all bodies, so that a body notices others between its own.
     pub(crate) parts_placed: AtomicU64,
     /// The lifetime of objects without one of their own; zero: no limit.
@@ -40,7 +40,7 @@ pub(crate) struct WriteSide {
 
 impl WriteSide {
     /// Reserves space, waiting for the reclaimer (at most `pin_wait`) when none is free.
-    pub(crate) async fn reserve(&self, need: Need) -> Result<Held, CacheError> {
+    pub(crate) async fn reserve(&self, need: SpaceNeed) -> Result<HeldSpace, CacheError> {
         let len = need.len;
         match self.reserve_now_or_ask(self.pin_wait, need)? {
             Ok(held) => Ok(held),
@@ -55,11 +55,11 @@ impl WriteSide {
     pub(crate) fn reserve_blocking(
         &self,
         at_most: Duration,
-        kind: Kind,
+        kind: SegmentClass,
         len: u64,
         align: u64,
-    ) -> Result<Held, CacheError> {
-        match self.reserve_now_or_ask(at_most, Need::shared(kind, len, align))? {
+    ) -> Result<HeldSpace, CacheError> {
+        match self.reserve_now_or_ask(at_most, SpaceNeed::shared(kind, len, align))? {
             Ok(held) => Ok(held),
             Err(asked) => asked.blocking_recv().map_err(|_| self.no_space(len)),
         }
@@ -69,8 +69,8 @@ impl WriteSide {
     fn reserve_now_or_ask(
         &self,
         at_most: Duration,
-        need: Need,
-    ) -> Result<Result<Held, oneshot::Receiver<Held>>, CacheError> {
+        need: SpaceNeed,
+    ) -> Result<Result<HeldSpace, oneshot::Receiver<HeldSpace>>, CacheError> {
         let segments = &self.catalog.segments;
         let now = segments.demand.is_empty().then(|| segments.try_meet(&need)).flatten();
         if let Some(held) = now {
@@ -84,7 +84,8 @@ impl WriteSide {
 
     /// Refuses a body of several parts at once if unfinished bodies leave no room for it.
     pub(super) fn check_budget(&self, len: u64, is_kept: bool) -> Result<(), CacheError> {
-        let divided = Divided { body: 0, part_bytes: part::bytes(self.disk.layout.region_size) };
+        let divided =
+            DividedBody { body: 0, part_bytes: part::bytes(self.disk.layout.region_size) };
         let (budget, kept) = self.budget_for(is_kept);
         if divided.parts(len) == 1 || budget.has_room(len, self.catalog.clock.now_ms(), kept) {
             return Ok(());
@@ -93,7 +94,7 @@ impl WriteSide {
     }
 
     /// The budget for a body, and the bytes of it that keeps have taken.
-    pub(super) fn budget_for(&self, is_kept: bool) -> (&Arc<Budget>, u64) {
+    pub(super) fn budget_for(&self, is_kept: bool) -> (&Arc<UploadBudget>, u64) {
         if is_kept { (&self.kept_budget, 0) } else { (&self.budget, self.catalog.kept_bytes()) }
     }
 

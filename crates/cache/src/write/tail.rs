@@ -9,20 +9,20 @@ use crate::format::units::BLOCK;
 
 /// Less than a chunk, beginning at an address that is aligned for the device.
 #[derive(Debug)]
-pub(crate) enum Tail {
+pub(crate) enum BodyTail {
     /// A copy, which can be extended in place.
     Own(PooledBuffer),
     /// The caller's memory.
     Shared(Bytes),
 }
 
-impl Default for Tail {
+impl Default for BodyTail {
     fn default() -> Self {
         Self::Shared(Bytes::new())
     }
 }
 
-impl Deref for Tail {
+impl Deref for BodyTail {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
@@ -33,7 +33,7 @@ impl Deref for Tail {
     }
 }
 
-impl Tail {
+impl BodyTail {
     pub(crate) fn into_bytes(self) -> Bytes {
         match self {
             Self::Own(buffer) => buffer.freeze(),

@@ -11,8 +11,8 @@ use tempfile::TempDir;
 
 use super::Disks;
 use super::failure::MAX_FAILED_CHECKS;
-use super::set::Slot;
-use crate::device::faulty::Faulty;
+use super::set::DiskSlot;
+use crate::device::faulty::FaultyDevice;
 use crate::format::hash::hash_key;
 use crate::{
     CacheBuilder, CacheError, Expect, IoMode, Keep, KeepStem, ObjectMeta, Observer, Purge,
@@ -137,15 +137,15 @@ async fn the_objects_of_another_cache_are_neither_served_nor_erased_unasked() {
 }
 
 /// Two filled disks, and the device of the second.
-async fn with_faulty_disk() -> (TempDir, Disks, Arc<Faulty>) {
+async fn with_faulty_disk() -> (TempDir, Disks, Arc<FaultyDevice>) {
     let (dir, disks) = filled("ab").await;
     disks.close().await.expect("closed");
     drop(disks);
-    let sound = Slot::new(builder(dir.path(), 'a').open().await.expect("opens"), 0);
+    let sound = DiskSlot::new(builder(dir.path(), 'a').open().await.expect("opens"), 0);
     let (cache, device) = RawDiskCache::on_faulty_device(builder(dir.path(), 'b')).expect("opens");
     let roster = super::roster::Roster::read(&cache).expect("read").expect("a roster");
     let disks = Disks::new(sound, roster, Arc::default(), None, rank, super::DiskPolicy::default());
-    disks.join(Slot::new(cache, 1));
+    disks.join(DiskSlot::new(cache, 1));
     (dir, disks, device)
 }
 
@@ -272,8 +272,8 @@ async fn a_change_that_fails_releases_no_keep_that_could_not_be_read() {
     });
     let roster = super::roster::Roster::default();
     let policy = super::DiskPolicy::default();
-    let disks = Disks::new(Slot::new(first, 0), roster, Arc::default(), None, rank, policy);
-    disks.join(Slot::new(second, 1));
+    let disks = Disks::new(DiskSlot::new(first, 0), roster, Arc::default(), None, rank, policy);
+    disks.join(DiskSlot::new(second, 1));
     disks.keep(keep_of("kept", 0)).await.expect("kept");
     unreadable.refuse_reads(0..u64::MAX);
     unwritable.refuse(0..u64::MAX);

@@ -1,21 +1,21 @@
 //! Makes committed changes visible.
-use crate::durable::change::{Change, Why};
+use crate::durable::change::{IndexChange, RemovalCause};
 use crate::durable::state::DurableState;
 use crate::format::location::Location;
 use crate::observe::Removal;
 use crate::scope::Purge;
-use crate::state::claim::{Claim, NewPart};
-use crate::table::Full;
+use crate::state::claim::{BodyClaim, NewPart};
+use crate::table::IndexFull;
 
 impl DurableState {
     /// Makes a committed change visible. Returns the hashes for which the index had no room. Only the committer calls
     /// it, in journal order. `previous`: the key's location when the change was accepted. A reader may have dropped
     /// that entry since, so the live bytes of segments follow the current index.
-    pub(crate) fn apply(&self, change: Change, previous: Option<Location>) -> Vec<u64> {
+    pub(crate) fn apply(&self, change: IndexChange, previous: Option<Location>) -> Vec<u64> {
         match change {
-            Change::Insert { description, upload, claim, renews, .. } => {
+            IndexChange::Insert { description, upload, claim, renews, .. } => {
                 // Parts first, so that a reader that finds the record also finds them.
-                let mut displaced = self.place_parts(claim.iter().flat_map(Claim::last));
+                let mut displaced = self.place_parts(claim.iter().flat_map(BodyClaim::last));
                 let mut is_displaced = false;
                 let location = description.location();
                 // A key keeps its marks of use, and a ghost counts as one. A body in parts has taken its ghost already.
@@ -30,13 +30,13 @@ impl DurableState {
                         is_displaced = true;
                     }
                     Ok(was) => {
-                        claim.into_iter().for_each(Claim::keep);
+                        claim.into_iter().for_each(BodyClaim::keep);
                         // A renewed object keeps its body.
                         was.filter(|_| !renews)
                             .into_iter()
                             .for_each(|was| self.catalog.orphan(was));
                     }
-                    Err(Full) => is_displaced = true,
+                    Err(IndexFull) => is_displaced = true,
                 }
                 displaced.extend(is_displaced.then_some(description.hash));
                 self.catalog.counters.stores.add(u64::from(!renews));
@@ -60,29 +60,29 @@ impl DurableState {
                 drop(upload);
                 displaced
             }
-            Change::Parts(parts) => self.place_parts(&parts),
-            Change::Move { hash, to, .. } => match self.place(hash, to) {
+            IndexChange::Parts(parts) => self.place_parts(&parts),
+            IndexChange::Move { hash, to, .. } => match self.place(hash, to) {
                 Ok(Some(_)) => Vec::new(),
                 // It was dropped since the change was accepted, and a sweep may count on that.
                 Ok(None) => {
                     self.catalog.gone(self.catalog.index.remove(hash));
                     vec![hash]
                 }
-                Err(Full) => vec![hash],
+                Err(IndexFull) => vec![hash],
             },
-            Change::Remove { hash, why, .. } => {
+            IndexChange::Remove { hash, why, .. } => {
                 self.catalog.replaced(self.catalog.index.remove(hash));
                 self.tell(why, previous.is_some());
                 Vec::new()
             }
-            Change::DropParts(hashes) => {
+            IndexChange::DropParts(hashes) => {
                 for hash in hashes {
                     self.catalog.gone(self.catalog.index.remove(hash));
                 }
                 Vec::new()
             }
-            Change::Free { .. } => Vec::new(),
-            Change::Purge { rule, tally } => {
+            IndexChange::Free { .. } => Vec::new(),
+            IndexChange::Purge { rule, tally } => {
                 let what = (!tally.is_repeat).then(|| Purge::of(&rule.scope));
                 self.catalog.rules.apply(rule, tally);
                 if let Some(what) = what {
@@ -96,26 +96,28 @@ impl DurableState {
     /// Inserts parts into the index. Returns the hashes of those for which it has no room.
     fn place_parts<'a>(&self, parts: impl IntoIterator<Item = &'a NewPart>) -> Vec<u64> {
         let place =
-            |part: &NewPart| self.place(part.hash, part.location).err().map(|Full| part.hash);
+            |part: &NewPart| self.place(part.hash, part.location).err().map(|IndexFull| part.hash);
         parts.into_iter().filter_map(place).collect()
     }
 
     /// Counts a removal and notifies the observer, as far as its reason requires.
-    fn tell(&self, why: Why, found: bool) {
+    fn tell(&self, why: RemovalCause, found: bool) {
         match why {
-            Why::Swept => {}
-            Why::Discarded | Why::Overdue => self.catalog.counters.removes.add(u64::from(found)),
-            Why::Removed { key, live } => {
+            RemovalCause::Swept => {}
+            RemovalCause::Discarded | RemovalCause::Overdue => {
+                self.catalog.counters.removes.add(u64::from(found))
+            }
+            RemovalCause::Removed { key, live } => {
                 if live && found {
                     self.catalog.counters.removes.add(1);
                     self.catalog.observer.removed(&key, Removal::Removed);
                 }
             }
-            Why::Evicted { key } => {
+            RemovalCause::Evicted { key } => {
                 self.catalog.counters.evictions.add(1);
                 self.catalog.observer.removed(&key, Removal::Evicted);
             }
-            Why::Purged { key, live } => {
+            RemovalCause::Purged { key, live } => {
                 self.catalog.counters.purged.add(u64::from(live && found));
                 self.catalog.observer.purged(&Purge::Key(key));
             }
@@ -124,11 +126,12 @@ impl DurableState {
 
     /// Inserts or replaces an entry of the index, and updates the live bytes of the segments. Returns the previous
     /// location. If the index is full, which the reclaimer prevents, it has no entry for the hash afterwards.
-    fn place(&self, hash: u64, location: Location) -> Result<Option<Location>, Full> {
+    fn place(&self, hash: u64, location: Location) -> Result<Option<Location>, IndexFull> {
         let has_room = self.catalog.index.len() < self.catalog.max_entries
             || self.catalog.index.find(hash).is_some();
-        let entered = if has_room { self.catalog.index.insert(hash, location) } else { Err(Full) };
-        let previous = entered.inspect_err(|Full| {
+        let entered =
+            if has_room { self.catalog.index.insert(hash, location) } else { Err(IndexFull) };
+        let previous = entered.inspect_err(|IndexFull| {
             self.catalog.gone(self.catalog.index.remove(hash));
             self.catalog.counters.evictions.add(1);
             self.catalog.counters.index_evictions.add(1);

@@ -14,17 +14,19 @@ use std::collections::{HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
 
-use crate::durable::change::{Change, Committed, Current, Reply, Why};
-use crate::durable::queue::{CommitQueue, Op};
+use crate::durable::change::{
+    CommitOutcome, CommitReply, ExpectedExtent, IndexChange, RemovalCause,
+};
+use crate::durable::queue::{CommitQueue, QueuedChange};
 use crate::durable::state::DurableState;
 use crate::error::CacheError;
-use crate::format::journal::{BLOCK_BYTES, BlockBuilder, Record};
+use crate::format::journal::{BLOCK_BYTES, BlockBuilder, JournalRecord};
 use crate::format::location::Location;
-use crate::format::rule::Rule;
-use crate::segment::space::Opened;
-use crate::state::claim::{Claim, NewPart};
-use crate::state::overdue::Target;
-use crate::state::rules::Tally;
+use crate::format::rule::PurgeRule;
+use crate::segment::space::SegmentOpening;
+use crate::state::claim::{BodyClaim, NewPart};
+use crate::state::overdue::PurgeTarget;
+use crate::state::rules::PurgeTally;
 
 /// Changed keys that may wait for a flush.
 const MAX_UNFLUSHED: usize = 4096;
@@ -64,8 +66,8 @@ pub(crate) fn run(durable: &DurableState, queue: &CommitQueue) {
 fn commit_batch(
     durable: &DurableState,
     writer: &mut JournalWriter,
-    batch: Vec<Op>,
-    mut overdue: Vec<Target>,
+    batch: Vec<QueuedChange>,
+    mut overdue: Vec<PurgeTarget>,
 ) {
     // Taken after the batch was received, so that it includes the opening of every segment that the batch refers to.
     let opens = std::mem::take(&mut durable.catalog.segments.space.lock().opens);
@@ -77,7 +79,9 @@ fn commit_batch(
     }
     // A key that was stored again in the batch that displaced it stays.
     writer.displaced.retain(|hash| durable.catalog.index.find(*hash).is_none());
-    decided.records.extend(writer.displaced.iter().map(|hash| Record::Remove { hash: *hash }));
+    decided
+        .records
+        .extend(writer.displaced.iter().map(|hash| JournalRecord::Remove { hash: *hash }));
     writer.unflushed.extend(writer.displaced.iter().copied());
     decided.sync = writer.unflushed.len() > MAX_UNFLUSHED;
     for op in batch {
@@ -119,7 +123,7 @@ fn refuse(durable: &DurableState, decided: Decided, error: &io::Error) {
     }
 }
 
-fn answer(reply: Reply, result: Result<Committed, CacheError>) {
+fn answer(reply: CommitReply, result: Result<CommitOutcome, CacheError>) {
     // If the caller no longer waits, the change still stands.
     drop(reply.send(result));
 }
@@ -127,10 +131,10 @@ fn answer(reply: Reply, result: Result<Committed, CacheError>) {
 /// A batch. Each change is checked against the state that the earlier ones leave.
 #[derive(Default)]
 struct Decided {
-    accepted: Vec<(Op, Option<Location>)>,
+    accepted: Vec<(QueuedChange, Option<Location>)>,
     /// Rejected changes. They are answered after the batch is applied, because only then does the index show the reason.
-    rejected: Vec<(Reply, Committed)>,
-    records: Vec<Record>,
+    rejected: Vec<(CommitReply, CommitOutcome)>,
+    records: Vec<JournalRecord>,
     overlay: HashMap<u64, Option<Location>>,
     /// Encoded lengths of the purges in the batch.
     purges: Vec<usize>,
@@ -138,24 +142,24 @@ struct Decided {
 }
 
 impl Decided {
-    fn add(&mut self, durable: &DurableState, mut op: Op, unflushed: &mut HashSet<u64>) {
+    fn add(&mut self, durable: &DurableState, mut op: QueuedChange, unflushed: &mut HashSet<u64>) {
         let now = |overlay: &HashMap<u64, Option<Location>>, hash: u64| {
             overlay.get(&hash).copied().unwrap_or_else(|| durable.catalog.index.find(hash))
         };
         let (record, previous, applied) = match &mut op.change {
-            Change::Parts(parts) => {
+            IndexChange::Parts(parts) => {
                 self.enter_parts(parts);
                 return self.accepted.push((op, None));
             }
-            Change::DropParts(hashes) => {
+            IndexChange::DropParts(hashes) => {
                 hashes.retain(|hash| now(&self.overlay, *hash).is_some());
                 for hash in hashes {
                     self.overlay.insert(*hash, None);
-                    self.records.push(Record::Remove { hash: *hash });
+                    self.records.push(JournalRecord::Remove { hash: *hash });
                 }
                 return self.accepted.push((op, None));
             }
-            Change::Insert { description, current, upload, claim, renews } => {
+            IndexChange::Insert { description, current, upload, claim, renews } => {
                 let hash = description.hash;
                 let location = description.location();
                 let previous = now(&self.overlay, hash);
@@ -169,7 +173,7 @@ impl Decided {
                 }
                 if applied {
                     // Journaled before the record, so that no crash can leave a record without its parts.
-                    self.enter_parts(claim.as_ref().map_or(&[][..], Claim::last));
+                    self.enter_parts(claim.as_ref().map_or(&[][..], BodyClaim::last));
                     self.overlay.insert(hash, Some(location));
                     // A renewed object needs no flush: its body stays, and a crash may bring back only its former
                     // description.
@@ -182,12 +186,12 @@ impl Decided {
                     }
                 }
                 (
-                    Record::Insert { hash, location, extent_units: description.units() },
+                    JournalRecord::Insert { hash, location, extent_units: description.units() },
                     previous,
                     applied,
                 )
             }
-            Change::Move { hash, from, to, units } => {
+            IndexChange::Move { hash, from, to, units } => {
                 let previous = now(&self.overlay, *hash);
                 // An overdue removal that names the old place would miss the new one.
                 let applied = previous.is_some_and(|p| p.same_place(*from))
@@ -196,39 +200,44 @@ impl Decided {
                     self.overlay.insert(*hash, Some(*to));
                 }
                 (
-                    Record::Move { hash: *hash, from: *from, to: *to, extent_units: *units },
+                    JournalRecord::Move { hash: *hash, from: *from, to: *to, extent_units: *units },
                     previous,
                     applied,
                 )
             }
-            Change::Remove { hash, current, why } => {
+            IndexChange::Remove { hash, current, why } => {
                 let previous = now(&self.overlay, *hash);
                 let applied = matches(*current, previous);
                 if applied {
                     self.overlay.insert(*hash, None);
-                    self.sync |= !matches!(why, Why::Swept | Why::Discarded | Why::Evicted { .. });
+                    self.sync |= !matches!(
+                        why,
+                        RemovalCause::Swept
+                            | RemovalCause::Discarded
+                            | RemovalCause::Evicted { .. }
+                    );
                     unflushed.extend(previous.map(|_| *hash));
-                    if matches!(why, Why::Purged { .. }) {
+                    if matches!(why, RemovalCause::Purged { .. }) {
                         // Removes the committed object, and keeps uploads that are under way out of the index.
                         durable.catalog.rules.purge_uploads(*hash);
                     }
                 }
                 // Journaled even if the index has no entry, because an evicted extent may be reachable again after a
                 // crash.
-                (Record::Remove { hash: *hash }, previous, applied)
+                (JournalRecord::Remove { hash: *hash }, previous, applied)
             }
-            Change::Free { seq, first } => {
+            IndexChange::Free { seq, first } => {
                 self.sync = true;
-                (Record::SegmentFree { seq: *seq, first_region: *first }, None, true)
+                (JournalRecord::SegmentFree { seq: *seq, first_region: *first }, None, true)
             }
-            Change::Purge { rule, .. } => {
+            IndexChange::Purge { rule, .. } => {
                 let fits = durable.catalog.rules.fits(rule, &self.purges);
                 if fits {
                     self.purges.push(rule.encoded_len());
                     self.sync = true;
                     rule.generation = durable.catalog.rules.generation() + self.purges.len() as u64;
                 }
-                (Record::Purge(rule.clone()), None, fits)
+                (JournalRecord::Purge(rule.clone()), None, fits)
             }
         };
         if applied {
@@ -243,22 +252,23 @@ impl Decided {
     fn add_overdue(
         &mut self,
         durable: &DurableState,
-        target: &Target,
+        target: &PurgeTarget,
         unflushed: &mut HashSet<u64>,
     ) -> bool {
         let change = match target.clone() {
-            Target::Key { hash, only_at } => {
-                let current = only_at.map_or(Current::Any, |at| Current::Is(Some(at)));
-                Change::Remove { hash, current, why: Why::Overdue }
+            PurgeTarget::Key { hash, only_at } => {
+                let current =
+                    only_at.map_or(ExpectedExtent::Any, |at| ExpectedExtent::Is(Some(at)));
+                IndexChange::Remove { hash, current, why: RemovalCause::Overdue }
             }
-            Target::Scope(scope) => {
-                let tally = Arc::new(Tally { is_repeat: true, ..Tally::default() });
-                Change::Purge { rule: Rule { generation: 0, scope }, tally }
+            PurgeTarget::Scope(scope) => {
+                let tally = Arc::new(PurgeTally { is_repeat: true, ..PurgeTally::default() });
+                IndexChange::Purge { rule: PurgeRule { generation: 0, scope }, tally }
             }
         };
         let purges = self.purges.len();
-        self.add(durable, Op::unanswered(change), unflushed);
-        let is_added = matches!(target, Target::Key { .. }) || self.purges.len() > purges;
+        self.add(durable, QueuedChange::unanswered(change), unflushed);
+        let is_added = matches!(target, PurgeTarget::Key { .. }) || self.purges.len() > purges;
         if !is_added && !durable.catalog.rules.swept().is_empty() {
             durable.committer.journal.want_checkpoint();
         }
@@ -268,21 +278,21 @@ impl Decided {
     fn enter_parts(&mut self, parts: &[NewPart]) {
         for NewPart { hash, location, units } in parts.iter().copied() {
             self.overlay.insert(hash, Some(location));
-            self.records.push(Record::Insert { hash, location, extent_units: units });
+            self.records.push(JournalRecord::Insert { hash, location, extent_units: units });
         }
     }
 }
 
-fn matches(current: Current, previous: Option<Location>) -> bool {
+fn matches(current: ExpectedExtent, previous: Option<Location>) -> bool {
     match (current, previous) {
-        (Current::Any, _) | (Current::Is(None), None) => true,
-        (Current::Is(Some(expected)), Some(actual)) => expected.same_place(actual),
-        (Current::Is(_), _) => false,
+        (ExpectedExtent::Any, _) | (ExpectedExtent::Is(None), None) => true,
+        (ExpectedExtent::Is(Some(expected)), Some(actual)) => expected.same_place(actual),
+        (ExpectedExtent::Is(_), _) => false,
     }
 }
 
-fn open_record(opened: &Opened) -> Record {
-    Record::SegmentOpen {
+fn open_record(opened: &SegmentOpening) -> JournalRecord {
+    JournalRecord::SegmentOpen {
         seq: opened.seq,
         first_region: opened.first,
         regions: opened.regions,
@@ -407,7 +417,7 @@ mod tests {
         let tenth = engine.committer.journal.head() + 9;
         let refused = engine.disk.layout.journal[1] + tenth * BLOCK_BYTES as u64;
         device.refuse(refused..engine.disk.layout.checkpoint[0]);
-        let refused = engine.committer.commit(Change::Parts(entries), None).await;
+        let refused = engine.committer.commit(IndexChange::Parts(entries), None).await;
         assert!(matches!(refused, Err(CacheError::Io { .. })), "{refused:?}");
         device.refuse(0..0);
         assert!(cache.remove("key").await.expect("removed"));

@@ -6,30 +6,30 @@ use std::io::{self, IoSliceMut};
 
 use crate::config::{LEAST_INDEX_MEMORY, default_index_memory};
 use crate::device::Device;
-use crate::durable::journal::Resume;
+use crate::durable::journal::ResumePoint;
 use crate::format::checkpoint::{
-    Head, SegmentEntry, decode_entries, decode_rules, decode_segments,
+    CheckpointHeader, SegmentEntry, decode_entries, decode_rules, decode_segments,
 };
-use crate::format::journal::{BlockView, Record};
-use crate::format::layout::Layout;
-use crate::format::location::{Location, Role};
-use crate::format::rule::Rule;
+use crate::format::journal::{BlockView, JournalRecord};
+use crate::format::layout::FileLayout;
+use crate::format::location::{ExtentRole, Location};
+use crate::format::rule::PurgeRule;
 use crate::format::units::{BLOCK_BYTES, UNIT_BYTES};
-use crate::segment::space::{Kind, Segment, SpaceMap};
-use crate::state::orphans::Search;
-use crate::table::{self, Table};
+use crate::segment::space::{Segment, SegmentClass, SpaceMap};
+use crate::state::orphans::OrphanSearch;
+use crate::table::{self, IndexTable};
 
 /// The result of recovery.
 #[derive(Debug)]
-pub(crate) struct Recovered {
-    pub(crate) index: Table,
+pub(crate) struct RecoveredState {
+    pub(crate) index: IndexTable,
     /// The memory that the index may take.
     pub(crate) index_memory: u64,
     pub(crate) map: SpaceMap,
-    pub(crate) journal: Resume,
-    pub(crate) purges: Purges,
+    pub(crate) journal: ResumePoint,
+    pub(crate) purges: RecoveredPurges,
     /// Large objects and their parts, if a crash may have separated some.
-    pub(crate) separated: Option<Search>,
+    pub(crate) separated: Option<OrphanSearch>,
     /// Objects stored so far, as the sorted keys count them. `None`: unknown because of a crash.
     pub(crate) stored: Option<u64>,
     /// Descriptions of damaged metadata.
@@ -38,10 +38,10 @@ pub(crate) struct Recovered {
 
 /// The purges in force.
 #[derive(Debug, Default)]
-pub(crate) struct Purges {
+pub(crate) struct RecoveredPurges {
     /// The generation that new objects belong to.
     pub(crate) generation: u64,
-    pub(crate) rules: Vec<Rule>,
+    pub(crate) rules: Vec<PurgeRule>,
 }
 
 type Block = [u8; crate::format::BLOCK_BYTES];
@@ -62,15 +62,15 @@ const ROOMY_ENTRY_BYTES: u64 = 30;
 /// because only the reclaimer can tell which objects are kept.
 pub(crate) fn recover(
     device: &dyn Device,
-    layout: &Layout,
+    layout: &FileLayout,
     epoch: u64,
     index_memory: Option<u64>,
-    has_keeps: impl Fn(&Table) -> bool,
-) -> io::Result<Recovered> {
+    has_keeps: impl Fn(&IndexTable) -> bool,
+) -> io::Result<RecoveredState> {
     let mut damage = Vec::new();
     let mut heads = Vec::new();
     for (slot, base) in layout.checkpoint.into_iter().enumerate() {
-        match Head::decode(&read_block(device, base)?.unwrap_or(BLANK)) {
+        match CheckpointHeader::decode(&read_block(device, base)?.unwrap_or(BLANK)) {
             Ok(head) if head.epoch == epoch && is_plausible(&head, layout) => {
                 heads.push((head, base));
             }
@@ -85,7 +85,7 @@ pub(crate) fn recover(
         let enough = enough_for(head.entries);
         let index_memory =
             index_memory.unwrap_or_else(|| default_index_memory(layout.size).max(enough));
-        match load(device, layout, head, *base, Table::new(index_memory.max(enough)))? {
+        match load(device, layout, head, *base, IndexTable::new(index_memory.max(enough)))? {
             Ok((index, map, purges)) => {
                 let mut state = State { index, map, purges, layout };
                 let mut journal = replay(device, layout, epoch, head, &mut state, &mut damage)?;
@@ -103,12 +103,12 @@ pub(crate) fn recover(
         }
     }
     let number = heads.first().map_or(0, |(head, _)| head.number);
-    let journal = Resume { head: 1, from: 1, newest: 1, number, gap: true, lost: true };
+    let journal = ResumePoint { head: 1, from: 1, newest: 1, number, gap: true, lost: true };
     let map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
     let index_memory = index_memory.unwrap_or_else(|| default_index_memory(layout.size));
-    let index = Table::new(index_memory);
-    let purges = Purges::default();
-    Ok(Recovered {
+    let index = IndexTable::new(index_memory);
+    let purges = RecoveredPurges::default();
+    Ok(RecoveredState {
         index,
         index_memory,
         map,
@@ -120,7 +120,7 @@ pub(crate) fn recover(
     })
 }
 
-fn is_plausible(head: &Head, layout: &Layout) -> bool {
+fn is_plausible(head: &CheckpointHeader, layout: &FileLayout) -> bool {
     let numbers = [head.number, head.journal_start, head.next_seq, head.generation];
     head.entry_pages() < u64::from(layout.checkpoint_blocks)
         && head.stored < 3 * MAX_NUMBER
@@ -133,10 +133,10 @@ fn enough_for(entries: u64) -> u64 {
 }
 
 struct State<'a> {
-    index: Table,
+    index: IndexTable,
     map: SpaceMap,
-    purges: Purges,
-    layout: &'a Layout,
+    purges: RecoveredPurges,
+    layout: &'a FileLayout,
 }
 
 /// `None`: a sector fails twice. That counts as damage to this copy, and there is a second one.
@@ -171,11 +171,11 @@ fn reads_a_superblock(device: &dyn Device) -> bool {
 /// Loads a whole checkpoint, or returns a description of its damage.
 fn load(
     device: &dyn Device,
-    layout: &Layout,
-    head: &Head,
+    layout: &FileLayout,
+    head: &CheckpointHeader,
     base: u64,
-    index: Table,
-) -> io::Result<Result<(Table, SpaceMap, Purges), String>> {
+    index: IndexTable,
+) -> io::Result<Result<(IndexTable, SpaceMap, RecoveredPurges), String>> {
     let rules_end = head.segment_pages() + u64::from(head.rule_pages);
     let pages = rules_end + head.entry_pages();
     if pages + 1 > u64::from(layout.checkpoint_blocks) {
@@ -184,7 +184,7 @@ fn load(
     index.reserve(head.entries);
     let mut left_out = 0;
     let mut map = SpaceMap::new(layout.regions, layout.region_size, layout.data_offset);
-    let mut purges = Purges { generation: head.generation, rules: Vec::new() };
+    let mut purges = RecoveredPurges { generation: head.generation, rules: Vec::new() };
     for page in 0..pages {
         let block = read_block(device, base + (page + 1) * BLOCK_BYTES)?.unwrap_or(BLANK);
         if page < head.segment_pages() {
@@ -222,11 +222,11 @@ fn load(
     Ok(Ok((index, map, purges)))
 }
 
-fn install(map: &mut SpaceMap, layout: &Layout, entry: &SegmentEntry) {
+fn install(map: &mut SpaceMap, layout: &FileLayout, entry: &SegmentEntry) {
     let fits = entry.regions > 0
         && entry.first.checked_add(entry.regions).is_some_and(|end| end <= layout.regions)
         && entry.seq.max(entry.age) < MAX_NUMBER;
-    if let Some(kind) = Kind::from_code(entry.kind).filter(|_| fits) {
+    if let Some(kind) = SegmentClass::from_code(entry.kind).filter(|_| fits) {
         let [start, end] =
             [entry.first, entry.first + entry.regions].map(|at| map.region_offset(at));
         map.install(Segment {
@@ -247,20 +247,20 @@ fn install(map: &mut SpaceMap, layout: &Layout, entry: &SegmentEntry) {
 /// Applies the journal from a checkpoint's start to the first block that is damaged in both copies.
 fn replay(
     device: &dyn Device,
-    layout: &Layout,
+    layout: &FileLayout,
     epoch: u64,
-    head: &Head,
+    head: &CheckpointHeader,
     state: &mut State<'_>,
     damage: &mut Vec<String>,
-) -> io::Result<Resume> {
+) -> io::Result<ResumePoint> {
     let ring = u64::from(layout.journal_blocks);
     let mut seq = head.journal_start;
     let mut is_unreadable = false;
     while seq < head.journal_start + ring {
         let block = match sound_block(device, layout, epoch, seq, damage)? {
-            Slot::Sound(block) => block,
-            Slot::Unwritten => break,
-            Slot::Unreadable => {
+            JournalSlot::Sound(block) => block,
+            JournalSlot::Unwritten => break,
+            JournalSlot::Unreadable => {
                 is_unreadable = true;
                 break;
             }
@@ -277,7 +277,7 @@ fn replay(
             .push(format!("journal block {seq} is lost and may have been flushed: starting empty"));
     }
     let next = seq.max(max_seen + 1);
-    Ok(Resume {
+    Ok(ResumePoint {
         head: next,
         from: 0,
         newest: head.journal_start,
@@ -288,7 +288,7 @@ fn replay(
 }
 
 /// The place of a journal block, in both copies.
-enum Slot {
+enum JournalSlot {
     Sound(Box<Block>),
     /// The block was never written, or its write was interrupted.
     Unwritten,
@@ -299,11 +299,11 @@ enum Slot {
 /// A journal block from an undamaged copy.
 fn sound_block(
     device: &dyn Device,
-    layout: &Layout,
+    layout: &FileLayout,
     epoch: u64,
     seq: u64,
     damage: &mut Vec<String>,
-) -> io::Result<Slot> {
+) -> io::Result<JournalSlot> {
     let slot = seq % u64::from(layout.journal_blocks) * BLOCK_BYTES;
     let mut bad = 0;
     let mut has_read_error = false;
@@ -323,7 +323,7 @@ fn sound_block(
                 if bad > 0 {
                     damage.push(format!("journal block {seq}: first copy damaged, second used"));
                 }
-                return Ok(Slot::Sound(Box::new(block)));
+                return Ok(JournalSlot::Sound(Box::new(block)));
             }
             other => {
                 bad += 1;
@@ -332,13 +332,17 @@ fn sound_block(
             }
         }
     }
-    Ok(if has_read_error && !is_unwritten { Slot::Unreadable } else { Slot::Unwritten })
+    Ok(if has_read_error && !is_unwritten {
+        JournalSlot::Unreadable
+    } else {
+        JournalSlot::Unwritten
+    })
 }
 
 /// The highest block of this epoch in the ring, and the highest one that a block after `seq` reports as flushed.
 fn scan_ahead(
     device: &dyn Device,
-    layout: &Layout,
+    layout: &FileLayout,
     epoch: u64,
     seq: u64,
 ) -> io::Result<(u64, u64)> {
@@ -375,31 +379,31 @@ fn scan_ahead(
 }
 
 impl State<'_> {
-    fn apply(&mut self, record: Record) {
+    fn apply(&mut self, record: JournalRecord) {
         match record {
-            Record::Insert { hash, location, extent_units } => {
+            JournalRecord::Insert { hash, location, extent_units } => {
                 self.insert(hash, location);
                 self.reach(location, extent_units);
             }
-            Record::Move { hash, from, to, extent_units } => {
+            JournalRecord::Move { hash, from, to, extent_units } => {
                 if self.index.find(hash).is_some_and(|now| now.same_place(from)) {
                     self.insert(hash, to);
                 }
                 self.reach(to, extent_units);
             }
-            Record::Remove { hash } => drop(self.index.remove(hash)),
-            Record::SegmentOpen { seq, first_region, regions, class } => {
+            JournalRecord::Remove { hash } => drop(self.index.remove(hash)),
+            JournalRecord::SegmentOpen { seq, first_region, regions, class } => {
                 self.open(seq, first_region, regions, class);
             }
-            Record::SegmentFree { seq: MAX_NUMBER.., .. }
-            | Record::Purge(Rule { generation: MAX_NUMBER.., .. }) => {}
-            Record::SegmentFree { seq, first_region } => {
+            JournalRecord::SegmentFree { seq: MAX_NUMBER.., .. }
+            | JournalRecord::Purge(PurgeRule { generation: MAX_NUMBER.., .. }) => {}
+            JournalRecord::SegmentFree { seq, first_region } => {
                 if self.map.segment(first_region).is_some_and(|segment| segment.seq == seq) {
                     self.map.free(first_region);
                 }
                 self.map.skip_seq_to(seq + 1);
             }
-            Record::Purge(rule) => {
+            JournalRecord::Purge(rule) => {
                 // A fuzzy checkpoint may have this change already.
                 let purges = &mut self.purges;
                 purges.generation = purges.generation.max(rule.generation);
@@ -458,10 +462,10 @@ impl State<'_> {
 fn settle(
     state: State<'_>,
     (index_memory, shrinks): (u64, bool),
-    mut journal: Resume,
-    head: &Head,
+    mut journal: ResumePoint,
+    head: &CheckpointHeader,
     damage: Vec<String>,
-) -> Recovered {
+) -> RecoveredState {
     let State { mut index, mut map, purges, .. } = state;
     let was_closed = journal.head == journal.newest && !head.searching;
     let found = index.len();
@@ -471,7 +475,7 @@ fn settle(
     let some_dropped = index.len() < found;
     // The journal has no record of their removal, so they must not come back when their keys are stored again.
     journal.gap |= some_dropped;
-    let mut separated = (some_dropped || !was_closed).then(Search::default);
+    let mut separated = (some_dropped || !was_closed).then(OrphanSearch::default);
     let mut entries = Vec::new();
     for shard in 0..index.shards() {
         index.copy_shard(shard, &mut entries);
@@ -481,8 +485,8 @@ fn settle(
                 continue;
             }
             match (location.role(), &mut separated) {
-                (Role::Divided, Some(search)) => search.records.push((hash, location)),
-                (Role::Part, Some(search)) => search.parts.push((hash, location)),
+                (ExtentRole::Divided, Some(search)) => search.records.push((hash, location)),
+                (ExtentRole::Part, Some(search)) => search.parts.push((hash, location)),
                 _ => {}
             }
         }
@@ -500,5 +504,5 @@ fn settle(
     // The blocks since the checkpoint make two starts from the same checkpoint differ.
     map.skip_seq_to(map.next_seq() + SEQ_SKIP + (journal.head - journal.newest));
     let stored = Some(head.stored).filter(|_| was_closed);
-    Recovered { index, index_memory, map, journal, purges, separated, stored, damage }
+    RecoveredState { index, index_memory, map, journal, purges, separated, stored, damage }
 }

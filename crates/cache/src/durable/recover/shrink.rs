@@ -1,13 +1,13 @@
 //! Fits the objects of a cache into an index with less memory than before.
 use std::collections::BTreeMap;
 
-use crate::format::location::{Location, Role};
+use crate::format::location::{ExtentRole, Location};
 use crate::segment::space::SpaceMap;
-use crate::table::{self, Table};
+use crate::table::{self, IndexTable};
 
 /// An index of `memory` bytes. If it is too small, it has the objects of the youngest segments, and may have only some
 /// parts of a large object.
-pub(super) fn shrink(index: &Table, map: &mut SpaceMap, memory: u64) -> Table {
+pub(super) fn shrink(index: &IndexTable, map: &mut SpaceMap, memory: u64) -> IndexTable {
     let room = table::entries_in(memory);
     // If objects must be dropped, drop enough that the reclaimer does not evict more at once.
     let max_entries = if index.len() > room { room / 16 * 15 } else { room };
@@ -29,13 +29,13 @@ pub(super) fn shrink(index: &Table, map: &mut SpaceMap, memory: u64) -> Table {
     let youngest = entries_by_age.last_key_value().map_or(0, |(age, _)| *age);
     let oldest = oldest.map_or(0, |(age, _)| (age + 1).min(youngest));
 
-    let smaller = Table::new(memory);
+    let smaller = IndexTable::new(memory);
     smaller.reserve(max_entries.min(index.len()));
     for shard in 0..index.shards() {
         index.copy_shard(shard, &mut entries);
         for (hash, location) in entries.drain(..) {
             // The sorted keys take few entries, and a long time to collect again.
-            let stays = location.role() == Role::Internal
+            let stays = location.role() == ExtentRole::Internal
                 || age_of(location).is_some_and(|age| age >= oldest) && smaller.len() < max_entries;
             if stays && smaller.insert(hash, location).is_err() {
                 tracing::debug!("an object had no room in the index");

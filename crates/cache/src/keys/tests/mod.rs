@@ -5,8 +5,8 @@ use std::io;
 use proptest::prelude::*;
 
 use super::blobs::memory::{MemoryBlobs, MemoryObjects};
-use super::fresh::Since;
-use super::worker::{Step, Worker};
+use super::fresh::MissingSince;
+use super::worker::{KeyIndexWorker, StepOutcome};
 use super::*;
 
 /// Names of a full set.
@@ -46,11 +46,11 @@ impl<'a> Model<'a> {
     }
 
     /// Adds only the missing names.
-    fn collect(&self, keys: &KeyIndex, worker: &mut Worker<'_>) {
+    fn collect(&self, keys: &KeyIndex, worker: &mut KeyIndexWorker<'_>) {
         while keys.state.lock().missing.is_some() {
             let collection = keys.wait_until_missing().expect("not stopped");
             for (key, (number, tag)) in &self.objects {
-                if Since::Stored(*number) >= collection.since() {
+                if MissingSince::Stored(*number) >= collection.since() {
                     // Or the collection would wait for a thread.
                     work(worker);
                     let hash = self.disk.objects.hash(key);
@@ -88,8 +88,8 @@ impl<'a> Model<'a> {
 }
 
 /// Steps until there is nothing to do.
-fn work(worker: &mut Worker<'_>) {
-    while worker.step().expect("no error") == Step::Worked {}
+fn work(worker: &mut KeyIndexWorker<'_>) {
+    while worker.step().expect("no error") == StepOutcome::Worked {}
 }
 
 #[derive(Debug, Clone)]
@@ -130,7 +130,7 @@ proptest! {
         let mut ops = ops.into_iter().peekable();
         while ops.peek().is_some() {
             let keys = KeyIndex::with_full_sets_of(FULL_SET, stored);
-            let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+            let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
             model.collect(&keys, &mut worker);
             model.check(&keys, "", None);
             let mut crashed = false;
@@ -164,7 +164,7 @@ proptest! {
 }
 
 /// Stores 120 objects in `keys`, and removes some.
-fn fill(model: &mut Model<'_>, keys: &KeyIndex, worker: &mut Worker<'_>) -> io::Result<()> {
+fn fill(model: &mut Model<'_>, keys: &KeyIndex, worker: &mut KeyIndexWorker<'_>) -> io::Result<()> {
     for n in 0..120 {
         model.store(keys, &format!("{}/{n}", n % 7), ["red", "blue"][n % 2]);
         if n % 5 == 0 {
@@ -182,14 +182,14 @@ fn a_crash_at_any_moment_is_harmless() {
         let disk = Disk::default();
         let mut model = Model::new(&disk);
         let keys = KeyIndex::with_full_sets_of(FULL_SET, 0);
-        let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+        let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
         model.collect(&keys, &mut worker);
         *disk.blobs.changes_left.lock() = changes;
         let survived = fill(&mut model, &keys, &mut worker).is_ok();
         *disk.blobs.changes_left.lock() = usize::MAX;
         let stored = keys.stored() + CRASH;
         let keys = KeyIndex::with_full_sets_of(FULL_SET, stored);
-        let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+        let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
         model.collect(&keys, &mut worker);
         work(&mut worker);
         model.check(&keys, "", None);
@@ -208,7 +208,7 @@ fn failing_writes_never_hide_a_name() {
     let disk = Disk::default();
     let mut model = Model::new(&disk);
     let keys = KeyIndex::with_full_sets_of(FULL_SET, 0);
-    let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+    let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     model.collect(&keys, &mut worker);
     work(&mut worker);
     *disk.blobs.changes_left.lock() = 0;
@@ -235,7 +235,7 @@ fn long_keys(count: u64) -> impl Iterator<Item = String> {
 /// The next start removes all blobs but those of the runs and both lists.
 fn nothing_is_left(disk: &Disk) {
     let keys = KeyIndex::new(None);
-    let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+    let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     work(&mut worker);
     let parts: usize = keys.state.lock().runs.iter().map(|run| run.parts.len()).sum();
     assert_eq!(disk.blobs.blobs.lock().len(), parts + 2);
@@ -247,7 +247,7 @@ fn failed_attempts_take_no_room() {
     let disk = Disk::default();
     let mut model = Model::new(&disk);
     let keys = KeyIndex::new(None);
-    let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+    let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     model.collect(&keys, &mut worker);
     work(&mut worker);
     let before = disk.blobs.blobs.lock().len();
@@ -272,7 +272,7 @@ fn a_crash_during_a_merge_leaves_no_blob_behind() {
     let disk = Disk::default();
     let mut model = Model::new(&disk);
     let keys = KeyIndex::with_full_sets_of(3000, 0);
-    let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+    let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     model.collect(&keys, &mut worker);
     let mut names =
         (0..27_000u64).map(|n| n.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_string().repeat(5));
@@ -303,7 +303,7 @@ fn damage_never_hides_a_name() {
     let mut stored = 0;
     for at in (0..4096).step_by(97) {
         let keys = KeyIndex::with_full_sets_of(FULL_SET, stored);
-        let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+        let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
         model.collect(&keys, &mut worker);
         fill(&mut model, &keys, &mut worker).expect("no error");
         work(&mut worker);
@@ -364,7 +364,7 @@ fn threads_lose_nothing() {
     });
     assert_eq!(added, old.len() + new.len());
     let again = KeyIndex::with_full_sets_of(100, keys.stored());
-    let _worker = Worker::start(&again, &disk.blobs, &disk.objects);
+    let _worker = KeyIndexWorker::start(&again, &disk.blobs, &disk.objects);
     for (prefix, wanted) in [("new", &new), ("old", &old)] {
         let found = again.with_prefix(&disk.blobs, prefix, None).expect("complete");
         assert_eq!(&found.collect::<io::Result<Vec<_>>>().expect("sound"), wanted);
@@ -376,7 +376,7 @@ fn threads_lose_nothing() {
 fn a_scan_can_begin_anywhere_in_a_long_run() {
     let disk = Disk::default();
     let keys = KeyIndex::new(None);
-    let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+    let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     keys.wait_until_missing().expect("a new cache").finish();
     let mut model = Model::new(&disk);
     // Long and unlike each other, or with a long beginning in common: both make tables long.
@@ -407,7 +407,7 @@ fn names_are_missing_after_each_of_several_crashes() {
     let mut model = Model::new(&disk);
     for round in 0..3 {
         let keys = KeyIndex::new(None);
-        let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+        let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
         model.collect(&keys, &mut worker);
         work(&mut worker);
         model.check(&keys, "", None);
@@ -420,11 +420,11 @@ fn runs_of_a_version_that_could_lose_names_are_not_trusted() {
     let disk = Disk::default();
     let model = Model::new(&disk);
     let earlier = KeyIndex::with_full_sets_of(FULL_SET, 1 << 32);
-    let mut worker = Worker::start(&earlier, &disk.blobs, &disk.objects);
+    let mut worker = KeyIndexWorker::start(&earlier, &disk.blobs, &disk.objects);
     model.collect(&earlier, &mut worker);
     worker.finish().expect("written");
     let keys = KeyIndex::new(Some(earlier.stored()));
-    let _worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+    let _worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     assert!(keys.with_prefix(&disk.blobs, "", None).is_none());
 }
 
@@ -432,7 +432,7 @@ fn runs_of_a_version_that_could_lose_names_are_not_trusted() {
 fn searches_for_neighbouring_keys_read_each_run_about_once() {
     let disk = Disk::default();
     let keys = KeyIndex::new(None);
-    let mut worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+    let mut worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     keys.wait_until_missing().expect("a new cache").finish();
     let mut model = Model::new(&disk);
     for number in 0..6000 {
@@ -475,7 +475,7 @@ fn a_loss_of_names_counts_as_a_change_of_the_keys() {
 fn the_end_of_a_collection_counts_as_a_change_of_the_keys() {
     let disk = Disk::default();
     let keys = KeyIndex::new(None);
-    let _worker = Worker::start(&keys, &disk.blobs, &disk.objects);
+    let _worker = KeyIndexWorker::start(&keys, &disk.blobs, &disk.objects);
     let collection = keys.wait_until_missing().expect("a new cache");
     let before = keys.changes();
     assert!(collection.finish());

@@ -45,12 +45,12 @@ pub(super) struct SystemMemory {
 #[derive(Debug, Default)]
 struct Limits {
     /// The folder and the limit of each.
-    groups: Vec<(Version, PathBuf, u64)>,
+    groups: Vec<(CgroupVersion, PathBuf, u64)>,
     is_hidden: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Version {
+enum CgroupVersion {
     One,
     Two,
 }
@@ -58,7 +58,7 @@ enum Version {
 /// A mounted hierarchy that may have the memory controller.
 #[derive(Debug)]
 struct Mount {
-    version: Version,
+    version: CgroupVersion,
     /// The group that `folder` shows. In a container, it is often the container's own.
     group: PathBuf,
     folder: PathBuf,
@@ -126,7 +126,7 @@ impl SystemMemory {
             groups.extend(limit.map(|limit| (version, folder.to_owned(), limit)));
         }
         // Only the true root of version 2 lacks this file. Version 1 tells the limits above a container.
-        let is_hidden = version == Version::Two && mount.folder.join("cgroup.type").exists();
+        let is_hidden = version == CgroupVersion::Two && mount.folder.join("cgroup.type").exists();
         Ok(Limits { groups, is_hidden })
     }
 }
@@ -137,8 +137,8 @@ impl Mount {
         let (place, kind) = line.split_once(" - ")?;
         let mut kind = kind.split(' ');
         let version = match (kind.next()?, kind.nth(1)?) {
-            ("cgroup2", _) => Version::Two,
-            ("cgroup", options) if names_memory(options) => Version::One,
+            ("cgroup2", _) => CgroupVersion::Two,
+            ("cgroup", options) if names_memory(options) => CgroupVersion::One,
             _ => return None,
         };
         let mut paths = place.split(' ').skip(3).map(unescaped);
@@ -154,7 +154,7 @@ impl Mount {
     }
 }
 
-impl Version {
+impl CgroupVersion {
     fn limit(self, folder: &Path, is_own: bool) -> io::Result<Option<u64>> {
         let limits = match self {
             // The second one includes the ancestors that a container does not show.
@@ -188,13 +188,13 @@ fn machine(meminfo: &str) -> Option<MemoryRoom> {
 }
 
 /// The group that accounts for the memory of the process. A controller that version 1 has is missing in version 2.
-fn own_group(groups: &str) -> Option<(Version, &Path)> {
+fn own_group(groups: &str) -> Option<(CgroupVersion, &Path)> {
     let lines = || groups.lines().filter_map(|line| line.split_once(':')?.1.split_once(':'));
     let version_1 = lines().find(|(controllers, _)| names_memory(controllers));
     let version_2 = || lines().find(|(controllers, _)| controllers.is_empty());
     version_1
-        .map(|(_, group)| (Version::One, Path::new(group)))
-        .or_else(|| version_2().map(|(_, group)| (Version::Two, Path::new(group))))
+        .map(|(_, group)| (CgroupVersion::One, Path::new(group)))
+        .or_else(|| version_2().map(|(_, group)| (CgroupVersion::Two, Path::new(group))))
 }
 
 fn names_memory(list: &str) -> bool {

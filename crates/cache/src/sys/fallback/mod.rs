@@ -69,7 +69,7 @@ pub(crate) mod huge_pages {
 
     pub(crate) fn allow_advised(_piece_bytes: usize) {}
 
-    pub(crate) fn advise_frames(_: &crate::sys::memory::Reservation, _frame_bytes: usize) {}
+    pub(crate) fn advise_frames(_: &crate::sys::memory::ReservedAddresses, _frame_bytes: usize) {}
 
     pub(crate) fn avoid(_: &memmap2::MmapMut) {}
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use rustix::io::Errno;
 
-use crate::sys::identity::Identity;
+use crate::sys::identity::FileIdentity;
 
 /// Lets reads of one file run beside its other reads, writes and flushes. On Unix, they can all share a descriptor.
 #[derive(Debug, Default)]
@@ -122,20 +122,20 @@ pub(crate) fn is_out_of_descriptors(error: &io::Error) -> bool {
     matches!(Errno::from_io_error(error), Some(Errno::MFILE | Errno::NFILE))
 }
 
-pub(crate) fn identity(file: &File) -> io::Result<Identity> {
+pub(crate) fn identity(file: &File) -> io::Result<FileIdentity> {
     Ok(identity_in(&file.metadata()?))
 }
 
 /// The file to which a path leads now.
-pub(crate) fn identity_and_len(path: &Path) -> io::Result<(Identity, u64)> {
+pub(crate) fn identity_and_len(path: &Path) -> io::Result<(FileIdentity, u64)> {
     let found = std::fs::metadata(path)?;
     Ok((identity_in(&found), found.len()))
 }
 
-fn identity_in(found: &Metadata) -> Identity {
+fn identity_in(found: &Metadata) -> FileIdentity {
     if found.file_type().is_block_device() {
-        Identity::BlockDevice(found.rdev())
+        FileIdentity::BlockDevice(found.rdev())
     } else {
-        Identity::File(found.dev(), found.ino())
+        FileIdentity::File(found.dev(), found.ino())
     }
 }

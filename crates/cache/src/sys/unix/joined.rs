@@ -7,7 +7,7 @@ use crate::zero_copy::FileRange;
 
 /// A read-only mapping of several ranges. As for `Mapping`, reading its bytes reads the file.
 #[derive(Debug)]
-pub(crate) struct Joined {
+pub(crate) struct JoinedMapping {
     start: *mut libc::c_void,
     len: usize,
     /// The start of each range: its offset in the slice, and in the file.
@@ -15,11 +15,11 @@ pub(crate) struct Joined {
 }
 
 // SAFETY: the mapping is read-only memory that belongs to this value alone until it is dropped.
-unsafe impl Send for Joined {}
+unsafe impl Send for JoinedMapping {}
 // SAFETY: as above; no method changes anything.
-unsafe impl Sync for Joined {}
+unsafe impl Sync for JoinedMapping {}
 
-impl Joined {
+impl JoinedMapping {
     /// Maps the ranges one behind the other. All but the last one must be whole pages long, and begin on a page each.
     pub(crate) fn new(file: &File, ranges: &[FileRange]) -> io::Result<Self> {
         let total: u64 = ranges.iter().map(|range| range.len).sum();
@@ -85,7 +85,7 @@ impl Joined {
     }
 }
 
-impl AsRef<[u8]> for Joined {
+impl AsRef<[u8]> for JoinedMapping {
     fn as_ref(&self) -> &[u8] {
         // SAFETY: all `len` bytes from `start` on are mapped readable as long as `self` lives; the operator must not
         // let other programs truncate the file, as documented.
@@ -93,7 +93,7 @@ impl AsRef<[u8]> for Joined {
     }
 }
 
-impl Drop for Joined {
+impl Drop for JoinedMapping {
     fn drop(&mut self) {
         // SAFETY: munmap(2): the range is the one that was reserved, and nothing borrows from it any more.
         let _unmapped = unsafe { libc::munmap(self.start, self.len) };
@@ -114,8 +114,10 @@ mod tests {
             (0..8 * page).map(|n| u8::try_from(n / page).expect("small")).collect();
         file.write_all(&bytes).expect("written");
         let range = |page_no: u64, len| FileRange { offset: page_no * page as u64, len };
-        let joined =
-            Joined::new(&file, &[range(5, page as u64), range(1, page as u64), range(3, 10)]);
+        let joined = JoinedMapping::new(
+            &file,
+            &[range(5, page as u64), range(1, page as u64), range(3, 10)],
+        );
         let joined = joined.expect("mapped");
         let expected = [vec![5; page], vec![1; page], vec![3; 10]].concat();
         assert!(joined.as_ref() == expected);

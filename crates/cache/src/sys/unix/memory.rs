@@ -22,14 +22,14 @@ fn configured(name: libc::c_int) -> Option<usize> {
 }
 
 /// A range of addresses, whose pages take memory only between [`commit`] and [`discard`].
-pub(crate) type Reservation = MmapRaw;
+pub(crate) type ReservedAddresses = MmapRaw;
 
-pub(crate) fn reserve(len: usize) -> io::Result<Reservation> {
+pub(crate) fn reserve(len: usize) -> io::Result<ReservedAddresses> {
     MmapOptions::new().len(len).no_reserve_swap().map_anon().map(MmapRaw::from)
 }
 
 /// Makes a range usable. `false`: the system has no memory for it. Unix supplies each page at its first use instead.
-pub(crate) fn commit(_: &Reservation, _offset: usize, _len: usize) -> bool {
+pub(crate) fn commit(_: &ReservedAddresses, _offset: usize, _len: usize) -> bool {
     true
 }
 
@@ -37,7 +37,7 @@ pub(crate) fn commit(_: &Reservation, _offset: usize, _len: usize) -> bool {
 ///
 /// # Safety
 /// The range lies in the mapping, and nothing refers to it. It is committed again before its next use.
-pub(crate) unsafe fn discard(map: &Reservation, offset: usize, len: usize) -> io::Result<()> {
+pub(crate) unsafe fn discard(map: &ReservedAddresses, offset: usize, len: usize) -> io::Result<()> {
     // SAFETY: madvise(2): the bytes of the range may become zeros, and the caller does not rely on them.
     unsafe { map.unchecked_advise_range(UncheckedAdvice::DontNeed, offset, len) }
 }

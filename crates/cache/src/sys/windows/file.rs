@@ -16,7 +16,7 @@ use windows_sys::Win32::Storage::FileSystem::{
     FILE_SHARE_WRITE, GetDiskFreeSpaceExW, GetFileInformationByHandle, LockFile, ReOpenFile,
 };
 
-use crate::sys::identity::Identity;
+use crate::sys::identity::FileIdentity;
 
 /// The methods of std's trait for Unix. Here they also move the file's cursor, which the cache does not use.
 pub(crate) trait FileExt {
@@ -139,15 +139,15 @@ pub(crate) fn is_out_of_descriptors(error: &io::Error) -> bool {
     has_code(error, ERROR_TOO_MANY_OPEN_FILES)
 }
 
-pub(crate) fn identity(file: &File) -> io::Result<Identity> {
+pub(crate) fn identity(file: &File) -> io::Result<FileIdentity> {
     let mut found = BY_HANDLE_FILE_INFORMATION::default();
     // SAFETY: GetFileInformationByHandle takes an open handle, and fills the structure.
     check(unsafe { GetFileInformationByHandle(file.as_raw_handle(), &raw mut found) })?;
     let index = u64::from(found.nFileIndexHigh) << 32 | u64::from(found.nFileIndexLow);
-    Ok(Identity::File(found.dwVolumeSerialNumber.into(), index))
+    Ok(FileIdentity::File(found.dwVolumeSerialNumber.into(), index))
 }
 
-pub(crate) fn identity_and_len(path: &Path) -> io::Result<(Identity, u64)> {
+pub(crate) fn identity_and_len(path: &Path) -> io::Result<(FileIdentity, u64)> {
     let file =
         File::options().access_mode(0).custom_flags(FILE_FLAG_BACKUP_SEMANTICS).open(path)?;
     Ok((identity(&file)?, file.metadata()?.len()))

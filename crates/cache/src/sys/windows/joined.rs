@@ -7,9 +7,9 @@ use crate::zero_copy::FileRange;
 
 /// Cannot be made, so callers take a body part by part, or copy it.
 #[derive(Debug)]
-pub(crate) struct Joined(Infallible);
+pub(crate) struct JoinedMapping(Infallible);
 
-impl Joined {
+impl JoinedMapping {
     pub(crate) fn new(_: &File, _: &[FileRange]) -> io::Result<Self> {
         Err(io::ErrorKind::Unsupported.into())
     }
@@ -27,7 +27,7 @@ impl Joined {
     }
 }
 
-impl AsRef<[u8]> for Joined {
+impl AsRef<[u8]> for JoinedMapping {
     fn as_ref(&self) -> &[u8] {
         match self.0 {}
     }

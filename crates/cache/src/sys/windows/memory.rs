@@ -22,17 +22,17 @@ pub(crate) fn memory_bytes() -> usize {
 
 /// An anonymous mapping of memmap2 would commit all of its pages at once.
 #[derive(Debug)]
-pub(crate) struct Reservation {
+pub(crate) struct ReservedAddresses {
     start: *mut u8,
     len: usize,
 }
 
 // SAFETY: the addresses belong to the process, and any thread may release them.
-unsafe impl Send for Reservation {}
+unsafe impl Send for ReservedAddresses {}
 // SAFETY: a shared reference gives only raw pointers.
-unsafe impl Sync for Reservation {}
+unsafe impl Sync for ReservedAddresses {}
 
-impl Reservation {
+impl ReservedAddresses {
     pub(crate) fn as_ptr(&self) -> *const u8 {
         self.start
     }
@@ -42,23 +42,23 @@ impl Reservation {
     }
 }
 
-impl Drop for Reservation {
+impl Drop for ReservedAddresses {
     fn drop(&mut self) {
         // SAFETY: VirtualAlloc has returned this address. With a length of zero, MEM_RELEASE frees the whole reservation.
         unsafe { VirtualFree(self.start.cast(), 0, MEM_RELEASE) };
     }
 }
 
-pub(crate) fn reserve(len: usize) -> io::Result<Reservation> {
+pub(crate) fn reserve(len: usize) -> io::Result<ReservedAddresses> {
     // SAFETY: without an address, VirtualAlloc chooses an unused range.
     let start = unsafe { VirtualAlloc(null(), len, MEM_RESERVE, PAGE_READWRITE) };
     if start.is_null() {
         return Err(io::Error::last_os_error());
     }
-    Ok(Reservation { start: start.cast(), len })
+    Ok(ReservedAddresses { start: start.cast(), len })
 }
 
-pub(crate) fn commit(map: &Reservation, offset: usize, len: usize) -> bool {
+pub(crate) fn commit(map: &ReservedAddresses, offset: usize, len: usize) -> bool {
     if offset.saturating_add(len) > map.len {
         return false;
     }
@@ -70,7 +70,7 @@ pub(crate) fn commit(map: &Reservation, offset: usize, len: usize) -> bool {
 
 /// # Safety
 /// The range lies in the reservation, and nothing refers to it. It is committed again before its next use.
-pub(crate) unsafe fn discard(map: &Reservation, offset: usize, len: usize) -> io::Result<()> {
+pub(crate) unsafe fn discard(map: &ReservedAddresses, offset: usize, len: usize) -> io::Result<()> {
     let start = map.as_mut_ptr().wrapping_add(offset).cast();
     // SAFETY: with MEM_DECOMMIT, the addresses stay reserved, and the caller does not use their pages.
     let result = unsafe { VirtualFree(start, len, MEM_DECOMMIT) };

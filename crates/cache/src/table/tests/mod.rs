@@ -19,7 +19,7 @@ fn place(unit: u64) -> Location {
     Location::new(unit + 1, 9, 100)
 }
 
-fn all(table: &Table) -> Vec<(u64, Location)> {
+fn all(table: &IndexTable) -> Vec<(u64, Location)> {
     let mut entries = Vec::new();
     for shard in 0..table.shards() {
         let start = entries.len();
@@ -37,7 +37,7 @@ proptest! {
     fn behaves_as_a_map(
         ops in proptest::collection::vec((0..4u8, 0..12_000u64, 1..2_000u64, 0..9u64), 1..40)
     ) {
-        let table = Table::new(1 << 20);
+        let table = IndexTable::new(1 << 20);
         let mut model: HashMap<u64, Location> = HashMap::new();
         for (op, start, keys, version) in ops {
             for key in start..start + keys {
@@ -71,7 +71,7 @@ proptest! {
 fn an_entry_takes_17_to_24_bytes_from_10_000_entries_on() {
     // The larger one is reserved, since growing takes long without optimization.
     for (entries, reserved) in [(100_000, 0), (1_000_000, 950_000)].into_iter().take(rounds(1, 2)) {
-        let table = Table::new(1 << 30);
+        let table = IndexTable::new(1 << 30);
         assert!(table.memory_bytes() < 100_000, "{} bytes when empty", table.memory_bytes());
         table.reserve(reserved);
         for entry in 1..=entries {
@@ -88,7 +88,7 @@ fn an_entry_takes_17_to_24_bytes_from_10_000_entries_on() {
 #[test]
 fn takes_entries_in_the_order_of_their_hashes() {
     for (entries, reserved) in [(100, 0), (10_000, 0), (50_000, 0), (50_000, 50_000)] {
-        let table = Table::new(1 << 26);
+        let table = IndexTable::new(1 << 26);
         table.reserve(reserved);
         let mut hashes: Vec<u64> = (0..entries).map(mix).collect();
         hashes.sort_unstable();
@@ -102,13 +102,13 @@ fn takes_entries_in_the_order_of_their_hashes() {
 
 #[test]
 fn a_full_table_refuses_new_entries_and_stays_unchanged() {
-    let table = Table::new(1 << 18);
+    let table = IndexTable::new(1 << 18);
     let refused = (0..100_000).find(|n| table.insert(mix(*n), place(*n)).is_err());
     let entries = refused.expect("a limit");
     assert!(entries * 16 > (1 << 18) * 9 / 10, "{entries} entries in 256 KiB");
     assert!(table.memory_bytes() <= (1 << 18) + 1024);
     let before = all(&table);
-    assert_eq!(table.insert(mix(entries), place(entries)), Err(Full));
+    assert_eq!(table.insert(mix(entries), place(entries)), Err(IndexFull));
     assert_eq!((table.find(mix(entries)), table.len()), (None, entries));
     assert_eq!(all(&table), before);
     assert_eq!(table.insert(mix(5), place(7)), Ok(Some(place(5))), "an existing entry is replaced");
@@ -122,7 +122,7 @@ fn a_full_table_refuses_new_entries_and_stays_unchanged() {
 
 #[test]
 fn marks_of_use_are_counted_up_to_three() {
-    let table = Table::new(0);
+    let table = IndexTable::new(0);
     let freq = || table.find(1).map(Location::freq);
     assert_eq!(table.insert(1, place(1)), Ok(None));
     (0..5).for_each(|_| table.touch(1, place(1)));
@@ -138,7 +138,7 @@ fn marks_of_use_are_counted_up_to_three() {
 #[test]
 fn readers_never_miss_a_stable_key() {
     const STABLE: u64 = 500;
-    let table = Table::new(1 << 19);
+    let table = IndexTable::new(1 << 19);
     // The unit modulo STABLE identifies the key.
     let place_of = |key: u64, round: u64| place(key + STABLE * round);
     for key in 0..STABLE {

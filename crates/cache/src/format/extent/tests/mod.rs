@@ -2,7 +2,8 @@
 use super::*;
 use proptest::prelude::*;
 
-static NO_ANNEX: Annex = Annex { attributes: Bytes::new(), divided: None, outlives: false };
+static NO_ANNEX: HeaderAnnex =
+    HeaderAnnex { attributes: Bytes::new(), divided: None, outlives: false };
 
 fn meta() -> impl Strategy<Value = ObjectMeta> {
     (
@@ -32,16 +33,16 @@ fn meta() -> impl Strategy<Value = ObjectMeta> {
 
 const CHUNK: u32 = 64 * 1024;
 
-fn annex() -> impl Strategy<Value = Annex> {
+fn annex() -> impl Strategy<Value = HeaderAnnex> {
     (
         proptest::collection::vec(any::<u8>(), 0..2000),
         proptest::option::of((any::<u64>(), 1..1000u32)),
         any::<bool>(),
     )
-        .prop_map(|(attributes, divided, outlives)| Annex {
+        .prop_map(|(attributes, divided, outlives)| HeaderAnnex {
             outlives,
             attributes: attributes.into(),
-            divided: divided.map(|(body, chunks)| Divided { body, part_bytes: chunks * CHUNK }),
+            divided: divided.map(|(body, chunks)| DividedBody { body, part_bytes: chunks * CHUNK }),
         })
 }
 
@@ -127,9 +128,9 @@ fn the_longest_header_fits_its_block() {
     let header = ExtentHeader::new(&meta, 1, 0, &NO_ANNEX);
     header.encode_into(&mut block, 1, &header.large_shape()).expect("fits");
     ExtentHeader::parse(&block).expect("sound");
-    let annex = Annex {
+    let annex = HeaderAnnex {
         attributes: vec![1; MAX_ATTRIBUTES_BYTES].into(),
-        divided: Some(Divided { body: 1, part_bytes: CHUNK }),
+        divided: Some(DividedBody { body: 1, part_bytes: CHUNK }),
         outlives: true,
     };
     let header = ExtentHeader::new(&meta, 1, 0, &annex);

@@ -11,9 +11,10 @@ fn map(regions: u32) -> SpaceMap {
 #[test]
 fn a_large_object_gets_one_contiguous_run_and_its_tail_is_used() {
     let mut map = map(8);
-    let (big, opened) = map.reserve(Kind::LargeProbation, 2 * REGION + 10, 4096, 0).expect("room");
+    let (big, opened) =
+        map.reserve(SegmentClass::LargeProbation, 2 * REGION + 10, 4096, 0).expect("room");
     assert_eq!(opened.map(|o| o.regions), Some(3));
-    let (next, opened) = map.reserve(Kind::LargeProbation, 4096, 4096, 0).expect("room");
+    let (next, opened) = map.reserve(SegmentClass::LargeProbation, 4096, 4096, 0).expect("room");
     assert!(opened.is_none());
     assert_eq!(next.leader, big.leader);
     assert_eq!(next.offset, (big.offset + big.len).next_multiple_of(4096));
@@ -23,8 +24,8 @@ fn a_large_object_gets_one_contiguous_run_and_its_tail_is_used() {
 fn an_open_segment_grows_over_free_neighbours_instead_of_wasting_its_end() {
     let mut map = map(8);
     let half = REGION / 2 + 4096;
-    let (first, _) = map.reserve(Kind::LargeProbation, half, 4096, 0).expect("room");
-    let (second, opened) = map.reserve(Kind::LargeProbation, half, 4096, 0).expect("room");
+    let (first, _) = map.reserve(SegmentClass::LargeProbation, half, 4096, 0).expect("room");
+    let (second, opened) = map.reserve(SegmentClass::LargeProbation, half, 4096, 0).expect("room");
     assert_eq!(second.leader, first.leader);
     assert_eq!(second.offset, first.offset + half);
     assert_eq!(opened.map(|o| (o.regions, o.gained_from)), Some((2, 1)));
@@ -33,29 +34,29 @@ fn an_open_segment_grows_over_free_neighbours_instead_of_wasting_its_end() {
 #[test]
 fn a_segment_that_is_nearly_full_is_not_extended() {
     let mut map = map(8);
-    let (first, _) = map.reserve(Kind::SmallProbation, REGION - 4096, 64, 0).expect("room");
-    let (_, opened) = map.reserve(Kind::SmallProbation, 8192, 64, 0).expect("room");
+    let (first, _) = map.reserve(SegmentClass::SmallProbation, REGION - 4096, 64, 0).expect("room");
+    let (_, opened) = map.reserve(SegmentClass::SmallProbation, 8192, 64, 0).expect("room");
     assert_eq!(opened.map(|o| (o.regions, o.sealed)), Some((1, Some(first.leader))));
 }
 
 #[test]
 fn nothing_is_given_where_no_run_is_long_enough() {
     let mut map = map(4);
-    assert!(map.reserve(Kind::LargeProbation, 5 * REGION, 4096, 0).is_none());
-    assert!(map.reserve(Kind::SmallProbation, 100, 64, 0).is_some());
-    assert!(map.reserve(Kind::LargeProbation, 4 * REGION, 4096, 0).is_none());
+    assert!(map.reserve(SegmentClass::LargeProbation, 5 * REGION, 4096, 0).is_none());
+    assert!(map.reserve(SegmentClass::SmallProbation, 100, 64, 0).is_some());
+    assert!(map.reserve(SegmentClass::LargeProbation, 4 * REGION, 4096, 0).is_none());
     assert_eq!(map.free_regions(), 3);
 }
 
 #[test]
 fn the_unused_end_of_a_reservation_goes_back() {
     let mut map = map(4);
-    let (r, _) = map.reserve(Kind::LargeProbation, REGION, 4096, 0).expect("room");
+    let (r, _) = map.reserve(SegmentClass::LargeProbation, REGION, 4096, 0).expect("room");
     map.shrink(&r, 8192);
-    let (next, _) = map.reserve(Kind::LargeProbation, 4096, 4096, 0).expect("room");
+    let (next, _) = map.reserve(SegmentClass::LargeProbation, 4096, 4096, 0).expect("room");
     assert_eq!(next.offset, r.offset + 8192);
     map.shrink(&r, 4096);
-    let (third, _) = map.reserve(Kind::LargeProbation, 4096, 4096, 0).expect("room");
+    let (third, _) = map.reserve(SegmentClass::LargeProbation, 4096, 4096, 0).expect("room");
     assert_eq!(third.offset, next.offset + 4096, "a later reservation keeps its place");
 }
 
@@ -63,13 +64,13 @@ proptest! {
     #[test]
     fn reservations_never_overlap_and_stay_inside(ops in proptest::collection::vec((0..4usize, 1..3 * REGION, any::<bool>()), 1..60)) {
         let mut map = map(16);
-        let mut live: Vec<Reservation> = Vec::new();
+        let mut live: Vec<ExtentReservation> = Vec::new();
         for (kind, len, free_oldest) in ops {
             if free_oldest && let Some(oldest) = map.segments().filter(|s| !s.open).min_by_key(|s| s.age).map(|s| s.first) {
                 map.free(oldest);
                 live.retain(|r| r.leader != oldest);
             }
-            if let Some((r, _)) = map.reserve(Kind::ALL[kind], len, 64, 0) {
+            if let Some((r, _)) = map.reserve(SegmentClass::ALL[kind], len, 64, 0) {
                 prop_assert!(r.offset >= 4096 && r.offset + r.len <= 4096 + 16 * REGION);
                 for other in &live {
                     prop_assert!(r.offset + r.len <= other.offset || other.offset + other.len <= r.offset);
@@ -87,7 +88,7 @@ proptest! {
 #[test]
 fn a_lane_has_segments_of_its_own_and_leaves_their_rest_to_others() {
     let mut map = map(16);
-    let kind = Kind::LargeProbation;
+    let kind = SegmentClass::LargeProbation;
     let mut lane_parts = Vec::new();
     let mut others = Vec::new();
     for _ in 0..6 {
@@ -106,7 +107,7 @@ fn a_lane_has_segments_of_its_own_and_leaves_their_rest_to_others() {
 fn bodies_beyond_the_limit_of_lanes_share_segments() {
     let mut map = map(16);
     for body in 0..100 {
-        map.reserve_in_lane(body, Kind::LargeProbation, 4096, 4096, 0).expect("room");
+        map.reserve_in_lane(body, SegmentClass::LargeProbation, 4096, 4096, 0).expect("room");
     }
     assert_eq!(map.free_regions(), 16 - 4 - 1);
 }

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::*;
 use crate::RawDiskCache;
-use crate::durable::change::Current;
+use crate::durable::change::ExpectedExtent;
 use crate::format::units::UNIT_BYTES;
 
 /// If an extent were subtracted twice, its segment would count as dead although it has live objects.
@@ -28,11 +28,11 @@ async fn an_extent_that_a_reader_dropped_first_is_subtracted_from_its_segment_on
         engine.catalog.drop_found(&description, location, Removal::Expired);
         assert_eq!(living(), both - extent_bytes);
         let hash = description.hash;
-        let current = Current::Any;
+        let current = ExpectedExtent::Any;
         engine.durable.apply(
             if stored_again {
                 let upload = engine.catalog.rules.begin(hash);
-                Change::Insert {
+                IndexChange::Insert {
                     description: description.clone(),
                     current,
                     upload,
@@ -40,7 +40,7 @@ async fn an_extent_that_a_reader_dropped_first_is_subtracted_from_its_segment_on
                     renews: false,
                 }
             } else {
-                Change::Remove { hash, current, why: Why::Swept }
+                IndexChange::Remove { hash, current, why: RemovalCause::Swept }
             },
             Some(location),
         );
