@@ -19,14 +19,14 @@
 //! - *Replication* is one step from a leader to another node, with the answer kept by the leader. A late answer is modelled as one that the
 //!   leader has not read yet.
 mod explore;
-mod few;
+mod inline_vec;
 mod lease;
 mod raft;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use explore::{Model, Outcome, explore};
-use few::Few;
+pub(crate) use explore::{ExplorationOutcome, Model, explore};
+use inline_vec::InlineVec;
 
 /// Ticks that a lease lasts by the subject's clock, at its slowest.
 const LEASE: u8 = 2;
@@ -42,7 +42,7 @@ pub(crate) const LEARNER: usize = 3;
 /// The rules of the protocol. Each can be left out, to show its purpose.
 #[derive(Debug, Clone, Copy)]
 #[expect(clippy::struct_excessive_bools, reason = "one for each rule")]
-pub(crate) struct Rules {
+pub(crate) struct LeaseRules {
     /// A leader grants after a majority has confirmed it since the request arrived.
     pub(crate) confirm: bool,
     /// A new leader acknowledges by time only when its predecessors' grants have run out.
@@ -65,7 +65,7 @@ pub(crate) struct Rules {
     pub(crate) scanned: bool,
 }
 
-impl Rules {
+impl LeaseRules {
     /// The protocol.
     pub(crate) const ALL: Self = Self {
         confirm: true,
@@ -83,8 +83,8 @@ impl Rules {
 
 /// The limits of an exploration.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Setup {
-    pub(crate) rules: Rules,
+pub(crate) struct ExplorationSetup {
+    pub(crate) rules: LeaseRules,
     pub(crate) subject: usize,
     /// Node 1 receives from all others, and they receive only from it: 0 is elected by 1, and later 1 by 2. Otherwise every node receives
     /// from all.
@@ -124,7 +124,7 @@ enum Round {
 struct Node {
     term: u8,
     leads: bool,
-    log: Few<Entry, 5>,
+    log: InlineVec<Entry, 5>,
     commit: u8,
     /// For the subject: the index that it has applied. For the others: the index up to which they know the members.
     applied: u8,
@@ -159,10 +159,10 @@ pub(crate) struct State {
     /// Count of request numbers issued. Lower than the count of requests if numbers are reused.
     next_seq: u8,
     /// Ticks left of each request that the subject remembers.
-    asks: Few<(u8, u8), 2>,
+    asks: InlineVec<(u8, u8), 2>,
     /// Grants in flight: the request's number, and the index that must be applied.
-    grants: Few<(u8, u8), 10>,
-    leases: Few<Lease, 8>,
+    grants: InlineVec<(u8, u8), 10>,
+    leases: InlineVec<Lease, 8>,
     /// The highest index that the subject has ever applied, and so may have reported.
     reported: u8,
     proposed: bool,
@@ -191,19 +191,19 @@ pub(crate) enum Action {
     Restart { node: usize },
 }
 
-impl Setup {
+impl ExplorationSetup {
     /// Whether messages of `from` can reach `to`.
     fn hears(&self, from: usize, to: usize) -> bool {
         from != to && (!self.chain || to == LEARNER || matches!((from, to), (0, 1) | (1, 2)))
     }
 }
 
-impl Model for Setup {
+impl Model for ExplorationSetup {
     type State = State;
     type Action = Action;
 
     fn start(&self) -> State {
-        let mut log = Few::new();
+        let mut log = InlineVec::new();
         log.push((1, Kind::Noop));
         let node = Node {
             term: 1,
@@ -227,9 +227,9 @@ impl Model for Setup {
             other_restarts: 0,
             asked: 0,
             next_seq: 0,
-            asks: Few::new(),
-            grants: Few::new(),
-            leases: Few::new(),
+            asks: InlineVec::new(),
+            grants: InlineVec::new(),
+            leases: InlineVec::new(),
             reported: 0,
             proposed: false,
             removing: false,

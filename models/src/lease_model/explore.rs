@@ -20,7 +20,7 @@ pub(crate) trait Model {
 
 /// The result of an exploration.
 #[derive(Debug)]
-pub(crate) enum Outcome<A> {
+pub(crate) enum ExplorationOutcome<A> {
     /// The property holds in all states.
     Sound { states: usize },
     /// These events break the property. No shorter sequence does.
@@ -31,7 +31,7 @@ pub(crate) enum Outcome<A> {
 
 /// Visits all states, up to `limit`. Visited states are recognised by a hash of 64 bits. With a few million states, two share a hash in
 /// about one run in a million.
-pub(crate) fn explore<M: Model>(model: &M, limit: usize) -> Outcome<M::Action> {
+pub(crate) fn explore<M: Model>(model: &M, limit: usize) -> ExplorationOutcome<M::Action> {
     let start = model.start();
     let mut seen: HashSet<u64, BuildHasherDefault<Fingerprint>> = HashSet::default();
     seen.insert(fingerprint(&start));
@@ -51,17 +51,17 @@ pub(crate) fn explore<M: Model>(model: &M, limit: usize) -> Outcome<M::Action> {
                 }
                 origins.push((number, Some(*action)));
                 if !model.sound(&next) {
-                    return Outcome::Broken { trace: trace(&origins) };
+                    return ExplorationOutcome::Broken { trace: trace(&origins) };
                 }
                 if origins.len() >= limit {
-                    return Outcome::TooMany;
+                    return ExplorationOutcome::TooMany;
                 }
                 later.push((origins.len() - 1, next));
             }
         }
         now = later;
     }
-    Outcome::Sound { states: origins.len() }
+    ExplorationOutcome::Sound { states: origins.len() }
 }
 
 /// The events up to the last state.

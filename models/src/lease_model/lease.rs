@@ -1,7 +1,9 @@
 //! The rules of the lease: requests, grants, and the acknowledgement of a purge.
-use super::{Action, Kind, LEARNER, LEASE, Lease, NOMINAL, RECORDED, Round, Setup, State};
+use super::{
+    Action, ExplorationSetup, Kind, LEARNER, LEASE, Lease, NOMINAL, RECORDED, Round, State,
+};
 
-impl Setup {
+impl ExplorationSetup {
     pub(super) fn lease_actions(&self, state: &State, actions: &mut Vec<Action>) {
         if state.asked < self.asks {
             actions.push(Action::Ask);
@@ -33,7 +35,7 @@ impl Setup {
     }
 }
 
-impl Setup {
+impl ExplorationSetup {
     /// Whether the property is safe from now on, because there is no lease and none can come.
     pub(super) fn over(&self, state: &State) -> bool {
         let none = state.leases.is_empty() && state.grants.is_empty() && state.asks.is_empty();
@@ -43,7 +45,7 @@ impl Setup {
 
 impl State {
     /// Normalises equal situations, and removes everything that cannot matter any more.
-    pub(super) fn tidy(&mut self, setup: &Setup) {
+    pub(super) fn tidy(&mut self, setup: &ExplorationSetup) {
         if setup.rules.from_ask {
             self.asks.keep(|(_, left)| *left > 0);
         }
@@ -83,7 +85,7 @@ impl State {
         }
     }
 
-    pub(super) fn lease_step(&mut self, setup: &Setup, action: Action) -> bool {
+    pub(super) fn lease_step(&mut self, setup: &ExplorationSetup, action: Action) -> bool {
         match action {
             Action::Ask => self.ask(),
             Action::AskArrives { leader, seq } => self.begin(setup, leader, seq),
@@ -112,7 +114,7 @@ impl State {
     }
 
     /// The request arrives, and the leader asks the others to confirm that it still leads.
-    fn begin(&mut self, setup: &Setup, leader: usize, seq: u8) -> bool {
+    fn begin(&mut self, setup: &ExplorationSetup, leader: usize, seq: u8) -> bool {
         let node = &mut self.nodes[leader];
         let read = node.commit;
         let is_current_term = node.entry(read).0 == node.term || !setup.rules.own_term;
@@ -124,7 +126,7 @@ impl State {
         is_current_term
     }
 
-    fn grant(&mut self, setup: &Setup, leader: usize) -> bool {
+    fn grant(&mut self, setup: &ExplorationSetup, leader: usize) -> bool {
         let rules = setup.rules;
         let node = &mut self.nodes[leader];
         let Round::Confirmed { seq, read } = node.round else { return false };
@@ -139,7 +141,7 @@ impl State {
         true
     }
 
-    fn granted(&mut self, setup: &Setup, seq: u8, min_applied: u8) -> bool {
+    fn granted(&mut self, setup: &ExplorationSetup, seq: u8, min_applied: u8) -> bool {
         let Some((_, left)) = self.asks.iter().find(|(known, _)| *known == seq) else {
             return false;
         };
@@ -151,7 +153,7 @@ impl State {
         true
     }
 
-    fn acknowledge(&mut self, setup: &Setup, leader: usize) -> bool {
+    fn acknowledge(&mut self, setup: &ExplorationSetup, leader: usize) -> bool {
         let rules = setup.rules;
         let node = &self.nodes[leader];
         let Some(purge) = node.find(Kind::Purge, node.commit) else { return false };

@@ -1,5 +1,7 @@
 //! The parts of Raft that the lease depends on: terms, votes, logs and commits.
-use super::{Action, Entry, Few, Kind, LEARNER, NODES, Node, RECORDED, Round, Setup, State};
+use super::{
+    Action, Entry, ExplorationSetup, InlineVec, Kind, LEARNER, NODES, Node, RECORDED, Round, State,
+};
 
 const VOTERS: usize = 3;
 
@@ -39,7 +41,7 @@ impl Node {
     }
 }
 
-impl Setup {
+impl ExplorationSetup {
     pub(super) fn raft_actions(&self, state: &State, actions: &mut Vec<Action>) {
         for node in 0..VOTERS {
             if state.elections < self.elections {
@@ -84,7 +86,7 @@ impl Setup {
 
 impl State {
     /// Normalises the parts of the state that no action reads, so that equal situations are explored once.
-    pub(super) fn forget(&mut self, setup: &Setup) {
+    pub(super) fn forget(&mut self, setup: &ExplorationSetup) {
         if setup.subject != LEARNER {
             // No member is removed in this setup, so it does not matter how far the others have applied the log.
             for (id, node) in
@@ -99,7 +101,7 @@ impl State {
         learner.applied = learner.applied.max(learner.commit);
         learner.term = 0;
         learner.commit = 0;
-        learner.log = Few::new();
+        learner.log = InlineVec::new();
         self.reported = learner.applied;
         if setup.chain {
             // Node 0 leads from the start or never, node 2 never.
@@ -202,12 +204,12 @@ impl State {
     }
 
     /// The subject restarts. It has lost its leases and requests, and the applied entries that were not durable.
-    pub(super) fn restart_subject(&mut self, setup: &Setup) -> bool {
+    pub(super) fn restart_subject(&mut self, setup: &ExplorationSetup) -> bool {
         let node = &mut self.nodes[setup.subject];
         node.step_down();
         node.applied = 0;
-        self.asks = Few::new();
-        self.leases = Few::new();
+        self.asks = InlineVec::new();
+        self.leases = InlineVec::new();
         if !setup.rules.fresh_seq {
             self.next_seq = 0;
         }
@@ -216,7 +218,7 @@ impl State {
     }
 
     /// Another node restarts. It has lost the time at which it saw a member removed.
-    pub(super) fn restart(&mut self, id: usize, setup: &Setup) -> bool {
+    pub(super) fn restart(&mut self, id: usize, setup: &ExplorationSetup) -> bool {
         let node = &mut self.nodes[id];
         node.step_down();
         node.removed = if setup.rules.start_is_removal { RECORDED } else { 0 };

@@ -2,13 +2,13 @@
 use std::ops::{Deref, DerefMut};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub(super) struct Few<T, const N: usize> {
+pub(super) struct InlineVec<T, const N: usize> {
     len: u8,
     /// Beyond `len` always the default, so that equal lists are equal.
     items: [T; N],
 }
 
-impl<T: Copy + Default + Ord, const N: usize> Few<T, N> {
+impl<T: Copy + Default + Ord, const N: usize> InlineVec<T, N> {
     pub(super) fn new() -> Self {
         Self { len: 0, items: [T::default(); N] }
     }
@@ -35,7 +35,7 @@ impl<T: Copy + Default + Ord, const N: usize> Few<T, N> {
     }
 }
 
-impl<T, const N: usize> Deref for Few<T, N> {
+impl<T, const N: usize> Deref for InlineVec<T, N> {
     type Target = [T];
 
     fn deref(&self) -> &[T] {
@@ -43,7 +43,7 @@ impl<T, const N: usize> Deref for Few<T, N> {
     }
 }
 
-impl<T, const N: usize> DerefMut for Few<T, N> {
+impl<T, const N: usize> DerefMut for InlineVec<T, N> {
     fn deref_mut(&mut self) -> &mut [T] {
         &mut self.items[..usize::from(self.len)]
     }
