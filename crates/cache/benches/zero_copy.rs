@@ -157,7 +157,7 @@ struct Filled {
 }
 
 impl Filled {
-    /// No object has been read yet.
+    /// A filled cache in which no object has been read yet.
     fn cold(workload: Workload) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.expect("a runtime");
@@ -177,7 +177,7 @@ impl Filled {
         Self { cache, keys, runtime, _folder: folder }
     }
 
-    /// Each object has been read once.
+    /// A filled cache in which each object has been read once.
     fn warm(workload: Workload, lookup: Lookup) -> Self {
         let filled = Self::cold(workload);
         filled.pass(lookup, sum);

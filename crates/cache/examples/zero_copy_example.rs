@@ -77,7 +77,7 @@ async fn side_by_side(cache: &RawDiskCache) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Sizes as they come, with overwrites and removals in between.
+/// Runs a workload of mixed sizes, with overwrites and removals in between.
 async fn mixed(cache: &RawDiskCache) -> Result<(), Box<dyn Error>> {
     for n in 0..200u64 {
         let len = usize::try_from(n * 7919 % 300_000)?;

@@ -187,11 +187,11 @@ impl From<ZeroCopyConfig> for zero_copy::ZeroCopyConfig {
 pub struct ZeroCopyStats {
     /// Reads answered from the mapping.
     pub mmap_reads: u64,
-    /// Bytes of those reads.
+    /// Bytes of the reads that were answered from the mapping.
     pub mmap_bytes: u64,
     /// Finished transfers by `sendfile`.
     pub sendfile_transfers: u64,
-    /// Bytes of those transfers.
+    /// Bytes of the finished transfers by `sendfile`.
     pub sendfile_bytes: u64,
     /// Reads that did not use the mapping, because the object is below the threshold or there is no mapping.
     pub mmap_skipped: u64,

@@ -14,19 +14,20 @@ use crate::zero_copy::ZeroCopyConfig;
 #[derive(Debug, Clone)]
 pub struct CacheBuilder {
     pub(crate) path: PathBuf,
-    /// `None`: the size of the existing file, or [`DEFAULT_SIZE`] for a new one.
+    /// The size of the file in bytes. `None`: the size of the existing file, or [`DEFAULT_SIZE`] for a new one.
     pub(crate) size: Option<u64>,
-    /// Percent of the free space, if `size` is `None`.
+    /// The size as a percentage of the free space. Used only if `size` is `None`.
     pub(crate) size_share: Option<u8>,
     pub(crate) block_size: u32,
     pub(crate) ttl: Duration,
     pub(crate) io: IoMode,
     pub(crate) format: bool,
-    /// Whether a sound cache is formatted too.
+    /// Whether the file is formatted even if it holds a sound cache.
     pub(crate) erase: bool,
     pub(crate) max_object: Option<u64>,
     pub(crate) average_object: Option<u64>,
-    /// `None`: [`default_index_memory`], or as much as the objects of an existing cache need.
+    /// The limit on the index's memory, in bytes. `None`: [`default_index_memory`], or as much as the objects of an
+    /// existing cache need.
     pub(crate) index_memory: Option<u64>,
     pub(crate) verify_ahead: u64,
     pub(crate) scrub_rate: u64,
@@ -35,7 +36,7 @@ pub struct CacheBuilder {
     pub(crate) pin_wait: Duration,
     pub(crate) clock: Arc<dyn Clock>,
     pub(crate) observer: Arc<dyn Observer>,
-    /// That of the other disks of its set. `None`: its own.
+    /// The memory pools that the cache shares with the other disks of its set. `None`: it creates its own.
     pub(crate) memory: Option<MemoryPools>,
 }
 
@@ -49,8 +50,8 @@ pub(crate) fn default_index_memory(size: u64) -> u64 {
     index_memory_for(size, usable_memory())
 }
 
-/// Enough for a file that is full of objects of 80 KB, which take two entries each. A small machine with a large disk
-/// should evict objects rather than run out of memory.
+/// The default memory of the index in bytes, which is enough for a file that is full of objects of 80 KB, which take
+/// two entries each. A small machine with a large disk should evict objects rather than run out of memory.
 fn index_memory_for(size: u64, system_memory: Option<u64>) -> u64 {
     (size / 2048).min(system_memory.unwrap_or(u64::MAX) / 4).max(LEAST_INDEX_MEMORY)
 }
@@ -89,8 +90,9 @@ impl CacheBuilder {
         self
     }
 
-    /// In the place of [`Self::size`]: `percent` of a block device, or of the file system's free space, to which the file's own
-    /// blocks count. An existing cache grows to that size as far as it can, and is never refused or erased for its size.
+    /// Replaces [`Self::size`] by `percent` of a block device, or of the file system's free space, to which the file's
+    /// own blocks count. An existing cache grows to that size as far as it can, and is never refused or erased for its
+    /// size.
     #[doc(hidden)]
     #[must_use]
     pub fn size_share(mut self, percent: u8) -> Self {
@@ -195,7 +197,7 @@ impl CacheBuilder {
         self
     }
 
-    /// Is notified of stored and removed objects (default: no observer).
+    /// The observer that is notified of stored and removed objects (default: no observer).
     #[must_use]
     pub fn observer(mut self, observer: Arc<dyn Observer>) -> Self {
         self.observer = observer;

@@ -35,7 +35,7 @@ pub(crate) struct Engine {
 }
 
 impl Engine {
-    /// Makes the parts that need nothing but these two, and reads the keeps. Blocks.
+    /// Builds the other parts of the engine from `writes` and `durable`, and reads the keeps. Blocks.
     pub(crate) fn new(writes: WriteSide, durable: DurableState) -> Result<Self, CacheError> {
         let writes = Arc::new(writes);
         let durable = Arc::new(durable);

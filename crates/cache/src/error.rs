@@ -19,9 +19,9 @@ pub enum CacheError {
     MetadataTooLong {
         /// The part of the description that is too long.
         what: &'static str,
-        /// Its length (bytes, or number of tags).
+        /// The length of that part (bytes, or number of tags).
         len: usize,
-        /// The limit.
+        /// The greatest allowed value of `len`.
         limit: usize,
     },
     /// The object is larger than the cache accepts.
@@ -31,7 +31,7 @@ pub enum CacheError {
     TooLarge {
         /// The object's length, as far as known.
         len: u64,
-        /// The limit in force.
+        /// The greatest allowed length in bytes.
         limit: u64,
     },
     /// No space could be freed or promised, because it is being written or read.
@@ -49,9 +49,9 @@ pub enum CacheError {
     LengthMismatch {
         /// The object's key.
         key: String,
-        /// Announced length.
+        /// The announced length in bytes.
         expected: u64,
-        /// Actual length.
+        /// The actual length in bytes.
         actual: u64,
     },
     /// The body's source failed half way.
@@ -59,7 +59,7 @@ pub enum CacheError {
     Body {
         /// The object's key.
         key: String,
-        /// Bytes received until then.
+        /// Bytes received before the failure.
         received: u64,
         /// The source's own error.
         #[source]
@@ -112,7 +112,7 @@ pub enum CacheError {
     #[doc(hidden)]
     #[error("kept content is at stake: {reason}")]
     KeepsAtStake {
-        /// What was found, and how to go on.
+        /// A description of the problem, and how to go on.
         reason: String,
     },
     /// The file was written by a newer version.
@@ -134,7 +134,7 @@ pub enum CacheError {
     Geometry {
         /// The name of the setting.
         what: &'static str,
-        /// Its value.
+        /// The value of the setting.
         value: u64,
         /// Why the value is invalid, and which values are valid.
         reason: String,
@@ -188,7 +188,7 @@ pub enum CacheError {
     KeepTooLarge {
         /// Bytes of all keeps with the new one.
         needed: u64,
-        /// The limit.
+        /// The limit on the bytes of all keeps.
         allowed: u64,
         /// The size to which the file would have to grow.
         size: u64,
@@ -199,9 +199,9 @@ pub enum CacheError {
     KeepOverLimit {
         /// The things that are counted, such as "entries of the index".
         what: &'static str,
-        /// Their number with the new keep.
+        /// The count that the new keep would lead to.
         needed: u64,
-        /// The limit.
+        /// The limit on that count.
         allowed: u64,
     },
     /// The disk has not finished a read or a write in time.

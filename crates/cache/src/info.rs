@@ -34,15 +34,15 @@ pub struct CacheInfo {
 /// A run of adjacent regions that is filled from its start and freed as a whole.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentInfo {
-    /// Its first region.
+    /// The segment's first region.
     pub first_region: u32,
-    /// Number of its regions.
+    /// The number of regions in the segment.
     pub regions: u32,
-    /// The kind of objects in it.
+    /// The kind of objects in the segment.
     pub kind: SegmentKind,
     /// Estimated bytes of live extents.
     pub live_bytes: u64,
-    /// Whether it is still being filled.
+    /// Whether the segment is still being filled.
     pub open: bool,
 }
 

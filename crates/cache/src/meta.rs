@@ -14,7 +14,7 @@ pub struct Version {
 /// An object's description, as stored in front of its bytes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectMeta {
-    /// The key it is stored under.
+    /// The key the object is stored under.
     pub key: String,
     /// Body length in bytes.
     pub len: u64,
@@ -22,11 +22,11 @@ pub struct ObjectMeta {
     pub content_type: Option<String>,
     /// Tags for group invalidation.
     pub tags: Vec<String>,
-    /// When it was stored, in milliseconds since the Unix epoch.
+    /// When the object was stored, in milliseconds since the Unix epoch.
     pub stored_ms: u64,
-    /// When it stops being served, in milliseconds since the Unix epoch.
+    /// When the object stops being served, in milliseconds since the Unix epoch.
     pub expires_ms: Option<u64>,
-    /// When its content last changed, in milliseconds since the Unix epoch (the time of storing unless given).
+    /// When the object's content last changed, in milliseconds since the Unix epoch (the time of storing unless given).
     pub last_modified_ms: u64,
     /// SHA-256 of the body, when the writer computed it.
     pub digest: Option<[u8; 32]>,

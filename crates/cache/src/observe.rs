@@ -8,17 +8,17 @@ use crate::scope::Purge;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Removal {
-    /// A client removed it.
+    /// A client removed the object.
     Removed,
-    /// Its lifetime ended, and a reader found it expired.
+    /// The object's lifetime ended, and a reader found it expired.
     Expired,
-    /// Its space was needed.
+    /// The object's space was needed.
     Evicted,
-    /// Its bytes no longer match their checksum.
+    /// The object's bytes no longer match their checksum.
     Corrupt,
 }
 
-/// Is notified of every change to the set of objects.
+/// A listener that is notified of every change to the set of objects.
 ///
 /// Called from the cache's own threads, after the change is visible: an implementation must not block.
 pub trait Observer: fmt::Debug + Send + Sync + 'static {

@@ -26,12 +26,12 @@ struct State<T> {
     items: VecDeque<T>,
     /// Whether [`Receiver::gather`] has to return at once.
     urgent: bool,
-    /// Whether a receiver waits for others.
+    /// Whether a receiver waits in [`Receiver::gather`] for more items.
     gathering: bool,
     closed: bool,
 }
 
-/// Items for which [`Receiver::gather`] does not wait any longer.
+/// The number of queued items at which [`Receiver::gather`] stops waiting.
 const ENOUGH: usize = 64;
 
 /// A queue of at most `limit` items.

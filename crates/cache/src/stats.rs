@@ -13,7 +13,7 @@ pub struct CacheStats {
     pub capacity: u64,
     /// Lookups that found a live object.
     pub hits: u64,
-    /// Lookups that did not.
+    /// Lookups that found no live object.
     pub misses: u64,
     /// Objects stored.
     pub stores: u64,
@@ -23,7 +23,7 @@ pub struct CacheStats {
     pub purged: u64,
     /// Objects dropped to make room.
     pub evictions: u64,
-    /// Of those, the ones dropped because the index had reached its limit.
+    /// The part of `evictions` that happened because the index had reached its limit.
     pub index_evictions: u64,
     /// Objects dropped because a reader found them expired.
     pub expired: u64,
@@ -49,21 +49,21 @@ pub struct CacheStats {
 pub struct ZeroCopyStats {
     /// Reads answered by a slice of the mapping or of a frame.
     pub mmap_reads: u64,
-    /// Bytes of those reads.
+    /// Bytes of the reads in `mmap_reads`.
     pub mmap_bytes: u64,
     /// Transfers by `sendfile`, or of frames by `vmsplice`.
     pub sendfile_transfers: u64,
-    /// Bytes of those transfers.
+    /// Bytes of the transfers in `sendfile_transfers`.
     pub sendfile_bytes: u64,
     /// Reads that did not use the mapping because the object is below the threshold.
     pub mmap_skipped: u64,
     /// Transfers by `writev` out of the mapping or a frame.
     pub writev_transfers: u64,
-    /// Bytes of those transfers.
+    /// Bytes of the transfers in `writev_transfers`.
     pub writev_bytes: u64,
     /// Reads by `pread` into a pooled buffer.
     pub pread_reads: u64,
-    /// Bytes of those reads.
+    /// Bytes of the reads in `pread_reads`.
     pub pread_bytes: u64,
     /// Bytes copied in user space on their way to a reader.
     pub bytes_copied: u64,

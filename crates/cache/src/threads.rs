@@ -44,7 +44,7 @@ struct Running {
     collector: JoinHandle<()>,
     keys: JoinHandle<()>,
     missing_keys: JoinHandle<()>,
-    /// `None`: frames were never on.
+    /// The thread that keeps the frames within their budget. `None`: frames were never on.
     memory: Option<JoinHandle<()>>,
 }
 

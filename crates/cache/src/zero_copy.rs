@@ -80,7 +80,7 @@ pub(crate) struct ZeroCopyCounters {
     pub(crate) cold_reads: AtomicU64,
 }
 
-/// See [`ZeroCopyManager::blocked_sends`].
+/// The number of sends that waited for the disk, for [`ZeroCopyManager::blocked_sends`].
 static BLOCKED_SENDS: AtomicU64 = AtomicU64::new(0);
 
 impl ZeroCopyManager {
@@ -241,7 +241,7 @@ impl ZeroCopyManager {
 
 /// From this length on, copying a body costs far more than the second system call of `sendfile`, so no other way is tried.
 const LONG_BYTES: u64 = 256 * 1024;
-/// Classes 0..=47: bodies up to 2^47 bytes.
+/// The number of size classes, which cover bodies of up to 2^47 bytes.
 const SIZE_CLASSES: usize = 48;
 /// Number of transfers by the first choice before another way is tried.
 const WARM_UP: u64 = 64;

@@ -18,7 +18,8 @@ use tokio::runtime::Builder;
 const READERS: usize = 5000;
 /// Descriptors for all but the stalled connections.
 const SPARE_DESCRIPTORS: u64 = 100;
-/// The system doubles it. Both buffers together hold less than the body, although a Unix socket takes 64 KiB by reference.
+/// The size of each socket buffer, which the system doubles. Both buffers together hold less than the body, although a
+/// Unix socket takes 64 KiB by reference.
 const BUFFER_BYTES: usize = 12 * KIB;
 const BODY_BYTES: usize = 80 * KIB;
 

@@ -18,7 +18,7 @@ impl RawDiskCache {
         each_key(&self.engine().listing, prefixes, visit)
     }
 
-    /// The most bytes that the body of a key's object can have, as far as the index tells. `None`: it has no object.
+    /// An upper bound on the length of a key's body in bytes, from the index alone. `None`: the key has no object.
     #[doc(hidden)]
     pub fn longest_body(&self, key: &str) -> Option<u64> {
         let catalog = &self.engine().catalog;
@@ -40,7 +40,7 @@ impl RawDiskCache {
         catalog.ghosts.has(catalog.hash(key))
     }
 
-    /// Has the disk begin to read the header that [`Self::inspect`] will need.
+    /// Starts to prefetch the header that [`Self::inspect`] will need for this key.
     #[doc(hidden)]
     pub fn expect_inspection(&self, key: &str) {
         let catalog = &self.engine().catalog;

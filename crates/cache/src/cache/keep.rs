@@ -61,8 +61,8 @@ impl RawDiskCache {
         self.engine().catalog.keep_table().map(|table| table.summaries()).unwrap_or_default()
     }
 
-    /// The latest end of the keeps that cover a key, as in [`Keep::until_ms`]. The key need not have an object. Never waits for the
-    /// disk, and costs one atomic load if there are no keeps.
+    /// The latest end of the keeps that cover a key, as in [`Keep::until_ms`]. `None`: no keep covers it. The key need
+    /// not have an object. Never waits for the disk, and costs one atomic load if there are no keeps.
     #[doc(hidden)]
     pub fn kept_until(&self, key: &str) -> Option<u64> {
         self.engine().catalog.kept_until(key)
@@ -74,7 +74,7 @@ impl RawDiskCache {
         self.engine().catalog.kept_bytes()
     }
 
-    /// Whether a keep has stems. One without any only stores its note.
+    /// Whether any keep has stems, and so protects objects. A keep without stems only stores its note.
     pub(crate) fn protects_objects(&self) -> bool {
         self.engine().catalog.keep_table().is_some_and(|table| table.last_end_ms() > 0)
     }
@@ -92,7 +92,8 @@ impl RawDiskCache {
         engine.committer.commit(IndexChange::flush(&engine.catalog), None).await.map(drop)
     }
 
-    /// Runs work on the records on a thread that may block, one caller at a time. It goes on if the future is dropped.
+    /// Runs work on the records of keeps on a thread that may block, one caller at a time. The work goes on if the
+    /// future is dropped.
     async fn with_records<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut KeepRecords, &Arc<WriteSide>) -> Result<T, CacheError> + Send + 'static,

@@ -5,8 +5,9 @@ use crate::cache::RawDiskCache;
 use crate::list::measure::measure;
 
 impl RawDiskCache {
-    /// The live bytes of the segments that were hit in this last time. Hot objects keep their neighbours, because eviction frees
-    /// whole segments. Segments of kept objects are left out, because they count in [`Self::kept_bytes`]. Looks at all segments.
+    /// The live bytes of the segments that were hit within the last `time`. Hot objects keep their neighbours, because
+    /// eviction frees whole segments. Segments of kept objects are left out, because they count in
+    /// [`Self::kept_bytes`]. Looks at all segments.
     #[doc(hidden)]
     pub fn bytes_hit_within(&self, time: Duration) -> u64 {
         let segments = &self.engine().catalog.segments;

@@ -11,15 +11,15 @@ use crate::sys::memory::memory_bytes;
 pub struct MemoryStats {
     /// The value of [`RawDiskCache::set_memory`].
     pub setting: u64,
-    /// The part of it that frames may take now; less while the system is short of memory.
+    /// The part of `setting` that frames may take now; less while the system is short of memory.
     pub limit: u64,
-    /// What they take.
+    /// The bytes that frames take now.
     pub resident: u64,
-    /// Of that, what readers and writers hold.
+    /// The part of `resident` that readers and writers hold.
     pub lent: u64,
     /// Bytes of long bodies that readers found in memory, since the cache was opened.
     pub bytes_from_memory: u64,
-    /// Those that had to be read from the disk for them.
+    /// Bytes of long bodies that had to be read from the disk for readers, since the cache was opened.
     pub bytes_from_disk: u64,
 }
 

@@ -52,7 +52,7 @@ const DISCARDED_TOGETHER: usize = 64;
 #[derive(Debug, Clone)]
 pub struct RawDiskCache(Arc<OpenCache>);
 
-/// Shared by the clones of a cache. Dropping it stops the threads.
+/// The state that the clones of a cache share. Dropping it stops the threads.
 #[derive(Debug)]
 struct OpenCache {
     engine: Engine,
@@ -223,7 +223,7 @@ impl RawDiskCache {
         }
     }
 
-    /// Stores objects at once that wait for others ([`ObjectWriter::share_writes`]).
+    /// Writes the queued objects now, instead of waiting for others to share their write ([`ObjectWriter::share_writes`]).
     pub fn hurry(&self) {
         self.0.engine.writes.packer.hurry();
     }
@@ -257,7 +257,7 @@ impl RawDiskCache {
         self.engine().reads.open_known(&known.0)
     }
 
-    /// Whether the key of an object still leads to it.
+    /// Whether this object is still the current version of its key.
     pub fn is_current(&self, known: &Known) -> bool {
         let catalog = &self.engine().catalog;
         let description = &known.0;
@@ -337,7 +337,7 @@ impl RawDiskCache {
         crate::purge::start(&self.0.engine.purging, what).await
     }
 
-    /// Makes the removals and purges durable that have failed.
+    /// Repeats the removals and purges that have failed, to make them durable.
     #[doc(hidden)]
     pub async fn settle_purges(&self) -> Result<(), CacheError> {
         overdue::settle(&self.engine().purging).await

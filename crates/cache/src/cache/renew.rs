@@ -88,8 +88,9 @@ impl RawDiskCache {
         self.engine().reads.open_expired(key, true).await
     }
 
-    /// As [`Self::open_expired`], for one of several objects that have `whole_len` bytes together and are opened long before they are
-    /// read. That length decides whether it is verified now. Otherwise its turn should begin with [`Object::verify_ahead`].
+    /// As [`Self::open_expired`], for one of several objects that have `whole_len` bytes together and are opened long
+    /// before they are read. That length decides whether the object is verified now. Otherwise the caller should begin
+    /// its read with [`Object::verify_ahead`].
     #[doc(hidden)]
     pub async fn open_slice(
         &self,

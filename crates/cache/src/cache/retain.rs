@@ -1,4 +1,4 @@
-//! Drops the objects of a cache that may have missed purges, except those that its keeps vouch for.
+//! Drops the objects of a cache that may have missed purges, except those that its keeps show to be still valid.
 use std::io;
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::list::walk::walk;
 /// Removals that are committed together.
 const BATCH: usize = 1024;
 
-/// Whether an object stays, by its key and its tags.
+/// A predicate that gets an object's key and tags, and returns `true` if the object stays.
 #[doc(hidden)]
 pub type SpareTest = Arc<dyn Fn(&str, &[&str]) -> bool + Send + Sync>;
 
@@ -36,7 +36,7 @@ impl RawDiskCache {
         Ok(())
     }
 
-    /// The number of dropped objects and their bytes. `None`: the disk has failed. Blocks.
+    /// Drops the objects that are not spared, and returns their number and bytes. `None`: the disk has failed. Blocks.
     fn drop_others(&self, is_spared: &SpareTest) -> Option<(u64, u64)> {
         let engine = self.engine();
         let commit = |hashes: &mut Vec<u64>| {

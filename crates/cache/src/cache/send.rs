@@ -16,8 +16,8 @@ use crate::zero_copy::{FileRange, ReadPath, ZeroCopyManager};
 
 /// Limit on the bytes of the file that one call sends. Callers check before each call that they are in memory.
 pub(crate) const PART_BYTES: usize = 256 * 1024;
-/// The same limit for `sendfile` while memory is not short, which covers a whole part of a body. Otherwise the system may drop pages
-/// between the check and their turn in a long call.
+/// Limit on the bytes of one `sendfile` call while memory is not short. It covers a whole part of a body. When memory
+/// is short, the system may drop pages between the check and their turn in a long call.
 const WHOLE_PART_BYTES: usize = 2 << 20;
 /// Limit on the slices that one call sends.
 const MOST_SLICES: usize = 16;
@@ -240,7 +240,7 @@ impl RawDiskCache {
         async move { job.await.ok_or(CacheError::Closed)? }
     }
 
-    /// The first slice that lies in the mapping, and its part that is sent next.
+    /// The index of the first slice that lies in the mapping, and the range of the file to send next from it.
     fn first_mapped(&self, slices: &[IoSlice<'_>]) -> Option<(usize, FileRange)> {
         self.first_mapped_within(slices, PART_BYTES)
     }
@@ -303,9 +303,9 @@ struct FromDisk {
     /// The object that the part is expected to belong to.
     object: Option<Object>,
     part: Option<FileRange>,
-    /// The bytes that are sent before it: the head of an answer, or the framing of a range.
+    /// The bytes that are sent before the part: the head of an answer, or the framing of a range.
     before: Vec<u8>,
-    /// `None`: the system had no descriptor for the duplicate, so the part is only read.
+    /// A duplicate of the socket. `None`: the system had no descriptor for the duplicate, so the part is only read.
     socket: Option<OwnedFd>,
     by_reference: bool,
 }

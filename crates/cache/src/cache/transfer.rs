@@ -34,7 +34,7 @@ pub(crate) const SENDING: &str = "sending an object";
 /// The state that the transfers of a cache share.
 #[derive(Debug, Default)]
 pub(super) struct TransferState {
-    /// Started when a socket is full for the first time.
+    /// The thread that waits for room in sockets. `None` until a socket is full for the first time.
     reactor: Mutex<Option<Arc<Reactor>>>,
     /// When `sendfile` last waited for a blocking socket.
     last_wait: Mutex<Option<Instant>>,
@@ -49,7 +49,8 @@ impl TransferState {
         reactor.writable(socket).await
     }
 
-    /// A wait holds up the caller's thread for one timer tick. Its cause, such as the system's limit on memory for TCP, may affect
+    /// Whether `sendfile` is avoided for blocking sockets, because it recently had to wait for one. A wait holds up the
+    /// caller's thread for one timer tick. Its cause, such as the system's limit on memory for TCP, may affect
     /// thousands of sockets at once, so the pause applies to all of them.
     fn is_sendfile_paused(&self) -> bool {
         self.last_wait.lock().is_some_and(|wait| wait.elapsed() < SENDFILE_PAUSE)
@@ -65,9 +66,9 @@ pub(super) struct SocketTransfer<'a> {
     sent: u64,
     /// A verified copy of the next bytes, or empty.
     copy: Bytes,
-    /// Of the sent bytes, those that left by [`ReadPath::Sendfile`].
+    /// The number of bytes sent by [`ReadPath::Sendfile`].
     sendfile_bytes: u64,
-    /// Of the sent bytes, those that left by [`ReadPath::Mapped`].
+    /// The number of bytes sent by [`ReadPath::Mapped`].
     mapped_bytes: u64,
 }
 
@@ -184,7 +185,7 @@ impl<'a> SocketTransfer<'a> {
     }
 }
 
-/// How bytes reach a socket.
+/// The way by which this cache sends the bytes of a transfer.
 fn way_of(cache: &RawDiskCache) -> ReadPath {
     if !cache.engine().reads.tracks_pages() {
         return ReadPath::Pread;

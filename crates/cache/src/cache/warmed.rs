@@ -1,4 +1,4 @@
-//! What a program needs for objects that it stores ahead of their readers.
+//! Operations for warming, which stores objects before any reader asks for them.
 use crate::cache::RawDiskCache;
 use crate::error::CacheError;
 

@@ -23,7 +23,7 @@ use crate::format::{BLOCK_BYTES as BLOCK_LEN, FormatError, crc32c, part};
 pub struct FsckReport {
     /// Objects whose header and body are sound.
     pub objects: u64,
-    /// Bytes in the bodies of these objects.
+    /// Bytes in the bodies of the sound objects.
     pub bytes: u64,
     /// Damaged objects.
     pub damaged: Vec<FsckDamage>,
@@ -33,7 +33,7 @@ pub struct FsckReport {
     pub capacity: u64,
     /// Regions in use.
     pub regions_used: u32,
-    /// All regions.
+    /// The total number of regions.
     pub regions: u32,
 }
 
@@ -48,9 +48,9 @@ impl FsckReport {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct FsckDamage {
-    /// Its key, if its header can be read.
+    /// The object's key. `None`: its header cannot be read.
     pub key: Option<String>,
-    /// Its offset in the file.
+    /// The object's byte offset in the cache file.
     pub offset: u64,
     /// A description of the damage.
     pub what: String,
@@ -62,7 +62,7 @@ pub struct FsckDamage {
 pub struct FsckProgress {
     /// Index entries checked.
     pub done: u64,
-    /// All index entries.
+    /// The total number of index entries.
     pub total: u64,
     /// Bytes of bodies verified.
     pub bytes: u64,

@@ -47,14 +47,14 @@ impl FileAtPath {
         Ok(Self { path, identity, len, shortest: AtomicU64::new(len) })
     }
 
-    /// The place of a device that is no file.
+    /// The placeholder for a device that has no path, such as a simulated disk.
     #[cfg(all(test, not(loom)))]
     pub(crate) fn nowhere() -> Self {
         let identity = FileIdentity::BlockDevice(0);
         Self { path: PathBuf::new(), identity, len: 0, shortest: AtomicU64::new(0) }
     }
 
-    /// Looks at the path. Blocks for one system call.
+    /// Checks whether the path still leads to the open file. Blocks for one system call.
     pub(crate) fn look(&self) -> io::Result<Presence> {
         use io::ErrorKind::{NotADirectory, NotFound};
         let (identity, len) = match identity_and_len(&self.path) {

@@ -32,7 +32,7 @@ pub struct ReadBack {
     key: Arc<str>,
     hash: u64,
     location: Location,
-    /// From the header, once a step has read that.
+    /// The object's description. `None` until a step has read the header.
     description: Option<Arc<Description>>,
     position: Option<u64>,
     drops_unreadable: bool,
@@ -44,7 +44,7 @@ enum StepFailure {
     Gone,
     Damaged,
     Unreadable(io::Error),
-    /// The disk is not to blame.
+    /// A failure that says nothing about the bytes on the disk.
     Other(CacheError),
 }
 
@@ -59,7 +59,7 @@ struct ExtentReader<'a> {
 }
 
 impl ReadBack {
-    /// `None`: the index has no object for the key.
+    /// Begins the check of a key's object. `None`: the index has no object for the key.
     pub(crate) fn of(reads: &Arc<ReadSide>, key: &str) -> Option<Self> {
         let hash = reads.catalog.hash(key);
         let location = reads.catalog.index.find(hash)?;
@@ -74,17 +74,19 @@ impl ReadBack {
         })
     }
 
-    /// From now on, bytes that the disk fails to read count as damaged, if it reads the start of the file before and after.
+    /// From now on, bytes that the disk fails to read count as damaged, if the disk can read the start of the file
+    /// before and after.
     pub fn drop_if_unreadable(&mut self) {
         self.drops_unreadable = true;
     }
 
-    /// That of the object.
+    /// The key of the object that is checked.
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// Stays the same after a restart, and differs once the object is written again, also to another disk.
+    /// Identifies this stored copy of the object. The number stays the same after a restart, and differs once the
+    /// object is written again, also to another disk.
     pub fn copy_id(&self) -> u64 {
         self.hash ^ self.location.unit() ^ self.location.seq_bits().reverse_bits()
     }
@@ -99,7 +101,7 @@ impl ReadBack {
         self.position = Some(position);
     }
 
-    /// Checks about the next MiB, and returns how many bytes of the body that were. Cancel-safe.
+    /// Checks about the next MiB, and returns the number of body bytes checked. Cancel-safe.
     ///
     /// # Errors
     /// | error | meaning |
@@ -166,7 +168,7 @@ impl ReadBack {
         Ok(checked.end - checked.start)
     }
 
-    /// Returns the range of the body, which has `len` bytes, that the part holds.
+    /// Verifies one part of a body of `len` bytes, and returns the range of the body that the part holds.
     fn check_part(
         &self,
         divided: DividedBody,
@@ -193,7 +195,7 @@ impl ReadBack {
 }
 
 impl<'a> ExtentReader<'a> {
-    /// Takes over the pin on the segment of a location.
+    /// Creates a reader for the extent at a location, and takes over the pin on its segment.
     fn new(
         reads: &'a Arc<ReadSide>,
         (location, (leader, seq)): (Location, (u32, u64)),
@@ -205,7 +207,7 @@ impl<'a> ExtentReader<'a> {
         Ok(Self { reads, version, blocks, start: u64::MAX, _pin: pin })
     }
 
-    /// The description in the header, if that is sound and has this hash of a key.
+    /// Reads the description from the header. Fails if the header is damaged or has another key hash.
     fn header(&mut self, hash: u64) -> Result<Arc<Description>, StepFailure> {
         let reads = self.reads;
         let version = self.version;
@@ -241,7 +243,8 @@ impl<'a> ExtentReader<'a> {
         if is_sound { Ok(range) } else { Err(StepFailure::Damaged) }
     }
 
-    /// Up to a chunk of the file. It reads on to the offset `ahead`, but never beyond: a bad sector of a neighbour is no damage of this one.
+    /// Reads at most one chunk of the file. Reads ahead up to the offset `ahead` and no further, because a bad sector
+    /// in the next extent must not count as damage to this one.
     fn bytes(&mut self, range: Range<u64>, ahead: u64) -> Result<&[u8], StepFailure> {
         let index = |offset: u64| usize::try_from(offset).unwrap_or(usize::MAX);
         if range.start < self.start || range.end - self.start > self.blocks.len() as u64 {
@@ -267,7 +270,7 @@ mod tests {
 
     const LENGTHS: [usize; 5] = [40, 5000, 65_536, 300_001, 3_000_000];
 
-    /// The bytes that were found sound.
+    /// Checks a whole object, and returns the number of bytes found sound.
     async fn read_back(cache: &RawDiskCache, key: &str) -> Result<u64, CacheError> {
         let mut check = cache.read_back(key).expect("an object");
         let mut bytes = 0;

@@ -7,12 +7,12 @@ use parking_lot::{Condvar, Mutex};
 
 use crate::device::file::{CacheFile, Device};
 
-/// The device, and the range of the file that it refuses to write.
+/// A device that passes calls on to another one, except in the ranges that a test has chosen.
 pub(crate) struct FaultyDevice {
     inner: Arc<dyn Device>,
     refused: Mutex<Range<u64>>,
     unreadable: Mutex<Range<u64>>,
-    /// The range in which writes wait, and whether one does.
+    /// The range in which writes wait, and whether a write is waiting now.
     held: Mutex<(Range<u64>, bool)>,
     released: Condvar,
 }

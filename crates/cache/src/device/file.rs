@@ -62,7 +62,7 @@ pub(crate) trait Device: Send + Sync + 'static {
     /// Returns once everything written is on the medium.
     fn sync(&self) -> io::Result<()>;
 
-    /// The file behind it, if it is one.
+    /// The file behind the device. `None`: the device is not a file.
     fn file(&self) -> Option<&CacheFile> {
         None
     }
@@ -74,7 +74,7 @@ const LOCK_WAIT: Duration = Duration::from_secs(3);
 /// How to open the file.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct FileAccess {
-    /// Nothing but positioned reads and writes.
+    /// Whether to use only positioned reads and writes.
     pub(crate) portable: bool,
 }
 
@@ -85,7 +85,8 @@ pub(crate) struct CacheFile {
     direct: Option<File>,
     read_handles: ReadHandles,
     mapping: Option<Arc<Mapping>>,
-    /// `None`: there is no mapping, or the system does not show when it drops a page.
+    /// The record of which pages have passed their checksums. `None`: there is no mapping, or the system does not show
+    /// when it drops a page.
     verified: Option<VerifiedPages>,
     size: u64,
     /// Whether bytes in a socket's queue keep their value when their space is rewritten: the result of `io/probe.rs`.
@@ -98,7 +99,7 @@ pub(crate) struct CacheFile {
 #[derive(Debug)]
 pub(crate) struct OpenedFile {
     pub(crate) file: CacheFile,
-    /// It did not exist, or was empty.
+    /// Whether the file did not exist, or was empty.
     pub(crate) fresh: bool,
 }
 
@@ -237,7 +238,7 @@ impl CacheFile {
         self.direct.is_some()
     }
 
-    /// Whether the file has no disk behind it.
+    /// Whether the file lies on tmpfs, and so has no disk behind it.
     pub(crate) fn is_in_tmpfs(&self) -> bool {
         page_cache::is_memory(&self.buffered)
     }
@@ -247,12 +248,12 @@ impl CacheFile {
         self.direct = None;
     }
 
-    /// All of the file as memory.
+    /// The whole file as a slice of the mapping. `None`: the file is not mapped.
     pub(crate) fn whole(&self) -> Option<MappedSlice> {
         self.slice(0, usize::try_from(self.size).ok()?)
     }
 
-    /// Part of the file as memory.
+    /// A range of the file as a slice of the mapping. `None`: the range is not mapped.
     pub(crate) fn slice(&self, offset: u64, len: usize) -> Option<MappedSlice> {
         self.mapping.as_ref()?.slice(usize::try_from(offset).ok()?, len)
     }
@@ -440,8 +441,8 @@ impl Device for CacheFile {
     }
 }
 
-/// Waits a moment for the lock: reads of io_uring outlive a killed process, and keep its lock until they end. Udev
-/// also locks a block device briefly after each change.
+/// Locks the file. Waits up to [`LOCK_WAIT`], because reads of io_uring outlive a killed process, and keep its lock
+/// until they end. Udev also locks a block device briefly after each change.
 fn lock(file: &File, path: &Path) -> Result<(), CacheError> {
     let deadline = Instant::now() + LOCK_WAIT;
     loop {

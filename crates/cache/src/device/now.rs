@@ -12,9 +12,9 @@ pub(super) struct ReadNow(AtomicU8);
 
 /// No read has been refused.
 const SUPPORTED: u8 = 0;
-/// The file system does not support it (FUSE, for example), so any read may wait.
+/// The file system does not support `RWF_NOWAIT` (FUSE, for example), so any read may wait.
 const UNSUPPORTED: u8 = 1;
-/// The file system does not support it, but keeps its files in memory, so no read waits.
+/// The file system does not support `RWF_NOWAIT`, but keeps its files in memory, so no read waits.
 const IN_MEMORY: u8 = 2;
 
 impl ReadNow {

@@ -7,7 +7,7 @@ use crate::format::layout::FileLayout;
 use crate::format::location::MAX_FILE_BYTES;
 use crate::sys::file::{allocated_bytes, free_bytes};
 
-/// A multiple of every block size.
+/// Computed sizes are rounded down to a multiple of this many bytes, which every block size divides.
 const STEP: u64 = 1 << 20;
 
 /// `percent` of a block device, or of the free space of the file system of `path`. The blocks that the file has already count as free,
@@ -20,7 +20,7 @@ pub(crate) fn share_of_space(path: &Path, percent: u8) -> io::Result<u64> {
     Ok(whole_steps((space / 100).saturating_mul(u64::from(percent)).min(MAX_FILE_BYTES)))
 }
 
-/// As much of a share of the free space as an existing cache can grow to.
+/// The size in bytes, up to `share`, to which an existing cache can grow.
 pub(crate) fn reachable(share: u64, layout: &FileLayout, path: &Path) -> u64 {
     let limit = whole_steps(layout.max_size());
     if share > limit {
@@ -30,7 +30,7 @@ pub(crate) fn reachable(share: u64, layout: &FileLayout, path: &Path) -> u64 {
     share.min(limit)
 }
 
-/// What to do about a `size` above the `limit` of the file at `path`.
+/// The text that tells the operator what to do about a `size` above the `limit` of the file at `path`.
 pub(crate) fn beyond_limit(path: &Path, size: u64, limit: u64) -> String {
     let limit_mib = limit >> 20;
     let path = path.display();

@@ -23,9 +23,9 @@ use crate::sys::mapping::Mapping;
 use crate::sys::memory::{memory_bytes, page_bytes};
 use crate::sys::page_map::{PageMap, table_span};
 
-/// Bytes for each bit. Extents begin at multiples of it.
+/// Bytes of the file that one bit stands for. Extents begin at multiples of it.
 const BIT_BYTES: usize = 64;
-/// Bytes for each word of bits. Pages are multiples of it.
+/// Bytes of the file that one word of bits stands for. Pages are multiples of it.
 const WORD_BYTES: usize = 64 * BIT_BYTES;
 /// Tables that are examined for each new one. With more than one, the tables without pages are released faster than new ones come.
 const SWEEP: usize = 2;
@@ -49,7 +49,7 @@ pub(crate) struct VerifiedPages {
     max_tables: usize,
 }
 
-/// The bits for the pages of one page table.
+/// The bits that mark verified bytes, for the pages of one page table.
 #[derive(Debug)]
 struct VerifiedBits {
     words: Box<[AtomicU64]>,
@@ -60,7 +60,7 @@ struct VerifiedBits {
 }
 
 impl VerifiedPages {
-    /// Fails where the system does not show its page tables.
+    /// Creates an empty record for a mapped file. Fails where the system does not show its page tables.
     pub(crate) fn new(file: &File, shared: Arc<Mapping>) -> io::Result<Self> {
         let page_map = PageMap::open()?;
         let witness = Mapping::without_read_ahead(file, shared.len())?;
@@ -168,7 +168,7 @@ impl VerifiedPages {
         })
     }
 
-    /// Clears the bits of the pages that have no entry.
+    /// Clears the bits of the pages that have no entry in the page table.
     fn clear_dropped(&self, number: usize, table: &VerifiedBits) {
         let clear = |words: &[AtomicU64]| {
             for word in words {
@@ -190,7 +190,7 @@ impl VerifiedPages {
         }
     }
 
-    /// Whether one cheap call shows that all pages of a range have an entry, as those of a large folio do.
+    /// Whether one cheap call shows that all pages of a range have a page table entry, as those of a large folio do.
     fn is_full(&self, range: &Range<usize>) -> bool {
         self.witness.get(range).and_then(|mapped| self.page_map.has_all(mapped)) == Some(true)
     }

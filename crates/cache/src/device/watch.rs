@@ -44,7 +44,7 @@ pub struct DiskWatch(Arc<Mutex<Unfinished>>);
 
 #[derive(Debug, Default)]
 struct Unfinished {
-    /// When each began, by its number. Threads and the depth of the ring limit how many there are.
+    /// When each unfinished operation began, by its number. Threads and the depth of the ring limit how many there are.
     began: BTreeMap<u64, Duration>,
     next: u64,
     clock: RunningClock,
@@ -52,7 +52,7 @@ struct Unfinished {
     parts: Vec<DiskWatch>,
 }
 
-/// An operation of the disk, until this is dropped.
+/// A guard that counts an operation of the disk as unfinished until it is dropped.
 #[derive(Debug)]
 pub(crate) struct WatchedOperation {
     watch: DiskWatch,
@@ -127,7 +127,7 @@ impl DiskWatch {
         .await
     }
 
-    /// Ready once the wait should be given up.
+    /// Returns `Ready` once the disk counts as stalled, so that the caller should give up its wait.
     pub fn poll_stalled(
         &self,
         wait: &mut DiskWait,

@@ -10,7 +10,7 @@ use crate::sys::residency::tick_ms;
 /// Counts the writers that have closed a file.
 #[derive(Debug)]
 pub(super) struct OtherWriters {
-    /// `None`: the system reports nothing, so the count stays 0.
+    /// The system's events for writers that close the file. `None`: the system reports nothing, so the count stays 0.
     events: Option<CloseEvents>,
     polled_ms: AtomicU64,
     count: AtomicU64,

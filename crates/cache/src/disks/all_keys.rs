@@ -129,7 +129,8 @@ impl Disks {
         self.only().is_none() && self.home(key, self.holders(key) | slot.bit).bit != slot.bit
     }
 
-    /// Chooses the disks for a purge. That of a key spares the others, so that it does not depend on them.
+    /// Registers a purge, and returns the mask of the disks that must apply it. The purge of a key leaves out the disks
+    /// that cannot have the key, so that it does not depend on them.
     fn begin_purge(&self, what: &Purge) -> (u64, PurgeGuard<'_>) {
         let _placing = self.0.placing.lock();
         let mask = match what {

@@ -15,16 +15,16 @@ pub(super) type StemBytes = BTreeMap<String, u64>;
 #[derive(Debug)]
 pub(super) struct DiskCharge {
     pub(super) stems: StemBytes,
-    /// What the disk claims for these stems so far.
+    /// The bytes that existing keeps claim on this disk for the same stems.
     pub(super) claimed: u64,
     capacity: u64,
     limit: u64,
-    /// What it can take besides.
+    /// The further bytes that the disk can keep.
     room: u64,
 }
 
 impl DiskCharge {
-    /// Charges a disk what it holds.
+    /// Charges a disk for the bytes that it already holds under the wanted stems.
     pub(super) async fn of(slot: &DiskSlot, wanted: &StemBytes) -> Result<Self, CacheError> {
         let mut stems = StemBytes::new();
         for (stem, bytes) in wanted {
@@ -41,7 +41,7 @@ impl DiskCharge {
         sum(self.stems.values().copied())
     }
 
-    /// The keep with this disk's bytes.
+    /// Returns the keep with each stem's bytes set to this disk's share.
     pub(super) fn applied_to(&self, mut keep: Keep) -> Keep {
         for declared in &mut keep.stems {
             declared.bytes = self.stems.get(&declared.stem).copied().unwrap_or(0);
@@ -67,7 +67,8 @@ pub(super) fn stems_of(keep: &Keep) -> StemBytes {
     stems
 }
 
-/// Charges the bytes that no disk holds, and returns whether they fit. Those that do not are charged only with `charges_excess`.
+/// Divides the bytes that no disk holds yet among the disks, and returns whether they fit. Bytes that do not fit are
+/// charged only with `charges_excess`.
 pub(super) fn spread(disks: &mut [DiskCharge], wanted: &StemBytes, charges_excess: bool) -> bool {
     let held = |stem| sum(disks.iter().filter_map(|disk| disk.stems.get(stem).copied()));
     let missing: Vec<_> =

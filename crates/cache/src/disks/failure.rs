@@ -63,7 +63,7 @@ impl Disks {
     }
 }
 
-/// Only a disk that has had trouble gets a read and a write to do.
+/// Checks that a disk is not stalled. Reads and flushes it only after I/O errors or unflushed drops.
 async fn examine(slot: &DiskSlot) -> Result<(), CacheError> {
     let watch = slot.cache.disk_watch();
     // One operation must stay unfinished through all checks. A disk that is only slow finishes each of them.
@@ -81,7 +81,7 @@ async fn examine(slot: &DiskSlot) -> Result<(), CacheError> {
     watch.limit(STALL, || slot.flush()).await
 }
 
-/// A disk that fails all reads may still flush.
+/// Reads the superblock, because a disk that fails all reads may still flush.
 async fn probe(slot: &DiskSlot) -> Result<(), CacheError> {
     let engine = slot.cache.engine();
     let reads = engine.reads.clone();

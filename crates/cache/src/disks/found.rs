@@ -55,7 +55,8 @@ impl FoundDisk {
         self.roster.as_ref().is_some_and(|roster| roster.names(id))
     }
 
-    /// Whether a disk that does not belong to the set may be emptied. Never one with kept objects, because it may be the operator's own.
+    /// Checks that a disk from outside the set may be emptied. Fails if it has kept objects, because the operator may
+    /// still need them.
     pub(super) fn check_erasable(&self) -> Result<(), CacheError> {
         let path = self.builder.path.clone();
         if self.slot.cache.protects_objects() {

@@ -80,7 +80,7 @@ impl Disks {
         crate::state::keeps::KeepLimits::footprint_in(region_size, len).bytes
     }
 
-    /// The end of the last keep. 0: there is none.
+    /// When the last keep ends, in milliseconds since the Unix epoch. 0: there is no keep.
     pub(super) fn kept_until_ms(&self) -> u64 {
         let tables = self.active().filter_map(|slot| slot.catalog().keep_table());
         tables.map(|table| table.last_end_ms()).max().unwrap_or(0)
@@ -154,7 +154,7 @@ async fn undo(name: &str, changed: Vec<(&RawDiskCache, Option<Keep>)>) {
     }
 }
 
-/// The refusal of one disk, with the bytes of all.
+/// Scales the byte counts in one disk's [`CacheError::KeepTooLarge`] to the capacity of all disks.
 fn for_all(error: CacheError, capacity: u64, disk_capacity: u64) -> CacheError {
     let CacheError::KeepTooLarge { needed, allowed, size } = error else { return error };
     let [needed, allowed] = [needed, allowed].map(|bytes| {

@@ -21,7 +21,7 @@ use crate::frames::pools::MemoryPools;
 
 /// How long a disk may take for a write of the roster.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long the set waits for what it can do without: the witness, and the end of a disk that was given up.
+/// The timeout for steps that the set can do without: writing the witness file, and closing a disk that was given up.
 const SHORT_WAIT: Duration = Duration::from_secs(2);
 
 /// The disks that cannot be used, with their errors.
@@ -298,7 +298,8 @@ fn secret_of(disk: Option<&FoundDisk>) -> Result<[u8; 16], CacheError> {
     }
 }
 
-/// Whether an error is the fault of the disk. Other ones stop the start, because going on would cost the objects of a sound disk.
+/// Whether an error is the fault of the disk. Other errors stop the start, because going on would cost the objects of a
+/// sound disk.
 fn is_failure(path: &Path, error: &CacheError) -> bool {
     match error {
         CacheError::Io { source, .. } => {
@@ -314,7 +315,7 @@ fn is_failure(path: &Path, error: &CacheError) -> bool {
     }
 }
 
-/// The error with its cause.
+/// The text of an error, followed by that of its cause.
 pub(super) fn describe(error: &CacheError) -> String {
     match std::error::Error::source(error) {
         Some(cause) => format!("{error}: {cause}"),
@@ -322,7 +323,8 @@ pub(super) fn describe(error: &CacheError) -> String {
     }
 }
 
-/// Only a disk that is about to be emptied may know that another one has left, so each is told first.
+/// Writes the merged roster to each disk that has left the set. This comes first, because a disk that is about to be
+/// emptied may hold the only record that another one has left.
 async fn tell_departed(found: &[FoundDisk], known: &Roster) {
     let departed = found.iter().filter(|disk| known.departed.contains(&disk.slot.id));
     let next_roster = known.with_members(found.iter().map(|disk| disk.slot.id).collect());
@@ -331,7 +333,8 @@ async fn tell_departed(found: &[FoundDisk], known: &Roster) {
     drop(join_all(work).await);
 }
 
-/// Returns the disks in their order, without those that fail.
+/// Takes back the outdated disks, and copies the keeps to all. Returns the disks in their order, and moves those that
+/// fail to `faults`.
 async fn bring_up_to_date(
     found: Vec<FoundDisk>,
     outdated: &[bool],
@@ -358,7 +361,7 @@ async fn bring_up_to_date(
     Ok(ready.into_values().collect())
 }
 
-/// Writes the same roster to all disks. Those that fail are left out of it.
+/// Writes the same roster to all disks. Disks that fail are left out of the roster.
 async fn agree(slots: &mut Vec<DiskSlot>, mut roster: Roster, faults: &mut Faults) -> Roster {
     // Members first, or a disk that has been alone, for the reason given in `admit`.
     let members = roster.members.clone();

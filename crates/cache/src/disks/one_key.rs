@@ -16,10 +16,10 @@ use crate::state::rules::UploadTicket;
 use crate::write::object::{Expect, ObjectWriter, StoreOptions};
 use crate::write::queue::ExtentContent;
 
-/// A change of a key that is about to begin. While it exists, the key keeps its home and gets no spare.
+/// A change of a key that is about to begin. While it exists, the key stays on its home disk and gets no spare copy.
 struct Placed<'a> {
     home: &'a DiskSlot,
-    /// The other disks that have the key.
+    /// The bit mask of the other disks that have the key.
     others: u64,
     _upload: UploadTicket,
 }
@@ -69,8 +69,9 @@ impl Disks {
         placed.home.cache.remove_if(key, expect).await
     }
 
-    /// Gives the object of a key a spare, if it has no body. The spare takes over if the object's disk is lost. Lists leave it out until
-    /// it is renewed, because its lifetime is zero. Nothing happens while the key is being changed, or if no disk ranks lower.
+    /// Gives the object of a key a spare copy on another disk, if the object has no body. The spare takes over if the
+    /// object's disk is lost. Lists leave it out until it is renewed, because its lifetime is zero. Nothing happens
+    /// while the key is being changed, or if no disk ranks lower.
     pub async fn add_spare(&self, key: &str) -> Result<(), CacheError> {
         if self.only().is_some() {
             return Ok(());
@@ -163,7 +164,7 @@ impl Disks {
         Placed { home, others: (claimants | by_rank.bit) & !home.bit, _upload: upload }
     }
 
-    /// A new kept object goes where its keep has claimed the space.
+    /// Chooses the disk for a new kept object, among those on which its keep has claimed space. `None`: there is no such claim.
     fn home_of_kept(&self, key: &str) -> Option<&DiskSlot> {
         let claims = self
             .active()
@@ -173,7 +174,7 @@ impl Disks {
         ranked.max_by(|first, other| first.0.total_cmp(&other.0)).map(|(_, slot)| slot)
     }
 
-    /// Returns once no crash can bring the key back on another disk than its home.
+    /// Removes a key from the other disks. Returns once no crash can bring the key back on another disk than its home.
     async fn clear_others(&self, key: &str, placed: &Placed<'_>) -> Result<(), CacheError> {
         let mut work = Vec::new();
         for slot in self.among(placed.others) {
@@ -211,7 +212,8 @@ impl Disks {
         self.highest(key, self.active().filter(|slot| self.rank(key, slot) < rank))
     }
 
-    /// Found by the index alone, because the rules of one disk must not judge the description of another.
+    /// The disk that has a known object. Uses only the index, because the purge rules of one disk must not judge the
+    /// description of another.
     fn slot_of(&self, known: &Known) -> Option<&DiskSlot> {
         self.active().find(|slot| slot.catalog().index.find(known.0.hash).is_some())
     }

@@ -22,7 +22,7 @@ pub struct DiskPolicy {
     pub is_stopgap: fn(&Object) -> bool,
     /// Whether the keeps are also recorded elsewhere, so that the set may start without all disks that had them.
     pub has_other_record: bool,
-    /// The simulator opens its own disks.
+    /// The function that opens a disk. The simulator replaces it.
     pub(crate) open: fn(CacheBuilder) -> BoxFuture<'static, Result<RawDiskCache, CacheError>>,
 }
 

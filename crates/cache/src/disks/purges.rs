@@ -8,7 +8,7 @@ use crate::meta::ObjectMeta;
 use crate::observe::{Observer, Removal};
 use crate::scope::Purge;
 
-/// Has one entry for each caller that waits.
+/// The purges under way, with one entry for each waiting caller.
 #[derive(Debug, Default)]
 pub(super) struct PendingPurges {
     under_way: Mutex<Vec<UnderWay>>,
@@ -19,11 +19,11 @@ pub(super) struct PendingPurges {
 struct UnderWay {
     number: u64,
     what: Purge,
-    /// The disks that have not applied it.
+    /// The disks that have not applied the purge.
     sources: Vec<u64>,
 }
 
-/// A purge is under way until this is dropped.
+/// A guard that counts a purge as under way until it is dropped.
 pub(super) struct PurgeGuard<'a> {
     purges: &'a PendingPurges,
     number: u64,

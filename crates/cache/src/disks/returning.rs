@@ -17,14 +17,15 @@ use crate::format::keep::Keep;
 
 /// The set that a disk is about to join.
 pub(super) struct JoinContext<'a> {
-    /// The keeps that hold.
+    /// The keeps in force.
     pub(super) keeps: &'a [Keep],
     pub(super) purges: &'a Arc<PendingPurges>,
     pub(super) policy: DiskPolicy,
 }
 
 impl JoinContext<'_> {
-    /// Drops what a disk may not serve after an absence, and gives it a new number. Also returns the keys that it still has.
+    /// Drops the objects that a disk may not serve after an absence, and gives the disk a new number. Also returns the
+    /// keys that it still has.
     pub(super) async fn take_back(
         &self,
         mut disk: FoundDisk,
@@ -56,7 +57,8 @@ impl JoinContext<'_> {
         Ok((disk, keys))
     }
 
-    /// Gives a disk exactly the keeps that hold. Every member needs them, because it may be the only one that is there when another returns.
+    /// Gives a disk exactly the keeps in force. Every disk needs them, because it may be the only one that is there
+    /// when another returns.
     pub(super) async fn copy_keeps(&self, slot: &DiskSlot) -> Result<(), CacheError> {
         for keep in self.keeps {
             if !slot
@@ -119,7 +121,8 @@ async fn prevails(
     Ok(true)
 }
 
-/// Orders versions by the time of their store. A spare has that of its original, and comes before it.
+/// The sort key of a key's version on one disk: the time of its store, and `false` for a spare, which so sorts before
+/// its original. `None`: the disk has no object, or only a stopgap.
 async fn recency(
     slot: &DiskSlot,
     key: &str,

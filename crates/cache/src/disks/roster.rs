@@ -11,7 +11,7 @@ use crate::format::superblock::Superblock;
 use crate::format::{BLOCK_BYTES, FieldReader, FormatError};
 use crate::open::write_superblock;
 
-/// The latest disks that have left are remembered. An earlier one counts as a stranger, whose objects are not served either.
+/// Limit on the departed disks that a roster remembers. An earlier one counts as foreign, so its objects are not served either.
 const MAX_DEPARTED: usize = 400;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -22,20 +22,22 @@ pub(super) struct Roster {
     pub(super) members: Vec<u64>,
     /// The numbers of the disks that have missed changes, the latest one last.
     pub(super) departed: Vec<u64>,
-    /// On a disk: its own number. `None`: the one that it got when it was formatted.
+    /// The number of the disk that holds this copy. `None`: the disk still has the number that it got when it was formatted.
     pub(super) disk_id: Option<u64>,
-    /// In the witness: the end of the members' last keep. 0: they have none.
+    /// When the last keep of the disks ends, in milliseconds since the Unix epoch. 0: they have none. Set only in the
+    /// witness file.
     pub(super) kept_until_ms: u64,
 }
 
 impl Roster {
-    /// Adds what another copy knows. Its members count as those of this one, so [`Self::with_members`] notices if they are missing.
+    /// Merges another copy of the roster into this one. Its members count as those of this one, so
+    /// [`Self::with_members`] notices if they are missing.
     pub(super) fn merge(&mut self, other: &Self) {
         add_new(&mut self.members, &other.members);
         add_new(&mut self.departed, &other.departed);
     }
 
-    /// The next roster. All other members have left.
+    /// A roster with these members, in which all other present members count as departed.
     pub(super) fn with_members(&self, members: Vec<u64>) -> Self {
         let mut departed = self.departed.clone();
         add_new(&mut departed, self.members.iter().filter(|id| !members.contains(id)));
@@ -48,7 +50,7 @@ impl Roster {
         self.members.contains(&id) || self.departed.contains(&id)
     }
 
-    /// The copy on a disk. `None`: it has always been alone. Blocks.
+    /// Reads the roster from a disk's superblock. `None`: the disk has never been in a set. Blocks.
     pub(super) fn read(cache: &RawDiskCache) -> Result<Option<Self>, CacheError> {
         let read = read_superblock(cache).and_then(|superblock| {
             let bytes = Some(superblock.roster).filter(|bytes| !bytes.is_empty());
@@ -57,7 +59,7 @@ impl Roster {
         read.map_err(|source| cache.io_error("reading the list of disks", source))
     }
 
-    /// Replaces the copy on a disk durably. Blocks.
+    /// Replaces the roster on a disk durably. Blocks.
     pub(super) fn write(&self, cache: &RawDiskCache) -> Result<(), CacheError> {
         let disk = &cache.engine().disk;
         let written = read_superblock(cache).and_then(|superblock| {
@@ -67,12 +69,12 @@ impl Roster {
         written.map_err(|source| cache.io_error("writing the list of disks", source))
     }
 
-    /// The copy in a file of its own, which has no secret. Blocks.
+    /// Reads the roster from the witness file, which has no secret. `None`: the file is missing or unreadable. Blocks.
     pub(super) fn read_file(path: &Path) -> Option<Self> {
         Self::decode(&std::fs::read(path).ok()?).ok()
     }
 
-    /// Replaces that file. Makes its folder and none above, because that may be a mount point without its disk. Blocks.
+    /// Replaces the witness file. Makes its folder and none above, because that may be a mount point without its disk. Blocks.
     pub(super) fn write_file(&self, path: &Path) -> io::Result<()> {
         let path = std::path::absolute(path)?;
         let folder = path.parent().unwrap_or(&path);
@@ -126,7 +128,7 @@ fn add_new<'a>(list: &mut Vec<u64>, ids: impl IntoIterator<Item = &'a u64>) {
     }
 }
 
-/// The first copy is written first, so it is the newer one.
+/// Reads the first undamaged copy of the superblock. The first copy is written first, so it is never the older one.
 fn read_superblock(cache: &RawDiskCache) -> io::Result<Superblock> {
     let disk = &cache.engine().disk;
     let read = |offset: u64| {

@@ -20,7 +20,7 @@ use crate::state::catalog::Catalog;
 #[doc(hidden)]
 pub const MAX_DISKS: usize = 64;
 
-/// The rank of a disk for a key, from the disk's number and its weight. The highest one gets the key.
+/// A function that ranks a disk for a key, from the disk's number and weight. The disk of the highest rank gets the key.
 #[doc(hidden)]
 pub type DiskRankFn = fn(&str, u64, u64) -> f64;
 
@@ -32,10 +32,11 @@ pub struct Disks(pub(super) Arc<DiskSetState>);
 #[derive(Debug)]
 pub(super) struct DiskSetState {
     first: DiskSlot,
-    /// A slot is never emptied, because a socket may still hold slices of a disk that has left.
+    /// The slots of all disks but the first. A slot is never emptied, because a socket may still hold slices of a disk
+    /// that has left.
     further: Box<[OnceLock<DiskSlot>]>,
     is_several: AtomicBool,
-    /// The bits of the disks in use.
+    /// The bit mask of the disks in use.
     active: AtomicU64,
     pub(super) rank: DiskRankFn,
     pub(super) policy: DiskPolicy,
@@ -44,19 +45,19 @@ pub(super) struct DiskSetState {
     pub(super) purges: Arc<PendingPurges>,
     pub(super) watch: DiskWatch,
     pub(super) secret: [u8; 16],
-    /// Locked while a disk joins or leaves.
+    /// The current roster. Locked while a disk joins or leaves.
     pub(super) roster: tokio::sync::Mutex<Roster>,
     /// Held while a keep is changed on one disk after the other.
     pub(super) keeping: tokio::sync::Mutex<()>,
-    /// A further file with the roster.
+    /// The path of the witness, a file with a further copy of the roster.
     pub(super) witness: Option<PathBuf>,
     /// The disks that could not be opened or were given up, with the reasons.
     pub(super) absent: Mutex<Vec<(PathBuf, String)>>,
-    /// The setting for all disks together. `None`: the default.
+    /// The bytes of memory for the frames of all disks together. `None`: the default.
     pub(super) memory: Mutex<Option<u64>>,
 }
 
-/// Stands for the objects of [`Disks`] at one moment. It does not tell when one expires, or when an upload begins.
+/// A value that changes whenever the objects of [`Disks`] do. It does not change when an object expires or an upload begins.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Revision {
@@ -68,20 +69,21 @@ pub struct Revision {
 #[derive(Debug)]
 pub(super) struct DiskSlot {
     pub(super) cache: RawDiskCache,
-    /// Drawn when the disk is formatted. Ranks follow from it.
+    /// A random number that is drawn when the disk is formatted. The disk's rank for each key is computed from it.
     pub(super) seed: u64,
-    /// Its number in the roster, which is the seed until the disk returns from an absence.
+    /// The disk's number in the roster, which is the seed until the disk returns from an absence.
     pub(super) id: u64,
-    /// Its bit in masks of disks.
+    /// The disk's bit in masks of disks.
     pub(super) bit: u64,
-    /// How [`PendingPurges`] knows it.
+    /// The number by which [`PendingPurges`] knows the disk.
     pub(super) source: u64,
     /// Held by a write of the roster, which may outlast its caller.
     pub(super) recording: Arc<tokio::sync::Mutex<()>>,
-    /// The values of [`Self::drops`] and of the count of I/O errors at the last flush that the set has asked for.
+    /// The value of [`Self::drops`] at the last flush that the set asked for. `flushed_errors` is the count of I/O
+    /// errors at that flush.
     pub(super) flushed_drops: AtomicU64,
     pub(super) flushed_errors: AtomicU64,
-    /// The checks in a row that it has failed.
+    /// The number of checks in a row that the disk has failed.
     pub(super) failed_checks: AtomicU32,
     pub(super) presence: Mutex<Presence>,
 }
@@ -142,7 +144,8 @@ impl Disks {
         self.0.active.load(Ordering::SeqCst)
     }
 
-    /// Differs after each store, removal, eviction and purge. It has to be taken before the objects are read. Takes no lock.
+    /// A value that differs after each store, removal, eviction and purge. It has to be taken before the objects are
+    /// read. Takes no lock.
     pub fn revision(&self) -> Revision {
         let arrangement = self.arrangement();
         let changes = self.active().map(|slot| {
@@ -202,7 +205,7 @@ impl Disks {
         disks
     }
 
-    /// Begins to use a disk. Callers take turns, and have checked that there is room.
+    /// Begins to use a disk. Calls must not overlap, and the caller has checked that a slot is free.
     pub(super) fn join(&self, mut slot: DiskSlot) {
         let number = self.opened().count();
         let Some(place) = self.0.further.get(number - 1) else { return };
@@ -213,7 +216,7 @@ impl Disks {
         self.watch_active();
     }
 
-    /// Ends the use of some disks, and not of all.
+    /// Stops using the disks of `mask`, which must leave at least one in use.
     pub(super) fn leave(&self, mask: u64) {
         self.0.active.fetch_and(!mask, Ordering::SeqCst);
         self.watch_active();
@@ -242,12 +245,12 @@ impl Disks {
         self.among(self.arrangement())
     }
 
-    /// The disks whose indexes have a key.
+    /// The bit mask of the disks whose indexes have a key.
     pub(super) fn holders(&self, key: &str) -> u64 {
         self.mask(|catalog| catalog.index.find(catalog.hash(key)).is_some())
     }
 
-    /// The disks that have a key, or an upload of it.
+    /// The bit mask of the disks that have a key, or an upload of it.
     pub(super) fn claimants(&self, key: &str) -> u64 {
         self.mask(|catalog| catalog.may_hold(catalog.hash(key)))
     }
@@ -321,7 +324,8 @@ impl DiskSlot {
         Arc::ptr_eq(object.reads(), &self.cache.engine().reads)
     }
 
-    /// Grows when an object leaves the index before the journal says so: a damaged one, or one for which the index has no room.
+    /// A count that grows when an object leaves the index before the journal says so: a damaged one, or one for which
+    /// the index has no room.
     pub(super) fn drops(&self) -> u64 {
         let counters = &self.catalog().counters;
         counters.checksum_failures.read() + counters.index_evictions.read()

@@ -14,15 +14,15 @@ use crate::stats::{CacheStats, ZeroCopyStats};
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct DiskReport {
-    /// Its file or block device.
+    /// The path of the disk's file or block device.
     pub path: PathBuf,
-    /// Why it is not in use. Its statistics are then zero.
+    /// Why the disk is not in use. Its statistics are then zero. `None`: it is in use.
     pub fault: Option<String>,
     /// The result of the last [`Disks::look_for_files`].
     pub presence: Presence,
-    /// Whether an operation has been unfinished for the time that was asked for.
+    /// Whether an operation has been unfinished for the time given to [`Disks::reports`].
     pub is_stalled: bool,
-    /// Its own statistics.
+    /// The statistics of this disk alone.
     pub stats: CacheStats,
 }
 
@@ -37,7 +37,7 @@ impl Disks {
         self.sum(|disk| disk.info().capacity)
     }
 
-    /// The limit on an object. It is that of the smallest disk, because any disk may get the object.
+    /// The limit on an object's length in bytes. It is that of the smallest disk, because any disk may get the object.
     pub fn max_object(&self) -> u64 {
         match self.only() {
             Some(only) => only.info().max_object,
@@ -45,7 +45,7 @@ impl Disks {
         }
     }
 
-    /// The limit on a body that lies in many objects.
+    /// The limit in bytes on a body that is stored as many objects.
     pub fn largest_possible(&self) -> u64 {
         self.sum(RawDiskCache::largest_possible)
     }
@@ -54,7 +54,7 @@ impl Disks {
         self.sum(|disk| disk.bytes_hit_within(time))
     }
 
-    /// Sizes are sums, and a property holds if it does for all disks.
+    /// The properties of all disks together. Sizes are sums, and a property holds if it does for all disks.
     pub fn info(&self) -> CacheInfo {
         let all = self.each().map(|disk| disk.info().clone()).reduce(|mut sum, info| {
             add!(sum, info: capacity, regions, index_slots, index_bytes, index_limit, recovered_objects);
@@ -69,7 +69,7 @@ impl Disks {
         all.unwrap_or_else(|| self.first().info().clone())
     }
 
-    /// The counters include those of disks that have left, so that they never fall.
+    /// The statistics of all disks together. The counters include those of disks that have left, so that they never fall.
     pub fn stats(&self) -> CacheStats {
         let active = self.arrangement();
         self.opened().fold(CacheStats::default(), |mut sum, slot| {
@@ -102,7 +102,7 @@ impl Disks {
         self.apply_memory_setting();
     }
 
-    /// The disks in use, and then the others. `stall` is for [`DiskReport::is_stalled`].
+    /// A report for each disk, with those in use first. `stall` is for [`DiskReport::is_stalled`].
     pub fn reports(&self, stall: Duration) -> Vec<DiskReport> {
         let in_use = self.active().map(|slot| DiskReport {
             path: slot.path().to_owned(),

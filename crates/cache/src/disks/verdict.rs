@@ -8,9 +8,9 @@ use super::roster::Roster;
 use crate::error::CacheError;
 use crate::format::keep::Keep;
 
-/// What the rosters say.
+/// The rosters found at a start, from which the state of each disk is judged.
 pub(super) struct RosterEvidence<'a> {
-    /// All copies together.
+    /// All copies of the roster, merged.
     pub(super) known: &'a Roster,
     pub(super) witnessed: &'a Roster,
     pub(super) witness: &'a Path,
@@ -56,7 +56,7 @@ impl RosterEvidence<'_> {
         found.iter().enumerate().map(judge).collect()
     }
 
-    /// The keeps that hold. An error if a disk with keeps has returned, and no disk can say what was purged meanwhile.
+    /// The keeps in force. An error if a disk with keeps has returned, and no disk can say what was purged meanwhile.
     pub(super) async fn keeps(&self, found: &[FoundDisk]) -> Result<Vec<Keep>, CacheError> {
         let anchor = self.anchor(found);
         let (mut returned, mut current): (Vec<_>, Vec<_>) =
@@ -92,7 +92,8 @@ impl RosterEvidence<'_> {
     }
 }
 
-/// Whether the history of a disk continues that of one that has left. If that has run without one of its members, the two have forked.
+/// Whether the history of `disk` continues that of the departed disk `left`. If `left` has run without a member of
+/// `disk`'s set, the two histories have forked.
 fn has_outlived(disk: &FoundDisk, left: &FoundDisk) -> bool {
     let mut missed = left.roster.iter().flat_map(|roster| &roster.departed);
     disk.roster.as_ref().is_some_and(|roster| {

@@ -3,7 +3,8 @@ use crate::error::CacheError;
 use crate::list::iter::ObjectIter;
 use crate::meta::ObjectMeta;
 
-/// As [`ObjectIter`]. The disks take turns in the order of their hashes, so one cursor holds for all, also after one has joined or left.
+/// An [`ObjectIter`] over all disks. The disks take turns in the order of their hashes, so one cursor holds for all,
+/// also after one has joined or left.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct DiskWalk {
@@ -16,7 +17,7 @@ impl DiskWalk {
         Self { walks, cursor }
     }
 
-    /// As [`ObjectIter::next`].
+    /// The next object, or `None` at the end, as [`ObjectIter::next`].
     pub async fn next(&mut self) -> Option<Result<ObjectMeta, CacheError>> {
         loop {
             let Some(first) = self.lowest() else {
@@ -34,12 +35,12 @@ impl DiskWalk {
         }
     }
 
-    /// As [`ObjectIter::cursor`].
+    /// The position of this walk, as [`ObjectIter::cursor`].
     pub fn cursor(&self) -> u64 {
         self.cursor
     }
 
-    /// The walk whose next entry has the lowest hash.
+    /// The index of the disk's walk whose next entry has the lowest hash.
     fn lowest(&mut self) -> Option<usize> {
         let next = self.walks.iter_mut().enumerate();
         next.filter_map(|(at, walk)| Some((walk.next_hash()?, at))).min().map(|(_, at)| at)

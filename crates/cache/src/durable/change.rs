@@ -22,7 +22,7 @@ pub(crate) enum ExpectedExtent {
 /// The outcome of a change.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CommitOutcome {
-    /// Whether it took effect.
+    /// Whether the change took effect.
     pub(crate) applied: bool,
     /// The previous location in the index.
     pub(crate) previous: Option<Location>,
@@ -36,19 +36,20 @@ pub(crate) type CommitReply = oneshot::Sender<Result<CommitOutcome, CacheError>>
 /// A change to the index.
 #[derive(Debug)]
 pub(crate) enum IndexChange {
-    /// `upload` is dropped when the change is rejected, or after the object is in the index. Until then, a purge covers it.
+    /// Points a key to a new extent. `upload` is dropped when the change is rejected, or after the object is in the
+    /// index. Until then, a purge covers it.
     Insert {
         description: Arc<Description>,
         current: ExpectedExtent,
         upload: UploadTicket,
-        /// The new parts of its body, if any. The last of them are committed with it.
+        /// The new parts of the object's body, if any. The last of them are committed with the object.
         claim: Option<BodyClaim>,
-        /// Whether it takes over the body of the object that it replaces.
+        /// Whether the new object takes over the body of the object that it replaces.
         renews: bool,
     },
-    /// Parts of a body whose record is committed later, or a blob.
+    /// Inserts parts of a body whose record is committed later, or a blob.
     Parts(Vec<NewPart>),
-    /// Parts whose record is gone, by their hashes.
+    /// Removes parts whose record is gone, by their hashes.
     DropParts(Vec<u64>),
     Move {
         hash: u64,
@@ -65,7 +66,7 @@ pub(crate) enum IndexChange {
         seq: u64,
         first: u32,
     },
-    /// The committer sets the generation of the rule.
+    /// Puts a purge rule in force. The committer sets the generation of the rule.
     Purge {
         rule: PurgeRule,
         tally: Arc<PurgeTally>,
@@ -73,7 +74,7 @@ pub(crate) enum IndexChange {
 }
 
 impl IndexChange {
-    /// A change without an effect that is flushed, together with all before it. No object has the key that it removes.
+    /// A change that only forces a flush of all earlier ones. It removes a key that no object has.
     pub(crate) fn flush(catalog: &Catalog) -> Self {
         Self::Remove {
             hash: catalog.hash("\0flush"),
@@ -95,11 +96,11 @@ impl IndexChange {
 /// did so, a later store of the key could be reported first, and a cancelled caller would lose the event.
 #[derive(Debug)]
 pub(crate) enum RemovalCause {
-    /// It is covered by a purge that is durable and was reported.
+    /// The object is covered by a purge that is durable and was reported.
     Swept,
     /// The caller no longer uses the key. Neither flushed nor reported.
     Discarded,
-    /// One of its parts is evicted. Reported, but not flushed, because the rest of the object is a miss after a crash.
+    /// One of the object's parts is evicted. Reported, but not flushed, because the rest of the object is a miss after a crash.
     Evicted { key: String },
     /// A removal or purge by a client has failed, and is repeated. Flushed, but not reported, because the client got an error.
     Overdue,

@@ -13,7 +13,7 @@ const ROOM_WAIT: Duration = Duration::from_secs(30);
 /// The position at which the journal continues after recovery.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ResumePoint {
-    /// The next block to write.
+    /// The number of the next journal block to write.
     pub(crate) head: u64,
     /// The oldest block that a checkpoint still needs.
     pub(crate) from: u64,
@@ -21,9 +21,9 @@ pub(crate) struct ResumePoint {
     pub(crate) newest: u64,
     /// The number of the newest checkpoint.
     pub(crate) number: u64,
-    /// Blocks of an interrupted run lie ahead, so both checkpoints must be rewritten before the journal is.
+    /// Whether blocks of an interrupted run lie ahead. Both checkpoints must then be rewritten before the journal is.
     pub(crate) gap: bool,
-    /// Changes may be missing in the middle of the journal, so no entry of the index can be trusted.
+    /// Whether changes may be missing in the middle of the journal, so that no entry of the index can be trusted.
     pub(crate) lost: bool,
 }
 
@@ -45,9 +45,9 @@ struct Retention {
     newest: u64,
     /// The number of the newest checkpoint.
     number: u64,
-    /// A checkpoint was requested.
+    /// Whether a checkpoint was requested.
     wanted: bool,
-    /// The committer waits for room.
+    /// Whether the committer waits for room in the journal.
     full: bool,
     stop: bool,
 }

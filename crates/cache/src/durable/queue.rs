@@ -15,7 +15,8 @@ pub(crate) struct QueuedChange {
     pub(super) reply: CommitReply,
     /// Keeps the new extent's segment from being reclaimed until the index points to it.
     pub(super) held: Option<HeldSpace>,
-    /// Belongs to the change and not to its caller, who may give up while the change is queued.
+    /// The change's place in the queue. It belongs to the change and not to its caller, who may give up while the
+    /// change is queued.
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -28,7 +29,7 @@ pub(crate) struct Committer {
 }
 
 impl QueuedChange {
-    /// A change whose `permit` is from the sender's own limit.
+    /// Wraps a change for the queue. `permit` comes from the sender's own limit on queued changes.
     pub(crate) fn new(
         change: IndexChange,
         held: HeldSpace,
@@ -61,7 +62,7 @@ const MAX_CHANGES: usize = 1024;
 const MAX_TOGETHER: usize = 256;
 
 impl Committer {
-    /// The handle, and the end that [`super::commit::run`] drains.
+    /// Creates the queue. Returns the handle, and the receiving end that [`super::commit::run`] drains.
     pub(crate) fn new(epoch: u64, resume: &ResumePoint) -> (Self, CommitQueue) {
         // Twice the permits, because the background threads queue changes without a permit.
         let (sender, receiver) = queue::bounded(2 * MAX_CHANGES);

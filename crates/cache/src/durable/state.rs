@@ -8,7 +8,8 @@ use crate::keys::KeyIndex;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 
-/// Brings changes of the catalog to the disk. It reads no object, so it never waits for a reader or for space.
+/// The state with which the committer and the checkpoints bring changes of the catalog to the disk. It reads no object,
+/// so it never waits for a reader or for space.
 #[derive(Debug)]
 pub(crate) struct DurableState {
     pub(crate) disk: Arc<Disk>,

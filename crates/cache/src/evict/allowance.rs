@@ -8,9 +8,9 @@ pub(super) struct CopyAllowance {
     full: u64,
 }
 
-/// The allowance grows by this percentage of the evicted bytes ...
+/// The allowance grows by this percentage of the evicted bytes.
 const RATE_PERCENT: u64 = 2;
-/// ... up to this percentage of the cache.
+/// The greatest allowance, as a percentage of the cache's capacity.
 const FULL_PERCENT: u64 = 25;
 
 impl CopyAllowance {

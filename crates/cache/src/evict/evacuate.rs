@@ -30,7 +30,7 @@ struct Copied {
     from: Location,
     to: Location,
     held: HeldSpace,
-    /// The hash of the object that the extent belongs to. `None`: it is the cache's own.
+    /// The hash of the object that the extent belongs to. `None`: the extent holds the cache's own data.
     object: Option<u64>,
 }
 
@@ -39,8 +39,8 @@ impl<'a> Evacuator<'a> {
         Ok(Self { eviction, pack: PackBuffer::new(&eviction.disk, std::sync::Arc::default())? })
     }
 
-    /// Makes the copies of a turn. Kept objects go to segments of their own. Others go to a segment of the same kind if this is a
-    /// compaction, and otherwise to main. Extents that do not fit stay.
+    /// Copies the extents that a segment's turn has chosen. Kept objects go to segments of their own. Others go to a
+    /// segment of the same kind if this is a compaction, and otherwise to the main queue. Extents that do not fit stay.
     pub(super) fn run(&mut self, turn: &SegmentTurn<'_>) {
         let disk = &self.eviction.disk;
         let segment = &turn.segment;

@@ -25,7 +25,7 @@ impl<'a> HeaderReader<'a> {
         Self { eviction, segment, window: Vec::new(), covered: 0..0 }
     }
 
-    /// `None`: the header is damaged.
+    /// The description of the extent at a location. `None`: the header is damaged.
     pub(super) fn describe(&mut self, at: Location) -> Option<Arc<Description>> {
         let version = Version { unit: at.unit(), seq: self.segment.seq };
         let known = self.eviction.catalog.descriptions.find(version);

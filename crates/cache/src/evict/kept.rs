@@ -13,30 +13,31 @@ use crate::state::catalog::Catalog;
 use crate::state::description::Description;
 use crate::state::keeps::{Footprint, KeepTable};
 
-/// A segment is set aside if copying its kept objects would win back at most this part of it.
+/// A segment is set aside if copying its kept objects would win back at most its size divided by this number.
 const SET_ASIDE_PART: u64 = 16;
 
-/// The segments that are set aside.
+/// The segments that are set aside, which eviction skips because they are nearly full of kept objects.
 pub(super) struct KeptSegments<'a> {
     catalog: &'a Catalog,
-    /// The keeps at the last look.
+    /// The keeps as of the last [`Self::follow_keeps`]. `None`: there were none.
     table: Option<Arc<KeepTable>>,
     by_leader: HashMap<u32, KeptContent>,
-    /// The [weight](Self::weight) of each stem's objects in these segments.
+    /// The [weight](Self::weight) of each stem's objects in the segments that are set aside, by the stem's hash.
     weights: HashMap<u64, u64>,
-    /// The sum of the weights beyond what was declared.
+    /// The sum of [`Self::excess_of`] over all stems.
     excess: u64,
-    /// The weight by which stems exceed their declared bytes without an excess. It counts only once the cache has run out of room.
+    /// The weight by which stems exceed their declared bytes within the tolerated margin. It counts only once the cache
+    /// has run out of room.
     used_margins: u64,
 }
 
 /// The kept objects of one segment.
 #[derive(Debug, Default)]
 pub(super) struct KeptContent {
-    /// Each stem with its weight.
+    /// The hash of each stem, with the weight of its objects in the segment.
     stems: Vec<(u64, u64)>,
     bytes: u64,
-    /// The live bytes of the whole segment at its turn.
+    /// The live bytes of the whole segment when it was set aside.
     live_bytes: u64,
 }
 
@@ -52,7 +53,7 @@ impl<'a> KeptSegments<'a> {
         }
     }
 
-    /// Looks at the keeps, and gives those segments a turn again whose objects may have lost theirs.
+    /// Reads the current keeps. Segments whose objects may no longer be kept become candidates for eviction again.
     pub(super) fn follow_keeps(&mut self) {
         let table = self.catalog.keep_table();
         if table.as_ref().map(Arc::as_ptr) == self.table.as_ref().map(Arc::as_ptr) {
@@ -72,7 +73,8 @@ impl<'a> KeptSegments<'a> {
         self.forget_doubtful(&released);
     }
 
-    /// Takes back the room that stems of unknown size have borrowed and the margins of others need. For a writer that waits in vain.
+    /// Takes back the room that stems use beyond their declared bytes, as far as the margins of other stems need it.
+    /// Called when a writer waits and no space can be freed.
     pub(super) fn shed_excess(&mut self) {
         // Readers that pin all other segments are no reason to give up an object.
         if self.excess > self.catalog.keeps.limits.bytes / 16 && self.fill_file() {
@@ -81,7 +83,7 @@ impl<'a> KeptSegments<'a> {
         }
     }
 
-    /// Whether these segments take five sixths of the file, which is well above what keeps may claim.
+    /// Whether the segments that are set aside take five sixths of the file, which is well above what keeps may claim.
     fn fill_file(&self) -> bool {
         let map = &self.catalog.segments.space.lock().map;
         let segments = self.by_leader.keys().filter_map(|leader| map.segment(*leader));
@@ -209,7 +211,8 @@ impl<'a> KeptSegments<'a> {
         self.catalog.segments.space.lock().map.contents.note_changed(leader);
     }
 
-    /// One measure for both limits: the bytes, or as large a share of their limit as the entries take of theirs.
+    /// Converts a footprint to one number for both limits on keeps. It is the greater of its bytes and its index
+    /// entries, with the entries scaled to the limit on bytes.
     fn weight(&self, footprint: Footprint) -> u64 {
         let limits = &self.catalog.keeps.limits;
         footprint.bytes.max(footprint.entries.saturating_mul(limits.bytes / limits.entries.max(1)))
@@ -230,7 +233,7 @@ impl<'a> KeptSegments<'a> {
         self.weight(self.catalog.keeps.limits.footprint(declared.unwrap_or(0)))
     }
 
-    /// How far a weight is beyond a quarter more than the stem's declared bytes, and a few small objects.
+    /// The amount by which `weight` exceeds a stem's allowance, which is 125 % of its declared bytes plus four small objects.
     fn excess_of(&self, stem: u64, weight: u64) -> u64 {
         let small_object = self.weight(self.catalog.keeps.limits.footprint(0));
         weight.saturating_sub(self.declared_weight(stem) / 4 * 5 + 4 * small_object)

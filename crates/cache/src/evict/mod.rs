@@ -25,7 +25,7 @@ use crate::read::ReadSide;
 use crate::state::catalog::Catalog;
 use crate::state::disk::Disk;
 
-/// What the threads that make space may touch. They store no object, so they never wait for space themselves.
+/// The parts of the cache that the eviction threads use. They store no object, so they never wait for space themselves.
 #[derive(Debug)]
 pub(crate) struct EvictionContext {
     pub(crate) disk: Arc<Disk>,

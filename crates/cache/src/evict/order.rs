@@ -3,17 +3,17 @@ use std::collections::{BTreeSet, HashMap};
 
 use crate::state::ghosts::QueueSnapshot;
 
-/// A closed segment, as the order sees it.
+/// The properties of a closed segment that decide when it is freed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SegmentStanding {
-    /// Smaller is older.
+    /// The segment's position in the order of eviction. Smaller is older.
     pub(super) age: u64,
     pub(super) is_main: bool,
-    /// Whether it is full of kept objects. It is in no queue then.
+    /// Whether the segment is full of kept objects. It is in no queue then.
     pub(super) is_set_aside: bool,
     pub(super) bytes: u64,
     pub(super) live_bytes: u64,
-    /// Bytes that copying its live objects should win back.
+    /// Bytes that copying the segment's live objects should win back.
     pub(super) gain_bytes: u64,
 }
 
@@ -28,32 +28,33 @@ pub(super) enum ReclaimChoice {
     Oldest(u32),
 }
 
-/// What a choice depends on besides the segments.
+/// The limits within which the next segments to free are chosen.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ChoiceLimits {
     /// Limit on the dead segments of a choice.
     pub(super) at_most: usize,
     /// Free bytes for the copies from a sparse segment.
     pub(super) room: u64,
-    /// The share of the used space below which main gives way to probation.
+    /// While probation has less than this percentage of the used space, the main queue is evicted first.
     pub(super) probation_percent: u64,
 }
 
-/// All closed segments, by their leaders.
+/// All closed segments, in the order in which they are freed. Each is named by its leader, which is its first region.
 #[derive(Debug, Default)]
 pub(super) struct ReclaimOrder {
     standings: HashMap<u32, SegmentStanding>,
-    /// Probation and main, by age.
+    /// The probation queue and the main queue, each with the age and the leader of its segments.
     queues: [BTreeSet<(u64, u32)>; 2],
     queue_bytes: [u64; 2],
     dead: BTreeSet<u32>,
-    /// By their gain in thousandths.
+    /// The sparse segments, each as its gain in thousandths and its leader.
     sparse: BTreeSet<(u64, u32)>,
 }
 
 /// A segment is sparse from this gain on, in thousandths. Each byte gained then costs at most three that are copied.
 const SPARSE_PERMILLE: u64 = 250;
-/// The same for a segment that is set aside. Its dead space would otherwise stay for good.
+/// The gain in thousandths from which a segment that is set aside counts as sparse. It is lower, because the dead space
+/// would otherwise stay for good.
 const SPARSE_KEPT_PERMILLE: u64 = 125;
 /// Limit on the sparse segments that a choice passes over because their objects have no room.
 const SPARSE_TRIED: usize = 64;

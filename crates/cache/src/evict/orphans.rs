@@ -11,7 +11,7 @@ use crate::state::orphans::{Orphan, OrphanSearch};
 /// Parts that are removed together.
 const TOGETHER: usize = 128;
 
-/// The thread that removes them: returns after [`OrphanQueue::stop`](crate::state::orphans::OrphanQueue::stop).
+/// The thread that removes orphaned parts. Returns after [`OrphanQueue::stop`](crate::state::orphans::OrphanQueue::stop).
 pub(crate) fn run(eviction: &Arc<EvictionContext>) {
     while let Some(orphan) = eviction.catalog.orphans.next() {
         match orphan {

@@ -16,14 +16,14 @@ use crate::read::Object;
 use crate::state::claim::TOGETHER;
 use crate::state::description::Description;
 
-/// An entry of the index.
+/// An entry of the index: the hash of a key, and the location of its extent.
 pub(super) type IndexEntry = (u64, Location);
 
 /// An object with parts in a segment.
 #[derive(Debug)]
 pub(super) struct PartOwner {
     pub(super) record: Arc<Description>,
-    /// Its parts in that segment.
+    /// The object's parts in the segment that is being freed.
     pub(super) parts: Vec<IndexEntry>,
 }
 
@@ -31,12 +31,12 @@ pub(super) struct PartOwner {
 #[derive(Debug)]
 pub(super) struct VictimObject {
     pub(super) record: Arc<Description>,
-    /// Its parts in all segments, and its record.
+    /// The object's parts in all segments, and its record.
     pub(super) extents: Vec<IndexEntry>,
 }
 
 impl VictimObject {
-    /// Whether all its parts have marks of use.
+    /// Whether all parts of the object have marks of use.
     pub(super) fn is_used(&self) -> bool {
         let mut parts = self.extents.iter().filter(|(_, at)| at.role() == ExtentRole::Part);
         parts.all(|(_, at)| at.freq() > 0)

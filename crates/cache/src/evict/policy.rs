@@ -8,21 +8,21 @@ use std::ops::Range;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "four independent facts")]
 pub struct SegmentView {
-    /// Its first region.
+    /// The segment's first region.
     pub first_region: u32,
-    /// How many adjacent regions it has.
+    /// How many adjacent regions the segment has.
     pub regions: u32,
     /// Order of opening, or of its last second chance: smaller is older.
     pub age: u64,
-    /// Whether it holds objects that were used and copied forward.
+    /// Whether the segment holds objects that were used and copied forward.
     pub main: bool,
-    /// Bytes of live objects in it.
+    /// Bytes of live objects in the segment.
     pub live_bytes: u64,
-    /// Whether readers or writers pin it now.
+    /// Whether readers or writers pin the segment now.
     pub pinned: bool,
-    /// Whether it is being filled.
+    /// Whether the segment is being filled.
     pub open: bool,
-    /// Whether it is being emptied already.
+    /// Whether the segment is being emptied already.
     pub draining: bool,
 }
 
@@ -31,9 +31,9 @@ pub struct SegmentView {
 #[non_exhaustive]
 #[doc(hidden)]
 pub struct Victim {
-    /// Its first region.
+    /// The segment's first region.
     pub leader: u32,
-    /// Why it was chosen.
+    /// Why the segment was chosen.
     pub reason: Reason,
 }
 
@@ -42,11 +42,11 @@ pub struct Victim {
 #[non_exhaustive]
 #[doc(hidden)]
 pub enum Reason {
-    /// It has no live objects.
+    /// The segment has no live objects.
     Dead,
-    /// Much of it is dead. Its live objects are copied, and nothing is evicted.
+    /// Much of the segment is dead. Its live objects are copied, and nothing is evicted.
     Sparse,
-    /// It is the oldest.
+    /// The segment is the oldest.
     Oldest,
 }
 
@@ -117,7 +117,7 @@ pub fn pick_run(segments: &[SegmentView], total: u32, regions: u32) -> Option<Ra
     cheapest(&costs, regions)
 }
 
-/// The first of the cheapest windows of `len` costs without an impossible one; one that costs nothing is no victim.
+/// The first of the cheapest windows of `len` adjacent costs. Skips windows that contain `None` or cost nothing.
 fn cheapest(costs: &[Option<u64>], len: u32) -> Option<Range<u32>> {
     let len_usize = len as usize;
     let mut sum = 0u64;

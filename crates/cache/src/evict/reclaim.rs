@@ -26,9 +26,9 @@ use crate::state::ghosts::EvictedObject;
 
 /// After emptying segments for this long without space for a writer, overdue pins are revoked.
 const IN_VAIN: Duration = Duration::from_secs(1);
-/// The least number of turns in that time.
+/// The number of turns that must also have passed before [`IN_VAIN`] applies.
 const IN_VAIN_TURNS: u32 = 8;
-/// Pause between further turns, each of which copies and flushes.
+/// The pause between turns once they count as in vain, because each one copies and flushes.
 const IN_VAIN_PAUSE: Duration = Duration::from_millis(20);
 
 /// Failed attempts to empty segments after which a request has to wait.
@@ -43,7 +43,7 @@ const MOST_SPARED: u32 = 256;
 const MOST_SET_ASIDE: u32 = 8;
 /// Segments that are checked for kept objects before their turn, each time that space is made.
 const CHECKED_AT_ONCE: u32 = 4;
-/// While the segments of main are spared, it may grow until probation has this percentage of the used space.
+/// While the segments of the main queue are spared, that queue may grow until probation has this percentage of the used space.
 const LEAST_PROBATION_PERCENT: u64 = 5;
 
 /// The reclaimer's thread: returns after [`SpaceDemand::stop`](crate::segment::reserve::SpaceDemand::stop).

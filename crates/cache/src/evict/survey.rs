@@ -18,19 +18,19 @@ pub(super) struct SegmentSurvey<'a> {
     open: BTreeSet<u32>,
     /// Segments that may be full of kept objects, and are not set aside.
     maybe_kept: BTreeSet<u32>,
-    /// By leader.
+    /// The history of each segment, by its leader.
     histories: HashMap<u32, History>,
 }
 
-/// What the reclaimer has done to a segment.
+/// The effects of the reclaimer's earlier work on a segment.
 #[derive(Debug, Default)]
 struct History {
     seq: u64,
     /// Bytes that are dead because their objects were evicted. Their neighbours are about as old and as unused, so
     /// these bytes are no reason to copy them.
     evicted_bytes: u64,
-    /// Its live bytes when it could not be emptied. It counts as full until it has fewer. Otherwise it would be chosen
-    /// again and again, and the oldest objects evicted each time.
+    /// The segment's live bytes when it could not be emptied. It counts as full until it has fewer. Otherwise it would
+    /// be chosen again and again, and the oldest objects evicted each time.
     stuck_at: Option<u64>,
 }
 
@@ -59,7 +59,7 @@ impl<'a> SegmentSurvey<'a> {
         self.maybe_kept.pop_first()
     }
 
-    /// The next step. If there is none, open segments without a writer are closed and it chooses again.
+    /// Chooses the segments to free next. If there are none, closes the open segments without a writer and chooses again.
     pub(super) fn choose(&mut self, wish: ChoiceLimits) -> Option<ReclaimChoice> {
         self.choose_closed(wish).or_else(|| {
             self.close_idle();

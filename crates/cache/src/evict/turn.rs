@@ -12,28 +12,28 @@ use crate::segment::space::Segment;
 use crate::state::description::Description;
 use crate::state::keeps::Footprint;
 
-/// A segment is spared if this percentage of it is used.
+/// A segment is spared if this percentage of it belongs to objects with marks of use.
 const SPARE_PERCENT: u64 = 50;
-/// The same for small objects, of which each byte serves more requests.
+/// Replaces [`SPARE_PERCENT`] for segments of small objects, where each byte serves more requests.
 const SPARE_SMALL_PERCENT: u64 = 40;
 
-/// A draining segment.
+/// A segment that the reclaimer is emptying, with the decision about each of its extents.
 pub(super) struct SegmentTurn<'a> {
     eviction: &'a EvictionContext,
     pub(super) segment: Segment,
-    /// The extents in it that the index points to, in the order of the file.
+    /// The extents in the segment that the index points to, in the order of the file.
     pub(super) extents: Vec<IndexEntry>,
-    /// Those that must be copied before the segment is freed.
+    /// The extents that must be copied before the segment is freed.
     required: Vec<IndexEntry>,
-    /// The hashes of those that go to segments of kept objects.
+    /// The hashes of the extents that go to segments of kept objects.
     pub(super) kept: HashSet<u64>,
-    /// Their bytes.
+    /// The bytes of the extents in `kept`.
     pub(super) kept_bytes: u64,
-    /// Those to copy, with the marks of use that the copies get.
+    /// The extents to copy, with the marks of use that the copies get.
     pub(super) copies: Vec<IndexEntry>,
-    /// Whether all are copied, to win back the dead space between them.
+    /// Whether all live extents are copied, to win back the dead space between them.
     pub(super) is_compaction: bool,
-    /// The known objects of its parts, by the hashes of their keys.
+    /// The objects known to have parts in the segment, by the hashes of their keys.
     owners: HashMap<u64, PartOwner>,
     /// Parts whose objects are not known yet.
     unread: Vec<IndexEntry>,
@@ -90,8 +90,8 @@ impl<'a> SegmentTurn<'a> {
         })
     }
 
-    /// Asks of each object, with the room that it takes here, whether it `is_kept`. Those that are must be copied, like the cache's own
-    /// data, among which are the records of keeps.
+    /// Calls `is_kept` with each object and the room that it takes in this segment. Kept objects must be copied, like
+    /// the cache's own data, which includes the records of keeps.
     pub(super) fn protect(&mut self, mut is_kept: impl FnMut(&Description, Footprint) -> bool) {
         self.find_owners(|_| true);
         let align =
@@ -124,7 +124,7 @@ impl<'a> SegmentTurn<'a> {
         !self.kept.is_empty() && self.kept.len() == self.extents.len()
     }
 
-    /// Has all live objects copied as they are.
+    /// Chooses all live objects for copying, with their marks of use unchanged.
     pub(super) fn compact(mut self) -> Self {
         let copies = self.extents.clone();
         self.required.clone_from(&copies);
@@ -132,7 +132,7 @@ impl<'a> SegmentTurn<'a> {
         self.with_copies(copies)
     }
 
-    /// Gives the parts without marks of use those of their objects.
+    /// Copies each object's marks of use to those of its parts that have none.
     pub(super) fn gather_marks(mut self) -> Self {
         self.find_owners(|at| at.freq() == 0);
         for owner in self.owners.values() {
@@ -153,7 +153,7 @@ impl<'a> SegmentTurn<'a> {
         bytes_of(self.extents.iter().filter(is_used).chain(required)) >= self.copy_limit()
     }
 
-    /// Makes the segment the youngest of main. Each object pays one mark of use.
+    /// Makes the segment the youngest of the main queue. Each object loses one mark of use.
     pub(super) fn spare(&self) {
         let catalog = &self.eviction.catalog;
         for (hash, at) in self.extents.iter().filter(|(_, at)| at.role() != ExtentRole::Divided) {
@@ -168,7 +168,7 @@ impl<'a> SegmentTurn<'a> {
         map.renew(self.segment.first);
     }
 
-    /// Has the used objects copied, as far as the allowance goes. Each pays one mark of use.
+    /// Chooses used objects for copying, as far as the allowance goes. Each loses one mark of use.
     pub(super) fn select(mut self, allowance: &mut CopyAllowance) -> Self {
         self.find_owners(|_| true);
         if !self.extents.is_empty() {
@@ -199,7 +199,7 @@ impl<'a> SegmentTurn<'a> {
         self.with_copies(copies)
     }
 
-    /// Kept objects come first, so that the others do not take their room.
+    /// Sets the extents to copy. Kept objects come first, so that the others do not take their room.
     fn with_copies(self, mut copies: Vec<IndexEntry>) -> Self {
         copies.sort_unstable_by_key(|(hash, at)| (!self.kept.contains(hash), at.unit()));
         copies.dedup_by_key(|(hash, _)| *hash);
@@ -211,7 +211,7 @@ impl<'a> SegmentTurn<'a> {
         self.required.iter().any(|extent| self.is_left(extent))
     }
 
-    /// The objects of which a part was not copied.
+    /// The objects that must be evicted, because one of their parts was not copied.
     pub(super) fn losers(&self) -> Vec<VictimObject> {
         let is_left = |owner: &&PartOwner| owner.parts.iter().any(|part| self.is_left(part));
         self.owners

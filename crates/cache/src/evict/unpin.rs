@@ -39,7 +39,7 @@ impl EvictionContext {
         }
     }
 
-    /// The segments to release, of those with the smallest share of pinned parts.
+    /// Chooses the segments to unpin, beginning with those in which pinned parts take the smallest share.
     fn wasteful(&self, runs: &[&PinnedRun], is_pressed: bool) -> HashSet<u32> {
         // The bytes of the parts in each segment, and whether one of them is still being written.
         let mut pinned: HashMap<u32, (u64, bool)> = HashMap::new();

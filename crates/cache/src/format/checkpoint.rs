@@ -21,15 +21,15 @@ pub(crate) struct CheckpointHeader {
     pub(crate) number: u64,
     /// The first journal block whose changes may be missing here.
     pub(crate) journal_start: u64,
-    /// Sequence numbers from here on were not used.
+    /// The lowest sequence number that no segment has had.
     pub(crate) next_seq: u64,
     pub(crate) segments: u32,
     pub(crate) entries: u64,
-    /// The generation that new objects belonged to.
+    /// The purge generation that new objects belonged to.
     pub(crate) generation: u64,
-    /// Blocks of purge rules.
+    /// The number of blocks that hold purge rules.
     pub(crate) rule_pages: u32,
-    /// Objects stored until then, as the sorted keys count them; zero in version 2.
+    /// Objects stored before the checkpoint, as the sorted keys count them; zero in version 2.
     pub(crate) stored: u64,
     /// Whether the next start must search for parts without a record. `false` only if the cache was closed and had
     /// none.
@@ -81,12 +81,12 @@ impl CheckpointHeader {
         })
     }
 
-    /// Blocks of segments behind the header.
+    /// The number of blocks that hold segments. They follow the header.
     pub(crate) fn segment_pages(&self) -> u64 {
         u64::from(self.segments).div_ceil(SEGMENTS_PER_PAGE)
     }
 
-    /// Blocks of index entries behind those.
+    /// The number of blocks that hold index entries. They follow those of the segments.
     pub(crate) fn entry_pages(&self) -> u64 {
         self.entries.div_ceil(ENTRIES_PER_PAGE)
     }

@@ -45,7 +45,7 @@ const FLAG_OUTLIVES: u16 = 8;
 const FLAG_STAMPED: u16 = 16;
 /// Length of a stamp.
 pub(crate) const STAMP_BYTES: usize = 4;
-/// Everything before the key.
+/// Bytes of the header's fixed fields, which precede the key.
 const FIXED_BYTES: usize = 4 + 2 + 2 + 8 * 6 + 8 * 3 + 4 + 32 + 2 + 2 + 2;
 const SEQ_AT: usize = 8;
 /// The longest header, in whole blocks.
@@ -83,7 +83,7 @@ pub(crate) struct ChecksumStamp {
 }
 
 impl ChecksumStamp {
-    /// The bytes that follow these checksums.
+    /// The encoded stamp, which is stored after `checksums`.
     pub(crate) fn after(self, checksums: &[u8]) -> [u8; STAMP_BYTES] {
         let mut fields = [0; 20];
         let mut w = FieldWriter::new(&mut fields);
@@ -104,7 +104,7 @@ pub(crate) struct ExtentShape {
 }
 
 impl<'a> ExtentHeader<'a> {
-    /// `generation`: the generation of purges ([`crate::purge`]) to which the object belongs.
+    /// Creates the header of an object. `generation`: the generation of purges ([`crate::purge`]) to which the object belongs.
     pub(crate) fn new(
         meta: &'a ObjectMeta,
         hash: u64,

@@ -8,10 +8,10 @@ pub(crate) const BLOCK_BYTES: usize = BLOCK;
 
 const MAGIC: [u8; 8] = *b"SwJournl";
 const WHAT: &str = "a journal block";
-/// Magic, epoch, sequence, synced, count.
+/// Bytes of a block's header: magic number, epoch, sequence number, last synced block and count of records.
 const HEAD_BYTES: usize = 8 + 8 + 8 + 8 + 2;
 
-/// A change.
+/// One change, as the journal stores it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum JournalRecord {
     /// A key leads to a new extent.

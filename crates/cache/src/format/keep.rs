@@ -6,7 +6,7 @@ use crate::format::{FieldReader, FormatError};
 
 const MAGIC: [u8; 8] = *b"SwKeeper";
 const WHAT: &str = "the record of a keep";
-/// The magic number and the length of the record.
+/// Bytes at the start of a record, which hold the magic number and the record's length.
 pub(crate) const START_BYTES: usize = 16;
 /// Limit on the length of a record.
 pub(crate) const MAX_RECORD_BYTES: u64 = 128 << 20;
@@ -17,11 +17,11 @@ const MAX_KEEPS: u64 = 262_144;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct Keep {
-    /// 1 to 2048 bytes without NUL.
+    /// The keep's name, of 1 to 2048 bytes without NUL.
     pub name: String,
-    /// Its end in milliseconds since the Unix epoch, or [`Self::FOREVER`].
+    /// When the keep ends, in milliseconds since the Unix epoch, or [`Self::FOREVER`].
     pub until_ms: u64,
-    /// The objects that it covers.
+    /// The stems, which say which keys the keep covers.
     pub stems: Vec<KeepStem>,
     /// The caller's own bytes. The whole record has at most 128 MiB.
     pub note: Bytes,
@@ -31,14 +31,14 @@ pub struct Keep {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct KeepStem {
-    /// A valid key.
+    /// The key or key prefix to cover. It must be a valid key.
     pub stem: String,
-    /// The bytes that the bodies of these objects will have together.
+    /// The bytes that the bodies of the covered objects will have together.
     pub bytes: u64,
 }
 
 impl Keep {
-    /// The end of a keep that has none.
+    /// The value of `until_ms` for a keep that never ends.
     pub const FOREVER: u64 = u64::MAX;
 
     /// The stems that would cover a key, the shortest first.
@@ -46,7 +46,8 @@ impl Keep {
         key.match_indices('#').map(|(at, _)| &key[..at]).chain([key])
     }
 
-    /// Whether two disks have the same keep. Each claims its own part of the bytes.
+    /// Whether two keeps have the same name, end and note. Stems are not compared, because each disk claims its own
+    /// share of their bytes.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         (&self.name, self.until_ms, &self.note) == (&other.name, other.until_ms, &other.note)
     }
@@ -56,7 +57,7 @@ impl Keep {
         (START_BYTES + 8 + 8 + 4 + self.name.len() + 4 + self.note.len() + stems) as u64
     }
 
-    /// Of two records with the same name, the one with the higher `sequence` counts.
+    /// Encodes the keep as a record. Of two records with the same name, the one with the higher `sequence` counts.
     pub(crate) fn encode(&self, sequence: u64) -> Vec<u8> {
         fn put_counted(record: &mut Vec<u8>, bytes: &[u8]) {
             record.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes());

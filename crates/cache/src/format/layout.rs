@@ -7,7 +7,8 @@ use crate::format::location::MAX_FILE_BYTES;
 use crate::format::units::FOLIO_BYTES;
 use crate::format::{BLOCK_BYTES, FormatError};
 
-/// Offsets and sizes, all in bytes unless they say otherwise; every offset is a multiple of 4096.
+/// The offsets and sizes of the areas of a cache file, all in bytes unless they say otherwise; every offset is a
+/// multiple of 4096.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct FileLayout {
     pub(crate) size: u64,
@@ -19,7 +20,7 @@ pub(crate) struct FileLayout {
     pub(crate) journal_blocks: u32,
     pub(crate) checkpoint: [u64; 2],
     pub(crate) checkpoint_blocks: u32,
-    /// Bytes of these that purge rules may take.
+    /// The blocks of each checkpoint that purge rules may take.
     pub(crate) rule_blocks: u32,
     pub(crate) data_offset: u64,
 }
@@ -35,10 +36,10 @@ const MIN_REGIONS: u64 = 8;
 pub(crate) const ENTRIES_PER_PAGE: u64 = 240;
 /// Segments in one block of a checkpoint.
 pub(crate) const SEGMENTS_PER_PAGE: u64 = 96;
-/// If the mean size of the objects is not given, a checkpoint has room for one entry for this many bytes of the file
-/// ...
+/// If the mean object size is not given, a checkpoint has room for one entry per this many bytes of the file, up to
+/// [`EASY_ENTRIES`].
 const SMALLEST_MEAN_BYTES: u64 = 660;
-/// ... up to this many entries, and for one entry for this many bytes beyond that.
+/// Limit on the entries that [`SMALLEST_MEAN_BYTES`] plans for. A larger file gets one entry per [`USUAL_MEAN_BYTES`].
 const EASY_ENTRIES: u64 = 4 << 20;
 const USUAL_MEAN_BYTES: u64 = 8 * 1024;
 
@@ -46,7 +47,7 @@ const USUAL_MEAN_BYTES: u64 = 8 * 1024;
 #[derive(Debug, Clone, Copy)]
 struct Sizes {
     region: u64,
-    /// Of each copy.
+    /// Bytes of each copy of the journal.
     journal: u64,
     /// A checkpoint has room for the segments of a file that is this many times as large.
     growth: u64,
@@ -235,7 +236,7 @@ impl FileLayout {
     }
 }
 
-/// Slots for the objects of a file that is full of such objects, with a quarter to spare.
+/// The number of index slots for a file that is full of objects of `average_object` bytes, with a quarter to spare.
 fn slots(size: u64, average_object: u64) -> Result<u64, FormatError> {
     let refuse = |reason| {
         Err(FormatError::Field { what: "average object size", value: average_object, reason })

@@ -30,7 +30,7 @@ pub(crate) enum ExtentRole {
     Object,
     /// An object whose body lies in parts of its own.
     Divided,
-    /// One part of such a body.
+    /// One part of a divided body.
     Part,
     /// Data that the cache keeps for itself: never evicted.
     Internal,
@@ -61,7 +61,7 @@ impl Location {
         self.get() >> UNIT_SHIFT
     }
 
-    /// The low bits of the sequence number of its segment.
+    /// The low bits of the sequence number of the extent's segment.
     pub(crate) fn seq_bits(self) -> u64 {
         self.get() >> SEQ_SHIFT & ((1 << SEQ_LOW_BITS) - 1)
     }
@@ -71,12 +71,12 @@ impl Location {
         seq & ((1 << SEQ_LOW_BITS) - 1)
     }
 
-    /// Length in units, rounded up by at most an eighth.
+    /// The extent's length in units of 64 bytes, rounded up by at most an eighth.
     pub(crate) fn size_units(self) -> u64 {
         class_units(self.get() >> CLASS_SHIFT & 0xff)
     }
 
-    /// How often it was used, 0 to 3.
+    /// The extent's marks of use, from 0 to 3.
     pub(crate) fn freq(self) -> u64 {
         self.get() >> FREQ_SHIFT & 3
     }
@@ -106,15 +106,15 @@ impl Location {
         matches!(self.role(), ExtentRole::Part | ExtentRole::Internal)
     }
 
-    /// Whether both lead to the same extent, whatever its use.
+    /// Whether two locations lead to the same extent, whatever their marks of use.
     pub(crate) fn same_place(self, other: Self) -> bool {
         self.get() & PLACE_MASK == other.get() & PLACE_MASK
     }
 }
 
-/// Sizes below 16 units have a class each; above, eight classes to each power of two, so that a size is rounded up by an
-/// eighth at most. The last class stands for about 1 TiB and all that is larger, so that the account of live bytes, which
-/// is what sizes are used for, is only an estimate for such objects.
+/// Encodes a length in units as a size class. Lengths below 16 units have a class each. Above that, each power of two
+/// has eight classes, so a length is rounded up by at most an eighth. The last class stands for about 1 TiB and more,
+/// so the count of live bytes is only an estimate for such objects.
 fn size_class(units: u64) -> u64 {
     if units < 16 {
         return units;

@@ -11,7 +11,7 @@ use crate::format::units::{CHUNK_BYTES, large_extent_len};
 const CHUNKS: u64 = 14;
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
-/// A body in parts.
+/// Describes how a large body is divided into parts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DividedBody {
     /// The body's number; no two bodies of a cache have the same.

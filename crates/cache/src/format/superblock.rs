@@ -19,11 +19,11 @@ const WHAT: &str = "the superblock";
 /// A cache file's identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Superblock {
-    /// Changed when the index has to start empty. The journal and the checkpoints of an older epoch are void.
+    /// A number that changes when the index has to start empty. The journal and the checkpoints of an older epoch are void.
     pub(crate) epoch: u64,
     pub(crate) secret: [u8; 16],
     pub(crate) created_ms: u64,
-    /// Zero: not given.
+    /// The expected mean object size in bytes. Zero: not given.
     pub(crate) average_object: u64,
     pub(crate) layout: FileLayout,
     /// The version that was read. The newest version is always written.

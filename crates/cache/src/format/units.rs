@@ -4,7 +4,7 @@
 pub(crate) const UNIT_BYTES: u64 = 64;
 /// Alignment of everything that `O_DIRECT` touches, as a place in the file.
 pub(crate) const BLOCK_BYTES: u64 = BLOCK as u64;
-/// The same alignment, as a length in memory.
+/// [`BLOCK_BYTES`] as a `usize`, for lengths in memory.
 pub(crate) const BLOCK: usize = super::BLOCK_BYTES;
 /// Large bodies are read into the page cache in aligned pieces of this many bytes: a huge page, where pages have 4 KiB.
 pub(crate) const FOLIO_BYTES: u64 = 2 << 20;

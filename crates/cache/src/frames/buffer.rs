@@ -15,7 +15,7 @@ pub struct BodyBuffer(Memory);
 #[derive(Debug)]
 enum Memory {
     Pooled(AppendBuffer),
-    /// The rest of a window.
+    /// Space in a frame for the rest of a window.
     Framed(FrameSpace),
 }
 
@@ -26,7 +26,7 @@ impl From<PooledBuffer> for BodyBuffer {
 }
 
 impl BodyBuffer {
-    /// As [`AppendBuffer::len`].
+    /// The number of filled bytes, as [`AppendBuffer::len`].
     #[expect(clippy::len_without_is_empty, reason = "no caller asks that")]
     pub fn len(&self) -> usize {
         match &self.0 {
@@ -35,7 +35,7 @@ impl BodyBuffer {
         }
     }
 
-    /// As [`AppendBuffer::unfilled`].
+    /// The memory after the filled bytes, as [`AppendBuffer::unfilled`].
     pub fn unfilled(&mut self) -> &mut [u8] {
         match &mut self.0 {
             Memory::Pooled(buffer) => buffer.unfilled(),
@@ -48,7 +48,7 @@ impl BodyBuffer {
         }
     }
 
-    /// As [`AppendBuffer::advance`].
+    /// Counts `len` more bytes as filled, as [`AppendBuffer::advance`].
     pub fn advance(&mut self, len: usize) -> Result<(), BufferError> {
         let capacity = self.unfilled().len();
         match &mut self.0 {
@@ -59,7 +59,7 @@ impl BodyBuffer {
         Ok(())
     }
 
-    /// As [`AppendBuffer::filled`].
+    /// The filled bytes, as [`AppendBuffer::filled`].
     pub fn filled(&self) -> Bytes {
         match &self.0 {
             Memory::Pooled(buffer) => buffer.filled(),
@@ -96,7 +96,7 @@ impl FrameCache {
 pub(crate) struct WindowKeeper {
     body: u64,
     written: u64,
-    /// The current window so far.
+    /// The bytes of the current window that have arrived so far.
     window: Option<FrameBytes>,
 }
 

@@ -45,7 +45,8 @@ use crate::sys::arena::{Arena, FRAME_BYTES, Frame, FrameBytes, FrameSpace};
 
 /// Bytes of a body in a window.
 pub(crate) const FRAME_WINDOW: u64 = FRAME_BYTES as u64;
-/// Evictions for one new frame. An evicted frame is not free at once if it is being read, and another thread may take it.
+/// Limit on the evictions that are tried to get one new frame. An evicted frame is not free at once if it is being
+/// read, and another thread may take it.
 const EVICTIONS: usize = 8;
 /// Most windows that are read ahead of a reader.
 const MOST_AHEAD: usize = 4;
@@ -53,24 +54,24 @@ const MOST_AHEAD: usize = 4;
 /// The frames of a cache, or of all disks of a set. Takes no memory until it has a limit.
 #[derive(Debug)]
 pub(crate) struct FrameCache {
-    /// `None` inside: the system has refused the addresses.
+    /// The memory of the frames, reserved at its first use. `None` inside: the system has refused the addresses.
     arena: OnceLock<Option<Arc<Arena>>>,
-    /// Bytes above which no limit is of use.
+    /// The greatest useful limit on the frames, in bytes.
     most_bytes: u64,
-    /// In frames.
+    /// The number of frames that may take memory.
     limit: AtomicUsize,
     /// Decides the limit, and is asked before frames take more memory.
     pub(crate) budget: MemoryBudget,
     /// Locked from a decision of the budget until it is the limit, so that an older one cannot follow a newer one.
     following: Mutex<()>,
-    /// Whether the test of `send.rs` has passed.
+    /// Whether frames can safely be sent by reference, as the test in `send.rs` has found.
     is_splice_safe: OnceLock<bool>,
     table: RwLock<FrameTable>,
     /// The windows that are being read from the disk. Each channel is closed at the end.
     loads: Arc<Mutex<HashMap<WindowKey, watch::Receiver<()>>>>,
-    /// Bytes for readers whose window was in memory already.
+    /// Bytes that readers got from windows that were in memory already.
     pub(crate) bytes_from_memory: Counter,
-    /// Bytes for readers for whom their window was read.
+    /// Bytes that readers got from windows that had to be read from the disk.
     pub(crate) bytes_from_disk: Counter,
 }
 
@@ -125,7 +126,8 @@ impl FrameCache {
         arena.trim(limit);
     }
 
-    /// The arena, with addresses for later limits too if the system has that many.
+    /// Reserves the arena for `wanted` frames, and for later, higher limits too if the system has enough addresses.
+    /// `None`: the system refuses.
     fn reserve(&self, wanted: usize) -> Option<&Arc<Arena>> {
         let arena = self.arena.get_or_init(|| {
             crate::sys::huge_pages::allow_advised(FRAME_BYTES);
@@ -154,7 +156,7 @@ impl FrameCache {
         self.frame_limit() > 0
     }
 
-    /// The limit in bytes.
+    /// The limit on the memory of frames, in bytes.
     pub(crate) fn limit(&self) -> u64 {
         bytes_in(self.frame_limit())
     }
@@ -222,7 +224,7 @@ impl FrameCache {
         None
     }
 
-    /// Keeps verified bytes with which a window begins.
+    /// Caches verified bytes from the start of a window.
     pub(crate) fn keep(&self, key: WindowKey, bytes: FrameBytes, source: WindowSource) {
         self.table.write().insert(key, bytes, source, self.frame_limit());
     }

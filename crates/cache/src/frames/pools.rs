@@ -11,14 +11,16 @@ use crate::sys::memory::memory_bytes;
 /// Long buffers in huge pages that are kept for the next bodies: 12 MiB.
 pub(crate) const KEPT_LONG_BUFFERS: usize = 48;
 
-/// Clones share the memory. So a further disk adds none, and the disk with the hottest bodies gets the most frames.
+/// The frames and buffer pools of a cache. Clones share the memory. So a further disk adds none, and the disk with the
+/// hottest bodies gets the most frames.
 #[derive(Debug, Clone)]
 pub(crate) struct MemoryPools {
     pub(crate) frames: Arc<FrameCache>,
     pub(crate) short: LargeBufferPool,
-    /// For long bodies that get no frame. A pool of its own, because idle buffers of one size would leave no room in a pool for those of another.
+    /// Buffers for long bodies that get no frame. A pool of its own, because idle buffers of one size would leave no
+    /// room in a pool for those of another.
     pub(crate) long: BufferPool,
-    /// For long bodies while a few slow ones hold all that `long` keeps.
+    /// Buffers for long bodies, used while a few slow bodies hold all buffers of `long`.
     pub(crate) spare: BufferPool,
 }
 

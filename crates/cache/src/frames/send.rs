@@ -29,7 +29,7 @@ impl FrameCache {
         Some(start..start + count)
     }
 
-    /// Sends the first bytes of such a run. `None`: the system has no pipe, so they have to be copied.
+    /// Sends the first bytes of a run from [`Self::first_run`]. `None`: the system has no pipe, so they have to be copied.
     pub(crate) fn splice(
         &self,
         socket: BorrowedFd<'_>,

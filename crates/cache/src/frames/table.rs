@@ -10,9 +10,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::uses::{ONE_READ, UseCount, UseHistory};
 use crate::sys::arena::{FRAME_BYTES, Frame, FrameBytes, FrameSpace};
 
-/// Frames in which short windows find room. With more of them, less of each is left over.
+/// Limit on the frames that are open for short windows to share. With more of them, less of each is left over.
 const SHARED_FRAMES: usize = 16;
-/// Protected frames of which the least used one is compared with a frame on probation.
+/// The number of protected frames that an eviction samples. The least used one is compared with a frame on probation.
 const SAMPLES: usize = 4;
 /// The worth of a frame whose bytes were read once, with a margin for rounding.
 const READ_ONCE: u64 = FRAME_BYTES as u64 * ONE_READ as u64 / 4 * 5;
@@ -45,9 +45,9 @@ struct Resident {
     frame: Arc<Frame>,
     windows: Vec<WindowKey>,
     queue: Queue,
-    /// Its key in that queue.
+    /// The frame's key in its queue. Smaller is older.
     turn: u64,
-    /// The number of frames that were admitted before it.
+    /// The number of frames that were admitted before this one.
     number: usize,
 }
 
@@ -62,7 +62,7 @@ enum Queue {
 pub(super) struct FrameTable {
     windows: HashMap<WindowKey, Window>,
     frames: HashMap<usize, Resident>,
-    /// Oldest first.
+    /// The probation queue and the protected queue. Each maps turns to frame indexes, oldest first.
     queues: [BTreeMap<u64, usize>; 2],
     next_turn: u64,
     admitted: usize,
@@ -70,13 +70,14 @@ pub(super) struct FrameTable {
     history: UseHistory,
 }
 
-/// How many of `limit` frames are on probation, at least: an eighth, or more of a few, because windows that are read ahead wait there.
+/// The least number of frames on probation, out of `limit`. It is an eighth, or a larger share of a small limit,
+/// because windows that are read ahead wait there.
 pub(super) fn probation_frames(limit: usize) -> usize {
     limit.div_ceil(4).min(48).max(limit / 8)
 }
 
 impl WindowKey {
-    /// The number of a body is random already.
+    /// A hash of the window's key. Only the window's number is mixed, because that of the body is random already.
     fn mixed(self) -> u64 {
         self.body.wrapping_add(self.number.wrapping_mul(0x9e37_79b9_7f4a_7c15))
     }
@@ -120,7 +121,7 @@ impl FrameTable {
         self.history.fit(self.frames.len(), self.windows.len());
     }
 
-    /// Removes a window, and its frame with the last one.
+    /// Removes a window, and also its frame if that has no other window.
     pub(super) fn remove(&mut self, key: WindowKey) {
         let Some(window) = self.windows.remove(&key) else { return };
         let index = window.bytes.frame().index();
@@ -147,7 +148,7 @@ impl FrameTable {
         }
     }
 
-    /// Evicts one frame, where `limit` may stay. `false`: all are lent.
+    /// Evicts one frame from a table that may hold `limit` frames. `false`: all frames are lent.
     pub(super) fn evict(&mut self, limit: usize) -> bool {
         let candidate = self.oldest(Queue::Probation);
         let probation = probation_frames(limit);

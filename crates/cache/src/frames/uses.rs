@@ -11,17 +11,18 @@ const READS_BEFORE_HALVING: u64 = 2;
 /// Evicted windows that are remembered for each frame.
 const GHOSTS_PER_FRAME: usize = 16;
 
-/// A count, with the number of halvings at which it was right.
+/// How often a window was read, with the number of halvings at the last update.
 #[derive(Debug, Default)]
 pub(super) struct UseCount(AtomicU32);
 
-/// The clock of the counts, and those of evicted windows.
+/// The clock that halves the use counts, and the counts of evicted windows.
 #[derive(Debug, Default)]
 pub(super) struct UseHistory {
     halvings: AtomicU32,
-    /// The counts since the last halving. A first read is none of them, so a scan ages nothing.
+    /// The sum of the repeated reads since the last halving. First reads are left out, so a scan ages nothing.
     repeats: AtomicU64,
-    /// By the hash of a window: its upper half, and the count. A newer window takes the place of an older one.
+    /// The evicted windows, indexed by hash. Each has the upper half of its hash and its use count. A newer window
+    /// replaces an older one.
     ghosts: Vec<(u32, u32)>,
     /// The number of windows in memory, as of the last insertion.
     windows: usize,
@@ -35,7 +36,7 @@ impl UseHistory {
         (stored & MOST).checked_shr(age).unwrap_or(0)
     }
 
-    /// Counts a read of `bytes` of a window that has `len`. Of two at the same time, one may be lost.
+    /// Counts a read of `bytes` of a window that has `len`. One of two concurrent reads may be lost.
     pub(super) fn add(&self, uses: &UseCount, bytes: usize, len: usize) {
         let share = (bytes * ONE_READ as usize).div_ceil(len.max(1));
         let share = u32::try_from(share).unwrap_or(ONE_READ);
@@ -67,7 +68,7 @@ impl UseHistory {
         }
     }
 
-    /// The count with which a window returns.
+    /// The remembered use count of a window that is loaded again.
     pub(super) fn recall(&self, hash: u64) -> UseCount {
         let (place, mark) = self.place(hash);
         let ghost = self.ghosts.get(place).filter(|(ghost_mark, _)| *ghost_mark == mark);

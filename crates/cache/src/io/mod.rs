@@ -33,7 +33,7 @@ pub enum IoMode {
 /// Starts reads and writes. The operation owns its buffers until it is complete, even if the caller stops waiting for
 /// it.
 pub(crate) trait IoEngine: Send + Sync + 'static {
-    /// Its name, as `--io` spells it.
+    /// The backend's name, as `--io` spells it.
     fn name(&self) -> &'static str;
 
     /// Writes buffers one behind the other. Address and length of each are multiples of 4096. `keep` is dropped once

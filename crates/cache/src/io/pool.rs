@@ -12,7 +12,7 @@ use crate::queue::{self, Receiver, Sender};
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// The pool. Dropping it waits for the running jobs.
+/// A pool of threads for jobs that block. Dropping it waits for the running jobs.
 #[derive(Debug)]
 pub(crate) struct BlockingPool {
     sender: Option<Sender<Job>>,

@@ -9,17 +9,17 @@ use straightway_buffer::PooledBuffer;
 use crate::device::{CacheFile, Device};
 use crate::zero_copy::FileRange;
 
-/// The results of rewriting space that is read at the same time.
+/// The result of the probe, which rewrites space while it is being read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RewriteSafety {
-    /// Reads return bytes that were written with `O_DIRECT`.
+    /// Whether reads return bytes that were written with `O_DIRECT`.
     pub(crate) coherent: bool,
-    /// Bytes that `sendfile` has queued on a socket do not change when the file is rewritten.
+    /// Whether bytes that `sendfile` has queued on a socket stay the same when the file is rewritten.
     pub(crate) sendfile_safe: bool,
 }
 
-/// Generous, because queued bytes may arrive late on a busy machine, and a failed test means that all objects are
-/// served by copying.
+/// The read timeout of the probe's socket. It is generous, because queued bytes may arrive late on a busy machine, and
+/// a failed test means that all objects are served by copying.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Sends the scratch area by `sendfile`, rewrites it, and then reads the socket. It must return the old bytes, because

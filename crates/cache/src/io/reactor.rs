@@ -20,7 +20,7 @@ const STOP: Token = Token(0);
 /// Limit on the events that one system call returns.
 const MOST_EVENTS: usize = 256;
 
-/// The thread and its sockets. Dropping it ends the thread.
+/// A thread that waits for room in sockets. Dropping it ends the thread.
 #[derive(Debug)]
 pub(crate) struct Reactor {
     registry: Registry,

@@ -16,7 +16,7 @@ use crate::device::watch::WatchedOperation;
 use crate::io::{Completion, CompletionSender, IoEngine, IoGuard};
 use crate::sys::ring::{EventFd, Operation, Ring};
 
-/// The backend.
+/// The I/O backend that uses io_uring.
 pub(crate) struct UringEngine {
     requests: Option<Sender<Request>>,
     wake: Arc<EventFd>,
@@ -26,12 +26,12 @@ pub(crate) struct UringEngine {
 struct Request {
     operation: Operation,
     done: Finish,
-    /// Set once the kernel has the operation.
+    /// Counts the operation as unfinished. `None` until the kernel has it.
     watched: Option<WatchedOperation>,
 }
 
 enum Finish {
-    /// The operation, and the value that is kept until it is complete.
+    /// A write, with the sender for its result and the guard that is kept until it is complete.
     Write(CompletionSender<()>, IoGuard),
     Read(CompletionSender<PooledBuffer>),
 }

@@ -27,7 +27,7 @@ pub(crate) trait ObjectLookup: Sync {
     /// The approximate number of objects.
     fn count(&self) -> u64;
 
-    /// Makes the removal of objects durable for which [`Self::exists`] returned `false`. Their keys are dropped
+    /// Flushes the removals of the objects for which [`Self::exists`] returned `false`. Their keys are dropped
     /// afterwards, so no crash may bring the objects back.
     fn settle(&self) -> io::Result<()>;
 }

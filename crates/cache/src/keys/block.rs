@@ -28,7 +28,7 @@ pub(super) fn place(blob: u64, block: usize) -> u64 {
     (blob << 8) | block as u64
 }
 
-/// Blocks that are being filled.
+/// Blocks that are being filled with sorted names.
 #[derive(Debug, Default)]
 pub(super) struct NameBlocks {
     /// Full blocks, then the one that is being filled, without its zeros.
@@ -109,7 +109,7 @@ impl NameBlocks {
     }
 }
 
-/// The blocks of the part of a run that a block lies in.
+/// The numbers of data blocks and table blocks in one part of a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct BlockCounts {
     pub(super) data: usize,
@@ -183,7 +183,7 @@ fn varint_len(value: usize) -> usize {
     if value < TWO_BYTES_FROM { 1 } else { 2 }
 }
 
-/// Values up to 16,383: the longest name is far below.
+/// Appends a varint of at most 16,383. The longest name is far shorter than that.
 fn put_varint(bytes: &mut Vec<u8>, value: usize) {
     let low = u8::try_from(value % TWO_BYTES_FROM).unwrap_or(0);
     if value < TWO_BYTES_FROM {

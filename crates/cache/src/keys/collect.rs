@@ -21,7 +21,7 @@ impl KeyIndex {
     }
 }
 
-/// A collection of missing names. It waits for the thread that writes runs, so that memory stays bounded.
+/// One pass that adds missing names to the key index. It waits for the thread that writes runs, so that memory stays bounded.
 #[derive(Debug)]
 pub(crate) struct NameCollection<'a> {
     keys: &'a KeyIndex,

@@ -54,7 +54,7 @@ impl<'a> RunCursor<'a> {
         Ok(cursor)
     }
 
-    /// The run that it reads.
+    /// The run that the cursor reads.
     pub(super) fn run(&self) -> &Arc<SortedRun> {
         &self.run
     }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 /// Names that a cursor copies at first, because most searches end there.
 const FIRST_COPIED_NAMES: usize = 2;
-/// The most that it copies at once. The committer waits for the lock during that time.
+/// Limit on the names that a cursor copies at once. The committer waits for the lock during that time.
 const MAX_COPIED_NAMES: usize = 128;
 /// Memory for a name beside its bytes: an allocation's overhead, and its place in the set.
 const NAME_OVERHEAD_BYTES: usize = 48;
@@ -16,9 +16,9 @@ const NAME_OVERHEAD_BYTES: usize = 48;
 /// ([`KeyIndex::stored`](super::KeyIndex::stored)).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum MissingSince {
-    /// Any object.
+    /// The names of any object may be missing.
     Ever,
-    /// Only objects that were stored after this many others.
+    /// Only the names of objects that were stored after this many others may be missing.
     Stored(u64),
 }
 
@@ -41,7 +41,7 @@ impl FreshNames {
         Arc::new(Self { names: Mutex::new(Names { set: BTreeSet::new(), bytes: 0, since }) })
     }
 
-    /// The first object whose names may be here.
+    /// The first object whose names may be in this set.
     pub(super) fn since(&self) -> MissingSince {
         self.names.lock().since
     }
@@ -81,7 +81,7 @@ pub(super) struct FreshCursor {
     fresh: Arc<FreshNames>,
     /// The current name, and some of those after it.
     names: VecDeque<Box<[u8]>>,
-    /// The number that it has asked for last.
+    /// The number of names that the cursor last asked the set for.
     copied: usize,
 }
 

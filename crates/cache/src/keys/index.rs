@@ -14,7 +14,7 @@ use super::{name, plan};
 /// Memory that the names of one set take at most.
 const MAX_FRESH_BYTES: usize = 6 << 20;
 
-/// Counts begin above this number. Lower ones are from versions whose runs may lack names without saying so.
+/// Counts of stored objects begin above this number. Lower ones are from versions whose runs may lack names without saying so.
 const FIRST_COUNT: u64 = 1 << 62;
 
 /// The names of all objects, in order.
@@ -23,13 +23,13 @@ pub(crate) struct KeyIndex {
     pub(super) state: Mutex<KeyIndexState>,
     pub(super) changed: Condvar,
     pub(super) stored_at_start: u64,
-    /// Names of a full set.
+    /// The number of names at which a set in memory is full.
     max_fresh_names: usize,
     changes: AtomicU64,
 }
 
 impl KeyIndex {
-    /// `stored`: the value of [`Self::stored`] when the cache was closed, or `None` after a crash.
+    /// Creates an empty key index. `stored`: the value of [`Self::stored`] when the cache was closed, or `None` after a crash.
     ///
     /// The stored runs are complete only if their list has the same count. So after a crash the count goes on from a
     /// random number, which no earlier list has, however many crashes there were.
@@ -62,7 +62,7 @@ impl KeyIndex {
         self.count_change();
     }
 
-    /// Rises after each change of what a scan finds, and of whether one is possible.
+    /// A counter that rises whenever the result of a scan changes, or scans become possible or impossible.
     pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
@@ -95,7 +95,7 @@ impl KeyIndex {
         self.state.lock().stored
     }
 
-    /// Has the newest names written soon. Called by checkpoints, so that few names are missing after a crash.
+    /// Asks the worker thread to write the newest names soon. Called by checkpoints, so that few names are missing after a crash.
     pub(crate) fn write_soon(&self) {
         self.change(|state| {
             if !state.newest.is_empty() && state.full.is_empty() {
@@ -104,7 +104,7 @@ impl KeyIndex {
         });
     }
 
-    /// Loses all names without noting it.
+    /// Drops all names without recording that they are missing.
     #[cfg(test)]
     pub(crate) fn forget_all(&self) {
         loop {
@@ -117,7 +117,7 @@ impl KeyIndex {
         }
     }
 
-    /// Has all scans refused from now on.
+    /// Refuses all scans from now on.
     #[cfg(test)]
     pub(crate) fn lose_for_good(&self) {
         self.change(|state| {

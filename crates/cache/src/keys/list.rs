@@ -31,7 +31,7 @@ pub(super) struct ListedRun {
     pub(super) size: RunSize,
 }
 
-/// The state that a restart needs.
+/// The stored list of runs, from which a restart loads the key index.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct RunList {
     /// The first object whose names are missing in the runs.

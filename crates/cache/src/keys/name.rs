@@ -43,7 +43,7 @@ pub(super) fn of_tag(tag: &str, hash: u64) -> Option<Vec<u8>> {
     Some(name)
 }
 
-/// A name in its parts.
+/// A name, parsed as a key or as a tag entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ParsedName<'a> {
     Key(&'a str),
@@ -52,7 +52,7 @@ pub(super) enum ParsedName<'a> {
 }
 
 impl<'a> ParsedName<'a> {
-    /// `None`: no name that this module made.
+    /// Parses a name. `None`: the bytes are not a valid name.
     pub(super) fn parse(name: &'a [u8]) -> Option<Self> {
         if name.first()? == &NUL {
             let hash = name.last_chunk::<HASH_BYTES>()?;

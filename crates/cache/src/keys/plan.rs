@@ -29,7 +29,8 @@ pub(super) fn next_merge(sizes: &[RunSize], objects: u64, fruitless: u64) -> Opt
     })
 }
 
-/// Runs of one class differ by less than a factor of eight; a full set in memory lies in the middle of a class.
+/// The size class of a run. Runs of one class differ by less than a factor of eight; a full set in memory lies in the
+/// middle of a class.
 fn class(size: RunSize) -> u32 {
     let smallest = MAX_FRESH_NAMES as u64 / 2;
     (size.names() / smallest).checked_ilog(MERGED_RUNS as u64).map_or(0, |class| class + 1)

@@ -8,12 +8,13 @@ use parking_lot::Mutex;
 use super::blobs::BlobStore;
 use super::block::BLOCK;
 
-/// Enough for the table and the data block at each of a few places.
+/// Limit on the remembered reads. It is enough for the table and the data block at each of a few places.
 const MAX_READS: usize = 8;
 /// Longer reads are not remembered.
 const MAX_READ_BYTES: usize = 4 * BLOCK;
 
-/// Commands search for thousands of neighbouring keys, one at a time. Each search would otherwise read every run twice.
+/// A small cache of the blocks that searches have read from a run. Commands search for thousands of neighbouring keys,
+/// one at a time. Each search would otherwise read every run twice.
 #[derive(Debug, Default)]
 pub(super) struct RecentReads(Mutex<VecDeque<Read>>);
 
@@ -46,7 +47,7 @@ impl RecentReads {
         Ok(())
     }
 
-    /// Makes the read that it finds the newest one.
+    /// Returns the bytes of a remembered read, and makes that read the newest one.
     fn find(&self, blob: u64, offset: usize, len: usize) -> Option<Arc<[u8]>> {
         let mut reads = self.0.lock();
         let is_wanted =

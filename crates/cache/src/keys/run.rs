@@ -14,7 +14,7 @@ use super::name::ParsedName;
 use super::recent::RecentReads;
 
 const MAX_PART_BLOCKS: usize = MAX_BLOB_BYTES / BLOCK;
-/// Parts of a run: 16 TiB.
+/// Limit on the parts of a run, which then has 16 TiB.
 const MAX_PARTS: usize = 1 << 24;
 
 /// The blob that holds a part.
@@ -35,7 +35,7 @@ impl RunSize {
     }
 }
 
-/// A written run.
+/// A sequence of sorted names on the disk, which never changes.
 #[derive(Debug)]
 pub(super) struct SortedRun {
     /// Unique number, from 1 on.
@@ -162,7 +162,7 @@ impl RunWriter {
         Ok((!run.parts.is_empty()).then_some(run))
     }
 
-    /// The parts written so far.
+    /// Gives up the run, and returns the parts written so far for their removal.
     pub(super) fn abandon(&mut self) -> SortedRun {
         SortedRun {
             parts: std::mem::take(&mut self.run.parts),

@@ -22,7 +22,7 @@ pub(super) struct KeyIndexState {
     /// Objects stored so far.
     pub(super) stored: u64,
     pub(super) newest: Arc<FreshNames>,
-    /// The oldest first.
+    /// The full sets that wait to be written, the oldest first.
     pub(super) full: VecDeque<Arc<FreshNames>>,
     pub(super) runs: Vec<Arc<SortedRun>>,
     pub(super) retired: Vec<RetiredRun>,
@@ -117,7 +117,7 @@ impl KeyIndexState {
         true
     }
 
-    /// The list for a restart at this moment.
+    /// The list of runs that a restart at this moment would need.
     pub(super) fn list(&self) -> RunList {
         let sets = self.full.iter().chain([&self.newest]).map(|set| set.since());
         let since = sets.chain(self.missing).min().unwrap_or(MissingSince::Ever);
@@ -146,7 +146,7 @@ impl RetiredRun {
         Self { number: run.number, parts: count(run.parts.len()), readers: Arc::downgrade(run) }
     }
 
-    /// The run that a merge will write, with more parts than it can have.
+    /// An entry for the run that a merge will write, with an upper bound on its parts.
     pub(super) fn of_merge(number: u32, inputs: &[Arc<SortedRun>]) -> Self {
         let parts: usize = inputs.iter().map(|run| run.parts.len()).sum();
         // Its blocks may be only half as full as those of the inputs.
@@ -174,7 +174,8 @@ pub(super) struct LoadedRuns {
 }
 
 impl LoadedRuns {
-    /// Reads the list and the beginning of each part. Runs that are damaged there are retired, and all names missing.
+    /// Reads the list and the beginning of each part. Runs that are damaged there are retired, and all names then count
+    /// as missing.
     pub(super) fn read(blobs: &dyn BlobStore) -> Self {
         let list = RunList::read(blobs).unwrap_or_else(|error| {
             tracing::warn!(%error, "the list of key runs is damaged; the keys are collected again");

@@ -51,13 +51,13 @@ impl KeyIndex {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StepOutcome {
     Worked,
-    /// There is nothing to do, except for runs that may have readers.
+    /// There is nothing to do, except to remove retired runs once their readers have left.
     Idle {
         has_retired: bool,
     },
 }
 
-/// The state of the thread.
+/// The state of the thread that writes and merges runs.
 pub(super) struct KeyIndexWorker<'a> {
     keys: &'a KeyIndex,
     blobs: &'a dyn BlobStore,
@@ -66,7 +66,7 @@ pub(super) struct KeyIndexWorker<'a> {
     /// Whether a merge dropped the names of removed objects. Those removals must be made durable before the next list is written,
     /// because a crash could otherwise bring back an object that no run names.
     is_unsettled: bool,
-    /// See [`next_merge`].
+    /// The names that the last merge of all runs left, if it dropped hardly any. See [`next_merge`].
     fruitless: u64,
 }
 
@@ -139,7 +139,8 @@ impl<'a> KeyIndexWorker<'a> {
         Ok(true)
     }
 
-    /// Dead names are kept here, because most objects of a set were stored just now and still exist.
+    /// Writes a set of names as a run. `None`: the set is empty. Does not filter out dead names, because most objects
+    /// of a set were stored just now and still exist.
     fn write_run(
         &self,
         writer: &mut RunWriter,

@@ -19,7 +19,7 @@ pub struct ObjectIter {
     reads: Arc<ReadSide>,
     /// The first hash that was not visited yet. `None`: the end was reached.
     from: Option<u64>,
-    /// The entries of a shard from there on, the next one last.
+    /// The entries of a shard from the hash `from` on, the next one last.
     entries: Vec<(u64, Location)>,
     /// Whether `entries` has all remaining objects, and not only those of a shard.
     listed: bool,
@@ -27,8 +27,9 @@ pub struct ObjectIter {
     read_to: Option<u64>,
 }
 
-/// A cursor is a hash without its last bits, so that programs whose numbers are floating point can pass it on. The
-/// chance that two keys of a cache share all other bits is one in billions.
+/// The low bits of a hash that a cursor leaves out. A cursor is a hash without its last bits, so that programs whose
+/// numbers are floating point can pass it on. The chance that two keys of a cache share all other bits is one in
+/// billions.
 const CURSOR_SHIFT: u32 = 11;
 /// Limit on the objects that are listed before a walk begins.
 const MOST_LISTED: u64 = 50_000;

@@ -10,7 +10,7 @@ use crate::list::walk::{VisitedHeader, walk, walk_over};
 /// Headers that are read in one pass over the file. Their entries take 8 MiB.
 const READ_TOGETHER: usize = 512 * 1024;
 
-/// See [`crate::RawDiskCache::measure`].
+/// Visits the objects under some prefixes with their sizes, for [`crate::RawDiskCache::measure`].
 pub(crate) fn measure(
     listing: &Arc<ListContext>,
     prefixes: &[String],
@@ -25,7 +25,7 @@ pub(crate) fn measure(
     )
 }
 
-/// See [`crate::RawDiskCache::each_key`].
+/// Visits the keys under some prefixes, for [`crate::RawDiskCache::each_key`].
 pub(crate) fn each_key(
     listing: &Arc<ListContext>,
     prefixes: &[String],

@@ -13,7 +13,7 @@ use crate::state::catalog::Catalog;
 
 use crate::write::WriteSide;
 
-/// The sorted keys, with what stores their runs and finds missing names.
+/// The sorted keys, with the parts of the cache that store their runs and find missing names.
 #[derive(Debug)]
 pub(crate) struct ListContext {
     pub(crate) keys: Arc<KeyIndex>,

@@ -11,7 +11,7 @@ use crate::keys::{BlobStore, ObjectLookup};
 use crate::list::ListContext;
 use crate::list::walk::{VisitedHeader, walk};
 
-/// The engine, as the sorted keys use it.
+/// Gives the key index its blob storage and its lookups of objects.
 pub(crate) struct KeyIndexBackend<'a>(pub(crate) &'a Arc<ListContext>);
 
 impl BlobStore for KeyIndexBackend<'_> {

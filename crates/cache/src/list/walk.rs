@@ -18,15 +18,15 @@ const SORTED_TOGETHER: usize = 2 << 20;
 const AHEAD: usize = 64;
 /// If headers lie closer together than this on average, the bytes between them are read too.
 const DENSE_BYTES: u64 = 16 * 1024;
-/// Bytes that are read at a time then.
+/// Bytes that are read at a time where headers lie close together.
 const DENSE_READ_BYTES: usize = 256 * 1024;
 
 /// An object whose header cannot be read is dropped. After this many in a row the disk is at fault, and the walk ends.
 const MAX_LOST: u32 = 8;
-/// Keeps the next walk from failing, or dropping further objects, at once.
+/// The pause after a failed walk. It keeps the next walk from failing, or dropping further objects, at once.
 const FAILURE_PAUSE: Duration = Duration::from_millis(250);
 
-/// What a walk tells of an object.
+/// The fields of an object's header that a walk passes to its visitor.
 pub(crate) struct VisitedHeader<'a> {
     pub(crate) hash: u64,
     pub(crate) location: Location,
@@ -139,7 +139,8 @@ impl Window<'_> {
         is_dense
     }
 
-    /// The result of `visit`. `None`: the first block at this place is not the whole header of this entry.
+    /// Calls `visit` with the header of an entry, and returns its result. `None`: the first block at this place is not
+    /// the whole header of this entry.
     fn visit(
         &mut self,
         hash: u64,

@@ -13,7 +13,8 @@ use super::decide::{self, LONGEST_PAUSE};
 use super::hidden::{BALLAST_PAUSE, HiddenLimit};
 use super::system::{MemoryReading, SystemMemory};
 
-/// Under a lower limit, frames may never be asked for, and so would not wake the thread that raises it.
+/// The least limit on frames, in bytes, at which the budget's thread may sleep. Under a lower limit, frames may never
+/// be asked for, and so would not wake the thread that raises it.
 const USEFUL_BYTES: u64 = 64 << 20;
 /// The memory is read again after frames have claimed this much. The pause between readings allows only for other processes.
 const GROWTH_STEP_BYTES: u64 = 32 << 20;
@@ -22,7 +23,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// A byte of a small object costs about this many times as much to read from the disk as a byte of a frame.
 const SMALL_READ_WEIGHT: u64 = 32;
 
-/// Shared by the frames, which ask before they take memory, and the thread that sets their limit.
+/// Decides how much memory frames may take. Shared by the frames, which ask before they take memory, and the thread
+/// that sets their limit.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryBudget {
     system: OnceLock<SystemMemory>,
@@ -35,13 +37,13 @@ pub(crate) struct MemoryBudget {
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct State {
-    /// The most bytes that the user allows.
+    /// The configured limit on the memory of frames, in bytes.
     setting: u64,
-    /// `None`: the memory was not read yet.
+    /// The estimate from the last reading. `None`: the memory was not read yet.
     estimate: Option<Estimate>,
     /// Bytes of the frames that were taken since the last reading.
     claimed: u64,
-    /// `None`: all limits can be read.
+    /// The guard against a cgroup limit that the process cannot read. `None`: all limits can be read.
     hidden: Option<HiddenLimit>,
     /// The last [`MemoryReading::is_at_limit`].
     is_at_limit: bool,
@@ -51,15 +53,15 @@ struct State {
     is_stopped: bool,
 }
 
-/// What the limits that can be read allow, in bytes.
+/// The memory that the readable limits leave for frames, in bytes.
 #[derive(Debug, Clone, Copy)]
 struct Estimate {
     ceiling: u64,
-    /// What frames may claim without another reading.
+    /// The bytes that frames may claim without another reading.
     slack: u64,
 }
 
-/// The result of a reading.
+/// The limit for frames that follows from a reading of the available memory.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct FrameAllowance {
     /// The limit of the frames, in bytes.
@@ -69,7 +71,7 @@ pub(crate) struct FrameAllowance {
 }
 
 impl MemoryBudget {
-    /// Changes the most bytes that the user allows.
+    /// Changes the configured limit on the memory of frames.
     pub(crate) fn set(&self, bytes: u64) {
         let mut state = self.state.lock();
         if std::mem::replace(&mut state.setting, bytes) != bytes {
@@ -79,7 +81,7 @@ impl MemoryBudget {
         self.wake(&mut state);
     }
 
-    /// The most bytes that the user allows.
+    /// The configured limit on the memory of frames, in bytes.
     pub(crate) fn setting(&self) -> u64 {
         self.state.lock().setting
     }
@@ -154,7 +156,7 @@ impl MemoryBudget {
         }
     }
 
-    /// Returns the time until the next reading.
+    /// Updates the estimate from a reading of the memory. Returns the time until the next reading.
     fn note_reading(
         &self,
         state: &mut State,

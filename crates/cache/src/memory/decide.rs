@@ -10,7 +10,8 @@ const GROWTH_BYTES_PER_MS: u64 = 4 << 20;
 const SHORTEST_PAUSE: Duration = Duration::from_millis(10);
 pub(super) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 const LEAST_HEADROOM_BYTES: u64 = 64 << 20;
-/// Lasts for the longest pause. More would only deny frames to a large and busy machine.
+/// Limit on the memory that is left free for other processes. It lasts for the longest pause between readings. More
+/// would only deny frames to a large and busy machine.
 const MOST_HEADROOM_BYTES: u64 = 4 << 30;
 
 /// The memory for the frames of `size` bytes of cache where none is given. A cgroup's limit is meant for this process, whereas a machine
@@ -20,13 +21,15 @@ pub(crate) fn default_setting(size: u64, machine: u64, group_limit: Option<u64>)
     if size > SMALL_CACHE_BYTES { size.min(max_bytes) } else { 0 }
 }
 
-/// The most bytes that frames may take, so that each room keeps its headroom. They take `resident` bytes now.
+/// The most bytes that frames may take, so that the machine and each cgroup keep their headroom. Frames take `resident`
+/// bytes now.
 pub(super) fn ceiling(resident: u64, rooms: &[MemoryRoom]) -> u64 {
     let of = |room| resident.saturating_add(available(room)).saturating_sub(headroom(room.limit));
     rooms.iter().map(of).min().unwrap_or(u64::MAX)
 }
 
-/// The bytes that may go unnoticed until the next reading, which leaves each room half of its headroom.
+/// The bytes that may be taken unnoticed before the next reading. The machine and each cgroup then still have half of
+/// their headroom.
 pub(super) fn slack(rooms: &[MemoryRoom]) -> u64 {
     let of = |room| available(room).saturating_sub(headroom(room.limit) / 2);
     rooms.iter().map(of).min().unwrap_or(u64::MAX)

@@ -13,31 +13,31 @@ use crate::sys::ballast::Ballast;
 const BALLAST_BYTES: usize = 64 << 20;
 /// The time between two looks at the ballast, and the time that frames get to shrink before the next one is tried.
 pub(super) const BALLAST_PAUSE: Duration = Duration::from_millis(100);
-/// Fewer frames are not worth the ballasts that they cost.
+/// The least useful memory for frames, in bytes. Fewer frames are not worth the ballasts that they cost.
 const LEAST_BYTES: u64 = 16 << 20;
 /// The time in which frames grow from nothing to their largest size so far.
 const REGROWTH_SECONDS: u64 = 256;
 const LEAST_GROWTH_BYTES_PER_SECOND: u64 = 2 << 20;
 
-/// The ballast, and what it has shown.
+/// Detects an unreadable cgroup limit by a ballast, which is memory that the kernel takes back when the group is full.
 #[derive(Debug, Default)]
 pub(super) struct HiddenLimit {
     ballast: Option<Ballast>,
     cutback: Option<Cutback>,
 }
 
-/// The last time that the group was full.
+/// The reduction of the frames when the cgroup was last found full.
 #[derive(Debug, Clone, Copy)]
 struct Cutback {
     at: Instant,
     /// Bytes that were left to the frames.
     left: u64,
-    /// The most bytes that they have had in a full group.
+    /// The most bytes that frames have had while the cgroup was full.
     peak: u64,
 }
 
 impl Cutback {
-    /// After `missing` bytes of a ballast have not fitted beside `resident` bytes of frames.
+    /// The cutback after `missing` bytes of a ballast have not fitted beside `resident` bytes of frames.
     fn new(last: Option<Self>, resident: u64, missing: u64, at: Instant) -> Self {
         let peak = last.map_or(resident, |last| last.peak.max(resident));
         Self { at, left: resident.saturating_sub(missing + resident / 4), peak }
@@ -94,7 +94,7 @@ impl HiddenLimit {
         self.ballast = None;
     }
 
-    /// The bytes of a new ballast that fit into the group.
+    /// Fills the ballast anew, and returns the bytes of it that fit into the cgroup.
     fn renew(&mut self) -> io::Result<usize> {
         let ballast = match &mut self.ballast {
             Some(ballast) => ballast,

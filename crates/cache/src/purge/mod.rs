@@ -30,7 +30,7 @@ use crate::scope::Purge;
 use crate::state::overdue::PurgeTarget;
 use crate::state::rules::{MAX_RULES, PurgeTally};
 
-/// What purges and their sweep may touch.
+/// The parts of the cache that purges and their sweep use.
 #[derive(Debug)]
 pub(crate) struct PurgeContext {
     pub(crate) catalog: Arc<Catalog>,
@@ -44,7 +44,7 @@ pub(crate) struct PurgeContext {
 pub struct Purged {
     /// Objects found and removed so far.
     pub objects: u64,
-    /// Whether `objects` counts all of them. The others are purged too, but not counted yet.
+    /// Whether `objects` counts all purged objects. If not, the others are purged too, but not counted yet.
     pub complete: bool,
 }
 
@@ -53,7 +53,7 @@ const COUNT_WAIT: Duration = Duration::from_secs(5);
 /// How long a purge waits for the rules of earlier ones to be dropped if there are too many.
 const ROOM_WAIT: Duration = Duration::from_secs(10);
 
-/// As [`crate::RawDiskCache::purge`].
+/// Purges objects and counts them, for [`crate::RawDiskCache::purge`].
 pub(crate) async fn purge(purging: &Arc<PurgeContext>, what: Purge) -> Result<Purged, CacheError> {
     let scope = match what {
         Purge::Key(key) => {

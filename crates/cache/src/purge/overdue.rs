@@ -5,7 +5,7 @@ use crate::error::CacheError;
 use crate::state::overdue::PurgeTarget;
 use crate::state::rules::MAX_RULES;
 
-/// A removal or a purge under way. It is overdue if this is dropped before [`Self::decided`], after an error or with its future.
+/// A removal or a purge under way. It becomes overdue if an error or a cancellation drops this guard before [`Self::decided`].
 pub(super) struct PurgeAttempt<'a> {
     purging: &'a PurgeContext,
     target: Option<PurgeTarget>,
@@ -21,7 +21,7 @@ impl<'a> PurgeAttempt<'a> {
         Self { purging, target: Some(target), covers_uploads: true }
     }
 
-    /// The committer has applied it, or has found that its precondition does not hold.
+    /// Ends the attempt, after the committer has applied it or has found that its precondition does not hold.
     pub(super) fn decided(mut self) {
         self.target = None;
     }
@@ -42,7 +42,7 @@ impl Drop for PurgeAttempt<'_> {
     }
 }
 
-/// Has the committer work until no purge is overdue, or until a batch has not lowered their number.
+/// Runs batches of the committer until no purge is overdue, or until a batch has not lowered their number.
 pub(crate) async fn settle(purging: &PurgeContext) -> Result<(), CacheError> {
     let rules = &purging.catalog.rules;
     let mut left = rules.count_overdue();

@@ -7,7 +7,7 @@ use crate::meta::check_key;
 use crate::state::overdue::PurgeTarget;
 use crate::write::object::Expect;
 
-/// As [`crate::RawDiskCache::remove_if`].
+/// Removes an object if a precondition holds, for [`crate::RawDiskCache::remove_if`].
 pub(crate) async fn remove_if(
     purging: &PurgeContext,
     key: &str,

@@ -65,7 +65,7 @@ fn count_by_names(purging: &Arc<PurgeContext>) -> bool {
     is_counted
 }
 
-/// Removes all objects that the present rules cover, and ends those rules of which that is then proved.
+/// Removes all objects that the present rules cover, and ends the rules that can cover no further object.
 fn remove_by_walk(purging: &Arc<PurgeContext>) {
     let rules = &purging.catalog.rules;
     let provable = rules.provable();
@@ -106,7 +106,7 @@ impl<'a> RemovalBatch<'a> {
         Self { purging, found: Vec::new(), failed: false }
     }
 
-    /// Has an object removed if a rule covers it. `false`: it is time to stop.
+    /// Queues an object for removal if a rule covers it. `false`: it is time to stop.
     fn add(&mut self, hash: u64, location: Location) -> bool {
         self.judge(hash, location);
         if self.found.len() >= SWEEP_BATCH {
@@ -127,7 +127,7 @@ impl<'a> RemovalBatch<'a> {
         }
     }
 
-    /// Whether all objects that were added and are purged have left the index.
+    /// Commits the last batch. Returns whether all objects that were added and are purged have left the index.
     fn finish(mut self) -> bool {
         self.commit();
         !self.failed

@@ -12,7 +12,7 @@ pub(super) struct BadSectors {
 }
 
 impl BadSectors {
-    /// Counts one, and returns whether it is within the limit.
+    /// Counts a bad sector, and returns whether it is within the limit.
     pub(super) fn admit(&mut self, now_ms: u64) -> bool {
         if now_ms >= self.period_end_ms {
             *self = Self { count: 0, period_end_ms: now_ms.saturating_add(PERIOD_MS) };

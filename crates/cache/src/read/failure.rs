@@ -1,4 +1,5 @@
-//! What a failed read costs. A kept object may have no other source, so it outlasts a disk that fails for a while.
+//! Decides whether a failed read drops its object. A kept object may have no other source, so it outlasts a disk that
+//! fails for a while.
 use std::io::{self, IoSliceMut};
 use std::time::Instant;
 
@@ -50,14 +51,15 @@ impl ReadSide {
         }
     }
 
-    /// Judges the error of a read before which the disk has [read its superblock](Self::reads_superblock). Blocks.
+    /// Whether a read error means a bad sector. The disk must have [read its superblock](Self::reads_superblock) before
+    /// that read. Blocks.
     pub(crate) fn is_bad_sector(&self, error: &io::Error) -> bool {
         use io::ErrorKind::{Interrupted, InvalidInput, OutOfMemory, TimedOut, WouldBlock};
         !matches!(error.kind(), Interrupted | InvalidInput | OutOfMemory | TimedOut | WouldBlock)
             && self.reads_superblock()
     }
 
-    /// Tells a bad sector from a disk that fails as a whole. Blocks.
+    /// Whether the disk can read its superblock, which tells a bad sector from a disk that fails as a whole. Blocks.
     pub(crate) fn reads_superblock(&self) -> bool {
         self.probe_disk().is_ok()
     }

@@ -83,7 +83,8 @@ impl ReadSide {
         Ok(Some(object))
     }
 
-    /// As [`RawDiskCache::contains_expired`](crate::RawDiskCache::contains_expired).
+    /// Whether a key has an object, even an expired one, for
+    /// [`RawDiskCache::contains_expired`](crate::RawDiskCache::contains_expired).
     pub(crate) async fn contains_expired(self: &Arc<Self>, key: &str) -> Result<bool, CacheError> {
         Ok(self.find(key, true).await?.is_some())
     }
@@ -132,7 +133,7 @@ impl ReadSide {
         Ok(Some(guard.into_object(description, location, hold)))
     }
 
-    /// The live object's description, without counting.
+    /// The description of a key's live object. Counts neither as a lookup nor as a use.
     pub(crate) async fn peek(
         self: &Arc<Self>,
         key: &str,
@@ -164,7 +165,7 @@ impl ReadSide {
         if is_use { self.serve(found).await } else { Ok(found) }
     }
 
-    /// As [`RawDiskCache::open_slice`](crate::RawDiskCache::open_slice).
+    /// Opens one slice of a large body, for [`RawDiskCache::open_slice`](crate::RawDiskCache::open_slice).
     pub(crate) async fn open_slice(
         self: &Arc<Self>,
         key: &str,

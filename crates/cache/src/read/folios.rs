@@ -9,7 +9,7 @@ use super::side::ReadSide;
 use crate::format::units::FOLIO_BYTES;
 use crate::zero_copy::FileRange;
 
-/// A body of this length is worth the bytes of its neighbours that its folios bring along.
+/// From this length on, a body is read in whole folios, although they also hold bytes of its neighbours.
 pub(super) const LONG_BODY_BYTES: u64 = FOLIO_BYTES / 4;
 /// Shorter bodies are read in folios if the previous cold one lay within this distance, because clients that ask for objects in the
 /// order of storing will want the neighbours too. Concurrent clients keep that order only roughly.

@@ -19,7 +19,7 @@ use crate::zero_copy::ReadPath;
 struct BodyWindow {
     divided: DividedBody,
     key: WindowKey,
-    /// In the body.
+    /// The window's byte range in the body.
     range: Range<u64>,
 }
 
@@ -28,7 +28,7 @@ impl BodyWindow {
         index(self.range.end - self.range.start)
     }
 
-    /// Of the window's bytes, those with which a range of the body begins.
+    /// Cuts the first bytes of a range of the body out of the window's `bytes`.
     fn part_of(&self, bytes: &FrameBytes, range: &Range<u64>) -> Option<FrameBytes> {
         let end = range.end.min(self.range.end);
         bytes.slice(index(range.start - self.range.start)..index(end - self.range.start))
@@ -50,7 +50,8 @@ impl Object {
         self.lend_frame(&window, &window.part_of(&self.frames().peek(window.key)?, range)?)
     }
 
-    /// As [`Self::next_bytes_now`], for a check of new bytes. It is no use of them, so they displace no frames that clients have read.
+    /// As [`Self::next_bytes_now`], for a check of new bytes. The read does not count as a use, so they displace no
+    /// frames that clients have read.
     #[doc(hidden)]
     pub fn peek_bytes(&self, range: &Range<u64>) -> Option<Bytes> {
         self.check(range).ok().filter(|()| !range.is_empty())?;
@@ -218,7 +219,7 @@ impl Object {
         Ok(Some(space.filled()))
     }
 
-    /// The window with a byte of the body.
+    /// The window that contains the byte `at` of the body.
     fn window(&self, divided: DividedBody, at: u64) -> BodyWindow {
         let number = at / FRAME_WINDOW;
         let range = number * FRAME_WINDOW..((number + 1) * FRAME_WINDOW).min(self.len());

@@ -147,7 +147,8 @@ impl Object {
         self.0.copy(buffer, range, WaitPolicy::ForDisk).map(drop)
     }
 
-    /// Reads whole windows, because the next read is likely to follow this one.
+    /// Fills a buffer with verified bytes, and may wait for the disk. Reads whole windows, because the next read is
+    /// likely to follow this one.
     fn fill_from_disk(&self, buffer: &mut [u8], range: &Range<u64>) -> Result<(), CacheError> {
         // Without the page map no window ever counts as warm, and the copy is compared with the checksums anyway.
         if self.0.reads.tracks_pages()

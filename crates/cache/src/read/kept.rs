@@ -20,7 +20,7 @@ const KEPT_BYTES: u64 = 16 << 20;
 /// Memory for a copy beside its bytes: a slot of the map and the allocation's overhead.
 const OVERHEAD_BYTES: u64 = 96;
 
-/// The copies. The least used ones make room for others. Takes no memory until the first one.
+/// Copies of small bodies on the heap. The least used ones make room for others. Takes no memory until the first one.
 #[derive(Debug, Default)]
 pub(crate) struct SmallBodyCache(OnceLock<Cache<Version, Bytes, ByLength>>);
 

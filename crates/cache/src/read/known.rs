@@ -18,7 +18,7 @@ impl Object {
 }
 
 impl ReadSide {
-    /// As [`RawDiskCache::open_known`](crate::RawDiskCache::open_known).
+    /// Opens an object again from its description, for [`RawDiskCache::open_known`](crate::RawDiskCache::open_known).
     pub(crate) fn open_known(self: &Arc<Self>, description: &Arc<Description>) -> Option<Object> {
         if self.catalog.rules.is_purged(description) {
             return None;

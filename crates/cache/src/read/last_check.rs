@@ -51,7 +51,7 @@ mod tests {
     use super::*;
     use crate::{RawDiskCache, ReadPath};
 
-    /// `None`: the test is skipped.
+    /// Opens a cache that tracks its verified pages. `None`: the system cannot, so the test is skipped.
     async fn tracking_cache(folder: &TempDir) -> Option<RawDiskCache> {
         let builder = RawDiskCache::builder(folder.path().join("cache")).size(32 << 20);
         let cache = builder.open().await.unwrap();

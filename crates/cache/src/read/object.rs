@@ -28,7 +28,7 @@ pub(super) struct PinnedExtent {
     pub(super) description: Arc<Description>,
     pub(super) location: Location,
     pub(super) leader: u32,
-    /// Whether some of its bytes were found damaged or unreadable, or its pin was found overdue.
+    /// Whether some of the object's bytes were found damaged or unreadable, or its pin was found overdue.
     pub(super) revoked: AtomicBool,
     /// Whether [`Object::lend`] was called.
     pub(super) lent: AtomicBool,
@@ -215,7 +215,7 @@ impl Object {
         self.hand_out(buffer)
     }
 
-    /// Counts a copy for a reader in the cache's statistics.
+    /// Turns a buffer into a reader's bytes, and counts the copy in the cache's statistics.
     pub(super) fn hand_out(&self, buffer: PooledBuffer) -> Bytes {
         let len = buffer.len();
         self.0.reads.zero_copy.count_copied(len as u64);

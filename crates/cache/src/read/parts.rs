@@ -74,7 +74,7 @@ impl Object {
         job.await.ok_or(CacheError::Closed)?
     }
 
-    /// The part, with a description that other readers share.
+    /// Opens a part as an object, with a description that other readers share. Blocks.
     fn part_blocking(&self, part: u64) -> Result<Object, CacheError> {
         let (location, _) = self.place(part)?;
         if let Some(description) = self.known_part(part) {
@@ -91,7 +91,7 @@ impl Object {
         self.part_of(shared, location)
     }
 
-    /// The part, for a walk that must not displace the descriptions in demand. Blocks.
+    /// Opens a part without caching its description, for a walk that must not displace the descriptions in demand. Blocks.
     fn unshared_part(&self, part: u64) -> Result<Object, CacheError> {
         let (location, version) = self.place(part)?;
         let description = match self.reads().catalog.descriptions.find(version) {
@@ -213,7 +213,7 @@ impl Object {
         Ok(())
     }
 
-    /// As [`Object::verify_blocking`].
+    /// Verifies all parts of the body, for [`Object::verify_blocking`].
     pub(crate) fn verify_parts_blocking(
         &self,
         divided: DividedBody,

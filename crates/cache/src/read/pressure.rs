@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// Memory counts as short for this long after a page was found dropped.
 const LASTS_MS: u64 = 60_000;
 
-/// The last sign of short memory.
+/// Remembers when the system last dropped a page in use, which is the sign of short memory.
 #[derive(Debug, Default)]
 pub(crate) struct MemoryPressure {
     /// When a page that had been in memory was last found missing, in milliseconds since the cache was opened; 0:

@@ -28,7 +28,7 @@ const READ_AHEAD_BYTES: usize = 64 * 1024;
 const SHORT_BODY_BYTES: u64 = 16 * 1024;
 const CHUNK: u64 = CHUNK_BYTES as u64;
 
-/// Whether a read may wait for the disk.
+/// Whether a read may wait for the disk, or must use only bytes in memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WaitPolicy {
     Never,
@@ -57,12 +57,12 @@ impl PinnedExtent {
         Description::windows(range).all(|window| self.description.is_verified(window))
     }
 
-    /// Whether the range needs no [`Self::warm`].
+    /// Whether the range can be served without a call of [`Self::warm`].
     pub(super) fn is_ready(&self, range: &Range<u64>) -> bool {
         self.has_passed(range) && self.reads.is_sendable(self.place(range))
     }
 
-    /// Lets a short body pass on this thread, if it is in memory with its checksums. Returns whether the whole body has passed.
+    /// Verifies a short body on this thread, if it is in memory with its checksums. Returns whether the whole body has passed.
     pub(super) fn verify_if_in_memory(&self) -> Result<bool, CacheError> {
         let description = &self.description;
         let len = description.meta.len;
@@ -210,7 +210,7 @@ impl PinnedExtent {
         Ok(())
     }
 
-    /// To be called before the body is read and verified.
+    /// Records whether the body shares the block that the packer rewrites. Call it before the body is read and verified.
     fn note_pack_tail(&self) {
         let description = &self.description;
         let mark = self.reads.disk.pack_tail.mark(description.body + description.meta.len);

@@ -22,7 +22,7 @@ struct Piece {
     version: Version,
     hash: u64,
     part_len: usize,
-    /// In the part. Begins at a chunk.
+    /// The wanted byte range in the part. It begins at a chunk boundary.
     wanted: Range<usize>,
 }
 

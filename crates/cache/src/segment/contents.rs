@@ -10,9 +10,9 @@ pub(crate) struct SegmentContents {
 
 #[derive(Debug, Default)]
 struct SegmentHashes {
-    /// Has every hash that leads into the segment, and some that no longer do.
+    /// The hashes of all extents in the segment, and of some that have left it.
     hashes: Vec<u64>,
-    /// Number of hashes that no longer do.
+    /// The number of hashes whose extents have left the segment.
     outdated: usize,
 }
 
@@ -31,7 +31,7 @@ impl SegmentContents {
         self.note_changed(leader);
     }
 
-    /// Notes that an extent has left the index. Once half of the list is outdated, only the hashes stay for which
+    /// Notes that an extent has left the index. Once half of the list is outdated, it is pruned to the hashes for which
     /// `is_here` holds. So the lists grow with the index, and not with the number of overwrites.
     pub(crate) fn remove(&mut self, leader: u32, is_here: impl Fn(u64) -> bool) {
         self.note_changed(leader);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 #[derive(Debug)]
 pub(crate) struct LastHits {
     start: Instant,
-    /// The millisecond of the hit, counted from 1. 0: there was none.
+    /// For each leader, the millisecond of the last hit, counted from 1. 0: there was none.
     ticks: Box<[AtomicU64]>,
 }
 
@@ -26,12 +26,13 @@ impl LastHits {
         }
     }
 
-    /// To be called before a segment is reused.
+    /// Clears a segment's last hit. Call it before the segment is reused.
     pub(crate) fn forget(&self, leader: u32) {
         self.ticks[leader as usize].store(0, Ordering::Relaxed);
     }
 
-    /// Tells for a leader whether its segment was hit in this last time. The first millisecond of that time may be left out.
+    /// Returns a predicate that tells whether a leader's segment was hit within the last `time`. The first millisecond
+    /// of that time may be left out.
     pub(crate) fn within(&self, time: Duration) -> impl Fn(u32) -> bool + '_ {
         let before =
             self.start.elapsed().checked_sub(time).map_or(0, |elapsed| elapsed.as_millis() + 1);

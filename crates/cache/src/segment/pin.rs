@@ -30,7 +30,8 @@ const SEQ_MASK: u64 = (1 << SEQ_BITS) - 1;
 const PIN_ONE: u64 = 1 << SEQ_BITS;
 const PIN_MASK: u64 = ((1 << PIN_BITS) - 1) << SEQ_BITS;
 const STATE_SHIFT: u32 = SEQ_BITS + PIN_BITS;
-/// Far below the field's end, so that transient pins of any number of threads cannot overflow it.
+/// Limit on the pins of a segment. It is far below the bit field's maximum, so that transient pins of any number of
+/// threads cannot overflow the field.
 const MAX_PINS: u64 = 1 << 20;
 
 const FREE: u64 = 0;
@@ -43,7 +44,7 @@ const DRAINING: u64 = 3;
 pub(crate) struct PinTable {
     words: Box<[AtomicU64]>,
     leaders: Box<[AtomicU32]>,
-    /// Pins by which objects hold their parts. They are subtracted, because readers see one pin for each object.
+    /// The number of pins by which objects hold their parts. They are subtracted, because readers see one pin for each object.
     of_parts: AtomicU64,
 }
 

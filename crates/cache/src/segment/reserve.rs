@@ -33,11 +33,13 @@ pub(crate) struct SegmentAllocator {
 #[derive(Debug)]
 pub(crate) struct AllocatorState {
     pub(crate) map: SpaceMap,
-    /// In order; the committer journals them before anything that was put into them.
+    /// The openings of segments that are not journaled yet, in order. The committer journals them before any extent in
+    /// those segments.
     pub(crate) opens: Vec<SegmentOpening>,
 }
 
-/// A reservation. Its segment is not reclaimed before this and all that [`Self::keep`] returned are dropped.
+/// Reserved space, with a pin on its segment. The segment is not reclaimed before this and all guards that
+/// [`Self::keep`] returned are dropped.
 #[derive(Debug)]
 pub(crate) struct HeldSpace {
     pinned: Arc<PinnedForWriting>,
@@ -59,7 +61,7 @@ pub(crate) struct SpaceNeed {
     pub(crate) lane: Option<Arc<Lane>>,
 }
 
-/// A body's wish for segments of its own ([`crate::segment::space`]). The lane ends when this is dropped.
+/// Gives a long body segments of its own ([`crate::segment::space`]). The lane ends when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Lane {
     segments: Arc<SegmentAllocator>,
@@ -75,7 +77,7 @@ pub(crate) struct SpaceDemand {
     changed: Condvar,
     /// Whether `state` has requests. Changed under its lock, and read without it.
     is_wanted: AtomicBool,
-    /// Writers wait and nothing can be reclaimed: overdue pins are to be given up.
+    /// Whether writers wait and nothing can be reclaimed, so that readers should release overdue pins.
     pressed: AtomicBool,
 }
 
@@ -89,7 +91,7 @@ struct State {
 #[derive(Debug)]
 struct Request {
     need: SpaceNeed,
-    /// `None`: the deadline is too far away to represent.
+    /// When the request is given up. `None`: the deadline is too far away to represent.
     deadline: Option<Instant>,
     reply: oneshot::Sender<HeldSpace>,
 }
@@ -239,7 +241,7 @@ impl SegmentAllocator {
 }
 
 impl SpaceNeed {
-    /// Space in the segment that all writers share.
+    /// A request for space in the segment that all writers share.
     pub(crate) fn shared(kind: SegmentClass, len: u64, align: u64) -> Self {
         Self { kind, len, align, lane: None }
     }
@@ -265,7 +267,7 @@ impl HeldSpace {
         self.pinned.clone()
     }
 
-    /// Whether a write still has what [`Self::keep`] returned.
+    /// Whether a write still has a guard that [`Self::keep`] returned.
     pub(crate) fn is_kept(&self) -> bool {
         Arc::strong_count(&self.pinned) > 1
     }
@@ -291,7 +293,7 @@ impl SpaceDemand {
         !self.is_wanted.load(Ordering::Relaxed)
     }
 
-    /// To be called after each change of the requests, under the lock.
+    /// Updates `is_wanted`. Call it under the lock after each change of the requests.
     fn note_requests(&self, state: &State) {
         self.is_wanted.store(!state.requests.is_empty(), Ordering::Relaxed);
     }
@@ -331,13 +333,13 @@ impl SpaceDemand {
         }
     }
 
-    /// Has the reclaimer free space ahead of need.
+    /// Asks the reclaimer to free space ahead of need.
     pub(crate) fn free_ahead(&self) {
         self.state.lock().nudged = true;
         self.changed.notify_all();
     }
 
-    /// Has the reclaimer's next [`Self::wait`] return at once if writers wait, and says whether they do.
+    /// Whether writers wait. If so, the reclaimer's next [`Self::wait`] returns at once.
     pub(crate) fn is_urgent(&self) -> bool {
         let mut state = self.state.lock();
         let is_urgent = !state.requests.is_empty();
@@ -345,7 +347,7 @@ impl SpaceDemand {
         is_urgent
     }
 
-    /// Has the reclaimer's next [`Self::wait`] return at once if there is more to do.
+    /// Makes the reclaimer's next [`Self::wait`] return at once if there is more to do.
     pub(crate) fn go_on_if(&self, is_more: bool) {
         self.state.lock().nudged |= is_more;
     }

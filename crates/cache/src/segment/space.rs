@@ -25,7 +25,7 @@ pub(crate) enum SegmentClass {
     SmallMain,
     /// Large objects that were used and copied forward.
     LargeMain,
-    /// Small objects that keeps cover. On disk, such a segment is one of main.
+    /// Small objects that keeps cover. On disk, such a segment is recorded as one of the main queue.
     SmallKept,
     /// Large objects that keeps cover.
     LargeKept,
@@ -35,7 +35,7 @@ pub(crate) enum SegmentClass {
 const KINDS: usize = 6;
 
 impl SegmentClass {
-    /// The kinds on disk.
+    /// The kinds that are stored on disk.
     pub(crate) const ALL: [Self; 4] =
         [Self::SmallProbation, Self::LargeProbation, Self::SmallMain, Self::LargeMain];
 
@@ -88,13 +88,13 @@ pub(crate) struct SegmentOpening {
     pub(crate) first: u32,
     pub(crate) regions: u32,
     pub(crate) kind: SegmentClass,
-    /// The regions that it did not have before.
+    /// The first region that the segment did not have before. It equals `first` for a new segment.
     pub(crate) gained_from: u32,
     /// The segment that was open before, now sealed.
     pub(crate) sealed: Option<u32>,
 }
 
-/// A run of regions.
+/// A run of adjacent regions that is filled from its start and freed as a whole.
 #[derive(Debug, Clone)]
 pub(crate) struct Segment {
     pub(crate) first: u32,
@@ -106,11 +106,12 @@ pub(crate) struct Segment {
     /// Absolute offset of the first byte not yet reserved.
     pub(crate) cursor: u64,
     pub(crate) open: bool,
-    /// Whether it is being emptied. It may still stay.
+    /// Whether the segment is being emptied. It may still stay.
     pub(crate) draining: bool,
-    /// Whether its freeing may be journaled already.
+    /// Whether the segment's freeing may be journaled already.
     pub(crate) freeing: bool,
-    /// Changed only by [`SpaceMap::add_live`] and [`SpaceMap::remove_live`], which keep the sum.
+    /// The bytes of the segment's live extents. Changed only by [`SpaceMap::add_live`] and [`SpaceMap::remove_live`],
+    /// which keep the sum.
     pub(crate) live_bytes: u64,
 }
 
@@ -123,7 +124,7 @@ pub(crate) struct SpaceMap {
     free: FreeRuns,
     segments: BTreeMap<u32, Segment>,
     pub(crate) contents: SegmentContents,
-    /// The sum over all segments.
+    /// The live bytes of all segments.
     live_bytes: u64,
     open: [Option<u32>; KINDS],
     /// The open segment of each lane, by the number of its body.
@@ -138,7 +139,8 @@ pub(crate) struct SpaceMap {
 
 /// A segment that is extended in place never grows past this many regions, so that pins and evictions stay small.
 const MAX_EXTENDED_REGIONS: u32 = 4;
-/// A segment is extended only to save more than this part of it. A longer one frees more than is needed, and mixes more hot and cold objects.
+/// A segment is extended only to save more than its size divided by this number. A longer one frees more than is
+/// needed, and mixes more hot and cold objects.
 const WORTH_EXTENDING_PART: u64 = 16;
 
 impl SpaceMap {
@@ -230,8 +232,8 @@ impl SpaceMap {
         self.ended_lanes.extend(self.lanes.remove(&body));
     }
 
-    /// Closes the segment of an ended lane that no writer has continued while a quarter of the file was written, so that it can
-    /// be evicted. Returns it.
+    /// Closes the segment of an ended lane that no writer has continued while a quarter of the file was written, so
+    /// that it can be evicted. Returns its leader.
     pub(crate) fn close_stale_lane(&mut self) -> Option<u32> {
         let leader = *self.ended_lanes.first()?;
         let is_stale = self.segment(leader)?.seq + self.owner.len() as u64 / 4 < self.next_seq;

@@ -196,7 +196,7 @@ impl Catalog {
         }
     }
 
-    /// Has the parts removed of a record that has just left the index.
+    /// Queues the removal of the parts of a record that has just left the index.
     pub(crate) fn orphan(&self, location: Location) {
         if location.role() != ExtentRole::Divided {
             return;

@@ -39,7 +39,7 @@ pub(crate) struct BodyClaim {
     pub(crate) divided: DividedBody,
     parts: u64,
     pinned: Vec<PinnedRun>,
-    /// Hashes of the parts that are in the index instead.
+    /// Hashes of the parts that are in the index, and so are no longer pinned.
     unpinned: Vec<u64>,
     /// The last parts, which are journaled together with the record.
     last: Vec<NewPart>,
@@ -56,7 +56,7 @@ pub(crate) type SharedClaim = tokio::sync::Mutex<Option<BodyClaim>>;
 #[derive(Debug)]
 pub(crate) struct BodyClaims {
     orphans: Arc<OrphanQueue>,
-    /// By the number of the body.
+    /// The claims, by the number of their body.
     shared: Mutex<HashMap<u64, Weak<SharedClaim>>>,
     unpinned: Mutex<HashSet<u64>>,
 }
@@ -114,7 +114,8 @@ impl BodyClaim {
         &self.unpinned
     }
 
-    /// Must be called before a part is committed, so that the part is removed if the body is abandoned.
+    /// Notes that parts of the body may enter the index. Must be called before a part is committed, so that the part is
+    /// removed if the body is abandoned.
     pub(crate) fn expose(&mut self) {
         if !std::mem::replace(&mut self.is_exposed, true) {
             self.claims.orphans.claimed(true);

@@ -24,12 +24,12 @@ pub(crate) struct Description {
     pub(crate) hash: u64,
     /// The generation of the object: purges up to this one do not cover it.
     pub(crate) generation: u64,
-    /// The newest generation whose purges are known not to cover it.
+    /// The newest generation whose purges are known not to cover the object.
     judged: AtomicU64,
     pub(crate) version: Version,
     /// Absolute offset of the body.
     pub(crate) body: u64,
-    /// Absolute offset of the checksums behind it.
+    /// Absolute offset of the checksums behind the body.
     pub(crate) trailer: u64,
     pub(crate) extent_len: u64,
     /// Whether a stamp follows the checksums.
@@ -42,7 +42,7 @@ pub(crate) struct Description {
     verified: Box<[AtomicU64]>,
     /// Number of windows that are not verified yet, so that the whole body can be checked in one step.
     unverified: AtomicU64,
-    /// The [mark](super::pack_tail::PackTail::mark) from before it was last verified. 0: it had none.
+    /// The [mark](super::pack_tail::PackTail::mark) from before the body was last verified. 0: it had none.
     pub(crate) tail_mark: AtomicU64,
     /// The last known locations of the parts of a divided body.
     pub(crate) places: Mutex<Option<Arc<PartLocations>>>,
@@ -165,7 +165,7 @@ impl Description {
         4 * (self.chunks() + usize::from(self.is_stamped))
     }
 
-    /// The checksums with which these bytes begin, if they belong to this extent.
+    /// The checksums at the start of `trailer`. `None`: they do not belong to this extent.
     pub(crate) fn sums_in<'a>(&self, trailer: &'a [u8]) -> Option<&'a [[u8; 4]]> {
         let (sums, rest) = trailer.as_chunks().0.split_at_checked(self.chunks())?;
         let stamp = ChecksumStamp { hash: self.hash, stored_ms: self.meta.stored_ms };
@@ -173,7 +173,7 @@ impl Description {
         is_own.then_some(sums)
     }
 
-    /// The newest generation whose purges are known not to cover it.
+    /// The newest generation whose purges are known not to cover the object.
     pub(crate) fn judged(&self) -> u64 {
         self.judged.load(Ordering::Relaxed)
     }

@@ -19,21 +19,21 @@ use crate::io::pool::BlockingPool;
 use crate::state::pack_tail::PackTail;
 use crate::stats::CacheCounters;
 
-/// The cache file. It knows nothing of objects.
+/// The cache file, with the means to read and write it. It knows nothing of objects.
 pub(crate) struct Disk {
     pub(crate) path: PathBuf,
     pub(crate) layout: FileLayout,
     /// Large extents begin at multiples of this many bytes.
     pub(crate) align: u64,
-    /// For threads that may block.
+    /// The device, for reads and writes on threads that may block.
     pub(crate) device: Arc<dyn Device>,
-    /// For all others.
+    /// The I/O backend, for reads and writes on threads that must not block.
     pub(crate) io: Arc<dyn IoEngine>,
     pub(crate) blocking: Arc<BlockingPool>,
     pub(crate) memory: MemoryPools,
     pub(crate) counters: Arc<CacheCounters>,
     pub(crate) pack_tail: Arc<PackTail>,
-    /// Locked during a flush.
+    /// The number of flushes that have failed. Locked during a flush.
     pub(crate) failed_flushes: Mutex<u64>,
 }
 
@@ -81,7 +81,7 @@ impl Disk {
             .map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error))
     }
 
-    /// As [`RawDiskCache::body_buffer`](crate::RawDiskCache::body_buffer).
+    /// An empty buffer for a long body, for [`RawDiskCache::body_buffer`](crate::RawDiskCache::body_buffer).
     pub(crate) fn body_buffer(
         &self,
         written: u64,

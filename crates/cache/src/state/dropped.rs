@@ -4,7 +4,8 @@ use parking_lot::Mutex;
 /// Limit on the hashes that wait for the committer.
 const MAX_WAITING: usize = 4096;
 
-/// Without a record, a crash would bring back such an entry, even after its key was stored again.
+/// The hashes of entries that readers dropped from the index, until their removal is journaled. Otherwise a crash would
+/// bring back such an entry, even after its key was stored again.
 #[derive(Debug, Default)]
 pub(crate) struct DroppedEntries(Mutex<State>);
 

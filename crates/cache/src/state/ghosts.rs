@@ -5,7 +5,7 @@
 //! key returns very soon, a little more space for the queue that evicted it would have made it a hit, so that queue grows, as in ARC.
 use parking_lot::Mutex;
 
-/// The ghosts, and the share of probation that follows from those that returned.
+/// The keys of recently evicted objects (ghosts). Keys that are stored again adjust the size of the probation queue.
 #[derive(Debug)]
 pub(crate) struct GhostTable {
     /// Bytes of the data area.
@@ -19,16 +19,16 @@ pub(crate) struct EvictedObject {
     pub(crate) hash: u64,
     pub(crate) bytes: u64,
     pub(crate) from_main: bool,
-    /// The age of its segment, since which it was not used. `None`: it has marks of use.
+    /// The age of the object's segment, since which the object was not used. `None`: it has marks of use.
     pub(crate) unused_since: Option<u64>,
 }
 
-/// The two queues, as the reclaimer saw them last. Ages are those of segments, so a smaller one is older.
+/// The probation queue and the main queue, as the reclaimer saw them last. Ages are those of segments, so a smaller one is older.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct QueueSnapshot {
     /// The age of the youngest segment.
     pub(crate) youngest: u64,
-    /// `None`: main is empty.
+    /// The age of the oldest segment in the main queue. `None`: that queue is empty.
     pub(crate) oldest_in_main: Option<u64>,
     /// The share of the used space that probation has.
     pub(crate) probation_percent: u64,
@@ -36,7 +36,7 @@ pub(crate) struct QueueSnapshot {
 
 #[derive(Debug)]
 struct State {
-    /// Each hash has one slot, and a new ghost replaces the one that is there. Zero is no ghost.
+    /// The ghosts, by hash. Each hash has one slot, and a new ghost replaces the one that is there. Zero is no ghost.
     slots: Vec<u64>,
     /// Bytes evicted from probation and from main. They are the clocks of the ghosts.
     evicted: [u64; 2],
@@ -53,11 +53,13 @@ const LIFE_TICKS: u64 = 4 * TICKS_PER_CACHE;
 const SOON_TICKS: u64 = TICKS_PER_CACHE / 4;
 /// The share of probation starts at the lower of these percentages, and stays between them.
 const PROBATION_PERCENT: (u64, u64) = (10, 90);
-/// One object moves the share by this many times its size. Few keys return, so smaller steps would take many turnovers of the cache ...
+/// A returning object moves the share of probation by this many times its size. Few keys return, so smaller steps would
+/// take many turnovers of the cache.
 const STEP_FACTOR: u64 = 8;
-/// ... and by at most this fraction of the cache.
+/// One object moves the share of probation by at most the cache's capacity divided by this number.
 const LARGEST_STEP: u64 = 25;
-/// Main has room while probation is this many percent above its share. Many bodies may begin before the queues show the first one.
+/// The main queue has room while probation is this many percent above its share. Many bodies may begin before the
+/// queues show the first one.
 const ROOM_PERCENT: u64 = 10;
 /// One slot of eight bytes for this many entries of the index.
 const ENTRIES_PER_SLOT: u64 = 8;
@@ -184,7 +186,7 @@ mod tests {
         EvictedObject { hash: hash(key), bytes: MIB, from_main: false, unused_since }
     }
 
-    /// Main has all of its share.
+    /// Queues in which main has all of its share.
     fn full(oldest_in_main: u64) -> QueueSnapshot {
         let youngest = oldest_in_main + 100;
         QueueSnapshot { youngest, oldest_in_main: Some(oldest_in_main), probation_percent: 10 }

@@ -22,11 +22,11 @@ const HEADER_BYTES: u64 = 1024;
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct KeepSummary {
-    /// Its name.
+    /// The keep's name.
     pub name: String,
-    /// As in [`Keep::until_ms`].
+    /// When the keep ends, as in [`Keep::until_ms`].
     pub until_ms: u64,
-    /// The declared bytes of its distinct stems.
+    /// The declared bytes of the keep's distinct stems.
     pub bytes: u64,
 }
 
@@ -37,16 +37,16 @@ pub(crate) struct ActiveKeeps {
     /// Whether `table` has a keep.
     is_any: AtomicBool,
     table: RwLock<Arc<KeepTable>>,
-    /// Held by the reclaimer from its look at the table until it has evicted by that look.
+    /// Held by the reclaimer from reading the table until it has finished the evictions that rely on that table.
     pub(crate) evicting: Mutex<()>,
 }
 
-/// How much may be kept, and how it is counted.
+/// The limits on all keeps together, and the rules by which their room is counted.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct KeepLimits {
     layout: FileLayout,
     pub(crate) bytes: u64,
-    /// Entries of the index.
+    /// Limit on the index entries that keeps may claim.
     pub(crate) entries: u64,
 }
 
@@ -54,7 +54,7 @@ pub(crate) struct KeepLimits {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct KeepTable {
     by_end: SharedSet<(u64, Arc<KeepEntry>)>,
-    /// Only the keeps whose records are written. No two have the same name.
+    /// The keeps whose records are written. No two have the same name.
     by_name: SharedSet<Arc<KeepEntry>>,
     stem_bytes: SharedSet<StemValue>,
     stem_ends: SharedSet<StemValue>,
@@ -62,12 +62,12 @@ pub(crate) struct KeepTable {
     protecting: SharedSet<(u64, u32)>,
     keep_count: u64,
     stem_count: u64,
-    /// Too wide to overflow, so that a removal can subtract from it.
+    /// The bytes that all keeps claim. The type is too wide to overflow, so that a removal can subtract exactly.
     claimed_bytes: u128,
     claimed_entries: u128,
 }
 
-/// Room in the file and in the index.
+/// The room that objects take, as bytes of the file and entries of the index.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Footprint {
     pub(crate) bytes: u64,
@@ -144,7 +144,8 @@ impl ActiveKeeps {
     }
 }
 
-/// Three quarters of a region. Small regions lose more than a sixteenth to the gap behind their last part, and that is left out.
+/// The bytes of a region that keeps may claim, which are three quarters. Small regions lose more than a sixteenth to
+/// the gap behind their last part, and that is left out.
 fn keepable_in_region(layout: &FileLayout) -> u64 {
     let region = layout.region_size;
     (part::bytes_in_region(region) + region / 16).min(region) / 4 * 3
@@ -156,7 +157,7 @@ impl KeepLimits {
         Self::footprint_in(self.layout.region_size, len)
     }
 
-    /// The same in any file with regions of this size.
+    /// As [`Self::footprint`], for any file whose regions have `region` bytes.
     pub(crate) fn footprint_in(region: u64, len: u64) -> Footprint {
         if len < CHUNK_BYTES as u64 {
             return Footprint { bytes: len + HEADER_BYTES, entries: 1 };
@@ -352,7 +353,7 @@ impl KeepTable {
     }
 }
 
-/// `value_of` gets a keep and the bytes of one of its stems.
+/// One value for each stem of each keep, sorted. `value_of` gets a keep and the bytes of one of its stems.
 fn sorted_values(
     entries: &[&Arc<KeepEntry>],
     value_of: fn(&KeepEntry, u64) -> u64,

@@ -1,4 +1,4 @@
-//! What the parts of an open cache share in memory.
+//! The state that the parts of an open cache share in memory.
 pub(crate) mod catalog;
 pub(crate) mod claim;
 pub(crate) mod description;

@@ -19,7 +19,7 @@ pub(crate) enum Orphan {
     Search(OrphanSearch),
 }
 
-/// Entries that a crash may have separated, as they were in the index at the start.
+/// The search for parts that a crash has left without a record. It works on the index entries found at the start.
 #[derive(Debug, Default)]
 pub(crate) struct OrphanSearch {
     /// Records of large objects that were not read yet.

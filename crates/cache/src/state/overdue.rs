@@ -15,7 +15,7 @@ const MAX_ABSENT_KEYS: usize = 4096;
 const KEYS_PER_BATCH: usize = 512;
 const SCOPES_PER_BATCH: usize = 16;
 
-/// What a removal or a purge covers.
+/// The objects that a removal or a purge covers.
 #[derive(Debug, Clone)]
 pub(crate) enum PurgeTarget {
     /// The object of a key. A conditional removal covers it only at this location.
@@ -26,7 +26,7 @@ pub(crate) enum PurgeTarget {
     Scope(RuleScope),
 }
 
-/// The overdue purges of a cache.
+/// The removals and purges that were requested and are not durable yet.
 #[derive(Debug, Default)]
 pub(crate) struct OverduePurges {
     keys: HashMap<u64, Option<Location>>,
@@ -38,7 +38,7 @@ impl OverduePurges {
         self.keys.len() + self.scopes.len()
     }
 
-    /// `is_present`: the key has an object or an upload.
+    /// Adds an overdue removal or purge, unless there are too many. `is_present`: the key has an object or an upload.
     pub(super) fn add(&mut self, target: PurgeTarget, is_present: bool) {
         match target {
             PurgeTarget::Key { hash, only_at }

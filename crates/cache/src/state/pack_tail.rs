@@ -8,7 +8,7 @@ use crate::format::units::BLOCK_BYTES;
 #[derive(Debug, Default)]
 pub(crate) struct PackTail {
     block: AtomicU64,
-    /// Rises before and after each write, so it is odd during one.
+    /// A counter that rises before and after each write, so it is odd during one.
     writes: AtomicU64,
 }
 

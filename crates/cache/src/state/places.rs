@@ -10,7 +10,7 @@ use crate::sys::joined::JoinedMapping;
 /// The locations of a body's parts. Kept with the object's description for the next reader.
 #[derive(Debug)]
 pub(crate) struct PartLocations {
-    /// Leaders and sequence numbers.
+    /// The leader and the sequence number of each segment that has parts of the body.
     pub(crate) segments: Box<[(u32, u64)]>,
     /// The location of each part, and the sequence number of its segment.
     pub(crate) parts: Box<[(Location, u64)]>,

@@ -19,10 +19,10 @@ pub(crate) struct WriteProgress {
 /// A written part.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct WrittenPart {
-    /// Leads to the part in the index, once it is committed.
+    /// The hash that leads to the part in the index, once it is committed.
     pub(crate) hash: u64,
     pub(crate) location: Location,
-    /// The full number of its segment, of which the location has only the low bits.
+    /// The full number of the part's segment, of which the location has only the low bits.
     pub(crate) seq: u64,
 }
 
@@ -35,7 +35,7 @@ struct State {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
-    /// All of it is on the device.
+    /// The whole body is on the device.
     Whole,
     /// The writer gave up.
     Broken,
@@ -102,7 +102,7 @@ impl WriteProgress {
     }
 }
 
-/// The writer's side. Notifies readers when the writer is dropped.
+/// The writer's handle of a [`WriteProgress`]. Notifies readers when the writer is dropped.
 #[derive(Debug, Default)]
 pub(crate) struct ProgressReporter(pub(crate) Arc<WriteProgress>);
 

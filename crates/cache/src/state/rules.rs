@@ -13,7 +13,7 @@ use crate::format::rule::PurgeRule;
 use crate::state::description::Description;
 use crate::state::overdue::{OverduePurges, PurgeTarget};
 
-/// Rules in force at a time.
+/// Limit on the purge rules in force at a time.
 pub(crate) const MAX_RULES: usize = 1024;
 
 /// How often the sweep checks whether older uploads have ended.
@@ -59,7 +59,7 @@ struct Wake {
     pending: bool,
 }
 
-/// A rule in force.
+/// A purge rule in force.
 #[derive(Debug)]
 pub(crate) struct LiveRule {
     pub(crate) rule: PurgeRule,
@@ -68,11 +68,11 @@ pub(crate) struct LiveRule {
     swept: AtomicBool,
 }
 
-/// The objects that the sweep removed for a rule.
+/// The count of the objects that the sweep has removed for a purge rule.
 #[derive(Debug, Default)]
 pub(crate) struct PurgeTally {
     pub(crate) objects: AtomicU64,
-    /// Turns true when all are counted that were stored before the purge.
+    /// Turns true once all objects from before the purge are counted.
     pub(crate) counted: watch::Sender<bool>,
     /// Whether the rule repeats a purge that has failed. Observers are not notified of it, because its caller got an error.
     pub(crate) is_repeat: bool,
@@ -89,20 +89,21 @@ impl LiveRule {
 pub(crate) struct UploadTicket {
     rules: Arc<PurgeRules>,
     pub(crate) generation: u64,
-    /// Whether it gives a stored object other tags. It is rejected after any new rule, which might cover only the former tags.
+    /// Whether the upload gives a stored object other tags. It is rejected after any new rule, which might cover only
+    /// the former tags.
     pub(crate) retags: bool,
     hash: u64,
-    /// Number of purges of its key when it began.
+    /// The count of the key's purges when the upload began.
     purges: u64,
 }
 
 impl UploadTicket {
-    /// Whether a rule was applied since it began, or may be soon.
+    /// Whether a rule was applied since the upload began, or may be soon.
     pub(crate) fn has_met_a_rule(&self) -> bool {
         self.rules.generation() != self.generation || self.rules.has_overdue()
     }
 
-    /// Whether its key was purged since it began.
+    /// Whether the key was purged since the upload began.
     pub(crate) fn is_purged(&self) -> bool {
         let uploads = self.rules.uploads.lock();
         uploads.by_key.get(&self.hash).is_some_and(|key| key.purges != self.purges)
@@ -148,7 +149,7 @@ impl PurgeRules {
         })
     }
 
-    /// Rises after each change of what purges hide.
+    /// A counter that rises whenever the set of objects that purges hide changes.
     pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
@@ -293,7 +294,7 @@ impl PurgeRules {
         self.changed.notify_all();
     }
 
-    /// The rules in force, for a checkpoint.
+    /// The current generation and the rules in force, for a checkpoint.
     pub(crate) fn snapshot(&self) -> (u64, Vec<PurgeRule>) {
         let live = self.live.read();
         (self.generation(), live.iter().map(|live| live.rule.clone()).collect())

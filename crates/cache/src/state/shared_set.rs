@@ -10,9 +10,9 @@ pub(crate) struct SharedSet<T>(Arc<Node<T>>);
 
 #[derive(Debug, Clone)]
 struct Node<T> {
-    /// Sorted. A branch has the first item of each child. Only the root may be empty.
+    /// The node's items, sorted. A branch has the first item of each child. Only the root may be empty.
     items: Vec<T>,
-    /// Empty in a leaf.
+    /// The subtrees of a branch. Empty in a leaf.
     children: Vec<SharedSet<T>>,
 }
 

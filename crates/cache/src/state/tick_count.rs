@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::sys::residency::tick_ms;
 
-/// The count takes the lowest byte, and the tick the others.
+/// The highest count. The count takes the lowest byte, and the tick the others.
 const MAX_COUNT: u64 = 0xff;
 
 /// A count that returns to 0 with each tick, and stays 0 on systems without ticks. Threads that add at once may count as one.

@@ -18,7 +18,7 @@ use super::memory::{self, ReservedAddresses};
 
 /// Bytes of a frame: a huge page, where pages have 4 KiB.
 pub(crate) const FRAME_BYTES: usize = 2 << 20;
-/// Spaces begin at multiples of this, as direct I/O requires.
+/// Each [`FrameSpace`] begins at a multiple of this many bytes, as direct I/O requires.
 const ALIGN: usize = 4096;
 
 /// The addresses of all frames. Memory is only taken from the system when a frame is taken.
@@ -37,7 +37,7 @@ pub(crate) struct Arena {
 #[derive(Debug, Default)]
 struct Slot {
     frame: Mutex<Weak<Frame>>,
-    /// Whether a socket may refer to its pages.
+    /// Whether a socket may refer to the slot's pages.
     is_spliced: AtomicBool,
 }
 
@@ -45,7 +45,7 @@ struct Slot {
 struct FreeSlots {
     with_pages: Vec<usize>,
     without_pages: Vec<usize>,
-    /// The number of slots that are in neither list.
+    /// The number of slots that are in neither list of free slots.
     in_use: usize,
 }
 
@@ -54,7 +54,7 @@ struct FreeSlots {
 pub(crate) struct Frame {
     arena: Arc<Arena>,
     index: usize,
-    /// Bytes that belong to spaces.
+    /// The bytes from the frame's start that have been handed out as [`FrameSpace`].
     cut: AtomicUsize,
     loans: AtomicUsize,
 }
@@ -97,7 +97,7 @@ impl Arena {
         }))
     }
 
-    /// The number of frames for which it has addresses.
+    /// The number of frames for which the arena has addresses.
     pub(crate) fn capacity(&self) -> usize {
         self.slots.len()
     }
@@ -166,8 +166,8 @@ impl Arena {
         free.without_pages.push(index);
     }
 
-    /// Parts a slot that the caller has taken from its pages, so that sockets which refer to them keep their bytes. `false`: the
-    /// system refuses, and the slot must never be used again.
+    /// Detaches the pages from a slot that the caller owns, so that sockets which refer to them keep their bytes.
+    /// `false`: the system refuses, and the slot must never be used again.
     fn release(&self, index: usize) -> bool {
         // SAFETY: the slot lies in the mapping and has no frame, so nothing refers to it. `take` populates it before its next use.
         let released = unsafe { memory::discard(&self.map, self.offset_of(index), FRAME_BYTES) };
@@ -178,8 +178,8 @@ impl Arena {
         released.is_ok()
     }
 
-    /// Gives a slot that the caller has taken its pages. Otherwise the system would show the memory of a frame that waits for its first
-    /// byte as available. `false`: the system has no memory for it.
+    /// Allocates the pages of a slot that the caller owns. Otherwise the system would show the memory of a frame that
+    /// waits for its first byte as available. `false`: the system has no memory for it.
     fn populate(&self, index: usize) -> bool {
         let start = self.offset_of(index);
         if !memory::commit(&self.map, start, FRAME_BYTES) {
@@ -216,7 +216,8 @@ impl Arena {
         self.locate(slice).map(|(slot, _)| slot.is_spliced.store(true, Ordering::Relaxed)).is_some()
     }
 
-    /// The same bytes without a loan, if they lie in a frame. They are filled, because only [`FrameBytes::lend`] makes such [`Bytes`].
+    /// Converts bytes in a frame to [`FrameBytes`], which do not count as lent. `None`: they lie in no frame. Such
+    /// bytes are filled, because only [`FrameBytes::lend`] makes such [`Bytes`].
     pub(crate) fn adopt(&self, bytes: &Bytes) -> Option<FrameBytes> {
         let (slot, range) = self.locate(bytes)?;
         Some(FrameBytes { frame: slot.frame.lock().upgrade()?, range })
@@ -229,17 +230,17 @@ impl Frame {
         self.index
     }
 
-    /// Bytes that are not cut yet.
+    /// The bytes of the frame that are not handed out yet.
     pub(crate) fn room(&self) -> usize {
         FRAME_BYTES - self.cut.load(Ordering::Relaxed)
     }
 
-    /// Whether a reader or a writer holds it.
+    /// Whether a reader or a writer holds the frame.
     pub(crate) fn is_lent(&self) -> bool {
         self.loans.load(Ordering::Relaxed) > 0
     }
 
-    /// The next `len` bytes, if it has that many.
+    /// Hands out the next `len` bytes of the frame. `None`: it has fewer left.
     pub(crate) fn cut(self: &Arc<Self>, len: usize) -> Option<FrameSpace> {
         let rounded = len.checked_next_multiple_of(ALIGN)?;
         let end = |cut: usize| cut.checked_add(rounded).filter(|end| *end <= FRAME_BYTES);

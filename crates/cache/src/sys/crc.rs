@@ -20,12 +20,12 @@ const ROUNDS: usize = CHUNK_BYTES / BLOCK_BYTES / (STREAMS + LANES);
 const POLYNOMIAL: u32 = 0x82f6_3b78;
 const ONE: u32 = 1 << 31;
 
-/// Moves the low and the high word of 128 bits on by one round.
+/// The factors that move the low and the high word of 128 bits on by one round.
 const FOLD: [i64; 2] = [shift(LANES * BLOCK_BYTES + 8), shift(LANES * BLOCK_BYTES)];
-/// Moves the result of each stream to the end of the chunk.
+/// The factors that move the result of each stream to the end of the chunk.
 const TO_END: [i64; STREAMS] = [to_end(0), to_end(1), to_end(2), to_end(3)];
 
-/// The checksum. `None`: the bytes are no whole chunk, or `crc-fast` is the faster way on this processor.
+/// The CRC-32C of a chunk. `None`: the bytes are no whole chunk, or `crc-fast` is the faster way on this processor.
 pub(crate) fn of_chunk(bytes: &[u8]) -> Option<u32> {
     let chunk = bytes.try_into().ok()?;
     if is_x86_feature_detected!("avx512vl") { None } else { if_supported(chunk) }

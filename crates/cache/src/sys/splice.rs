@@ -7,11 +7,11 @@ use rustix::pipe::{self, IoSliceRaw, PipeFlags, SpliceFlags};
 
 use super::arena::Arena;
 
-/// What Linux lets a pipe hold by default, if it is asked.
+/// The largest pipe that Linux allows by default, in bytes.
 const MOST_PIPE_BYTES: usize = 1 << 20;
-/// With a smaller pipe, the system calls cost more than a copy.
+/// The smallest useful pipe, in bytes. With a smaller pipe, the system calls cost more than a copy.
 const LEAST_PIPE_BYTES: usize = 128 << 10;
-/// Half of what Linux gives all pipes of an unprivileged user by default.
+/// Limit on the bytes of all pipes together. It is half of what Linux gives all pipes of an unprivileged user by default.
 const ALL_PIPES_BYTES: usize = 32 << 20;
 /// Limit on the slices that one call sends.
 const MOST_SLICES: usize = 16;
@@ -21,7 +21,7 @@ const MOST_SLICES: usize = 16;
 pub(crate) struct SplicePipe {
     reader: OwnedFd,
     writer: OwnedFd,
-    /// Takes the pages for which a socket had no room.
+    /// `/dev/null`, which takes the pages for which a socket had no room.
     null: File,
 }
 
@@ -31,7 +31,7 @@ impl SplicePipe {
         Ok(Self { reader, writer, null: File::options().write(true).open("/dev/null")? })
     }
 
-    /// Makes the pipe as large as one for each core can be. Fails if it stays too small to be of use.
+    /// Enlarges the pipe as far as the limit allows if each core has one. Fails if it stays too small to be of use.
     pub(crate) fn enlarged(self) -> io::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let share = ALL_PIPES_BYTES / cores.next_power_of_two();

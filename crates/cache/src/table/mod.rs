@@ -39,7 +39,7 @@ use crate::sys::zeroed::ZeroedWords;
 
 /// Entries in a bucket.
 const SLOTS: usize = 4;
-/// A bucket's hashes, then its locations. A location of zero is a free slot, whatever its hash.
+/// The words in a bucket: its hashes, then its locations. A location of zero is a free slot, whatever its hash.
 const BUCKET_WORDS: usize = 2 * SLOTS;
 const BUCKET_BYTES: u64 = 64;
 /// Memory that an entry takes when the table is nearly full.
@@ -54,13 +54,13 @@ pub(crate) fn entries_in(bytes: u64) -> u64 {
 #[cfg(loom)]
 type ZeroedWords = Box<[AtomicU64]>;
 
-/// The table.
+/// The index, a hash table from the hash of a key to the location of its extent. Readers take no lock.
 #[derive(Debug)]
 pub(crate) struct IndexTable {
     words: ZeroedWords,
     /// The number of buckets that the memory limit allows.
     max_buckets: u64,
-    /// A [`TableShape`].
+    /// The current [`TableShape`], encoded as one word.
     shape: AtomicU64,
     /// Twice the number of times that a slot was cleared; odd while readers have to wait.
     vacated: AtomicU64,
@@ -148,7 +148,7 @@ impl IndexTable {
         self.remove_where(hash, |_| true)
     }
 
-    /// Removes the entry if it still leads there.
+    /// Removes the entry of a hash if it still leads to `location`. Returns whether it did.
     pub(crate) fn remove_if(&self, hash: u64, location: Location) -> bool {
         self.remove_where(hash, |now| now.same_place(location)).is_some()
     }
@@ -181,22 +181,22 @@ impl IndexTable {
         self.marks_changed.swap(false, Ordering::Relaxed)
     }
 
-    /// Entries.
+    /// The number of entries.
     pub(crate) fn len(&self) -> u64 {
         self.len.load(Ordering::Relaxed)
     }
 
-    /// Entries of objects that clients can see.
+    /// The number of entries of objects that clients can see.
     pub(crate) fn client_objects(&self) -> u64 {
         self.client_objects.load(Ordering::Relaxed)
     }
 
-    /// Rises after each insertion and removal.
+    /// A counter that rises after each insertion and removal.
     pub(crate) fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
 
-    /// Memory in use, which grows with the entries.
+    /// The bytes of memory in use, which grow with the entries.
     pub(crate) fn memory_bytes(&self) -> u64 {
         self.shape().buckets() * BUCKET_BYTES + size_of::<Self>() as u64
     }

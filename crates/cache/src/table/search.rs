@@ -7,6 +7,7 @@ pub(super) struct SlotSearch(pub(super) Vec<ReachedBucket>);
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ReachedBucket {
     pub(super) bucket: u64,
-    /// The slot whose entry could move here, with the place of its bucket in the search; none where the search began.
+    /// The slot whose entry could move to this bucket, with the position of that slot's bucket in the search. `None`:
+    /// the search began here.
     pub(super) from: Option<(usize, usize)>,
 }

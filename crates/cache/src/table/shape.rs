@@ -10,21 +10,22 @@
 //! memory, and the bucket that is emptied next holds nothing that was moved already.
 use std::ops::RangeInclusive;
 
-/// Points on the line, as a power of two.
+/// Hashes are mapped to points on a line, and a point has this many bits.
 const LINE_BITS: u32 = 32;
-/// Shards: equal parts of all hashes, in their order.
+/// The number of shards, which divide all hashes into equal ranges.
 pub(super) const SHARDS: u32 = if cfg!(loom) { 4 } else { 256 };
 const SHARD_BITS: u32 = SHARDS.ilog2();
-/// Points in a shard's part of the line.
+/// The number of points in a shard's part of the line, as a power of two.
 const PART_BITS: u32 = LINE_BITS - SHARD_BITS;
 /// How many parts further on the second position may lie. Never in the next one, so that the two positions do not share
 /// a bucket, and in powers of four, so that a few moves lead from anywhere to everywhere. (loom's four parts are too few
 /// for that: its positions may share a bucket, which costs room and nothing else.)
 const AHEAD: [u64; 4] = if cfg!(loom) { [1, 2, 3, 1] } else { [3, 12, 48, 192] };
-/// With one bucket a part, the two positions would still be in two buckets; but then a part is easily short of room.
+/// The buckets of the smallest table. One for each shard would keep a hash's two buckets apart, but a shard would
+/// easily run out of room.
 const MIN_BUCKETS: u64 = SHARDS as u64 * if cfg!(loom) { 1 } else { 4 };
 
-/// How the buckets divide the line.
+/// The size of the table and the progress of its growth, which together map hashes to buckets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct TableShape {
     buckets: u64,
@@ -37,7 +38,7 @@ pub(super) struct TableShape {
 pub(super) struct GrowthStep {
     /// The bucket to empty.
     pub(super) bucket: u64,
-    /// The shape in which it is empty.
+    /// The table's shape once that bucket is empty.
     pub(super) after: TableShape,
 }
 
@@ -58,7 +59,7 @@ impl TableShape {
         (Self::new(first), last(first))
     }
 
-    /// From the form that an atomic holds.
+    /// Decodes a shape from the word that the table's atomic holds.
     pub(super) fn from_word(word: u64) -> Self {
         Self { buckets: word >> 32, emptied_from: word & 0xffff_ffff }
     }
@@ -150,7 +151,8 @@ pub(super) fn shard_of(hash: u64) -> u32 {
     u32::try_from(hash >> (u64::BITS - SHARD_BITS)).unwrap_or(0)
 }
 
-/// The hash's upper half, and a point that the lower half picks in a part ahead of that.
+/// The two points of a hash on the line. The first is the hash's upper half. The lower half picks the second, in a part
+/// further on.
 fn positions(hash: u64) -> [u64; 2] {
     let first = hash >> LINE_BITS;
     let rest = hash & ((1 << LINE_BITS) - 1);

@@ -10,7 +10,7 @@ use super::medium::{Block, Crash, Medium, MediumEvent, block_at, read_blocks, te
 use crate::device::Device;
 use crate::format::BLOCK_BYTES;
 
-/// What a fault does to a call.
+/// The effect of a fault on a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FaultEffect {
     /// A read fails with EIO.
@@ -23,7 +23,7 @@ pub(super) enum FaultEffect {
     FlushError,
     /// A write waits until [`SimulatedDisk::release`].
     WriteStall,
-    /// A flush waits until then.
+    /// A flush waits until [`SimulatedDisk::release`].
     FlushStall,
     /// The page cache is emptied before a read.
     DropPages,

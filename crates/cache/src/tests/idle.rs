@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use crate::sys::file::FileExt;
 
-/// Looks at the threads after which the driver goes on anyway.
+/// The number of checks of the threads after which the driver goes on anyway.
 const MAX_LOOKS: usize = 2000;
 
 /// The `stat` files of some threads. Empty where there is no `/proc`.

@@ -12,7 +12,7 @@ pub(super) const NAMES: [&str; 2] = ["one", "other"];
 /// The keeps that each name may have, and the objects that must not be lost.
 #[derive(Debug, Default)]
 pub(super) struct KeepModel {
-    /// `None`: no keep. A name without an entry never had one.
+    /// The keeps that each name may have. `None`: no keep. A name without an entry never had one.
     allowed: BTreeMap<&'static str, Vec<Option<Keep>>>,
     /// Keys that had an object when a keep of them was answered, with its name. Any change of either ends this.
     guarded: Vec<(String, &'static str)>,

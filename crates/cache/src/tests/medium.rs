@@ -25,7 +25,7 @@ pub(super) enum MediumEvent {
     Flip(usize, usize),
 }
 
-/// What ends a run of the cache.
+/// The kind of crash that ends a run of the cache.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Crash {
     /// The process dies. Its writes stay, and are still not flushed.

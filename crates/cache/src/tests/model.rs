@@ -21,9 +21,9 @@ pub(super) struct ModelVersion {
     pub(super) key: String,
     pub(super) len: usize,
     pub(super) tags: Vec<String>,
-    /// Whether a purge that covers it was answered after its upload began.
+    /// Whether a purge that covers the object was answered after its upload began.
     is_purged: bool,
-    /// The same for a purge that was only requested.
+    /// Whether a purge that covers the object was requested after its upload began.
     may_be_purged: bool,
 }
 
@@ -46,7 +46,8 @@ impl ModelVersion {
     }
 }
 
-/// An operation that failed or was cut off by a crash may or may not take effect. So only answers take versions away.
+/// The versions that each key may have. An operation that failed or was cut off by a crash may or may not take effect.
+/// So only answers take versions away.
 #[derive(Debug, Default)]
 pub(super) struct CacheModel {
     versions: Vec<ModelVersion>,

@@ -18,7 +18,7 @@ const REPORTED: usize = 4000;
 /// Entries of an index that is too small for all keys.
 const FEW_ENTRIES: u64 = 32;
 
-/// What some runs have covered.
+/// Counts of the cases that the runs have covered.
 #[derive(Debug, Default)]
 pub(super) struct RunTotals {
     pub(super) runs: u64,

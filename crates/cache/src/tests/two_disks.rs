@@ -158,7 +158,7 @@ impl Site {
     }
 }
 
-/// The note tells this keep from an earlier one of the same key.
+/// Keeps a key. The note tells this keep from an earlier one of the same key.
 async fn keep(disks: &Disks, key: &str, generation: u64) -> Result<(), CacheError> {
     let stems = vec![KeepStem { stem: key.to_owned(), bytes: STEPS }];
     let note = generation.to_string().into();

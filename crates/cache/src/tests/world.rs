@@ -38,7 +38,7 @@ pub(super) struct World {
     pub(super) uploads: Vec<SlowUpload>,
     pub(super) followers: Vec<(ModelVersion, Following)>,
     pub(super) readers: Vec<(ModelVersion, Object)>,
-    /// What has happened, for the report of a failure.
+    /// The steps so far, for the report of a failure.
     pub(super) history: Vec<String>,
     /// One in this many writes and flushes is checked as a crash point.
     pub(super) stride: u64,
@@ -51,7 +51,7 @@ pub(super) struct World {
     threads: WatchedThreads,
     /// The medium after the events that are checked.
     checked: Medium,
-    /// Decides what crashes leave. The number of events varies, so nothing else draws from it.
+    /// The generator that decides which writes a crash loses. The number of events varies, so nothing else draws from it.
     losses: Random,
     runtime: Runtime,
 }

@@ -10,7 +10,7 @@ use super::model::{CacheModel, MAX_BODY_BYTES, ModelVersion};
 use super::world::{SlowUpload, World};
 use crate::{CacheError, ObjectWriter, Purge, StoreOptions};
 
-/// Uploads, followers and readers that are kept over several steps, of each.
+/// Limit on the uploads that stay open over several steps. Followers and readers each have the same limit.
 pub(super) const MAX_KEPT: usize = 2;
 
 const TAGS: [&str; 3] = ["red", "green", "blue"];
@@ -186,7 +186,7 @@ impl World {
         self.answer(&outcome, cut, |model| model.removed(key));
     }
 
-    /// A crash may undo this removal, unless the key was stored again.
+    /// Discards a key. A crash may undo this removal, unless the key was stored again.
     pub(super) fn discard(&mut self, key: &str, cut: CrashPoint) {
         self.note(format!("discard {key}"));
         self.model.keeps.unguard(|guarded| guarded == key);

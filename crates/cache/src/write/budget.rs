@@ -20,12 +20,12 @@ use crate::segment::reserve::low_water;
 /// A body counts as stalled after this time without a new chunk.
 const STALLED_MS: u64 = 2000;
 
-/// The unfinished bodies of several parts.
+/// Limits the space that unfinished bodies of several parts take together.
 #[derive(Debug)]
 pub(crate) struct UploadBudget {
     /// Bytes of bodies that fit into the cache.
     capacity: u64,
-    /// In the order of their first parts.
+    /// The unfinished bodies, in the order of their first parts.
     bodies: Mutex<BTreeMap<u64, Arc<Body>>>,
 }
 
@@ -34,16 +34,16 @@ pub(crate) struct UploadBudget {
 pub(crate) struct BudgetShare {
     budget: Arc<UploadBudget>,
     number: u64,
-    /// Bytes that are not for the bodies of this budget.
+    /// The bytes of the capacity that keeps have taken from this budget.
     kept: u64,
     body: Arc<Body>,
 }
 
 #[derive(Debug, Default)]
 struct Body {
-    /// 0 if the length is unknown.
+    /// The announced length of the body in bytes, or 0 if it is unknown.
     announced: u64,
-    /// Changed under the lock of the budget.
+    /// The bytes that the body has written. Changed under the lock of the budget.
     written: AtomicU64,
     active_ms: AtomicU64,
 }
@@ -137,7 +137,7 @@ impl Body {
         self.written.load(Ordering::Relaxed)
     }
 
-    /// The bytes that it will have written when another body has written `more`.
+    /// The bytes that this body will have written when another body has written `more`.
     fn expected(&self, more: u64, now_ms: u64) -> u64 {
         let written = self.written();
         if now_ms.abs_diff(self.active_ms.load(Ordering::Relaxed)) >= STALLED_MS {

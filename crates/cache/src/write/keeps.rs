@@ -21,14 +21,14 @@ use crate::write::side::WriteSide;
 const MAX_READERS: usize = 16;
 /// Fewer records than this are not worth a thread.
 const RECORDS_PER_READER: usize = 256;
-/// The end of a record that is replaced, released or damaged. Every keep in force ends later.
+/// The end time given to a record that is replaced, released or damaged. Every keep in force ends later.
 const ENDED: u64 = 0;
 
-/// The records in the file. All methods block.
+/// The records of keeps in the file. All methods block.
 #[derive(Debug, Default)]
 pub(crate) struct KeepRecords {
-    /// The slots that may have blobs, each after the end of its keep. Those without a keep in force are cleared before each change, so
-    /// that no start finds a record that is older than an answered change.
+    /// The slots that may have blobs, each as the end time of its keep and its number. Slots without a keep in force
+    /// are cleared before each change, so that no start finds a record that is older than an answered change.
     used: BTreeSet<(u64, u32)>,
     /// Free slots. Together with the used ones, they are all slots below some number.
     gaps: BTreeSet<u32>,
@@ -132,7 +132,7 @@ impl KeepRecords {
         self.clear_unused(writes).map(|_| true)
     }
 
-    /// May run during a change, and then returns the keep from before or after it.
+    /// Reads the keep of this name from the disk. May run during a change, and then returns the keep from before or after it.
     pub(crate) fn read(writes: &Arc<WriteSide>, name: &str) -> Result<Option<Keep>, CacheError> {
         let find = || writes.catalog.keep_table()?.find(name);
         while let Some(entry) = find() {
@@ -158,7 +158,7 @@ impl KeepRecords {
         self.used.insert((ENDED, entry.slot));
     }
 
-    /// Durably removes the records whose keeps are not in force. Returns those that are.
+    /// Durably removes the records whose keeps are not in force. Returns the keeps in force.
     fn clear_unused(&mut self, writes: &WriteSide) -> Result<Arc<KeepTable>, CacheError> {
         let table = writes.catalog.keep_table().unwrap_or_default();
         // Keeps expire in the order of their ends.
@@ -175,7 +175,7 @@ impl KeepRecords {
     }
 }
 
-/// A piece is as long as a part, so that it finds space as easily.
+/// The bytes of a keep's record in each blob. A piece is as long as a part, so that it finds space as easily.
 fn piece_bytes(writes: &WriteSide) -> usize {
     part::bytes(writes.disk.layout.region_size) as usize
 }
@@ -245,7 +245,7 @@ fn read_slot(writes: &Arc<WriteSide>, slot: u32) -> io::Result<(Keep, u64)> {
     Keep::decode(&record).map_err(io::Error::other)
 }
 
-/// Removes the first piece last, because a start finds the others by it.
+/// Removes the blobs of a slot. Removes the first piece last, because a start finds the others by it.
 fn clear_slot(writes: &WriteSide, slot: u32) -> Result<(), CacheError> {
     let catalog = &writes.catalog;
     let longest = MAX_RECORD_BYTES.min(catalog.layout.capacity());

@@ -30,7 +30,7 @@ use crate::write::tail::BodyTail;
 /// A precondition for a store, checked at the moment when the store takes effect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Expect {
-    /// None: the new object replaces any earlier one.
+    /// No precondition. The new object replaces any earlier one.
     #[default]
     Any,
     /// No live object has this key.
@@ -48,7 +48,7 @@ pub struct StoreOptions {
     pub ttl: Option<Duration>,
     /// At most 64 tags of at most 1024 bytes each. Tags and [attributes](ObjectWriter::set_attributes) have at most 17 KiB together.
     pub tags: Vec<String>,
-    /// Precondition.
+    /// The precondition that must hold when the store takes effect.
     pub expect: Expect,
     /// When the content last changed; the time of storing when `None`.
     pub last_modified_ms: Option<u64>,
@@ -88,7 +88,7 @@ pub struct ObjectWriter {
     shares_writes: bool,
 }
 
-/// The buffers that one disk writes without a copy, and keeps in its frames.
+/// The source of buffers that one disk writes without a copy, and keeps in its frames.
 #[doc(hidden)]
 #[derive(Debug)]
 pub struct BodyBuffers(Arc<Disk>);

@@ -116,7 +116,7 @@ fn settle(writes: &WriteSide, pack: &mut PackBuffer, packed: Vec<QueuedChange>) 
     }
 }
 
-/// One failed write is reported to the callers of all its objects.
+/// Copies an error, so that one failed write can be reported to the callers of all its objects.
 fn copy_of(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), error.to_string())
 }

@@ -55,10 +55,11 @@ pub(crate) struct PartWriter {
     announced: Option<u64>,
     /// Number of parts that have their space.
     parts: u64,
-    /// The value of [`WriteSide::parts_placed`] after the last of them.
+    /// The value of [`WriteSide::parts_placed`] after this body's latest part.
     placed: u64,
     claim: Arc<SharedClaim>,
-    /// `None` for a body of one part, which pins its space only while it is written.
+    /// The body's place in the budget for unfinished bodies. `None` for a body of one part, which pins its space only
+    /// while it is written.
     share: Option<BudgetShare>,
     lane: Option<Arc<Lane>>,
     progress: Arc<WriteProgress>,
@@ -113,7 +114,7 @@ impl PartWriter {
         Self { announced, ..self }
     }
 
-    /// Has the body written among kept objects, so that it need not be copied there later.
+    /// If `is_kept`, writes the body among kept objects, so that it need not be copied there later.
     pub(crate) fn kept_if(mut self, is_kept: bool) -> Self {
         if is_kept {
             self.common.kind = SegmentClass::LargeKept;
@@ -195,7 +196,7 @@ impl PartWriter {
         Ok((self.claim().await?, Some(part)))
     }
 
-    /// Bytes of the collected chunks, and `more`.
+    /// The bytes of the collected chunks, plus `more`.
     fn gathered(&self, more: usize) -> u64 {
         (self.chunks.len() * CHUNK_BYTES + more) as u64
     }

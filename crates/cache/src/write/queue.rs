@@ -17,15 +17,16 @@ use crate::write::pending::PendingPart;
 /// A small object on its way to the device.
 #[derive(Debug)]
 pub(crate) struct QueuedObject {
-    /// Boxed, because it is moved from queue to queue.
+    /// The content of the object's extent. Boxed, because it is moved from queue to queue.
     pub(crate) content: Box<ExtentContent>,
     pub(crate) current: ExpectedExtent,
     pub(crate) upload: UploadTicket,
     pub(crate) claim: Option<BodyClaim>,
-    /// When it was handed in. The time that it waited for those before it counts as waiting for space.
+    /// When the object was queued. Its wait behind earlier objects counts as waiting for space.
     pub(super) since: Instant,
     pub(super) reply: CommitReply,
-    /// Belongs to the object until its commit, and not to its caller, who may give up earlier.
+    /// The object's place in the queue. It belongs to the object until its commit, and not to its caller, who may give
+    /// up earlier.
     pub(super) permit: OwnedSemaphorePermit,
 }
 
@@ -63,7 +64,7 @@ pub(crate) struct PackQueue {
 const MAX_NEEDLES: usize = 256;
 
 impl PackQueue {
-    /// The handle, and the end that [`super::pack::run`] drains.
+    /// Creates the queue. Returns the handle, and the receiving end that [`super::pack::run`] drains.
     pub(crate) fn new() -> (Self, Receiver<QueuedObject>) {
         let (sender, receiver) = queue::bounded(MAX_NEEDLES);
         (Self { sender, permits: Arc::new(Semaphore::new(MAX_NEEDLES)) }, receiver)
@@ -87,7 +88,7 @@ impl PackQueue {
         answer.await.map_err(|_| CacheError::Closed)?
     }
 
-    /// Stores objects at once that wait for others.
+    /// Writes the queued objects now, instead of waiting for others to share their write.
     pub(crate) fn hurry(&self) {
         self.sender.hurry();
     }

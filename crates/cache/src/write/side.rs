@@ -25,7 +25,7 @@ pub(crate) struct WriteSide {
     pub(crate) committer: Arc<Committer>,
     pub(crate) packer: PackQueue,
     pub(crate) budget: Arc<UploadBudget>,
-    /// For bodies that keeps cover.
+    /// The budget for unfinished bodies that keeps cover.
     pub(crate) kept_budget: Arc<UploadBudget>,
     /// Counts the parts of all bodies, so that a body notices others between its own.
     pub(crate) parts_placed: AtomicU64,

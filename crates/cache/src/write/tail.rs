@@ -7,7 +7,7 @@ use straightway_buffer::{LargeBufferPool, PooledBuffer, Reason};
 use crate::error::CacheError;
 use crate::format::units::BLOCK;
 
-/// Less than a chunk, beginning at an address that is aligned for the device.
+/// The bytes of a body after its last whole chunk. They begin at an address that is aligned for the device.
 #[derive(Debug)]
 pub(crate) enum BodyTail {
     /// A copy, which can be extended in place.

@@ -27,7 +27,7 @@ fn builder(dir: &Path, name: char) -> CacheBuilder {
     RawDiskCache::builder(dir.join(name.to_string())).size(16 << 20).io(IoMode::Standard)
 }
 
-/// Each letter names a disk.
+/// Opens a set with one disk for each letter of `names`.
 async fn try_open(dir: &Path, names: &str) -> Result<Disks, CacheError> {
     let builders = names.chars().map(|name| builder(dir, name)).collect();
     Ok(Disks::open(builders, dir.join("witness"), rank).await?.0)

@@ -86,7 +86,7 @@ async fn run(seed: u64) {
     }
 }
 
-/// Excuses the keys that no disk of `next` has.
+/// Marks the keys that no disk of `next` has as possibly lost.
 fn lose(disks: &Disks, next: &[char], latest: &mut Latest) {
     let stays = |path: &Path| next.iter().any(|name| path.ends_with(name.to_string()));
     for (key, (_, may_be_lost)) in latest {

@@ -132,7 +132,8 @@ fn answer(reply: CommitReply, result: Result<CommitOutcome, CacheError>) {
 #[derive(Default)]
 struct Decided {
     accepted: Vec<(QueuedChange, Option<Location>)>,
-    /// Rejected changes. They are answered after the batch is applied, because only then does the index show the reason.
+    /// The replies for rejected changes. They are answered after the batch is applied, because only then does the index
+    /// show the reason.
     rejected: Vec<(CommitReply, CommitOutcome)>,
     records: Vec<JournalRecord>,
     overlay: HashMap<u64, Option<Location>>,
@@ -308,8 +309,8 @@ struct JournalWriter {
     /// The number of failed flushes at the last flush. `None`: the journal may end with blocks that are not on the
     /// medium, and that no flush brings there, because a flush has failed in this process or in the one before it.
     failed_flushes: Option<u64>,
-    /// The block after the last one that was ever written. Blocks from the head on have changes that were refused, because a later
-    /// block or the flush failed.
+    /// The block after the last one that was ever written. Blocks between the head and this one have changes that were
+    /// refused, because a later block or the flush failed.
     written_below: u64,
     /// Hashes that were displaced or dropped from the index. Their removal is not journaled yet.
     displaced: Vec<u64>,

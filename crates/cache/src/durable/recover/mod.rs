@@ -23,7 +23,7 @@ use crate::table::{self, IndexTable};
 #[derive(Debug)]
 pub(crate) struct RecoveredState {
     pub(crate) index: IndexTable,
-    /// The memory that the index may take.
+    /// The bytes of memory that the index may take.
     pub(crate) index_memory: u64,
     pub(crate) map: SpaceMap,
     pub(crate) journal: ResumePoint,
@@ -139,7 +139,7 @@ struct State<'a> {
     layout: &'a FileLayout,
 }
 
-/// `None`: a sector fails twice. That counts as damage to this copy, and there is a second one.
+/// Reads a block of metadata. `None`: a sector fails twice. That counts as damage to this copy, and there is a second one.
 ///
 /// # Errors
 /// The disk fails as a whole. It may come back, and to go on would empty the cache for good.
@@ -157,7 +157,7 @@ fn read_block(device: &dyn Device, offset: u64) -> io::Result<Option<Block>> {
     Ok(None)
 }
 
-/// Reads past the page cache, which has both copies since the file was opened.
+/// Whether the device can read either superblock. Bypasses the page cache, which has had both since the file was opened.
 fn reads_a_superblock(device: &dyn Device) -> bool {
     #[repr(align(4096))]
     struct AlignedBlock(Block);
@@ -287,7 +287,7 @@ fn replay(
     })
 }
 
-/// The place of a journal block, in both copies.
+/// The result of reading a journal block from both copies.
 enum JournalSlot {
     Sound(Box<Block>),
     /// The block was never written, or its write was interrupted.

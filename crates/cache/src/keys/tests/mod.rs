@@ -9,7 +9,7 @@ use super::fresh::MissingSince;
 use super::worker::{KeyIndexWorker, StepOutcome};
 use super::*;
 
-/// Names of a full set.
+/// The number of names at which a set in memory is full.
 const FULL_SET: usize = 8;
 /// More objects than a test stores. After a crash, the count continues higher by this number.
 const CRASH: u64 = 1 << 32;

@@ -25,7 +25,7 @@ pub(super) struct MemoryRoom {
 /// The memory at one moment.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct MemoryReading {
-    /// The machine, and then the cgroups. Empty where the system does not say.
+    /// The memory of the machine, and then that of each cgroup. Empty where the system does not say.
     pub(super) rooms: Vec<MemoryRoom>,
     /// Whether the process is in a cgroup, or below one, whose files it cannot see.
     pub(super) is_hidden: bool,
@@ -33,7 +33,7 @@ pub(super) struct MemoryReading {
     pub(super) is_at_limit: bool,
 }
 
-/// Where the figures are read.
+/// Reads the figures about memory from `/proc` and the cgroup file systems.
 #[derive(Debug)]
 pub(super) struct SystemMemory {
     proc: PathBuf,
@@ -44,7 +44,7 @@ pub(super) struct SystemMemory {
 /// The cgroups that limit the process.
 #[derive(Debug, Default)]
 struct Limits {
-    /// The folder and the limit of each.
+    /// The version, the folder and the limit in bytes of each cgroup.
     groups: Vec<(CgroupVersion, PathBuf, u64)>,
     is_hidden: bool,
 }
@@ -87,7 +87,7 @@ impl SystemMemory {
         Self { proc, mounts, limits: Mutex::default() }
     }
 
-    /// Fails if the process cannot open files just now.
+    /// Reads the memory of the machine and of the cgroups. Fails if the process cannot open files just now.
     pub(super) fn read(&self) -> io::Result<MemoryReading> {
         let machine = machine(&text(&self.proc, "meminfo")?);
         let mut known = self.limits.lock();

@@ -61,7 +61,7 @@ pub(crate) fn allow_advised(piece_bytes: usize) {
     }
 }
 
-/// Whether the system gives huge pages of any size only on request.
+/// Whether the system's settings give huge pages, of any size, only to memory that asks for them.
 fn is_the_default() -> bool {
     let says = |folder: &Path, mode| {
         fs::read_to_string(folder.join("enabled")).is_ok_and(|all| all.contains(mode))

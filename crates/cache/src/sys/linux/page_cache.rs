@@ -63,7 +63,7 @@ impl CloseEvents {
         watched.inspect_err(|error| tracing::debug!(%error, "other writers go unnoticed")).ok()
     }
 
-    /// Whether there were any since the last call.
+    /// Whether any writer has closed the file since the last call.
     pub(crate) fn take(&self) -> bool {
         rustix::io::read(&self.0, &mut [0; 1024]).is_ok()
     }

@@ -49,7 +49,7 @@ thread_local! {
 pub(crate) struct PageMap(File);
 
 impl PageMap {
-    /// Fails without `/proc`, and in a process that is not dumpable.
+    /// Opens the page map. Fails without `/proc`, and in a process that is not dumpable.
     pub(crate) fn open() -> io::Result<Self> {
         #[cfg(test)]
         if IS_MISSING.get() {

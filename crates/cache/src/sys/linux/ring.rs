@@ -10,7 +10,7 @@ use straightway_buffer::PooledBuffer;
 /// A ring and the eventfd counter that it reads to be woken.
 pub(crate) struct Ring {
     uring: IoUring,
-    /// Boxed: the kernel writes here while the ring may move.
+    /// The buffer for reads of the eventfd. It is boxed, because the kernel writes here while the ring may move.
     counter: Box<[u8; 8]>,
     waking: bool,
 }
@@ -18,7 +18,7 @@ pub(crate) struct Ring {
 /// A read or write, with the memory that it works on.
 pub(crate) struct Operation {
     memory: Memory,
-    /// Rebuilt for every submission; the kernel reads it until the completion.
+    /// The I/O vectors, rebuilt for every submission. The kernel reads them until the completion.
     vectors: Vec<libc::iovec>,
     offset: u64,
     done: usize,
@@ -141,7 +141,7 @@ impl Ring {
         if known { Ok(()) } else { Err(io::ErrorKind::Unsupported.into()) }
     }
 
-    /// Hands an operation to the kernel. The caller keeps it, unmoved in what it owns, until its completion.
+    /// Hands an operation to the kernel. The caller must keep the operation, and not move its buffers, until its completion.
     pub(crate) fn push(
         &mut self,
         files: Descriptors,
@@ -185,7 +185,7 @@ impl Ring {
         Some((entry.user_data(), entry.result()))
     }
 
-    /// Leaves the counter to a read that may still be under way: eight bytes, once, at the end of an engine's life.
+    /// Leaks the eventfd's counter, because a read into it may still be under way. That costs eight bytes when a backend ends.
     pub(crate) fn forget_wake(&mut self) {
         if self.waking {
             let counter = std::mem::replace(&mut self.counter, Box::new([0; 8]));

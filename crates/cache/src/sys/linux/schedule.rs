@@ -16,7 +16,7 @@ pub(crate) fn set_share(slice: Duration, nicer: i32) -> io::Result<()> {
     if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// The share of the calling thread.
+/// The scheduling attributes of the calling thread.
 fn share() -> io::Result<libc::sched_attr> {
     let size = u32::try_from(size_of::<libc::sched_attr>()).map_err(io::Error::other)?;
     let mut share = libc::sched_attr {

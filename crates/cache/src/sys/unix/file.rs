@@ -126,7 +126,7 @@ pub(crate) fn identity(file: &File) -> io::Result<FileIdentity> {
     Ok(identity_in(&file.metadata()?))
 }
 
-/// The file to which a path leads now.
+/// The identity and the length in bytes of the file to which a path leads now.
 pub(crate) fn identity_and_len(path: &Path) -> io::Result<(FileIdentity, u64)> {
     let found = std::fs::metadata(path)?;
     Ok((identity_in(&found), found.len()))

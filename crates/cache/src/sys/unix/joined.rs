@@ -65,7 +65,7 @@ impl JoinedMapping {
         Ok(joined)
     }
 
-    /// The address of its first byte.
+    /// The address of the mapping's first byte.
     pub(crate) fn address(&self) -> usize {
         self.start as usize
     }

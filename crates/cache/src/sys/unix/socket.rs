@@ -27,7 +27,7 @@ const FLAG_MORE: SendFlags = SendFlags::empty();
 
 #[cfg(not(target_vendor = "apple"))]
 const FLAG_NO_SIGNAL: SendFlags = SendFlags::NOSIGNAL;
-/// std and tokio set `SO_NOSIGPIPE` on their sockets instead.
+/// No flag on this system, where std and tokio set `SO_NOSIGPIPE` on their sockets instead.
 #[cfg(target_vendor = "apple")]
 const FLAG_NO_SIGNAL: SendFlags = SendFlags::empty();
 
@@ -78,7 +78,8 @@ pub(crate) fn with_least_timeout(
 pub(crate) struct Registration<'a> {
     registry: &'a Registry,
     socket: BorrowedFd<'a>,
-    /// Registered in place of `socket` if another transfer waits for that, because epoll takes a descriptor only once.
+    /// A duplicate that is registered in place of `socket` if another transfer waits for that, because epoll takes a
+    /// descriptor only once.
     duplicate: Option<OwnedFd>,
 }
 

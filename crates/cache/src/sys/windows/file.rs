@@ -55,7 +55,7 @@ impl ReadHandles {
     }
 }
 
-/// A handle from `try_clone` would still take turns with the original.
+/// Opens a second handle of a file. A handle from `try_clone` would still take turns with the original.
 fn reopen_for_reading(file: &File) -> Option<File> {
     let sharing = FILE_SHARE_READ | FILE_SHARE_WRITE | FILE_SHARE_DELETE;
     // SAFETY: ReOpenFile takes an open handle and flags.
@@ -67,7 +67,7 @@ fn reopen_for_reading(file: &File) -> Option<File> {
     Some(unsafe { File::from_raw_handle(handle) })
 }
 
-/// A new file inherits the rights of its folder.
+/// Options that create a cache file. A new file inherits the rights of its folder.
 pub(crate) fn private_options() -> OpenOptions {
     OpenOptions::new()
 }
@@ -113,7 +113,7 @@ pub(crate) fn length(file: &File) -> io::Result<(u64, bool)> {
     Ok((file.metadata()?.len(), false))
 }
 
-/// A file is not sparse unless it asks for that, so its length is allocated.
+/// Extends the file to `size` bytes. A file is not sparse unless it asks for that, so its length is allocated.
 pub(crate) fn allocate(file: &File, _from: u64, size: u64) -> io::Result<()> {
     file.set_len(size)
 }

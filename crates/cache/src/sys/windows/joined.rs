@@ -5,7 +5,7 @@ use std::io;
 
 use crate::zero_copy::FileRange;
 
-/// Cannot be made, so callers take a body part by part, or copy it.
+/// A joined mapping, which cannot be made on Windows, so callers take a body part by part, or copy it.
 #[derive(Debug)]
 pub(crate) struct JoinedMapping(Infallible);
 

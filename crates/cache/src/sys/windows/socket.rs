@@ -5,7 +5,7 @@ use std::os::windows::io::{BorrowedSocket, OwnedSocket, RawSocket};
 use mio::net::TcpStream;
 use mio::{Interest, Registry, Token};
 
-/// Waits if the socket is blocking, because Windows has no flag against that.
+/// Sends slices to a socket. Waits if the socket is blocking, because Windows has no flag against that.
 pub(crate) fn send_slices(
     socket: BorrowedSocket<'_>,
     slices: &[IoSlice<'_>],
@@ -23,12 +23,12 @@ pub(crate) fn duplicate_raw(raw: RawSocket) -> io::Result<OwnedSocket> {
     unsafe { BorrowedSocket::borrow_raw(raw) }.try_clone_to_owned()
 }
 
-/// Windows does not tell, so any socket may be blocking.
+/// Whether a send may wait. Windows does not tell, so any socket may be blocking.
 pub(crate) fn may_wait(_: BorrowedSocket<'_>, _by_sendfile: bool) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Sets no timeout, because a socket cannot be used any more after a send has timed out.
+/// Calls `send` without a timeout, because a socket cannot be used any more after a send has timed out.
 pub(crate) fn with_least_timeout(
     _: BorrowedSocket<'_>,
     send: impl FnOnce() -> io::Result<usize>,
@@ -38,7 +38,7 @@ pub(crate) fn with_least_timeout(
 
 pub(crate) struct Registration<'a> {
     registry: &'a Registry,
-    /// mio registers only sockets that it owns.
+    /// A duplicate of the socket, because mio registers only sockets that it owns.
     duplicate: TcpStream,
 }
 
