@@ -66,7 +66,7 @@ pub(crate) struct LeaseRules {
 }
 
 impl LeaseRules {
-    /// The protocol.
+    /// The whole protocol, with every rule.
     pub(crate) const ALL: Self = Self {
         confirm: true,
         wait: true,
@@ -86,8 +86,8 @@ impl LeaseRules {
 pub(crate) struct ExplorationSetup {
     pub(crate) rules: LeaseRules,
     pub(crate) subject: usize,
-    /// Node 1 receives from all others, and they receive only from it: 0 is elected by 1, and later 1 by 2. Otherwise every node receives
-    /// from all.
+    /// If true, node 1 receives from all others, and they receive only from it: 0 is elected by 1, and later 1 by 2.
+    /// Otherwise every node receives from all.
     pub(crate) chain: bool,
     /// Elections after the first.
     pub(crate) elections: u8,
@@ -137,7 +137,7 @@ struct Node {
     /// As a leader: the applied index that the subject reported.
     reported: u8,
     round: Round,
-    /// Ticks left since it saw the subject removed.
+    /// Ticks left since the node saw the subject removed.
     removed: u8,
 }
 

@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct InlineVec<T, const N: usize> {
     len: u8,
-    /// Beyond `len` always the default, so that equal lists are equal.
+    /// The items. Those beyond `len` are always the default, so that equal lists compare equal.
     items: [T; N],
 }
 
@@ -19,7 +19,7 @@ impl<T: Copy + Default + Ord, const N: usize> InlineVec<T, N> {
         self.len += 1;
     }
 
-    /// Keeps some, in order and each once.
+    /// Keeps the items for which `which` holds, sorted and without duplicates.
     pub(super) fn keep(&mut self, mut which: impl FnMut(&T) -> bool) {
         if self.is_empty() {
             return;
