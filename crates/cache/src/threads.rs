@@ -93,7 +93,7 @@ impl CacheThreads {
     pub(crate) fn watch_memory(&self, engine: &Engine) -> io::Result<()> {
         if let Some(Running { memory: memory @ None, .. }) = &mut *self.running.lock() {
             *memory = Some(spawn("sw-memory", &engine.disk, |disk| {
-                while disk.memory.frames.budget.wait(disk.memory.frames.follow_budget()) {}
+                while disk.frames().budget.wait(disk.frames().follow_budget()) {}
             })?);
         }
         Ok(())
@@ -108,7 +108,7 @@ impl CacheThreads {
         engine.catalog.orphans.stop();
         // Not otherwise, because the other disks of a set go on with the same budget.
         if let Some(thread) = running.memory {
-            engine.disk.memory.frames.budget.stop();
+            engine.disk.frames().budget.stop();
             join(thread);
         }
         join(running.packer);

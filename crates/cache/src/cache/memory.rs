@@ -38,7 +38,7 @@ impl RawDiskCache {
             tracing::warn!(%error, "no thread can watch the memory; long bodies pass the page cache");
             bytes = 0;
         }
-        let frames = &self.engine().disk.memory.frames;
+        let frames = self.engine().disk.frames();
         frames.budget.set(bytes);
         frames.follow_budget();
     }
@@ -55,14 +55,13 @@ impl RawDiskCache {
         let disk = &self.engine().disk;
         let info = self.info();
         let is_on_disk = disk.device.file().is_some_and(|file| !file.is_in_tmpfs());
-        let pays =
-            info.direct && is_on_disk && (!info.sendfile || disk.memory.frames.is_splice_safe());
+        let pays = info.direct && is_on_disk && (!info.sendfile || disk.frames().is_splice_safe());
         if pays { disk.layout.size } else { 0 }
     }
 
     /// The state of the memory that [`Self::set_memory`] allows.
     pub fn memory_stats(&self) -> MemoryStats {
-        let frames = &self.engine().disk.memory.frames;
+        let frames = self.engine().disk.frames();
         MemoryStats {
             setting: frames.budget.setting(),
             limit: frames.limit(),
@@ -90,7 +89,7 @@ impl RawDiskCache {
     /// Whether a slice lies in a frame. Compares addresses only.
     #[doc(hidden)]
     pub fn is_in_frame(&self, slice: &[u8]) -> bool {
-        self.engine().disk.memory.frames.contains(slice)
+        self.engine().disk.frames().contains(slice)
     }
 }
 

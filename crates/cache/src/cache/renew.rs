@@ -123,7 +123,7 @@ async fn divide(engine: &Engine, object: &Object) -> Result<BodyClaim, CacheErro
         if bytes.is_empty() {
             return parts.finish(BodyTail::default()).await;
         }
-        let mut chunk = engine.disk.memory.short.acquire(CHUNK_BYTES)?;
+        let mut chunk = engine.disk.short_buffer(CHUNK_BYTES)?;
         chunk.fill_from(&bytes, Reason::Relocate);
         if bytes.len() < CHUNK_BYTES {
             return parts.finish(BodyTail::Own(chunk)).await;

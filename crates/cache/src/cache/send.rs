@@ -58,7 +58,7 @@ impl RawDiskCache {
         way: ReadPath,
     ) -> io::Result<Sending> {
         let mapped = self.first_mapped_within(slices, WHOLE_PART_BYTES);
-        if self.engine().disk.memory.frames.is_on()
+        if self.engine().disk.frames().is_on()
             && let Some(sending) = self.send_framed(
                 socket,
                 &slices[..mapped.map_or(slices.len(), |(index, _)| index)],
@@ -99,7 +99,7 @@ impl RawDiskCache {
         slices: &[IoSlice<'_>],
         way: ReadPath,
     ) -> Option<io::Result<usize>> {
-        let frames = &self.engine().disk.memory.frames;
+        let frames = self.engine().disk.frames();
         let zero_copy = self.zero_copy();
         let run = frames.first_run(slices)?;
         let before = &slices[..run.start];
@@ -221,7 +221,7 @@ impl RawDiskCache {
     /// Whether stores wait because all space is pinned. Overdue pins are [revoked](Object::is_revoked) then.
     #[doc(hidden)]
     pub fn is_short_of_space(&self) -> bool {
-        self.engine().catalog.segments.demand.is_pressed()
+        self.engine().catalog.is_short_of_space()
     }
 
     /// A verified copy of a mapped range from [`Self::locate`], or of its first part. The copy pins nothing. `object` is as for

@@ -53,7 +53,7 @@ pub(crate) fn run(reads: &Arc<ReadSide>, scrub: &ScrubControl, rate: u64) {
                 let due = Duration::from_secs_f64(done as f64 / rate as f64);
                 keep_on = scrub.pause(due.saturating_sub(started.elapsed()));
                 // Stops if a writer waits for the object's space.
-                keep_on && !object.is_revoked() && !reads.catalog.segments.demand.is_pressed()
+                keep_on && !object.is_revoked() && !reads.catalog.is_short_of_space()
             };
             drop(object.verify_blocking(&mut watched));
             if !keep_on {

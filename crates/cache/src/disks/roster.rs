@@ -132,7 +132,7 @@ fn add_new<'a>(list: &mut Vec<u64>, ids: impl IntoIterator<Item = &'a u64>) {
 fn read_superblock(cache: &RawDiskCache) -> io::Result<Superblock> {
     let disk = &cache.engine().disk;
     let read = |offset: u64| {
-        let mut buffer = disk.memory.short.acquire(BLOCK_BYTES).map_err(io::Error::other)?;
+        let mut buffer = disk.short_buffer(BLOCK_BYTES).map_err(io::Error::other)?;
         buffer.set_len(BLOCK_BYTES).map_err(io::Error::other)?;
         disk.device.read_direct(&mut [IoSliceMut::new(&mut buffer[..])], offset)?;
         let block = buffer.first_chunk().ok_or(io::ErrorKind::UnexpectedEof)?;

@@ -26,7 +26,7 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
                 let Some((body, parts)) = eviction.body_of(&other) else { continue };
                 let most_bytes =
                     (parts + 1) * u64::from(part::bytes(eviction.disk.layout.region_size));
-                eviction.disk.memory.frames.forget(body, most_bytes);
+                eviction.disk.frames().forget(body, most_bytes);
                 let removed = (0..parts).step_by(TOGETHER).all(|from| {
                     let hashes = (from..parts.min(from + TOGETHER as u64))
                         .map(|part| eviction.catalog.part_hash(body, part))
@@ -151,7 +151,7 @@ mod tests {
         let engine = cache.engine();
         let mut writer = PartWriter::new(&engine.writes, 1, 0, Arc::default()).expect("a writer");
         for _ in 0..40 {
-            let mut chunk = engine.disk.memory.short.acquire(CHUNK_BYTES).expect("a buffer");
+            let mut chunk = engine.disk.short_buffer(CHUNK_BYTES).expect("a buffer");
             chunk.set_len(CHUNK_BYTES).expect("fits");
             writer.put(chunk.freeze()).await.expect("written");
         }

@@ -20,8 +20,9 @@ use crate::format::location::Location;
 use crate::format::units::UNIT_BYTES;
 use crate::meta::Version;
 use crate::observe::Removal;
-use crate::segment::reserve::{ReclaimWork, low_water};
+use crate::segment::reserve::{ReclaimWork, SegmentAllocator, low_water};
 use crate::segment::space::Segment;
+use crate::state::catalog::Catalog;
 use crate::state::ghosts::EvictedObject;
 
 /// After emptying segments for this long without space for a writer, overdue pins are revoked.
@@ -56,6 +57,8 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
     };
     let mut reclaimer = Reclaimer {
         eviction,
+        catalog: &eviction.catalog,
+        segments: &eviction.catalog.segments,
         draining: Vec::new(),
         evacuation,
         survey: SegmentSurvey::new(&eviction.catalog),
@@ -77,6 +80,8 @@ pub(crate) fn run(eviction: &Arc<EvictionContext>) {
 
 struct Reclaimer<'a> {
     eviction: &'a Arc<EvictionContext>,
+    catalog: &'a Catalog,
+    segments: &'a Arc<SegmentAllocator>,
     /// Emptied segments that readers still hold.
     draining: Vec<u32>,
     evacuation: Evacuator<'a>,
@@ -92,16 +97,16 @@ impl<'a> Reclaimer<'a> {
     /// Reserves space for the writer that has waited longest. Frees segments first if there is none.
     fn serve(&mut self, len: u64) {
         let in_vain_since = self.in_vain_since.take();
-        if self.eviction.catalog.segments.hand_over() {
+        if self.segments.hand_over() {
             return;
         }
-        let regions = self.eviction.catalog.segments.space.lock().map.regions_for(len);
+        let regions = self.segments.space.lock().map.regions_for(len);
         let made = if regions == 1 { self.free_some(1) } else { self.free_run(regions) };
         if made {
             self.free_drained();
             // Copies may have taken the space. If readers hold it instead, their release wakes the reclaimer.
-            let is_served = self.eviction.catalog.segments.hand_over();
-            self.eviction.catalog.segments.demand.go_on_if(!is_served && self.draining.is_empty());
+            let is_served = self.segments.hand_over();
+            self.segments.demand.go_on_if(!is_served && self.draining.is_empty());
             if is_served {
                 return;
             }
@@ -114,7 +119,7 @@ impl<'a> Reclaimer<'a> {
         if !made || is_vain {
             self.survey.kept.shed_excess();
             self.eviction.unpin_unfinished(true);
-            self.eviction.catalog.segments.demand.set_pressed(true);
+            self.segments.demand.set_pressed(true);
         }
         if made && is_vain {
             std::thread::sleep(IN_VAIN_PAUSE);
@@ -123,11 +128,11 @@ impl<'a> Reclaimer<'a> {
 
     /// Frees segments ahead of need, and while the index is too full.
     fn fill_up(&mut self) {
-        let target = low_water(self.eviction.disk.layout.regions);
-        let entries = self.eviction.catalog.index.len();
+        let target = low_water(self.catalog.layout.regions);
+        let entries = self.catalog.index.len();
         for _ in 0..target {
             let missing = target.saturating_sub(self.free_or_emptied());
-            let crowded = self.eviction.catalog.index_is_crowded();
+            let crowded = self.catalog.index_is_crowded();
             self.note_crowded(crowded);
             if missing == 0 && !crowded {
                 return;
@@ -136,18 +141,18 @@ impl<'a> Reclaimer<'a> {
                 return;
             }
             self.free_drained();
-            if self.eviction.catalog.segments.demand.is_urgent() {
+            if self.segments.demand.is_urgent() {
                 return;
             }
         }
         // Serve waiting writers before freeing the rest. Kept objects may crowd the index for good.
-        let catalog = &self.eviction.catalog;
+        let catalog = self.catalog;
         let may_gain = catalog.index.len() < entries || catalog.keep_table().is_none();
         catalog.segments.demand.go_on_if(catalog.index_is_crowded() && may_gain);
     }
 
     fn free_or_emptied(&self) -> u32 {
-        let map = &self.eviction.catalog.segments.space.lock().map;
+        let map = &self.segments.space.lock().map;
         let emptied = self.draining.iter().filter_map(|leader| map.segment(*leader));
         map.free_regions() + emptied.map(|segment| segment.regions).sum::<u32>()
     }
@@ -155,7 +160,7 @@ impl<'a> Reclaimer<'a> {
     fn note_crowded(&mut self, crowded: bool) {
         if crowded && !self.was_crowded {
             tracing::warn!(
-                entries = self.eviction.catalog.index.len(),
+                entries = self.catalog.index.len(),
                 "the index is full: the oldest objects are evicted although there is space; raise --index-memory, or make a new cache file if an earlier version made this one"
             );
         }
@@ -165,7 +170,7 @@ impl<'a> Reclaimer<'a> {
     /// Empties one segment, or up to `count` dead ones. `false`: no segment could be emptied.
     fn free_some(&mut self, count: u32) -> bool {
         self.eviction.unpin_unfinished(false);
-        let catalog = &self.eviction.catalog;
+        let catalog = self.catalog;
         let _evicting = catalog.keeps.evicting.lock();
         self.survey.kept.follow_keeps();
         self.check_maybe_kept();
@@ -239,7 +244,7 @@ impl<'a> Reclaimer<'a> {
         for _ in 0..CHECKED_AT_ONCE {
             let Some(leader) = self.survey.next_maybe_kept() else { return };
             // An unfinished body pins parts that the index does not have yet.
-            let is_pinned = self.eviction.catalog.segments.pins.is_pinned(leader);
+            let is_pinned = self.segments.pins.is_pinned(leader);
             let Some(mut turn) = SegmentTurn::begin(self.eviction, leader) else { continue };
             let kept = &mut self.survey.kept;
             let content = kept.judge(&mut turn);
@@ -254,7 +259,7 @@ impl<'a> Reclaimer<'a> {
 
     /// Empties the run of adjacent regions whose loss costs least.
     fn free_run(&mut self, regions: u32) -> bool {
-        let _evicting = self.eviction.catalog.keeps.evicting.lock();
+        let _evicting = self.catalog.keeps.evicting.lock();
         self.survey.kept.follow_keeps();
         let leaders = self.survey.choose_run(regions);
         let turns = self.evict(&leaders);
@@ -333,10 +338,10 @@ impl<'a> Reclaimer<'a> {
 
     /// Copies the chosen objects out of a segment. `false`: the segment has to stay.
     fn evacuate(&mut self, turn: &SegmentTurn<'_>) -> bool {
-        let segments = &self.eviction.catalog.segments;
+        let segments = self.segments;
         // Copies that take the last free regions and do not empty the segment would leave no room for those of any other.
         let free = u64::from(segments.space.lock().map.free_regions().max(1));
-        let has_room = turn.kept_bytes <= free * self.eviction.disk.layout.region_size;
+        let has_room = turn.kept_bytes <= free * self.catalog.layout.region_size;
         let may_empty = has_room && !turn.may_hide_kept;
         if may_empty {
             segments.pins.drain(turn.segment.first);
@@ -359,16 +364,16 @@ impl<'a> Reclaimer<'a> {
 
     /// Ends the turn of a segment that stays.
     fn leave(&self, segment: &Segment) {
-        let mut space = self.eviction.catalog.segments.space.lock();
+        let mut space = self.segments.space.lock();
         if let Some(segment) = space.map.segment_mut(segment.first) {
             segment.draining = false;
             segment.freeing = false;
         }
-        self.eviction.catalog.segments.pins.seal(segment.first);
+        self.segments.pins.seal(segment.first);
     }
 
     fn evicted(&self, hash: u64, location: Location, segment: &Segment, for_index: bool) {
-        let catalog = &self.eviction.catalog;
+        let catalog = self.catalog;
         catalog.counters.evictions.add(1);
         catalog.counters.index_evictions.add(u64::from(for_index));
         self.leave_ghost(hash, location.size_units() * UNIT_BYTES, location.freq() > 0, segment);
@@ -382,19 +387,19 @@ impl<'a> Reclaimer<'a> {
     fn leave_ghost(&self, hash: u64, bytes: u64, is_used: bool, segment: &Segment) {
         let from_main = segment.kind.is_main();
         let unused_since = (!is_used).then_some(segment.age);
-        self.eviction.catalog.ghosts.add(EvictedObject { hash, bytes, from_main, unused_since });
+        self.catalog.ghosts.add(EvictedObject { hash, bytes, from_main, unused_since });
     }
 
     /// Frees the emptied segments that have no readers any more.
     fn free_drained(&mut self) {
-        let eviction = self.eviction;
+        let segments = self.segments;
         self.draining.retain(|leader| {
             // The pin word first. Once it is free, no reader can pin the segment, and no writer can use it until the
             // map says that it is free.
-            let freed = eviction.catalog.segments.pins.try_free(*leader);
+            let freed = segments.pins.try_free(*leader);
             if freed {
-                eviction.catalog.segments.last_hits.forget(*leader);
-                eviction.catalog.segments.space.lock().map.free(*leader);
+                segments.last_hits.forget(*leader);
+                segments.space.lock().map.free(*leader);
             }
             !freed
         });

@@ -39,7 +39,7 @@ pub struct PinnedParts {
 impl PinnedParts {
     /// Whether a store needs the space and these pins are overdue. Drop them then.
     pub fn is_revoked(&self) -> bool {
-        self.reads.catalog.segments.demand.is_pressed() && self.since.elapsed() > OVERDUE
+        self.reads.catalog.is_short_of_space() && self.since.elapsed() > OVERDUE
     }
 }
 
@@ -97,7 +97,7 @@ impl Following {
 
     /// The bytes from `at` on, if they are still in the frame that received them.
     fn in_frame(&self, at: u64, max_len: usize) -> Option<Bytes> {
-        let frames = &self.reads.disk.memory.frames;
+        let frames = self.reads.disk.frames();
         let window = frames
             .peek(WindowKey { body: *self.progress.body.get()?, number: at / FRAME_WINDOW })?;
         let start = index(at % FRAME_WINDOW);

@@ -232,6 +232,6 @@ impl Object {
     }
 
     fn frames(&self) -> &FrameCache {
-        &self.reads().disk.memory.frames
+        self.reads().disk.frames()
     }
 }

@@ -36,7 +36,7 @@ impl ReadSide {
         if self.pressure.is_on(|| self.up_ms(Instant::now())) {
             return Ok(None);
         }
-        let mut buffer = self.disk.memory.short.acquire(len)?;
+        let mut buffer = self.disk.short_buffer(len)?;
         buffer.set_len(len)?;
         match self.disk.device.read_now(&mut buffer, offset) {
             Ok(Some(had)) if had == len => return Ok(Some(buffer)),
@@ -57,7 +57,7 @@ impl ReadSide {
         let buffer = loop {
             let read = match self.read_if_in_memory(offset, len)? {
                 Some(buffer) => Ok(buffer),
-                None => self.disk.io.read(self.disk.memory.short.acquire(len)?, offset, len).await,
+                None => self.disk.io.read(self.disk.short_buffer(len)?, offset, len).await,
             };
             match read {
                 Ok(buffer) => match self.disk.longer_header(&buffer, offset) {

@@ -32,7 +32,7 @@ impl Object {
         let zero_copy = &self.0.reads.zero_copy;
         let mut config = zero_copy.config();
         config.adaptive &= !self.is_memory_short();
-        let frames = &self.0.reads.disk.memory.frames;
+        let frames = self.0.reads.disk.frames();
         config.enable_sendfile &=
             self.divided().is_none() || !frames.is_on() || frames.can_splice();
         zero_copy.choose_by(config, len)

@@ -79,7 +79,7 @@ impl Object {
     /// Whether a store needs the space and this pin is overdue, or the object is damaged. End the response then: the
     /// answer stays `true`.
     pub fn is_revoked(&self) -> bool {
-        if self.0.reads.catalog.segments.demand.is_pressed()
+        if self.0.reads.catalog.is_short_of_space()
             && self.0.since.elapsed() > OVERDUE
             && !self.lies_among_kept()
         {
@@ -205,7 +205,7 @@ impl Object {
     pub(crate) fn buffer_for(&self, range: &Range<u64>) -> Result<PooledBuffer, CacheError> {
         self.check(range)?;
         let len = usize::try_from(range.end - range.start).map_err(|_| self.range_error(range))?;
-        let mut buffer = self.0.reads.disk.memory.short.acquire(len)?;
+        let mut buffer = self.0.reads.disk.short_buffer(len)?;
         buffer.set_len(len)?;
         Ok(buffer)
     }

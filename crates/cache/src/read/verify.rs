@@ -126,8 +126,7 @@ impl PinnedExtent {
                 self.check_chunk(chunk, copied)?;
                 continue;
             }
-            let mut buffer =
-                self.reads.disk.memory.short.acquire(index(whole.end - whole.start))?;
+            let mut buffer = self.reads.disk.short_buffer(index(whole.end - whole.start))?;
             buffer.set_len(index(whole.end - whole.start))?;
             if !self.read(&mut buffer, whole.start, wait)? {
                 return Ok(false);
@@ -165,7 +164,7 @@ impl PinnedExtent {
 
     /// Reads a part of the file that belongs to another object into the page cache.
     pub(super) fn read_through(&self, part: FileRange) -> Result<(), CacheError> {
-        let mut buffer = self.reads.disk.memory.short.acquire(CHUNK_BYTES)?;
+        let mut buffer = self.reads.disk.short_buffer(CHUNK_BYTES)?;
         let mut at = part.offset;
         let end = part.offset.saturating_add(part.len);
         while at < end {
@@ -199,7 +198,7 @@ impl PinnedExtent {
             self.note_pack_tail();
             self.reads.zero_copy.count_cold();
             if self.description.meta.len < CHUNK {
-                self.reads.disk.memory.frames.budget.note_small_miss(place.len + BLOCK_BYTES);
+                self.reads.disk.frames().budget.note_small_miss(place.len + BLOCK_BYTES);
             }
             self.read_ahead(bytes.start, range.end.max(bytes.end));
             match file {
@@ -243,7 +242,7 @@ impl PinnedExtent {
     /// Reads a window and compares it with its checksums. Blocks.
     pub(super) fn check_window(&self, window: u64) -> Result<(), CacheError> {
         let bytes = self.description.window(window);
-        let mut buffer = self.reads.disk.memory.short.acquire(CHUNK_BYTES)?;
+        let mut buffer = self.reads.disk.short_buffer(CHUNK_BYTES)?;
         for at in bytes.clone().step_by(CHUNK_BYTES) {
             buffer.set_len(usize::try_from((bytes.end - at).min(CHUNK)).unwrap_or(CHUNK_BYTES))?;
             self.read(&mut buffer, at, WaitPolicy::ForDisk)?;

@@ -48,7 +48,7 @@ impl Object {
     ) -> Result<(), CacheError> {
         let disk = &self.reads().disk;
         let pieces = self.window_pieces(divided, range)?;
-        let mut around = disk.memory.short.acquire(pieces.len() * AROUND_BYTES)?;
+        let mut around = disk.short_buffer(pieces.len() * AROUND_BYTES)?;
         around.set_len(pieces.len() * AROUND_BYTES)?;
         let mut segments = Vec::with_capacity(3 * pieces.len());
         for (piece, bytes, around) in split(&pieces, memory, &mut around) {
@@ -68,7 +68,7 @@ impl Object {
             .read_with_retry("reading an object", read)
             .map_err(|error| self.spoiled(error))?;
         let is_sound = split(&pieces, memory, &mut around)
-            .all(|(piece, bytes, around)| self.complete_and_check(piece, bytes, around).is_some());
+            .all(|(piece, bytes, around)| self.complete_and_check(piece, bytes, around));
         if is_sound { Ok(()) } else { Err(self.spoiled(self.corrupt())) }
     }
 
@@ -89,21 +89,21 @@ impl Object {
         self.pieces(divided, range).map(piece).collect()
     }
 
-    /// Adds the bytes that were read with the checksums, and compares all with these. `None`: the part is damaged.
-    fn complete_and_check(&self, piece: &Piece, bytes: &mut [u8], around: &[u8]) -> Option<()> {
+    /// Adds the bytes that were read with the checksums, and compares all with these. `false`: the part is damaged.
+    fn complete_and_check(&self, piece: &Piece, bytes: &mut [u8], around: &[u8]) -> bool {
         let (header, end) = around.split_at(BLOCK);
         let (last, trailer) = end.split_at(piece.part_len - piece.aligned_len());
         if let Some(rest) = bytes.get_mut(piece.aligned_len() - piece.wanted.start..) {
             copy_counted(rest, last, Reason::Checksums);
         }
-        let part = self.reads().parse_header(header, piece.version)?;
-        let is_this = part.hash == piece.hash
+        let Some(part) = self.reads().parse_header(header, piece.version) else { return false };
+        let is_expected_part = part.hash == piece.hash
             && part.meta.len == piece.part_len as u64
             && part.body == piece.offset(0);
-        let sums = part.sums_in(trailer).filter(|_| is_this)?;
+        let Some(sums) = part.sums_in(trailer).filter(|_| is_expected_part) else { return false };
         let mut expected = sums.iter().skip(piece.wanted.start / CHUNK_BYTES);
         let is_right = |chunk| expected.next() == Some(&crc32c(chunk).to_le_bytes());
-        bytes.chunks(CHUNK_BYTES).all(is_right).then_some(())
+        bytes.chunks(CHUNK_BYTES).all(is_right)
     }
 }
 

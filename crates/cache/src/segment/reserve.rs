@@ -209,6 +209,11 @@ impl SegmentAllocator {
         }
     }
 
+    /// Gives a segment the youngest age, so that it is evicted last.
+    pub(crate) fn renew(&self, leader: u32) {
+        self.space.lock().map.renew(leader);
+    }
+
     /// Whether free regions run low.
     pub(crate) fn is_low(&self) -> bool {
         self.space.lock().map.free_regions() < low_water(self.regions)

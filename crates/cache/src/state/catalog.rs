@@ -86,6 +86,11 @@ impl Catalog {
         self.rules.has_upload(hash) || self.index.find(hash).is_some()
     }
 
+    /// Whether writers wait because all space is pinned.
+    pub(crate) fn is_short_of_space(&self) -> bool {
+        self.segments.demand.is_pressed()
+    }
+
     /// Wakes the reclaimer when free regions or room in the index run low.
     pub(crate) fn free_ahead_if_low(&self) {
         if self.segments.is_low() || self.index_is_crowded() {

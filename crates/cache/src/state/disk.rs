@@ -12,6 +12,7 @@ use crate::error::CacheError;
 use crate::format::extent::{ExtentHeader, MAX_HEADER_BYTES};
 use crate::format::layout::FileLayout;
 use crate::format::units::{BLOCK, BLOCK_BYTES, LONG_BUFFER_BYTES};
+use crate::frames::FrameCache;
 use crate::frames::buffer::BodyBuffer;
 use crate::frames::pools::{KEPT_LONG_BUFFERS, MemoryPools};
 use crate::io::IoEngine;
@@ -68,6 +69,16 @@ impl Disk {
         }
     }
 
+    /// The memory for long bodies, which all disks of a set share.
+    pub(crate) fn frames(&self) -> &FrameCache {
+        &self.memory.frames
+    }
+
+    /// An empty buffer for `len` bytes, from the pool of short buffers.
+    pub(crate) fn short_buffer(&self, len: usize) -> Result<PooledBuffer, BufferError> {
+        self.memory.short.acquire(len)
+    }
+
     /// A buffer of one journal block.
     pub(crate) fn journal_block(&self) -> io::Result<PooledBuffer> {
         self.aligned(BLOCK)
@@ -75,10 +86,7 @@ impl Disk {
 
     /// An aligned buffer from the pool.
     pub(crate) fn aligned(&self, len: usize) -> io::Result<PooledBuffer> {
-        self.memory
-            .short
-            .acquire(len)
-            .map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error))
+        self.short_buffer(len).map_err(|error| io::Error::new(io::ErrorKind::OutOfMemory, error))
     }
 
     /// An empty buffer for a long body, for [`RawDiskCache::body_buffer`](crate::RawDiskCache::body_buffer).

@@ -199,11 +199,11 @@ impl ObjectWriter {
             let mut buffer = match std::mem::take(&mut self.tail) {
                 BodyTail::Own(buffer) if buffer.remaining() > 0 => buffer,
                 tail if tail.is_empty() => {
-                    self.writes.disk.memory.short.acquire(self.chunk_len(rest.len()))?
+                    self.writes.disk.short_buffer(self.chunk_len(rest.len()))?
                 }
                 // The bytes so far are shared or fill a smaller tier: go on in a whole chunk.
                 tail => {
-                    let mut larger = self.writes.disk.memory.short.acquire(CHUNK_BYTES)?;
+                    let mut larger = self.writes.disk.short_buffer(CHUNK_BYTES)?;
                     larger.fill_from(&tail, Reason::Ingest);
                     larger
                 }

@@ -128,7 +128,7 @@ impl PartWriter {
             share.note_active(self.writes.catalog.clock.now_ms());
         }
         self.sums.push(crc32c(&chunk));
-        self.windows.add(&self.writes.disk.memory.frames, &chunk, false);
+        self.windows.add(self.writes.disk.frames(), &chunk, false);
         self.chunks.push(chunk);
         self.send_full(0).await
     }
@@ -208,7 +208,7 @@ impl PartWriter {
             sums.push(crc32c(&last));
         }
         if let BodyTail::Shared(last) = &last {
-            self.windows.add(&self.writes.disk.memory.frames, last, true);
+            self.windows.add(self.writes.disk.frames(), last, true);
         }
         self.place(chunks, last, &sums).await
     }
@@ -233,7 +233,7 @@ impl PartWriter {
         for run in claim.pinned().iter().filter(|_| self.lane.is_some()) {
             let bytes: u64 = run.parts.iter().map(|part| part.units * UNIT_BYTES).sum();
             if bytes > self.writes.disk.layout.region_size / 2 {
-                self.writes.catalog.segments.space.lock().map.renew(run.leader());
+                self.writes.catalog.segments.renew(run.leader());
             }
         }
     }
@@ -285,7 +285,7 @@ impl PartWriter {
         let held = writes.reserve(SpaceNeed { kind: self.common.kind, len, align, lane }).await?;
         let reservation = held.reservation;
         let mut buffers = Vec::with_capacity(chunks.len() + 4);
-        let mut block = writes.disk.memory.short.acquire(BLOCK)?;
+        let mut block = writes.disk.short_buffer(BLOCK)?;
         block.as_mut_capacity().fill(0);
         header.encode_into(block.as_mut_capacity(), reservation.seq, &shape).map_err(|error| {
             writes.disk.io_error("encoding a header", std::io::Error::other(error))
