@@ -64,7 +64,7 @@ pub use cache::memory::MemoryStats;
 #[doc(hidden)]
 pub use cache::retain::SpareTest;
 #[doc(hidden)]
-pub use cache::send::Sending;
+pub use cache::send::SendOutcome;
 pub use check::fsck::{FsckDamage, FsckProgress, FsckReport, fsck};
 pub use check::presence::Presence;
 #[doc(hidden)]
@@ -73,7 +73,7 @@ pub use clock::{Clock, ManualClock, SystemClock};
 pub use config::CacheBuilder;
 pub use device::watch::{DiskWait, DiskWatch};
 #[doc(hidden)]
-pub use disks::{DiskPolicy, DiskRankFn, DiskReport, DiskWalk, Disks, MAX_DISKS, Revision};
+pub use disks::{CacheRevision, DiskPolicy, DiskRankFn, DiskReport, DiskWalk, Disks, MAX_DISKS};
 pub use error::CacheError;
 pub use evict::policy;
 #[doc(hidden)]

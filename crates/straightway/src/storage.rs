@@ -12,7 +12,7 @@ use straightway_buffer::PoolStats;
 use straightway_cache::{
     CacheBuilder, CacheError, CacheInfo, CacheStats, DiskPolicy, DiskReport, DiskWalk, DiskWatch,
     Disks, Expect, Keep, MemoryStats, Object, ObjectMeta, Observer, Presence, Purge, RawDiskCache,
-    ReadPath, SegmentInfo, Sending, SpareTest, StoreOptions, ZeroCopyConfig, ZeroCopyManager,
+    ReadPath, SegmentInfo, SendOutcome, SpareTest, StoreOptions, ZeroCopyConfig, ZeroCopyManager,
     ZeroCopyStats,
 };
 use straightway_cluster::node::weighted_rank;
@@ -391,7 +391,7 @@ impl Storage {
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
         way: ReadPath,
-    ) -> io::Result<Sending> {
+    ) -> io::Result<SendOutcome> {
         self.disks.send_verified(object, socket, slices, way)
     }
 

@@ -24,14 +24,14 @@ const MOST_SLICES: usize = 16;
 
 /// The outcome of [`RawDiskCache::send_verified`].
 #[doc(hidden)]
-pub enum Sending {
+pub enum SendOutcome {
     /// This many bytes were sent.
     Sent(usize),
     /// Another thread reads, verifies and sends the next bytes, as for [`RawDiskCache::send_from_disk`].
     FromDisk(Pin<Box<dyn Future<Output = io::Result<usize>> + Send>>),
 }
 
-impl std::fmt::Debug for Sending {
+impl std::fmt::Debug for SendOutcome {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Sent(bytes) => f.debug_tuple("Sent").field(bytes).finish(),
@@ -56,7 +56,7 @@ impl RawDiskCache {
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
         way: ReadPath,
-    ) -> io::Result<Sending> {
+    ) -> io::Result<SendOutcome> {
         let mapped = self.first_mapped_within(slices, WHOLE_PART_BYTES);
         if self.engine().disk.frames().is_on()
             && let Some(sending) = self.send_framed(
@@ -65,10 +65,10 @@ impl RawDiskCache {
                 way,
             )
         {
-            return sending.map(Sending::Sent);
+            return sending.map(SendOutcome::Sent);
         }
         let Some((index, whole)) = mapped else {
-            return send_slices(socket, slices, false).map(Sending::Sent);
+            return send_slices(socket, slices, false).map(SendOutcome::Sent);
         };
         let reads = &self.engine().reads;
         let is_counted = way == ReadPath::Pread && reads.zero_copy.prefers_sendfile(whole.len);
@@ -80,7 +80,7 @@ impl RawDiskCache {
         };
         if !reads.joined.resolve(part).is_some_and(|part| reads.may_send(part)) {
             let sending = self.send_later(object.cloned(), socket, slices, way);
-            return Ok(Sending::FromDisk(Box::pin(sending)));
+            return Ok(SendOutcome::FromDisk(Box::pin(sending)));
         }
         let sent = self.send_watched(socket, slices, (index, part), way)?;
         if is_counted {
@@ -89,7 +89,7 @@ impl RawDiskCache {
                 reads.zero_copy.record(way, (sent - before) as u64);
             }
         }
-        Ok(Sending::Sent(sent))
+        Ok(SendOutcome::Sent(sent))
     }
 
     /// Sends the slices up to the first run in frames, and that run by reference. `None`: copying suits better, and nothing was sent.

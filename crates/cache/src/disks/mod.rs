@@ -31,6 +31,6 @@ mod verdict;
 mod walk;
 
 pub use policy::DiskPolicy;
-pub use set::{DiskRankFn, Disks, MAX_DISKS, Revision};
+pub use set::{CacheRevision, DiskRankFn, Disks, MAX_DISKS};
 pub use sums::DiskReport;
 pub use walk::DiskWalk;

@@ -5,7 +5,7 @@ use bytes::Bytes;
 use rustix::fd::BorrowedFd;
 
 use super::set::{DiskSlot, Disks};
-use crate::cache::send::Sending;
+use crate::cache::send::SendOutcome;
 use crate::error::CacheError;
 use crate::read::Object;
 use crate::zero_copy::{ReadPath, ZeroCopyConfig, ZeroCopyManager};
@@ -32,7 +32,7 @@ impl Disks {
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
         way: ReadPath,
-    ) -> io::Result<Sending> {
+    ) -> io::Result<SendOutcome> {
         if let Some(only) = self.only() {
             return only.send_verified(object, socket, slices, way);
         }

@@ -60,7 +60,7 @@ pub(super) struct DiskSetState {
 /// A value that changes whenever the objects of [`Disks`] do. It does not change when an object expires or an upload begins.
 #[doc(hidden)]
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Revision {
+pub struct CacheRevision {
     arrangement: u64,
     changes: u64,
 }
@@ -146,14 +146,14 @@ impl Disks {
 
     /// A value that differs after each store, removal, eviction and purge. It has to be taken before the objects are
     /// read. Takes no lock.
-    pub fn revision(&self) -> Revision {
+    pub fn revision(&self) -> CacheRevision {
         let arrangement = self.arrangement();
         let changes = self.active().map(|slot| {
             let catalog = slot.catalog();
             let of_keys = slot.cache.engine().listing.keys.changes();
             catalog.index.changes() + catalog.rules.changes() + of_keys
         });
-        Revision { arrangement, changes: changes.sum() }
+        CacheRevision { arrangement, changes: changes.sum() }
     }
 
     /// Whether the set has one disk, and knows of no other one that it has had.

@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use futures_util::FutureExt as _;
 use straightway_buffer::Reason;
-use straightway_cache::{IoMode, ReadPath, Sending, ZeroCopyManager};
+use straightway_cache::{IoMode, ReadPath, SendOutcome, ZeroCopyManager};
 use straightway_testing::{drop_pages, flip_on_disk};
 
 use crate::support::{KIB, MIB, PATIENCE, Scratch, body, socket_pair, to_the_end};
@@ -26,7 +26,7 @@ async fn a_whole_part_leaves_in_one_call_unless_memory_is_short() {
     let received = std::thread::spawn(move || to_the_end(reader));
     let send = |way| {
         let sending = cache.send_verified(None, writer.as_fd(), &[IoSlice::new(&part)], way);
-        let Ok(Sending::Sent(bytes)) = sending else { panic!("{sending:?}") };
+        let Ok(SendOutcome::Sent(bytes)) = sending else { panic!("{sending:?}") };
         bytes
     };
     assert_eq!([send(ReadPath::Sendfile), send(ReadPath::Pread)], [part.len(); 2]);

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use bytes::{Buf as _, Bytes};
 use straightway_buffer::Reason;
-use straightway_cache::{CacheError, Object, RawDiskCache, ReadPath, Sending, StoreOptions};
+use straightway_cache::{CacheError, Object, RawDiskCache, ReadPath, SendOutcome, StoreOptions};
 use straightway_testing::{flip_on_disk, random_bytes, wait_until};
 use tempfile::TempDir;
 
@@ -196,7 +196,7 @@ async fn bytes_in_the_queue_of_a_socket_stay_when_their_frames_are_used_again() 
         while !bytes.is_empty() {
             let slices = [IoSlice::new(&bytes)];
             match cache.send_verified(None, sender.as_fd(), &slices, ReadPath::Pread) {
-                Ok(Sending::Sent(more)) => {
+                Ok(SendOutcome::Sent(more)) => {
                     bytes.advance(more);
                     sent += more as u64;
                 }

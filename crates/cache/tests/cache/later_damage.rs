@@ -9,7 +9,7 @@ use std::os::unix::fs::FileExt;
 use bytes::Bytes;
 use straightway_buffer::Reason;
 use straightway_cache::{
-    CacheError, IoMode, Object, RawDiskCache, ReadPath, Sending, StoreOptions,
+    CacheError, IoMode, Object, RawDiskCache, ReadPath, SendOutcome, StoreOptions,
 };
 use straightway_testing::{drop_pages, flip_on_disk, offset_of, wait_until};
 
@@ -93,8 +93,8 @@ async fn send(cache: &RawDiskCache, object: Option<&Object>, bytes: &Bytes) -> O
     let (_reader, writer) = socket_pair();
     let slices = [IoSlice::new(bytes)];
     match cache.send_verified(object, writer.as_fd(), &slices, ReadPath::Sendfile).expect("begun") {
-        Sending::Sent(bytes) => Some(bytes),
-        Sending::FromDisk(sending) => sending.await.ok(),
+        SendOutcome::Sent(bytes) => Some(bytes),
+        SendOutcome::FromDisk(sending) => sending.await.ok(),
     }
 }
 

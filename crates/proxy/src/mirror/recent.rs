@@ -9,7 +9,7 @@ use http::Response;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
 use quick_cache::unsync::Cache;
-use straightway_cache::Revision;
+use straightway_cache::CacheRevision;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -50,7 +50,7 @@ pub(super) trait Weighed: Clone {
 /// Stands for the responses on this node at one moment. A member also learns of each purge, but not of the stores and evictions of others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct StoredRevision {
-    pub(super) cache: Revision,
+    pub(super) cache: CacheRevision,
     pub(super) purges: u64,
 }
 

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use http::header::{ACCEPT_LANGUAGE, CONTENT_LANGUAGE, CONTENT_TYPE, HeaderMap, VARY};
 use straightway_cache::{
-    CacheError, DiskWatch, Disks, Known, Object, ObjectMeta, Revision, StoreOptions,
+    CacheError, CacheRevision, DiskWatch, Disks, Known, Object, ObjectMeta, StoreOptions,
 };
 use straightway_caching::{Stored, Timestamp};
 use tokio::sync::Mutex;
@@ -506,7 +506,7 @@ impl ResponseStore {
     }
 
     /// `None`: a disk does not answer, so that a lookup may miss what is stored.
-    pub(crate) fn revision(&self) -> Option<Revision> {
+    pub(crate) fn revision(&self) -> Option<CacheRevision> {
         (!self.is_stalled()).then(|| self.cache.untimed().revision())
     }
 

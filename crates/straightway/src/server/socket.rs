@@ -28,7 +28,7 @@ use hyper::rt::{Read, ReadBufCursor, Write};
 use hyper_util::rt::TokioIo;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::net::sockopt;
-use straightway_cache::{ReadPath, Sending, unacknowledged_bytes};
+use straightway_cache::{ReadPath, SendOutcome, unacknowledged_bytes};
 use tokio::io::{Interest, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -197,8 +197,8 @@ impl<T: Transport> Socket<T> {
             }
             ready!(tcp.poll_write_ready(cx))?;
             match tcp.try_io(Interest::WRITABLE, || self.exchange.send(tcp.as_fd(), slices)) {
-                Ok(Sending::Sent(bytes)) => return Poll::Ready(Ok(bytes)),
-                Ok(Sending::FromDisk(reading)) => self.reading = Some(reading),
+                Ok(SendOutcome::Sent(bytes)) => return Poll::Ready(Ok(bytes)),
+                Ok(SendOutcome::FromDisk(reading)) => self.reading = Some(reading),
                 Err(error) if is_passing(&error) => {}
                 Err(error) => return Poll::Ready(Err(error)),
             }

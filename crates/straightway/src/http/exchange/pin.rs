@@ -8,7 +8,7 @@ use std::os::fd::BorrowedFd;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use straightway_cache::{CacheError, Object, ReadPath, Sending};
+use straightway_cache::{CacheError, Object, ReadPath, SendOutcome};
 
 use super::{Exchange, Phase};
 
@@ -35,10 +35,10 @@ impl Exchange {
         &self,
         socket: BorrowedFd<'_>,
         slices: &[IoSlice<'_>],
-    ) -> io::Result<Sending> {
+    ) -> io::Result<SendOutcome> {
         let way = self.way().unwrap_or(ReadPath::Pread);
         let sending = self.node.storage.send(self.sending.lock().as_ref(), socket, slices, way)?;
-        if matches!(sending, Sending::FromDisk(_)) {
+        if matches!(sending, SendOutcome::FromDisk(_)) {
             self.note_cold();
             self.resumed();
         }
