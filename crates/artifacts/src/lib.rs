@@ -7,6 +7,7 @@ pub mod bundle;
 pub mod cluster;
 pub mod commands;
 mod error;
+pub mod history;
 pub mod inventory;
 pub mod keep;
 mod ledger;

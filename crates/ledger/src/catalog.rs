@@ -124,11 +124,17 @@ impl Catalog {
         }
     }
 
-    /// As [`Self::edit_item`], and reports the item as released if it has fewer holds afterwards.
+    /// As [`Self::edit_item`], and reports the item if it has fewer holds or files afterwards.
     pub(crate) fn reduce_item(&mut self, id: &ItemId, scope: Scope, edit: impl FnOnce(&mut Item)) {
         let holds = |catalog: &Self| catalog.item(id).map_or(0, |item| item.holds().count());
         let earlier_holds = holds(self);
+        let facts = |catalog: &Self| catalog.item(id).map_or(0, Item::fact_count);
+        let earlier_facts = facts(self);
         self.edit_item(id, scope, edit);
+        if facts(self) < earlier_facts {
+            let tags = self.tags_at(id).map(|tag| tag.1.clone()).collect();
+            self.effects.reduced.insert(id.clone(), tags);
+        }
         if holds(self) < earlier_holds {
             self.effects.released.insert(id.clone());
         }

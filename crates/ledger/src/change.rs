@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::names::{ItemId, LeaseId, LedgerId, MirrorId, Owner, RepositoryId, Text};
 use crate::state::{
-    Address, Content, Discard, File, Hold, LeasePhase, Position, Purge, Record, Revocation,
+    Address, Content, Discard, File, HistoryItem, HistoryTarget, Hold, LeasePhase, Position, Purge,
+    Record, Revocation,
 };
 
 /// One change of a ledger.
@@ -32,6 +33,22 @@ pub struct Stamp {
     /// The member of a cluster that has proposed it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub member: Option<u64>,
+    /// `None`: the history passes over the change. So the changes from before there was one give no entries, however many of them a
+    /// member replays.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub note: Option<Box<Note>>,
+}
+
+/// What the [`History`](crate::History) cannot tell from a command itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Note {
+    /// What the operator has named. With it, there is an entry even if no item changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub target: Option<HistoryTarget>,
+    /// The stored versions that go, because the ledger lacks those that were merely pulled.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub items: Vec<HistoryItem>,
 }
 
 /// What a change does.
@@ -181,6 +198,14 @@ pub enum Expiry {
     Hold(ItemId, Hold),
     /// A lease, with the number of its last renewal.
     Lease(LeaseId, u64),
+}
+
+impl Stamp {
+    /// The same with another note.
+    #[must_use]
+    pub fn with_note(self, note: Note) -> Self {
+        Self { note: Some(Box::new(note)), ..self }
+    }
 }
 
 impl Action {

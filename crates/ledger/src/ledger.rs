@@ -9,8 +9,8 @@ use crate::effects::Effects;
 use crate::error::LedgerError;
 use crate::names::{ItemId, LeaseId, LedgerId, MirrorId, RepositoryId, Text};
 use crate::state::{
-    Address, ChangeId, Content, File, HoldEnd, Item, Lease, Position, Purge, Revocation, RouteEnds,
-    RouteKeys, Snapshot, TagEntry, route_keys,
+    Address, ChangeId, Content, File, History, HoldEnd, Item, Lease, Position, Purge, Revocation,
+    RouteEnds, RouteKeys, Snapshot, TagEntry, route_keys,
 };
 
 /// Most commands that run at a time.
@@ -82,7 +82,11 @@ impl Ledger {
                 if let Command::Merge(theirs) = &command {
                     change.number = change.number.max(theirs.position.highest_number() + 1);
                 }
+                let report = commands::Report::begin(&self.catalog, &command, &stamp);
                 commands::run(&mut self.catalog, command, change, stamp.time_ms);
+                if let Some(report) = report {
+                    report.finish(&mut self.catalog, stamp, change);
+                }
                 if let Some(lease) = lease {
                     self.catalog.end_lease(lease);
                 }
@@ -187,9 +191,19 @@ impl Ledger {
         &self.catalog.state.leases
     }
 
-    /// The number of its items, and of the pairs of a key and its user. Its stored size grows with that.
+    /// The number of its items, and of the pairs of a key and its user.
     pub fn size(&self) -> usize {
         self.content().items.len() + self.catalog.indexes().keys.index.len()
+    }
+
+    /// As [`Self::size`], with the history. The length of a snapshot grows with that.
+    pub fn stored_size(&self) -> usize {
+        self.size() + self.history().size()
+    }
+
+    /// Who has changed what, and when.
+    pub fn history(&self) -> &History {
+        &self.content().history
     }
 
     /// The versions of a repository. Those of the service are among them, even if an own name hides them.

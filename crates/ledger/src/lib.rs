@@ -12,7 +12,7 @@
 //! | `ledger.rs` | [`Ledger`]: applies changes and answers questions. Begin here |
 //! | `change.rs`, `error.rs`, `effects.rs` | its input and its output |
 //! | `commands/` | what each command does |
-//! | `state/` | what is stored: items, tags, mirrors and leases |
+//! | `state/` | what is stored: items, tags, mirrors, leases and the history |
 //! | `catalog.rs`, `index.rs` | the indexes, by which a command reads only its own items |
 //! | `stream.rs`, `parallel.rs` | the stored form, and the threads that read it |
 //! | `expiry.rs` | [`ExpiryWatch`]: when holds and leases end |
@@ -30,7 +30,7 @@ mod state;
 mod stream;
 
 pub use change::{
-    Action, Addition, Change, Command, Expiry, HoldSelector, NewHold, NewTag, Removal, Stamp,
+    Action, Addition, Change, Command, Expiry, HoldSelector, NewHold, NewTag, Note, Removal, Stamp,
 };
 pub use effects::Effects;
 pub use error::LedgerError;
@@ -38,6 +38,7 @@ pub use expiry::{ExpiryWatch, LEASE_TIME};
 pub use ledger::Ledger;
 pub use names::{ItemId, LeaseId, LedgerId, MirrorId, Owner, RepositoryId, Text};
 pub use state::{
-    Address, Content, Discard, File, FileParts, FileRole, Hold, HoldEnd, Item, Lease, LeasePhase,
-    NamedDiscard, Position, Purge, Record, Revocation, RouteEnds, RouteKeys, Snapshot, TagEntry,
+    Address, Content, Discard, File, FileParts, FileRole, History, HistoryAction, HistoryEntry,
+    HistoryItem, HistoryTarget, Hold, HoldEnd, HoldLength, Item, Lease, LeasePhase, NamedDiscard,
+    Position, Purge, Record, Revocation, RouteEnds, RouteKeys, Snapshot, TagEntry,
 };

@@ -2,13 +2,13 @@
 use std::sync::Arc;
 
 use straightway_cache::{Purge, Purged};
-use straightway_ledger::{self as ledger, Action, Change, Command};
+use straightway_ledger::{self as ledger, Action, Change, Command, Stamp};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::may_cover_responses;
 
 use super::kept_names::KeptNames;
 use crate::error::KeepError;
-use crate::ledger::{Requester, ledger_purge};
+use crate::ledger::{Requester, ledger_purge, purge_note};
 use crate::service::Artifacts;
 
 impl Artifacts {
@@ -75,8 +75,9 @@ impl Artifacts {
     ) -> Result<Purged, KeepError> {
         let ledger = &self.keeps.ledger;
         let purges: Vec<_> = forms.iter().filter_map(ledger_purge).collect();
+        let stamp = requester.stamp(now_ms()).with_note(purge_note(what));
         if self.keeps.cluster().is_none() {
-            return self.purge_alone(forms, purges, tagged_keys, requester).await;
+            return self.purge_alone(forms, purges, tagged_keys, stamp).await;
         }
         // With the ledger, a member whose cache is restored notices the purges that it has missed. A plain proxy does without that cost.
         let is_unused = || {
@@ -106,7 +107,7 @@ impl Artifacts {
             tagged_keys: tagged_keys.into_iter().map(Into::into).collect(),
         };
         Ok(Purged {
-            objects: ledger.commit_with_purge(requester.stamp(now_ms()), command, what).await?,
+            objects: ledger.commit_with_purge(stamp, command, what).await?,
             complete: true,
         })
     }
@@ -117,7 +118,7 @@ impl Artifacts {
         forms: Vec<Purge>,
         purges: Vec<ledger::Purge>,
         tagged_keys: Vec<String>,
-        requester: &Requester,
+        stamp: Stamp,
     ) -> Result<Purged, KeepError> {
         let copy = &self.keeps.ledger.copy;
         if purges.is_empty() {
@@ -125,15 +126,19 @@ impl Artifacts {
         }
         let frozen = copy.freeze().await;
         if tagged_keys.is_empty() && !purges.iter().any(|purge| copy.read().is_touched_by(purge)) {
-            return self.purge_each(&forms).await;
+            let purged = self.purge_each(&forms).await?;
+            drop(frozen);
+            if (purged.objects > 0 || !purged.complete) && self.keeps.routes().has_mirror() {
+                Box::pin(self.add_to_history(stamp)).await;
+            }
+            return Ok(purged);
         }
         drop(frozen);
         let command = Command::Purge {
             purges,
             tagged_keys: tagged_keys.into_iter().map(Into::into).collect(),
         };
-        let change =
-            Change { stamp: requester.stamp(now_ms()), action: Action::Commit(None, command) };
+        let change = Change { stamp, action: Action::Commit(None, command) };
         let artifacts = self.clone();
         let purging = self.keeps.ledger.runtime.spawn(async move {
             let mut turn = artifacts.keeps.ledger.copy.turn().await;
@@ -148,6 +153,14 @@ impl Artifacts {
             purged.and_then(|purged| written.map(|_| purged))
         });
         purging.await.map_err(|_| KeepError::STOPPING)?
+    }
+
+    /// For a purge that has taken nothing of the ledger. It is in force already, so it does not fail with this.
+    async fn add_to_history(&self, stamp: Stamp) {
+        let command = Command::Purge { purges: Vec::new(), tagged_keys: Vec::new() };
+        if let Err(error) = self.keeps.ledger.commit(stamp, Action::Commit(None, command)).await {
+            tracing::warn!(%error, "a purge is missing from the history; check the cache's disk");
+        }
     }
 
     /// Leaves the ledger as it is.

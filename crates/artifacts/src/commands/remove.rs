@@ -5,7 +5,8 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use straightway_cache::Purge;
 use straightway_ledger::{
-    self as ledger, Action, Command, Discard, File, Item, ItemId, Ledger, NamedDiscard, Removal,
+    self as ledger, Action, Command, Discard, File, HistoryItem, HistoryTarget, Item, ItemId,
+    Ledger, NamedDiscard, Note, Removal,
 };
 use straightway_mirrors::ArtifactName;
 use straightway_proxy::clock::now_ms;
@@ -109,9 +110,9 @@ impl Artifacts {
             let marking: Vec<_> = plan.names.iter().map(|what| self.mark_stale(what)).collect();
             stream::iter(marking).buffer_unordered(TOGETHER).try_collect::<()>().await?;
         } else if has_ledger || has_items {
-            let effects = ledger
-                .commit(requester.stamp(now_ms()), Action::Commit(None, Command::Remove(removal)))
-                .await?;
+            let stamp = requester.stamp(now_ms()).with_note(note_of(name, &plan));
+            let effects =
+                ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;
             is_leased = effects.has_withheld;
             purged += plan
                 .blobs
@@ -219,6 +220,15 @@ fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &RemovalPlan) -> Remov
     removal.spared_stems =
         stems.filter(|stem| plan.spared_stems.contains(&***stem)).cloned().collect();
     removal
+}
+
+fn note_of(name: &ArtifactName, plan: &RemovalPlan) -> Note {
+    let items = plan.artifacts.iter().map(|artifact| HistoryItem {
+        name: artifact.versioned_name().to_string().into(),
+        tags: artifact.pointers.iter().map(|tag| tag.as_str().into()).collect(),
+        ..HistoryItem::default()
+    });
+    Note { target: Some(HistoryTarget::Name(name.to_string().into())), items: items.collect() }
 }
 
 fn item_names(ledger: &Ledger, removal: &Removal) -> Vec<String> {

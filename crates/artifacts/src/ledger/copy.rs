@@ -15,6 +15,7 @@ use tokio::task::spawn_blocking;
 use super::by_name::UnnamedBlobs;
 use super::discards::Discarder;
 use super::found::{FoundKeeps, FoundLedger, Source, has_lost_own_names, replay};
+use super::history::log_entry;
 use super::ids::new_id;
 use super::legacy::LegacyNotes;
 use super::protection::Protection;
@@ -179,7 +180,7 @@ impl LedgerCopy {
     /// Replaces the stored changes by a snapshot if that saves enough. Changes go on while it is written.
     pub(super) async fn compact(&self) -> Result<(), KeepError> {
         let mut turn = self.turn().await;
-        let size = self.read().size();
+        let size = self.read().stored_size();
         let has_lease = !self.read().leases().is_empty();
         if !turn.writer.store.is_wasteful(size, has_lease) {
             return Ok(());
@@ -304,6 +305,7 @@ impl Turn<'_> {
     fn apply(&mut self, change: Change) -> Result<Effects, KeepError> {
         let is_commit = matches!(change.action, Action::Commit(..));
         let mut effects = self.copy.ledger.write().apply(change)?;
+        effects.history.iter().for_each(log_entry);
         self.copy.edited.lock().add(ItemSelection::Only(std::mem::take(&mut effects.edited)));
         self.update_claims(effects.protected.keys().chain(&effects.unprotected));
         self.publish(is_commit);
@@ -371,7 +373,7 @@ impl Turn<'_> {
     /// Writes the whole ledger, and has the cache protect exactly its keys.
     pub(super) async fn store(&mut self, place: Option<LogPlace>) -> Result<(), KeepError> {
         let snapshot = self.copy.read().snapshot().clone();
-        let size = self.copy.read().size();
+        let size = self.copy.read().stored_size();
         let has_legacy_keeps = !self.writer.legacy_names.is_empty();
         self.writer
             .store

@@ -15,6 +15,7 @@
 //! | `age.rs`, `catch_up.rs`, `spared.rs` | how a copy notices that it has missed changes, gets them, and which responses stay then |
 //! | `files.rs` | what commands and the migration both make of a path |
 //! | `mirrors.rs` | which mirror of the ledger a route is |
+//! | `history.rs` | the notes for the history, and its lines in the log |
 //! | `selection.rs` | the items that have changed |
 //! | `legacy/` | the keeps and shelves of earlier releases |
 mod age;
@@ -26,6 +27,7 @@ mod entry;
 mod files;
 mod follower;
 mod found;
+mod history;
 mod ids;
 mod legacy;
 mod mirrors;
@@ -39,6 +41,7 @@ pub use age::MemberFolder;
 pub(crate) use discards::{cache_purges, ledger_purge};
 pub(crate) use files::{role_of, tag_owner};
 pub use found::DAMAGED_LEDGER;
+pub(crate) use history::purge_note;
 pub(crate) use mirrors::{address_changes, address_of, has_own_names_of, mirror_keys, mirror_of};
 pub(crate) use selection::ItemSelection;
 pub(crate) use service::detached;

@@ -80,6 +80,7 @@ impl Requester {
             token: self.token.as_deref().map(Into::into),
             client: self.client.map(|client| client.to_string().into()),
             member: None,
+            note: Some(Box::default()),
         }
     }
 }

@@ -16,6 +16,7 @@ mod absences;
 mod bundles;
 mod cluster;
 mod exports;
+mod history;
 mod imports;
 mod node;
 mod operator;

@@ -13,6 +13,7 @@ use crate::bundles;
 use crate::cluster::link::{COPIES, Fate};
 use crate::node::commands::Outcome;
 use crate::node::start::{NAME_LIFETIME, StartError};
+use crate::oracle::history::judge_history;
 use crate::oracle::judge::{Invariant, Violation, judge};
 use crate::oracle::model::{EndedCommand, Model};
 use crate::oracle::observe::Observation;
@@ -125,7 +126,19 @@ impl Run {
             self.site.timeline.rest();
             self.site.service.state().own_name_requests = 0;
         }
-        self.check(matches!(step, Step::Return(_)), matches!(step, Step::Run(..)))
+        self.check(matches!(step, Step::Return(_)), matches!(step, Step::Run(..)))?;
+        self.check_history()
+    }
+
+    /// A hold may end between the answers of two members.
+    fn check_history(&self) -> Result<(), Violation> {
+        for seconds in LAG_SECONDS {
+            if judge_history(&self.site).is_ok() {
+                return Ok(());
+            }
+            self.site.timeline.pass(Duration::from_secs(seconds));
+        }
+        judge_history(&self.site)
     }
 
     fn has_own_name(&self) -> bool {

@@ -54,6 +54,7 @@ pub(super) fn merge(catalog: &mut Catalog, theirs: &Content) {
     }
     let content = &mut catalog.state.content;
     merge_facts(&mut content.mirrors, &theirs.mirrors, sides);
+    content.history.merge(&theirs.history, &our_position);
     content.revocations.merge(&theirs.revocations, sides);
     for change in theirs.position.last_changes() {
         content.position.advance(change);

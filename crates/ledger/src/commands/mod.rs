@@ -3,8 +3,10 @@ mod add;
 mod merge;
 mod purge;
 mod remove;
+mod report;
 
 pub(crate) use purge::{is_touched, purged_items};
+pub(crate) use report::Report;
 
 use crate::catalog::Catalog;
 use crate::change::Command;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::discard::Revocation;
 use super::facts::Facts;
+use super::history::History;
 use super::item::Item;
 use super::lease::Lease;
 use super::mirror::Address;
@@ -24,6 +25,8 @@ pub struct Content {
     pub(crate) tags: BTreeMap<TagId, TagHistory>,
     /// The latest ones, for the caches that have missed them.
     pub(crate) revocations: Facts<Revocation>,
+    #[serde(default)]
+    pub(crate) history: History,
 }
 
 /// All that a [`Ledger`](crate::Ledger) is restored from.

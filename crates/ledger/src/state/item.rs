@@ -135,6 +135,11 @@ impl Item {
         !self.is_held() && self.reason() == RecordReason::Chosen
     }
 
+    /// The number of its files, records and holds.
+    pub(crate) fn fact_count(&self) -> usize {
+        self.files.facts().len() + self.records.facts().len() + self.holds.facts().len()
+    }
+
     pub(crate) fn has_file_unknown_to(&self, copy: &Position) -> bool {
         self.files.unknown_to(copy).next().is_some()
     }
@@ -251,5 +256,9 @@ impl Record {
             // All maps of a record have texts as keys, so this cannot fail.
             json: serde_json::to_string(artifact).unwrap_or_default().into(),
         }
+    }
+
+    pub(crate) fn is_imported(&self) -> bool {
+        self.reason == RecordReason::Imported
     }
 }

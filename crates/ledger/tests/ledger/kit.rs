@@ -4,8 +4,8 @@ use std::ops::Deref;
 
 use straightway_ledger::{
     Action, Addition, Change, Command, Discard, Effects, File, FileRole, HoldEnd, ItemId, LeaseId,
-    LeasePhase, Ledger, LedgerError, LedgerId, MirrorId, NewHold, NewTag, Owner, Position, Purge,
-    Record, Removal, RepositoryId, Stamp, Text,
+    LeasePhase, Ledger, LedgerError, LedgerId, MirrorId, NewHold, NewTag, Note, Owner, Position,
+    Purge, Record, Removal, RepositoryId, Stamp, Text,
 };
 use straightway_mirrors::record::{ArtifactRecord, RecordKind, RecordReason};
 
@@ -41,7 +41,8 @@ impl Site {
 
     /// Applies a change as it would come out of a log, and checks what holds for every change.
     pub(crate) fn act(&mut self, action: Action) -> Result<Effects, LedgerError> {
-        let change = Change { stamp: Stamp { time_ms: self.time_ms, ..Stamp::default() }, action };
+        let stamp = Stamp { time_ms: self.time_ms, ..Stamp::default() }.with_note(Note::default());
+        let change = Change { stamp, action };
         let before = self.ledger.clone();
         let outcome = self.ledger.apply(through_json(&change));
         match &outcome {

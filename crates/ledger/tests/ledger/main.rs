@@ -2,6 +2,7 @@
 #![expect(clippy::expect_used, reason = "a test fails by a panic")]
 
 mod commits;
+mod history;
 mod holds;
 mod kit;
 mod merging;

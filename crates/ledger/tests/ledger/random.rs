@@ -1,8 +1,8 @@
 //! Properties of merging, on ledgers with random histories. [`Site`] checks each change on the way.
 use proptest::prelude::*;
 use straightway_ledger::{
-    Action, Addition, Command, File, Hold, HoldSelector, Item, ItemId, Owner, Position, Purge,
-    Removal, TagEntry,
+    Action, Addition, Command, File, HistoryEntry, Hold, HoldSelector, Item, ItemId, Owner,
+    Position, Purge, Removal, TagEntry,
 };
 
 use crate::kit::{Options as _, Site, adding, freed, id, item, lock, purging, repository};
@@ -73,12 +73,14 @@ fn merged(mut cluster: Site, joiner: &Site) -> Site {
 struct View {
     items: Vec<(ItemId, Item)>,
     tags: [Vec<TagEntry>; 2],
+    history: Vec<HistoryEntry>,
 }
 
 fn view(site: &Site) -> View {
     View {
         items: site.items().map(|(id, item)| (id.clone(), item.clone())).collect(),
         tags: MODELS.map(|model| site.tag(&repository(model), "main").cloned().collect()),
+        history: site.history().entries(),
     }
 }
 
@@ -136,6 +138,9 @@ proptest! {
         let joiner = after(base.branch(3), theirs);
         let both = merged(cluster.clone(), &joiner);
         prop_assert_eq!(view(&both).items, view(&merged(joiner.clone(), &cluster)).items);
+        prop_assert_eq!(view(&both).history, view(&merged(joiner.clone(), &cluster)).history);
+        let entries = |site: &Site| site.history().entries().len();
+        prop_assert_eq!(entries(&both) + entries(&base), entries(&cluster) + entries(&joiner));
         prop_assert_eq!(view(&merged(both.clone(), &base)), view(&both));
         for (side, other) in [(&cluster, &joiner), (&joiner, &cluster)] {
             for (id, item) in side.items() {

@@ -19,7 +19,7 @@ use super::{
     origin, purge, regions, resolve, settings, ticker, top, verify, warm,
 };
 use crate::clock::now_ms;
-use crate::http::authorize::requester;
+use crate::http::authorize::admin_requester;
 use crate::http::date;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
@@ -41,6 +41,7 @@ straightway admin listener
 /api/regions          what the cache's regions hold
 /api/objects          stored objects as JSON: ?prefix=, ?limit=, ?cursor=
 /api/artifacts        stored models, images and packages: GET ?name=, ?search=, ?limit=, ?files=true; DELETE ?name=
+/api/changes          who has kept, imported, moved, removed or purged what: ?name=, ?exact=true, ?limit=
 /api/du               what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
 /api/mirrors          the mirrors, with the setting that a client needs: ?host=
 /api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale;
@@ -103,7 +104,7 @@ async fn route(
     if !reads {
         origin::check(node, request.headers(), peer)?;
     }
-    let requester = requester(node, request.headers(), peer);
+    let requester = admin_requester(node, request.headers(), peer);
     match path {
         "/events" => events::answer(node, request, peer),
         "/api/artifacts" => artifacts::answer(node, request, &requester).await,
@@ -113,7 +114,11 @@ async fn route(
         "/api/mirrors" if reads => {
             json(&super::mirrors::answer(node, request.uri().query().unwrap_or_default())?)
         }
-        "/api/du" | "/api/mirrors" => Err(Problem::method("GET, HEAD")),
+        "/api/changes" if reads => {
+            let query = request.uri().query().unwrap_or_default();
+            json(&Box::pin(super::changes::answer(node, request.headers(), query)).await?)
+        }
+        "/api/du" | "/api/mirrors" | "/api/changes" => Err(Problem::method("GET, HEAD")),
         "/api/choices" if request.method() == Method::POST => {
             super::keeps::choose(node, request, &requester).await
         }

@@ -127,7 +127,9 @@ async fn delete(
             if soft { KeptNames::default() } else { node.artifacts.preview_removal(&name).await? };
         return json(&preview_document(&kept));
     }
-    tracing::info!(%name, is_beginning, soft, "purge");
+    let token = requester.token.as_deref();
+    let client = requester.client.map(tracing::field::display);
+    tracing::info!(%name, is_beginning, soft, token, client, "purge");
     json(&node.artifacts.remove(&name, soft, requester).await?)
 }
 

@@ -60,10 +60,14 @@ pub(super) async fn answer(
         let kept = if soft { KeptNames::default() } else { preview(node, what).await? };
         return answer_json(&preview_document(&kept));
     }
+    let token = requester.token.as_deref();
+    let client = requester.client.map(tracing::field::display);
     match &what {
-        Purge::Key(key) => tracing::info!(key = &*redacted(key), soft, "purge"),
-        Purge::Prefix(prefix) => tracing::info!(prefix = &*redacted(prefix), soft, "purge"),
-        _ => tracing::info!(?what, soft, "purge"),
+        Purge::Key(key) => tracing::info!(key = &*redacted(key), soft, token, client, "purge"),
+        Purge::Prefix(prefix) => {
+            tracing::info!(prefix = &*redacted(prefix), soft, token, client, "purge")
+        }
+        _ => tracing::info!(?what, soft, token, client, "purge"),
     }
     answer_json(&if soft {
         purge_softly(node, what).await?

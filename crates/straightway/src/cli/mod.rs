@@ -12,6 +12,7 @@ mod files;
 mod fsck;
 mod global;
 mod help;
+mod history;
 mod import;
 mod list_file;
 mod listeners;
@@ -86,6 +87,8 @@ enum Command {
     Import(import::Import),
     /// Check each replica of stored models, images and packages against its digest, and mend the damaged ones
     Verify(verify::Verify),
+    /// Show who has kept, imported, moved, removed or purged what, and when
+    History(history::History),
     /// List objects, or models, images and packages
     Ls(objects::Ls),
     /// Show what takes the space: bytes and objects by route and next path segment
@@ -158,6 +161,7 @@ pub fn main() -> ExitCode {
         Command::Export(export) => talk(export.run(&global)),
         Command::Import(import) => talk(import.run(&global)),
         Command::Verify(verify) => talk(verify.run(&global)),
+        Command::History(history) => talk(history.run(&global)),
         Command::Ls(ls) => talk(ls.run(&global)),
         Command::Du(du) => talk(du.run(&global)),
         Command::Stat(stat) => talk(stat.run(&global)),

@@ -8,7 +8,7 @@ use straightway_proxy::Route;
 
 use super::exchange::Exchange;
 use super::problem::Problem;
-use super::{host, key};
+use super::{forwarded, host, key};
 use crate::auth::{Act, Refused};
 use crate::state::NodeState;
 
@@ -33,6 +33,16 @@ pub(crate) fn requester(
     client: Option<IpAddr>,
 ) -> Requester {
     Requester { token: node.tokens.name_in(headers), client }
+}
+
+/// As [`requester`], for a request to the admin listener, whose peer may be a trusted proxy.
+pub(crate) fn admin_requester(
+    node: &NodeState,
+    headers: &HeaderMap,
+    peer: Option<IpAddr>,
+) -> Requester {
+    let client = peer.map(|peer| forwarded::client(headers, peer, &node.requests.trust_proxy));
+    requester(node, headers, client)
 }
 
 /// Refuses an operation on a resource that has several paths if one of them is private, unless the token allows it on one of them.

@@ -1,6 +1,7 @@
 //! The operator's commands, as the admin listener runs them.
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -33,7 +34,8 @@ use crate::world::service::OPERATOR_LOGIN;
 /// A bundle arrives in pieces of this length.
 const CHUNK_BYTES: usize = 64 << 10;
 
-static REQUESTER: Requester = Requester { token: None, client: None };
+static REQUESTER: Requester =
+    Requester { token: None, client: Some(IpAddr::V4(Ipv4Addr::new(192, 0, 2, 7))) };
 
 /// What a command has told its operator.
 #[derive(Debug, Clone, PartialEq)]

@@ -23,6 +23,8 @@ pub(crate) enum Invariant {
     ViewsAgree,
     /// Once the faults end, each kept file has all replicas for which there is room, and no other bytes are protected.
     ReplicasConverge,
+    /// All current members have the same history, and it has an entry for each kept version.
+    HistoryTellsAll,
 }
 
 #[derive(Debug, Clone)]
@@ -37,7 +39,10 @@ impl Invariant {
         match self {
             Self::Sound | Self::RemovedStaysGone | Self::OwnNamesStayOwn => false,
             Self::KeptIsServed | Self::TagsFollowCommands => !follows_command,
-            Self::AllOrNothing | Self::ViewsAgree | Self::ReplicasConverge => true,
+            Self::AllOrNothing
+            | Self::ViewsAgree
+            | Self::ReplicasConverge
+            | Self::HistoryTellsAll => true,
         }
     }
 

@@ -1,0 +1,162 @@
+//! [`Filter`]: which entries of the history a text stands for. It does no I/O.
+use http::Uri;
+use straightway_ledger::{HistoryEntry, HistoryItem, HistoryTarget, Purge};
+use straightway_mirrors::{ArtifactName, NameError};
+use straightway_proxy::Routes;
+use straightway_proxy::keep::KeepablePath;
+use straightway_proxy::key::ResponseKey;
+use straightway_proxy::probe::StoredKey;
+use straightway_proxy::route::Owners;
+
+/// Fewest digits by which a commit or a digest can be named, as in git.
+const MIN_DIGITS: usize = 7;
+
+pub(super) enum Filter {
+    Name(ArtifactName),
+    /// A part of names and keys in lower case, with the key that it has as a path of the node.
+    Text(String, Option<String>),
+}
+
+impl Filter {
+    /// A name is only read as a beginning if no entry has that repository, so `org/model` does not bring `org/model-large` along.
+    pub(super) fn read(
+        typed: &str,
+        is_exact: bool,
+        entries: &[HistoryEntry],
+        routes: &Routes,
+    ) -> Result<Self, NameError> {
+        // With its algorithm, a digest would have to be whole.
+        let short = typed.replace("@sha256:", "@");
+        let beginning = match ArtifactName::beginning(&short) {
+            Err(NameError::NoKind) => {
+                return Ok(Self::Text(typed.to_lowercase(), key_of(typed, routes)));
+            }
+            other => other?,
+        };
+        let is_known = |name: &ArtifactName| {
+            entries.iter().flat_map(|entry| &entry.items).any(|item| selects(name, item))
+        };
+        let whole = short.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
+        Ok(Self::Name(whole.filter(|name| is_exact || is_known(name)).unwrap_or(beginning)))
+    }
+
+    /// The entry with only the selected items. `None`: it is about something else.
+    pub(super) fn narrow(&self, mut entry: HistoryEntry, routes: &Routes) -> Option<HistoryEntry> {
+        let has_all_items = !entry.items.is_empty() && entry.omitted_items == 0;
+        entry.items.retain(|item| match self {
+            Self::Name(name) => selects(name, item),
+            Self::Text(text, _) => item.name.to_lowercase().contains(text.as_str()),
+        });
+        let is_covered = |target: &HistoryTarget| match (self, target) {
+            (Self::Name(name), HistoryTarget::Name(removed)) => {
+                !has_all_items && overlaps(name, removed)
+            }
+            (Self::Name(name), HistoryTarget::Purge(purge)) => covers_name(purge, name, routes),
+            (Self::Text(text, key), _) => {
+                target.text().to_lowercase().contains(text.as_str())
+                    || key.as_deref().is_some_and(|key| covers_key(target, key))
+            }
+        };
+        (!entry.items.is_empty() || entry.target.as_ref().is_some_and(is_covered)).then_some(entry)
+    }
+}
+
+fn key_of(typed: &str, routes: &Routes) -> Option<String> {
+    let url: Uri = typed.parse().ok()?;
+    let host = url.authority().map(ToString::to_string).unwrap_or_default();
+    Some(KeepablePath::new(routes, &host, url.path_and_query()?.as_str())?.stem())
+}
+
+fn selects(name: &ArtifactName, item: &HistoryItem) -> bool {
+    let Some((kind, rest)) = item.name.split_once(':') else { return false };
+    let (repository, version) = name.kind.split_name(rest);
+    let mut versions = item.tags.iter().chain(&item.from).map(|text| &**text).chain(version);
+    kind == name.kind.about().name
+        && name.selects(repository)
+        && (name.version.is_none() || versions.any(|version| has_version(name, version)))
+}
+
+fn has_version(name: &ArtifactName, version: &str) -> bool {
+    let version = version.trim_start_matches("sha256:");
+    name.version.as_deref().is_none_or(|typed| {
+        let may_be_short = name.kind.has_blobs()
+            && typed.len() >= MIN_DIGITS
+            && version.bytes().all(|byte| byte.is_ascii_hexdigit());
+        typed == version || may_be_short && version.starts_with(typed)
+    })
+}
+
+fn overlaps(name: &ArtifactName, removed: &str) -> bool {
+    ArtifactName::beginning(removed).is_ok_and(|removed| {
+        removed.kind == name.kind
+            && (removed.selects(&name.repository) || name.selects(&removed.repository))
+            && removed.version.as_deref().is_none_or(|version| has_version(name, version))
+    })
+}
+
+fn covers_key(target: &HistoryTarget, key: &str) -> bool {
+    match target {
+        HistoryTarget::Purge(Purge::Key(purged)) => **purged == *key,
+        HistoryTarget::Purge(Purge::Prefix(prefix)) => key.starts_with(&**prefix),
+        _ => false,
+    }
+}
+
+/// The ledger does not know the artifacts that clients have merely pulled, so the key of a purge has to tell.
+fn covers_name(purge: &Purge, name: &ArtifactName, routes: &Routes) -> bool {
+    match purge {
+        Purge::Key(key) => is_key_of(key, name, routes),
+        Purge::Prefix(prefix) => {
+            covers_folder(prefix, name, routes) || is_key_of(prefix, name, routes)
+        }
+        Purge::Tag(_) => false,
+    }
+}
+
+fn covers_folder(prefix: &str, name: &ArtifactName, routes: &Routes) -> bool {
+    let prefix = prefix.to_lowercase();
+    let long_name = name.kind.long_name(&name.repository);
+    let mirrors = routes.iter().filter(|route| route.preset() == Some(name.kind));
+    mirrors.filter_map(|route| route.root()).any(|root| {
+        long_name.iter().chain([&name.repository]).any(|repository| {
+            let folder = format!("{root}{repository}/").to_lowercase();
+            folder.starts_with(&prefix) || name.version.is_none() && prefix.starts_with(&folder)
+        })
+    })
+}
+
+fn is_key_of(key: &str, name: &ArtifactName, routes: &Routes) -> bool {
+    let Some(owner) = Owners::new(routes).of(&ResponseKey::parse(key)) else { return false };
+    let key = StoredKey { key: key.to_owned(), base: owner.base, is_elsewhere: owner.is_elsewhere };
+    owner.route.preset() == Some(name.kind)
+        && name.kind.subject(&key.place()).is_some_and(|subject| {
+            name.selects(&subject.repository)
+                && subject.version.as_deref().is_none_or(|version| has_version(name, version))
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_item_is_found_by_each_spelling_of_its_name() {
+        let image = "docker:library/alpine@sha256:0123456789abcdef";
+        for (typed, stored, is_found) in [
+            ("docker:alpine", image, true),
+            ("docker:alpine:stable", image, true),
+            ("docker:alpine@0123456", image, true),
+            ("docker:alpine:012", image, false),
+            ("npm:alpine", image, false),
+            ("huggingface:Org/Model@stable", "huggingface:org/model@abc", true),
+            ("huggingface:org/model", "huggingface:org/model-large@abc", false),
+            ("pypi:Typing_Extensions==4.0", "pypi:typing-extensions@4.0", true),
+            ("npm:@scope/name", "npm:@scope/name@10.10.10", true),
+            ("npm:@scope/name@10.10.1", "npm:@scope/name@10.10.10", false),
+        ] {
+            let tags = ["stable".into()].into();
+            let item = HistoryItem { name: stored.into(), tags, ..HistoryItem::default() };
+            assert_eq!(selects(&typed.parse().expect(typed), &item), is_found, "{typed}");
+        }
+    }
+}

@@ -1,0 +1,132 @@
+//! [`Report`]: makes the entries of the history for a command.
+use std::collections::BTreeMap;
+
+use straightway_mirrors::Preset;
+
+use crate::catalog::Catalog;
+use crate::change::{Addition, Command, Note, Stamp};
+use crate::names::{TagId, Text};
+use crate::state::{ChangeId, HistoryAction, HistoryEntry, HistoryItem, HoldLength, Record};
+
+/// The facts about a command that have to be read before it runs.
+pub(crate) struct Report {
+    action: HistoryAction,
+    /// By name.
+    items: BTreeMap<Text, HistoryItem>,
+    /// The version of each tag that the command sets.
+    earlier_versions: BTreeMap<TagId, Text>,
+}
+
+impl Report {
+    /// `None`: the command gets no entry.
+    pub(crate) fn begin(catalog: &Catalog, command: &Command, stamp: &Stamp) -> Option<Self> {
+        stamp.note.as_ref()?;
+        let action = match command {
+            Command::Add { additions, .. } => return Self::of_additions(catalog, additions),
+            Command::Release(_) => HistoryAction::Released,
+            Command::Expire(_) => HistoryAction::Expired,
+            Command::Remove(_) => HistoryAction::Removed,
+            Command::Purge { .. } => HistoryAction::Purged,
+            _ => return None,
+        };
+        Some(Self::new(action))
+    }
+
+    /// Adds the entries after the command has run.
+    pub(crate) fn finish(mut self, catalog: &mut Catalog, stamp: Stamp, change: ChangeId) {
+        let Stamp { time_ms, token, client, note, .. } = stamp;
+        let Note { target, items } = note.map(|note| *note).unwrap_or_default();
+        for item in items {
+            self.item(item.name).tags.extend(item.tags);
+        }
+        self.add_reduced(catalog);
+        let moves = self.moves(catalog);
+        let items: Vec<_> = self.items.into_values().collect();
+        for (action, target, items) in
+            [(self.action, target, items), (HistoryAction::Moved, None, moves)]
+        {
+            if target.is_none() && items.is_empty() {
+                continue;
+            }
+            let entry = HistoryEntry {
+                change,
+                order_ms: time_ms,
+                time_ms,
+                token: token.clone(),
+                client: client.clone(),
+                action,
+                target,
+                items,
+                omitted_items: 0,
+            };
+            catalog.effects.history.push(entry.clone());
+            catalog.state.content.history.add(entry);
+        }
+    }
+
+    fn new(action: HistoryAction) -> Self {
+        Self { action, items: BTreeMap::new(), earlier_versions: BTreeMap::new() }
+    }
+
+    fn of_additions(catalog: &Catalog, additions: &[Addition]) -> Option<Self> {
+        let mut records = additions.iter().flat_map(|addition| &addition.records);
+        let mut report = if records.any(Record::is_imported) {
+            Self::new(HistoryAction::Imported)
+        } else if additions.iter().any(|addition| addition.hold.is_some()) {
+            Self::new(HistoryAction::Kept)
+        } else {
+            return None;
+        };
+        for addition in additions {
+            let item = report.item(addition.item.to_string().into());
+            if let Some(hold) = &addition.hold {
+                item.keep = Some(hold.length_ms.map_or(HoldLength::Forever, HoldLength::Millis));
+            }
+            let tags = || addition.tags.iter().filter(|tag| tag.signature.is_none());
+            item.tags.extend(tags().map(|tag| tag.name.clone()));
+            // The tags of a package lead to its highest version, whichever was added last.
+            if let Some(repository) = addition.item.repository()
+                && repository.mirror.preset().is_some_and(Preset::has_blobs)
+            {
+                for tag in tags().map(|tag| (repository.clone(), tag.name.clone())) {
+                    if let Some(version) = version_of(catalog, &tag) {
+                        report.earlier_versions.insert(tag, version);
+                    }
+                }
+            }
+        }
+        Some(report)
+    }
+
+    fn item(&mut self, name: Text) -> &mut HistoryItem {
+        let new = |name: &Text| HistoryItem { name: name.clone(), ..HistoryItem::default() };
+        self.items.entry(name).or_insert_with_key(new)
+    }
+
+    fn add_reduced(&mut self, catalog: &Catalog) {
+        // A removal also takes the path of a tag from the versions that stay.
+        let is_removal = matches!(self.action, HistoryAction::Removed | HistoryAction::Pruned);
+        for (id, tags) in &catalog.effects.reduced {
+            if !is_removal || catalog.effects.ended.contains(id) {
+                self.item(id.to_string().into()).tags.extend(tags.iter().cloned());
+            }
+        }
+    }
+
+    fn moves(&self, catalog: &Catalog) -> Vec<HistoryItem> {
+        let moves = self.earlier_versions.iter().filter_map(|(tag, earlier)| {
+            let version = version_of(catalog, tag).filter(|version| version != earlier)?;
+            Some(HistoryItem {
+                name: tag.0.version(version).to_string().into(),
+                tags: [tag.1.clone()].into(),
+                from: Some(earlier.clone()),
+                keep: None,
+            })
+        });
+        moves.collect()
+    }
+}
+
+fn version_of(catalog: &Catalog, tag: &TagId) -> Option<Text> {
+    catalog.tag_entries(tag).next().map(|entry| entry.version.clone())
+}

@@ -1,0 +1,39 @@
+//! `GET /api/changes?name=&exact=&limit=&clients=`: who has kept, imported, moved, removed or purged what.
+use http::HeaderMap;
+use straightway_artifacts::history::{ChangeList, HistoryRequest};
+use tokio::sync::Semaphore;
+
+use super::query::{bad, number, parameters, unknown};
+use crate::auth::Act;
+use crate::http::problem::Problem;
+use crate::state::NodeState;
+
+/// Entries of an answer when the request does not say.
+const DEFAULT_LIMIT: usize = 50;
+/// Requests that have a copy of the history at a time. The listener limits those that wait.
+static READERS: Semaphore = Semaphore::const_new(4);
+
+pub(super) async fn answer(
+    node: &NodeState,
+    headers: &HeaderMap,
+    query: &str,
+) -> Result<ChangeList, Problem> {
+    // As in the list of artifacts, only an admin learns who the clients are.
+    let shows_clients = node.tokens.judge(headers, Act::Manage).is_ok();
+    let mut request =
+        HistoryRequest { limit: DEFAULT_LIMIT, shows_clients, ..HistoryRequest::default() };
+    for parameter in parameters(query) {
+        let (name, value) = parameter?;
+        let is_on = || value.parse::<bool>().map_err(|_| bad(format!("{name} is true or false")));
+        match name {
+            "name" => value.trim().clone_into(&mut request.name),
+            "exact" => request.is_exact = is_on()?,
+            "limit" => request.limit = number(name, &value)?,
+            "clients" if is_on()? && !shows_clients => return Err(Problem::unauthorized()),
+            "clients" => {}
+            _ => return Err(unknown(name, "name, exact, limit and clients")),
+        }
+    }
+    let _turn = READERS.acquire().await;
+    Ok(node.artifacts.history(request).await?)
+}

@@ -1,0 +1,162 @@
+//! `history`: who has kept, imported, moved, removed or purged what, and when.
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use http::{HeaderMap, Method, StatusCode};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use straightway_artifacts::history::{ChangeList, HistoryItem, HoldLength, ListedChange};
+
+use super::failure::Failure;
+use super::global::Global;
+use super::listeners;
+use super::names::fetch_json;
+use super::output::{harmless, print_json, print_table};
+use super::typed_path::typed_path;
+use crate::client::{Client, ClientError};
+use crate::config::units::human_duration;
+use crate::shown::utc_time;
+
+const ENDPOINT: &str = "/api/changes";
+const HEADINGS: [&str; 5] = ["TIME (UTC)", "TOKEN", "CLIENT", "ACTION", "WHAT"];
+/// Most artifacts that the table shows of one change.
+const MAX_ARTIFACTS: usize = 20;
+/// The digits that it shows of a commit or a digest.
+const SHORT_DIGITS: usize = 12;
+/// Those of a whole commit.
+const COMMIT_DIGITS: usize = 40;
+
+/// Arguments of `history`.
+#[derive(Debug, Args)]
+pub(super) struct History {
+    /// Only the changes of a model, image or package, such as `huggingface:ORG/MODEL`; also a version, a part of names, or a path
+    name: Option<String>,
+    /// Most changes to show, the newest first
+    #[arg(long, short = 'n', default_value_t = 50, value_name = "CHANGES", value_parser = clap::value_parser!(u32).range(1..))]
+    limit: u32,
+    /// File with the node's admin token, without which a node with tokens does not say who made a change
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    token_file: Option<PathBuf>,
+}
+
+impl History {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let admin = listeners::admin_to_read(global, self.token_file.as_ref()).await?;
+        let name = self.name.unwrap_or_default();
+        let encoded = utf8_percent_encode(&name, NON_ALPHANUMERIC);
+        let list =
+            fetch(&admin, &format!("{ENDPOINT}?name={encoded}&limit={}", self.limit)).await?;
+        if global.json {
+            return Ok(print_json(&list)?);
+        }
+        if global.quiet {
+            return Ok(());
+        }
+        if !list.changes.is_empty() {
+            print_table(&HEADINGS, &list.changes.iter().flat_map(rows).collect::<Vec<_>>())?;
+        }
+        for note in notes(&list, &name) {
+            eprintln!("note: {}", harmless(&note));
+        }
+        Ok(())
+    }
+}
+
+/// The node asks for its token only if it is told that the clients are wanted.
+async fn fetch(admin: &Client, path: &str) -> Result<ChangeList, Failure> {
+    let with_clients = format!("{path}&clients=true");
+    match admin.expect_success(Method::GET, ENDPOINT, &with_clients, HeaderMap::new(), None).await {
+        Err(ClientError::Refused { status: StatusCode::UNAUTHORIZED, .. }) => {
+            fetch_json(admin, path).await
+        }
+        reply => Ok(serde_json::from_str(&reply?.text(64 << 20).await)?),
+    }
+}
+
+/// Each row is whole, so that `grep` finds who and when.
+fn rows(change: &ListedChange) -> Vec<Vec<String>> {
+    let shown = change.artifacts.iter().take(MAX_ARTIFACTS);
+    let mut subjects: Vec<_> =
+        shown.map(|item| described(item, change.target.as_deref())).collect();
+    let further = change.artifacts.len() - subjects.len();
+    if subjects.is_empty() {
+        subjects.extend(change.target.clone());
+    }
+    if further > 0 {
+        subjects.push(format!("and {further} more; give a longer name, or --json"));
+    }
+    if change.more_artifacts > 0 {
+        subjects.push(format!("and {} whose names are not recorded", change.more_artifacts));
+    }
+    let row = |subject: String| {
+        vec![
+            utc_time(change.time_ms),
+            change.token.as_deref().unwrap_or("-").to_owned(),
+            change.client.as_deref().unwrap_or("-").to_owned(),
+            change.action.to_string(),
+            subject,
+        ]
+    };
+    subjects.into_iter().map(row).collect()
+}
+
+fn described(item: &HistoryItem, target: Option<&str>) -> String {
+    let mut details: Vec<String> = item.tags.iter().map(ToString::to_string).collect();
+    details.extend(item.from.as_deref().map(|from| format!("from {}", shortened(from))));
+    details.extend(item.keep.map(|length| match length {
+        HoldLength::Forever => "kept forever".to_owned(),
+        HoldLength::Millis(ms) => format!("kept for {}", human_duration(Duration::from_millis(ms))),
+    }));
+    let target = target.filter(|target| !item.name.starts_with(*target));
+    details.extend(target.map(|target| format!("selected by: {target}")));
+    let name = shortened(&item.name);
+    if details.is_empty() { name.to_owned() } else { format!("{name} ({})", details.join(", ")) }
+}
+
+/// Cuts the commit or digest at the end of a text.
+fn shortened(text: &str) -> &str {
+    let start = text.rfind(['@', ':']).map_or(0, |at| at + 1);
+    let version = &text[start..];
+    let is_digest =
+        version.len() >= COMMIT_DIGITS && version.bytes().all(|byte| byte.is_ascii_hexdigit());
+    if is_digest { &text[..start + SHORT_DIGITS] } else { text }
+}
+
+/// What the table lacks.
+fn notes(list: &ChangeList, name: &str) -> Vec<String> {
+    let total = list.total;
+    let mut notes = Vec::new();
+    if total == 0 {
+        let of_name = if name.is_empty() { String::new() } else { format!(" of {name}") };
+        notes.push(format!("no change{of_name} is recorded; stat NAME shows the pulls"));
+    } else if !list.shows_clients {
+        notes.push("to see tokens and clients, give the admin token with --token-file".to_owned());
+    }
+    if total > list.changes.len() {
+        notes.push(format!("there are older changes; --limit {total} shows all"));
+    }
+    if let Some(time) = list.dropped_until_ms.map(utc_time) {
+        notes.push(format!("the history is full, so some changes up to {time} UTC are gone"));
+    }
+    if !list.is_current {
+        notes.push("this member may lack the latest changes; ask another one".to_owned());
+    }
+    notes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_move_shows_its_tag_and_both_versions() {
+        let item = HistoryItem {
+            name: format!("docker:app@sha256:{}", "b".repeat(64)).into(),
+            tags: ["latest".into()].into(),
+            from: Some(format!("sha256:{}", "a".repeat(64)).into()),
+            keep: None,
+        };
+        let expected = "docker:app@sha256:bbbbbbbbbbbb (latest, from sha256:aaaaaaaaaaaa)";
+        assert_eq!(described(&item, None), expected);
+    }
+}
