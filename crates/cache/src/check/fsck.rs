@@ -117,18 +117,16 @@ pub fn fsck(
     check.report.regions = superblock.layout.regions;
     check.report.regions_used = superblock.layout.regions - map.free_regions();
     let total = index.len();
-    let mut done = 0;
     let mut entries = Vec::new();
     (0..index.shards()).for_each(|shard| index.copy_shard(shard, &mut entries));
     // Parts before the objects that need them, both in the order of the file, so that the disk reads ahead.
     entries.sort_unstable_by_key(|(_, location)| (!location.is_internal(), location.unit()));
-    for (hash, location) in entries {
+    for (done, (hash, location)) in (1..).zip(entries) {
         if let Err(error) = check.extent(hash, location) {
             // An unreadable sector counts as a damaged object, as in a node, and the check continues.
             let offset = location.unit() * UNIT_BYTES;
             check.damaged(None, offset, format!("cannot be read: {error}"));
         }
-        done += 1;
         progress(FsckProgress { done, total, bytes: check.report.bytes });
     }
     Ok(check.report)

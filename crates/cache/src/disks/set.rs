@@ -313,7 +313,8 @@ impl DiskSlot {
 
     /// The bytes that keeps claim on this disk for the stem that covers a key.
     pub(super) fn claim_for(&self, key: &str) -> u64 {
-        let (catalog, Some(table)) = (self.catalog(), self.catalog().keep_table()) else {
+        let catalog = self.catalog();
+        let Some(table) = catalog.keep_table() else {
             return 0;
         };
         table.cover(&catalog.secret, key).and_then(|cover| table.declared(cover.stem)).unwrap_or(0)

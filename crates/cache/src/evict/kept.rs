@@ -123,7 +123,8 @@ impl<'a> KeptSegments<'a> {
     /// ordinary ones, because they could otherwise fill the cache for good.
     pub(super) fn judge(&mut self, turn: &mut SegmentTurn<'_>) -> KeptContent {
         self.forget(turn.segment.first);
-        let (catalog, Some(table)) = (self.catalog, &self.table) else {
+        let catalog = self.catalog;
+        let Some(table) = &self.table else {
             return KeptContent::default();
         };
         let now_ms = catalog.clock.now_ms();
