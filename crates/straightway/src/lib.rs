@@ -34,6 +34,7 @@ pub mod server;
 mod shown;
 pub mod state;
 mod storage;
+mod suggestion;
 mod sys;
 mod top;
 mod validators;

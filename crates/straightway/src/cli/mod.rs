@@ -40,6 +40,7 @@ mod stat;
 mod sync;
 mod top;
 mod typed_path;
+mod usage_tips;
 mod variables;
 mod verify;
 mod warm;
@@ -48,9 +49,10 @@ mod watch_filter;
 mod watch_requests;
 
 use std::error::Error;
+use std::ffi::OsString;
 use std::process::ExitCode;
 
-use clap::{Arg, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{Arg, ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use self::failure::Failure;
 use self::global::Global;
@@ -138,7 +140,8 @@ impl Command {
 
 /// Parses the arguments of this process and runs its command. Exit code 0: done; 1: failed; 2: wrong usage.
 pub fn main() -> ExitCode {
-    let matches = command().get_matches();
+    let arguments: Vec<_> = std::env::args_os().collect();
+    let matches = parse(&arguments).unwrap_or_else(|error| error.exit());
     let Cli { global, command } = Cli::from_arg_matches(&matches)
         .unwrap_or_else(|error| error.format(&mut self::command()).exit());
     let global = global.with_local_node(&matches);
@@ -191,6 +194,11 @@ pub fn main() -> ExitCode {
     }
 }
 
+fn parse(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
+    let parsed = command().try_get_matches_from(arguments);
+    parsed.map_err(|error| usage_tips::mend(error, &command(), arguments))
+}
+
 /// The command line. Commands that do not talk to a node accept the options for it too, but do not list them in their help.
 fn command() -> clap::Command {
     let global = Global::augment_args(clap::Command::new("straightway"));
@@ -238,6 +246,55 @@ fn is_broken_pipe(error: &(dyn Error + 'static)) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::suggestion::mistyped;
+
+    /// All that follows the first line of the error for an unknown word.
+    fn advice(line: &str) -> String {
+        use clap::error::ErrorKind::{InvalidSubcommand, UnknownArgument};
+
+        let words = std::iter::once("straightway").chain(line.split(' '));
+        match parse(&words.map(OsString::from).collect::<Vec<_>>()) {
+            Err(error) if matches!(error.kind(), InvalidSubcommand | UnknownArgument) => {
+                error.to_string().lines().skip(1).collect::<Vec<_>>().join(" ")
+            }
+            _ => String::new(),
+        }
+    }
+
+    proptest::proptest! {
+        #![proptest_config(proptest::test_runner::Config::with_cases(48))]
+
+        #[test]
+        fn no_slip_leads_to_a_destructive_word(
+            name in mistyped(&["purge", "prune", "remove", "rm"]),
+            flag in mistyped(&["format", "delete"]),
+        ) {
+            let names = ["", "cluster "].map(|before| format!("{before}{name}"));
+            let flags = ["serve FLAG", "FLAG serve", "sync FLAG"];
+            let flags = flags.map(|line| line.replace("FLAG", &format!("--{flag}")));
+            for line in names.iter().chain(&flags) {
+                let text = advice(line);
+                let forbidden = ["purge", "prune", "remove", "rm", "--format", "--delete"];
+                let mut words = text.split([' ', '\'']);
+                assert!(!words.any(|word| forbidden.contains(&word)), "{line}: {text}");
+            }
+        }
+    }
+
+    #[test]
+    fn slips_and_the_words_of_other_tools_get_a_tip() {
+        for (line, tip) in [
+            ("serve --port=9000", "--listen"),
+            ("ls --port 9000", "--url"),
+            ("keep x", "--keep forever"),
+            ("cluster list", "cluster status"),
+            ("serve --mirorr x", "'--mirror'"),
+            ("exprot", "'export'"),
+        ] {
+            let text = advice(line);
+            assert!(text.contains(tip) && !text.contains("--format"), "{line}: {text}");
+        }
+    }
 
     #[test]
     fn options_for_clients_are_taken_by_all_commands_and_shown_where_they_matter() {

@@ -1,6 +1,8 @@
 //! Finds environment variables that look like ours and are not.
 use clap::Command;
 
+use crate::suggestion::may_suggest;
+
 const PREFIX: &str = "STRAIGHTWAY_";
 /// Variables that belong to no flag.
 const WITHOUT_FLAG: [&str; 2] = ["STRAIGHTWAY_LOG", "STRAIGHTWAY_LOGIN"];
@@ -29,13 +31,23 @@ fn warning(name: &str, known: &[&str]) -> Option<String> {
     let (distance, meant) = distances.min()?;
     let is_slip = distance <= meant.len().saturating_sub(PREFIX.len()).div_ceil(4);
     is_slip.then(|| {
-        format!("the variable {name} is not known and has no effect; {meant} may be meant")
+        let unknown = format!("the variable {name} is not known and has no effect");
+        if may_suggest(meant) { format!("{unknown}; {meant} may be meant") } else { unknown }
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::suggestion::mistyped;
+
+    proptest::proptest! {
+        #[test]
+        fn no_variable_leads_to_format(word in mistyped(&["FORMAT"])) {
+            let text = warning(&format!("{PREFIX}{word}"), &["STRAIGHTWAY_FORMAT"]);
+            assert!(!text.unwrap_or_default().contains("may be meant"));
+        }
+    }
 
     #[test]
     fn only_slips_are_named() {

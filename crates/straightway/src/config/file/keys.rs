@@ -1,8 +1,10 @@
 //! Suggests a known key for an unknown one.
+use crate::suggestion::may_suggest;
 
 /// Names that other servers use for our keys.
 const OTHER_NAMES: &[(&str, &[&str])] = &[
     ("host", &["server_name", "hostname", "domain"]),
+    ("listen", &["port", "bind", "address"]),
     ("path", &["location", "prefix", "handle", "handle_path"]),
     (
         "origin",
@@ -49,6 +51,9 @@ pub(super) fn unknown(key: &str, known: &[&str]) -> String {
         .map(|(name, _)| *name);
     let meant = same.filter(|name| known.contains(name)).or_else(|| nearest(&typed, known));
     match meant {
+        Some(meant) if !may_suggest(meant) => {
+            format!("{key:?} is not known here; see serve --help for the settings")
+        }
         Some(meant) => format!("{key:?} is not known here; {meant:?} may be meant"),
         None => format!("{key:?} is not known here; known are {}", known.join(", ")),
     }
@@ -64,6 +69,14 @@ fn nearest<'a>(typed: &str, known: &[&'a str]) -> Option<&'a str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::suggestion::mistyped;
+
+    proptest::proptest! {
+        #[test]
+        fn no_key_leads_to_format(key in mistyped(&["format"])) {
+            assert!(!unknown(&key, &["format", "size"]).contains("\"format\" may be meant"));
+        }
+    }
 
     #[test]
     fn the_nearest_key_is_named_or_all() {

@@ -1,0 +1,25 @@
+//! Decides which commands, flags, settings and variables may be suggested for a mistyped one.
+
+/// The names that remove data or switch a safeguard off. Users take a suggestion without reading what it does.
+const DESTRUCTIVE: [&str; 10] =
+    ["all", "delete", "force", "format", "insecure", "prune", "purge", "remove", "rm", "yes"];
+
+/// Whether a name is harmless. It may be spelled as a command, a flag, a setting or a variable.
+pub(crate) fn may_suggest(name: &str) -> bool {
+    let name = name.trim_start_matches('-').trim_start_matches("STRAIGHTWAY_");
+    !DESTRUCTIVE.iter().any(|destructive| name.eq_ignore_ascii_case(destructive))
+}
+
+/// Names with up to two letters dropped, added or replaced.
+#[cfg(test)]
+pub(crate) fn mistyped(
+    names: &'static [&'static str],
+) -> impl proptest::strategy::Strategy<Value = String> {
+    use proptest::strategy::Strategy as _;
+
+    let edits = (proptest::sample::select(names), 0..8_usize, 0..3_usize, "[a-z]{0,2}");
+    edits.prop_map(|(name, place, dropped, added)| {
+        let (before, after) = name.split_at(place.min(name.len()));
+        format!("{before}{added}{}", after.get(dropped..).unwrap_or_default())
+    })
+}
