@@ -1,5 +1,33 @@
-//! The help of `serve`: `-h` shows the common flags, and `--help` all of them, in the groups of docs/reference/settings.md.
+//! The layout of the help. The program's own has an example, and the commands in groups. For `serve`, `-h` shows the common flags, and
+//! `--help` all of them, in the groups of docs/reference/settings.md.
 use clap::{Arg, Command};
+
+const EXAMPLE: &str = "\
+Example, a mirror of Hugging Face that keeps one model:
+  straightway serve --mirror huggingface --size 100GiB &
+  straightway warm huggingface:ORG/MODEL --keep forever
+  straightway ls huggingface:
+  HF_ENDPOINT=http://127.0.0.1:8080/huggingface hf download ORG/MODEL";
+
+const ABOUT_SERVE: &str = "\
+Run a node: a mirror, a caching proxy or a store of files
+
+Examples:
+  straightway serve --mirror huggingface --mirror docker --size 100GiB
+  straightway serve --origin http://127.0.0.1:3000 --listen 127.0.0.1:9000
+
+'serve -h' shows only the common flags. An index of all flags is at the end.";
+
+/// Each heading with its commands, in the order in which they are shown.
+const COMMAND_GROUPS: &[(&str, &str)] = &[
+    ("Mirror models, images and packages", "serve warm ls stat"),
+    ("Back up, or supply an air-gapped site", "export import verify"),
+    ("Clean up", "du prune rm purge"),
+    ("See what happens", "history watch top explain"),
+    ("Store your own files", "put sync get"),
+    ("Operate nodes", "check reload cluster fsck"),
+    ("Tools", "bench probe completions man"),
+];
 
 /// The flags that `-h` shows.
 const COMMON: &str =
@@ -38,6 +66,27 @@ const GROUPS: &[(&str, &str)] = &[
     ("Configuration file", "config print-config"),
 ];
 
+/// Gives the program's help its example and its groups. Manual pages and completions do not use the template.
+pub(super) fn with_overview(program: Command) -> Command {
+    let header = *program.get_styles().get_header();
+    let literal = *program.get_styles().get_literal();
+    let group = |&(heading, names): &(&str, &str)| {
+        let commands = names.split(' ').filter_map(|name| program.find_subcommand(name));
+        let mut lines = vec![format!(" {header}{heading}:{header:#}")];
+        lines.extend(commands.map(|command| {
+            let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+            format!("  {literal}{:<13}{literal:#}{about}", command.get_name())
+        }));
+        lines.join("\n")
+    };
+    // Scripts find the commands as clap lists them: indented by two, up to the first line that does not begin with a space.
+    let groups = COMMAND_GROUPS.iter().map(group).collect::<Vec<_>>().join("\n \n");
+    program.after_help(EXAMPLE).help_template(format!(
+        "{{about}}{{after-help}}\n\n{{usage-heading}} {{usage}}\n\n{header}Commands:{header:#}\n{groups}\n\n\
+         {header}Options:{header:#}\n{{options}}\n\n'straightway help COMMAND' shows the options of a command."
+    ))
+}
+
 /// Sorts the flags of `serve` into their groups.
 pub(super) fn in_groups(mut serve: Command) -> Command {
     for &(heading, names) in GROUPS {
@@ -52,7 +101,15 @@ pub(super) fn in_groups(mut serve: Command) -> Command {
             });
         }
     }
-    serve
+    serve.long_about(ABOUT_SERVE).after_long_help(index())
+}
+
+/// All flags of `serve` on one screen.
+fn index() -> String {
+    let groups = GROUPS
+        .iter()
+        .map(|(heading, names)| format!(" {heading}:\n  --{}", names.replace(' ', " --")));
+    format!("Index:\n{}", groups.collect::<Vec<_>>().join("\n"))
 }
 
 fn only_in_long_help(flag: Arg) -> Arg {

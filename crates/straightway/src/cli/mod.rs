@@ -59,9 +59,9 @@ use self::global::Global;
 use crate::client::{ClientError, STANDARD_OUTPUT};
 use crate::config::options::ConfigError;
 
-/// An HTTP cache for large objects.
+/// A mirror of models, images and packages, and an HTTP cache for large objects
 #[derive(Debug, Parser)]
-#[command(name = "straightway", version, about, propagate_version = true)]
+#[command(name = "straightway", version, propagate_version = true)]
 struct Cli {
     #[command(flatten)]
     global: Global,
@@ -71,7 +71,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Run a node
+    /// Run a node: a mirror, a caching proxy or a store of files
     Serve(Box<serve::Serve>),
     /// Check a configuration file and show each error with its line
     Check(check::Check),
@@ -79,43 +79,43 @@ enum Command {
     Put(put::Put),
     /// Store the files of a directory that the node does not have yet
     Sync(sync::Sync),
-    /// Fetch an object, resume an interrupted download, and verify the digest
+    /// Download an object, resume if need be, and verify its digest
     Get(objects::Get),
-    /// Prefetch models, images, packages and URLs into the cache, and with --keep protect them from eviction
+    /// Prefetch models, images, packages or URLs; --keep protects them
     Warm(warm::Warm),
-    /// Write stored models, images and packages into a bundle, a tar file for an air-gapped site
+    /// Write stored models, images and packages into a tar bundle
     Export(export::Export),
-    /// Verify and store a bundle that `export` has written, or the blobs of a folder
+    /// Verify and store a bundle, or the models and images of a folder
     Import(import::Import),
-    /// Check each replica of stored models, images and packages against its digest, and mend the damaged ones
+    /// Check stored artifacts against their digests, and mend them
     Verify(verify::Verify),
-    /// Show who has kept, imported, moved, removed or purged what, and when
+    /// Show who kept, imported, moved, removed or purged what, and when
     History(history::History),
-    /// List objects, or models, images and packages
+    /// List models, images and packages, or objects
     Ls(objects::Ls),
-    /// Show what takes the space: bytes and objects by route and next path segment
+    /// Show what takes the space
     Du(du::Du),
-    /// Show an object's metadata, the files of a model or an image, or without a key the node's health and statistics
+    /// Describe a model, an image or an object, or the node's health
     Stat(stat::Stat),
-    /// Show why a URL is a hit or not, and the setting that would change it
+    /// Show why a URL is a hit or not, and which setting decides
     Explain(explain::Explain),
     /// Remove objects, or models, images and packages with their files
     Rm(objects::Rm),
-    /// Purge objects by name, key, prefix or tag, or all of them; durable when the command returns
+    /// Purge objects by name, key, prefix or tag, or all of them
     Purge(purge::Purge),
     /// Have a node read its configuration file and certificates again
     Reload(reload::Reload),
     /// Show the events of a node, or its requests, as they happen
     Watch(watch::Watch),
-    /// Show the URLs with the most requests, bytes or misses in the last minute
+    /// Show the busiest URLs of the last minute
     Top(top::Top),
     /// Show and change the cluster that a node belongs to
     Cluster(cluster::Cluster),
     /// Check a cache file that is not in use
     Fsck(fsck::Fsck),
-    /// Measure a UDP path to another machine: loss, reordering, round trips, rates by size, path MTU
+    /// Measure loss, round trips, rates and the MTU of a UDP path
     Probe(probe::Probe),
-    /// Put load on a node and measure requests and bytes per second, latencies and errors
+    /// Put load on a node, and measure its rates and latencies
     Bench(bench::Bench),
     /// Print a script that completes commands in a shell
     Completions(manual::Completions),
@@ -216,7 +216,7 @@ fn command() -> clap::Command {
         ("completions", &[]),
         ("man", &[]),
     ];
-    let all = Cli::command().mut_subcommand("serve", help::in_groups);
+    let all = help::with_overview(Cli::command()).mut_subcommand("serve", help::in_groups);
     shown.into_iter().fold(all, |command, (name, shown)| {
         command.mut_subcommand(name, |one| one.args(hidden(shown)))
     })
@@ -293,6 +293,20 @@ mod tests {
         ] {
             let text = advice(line);
             assert!(text.contains(tip) && !text.contains("--format"), "{line}: {text}");
+        }
+    }
+
+    #[test]
+    fn the_help_has_an_example_and_each_command_in_one_group() {
+        let text = command().render_help().to_string();
+        let (top, rest) = text.split_once("\nCommands:\n").expect("a list");
+        assert!(top.starts_with("A mirror") && top.contains("serve --mirror"), "{text}");
+        let lines = rest.lines().take_while(|line| line.starts_with(' '));
+        let listed: Vec<_> =
+            lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next()).collect();
+        assert_eq!(listed[..3], ["serve", "warm", "ls"]);
+        for name in command().get_subcommands().map(clap::Command::get_name) {
+            assert_eq!(listed.iter().filter(|other| **other == name).count(), 1, "{name}");
         }
     }
 
