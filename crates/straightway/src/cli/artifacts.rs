@@ -10,6 +10,7 @@ use straightway_artifacts::commands::{ArtifactRemoval, KeptNames, no_match_text}
 use straightway_artifacts::inventory::MissingReason;
 use straightway_mirrors::{ArtifactName, NameError};
 
+use super::argument_tips;
 use super::failure::Failure;
 use super::global::Global;
 use super::missing::Missing;
@@ -100,6 +101,7 @@ pub(super) fn nothing_matches(
                 "nothing that is stored matches {}{hint}",
                 harmless(&crate::shown::redacted_key(typed))
             );
+            argument_tips::print(global, argument_tips::for_name(typed));
         }
         return Ok(());
     };
@@ -118,6 +120,18 @@ pub(super) async fn list(
 ) -> Result<(), Failure> {
     let list: ArtifactList =
         fetch_json(admin, &format!("{}&limit={MAX_LIMIT}", target(name))).await?;
+    let is_empty = list.artifacts.is_empty();
+    print_list(global, list)?;
+    if is_empty { nothing_matches(global, &name.to_string(), Some(name)) } else { Ok(()) }
+}
+
+/// The artifacts of all kinds. `None`: there are none, or the node cannot list them.
+pub(super) async fn fetch_all(admin: &Client) -> Option<ArtifactList> {
+    let list = fetch_json::<ArtifactList>(admin, &format!("{ENDPOINT}?limit={MAX_LIMIT}")).await;
+    list.ok().filter(|list| !list.artifacts.is_empty())
+}
+
+pub(super) fn print_list(global: &Global, list: ArtifactList) -> Result<(), Failure> {
     let ArtifactList { artifacts: rows, total, missing_members } = list;
     Missing::of(missing_members).warn("listed");
     if total > rows.len() {
@@ -147,7 +161,7 @@ pub(super) async fn list(
         };
         print_table(&headings, &rows.iter().map(cells).collect::<Vec<_>>())?;
     }
-    if rows.is_empty() { nothing_matches(global, &name.to_string(), Some(name)) } else { Ok(()) }
+    Ok(())
 }
 
 /// `stat`. Without a version, it is about the default one if that is stored, and else about all.

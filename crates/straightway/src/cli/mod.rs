@@ -1,4 +1,5 @@
 //! The command line and its commands.
+mod argument_tips;
 mod artifacts;
 mod bench;
 mod bundled;
@@ -181,6 +182,15 @@ pub fn main() -> ExitCode {
         Command::Completions(completions) => completions.run(self::command()),
         Command::Man(man) => man.run(self::command()),
     };
+    let tip =
+        outcome.as_ref().err().and_then(|failure| argument_tips::for_failure(&matches, failure));
+    let code = exit_code(outcome, &global);
+    argument_tips::print(&global, tip.filter(|_| code != ExitCode::SUCCESS));
+    code
+}
+
+/// Also prints the error.
+fn exit_code(outcome: Result<(), Failure>, global: &Global) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(Failure::Printed) => ExitCode::FAILURE,

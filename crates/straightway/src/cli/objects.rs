@@ -11,6 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use straightway_artifacts::commands::KeptNames;
 
+use super::argument_tips;
 use super::artifacts::{self, has_kind, name_in, nothing_matches};
 use super::failure::Failure;
 use super::global::Global;
@@ -25,7 +26,7 @@ use crate::clock::now_ms;
 use crate::config::units::{human_bytes, human_duration};
 use crate::http::command::NAME;
 use crate::objects::names::is_url;
-use crate::shown::redacted_key;
+use crate::shown::{counted, redacted_key};
 
 /// Arguments of `get`.
 #[derive(Debug, Args)]
@@ -104,6 +105,15 @@ impl Ls {
         for prefix in names::prefixes(global, &client, &self.prefix).await? {
             objects.extend(list_noting(&client, &prefix, &mut missing).await?);
         }
+        if self.prefix.is_empty()
+            && !global.json
+            && std::io::stdout().is_terminal()
+            && objects.iter().any(is_response)
+            && let Some(list) = artifacts::fetch_all(&client).await
+        {
+            artifacts::print_list(global, list)?;
+            return Ok(print_below_artifacts(objects)?);
+        }
         missing.warn("listed");
         if objects.is_empty() {
             nothing_matches(global, &self.prefix, None)?;
@@ -111,9 +121,7 @@ impl Ls {
         if global.json {
             print_json(&objects)?;
         } else if std::io::stdout().is_terminal() {
-            let now_ms = now_ms();
-            let rows: Vec<Vec<String>> = objects.iter().map(|object| row(object, now_ms)).collect();
-            print_table(&["KEY", "SIZE", "TYPE", "AGE", "EXPIRES"], &rows)?;
+            print_objects(&objects)?;
         } else {
             use std::io::Write;
             let mut out = super::output::stdout();
@@ -123,6 +131,27 @@ impl Ls {
         }
         Ok(())
     }
+}
+
+fn is_response(object: &Value) -> bool {
+    object["key"].as_str().is_some_and(is_url)
+}
+
+fn print_objects(objects: &[Value]) -> std::io::Result<()> {
+    let now_ms = now_ms();
+    let rows: Vec<Vec<String>> = objects.iter().map(|object| row(object, now_ms)).collect();
+    print_table(&["KEY", "SIZE", "TYPE", "AGE", "EXPIRES"], &rows)
+}
+
+/// Lists the uploads, and only counts the responses, because the keys of a mirror are too long to read.
+fn print_below_artifacts(objects: Vec<Value>) -> std::io::Result<()> {
+    let (responses, uploads): (Vec<_>, Vec<_>) = objects.into_iter().partition(is_response);
+    if !uploads.is_empty() {
+        print_line("")?;
+        print_objects(&uploads)?;
+    }
+    let count = counted(responses.len(), "stored response");
+    print_line(&format!("\n{count}; 'ls /PATH' or 'ls | less' lists their keys"))
 }
 
 /// All objects whose keys begin with `prefix`, in the order of their keys.
@@ -218,6 +247,7 @@ impl Rm {
             let Some(kept) = remover.remove(key, HeaderMap::new()).await? else {
                 missing = true;
                 eprintln!("error: {}: no such object", harmless(key));
+                argument_tips::print(global, argument_tips::for_name(key));
                 continue;
             };
             if global.json {

@@ -117,3 +117,39 @@ fn a_script_is_not_asked_and_gets_the_names_of_kept_artifacts() {
     }
     assert_eq!(json(&site.node, &["purge", "--all"]).get("kept"), None);
 }
+
+#[test]
+fn a_bare_ls_shows_artifacts_to_a_terminal_and_keys_to_a_script() {
+    if !has_script() {
+        return;
+    }
+    let site = Site::start();
+    let shown = site.on_terminal("ls", "", 0);
+    assert!(shown.contains("huggingface:org/m") && !shown.contains("http://"), "{shown}");
+    assert!(run(&site.node, &["ls"]).stdout.starts_with(b"http://"));
+}
+
+#[test]
+fn a_misspelled_argument_gets_a_tip() {
+    let site = Site::start();
+    let dir = tempfile::tempdir().unwrap();
+    let folder = dir.path().to_str().unwrap();
+    let lock = format!("{folder}/uv.lock");
+    std::fs::write(&lock, "").unwrap();
+    let check = |words: &[&str], tip: &str| {
+        let text = String::from_utf8(run(&site.node, words).stderr).unwrap();
+        assert!(text.contains(tip), "{words:?}: {text}");
+    };
+    check(&["ls", "huggingface"], "ls huggingface:");
+    for command in ["rm", "stat", "warm", "purge"] {
+        check(&[command, "org/m"], "huggingface:org/m");
+    }
+    check(&["get", "huggingface:org/m"], "warm huggingface:org/m");
+    check(&["warm", &lock], "warm --file");
+    check(&["export", &lock, "-o", "-"], "export --file");
+    let any = "127.0.0.1:0";
+    check(
+        &["serve", "--listen", any, "--admin", any, "--size", "16MiB", "--cache", folder],
+        "name a file in it",
+    );
+}

@@ -1,0 +1,151 @@
+//! Tips for an argument that a command could not use, such as a name without its kind. They never change what the command does, because
+//! each such text may also be a key.
+use std::error::Error;
+use std::io::ErrorKind;
+use std::path::Path;
+
+use clap::ArgMatches;
+use straightway_cache::CacheError;
+use straightway_mirrors::{ArtifactName, NameError};
+
+use super::failure::Failure;
+use super::global::Global;
+use super::output::harmless;
+use crate::client::ClientError;
+
+/// Each kind, with the other words that users try for it.
+const KINDS: [(&str, &str); 4] = [
+    ("huggingface", "hf hub model models"),
+    ("docker", "oci image images"),
+    ("pypi", "pip"),
+    ("npm", "yarn pnpm"),
+];
+
+/// Prints a tip for people.
+pub(super) fn print(global: &Global, tip: Option<String>) {
+    if let Some(tip) = tip.filter(|_| !global.json && !global.quiet) {
+        eprintln!("  tip: {}", harmless(&tip));
+    }
+}
+
+/// The tip for a command that has failed.
+pub(super) fn for_failure(matches: &ArgMatches, failure: &Failure) -> Option<String> {
+    if let Failure::Error(error) = failure {
+        if let Some(tip) = for_cache_folder(&**error) {
+            return Some(tip);
+        }
+        if error.downcast_ref::<ClientError>().is_some_and(|error| !is_about_argument(error)) {
+            return None;
+        }
+    }
+    let (command, matches) = matches.subcommand()?;
+    let id = match command {
+        "warm" => "targets",
+        "export" => "names",
+        "get" | "stat" => "key",
+        "explain" => "name",
+        _ => return None,
+    };
+    matches.try_get_many::<String>(id).ok()??.find_map(|typed| match command {
+        "warm" | "export" if Path::new(typed).is_file() => Some(format!(
+            "{typed} is a file on this machine; for a lock file or a list, write '{command} --file {typed}'"
+        )),
+        "get" => typed.parse::<ArtifactName>().is_ok().then(|| {
+            format!("get takes the path of one file; 'warm {typed}' fetches all its files into the node")
+        }),
+        _ => for_name(typed),
+    })
+}
+
+fn is_about_argument(error: &ClientError) -> bool {
+    matches!(error, ClientError::Refused { status, .. } if matches!(status.as_u16(), 400 | 404))
+}
+
+fn for_cache_folder(error: &(dyn Error + 'static)) -> Option<String> {
+    match error.downcast_ref::<CacheError>() {
+        Some(CacheError::Io { path, source, .. }) if source.kind() == ErrorKind::IsADirectory => {
+            let file = path.join("straightway.cache");
+            Some(format!(
+                "the cache is one file and not a directory; name a file in it, such as {}",
+                file.display()
+            ))
+        }
+        _ => for_cache_folder(error.source()?),
+    }
+}
+
+/// The tip for a text that selects nothing, and may be meant as a name.
+pub(super) fn for_name(typed: &str) -> Option<String> {
+    if ArtifactName::beginning(typed) != Err(NameError::NoKind) {
+        return None;
+    }
+    let meant = |kind: &str, rest: &str| {
+        let name = format!("{kind}:{rest}");
+        ArtifactName::beginning(&name).ok()?;
+        Some(if rest.is_empty() {
+            format!("'ls {name}', with the colon, lists the content of such a mirror")
+        } else {
+            format!(
+                "the name of a model, an image or a package begins with its kind, such as {name}"
+            )
+        })
+    };
+    let (first, rest) = typed.split_once([':', '/']).unwrap_or((typed, ""));
+    if let Some(kind) = kind_of(first) {
+        return meant(kind, rest.trim_start_matches('/'));
+    }
+    if let Some(model) = typed.trim_start_matches("https://").strip_prefix("huggingface.co/") {
+        return meant("huggingface", model);
+    }
+    let has_file_ending = typed
+        .rsplit_once('.')
+        .is_some_and(|(_, ending)| ending.bytes().all(|byte| byte.is_ascii_alphabetic()));
+    if first.is_empty() || has_file_ending || typed.contains("://") {
+        return None;
+    }
+    let kind = match typed.matches('/').count() {
+        _ if typed.starts_with('@') => "npm",
+        _ if typed.contains(':') => "docker",
+        1 => "huggingface",
+        0 if typed.contains("==") => "pypi",
+        0 => return meant("docker", typed).map(|tip| format!("{tip} or pypi:{typed}")),
+        _ => return None,
+    };
+    meant(kind, typed)
+}
+
+fn kind_of(word: &str) -> Option<&str> {
+    if ArtifactName::beginning(&format!("{word}:")).is_ok() {
+        return Some(word);
+    }
+    let row = KINDS
+        .iter()
+        .find(|(_, words)| words.split(' ').any(|other| other.eq_ignore_ascii_case(word)));
+    row.map(|(kind, _)| *kind)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_without_its_kind_gets_a_tip_and_a_path_gets_none() {
+        for (typed, meant) in [
+            ("huggingface", "'ls huggingface:'"),
+            ("hf:", "'ls huggingface:'"),
+            ("org/m-2.5B", "huggingface:org/m-2.5B"),
+            ("hf:org/m", "huggingface:org/m"),
+            ("hf://org/m", "huggingface:org/m"),
+            ("huggingface/org/m", "huggingface:org/m"),
+            ("https://huggingface.co/org/m", "huggingface:org/m"),
+            ("alpine:3.20", "docker:alpine:3.20"),
+            ("six==1.0", "pypi:six==1.0"),
+            ("@scope/a", "npm:@scope/a"),
+        ] {
+            assert!(for_name(typed).is_some_and(|tip| tip.contains(meant)), "{typed}");
+        }
+        for typed in ["", "/org/m", "a/b.txt", "a/b/c", "http://a/b", "a/b?sig=1", "docker:a"] {
+            assert_eq!(for_name(typed), None, "{typed}");
+        }
+    }
+}
