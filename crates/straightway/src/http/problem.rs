@@ -147,7 +147,10 @@ impl Problem {
     }
 
     /// Repeats the explanation in `X-Error-Message`, which the clients of a model hub show, also after a `HEAD`.
-    pub(super) fn with_message_field(self) -> Self {
+    pub(super) fn with_message_field(mut self) -> Self {
+        if self.status == StatusCode::UNAUTHORIZED {
+            self.detail.push_str(". For hf, set HF_TOKEN to a token of this node");
+        }
         let printable = |char: char| if matches!(char, ' '..='~') { char } else { '?' };
         let message: String = self.detail.chars().take(MAX_MESSAGE_CHARS).map(printable).collect();
         match message.try_into() {

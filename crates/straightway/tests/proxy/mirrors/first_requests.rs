@@ -181,7 +181,9 @@ fn a_narrow_token_logs_in_and_errors_of_the_node_reach_the_clients_of_a_hub() {
     assert_eq!(mirror.get(WHOAMI, &[NARROW]).json()["name"], "ci");
     assert_eq!(mirror.get(WHOAMI, &[USER]).status, 401);
     let file = "/huggingface/org/other/resolve/main/f";
-    for (token, words) in [(USER, "needs a token"), (NARROW, "does not allow"), (TEAM, "the hub")] {
+    for (token, words) in
+        [(USER, "needs a token"), (USER, "HF_TOKEN"), (NARROW, "does not allow"), (TEAM, "the hub")]
+    {
         let answer = mirror.request("HEAD", file, &[token]);
         assert!(answer.header("x-error-message").unwrap().contains(words), "{:?}", answer.headers);
     }
