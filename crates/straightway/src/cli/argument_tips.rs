@@ -90,17 +90,19 @@ pub(super) fn for_name(typed: &str) -> Option<String> {
             )
         })
     };
-    let (first, rest) = typed.split_once([':', '/']).unwrap_or((typed, ""));
+    let (first, rest) = typed.split_once(':').unwrap_or((typed, ""));
     if let Some(kind) = kind_of(first) {
         return meant(kind, rest.trim_start_matches('/'));
     }
-    if let Some(model) = typed.trim_start_matches("https://").strip_prefix("huggingface.co/") {
+    if let Some(("huggingface" | "huggingface.co", model)) =
+        typed.trim_start_matches("https://").split_once('/')
+    {
         return meant("huggingface", model);
     }
     let has_file_ending = typed
         .rsplit_once('.')
         .is_some_and(|(_, ending)| ending.bytes().all(|byte| byte.is_ascii_alphabetic()));
-    if first.is_empty() || has_file_ending || typed.contains("://") {
+    if first.is_empty() || typed.starts_with('/') || has_file_ending || typed.contains("://") {
         return None;
     }
     let kind = match typed.matches('/').count() {
@@ -118,9 +120,11 @@ fn kind_of(word: &str) -> Option<&str> {
     if ArtifactName::beginning(&format!("{word}:")).is_ok() {
         return Some(word);
     }
-    let row = KINDS
-        .iter()
-        .find(|(_, words)| words.split(' ').any(|other| other.eq_ignore_ascii_case(word)));
+    let word = word.to_ascii_lowercase();
+    let row = KINDS.iter().find(|(kind, others)| {
+        strsim::osa_distance(&word, kind) <= kind.len() / 5
+            || others.split(' ').any(|other| other == word)
+    });
     row.map(|(kind, _)| *kind)
 }
 
@@ -135,6 +139,7 @@ mod tests {
             ("hf:", "'ls huggingface:'"),
             ("org/m-2.5B", "huggingface:org/m-2.5B"),
             ("hf:org/m", "huggingface:org/m"),
+            ("hugingface:org/m", "huggingface:org/m"),
             ("hf://org/m", "huggingface:org/m"),
             ("huggingface/org/m", "huggingface:org/m"),
             ("https://huggingface.co/org/m", "huggingface:org/m"),
@@ -144,7 +149,8 @@ mod tests {
         ] {
             assert!(for_name(typed).is_some_and(|tip| tip.contains(meant)), "{typed}");
         }
-        for typed in ["", "/org/m", "a/b.txt", "a/b/c", "http://a/b", "a/b?sig=1", "docker:a"] {
+        for typed in ["", "/org/m", "images/b.png", "a/b/c", "http://a/b", "a/b?sig=1", "docker:a"]
+        {
             assert_eq!(for_name(typed), None, "{typed}");
         }
     }
