@@ -188,6 +188,9 @@ pub struct Removal {
     pub discards: Vec<Discard>,
     /// The stems that other stored artifacts use, of which the ledger may not know.
     pub spared_stems: BTreeSet<Text>,
+    /// Whether a rule has chosen the items. The removal is then refused if one has a [`PruneObstacle`](crate::PruneObstacle).
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_pruning: bool,
 }
 
 /// Something whose time is over.

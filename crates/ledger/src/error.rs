@@ -16,6 +16,11 @@ pub enum LedgerError {
     /// With the path of the file.
     #[error("the command has not leased {0}; please report this as a bug")]
     NotLeased(Text),
+    /// With the name of the version.
+    #[error(
+        "nothing is pruned, because another command has used {0} meanwhile; repeat the command"
+    )]
+    Overtaken(Text),
     /// A copy cannot be merged.
     #[error(
         "{0} is an own model on one side, and has kept versions of its service on the other; remove it on one side, and join again"

@@ -1,16 +1,17 @@
 //! [`Ledger`]: applies changes, and answers questions.
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
 use crate::catalog::Catalog;
 use crate::change::{Action, Change, Command, Expiry};
-use crate::commands;
+use crate::commands::{self, PruneObstacle};
 use crate::effects::Effects;
 use crate::error::LedgerError;
+use crate::index::User;
 use crate::names::{ItemId, LeaseId, LedgerId, MirrorId, RepositoryId, Text};
 use crate::state::{
-    Address, ChangeId, Content, File, History, HoldEnd, Item, Lease, Position, Purge, Revocation,
-    RouteEnds, RouteKeys, Snapshot, TagEntry, route_keys,
+    Address, ChangeId, Content, File, History, HoldEnd, Item, Lease, Moment, Position, Purge,
+    Revocation, RouteEnds, RouteKeys, Snapshot, TagEntry, route_keys,
 };
 
 /// Most commands that run at a time.
@@ -252,6 +253,35 @@ impl Ledger {
     /// Whether an item or a lease has a file that covers the key of a response.
     pub fn uses(&self, key: &str) -> bool {
         self.catalog.indexes().keys.users(key).next().is_some()
+    }
+
+    /// A test for the keys that nothing would use without these items.
+    pub fn unused_without(&self, items: &[ItemId]) -> impl Fn(&str) -> bool + use<'_> {
+        let going: BTreeSet<_> = items.iter().map(User::item).collect();
+        move |key: &str| self.catalog.indexes().keys.users(key).all(|user| going.contains(user))
+    }
+
+    /// Why a `prune` that has begun at `as_of` must leave a version.
+    pub fn prune_obstacle(&self, id: &ItemId, as_of: &Position) -> Option<PruneObstacle> {
+        commands::obstacle(&self.catalog, id, as_of)
+    }
+
+    /// For each version of a repository, its arrival or the last move of a tag to it, as by a rollback. The second value orders the
+    /// versions that one change has given the same tag.
+    pub fn recency(&self, repository: &RepositoryId) -> BTreeMap<ItemId, (Moment, usize)> {
+        let mut latest = BTreeMap::new();
+        for (id, item) in self.versions(repository) {
+            latest.insert(id.clone(), (item.arrival().unwrap_or_default(), 0));
+        }
+        let content = self.content();
+        for name in content.tag_names(repository) {
+            let Some(tag) = content.tags.get(&(repository.clone(), name.clone())) else { continue };
+            for (place, (version, moment)) in tag.moves().enumerate() {
+                let known = latest.entry(repository.version(version.clone())).or_default();
+                *known = (moment, place).max(*known);
+            }
+        }
+        latest
     }
 
     /// Whether a purge may change it.

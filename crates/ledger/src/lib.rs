@@ -32,6 +32,7 @@ mod stream;
 pub use change::{
     Action, Addition, Change, Command, Expiry, HoldSelector, NewHold, NewTag, Note, Removal, Stamp,
 };
+pub use commands::PruneObstacle;
 pub use effects::Effects;
 pub use error::LedgerError;
 pub use expiry::{ExpiryWatch, LEASE_TIME};
@@ -39,6 +40,6 @@ pub use ledger::Ledger;
 pub use names::{ItemId, LeaseId, LedgerId, MirrorId, Owner, RepositoryId, Text};
 pub use state::{
     Address, Content, Discard, File, FileParts, FileRole, History, HistoryAction, HistoryEntry,
-    HistoryItem, HistoryTarget, Hold, HoldEnd, HoldLength, Item, Lease, LeasePhase, NamedDiscard,
-    Position, Purge, Record, Revocation, RouteEnds, RouteKeys, Snapshot, TagEntry,
+    HistoryItem, HistoryTarget, Hold, HoldEnd, HoldLength, Item, Lease, LeasePhase, Moment,
+    NamedDiscard, Position, Purge, Record, Revocation, RouteEnds, RouteKeys, Snapshot, TagEntry,
 };

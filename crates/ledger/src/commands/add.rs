@@ -80,6 +80,7 @@ fn add_to_item(
         catalog.edit_item(&predecessor, Scope::All, |item| *item = Item::default());
     }
     catalog.edit_item(id, Scope::All, |item| {
+        item.note_arrival(change, time_ms);
         item.add_files(files, change);
         for record in records {
             item.add_record(record, as_of, change);

@@ -1,10 +1,13 @@
 //! What each command does. A command can be refused only before it changes anything, so [`check`] and [`run`] are separate.
 mod add;
 mod merge;
+mod prune;
 mod purge;
 mod remove;
 mod report;
 
+pub use prune::PruneObstacle;
+pub(crate) use prune::obstacle;
 pub(crate) use purge::{is_touched, purged_items};
 pub(crate) use report::Report;
 
@@ -23,6 +26,7 @@ pub(crate) fn check(
     match command {
         Command::Add { additions, .. } => add::check(catalog, additions, lease),
         Command::Merge(theirs) => merge::check(catalog, theirs),
+        Command::Remove(removal) if removal.is_pruning => prune::check(catalog, removal),
         _ => Ok(()),
     }
 }

@@ -53,7 +53,8 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
             .get(tag)
             .is_none_or(|history| history.is_known_to(&removal.as_of))
     });
-    let tagged = items.iter().filter(|id| takes_its_tags_along(catalog, id));
+    // A pruned version has only the tags of signatures, which one that stays may share.
+    let tagged = items.iter().filter(|id| !removal.is_pruning && takes_its_tags_along(catalog, id));
     tags.extend(tagged.flat_map(|id| catalog.tags_at(id)).cloned());
     let mut keys = BTreeSet::new();
     for tag in &tags {

@@ -25,6 +25,7 @@ impl Report {
             Command::Add { additions, .. } => return Self::of_additions(catalog, additions),
             Command::Release(_) => HistoryAction::Released,
             Command::Expire(_) => HistoryAction::Expired,
+            Command::Remove(removal) if removal.is_pruning => HistoryAction::Pruned,
             Command::Remove(_) => HistoryAction::Removed,
             Command::Purge { .. } => HistoryAction::Purged,
             _ => return None,

@@ -18,6 +18,18 @@ pub struct Item {
     records: Facts<Record>,
     #[serde(skip_serializing_if = "Facts::is_empty")]
     holds: Facts<Hold>,
+    /// Several only after a merge.
+    #[serde(skip_serializing_if = "Facts::is_empty")]
+    arrivals: Facts<Moment>,
+}
+
+/// When a change has happened. Its number orders it, whatever the clock has said.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Moment {
+    /// The number of the change.
+    pub number: u64,
+    /// In milliseconds since the Unix epoch.
+    pub time_ms: u64,
 }
 
 /// An [`ArtifactRecord`] as JSON, which takes a tenth of the memory of its values.
@@ -95,6 +107,17 @@ impl Item {
                 newest
             })
         })
+    }
+
+    /// The change that has brought it. A repeated import or keep does not renew that.
+    pub fn arrival(&self) -> Option<Moment> {
+        self.arrivals.values().next_back().copied()
+    }
+
+    pub(crate) fn note_arrival(&mut self, change: ChangeId, time_ms: u64) {
+        if self.arrivals.is_empty() {
+            self.arrivals.add([Moment { number: change.number, time_ms }], change);
+        }
     }
 
     /// Whether it has a record.
@@ -203,6 +226,7 @@ impl Item {
         self.holds.add(holds, change);
         self.files.confirm(change);
         self.records.confirm(change);
+        self.arrivals.confirm(change);
     }
 
     pub(crate) fn add_holds(&mut self, holds: Vec<Hold>, change: ChangeId) {
@@ -241,6 +265,7 @@ impl Item {
         self.files.merge(&theirs.files, sides);
         self.records.merge(&theirs.records, sides);
         self.holds.merge(&theirs.holds, sides);
+        self.arrivals.merge(&theirs.arrivals, sides);
     }
 }
 

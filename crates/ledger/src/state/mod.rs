@@ -16,7 +16,7 @@ pub use discard::{Discard, NamedDiscard, Purge, Revocation};
 pub(crate) use facts::{Facts, Sides};
 pub use file::{File, FileParts, FileRole};
 pub use history::{History, HistoryAction, HistoryEntry, HistoryItem, HistoryTarget, HoldLength};
-pub use item::{Hold, HoldEnd, Item, Record};
+pub use item::{Hold, HoldEnd, Item, Moment, Record};
 pub use lease::{Lease, LeasePhase};
 pub(crate) use mirror::route_keys;
 pub use mirror::{Address, RouteEnds, RouteKeys};

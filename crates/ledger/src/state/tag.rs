@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::facts::{Fact, Sides};
+use super::item::Moment;
 use super::position::{ChangeId, Position};
 use crate::names::Text;
 
@@ -32,6 +33,14 @@ impl TagHistory {
 
     pub(crate) fn newest_first(&self) -> impl Iterator<Item = &TagEntry> {
         self.0.iter().rev().map(|fact| &fact.value)
+    }
+
+    /// The versions with the changes that have named them, the oldest first. It is empty unless the tag has moved.
+    pub(crate) fn moves(&self) -> impl Iterator<Item = (&Text, Moment)> {
+        let moves = self.0.iter().filter(|fact| self.0.len() > 1 && fact.value.signature.is_none());
+        moves.map(|Fact { value, made_by }| {
+            (&value.version, Moment { number: made_by.number, time_ms: value.time_ms })
+        })
     }
 
     /// Whether a copy has had all its entries.

@@ -1,0 +1,44 @@
+//! What `prune` must leave. Its plan asks that, and the ledger asks again when it applies the removal.
+use crate::catalog::Catalog;
+use crate::change::Removal;
+use crate::error::LedgerError;
+use crate::names::{ItemId, Owner, TagId};
+use crate::state::{File, FileRole, Position};
+
+/// Why no rule may remove a version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PruneObstacle {
+    /// A branch or tag leads to it.
+    Tag,
+    /// A lock file holds it.
+    Lock,
+    /// Another command has leased it, or has kept or imported it since `prune` began.
+    Command,
+}
+
+pub(super) fn check(catalog: &Catalog, removal: &Removal) -> Result<(), LedgerError> {
+    match removal.items.iter().find(|id| obstacle(catalog, id, &removal.as_of).is_some()) {
+        Some(id) => Err(LedgerError::Overtaken(id.to_string().into())),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn obstacle(catalog: &Catalog, id: &ItemId, as_of: &Position) -> Option<PruneObstacle> {
+    let item = catalog.item(id)?;
+    let names_version = |tag: &TagId| {
+        catalog.tag_entries(tag).next().is_some_and(|entry| entry.signature.is_none())
+    };
+    let is_leased = |file: &File| {
+        file.role == FileRole::Distinct
+            && catalog.indexes().keys.users(&file.key).any(|user| user.lease().is_some())
+    };
+    if catalog.tags_at(id).any(names_version) {
+        Some(PruneObstacle::Tag)
+    } else if item.holds().any(|hold| matches!(hold.owner, Owner::Lock(_))) {
+        Some(PruneObstacle::Lock)
+    } else {
+        // A new hold confirms all files.
+        let is_wanted = item.has_file_unknown_to(as_of) || item.files().any(is_leased);
+        is_wanted.then_some(PruneObstacle::Command)
+    }
+}

@@ -1,0 +1,45 @@
+//! Arrivals, and what the ledger keeps from `prune`.
+use straightway_ledger::{Action, Command, Item, Removal};
+
+use crate::kit::{DAY_MS, Options as _, Site, id, item, lock, repository};
+
+#[test]
+fn a_command_that_overtakes_a_prune_wins() {
+    type Meanwhile = fn(&mut Site);
+    let table: [(&str, Meanwhile, bool); 6] = [
+        ("nothing", |_| {}, true),
+        ("an update", |site| drop(site.add(item("m@4", &["a"]).kept().on_main())), true),
+        ("a rollback", |site| drop(site.add(item("m@2", &[]).on_main())), false),
+        ("a keep", |site| drop(site.add(item("m@2", &[]).kept())), false),
+        ("a lock", |site| drop(site.add(item("m@2", &[]).held(lock("l"), None))), false),
+        ("a lease", |site| _ = site.lease(&item("m@2", &["a"])), false),
+    ];
+    for (what, meanwhile, is_pruned) in table {
+        let versions = ["m@1", "m@2", "m@3"].map(|name| item(name, &["a"]).kept().on_main());
+        let mut site = Site::with(1, versions);
+        let removal = Removal {
+            items: vec![id("m@1"), id("m@2")],
+            as_of: site.position().clone(),
+            is_pruning: true,
+            ..Removal::default()
+        };
+        meanwhile(&mut site);
+        let outcome = site.act(Action::Commit(None, Command::Remove(removal)));
+        assert_eq!([outcome.is_ok(), !site.has("m@1"), !site.has("m@2")], [is_pruned; 3], "{what}");
+    }
+}
+
+#[test]
+fn a_rollback_makes_a_version_recent_and_leaves_its_arrival() {
+    let mut site = Site::new(1);
+    // The clock runs backwards.
+    for (day, name) in [(9, "m@1"), (8, "m@2"), (7, "m@1"), (6, "m@3")] {
+        site.time_ms = day * DAY_MS;
+        site.add(item(name, &["a"]).kept().on_main());
+    }
+    site.add(item("m@2", &["a"]).kept());
+    let arrival = site.item(&id("m@1")).and_then(Item::arrival).expect("an arrival");
+    assert_eq!(arrival.time_ms, 9 * DAY_MS);
+    let recency = site.recency(&repository("m"));
+    assert!(["m@2", "m@1", "m@3"].map(|name| recency[&id(name)]).is_sorted());
+}
