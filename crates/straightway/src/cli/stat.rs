@@ -241,12 +241,16 @@ fn routes(all: &Value) -> Vec<(&'static str, String)> {
     for (origin, stats) in origins.into_iter().take(5) {
         let errors = stats["errors"].as_object().into_iter().flatten();
         let errors: u64 = errors.filter_map(|(_, count)| count.as_u64()).sum();
-        let latency = match number(stats, "/latency_p50_us") {
-            0 => "no answer".to_owned(),
-            us => format!("{:.1} ms", us as f64 / 1000.0),
-        };
         let (requests, errors) = (counted(&stats["requests"], "request"), counted(errors, "error"));
-        parts.push(("", format!("{origin}: {requests}, {errors}, {latency}")));
+        let counts = format!("{origin}: {requests}, {errors}");
+        let times_us = ["/latency_p50_us", "/latency_p99_us"].map(|path| number(stats, path));
+        if times_us[0] == 0 {
+            parts.push(("", format!("{counts}, no answer")));
+            continue;
+        }
+        let [median, p99] = times_us.map(|us| us as f64 / 1000.0);
+        parts.push(("", counts));
+        parts.push(("", format!("  time to answer: median {median:.1} ms, p99 {p99:.1} ms")));
     }
     parts
 }
@@ -322,7 +326,7 @@ mod tests {
         stats["routes"] = json!({
             "configured": 1,
             "requests": { "hit": 5, "miss": 0 },
-            "origins": { "http://a\u{1b}": { "requests": 2, "errors": { "5xx": 1 }, "latency_p50_us": 1500 } },
+            "origins": { "http://a\u{1b}": { "requests": 2, "errors": { "5xx": 1 }, "latency_p50_us": 1500, "latency_p99_us": 2_000_000 } },
         });
         stats["memory"] = json!({ "setting": 1 << 30, "limit": 512 << 20, "resident": 256 << 20, "hit_bytes": 300 << 20, "miss_bytes": 100 << 20 });
         stats["cache"]["io_errors"] = 2.into();
@@ -339,7 +343,8 @@ mod tests {
         let text = lines.join("\n");
         for words in [
             "1: 5 hit\n          http://b: 1 request, 0 errors, no answer\n",
-            "http://a\\u{1b}: 2 requests, 1 error, 1.5 ms",
+            "http://a\\u{1b}: 2 requests, 1 error\n",
+            "time to answer: median 1.5 ms, p99 2000.0 ms",
             "another one leads",
             "2 I/O errors",
             "memory    256 MiB of 512 MiB, 300 MiB served from it (75.0 %)",
