@@ -3,7 +3,6 @@
 //! ```text
 //! XetService -> MirrorService -> HttpCache -> BodyService -> OriginService
 //! ```
-use std::io;
 use std::net::IpAddr;
 use std::ops::Range;
 use std::path::Path;
@@ -32,6 +31,7 @@ use crate::mirror::document_reader::DocumentError;
 use crate::mirror::hot::MirrorHit;
 use crate::mirror::lfs::{self, ReadOnlyClient};
 use crate::mirror::page_spans::PageSpans;
+use crate::mirror::pulls::PullTable;
 use crate::mirror::query::is_query;
 use crate::mirror::service::MirrorService;
 use crate::mirror::steps::StepSource;
@@ -352,14 +352,9 @@ impl Proxy {
         LocalCache { mirrors: self.mirrors.clone(), routes: self.routes.load_full() }
     }
 
-    /// Takes the counts of pulls that [`Self::save_pulls`] has written. Blocks.
-    pub fn load_pulls(&self, path: &Path) -> io::Result<()> {
-        self.mirrors.pulls.load(path)
-    }
-
-    /// Writes the counts of pulls, if they have changed. Blocks.
-    pub fn save_pulls(&self, path: &Path) -> io::Result<()> {
-        self.mirrors.pulls.save(path)
+    /// The pulls through this node.
+    pub fn pulls(&self) -> &PullTable {
+        &self.mirrors.pulls
     }
 
     /// The header for a response to another member of the cluster. Must be called before the response is looked up.

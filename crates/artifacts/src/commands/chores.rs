@@ -39,7 +39,7 @@ impl Artifacts {
             keep::watch(&self.keeps, &complete_among),
             Box::pin(self.expire()),
             Box::pin(self.tidy()),
-            Box::pin(self.finish_removals()),
+            Box::pin(self.watch_members()),
             Box::pin(self.note_addresses())
         );
     }
@@ -98,13 +98,22 @@ impl Artifacts {
         Ok(())
     }
 
-    async fn finish_removals(&self) {
-        let Some(cluster) = self.keeps.cluster() else { return };
+    fn note_members(&self, members: &[u64]) {
+        if let Some(proxy) = self.keeps.proxy() {
+            proxy.pulls().note_members(members);
+        }
+    }
+
+    /// Frees blobs once all members answer, and tells the counts of pulls who those are.
+    async fn watch_members(&self) {
+        let Some(cluster) = self.keeps.cluster() else { return self.note_members(&[]) };
         let unnamed_blobs = &self.keeps.ledger.copy.unnamed_blobs;
         let mut pause = REMOVAL_TICK;
         loop {
             sleep_until(next_check(REMOVAL_TICK) + pause.saturating_sub(REMOVAL_TICK)).await;
-            if !cluster.members().into_iter().all(|member| cluster.answers(member)) {
+            let members = cluster.members();
+            self.note_members(&members);
+            if !members.into_iter().all(|member| cluster.answers(member)) {
                 continue;
             }
             let blobs = unnamed_blobs.take();

@@ -9,6 +9,7 @@
 //! | `chores.rs` | the changes that a node makes by itself |
 //! | `purge.rs`, `kept_names.rs` | purges, and the kept artifacts that they take |
 //! | `remove.rs` | `rm` |
+//! | `prune/` | `prune` |
 //! | `export.rs`, `locked.rs` | `export`, by names and by lock files |
 //! | `verify.rs`, `verify_report.rs` | `verify` |
 //! | `names.rs` | the names that commands take |
@@ -19,6 +20,7 @@ mod keep;
 mod kept_names;
 mod locked;
 mod names;
+mod prune;
 mod purge;
 mod records;
 mod remove;
@@ -29,6 +31,7 @@ pub use export::{ExportRequest, PreparedExport};
 pub use import::ImportRequest;
 pub use kept_names::KeptNames;
 pub use names::no_match_text;
+pub use prune::{PruneReason, PruneReport, PruneRequest, PruneRow};
 pub use remove::ArtifactRemoval;
 pub use verify::{Verification, VerifyProgress};
 pub use verify_report::{CheckState, VerifiedArtifact, VerifiedFile, VerifyReport};

@@ -1,9 +1,14 @@
 //! Reads the names that commands take, and finds their artifacts.
+use std::collections::BTreeSet;
+
 use straightway_mirrors::{ArtifactName, NameError};
 
 use crate::error::KeepError;
 use crate::inventory::{AliasSearch, Artifact, MissingMember};
 use crate::service::Artifacts;
+
+/// The digits of a short commit or digest. Git takes as few.
+const SHORT_DIGITS: std::ops::Range<usize> = 7..40;
 
 impl Artifacts {
     /// The name that a text is, if the node has a mirror of its kind. Otherwise it is the key of one of the node's own objects.
@@ -59,6 +64,28 @@ impl Artifacts {
         Ok(finding.await?)
     }
 
+    /// Completes a short commit or digest, as `ls` shows it. A branch or tag of the same spelling wins.
+    ///
+    /// # Errors
+    /// [`KeepError::Conflict`] if several versions begin with it, and those of [`Self::find`].
+    pub async fn with_whole_revision(
+        &self,
+        name: &ArtifactName,
+    ) -> Result<ArtifactName, KeepError> {
+        let typed = name.version.as_deref().unwrap_or_default();
+        let digits = digits_of(typed);
+        let is_short = SHORT_DIGITS.contains(&digits.len())
+            && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if !is_short || !name.kind.has_blobs() {
+            return Ok(name.clone());
+        }
+        let (found, _) = self.find(&ArtifactName { version: None, ..name.clone() }).await?;
+        if found.iter().flat_map(|artifact| &artifact.pointers).any(|tag| tag == typed) {
+            return Ok(name.clone());
+        }
+        completed(name, found.iter().filter_map(|artifact| artifact.revision.as_deref()))
+    }
+
     /// Gives models the former names by which clients have asked for them.
     pub(super) async fn with_aliases(&self, mut artifacts: Vec<Artifact>) -> Vec<Artifact> {
         let Some(search) = AliasSearch::of(&artifacts) else { return artifacts };
@@ -95,10 +122,46 @@ impl Artifacts {
     }
 }
 
+fn digits_of(revision: &str) -> &str {
+    revision.strip_prefix("sha256:").unwrap_or(revision)
+}
+
+fn completed<'a>(
+    name: &ArtifactName,
+    revisions: impl Iterator<Item = &'a str>,
+) -> Result<ArtifactName, KeepError> {
+    let digits = digits_of(name.version.as_deref().unwrap_or_default());
+    let fitting: BTreeSet<_> = revisions.filter(|it| digits_of(it).starts_with(digits)).collect();
+    let fitting: Vec<_> = fitting.into_iter().collect();
+    match fitting[..] {
+        [] => Ok(name.clone()),
+        [only] => Ok(ArtifactName { version: Some(only.to_owned()), ..name.clone() }),
+        _ => Err(KeepError::Conflict(format!(
+            "{name} is ambiguous; name one of these versions: {}",
+            fitting.join(", ")
+        ))),
+    }
+}
+
 /// The message for a name that selects nothing.
 pub fn no_match_text(name: &ArtifactName) -> String {
     format!(
         "nothing that is stored matches {name}; ls {}: shows what is there",
         name.kind.about().name
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_short_digest_stands_for_one_version_or_is_refused() {
+        let revisions = ["sha256:abcdef012", "sha256:abcdef012", "sha256:abcdef034"];
+        let whole = |typed: &str| completed(&typed.parse().unwrap(), revisions.into_iter());
+        for typed in ["docker:a@abcdef01", "docker:a:abcdef01", "docker:a@sha256:abcdef01"] {
+            assert_eq!(whole(typed).unwrap().version.unwrap(), revisions[0]);
+        }
+        assert!(matches!(whole("docker:a@abcdef0"), Err(KeepError::Conflict(_))));
+    }
 }

@@ -61,6 +61,7 @@ impl Artifacts {
         let ledger = &self.keeps.ledger;
         let has_ledger = is_soft || ledger.has_switched().await?;
         let as_of = ledger.copy.read().position().clone();
+        let name = &Box::pin(self.with_whole_revision(name)).await?;
         let selected = name.clone();
         let (mut plan, mut missing_members) = self
             .with_inventory(move |inventory| inventory.plan_removal(&selected, is_soft))
@@ -110,7 +111,7 @@ impl Artifacts {
             let marking: Vec<_> = plan.names.iter().map(|what| self.mark_stale(what)).collect();
             stream::iter(marking).buffer_unordered(TOGETHER).try_collect::<()>().await?;
         } else if has_ledger || has_items {
-            let stamp = requester.stamp(now_ms()).with_note(note_of(name, &plan));
+            let stamp = requester.stamp(now_ms()).with_note(note_of(Some(name), &plan));
             let effects =
                 ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;
             is_leased = effects.has_withheld;
@@ -132,6 +133,7 @@ impl Artifacts {
     /// The cache cannot be listed, or this member may lack changes of its cluster's ledger.
     pub async fn preview_removal(&self, name: &ArtifactName) -> Result<KeptNames, KeepError> {
         self.keeps.ledger.has_switched().await?;
+        let name = &Box::pin(self.with_whole_revision(name)).await?;
         let selected = name.clone();
         let (plan, _) =
             self.with_inventory(move |inventory| inventory.plan_removal(&selected, false)).await?;
@@ -196,6 +198,11 @@ fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &RemovalPlan) -> Remov
         removal.repositories.extend(name.version.is_none().then(|| records.repository.clone()));
     }
     add_removed(&mut removal, ledger, name, &plan.artifacts);
+    with_discards(removal, ledger, plan)
+}
+
+/// Adds the responses that go with the items and tags of a removal, and those that stay.
+pub(super) fn with_discards(mut removal: Removal, ledger: &Ledger, plan: &RemovalPlan) -> Removal {
     let discard = |what: &Purge| match what {
         // Another version may have the path of a branch or tag, but its response leads to this one.
         Purge::Key(key) if plan.pointers.contains(key) => {
@@ -222,13 +229,14 @@ fn removal_of(ledger: &Ledger, name: &ArtifactName, plan: &RemovalPlan) -> Remov
     removal
 }
 
-fn note_of(name: &ArtifactName, plan: &RemovalPlan) -> Note {
+pub(super) fn note_of(name: Option<&ArtifactName>, plan: &RemovalPlan) -> Note {
     let items = plan.artifacts.iter().map(|artifact| HistoryItem {
         name: artifact.versioned_name().to_string().into(),
         tags: artifact.pointers.iter().map(|tag| tag.as_str().into()).collect(),
         ..HistoryItem::default()
     });
-    Note { target: Some(HistoryTarget::Name(name.to_string().into())), items: items.collect() }
+    let target = name.map(|name| HistoryTarget::Name(name.to_string().into()));
+    Note { target, items: items.collect() }
 }
 
 fn item_names(ledger: &Ledger, removal: &Removal) -> Vec<String> {

@@ -3,7 +3,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use straightway_mirrors::record::ArtifactRecord;
+use straightway_ledger::{ItemId, MirrorId, RepositoryId};
+use straightway_mirrors::record::{ArtifactRecord, RecordKind};
 use straightway_mirrors::{ArtifactName, Digest};
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{PullCount, StoredKey};
@@ -48,6 +49,8 @@ pub struct Artifact {
     pub files: Vec<ArtifactFile>,
     /// The stored lists, descriptions, manifests and index pages. A manifest stands before those that it refers to.
     pub documents: Vec<ArtifactDocument>,
+    /// When a cache has stored the first of the responses that name it, in milliseconds since the Unix epoch.
+    pub(crate) stored_ms: Option<u64>,
     /// The pulls by clients.
     pub pulls: PullCount,
     /// The keys of its names and documents, of the bodies that lie beside them, and of what it needs from other versions.
@@ -152,6 +155,13 @@ impl Artifact {
     /// The name of this version alone.
     pub fn versioned_name(&self) -> ArtifactName {
         ArtifactName { version: self.revision.clone(), ..self.name.clone() }
+    }
+
+    /// The ID that it has in the ledger, or would have. `None`: it is no version of a kind with records.
+    pub(crate) fn item_id(&self) -> Option<ItemId> {
+        let kind = RecordKind::of(self.name.kind.about().name)?;
+        let mirror = MirrorId::new(kind.name(), &self.route.root()?);
+        Some(RepositoryId::new(mirror, &self.name.repository).version(self.revision.as_deref()?))
     }
 
     /// Whether a name with this version, or with none, stands for it.

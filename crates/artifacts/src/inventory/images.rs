@@ -27,6 +27,8 @@ struct ImageKeys<'a> {
     tags: BTreeMap<String, String>,
     /// When the registry has last spoken of each.
     sent_ms: HashMap<String, u64>,
+    /// When each manifest was first stored, by its digest.
+    stored_ms: HashMap<String, u64>,
     recorded: HashMap<&'a str, &'a ArtifactRecord>,
     /// The manifests that have a name, by their digests.
     manifests: BTreeMap<String, NamedManifest>,
@@ -103,6 +105,7 @@ impl ImageKeys<'_> {
             else {
                 continue;
             };
+            self.stored_ms.entry(digest.clone()).or_insert(probed.stored_ms());
             if !reference.contains(':') {
                 self.sent_ms.insert(reference.clone(), probed.sent_ms());
                 self.tags.insert(reference.clone(), digest.clone());
@@ -145,6 +148,7 @@ impl ImageKeys<'_> {
         let mut artifact = repository.artifact(Some(digest.clone()));
         artifact.name.version = Some(tag.unwrap_or(digest).clone());
         artifact.pointers.extend(tag.cloned());
+        artifact.stored_ms = self.stored_ms.get(digest).copied().filter(|ms| *ms > 0);
         if let Some(pulls) = tag.and_then(|tag| repository.pulls.get(tag)) {
             artifact.pulls.add(pulls);
         }

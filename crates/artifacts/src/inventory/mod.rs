@@ -31,4 +31,5 @@ pub(crate) use caches::Caches;
 pub use caches::MissingMember;
 pub use kept::{Holdings, KeptResponse, KeptVersion};
 pub use removal::{RecordRemoval, RemovalPlan};
+pub(crate) use service::LastPulls;
 pub use service::{FileState, Inventory};

@@ -50,6 +50,8 @@ struct ModelKeys<'a> {
     pointers: BTreeMap<String, (u64, String)>,
     /// Where the service has said that they point.
     sightings: Sightings,
+    /// When the first list or name of each commit was stored.
+    stored_ms: BTreeMap<String, u64>,
 }
 
 /// Also returns the commit of each branch and tag, and their earlier ones.
@@ -146,6 +148,7 @@ impl<'a> ModelKeys<'a> {
                 };
             }
             list.pages.push(key);
+            note_stored(&mut self.stored_ms, commit, &probed);
             list.cursors.insert(cursor_in(key.target()));
             let link = probed.head.and_then(|head| head.link?.try_into().ok());
             let fields = link.map(|link| (LINK, link)).into_iter().collect();
@@ -187,6 +190,7 @@ impl<'a> ModelKeys<'a> {
             // A service that names no commits has one version for each branch.
             let commit = stated.unwrap_or_else(|| name.revision.clone());
             point(&mut self.pointers, &mut self.sightings, &name.revision, &probed, &commit);
+            note_stored(&mut self.stored_ms, &commit, &probed);
             (name.commit, name.content) = (Some(commit), FileContent::of(&probed));
         }
     }
@@ -242,6 +246,7 @@ impl<'a> ModelKeys<'a> {
         let sample = named().or(list.and_then(|list| list.pages.first().copied()))?;
         let mut artifact = repository.artifact(Some(commit.to_owned()));
         artifact.name.repository = spelled_name(repository, sample);
+        artifact.stored_ms = self.stored_ms.get(commit).copied().filter(|ms| *ms > 0);
         let pointers = self.pointers.iter().filter(|(_, (_, target))| *target == commit);
         artifact.pointers = pointers.map(|(pointer, _)| pointer.clone()).collect();
         let names_commit =
@@ -296,6 +301,11 @@ impl<'a> ModelKeys<'a> {
         );
         Some((artifact, wanted))
     }
+}
+
+fn note_stored(times: &mut BTreeMap<String, u64>, commit: &str, probed: &Probed) {
+    let first_ms = times.entry(commit.to_owned()).or_insert(u64::MAX);
+    *first_ms = probed.stored_ms().min(*first_ms);
 }
 
 /// Notes where a branch or a tag points, unless a newer response has said so.

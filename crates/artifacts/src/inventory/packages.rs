@@ -43,6 +43,8 @@ pub(super) async fn versions(repository: &StoredRepository, batch: &ProbeBatch) 
     let mut versions = Vec::new();
     for (version, files) in files {
         let mut artifact = repository.artifact(Some(version.clone()));
+        let times = files.values().flatten().map(|(_, probed)| probed.stored_ms());
+        artifact.stored_ms = times.filter(|ms| *ms > 0).min();
         let pages = documents.get(&None).into_iter().flatten();
         artifact.is_listed = pages.clone().next().is_some()
             || imported.contains(&version)

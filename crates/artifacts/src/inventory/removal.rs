@@ -79,6 +79,8 @@ struct RemovalPlanner<'a> {
     name: &'a ArtifactName,
     /// A member that is away may have other versions.
     lacks_member: bool,
+    /// For `prune`: the revisions that go from the present repository. Nothing else goes then.
+    chosen: Option<HashSet<String>>,
     plan: RemovalPlan,
     /// The blobs that other names have.
     shared: HashSet<String>,
@@ -130,7 +132,8 @@ impl Inventory<'_> {
             let shared = HashSet::new();
             let folders = BTreeMap::new();
             let plan = RemovalPlan::default();
-            let mut planner = RemovalPlanner { name, lacks_member, plan, shared, folders };
+            let mut planner =
+                RemovalPlanner { name, lacks_member, chosen: None, plan, shared, folders };
             inventory
                 .each_repository(scope, |repository, versions| planner.add(repository, versions))?;
             let RemovalPlanner { mut plan, shared, mut folders, .. } = planner;
@@ -143,6 +146,46 @@ impl Inventory<'_> {
         // A member can fail at any question, so only the end shows whether the plan holds.
         let plan = plan_with(false)?;
         if is_soft || self.caches.missing().is_empty() { Ok(plan) } else { plan_with(true) }
+    }
+
+    /// Adds the removal of some versions to a plan. `choose` sees each repository that one of `names` selects, and returns the revisions
+    /// that go. The names are of one kind.
+    pub(crate) fn plan_pruning(
+        &self,
+        plan: RemovalPlan,
+        names: &[ArtifactName],
+        mut choose: impl FnMut(&[Artifact]) -> HashSet<String>,
+    ) -> Result<RemovalPlan, InventoryError> {
+        let Some(first) = names.first() else { return Ok(plan) };
+        let all = ArtifactName::all(first.kind);
+        let is_selected = |repository: &str| names.iter().any(|name| name.selects(repository));
+        let mut sharers =
+            if all.kind.has_blobs() { self.with_unkept_names(&all)? } else { HashSet::new() };
+        sharers.retain(|repository| !is_selected(repository));
+        let scope = if sharers.is_empty() && names.len() == 1 { first } else { &all };
+        let is_wanted = |repository: &str| is_selected(repository) || sharers.contains(repository);
+        let mut inventory = *self;
+        inventory.is_wanted = &is_wanted;
+        let mut planner = RemovalPlanner {
+            name: &all,
+            lacks_member: false,
+            chosen: None,
+            plan,
+            shared: HashSet::new(),
+            folders: BTreeMap::new(),
+        };
+        inventory.each_repository(scope, |repository, versions| {
+            let chosen =
+                if is_selected(&repository.name) { choose(&versions) } else { HashSet::new() };
+            planner.chosen = Some(chosen);
+            planner.add(repository, versions);
+        })?;
+        let RemovalPlanner { mut plan, shared, .. } = planner;
+        plan.blobs.retain(|key| !shared.contains(key));
+        plan.spared_stems.extend(shared);
+        // The purge of a tag's path would also take it from the version that has the tag now.
+        plan.pointers.clear();
+        Ok(plan)
     }
 
     /// The keys of the blobs that have a name which is not kept, and perhaps others. The ledger knows those of the kept names.
@@ -168,8 +211,16 @@ impl RemovalPlan {
 }
 
 impl RemovalPlanner<'_> {
+    fn takes(&self, artifact: &Artifact) -> bool {
+        match &self.chosen {
+            Some(chosen) => artifact.revision.as_ref().is_some_and(|it| chosen.contains(it)),
+            None => artifact.has_version(self.name.version.as_deref()),
+        }
+    }
+
     fn add(&mut self, repository: &StoredRepository, versions: Vec<Artifact>) {
-        let is_selected = self.name.selects(&repository.name);
+        let is_selected = self.name.selects(&repository.name)
+            && !self.chosen.as_ref().is_some_and(HashSet::is_empty);
         let version = self.name.version.as_deref();
         // An attachment shares the fate of its image, unless it is named itself.
         let is_named =
@@ -177,9 +228,9 @@ impl RemovalPlanner<'_> {
         let versions =
             versions.into_iter().filter(|artifact| !artifact.is_attached || is_named(artifact));
         let (going, staying): (Vec<_>, Vec<_>) =
-            versions.partition(|artifact| is_selected && artifact.has_version(version));
+            versions.partition(|artifact| is_selected && self.takes(artifact));
         let is_last = staying.is_empty() && !going.is_empty() && !self.lacks_member;
-        let is_whole = is_selected && (version.is_none() || is_last);
+        let is_whole = is_selected && self.chosen.is_none() && (version.is_none() || is_last);
         if let Some(pointer) = version.filter(|_| is_selected && going.is_empty()) {
             let keeps = repository
                 .keeps
@@ -277,10 +328,11 @@ impl RemovalPlanner<'_> {
             .cloned()
             .collect();
         for StoredRecord { artifact, tags, .. } in &repository.records {
-            let is_named = self.name.version.as_ref().is_none_or(|version| {
-                *version == artifact.version
-                    || repository.preset.has_blobs() && tags.contains_key(version)
-            });
+            let is_named = self.chosen.is_none()
+                && self.name.version.as_ref().is_none_or(|version| {
+                    *version == artifact.version
+                        || repository.preset.has_blobs() && tags.contains_key(version)
+                });
             if (is_named || gone.contains(&artifact.version)) && !left.contains(&artifact.version) {
                 versions.insert(artifact.version.clone());
                 let files = artifact.chosen_files().filter(|_| !gone.contains(&artifact.version));

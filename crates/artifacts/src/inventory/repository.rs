@@ -54,6 +54,7 @@ impl StoredRepository {
             route: self.route.clone(),
             pulls: pulls.cloned().unwrap_or_default(),
             revision,
+            stored_ms: None,
             pointers: Vec::new(),
             platforms: Vec::new(),
             fallback_for: Vec::new(),

@@ -6,8 +6,8 @@ use straightway_mirrors::record::{ArtifactRecord, ArtifactShape, StoredRecord};
 use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::key::ResponseKey;
 use straightway_proxy::probe::{
-    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, KeyForm, Probe, PullCount, StoredKey,
-    address_of,
+    CacheAnswer, CacheQuestion, HeldKeys, InventoryError, KeyForm, Probe, PullCount, PullCoverage,
+    StoredKey, address_of,
 };
 use straightway_proxy::route::Owners;
 
@@ -22,6 +22,9 @@ use super::{images, losses, models, packages, tags};
 
 /// Repositories whose lists are in memory at a time.
 const TOGETHER: usize = 128;
+
+/// In milliseconds since the Unix epoch, by repository and version.
+pub(crate) type LastPulls = HashMap<(String, String), u64>;
 
 /// The artifacts in the caches of a node or a cluster. All its methods block, and count no object as used.
 #[derive(Clone, Copy)]
@@ -199,6 +202,29 @@ impl<'a> Inventory<'a> {
         Ok(found)
     }
 
+    /// The last pull of each repository and version of a kind, and the coverage of each cache that has answered.
+    pub(crate) fn last_pulls(
+        &self,
+        kind: &'static dyn Preset,
+    ) -> Result<(LastPulls, Vec<PullCoverage>), InventoryError> {
+        let mut last = LastPulls::new();
+        let mut coverages = Vec::new();
+        for answer in self.caches.ask(&self.question(&ArtifactName::all(kind), true))? {
+            let CacheAnswer::Keys { pulls, coverage, .. } = answer else { continue };
+            coverages.push(coverage);
+            for (repository, version, count) in pulls {
+                let known = last.entry((repository, version)).or_default();
+                *known = count.last_ms.unwrap_or_default().max(*known);
+            }
+        }
+        Ok((last, coverages))
+    }
+
+    /// Whether a member has left a question unanswered so far.
+    pub(crate) fn lacks_member(&self) -> bool {
+        !self.caches.missing().is_empty()
+    }
+
     fn question(&self, name: &ArtifactName, is_for_unkept_names: bool) -> CacheQuestion {
         CacheQuestion::Keys {
             kind: name.kind.about().name.to_owned(),
@@ -216,7 +242,7 @@ impl<'a> Inventory<'a> {
         let mut keys: BTreeMap<_, (Vec<StoredKey>, Vec<_>)> = BTreeMap::new();
         let mut counts: HashMap<String, HashMap<String, PullCount>> = HashMap::new();
         for answer in self.caches.ask(&self.question(name, false))? {
-            let CacheAnswer::Keys { repositories, pulls } = answer else { continue };
+            let CacheAnswer::Keys { repositories, pulls, .. } = answer else { continue };
             for HeldKeys { route, repository, keys: held } in repositories {
                 keys.entry((repository, route)).or_default().0.extend(held);
             }

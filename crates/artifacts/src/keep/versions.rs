@@ -48,6 +48,13 @@ impl KeptVersions {
             .map(end_ms)
     }
 
+    /// When it was first kept or imported, or else stored, in milliseconds since the Unix epoch.
+    pub fn arrived_ms(&self, artifact: &Artifact) -> Option<u64> {
+        let ledger = self.ledger.copy.read();
+        let arrival = artifact.item_id().and_then(|id| ledger.item(&id)?.arrival());
+        arrival.map(|moment| moment.time_ms).or(artifact.stored_ms)
+    }
+
     /// Set if some of its kept files have too few replicas.
     pub fn shortage(&self, artifact: &Artifact) -> Option<ReplicaShortage> {
         self.shortages.first_key_value()?;

@@ -23,6 +23,7 @@ mod operator;
 mod oracle;
 mod overtaken;
 mod owners;
+mod pruning;
 #[cfg(target_env = "gnu")]
 mod read_errors;
 mod repeats;

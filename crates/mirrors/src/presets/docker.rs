@@ -190,7 +190,10 @@ impl Preset for Docker {
     }
 
     fn is_version(&self, typed: &str) -> bool {
-        is_name_word(typed) || digest_in(typed).is_some()
+        let is_short_digest = typed.strip_prefix("sha256:").is_some_and(|digits| {
+            (7..40).contains(&digits.len()) && digits.bytes().all(|byte| byte.is_ascii_hexdigit())
+        });
+        is_name_word(typed) || digest_in(typed).is_some() || is_short_digest
     }
 
     fn default_version(&self) -> Option<&'static str> {

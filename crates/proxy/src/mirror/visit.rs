@@ -150,7 +150,16 @@ impl MirrorService {
             Origin { host: "", path: "" },
         );
         let selection = only(&client.headers, [BY_TAG, BY_DATE].as_flattened());
-        RecordReader::of(reader, &place).await?.moved_file(&place, selection).await
+        let file = RecordReader::of(reader, &place).await?.moved_file(&place, selection).await?;
+        let pull = Pull::of(client, client.preset()?, &place, &file.head);
+        self.count(pull.as_ref(), client, source);
+        Some(file)
+    }
+
+    fn count(&self, pull: Option<&Pull>, client: &ProxyRequest, source: &StepSource) {
+        if let Some(pull) = pull.filter(|_| !matches!(source, StepSource::DryRun(_))) {
+            self.pulls.count(pull, client.client.address);
+        }
     }
 
     /// Answers a request for a resource that the mirror caches.
@@ -230,9 +239,7 @@ impl<'a> Visit<'a> {
     }
 
     fn count(&self, pull: Option<&Pull>) {
-        if let Some(pull) = pull.filter(|_| !matches!(self.source, StepSource::DryRun(_))) {
-            self.mirrors.pulls.count(pull, self.client.client.address);
-        }
+        self.mirrors.count(pull, self.client, &self.source);
     }
 
     /// Answers one step for another member, which makes the client's response itself.

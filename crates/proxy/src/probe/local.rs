@@ -52,6 +52,7 @@ impl LocalCache {
                     ArtifactName { kind, repository, version: None, is_beginning: *is_beginning };
                 CacheAnswer::Keys {
                     repositories: self.keys(&name, prefixes, *is_for_unkept_names)?,
+                    coverage: self.mirrors.pulls.coverage(),
                     pulls: self.mirrors.pulls.of(&name),
                 }
             }

@@ -7,6 +7,6 @@ pub use question::{
     CacheAnswer, CacheQuestion, HeldKeys, InventoryError, Probe, Probed, ProbedHead, StoredKey,
 };
 
-pub use crate::mirror::pulls::PullCount;
+pub use crate::mirror::pulls::{PullClient, PullCount, PullCoverage, PullTable};
 
 pub use crate::key::KeyForm;

@@ -4,7 +4,7 @@ use straightway_mirrors::Place;
 use thiserror::Error;
 
 use crate::key::{KeyForm, ResponseKey};
-use crate::mirror::pulls::PullCount;
+use crate::mirror::pulls::{PullCount, PullCoverage};
 use crate::route::place_of;
 use crate::store::held::HeldSlices;
 
@@ -55,6 +55,9 @@ pub enum CacheAnswer {
         repositories: Vec<HeldKeys>,
         /// By repository and version.
         pulls: Vec<(String, String, PullCount)>,
+        /// The times for which these are all pulls. Earlier releases do not tell.
+        #[serde(default)]
+        coverage: PullCoverage,
     },
     /// In the order of the probes.
     Probes(Vec<Probed>),

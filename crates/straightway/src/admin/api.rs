@@ -16,7 +16,7 @@ use super::messages::{Answer, full, json, live, text};
 use super::table::Snapshot;
 use super::{
     artifacts, bundles, cache_watch, cluster, dashboard, du, events, explain, metrics, objects,
-    origin, purge, regions, resolve, settings, ticker, top, verify, warm,
+    origin, prune, purge, regions, resolve, settings, ticker, top, verify, warm,
 };
 use crate::clock::now_ms;
 use crate::http::authorize::admin_requester;
@@ -48,6 +48,7 @@ straightway admin listener
                       dry_run: true only names the kept artifacts that would be taken
 /api/import           POST a bundle: ?host=, ?route=, ?keep=, and ?blobs=true to make no names
 /api/export           POST a JSON object with names: the answer is a bundle of these artifacts
+/api/prune            POST a JSON object with names, keep_last or unused_for_ms: plans the removal of old versions
 /api/verify           POST a JSON object with names: checks and mends their replicas; the answer is lines of JSON
 /api/warm             POST a JSON object with names: the node fetches these models, images and packages; GET lists the jobs
 /api/choices          POST says that models are complete with the files that they have
@@ -133,12 +134,14 @@ async fn route(
         "/api/export" if request.method() == Method::POST => {
             Box::pin(bundles::export(node, request)).await
         }
+        "/api/prune" if request.method() == Method::POST => {
+            Box::pin(prune::answer(node, request, &requester)).await
+        }
         "/api/verify" if request.method() == Method::POST => {
             Box::pin(verify::answer(node, request)).await
         }
-        "/api/purge" | "/api/import" | "/api/verify" | "/api/export" | "/api/choices" => {
-            Err(Problem::method("POST"))
-        }
+        "/api/purge" | "/api/prune" | "/api/import" | "/api/verify" | "/api/export"
+        | "/api/choices" => Err(Problem::method("POST")),
         "/api/warm" => warm::answer(node, request, requester).await,
         path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,

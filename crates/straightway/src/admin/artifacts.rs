@@ -68,6 +68,13 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     if node.proxied().is_none() {
         return Ok(ArtifactList::default());
     }
+    let name = match name {
+        // A list may show all commits that begin alike.
+        Some(name) if !name.kind.is_hub() => {
+            Some(Box::pin(node.artifacts.with_whole_revision(&name)).await?)
+        }
+        other => other,
+    };
     let kept = node.artifacts.keeps.versions();
     let listing = with_inventory(node, move |inventory| {
         let mut list = ArtifactList::default();
@@ -87,6 +94,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     let (mut list, missing_members) = listing.await?;
     for row in list.artifacts.iter_mut().filter(|_| !shows_clients) {
         (row.last_client, row.last_token) = (None, None);
+        row.recent_clients.clear();
     }
     let files = list.artifacts.iter_mut().flat_map(|row| row.files.iter_mut().flatten());
     let (stems, stored): (Vec<_>, Vec<_>) =

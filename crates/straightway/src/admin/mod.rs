@@ -21,6 +21,7 @@ mod metrics;
 mod mirrors;
 mod objects;
 mod origin;
+mod prune;
 mod pulse;
 pub(crate) mod purge;
 mod query;

@@ -1,4 +1,4 @@
-//! Loads the proxy's tables from the data folder, and saves the counts of pulls there. A crash loses the counts of the last minute.
+//! Loads the proxy's tables from the data folder, and saves the counts of pulls there.
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,10 +7,12 @@ use std::time::Duration;
 use straightway_proxy::Proxy;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, spawn_blocking};
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 const FILE_NAME: &str = "pulls";
 const PERIOD: Duration = Duration::from_mins(1);
+/// The shortest time between two writes.
+const PAUSE: Duration = Duration::from_millis(20);
 /// How long a stop waits for the file.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -26,7 +28,7 @@ impl SavedTables {
     pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path) -> Self {
         let (reader, path) = (proxy.clone(), data_dir.join(FILE_NAME));
         let ((stop, stopped), own_path) = (oneshot::channel(), path.clone());
-        if let Ok(Err(error)) = spawn_blocking(move || reader.load_pulls(&own_path)).await
+        if let Ok(Err(error)) = spawn_blocking(move || reader.pulls().load(&own_path)).await
             && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
         {
             tracing::warn!(path = %path.display(), %error, "the counts of pulls cannot be read, so they begin anew");
@@ -44,19 +46,48 @@ impl SavedTables {
     }
 }
 
+/// Why the task has woken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum WriteCause {
+    News,
+    Period,
+    Stop,
+}
+
 async fn write(proxy: Arc<Proxy>, path: PathBuf, mut stopped: oneshot::Receiver<()>) {
-    let mut has_warned = false;
+    let mut has_failed = false;
+    let mut period_end = Instant::now() + PERIOD;
     loop {
-        let is_last = timeout(PERIOD, &mut stopped).await.is_ok();
-        let (writer, own_path) = (proxy.clone(), path.clone());
-        let save = move || writer.save_pulls(&own_path);
-        if let Ok(Err(error)) = spawn_blocking(save).await
-            && !std::mem::replace(&mut has_warned, true)
-        {
+        let cause = tokio::select! {
+            biased;
+            _ = &mut stopped => WriteCause::Stop,
+            () = sleep_until(period_end) => WriteCause::Period,
+            () = proxy.pulls().await_news(), if !has_failed => WriteCause::News,
+        };
+        let writer = proxy.clone();
+        let file = path.clone();
+        let outcome = spawn_blocking(move || write_once(&writer, &file, cause)).await;
+        let error = outcome.ok().and_then(Result::err);
+        if let Some(error) = error.as_ref().filter(|_| !has_failed) {
             tracing::warn!(path = %path.display(), %error, "a restart will forget the counts of pulls; check --data-dir");
         }
-        if is_last {
-            return;
+        has_failed = error.is_some();
+        match cause {
+            WriteCause::News => sleep(PAUSE).await,
+            WriteCause::Period => period_end = Instant::now() + PERIOD,
+            WriteCause::Stop => return,
         }
+    }
+}
+
+fn write_once(proxy: &Proxy, path: &Path, cause: WriteCause) -> std::io::Result<()> {
+    let pulls = proxy.pulls();
+    let is_due = pulls.is_due() || cause == WriteCause::Stop;
+    // A node without mirrors needs no data folder for this.
+    let has_mirrors = || !proxy.routes.load().kinds().is_empty();
+    match cause {
+        WriteCause::News => pulls.append(path),
+        _ if is_due && has_mirrors() => pulls.save(path),
+        _ => Ok(()),
     }
 }

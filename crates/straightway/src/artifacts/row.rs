@@ -7,6 +7,7 @@ use straightway_artifacts::keep::KeptVersions;
 use straightway_artifacts::keep::messages::ReplicaShortage;
 use straightway_cache::Keep;
 use straightway_mirrors::ArtifactName;
+use straightway_proxy::probe::PullClient;
 
 use crate::objects::MissingMember;
 
@@ -44,10 +45,15 @@ pub(crate) struct ArtifactRow {
     pub(crate) shortage: Option<ReplicaShortage>,
     #[serde(flatten)]
     pub(crate) state: KeptState,
+    /// When it was first kept or imported, or else stored.
+    pub(crate) arrived_ms: Option<u64>,
     pub(crate) pulls: u64,
     pub(crate) last_pulled_ms: Option<u64>,
     pub(crate) last_client: Option<IpAddr>,
     pub(crate) last_token: Option<String>,
+    /// The newest first.
+    #[serde(default)]
+    pub(crate) recent_clients: Vec<PullClient>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) files: Option<Vec<FileRow>>,
 }
@@ -147,6 +153,7 @@ impl ArtifactRow {
             shortage: kept.shortage(&artifact),
             state: KeptState::of(&artifact),
             files: has_files.then(|| artifact.files.iter().map(file).collect()),
+            arrived_ms: kept.arrived_ms(&artifact),
             revision: artifact.revision,
             pointers: artifact.pointers,
             platforms: artifact.platforms,
@@ -154,6 +161,7 @@ impl ArtifactRow {
             last_pulled_ms: artifact.pulls.last_ms,
             last_client: artifact.pulls.last_address,
             last_token: artifact.pulls.last_token,
+            recent_clients: artifact.pulls.clients,
         }
     }
 }

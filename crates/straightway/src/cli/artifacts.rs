@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use straightway_artifacts::commands::{ArtifactRemoval, KeptNames, no_match_text};
 use straightway_artifacts::inventory::MissingReason;
 use straightway_mirrors::{ArtifactName, NameError};
+use straightway_proxy::probe::PullClient;
 
 use super::argument_tips;
 use super::failure::Failure;
@@ -24,7 +25,7 @@ use crate::client::{Client, ClientError};
 use crate::clock::now_ms;
 use crate::config::options::ConfigError;
 use crate::config::units::{human_bytes, human_duration};
-use crate::shown::counted;
+use crate::shown::{counted, utc_time};
 
 const ENDPOINT: &str = "/api/artifacts";
 /// Digits of a commit or a digest in a table.
@@ -140,7 +141,7 @@ pub(super) fn print_list(global: &Global, list: ArtifactList) -> Result<(), Fail
     if global.json {
         print_json(&rows)?;
     } else if !rows.is_empty() {
-        let headings = ["NAME", "REVISION", "SIZE", "COMPLETE", "KEPT", "LAST PULL"];
+        let headings = ["NAME", "REVISION", "SIZE", "COMPLETE", "KEPT", "LAST PULL", "ARRIVED"];
         let is_terminal = std::io::stdout().is_terminal();
         let cells = |row: &ArtifactRow| {
             let stored = human_bytes(row.stored_bytes);
@@ -157,6 +158,7 @@ pub(super) fn print_list(global: &Global, list: ArtifactList) -> Result<(), Fail
                 completeness(row),
                 keep(row),
                 last_pull(row),
+                date(row.arrived_ms),
             ]
         };
         print_table(&headings, &rows.iter().map(cells).collect::<Vec<_>>())?;
@@ -301,6 +303,7 @@ fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
         ("complete", completeness(row)),
         ("kept", keep(row)),
         ("warning", shortage.unwrap_or_default()),
+        ("arrived", date(row.arrived_ms)),
         ("pulls", row.pulls.to_string()),
         ("last pull", pulled),
     ] {
@@ -308,6 +311,7 @@ fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
             print_line(&format!("{label:<11}{}", harmless(&text)))?;
         }
     }
+    print_clients(row)?;
     let cells = |file: &FileRow| {
         let state = match file.missing {
             None if file.kept && is_partly_kept(row) => Cow::Borrowed("stored, kept"),
@@ -330,6 +334,24 @@ fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
     print_table(&["FILE", "SIZE", "STATE"], &files().map(cells).collect::<Vec<_>>())?;
     print_line("")?;
     print_table(&["FILE", "CHECKED", "DIGEST"], &files().map(check_cells).collect::<Vec<_>>())
+}
+
+fn print_clients(row: &ArtifactRow) -> std::io::Result<()> {
+    if row.recent_clients.is_empty() {
+        let is_hidden = row.last_pulled_ms.is_some() && row.last_client.is_none();
+        let hint = "pulled by  shown only with the admin token; give it with --token-file";
+        return if is_hidden { print_line(hint) } else { Ok(()) };
+    }
+    let cells = |client: &PullClient| {
+        vec![
+            client.address.map_or("-".to_owned(), |address| address.to_string()),
+            client.token.clone().unwrap_or("-".to_owned()),
+            time_ago(client.last_ms),
+        ]
+    };
+    let rows: Vec<_> = row.recent_clients.iter().map(cells).collect();
+    print_line("")?;
+    print_table(&["PULLED BY", "TOKEN", "LAST PULL"], &rows)
 }
 
 /// With the branches that lead to it. The tag of an image is part of its name.
@@ -382,8 +404,13 @@ fn last_pull(row: &ArtifactRow) -> String {
     row.last_pulled_ms.map_or("-".to_owned(), time_ago)
 }
 
-fn time_ago(then_ms: u64) -> String {
+pub(super) fn time_ago(then_ms: u64) -> String {
     format!("{} ago", time_between(then_ms, now_ms()))
+}
+
+/// The day in UTC, as `2026-01-31`.
+pub(super) fn date(time_ms: Option<u64>) -> String {
+    time_ms.map_or("-".to_owned(), |ms| utc_time(ms).chars().take_while(|it| *it != ' ').collect())
 }
 
 fn time_between(from_ms: u64, to_ms: u64) -> String {

@@ -28,6 +28,7 @@ mod objects;
 mod output;
 mod own_keys;
 mod probe;
+mod prune;
 mod purge;
 mod put;
 mod question;
@@ -102,6 +103,8 @@ enum Command {
     Explain(explain::Explain),
     /// Remove objects, or models, images and packages with their files
     Rm(objects::Rm),
+    /// Remove old versions of models, images and packages, by count or by last pull
+    Prune(prune::Prune),
     /// Purge objects by name, key, prefix or tag, or all of them
     Purge(purge::Purge),
     /// Have a node read its configuration file and certificates again
@@ -171,6 +174,7 @@ pub fn main() -> ExitCode {
         Command::Stat(stat) => talk(stat.run(&global)),
         Command::Explain(explain) => talk(explain.run(&global)),
         Command::Rm(rm) => talk(rm.run(&global)),
+        Command::Prune(prune) => talk(prune.run(&global)),
         Command::Purge(purge) => talk(purge.run(&global)),
         Command::Reload(reload) => talk(reload.run(&global)),
         Command::Watch(watch) => talk(watch.run(&global)),

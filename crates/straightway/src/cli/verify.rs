@@ -92,7 +92,7 @@ impl Verify {
     }
 }
 
-fn name_or_beginning(typed: &str) -> Result<String, NameError> {
+pub(super) fn name_or_beginning(typed: &str) -> Result<String, NameError> {
     ArtifactName::beginning(clean(typed)).map(|_| clean(typed).to_owned())
 }
 

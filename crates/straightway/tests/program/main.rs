@@ -38,6 +38,7 @@ mod origins;
 mod probe;
 #[path = "../process/mod.rs"]
 mod process;
+mod prune;
 mod public_address;
 mod reaching_nodes;
 mod redaction;

@@ -10,7 +10,9 @@ use futures_util::future::BoxFuture;
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use serde_json::{Value, json};
-use straightway_artifacts::commands::{ExportRequest, ImportRequest, VerifyProgress, VerifyReport};
+use straightway_artifacts::commands::{
+    ExportRequest, ImportRequest, PruneReport, PruneRequest, VerifyProgress, VerifyReport,
+};
 use straightway_artifacts::keep::messages::{KeepRequest, KeepSummary, LeaseAnswer, LeaseRequest};
 use straightway_artifacts::lock::LockFormat;
 use straightway_artifacts::warm::{
@@ -78,6 +80,12 @@ impl Node {
                 self.remove(&repository.name()).await.map(nothing_kept)
             }
             Command::Purge(version) => self.purge(self.prefix_of(version)).await.map(nothing_kept),
+            Command::Prune(repository) => {
+                let names = vec![repository.name()];
+                let request =
+                    PruneRequest { names, keep_last: Some(1), unused_for_ms: None, remove: true };
+                self.prune(request).await.map(|_| Vec::new())
+            }
             Command::PurgeAll => self.purge(Purge::All).await.map(nothing_kept),
             Command::Verify(version) => self.verify(version.name()).await.and_then(|report| {
                 if report.sound { Ok(Vec::new()) } else { Err(format!("{report:?}").into()) }
@@ -103,6 +111,10 @@ impl Node {
     pub(crate) async fn verify(&self, name: String) -> CommandResult<VerifyReport> {
         let verification = self.artifacts.verification(vec![name]).await?;
         Ok(Box::pin(verification.run(&VerifyProgress::default())).await?)
+    }
+
+    pub(crate) async fn prune(&self, request: PruneRequest) -> CommandResult<PruneReport> {
+        Ok(Box::pin(self.artifacts.prune(request, &REQUESTER)).await?)
     }
 
     /// The first half of `cluster remove`.

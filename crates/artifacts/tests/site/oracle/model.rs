@@ -89,6 +89,9 @@ impl Model {
         if let Command::Warm(Target::Tag(repository), _) = ended.command {
             unchanged.fetched_by_tag.insert(repository);
         }
+        if let Command::Prune(repository) = ended.command {
+            return self.after_pruning(repository);
+        }
         let stored = ended.command.stores();
         if let Outcome::Done(kept) = &ended.outcome {
             return vec![unchanged.with_effect(ended, kept)];
@@ -115,6 +118,25 @@ impl Model {
         let changed: Vec<_> =
             effects.iter().map(|kept| unchanged.with_effect(ended, kept)).collect();
         [vec![unchanged], changed].concat()
+    }
+
+    /// Each version stays whole or goes wholly. Those of the tag and of a lock stay.
+    fn after_pruning(&self, repository: Repository) -> Vec<Self> {
+        let mut models = vec![self.clone()];
+        for version in repository.versions() {
+            let is_locked = self.holds.iter().any(|((held, owner), end)| {
+                *held == version
+                    && matches!(owner, Owner::Typed(Target::Lock(_)))
+                    && end.earliest_ms == u64::MAX
+            });
+            if !is_locked && self.tags.get(&repository) != Some(&version) {
+                for mut model in models.clone() {
+                    model.remove(version);
+                    models.push(model);
+                }
+            }
+        }
+        models
     }
 
     /// `kept` has the reported replicas of the versions that the command has kept.
@@ -151,7 +173,7 @@ impl Model {
                 let versions = Repository::ALL.into_iter().flat_map(Repository::versions);
                 versions.for_each(|version| model.purge(version, Removed::AllFiles));
             }
-            Command::Export(_) | Command::Verify(_) => {}
+            Command::Export(_) | Command::Verify(_) | Command::Prune(_) => {}
         }
         model
     }

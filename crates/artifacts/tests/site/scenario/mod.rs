@@ -121,6 +121,8 @@ pub(crate) enum Command {
     Release(Target),
     Remove(Version),
     RemoveAll(Repository),
+    /// `prune --keep-last 1 --yes`.
+    Prune(Repository),
     /// Purges the prefix of a version's first file.
     Purge(Version),
     PurgeAll,

@@ -1,27 +1,32 @@
-//! [`PullTable`]: how often clients have pulled each version, and who did last. It is approximate and bounded.
-use std::borrow::Cow;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
-use std::io;
-use std::net::IpAddr;
-use std::path::Path;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+//! How often clients have pulled each version, and who did lately.
+//!
+//! | file | job |
+//! |---|---|
+//! | this one | which responses are pulls, and the counts of one version |
+//! | `table.rs` | the bounded table of a node, and its files |
+//! | `coverage.rs` | the times for which that table has every pull |
+mod coverage;
+mod table;
 
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::net::IpAddr;
+use std::sync::Arc;
+
+pub use coverage::PullCoverage;
 use http::header::{CACHE_CONTROL, RANGE};
 use http::{Method, Response, StatusCode};
-use parking_lot::Mutex;
-use quick_cache::unsync::Cache;
 use serde::{Deserialize, Serialize};
-use straightway_mirrors::{ArtifactName, HubRequest, Place, Preset};
+use straightway_mirrors::{HubRequest, Place, Preset};
+pub use table::PullTable;
 
-use crate::clock::now_ms;
 use crate::request::ProxyRequest;
-use crate::store::replace::replace_file;
 
-/// Most versions whose pulls are remembered.
-const MAX_VERSIONS: usize = 32 * 1024;
+/// Most clients that are remembered for a version.
+const MAX_CLIENTS: usize = 10;
 /// Longest name with its version, in bytes.
-const MAX_NAME_BYTES: usize = 320;
+const MAX_NAME_BYTES: usize = 512;
 
 /// The pulls of one version.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,8 +40,21 @@ pub struct PullCount {
     pub last_address: Option<IpAddr>,
     /// The name of the node's token that it has shown.
     pub last_token: Option<String>,
+    /// The latest clients, the newest first.
+    pub clients: Vec<PullClient>,
     /// A hash of the path of the model's file that is counted.
     marker: Option<u64>,
+}
+
+/// A client that has pulled a version.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PullClient {
+    /// Its address.
+    pub address: Option<IpAddr>,
+    /// The name of the node's token that it has shown.
+    pub token: Option<String>,
+    /// The time of its last request, in milliseconds since 1970.
+    pub last_ms: u64,
 }
 
 /// The kind of mirror, the repository and the version.
@@ -52,27 +70,73 @@ pub(super) struct Pull {
     token_name: Option<Arc<str>>,
 }
 
-/// The pulls through this node.
-#[derive(Debug)]
-pub(crate) struct PullTable {
-    counts: Mutex<Cache<VersionKey, PullCount>>,
-    is_changed: AtomicBool,
-}
-
 impl PullCount {
     /// Adds the pulls through another member, or under another name.
     pub fn add(&mut self, other: &Self) {
         let count = self.count.saturating_add(other.count);
+        let mut clients = std::mem::take(&mut self.clients);
+        clients.extend_from_slice(&other.clients);
+        clients.extend(other.last_client());
+        clients.sort_by_key(|client| Reverse(client.last_ms));
         if other.last_ms > self.last_ms {
             self.clone_from(other);
         }
         self.count = count;
+        self.clients.clear();
+        for client in clients {
+            if self.place_of(client.address, client.token.as_deref()).is_none() {
+                self.clients.push(client);
+            }
+        }
+        self.clients.truncate(MAX_CLIENTS);
+    }
+
+    /// Earlier releases know only this one.
+    fn last_client(&self) -> Option<PullClient> {
+        let token = self.last_token.clone();
+        Some(PullClient { address: self.last_address, token, last_ms: self.last_ms? })
+    }
+
+    fn place_of(&self, address: Option<IpAddr>, token: Option<&str>) -> Option<usize> {
+        self.clients
+            .iter()
+            .position(|client| client.address == address && client.token.as_deref() == token)
+    }
+
+    /// Returns whether the list of clients has grown. A known client causes no allocation in it.
+    fn note(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64) -> bool {
+        // Each pull of a model fetches many files, so only the one counts that was fetched first.
+        if pull.begins_download
+            && pull.file.is_none_or(|file| *self.marker.get_or_insert(file) == file)
+        {
+            self.count += 1;
+        }
+        let token = pull.token_name.as_deref();
+        self.last_ms = Some(time_ms);
+        self.last_address = address;
+        set_token(&mut self.last_token, token);
+        let known = self.place_of(address, token);
+        let grows = known.is_none() && self.clients.len() < MAX_CLIENTS;
+        if grows {
+            self.clients.push(PullClient::default());
+        }
+        let place = known.unwrap_or(self.clients.len() - 1);
+        self.clients[..=place].rotate_right(1);
+        let client = &mut self.clients[0];
+        client.last_ms = time_ms;
+        if known.is_none() {
+            client.address = address;
+            set_token(&mut client.token, token);
+        }
+        grows
     }
 }
 
-impl Default for PullTable {
-    fn default() -> Self {
-        Self { counts: Cache::new(MAX_VERSIONS).into(), is_changed: false.into() }
+/// Reuses the memory of the earlier name.
+fn set_token(stored: &mut Option<String>, token: Option<&str>) {
+    match token {
+        Some(token) => token.clone_into(stored.get_or_insert_default()),
+        None => *stored = None,
     }
 }
 
@@ -117,60 +181,5 @@ impl Pull {
             begins_download: request.method == Method::GET && is_first,
             token_name: request.client.token_name.clone(),
         })
-    }
-}
-
-impl PullTable {
-    pub(super) fn count(&self, pull: &Pull, address: Option<IpAddr>) {
-        let mut counts = self.counts.lock();
-        let Ok(Some(mut pulls)) =
-            counts.get_mut_or_insert_with(&pull.version, || Ok::<_, ()>(PullCount::default()))
-        else {
-            return;
-        };
-        // Each pull of a model fetches many files, so only the one counts that was fetched first.
-        if pull.begins_download
-            && pull.file.is_none_or(|file| *pulls.marker.get_or_insert(file) == file)
-        {
-            pulls.count += 1;
-        }
-        (pulls.last_ms, pulls.last_address) = (Some(now_ms()), address);
-        if pulls.last_token.as_deref() != pull.token_name.as_deref() {
-            pulls.last_token = pull.token_name.as_deref().map(str::to_owned);
-        }
-        self.is_changed.store(true, Ordering::Relaxed);
-    }
-
-    /// The repositories that a name selects, with each version and its pulls.
-    pub(crate) fn of(&self, name: &ArtifactName) -> Vec<(String, String, PullCount)> {
-        let counts = self.counts.lock();
-        let selected = counts.iter().filter(|((kind, repository, _), _)| {
-            **kind == *name.kind.about().name && name.selects(repository)
-        });
-        selected
-            .map(|((_, repository, version), pulls)| {
-                (repository.clone(), version.clone(), pulls.clone())
-            })
-            .collect()
-    }
-
-    /// Takes the counts that [`Self::save`] has written. Blocks.
-    pub(crate) fn load(&self, path: &Path) -> io::Result<()> {
-        let saved: Vec<(VersionKey, PullCount)> = serde_json::from_slice(&std::fs::read(path)?)?;
-        let mut counts = self.counts.lock();
-        for (key, pulls) in saved {
-            counts.insert(key, pulls);
-        }
-        Ok(())
-    }
-
-    /// Writes the counts, if they have changed. Blocks.
-    pub(crate) fn save(&self, path: &Path) -> io::Result<()> {
-        if !self.is_changed.swap(false, Ordering::Relaxed) {
-            return Ok(());
-        }
-        let copy = |(key, pulls): (&VersionKey, &PullCount)| (key.clone(), pulls.clone());
-        let all: Vec<_> = self.counts.lock().iter().map(copy).collect();
-        replace_file(path, &serde_json::to_vec(&all)?)
     }
 }

@@ -1,0 +1,189 @@
+//! `prune`: removes old versions, by their count or their last pull.
+//!
+//! ```text
+//! survey (the facts) --> rules (a pure decision) --> the plan of a removal --> one change, which the ledger checks again
+//! ```
+mod messages;
+mod rules;
+mod survey;
+
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+pub use messages::{PruneReason, PruneReport, PruneRequest, PruneRow};
+use rules::PruneRules;
+use straightway_ledger::{Action, Command, ItemId, Ledger, LedgerError, Position, Removal};
+use straightway_mirrors::ArtifactName;
+use straightway_mirrors::record::RecordKind;
+use straightway_proxy::clock::now_ms;
+use straightway_proxy::probe::{InventoryError, PullCoverage};
+use survey::Survey;
+
+use super::names::no_match_text;
+use super::remove::{note_of, with_discards};
+use crate::error::KeepError;
+use crate::inventory::{Artifact, Inventory, RemovalPlan};
+use crate::ledger::{Requester, SiteLedger};
+use crate::service::Artifacts;
+
+/// How often it plans anew because another command has overtaken it.
+const RETRIES: usize = 2;
+
+/// One run of the command.
+struct Pruning {
+    request: PruneRequest,
+    names: Vec<ArtifactName>,
+    ledger: Arc<SiteLedger>,
+    /// It stays the same in a retry, so the command that has overtaken this one wins.
+    as_of: Position,
+    members: Vec<u64>,
+}
+
+impl Artifacts {
+    /// Plans the removal of old versions, and carries it out in one change if the request says so.
+    ///
+    /// # Errors
+    /// [`KeepError::Invalid`] without a rule or for a name with a version, [`KeepError::NotFound`] if a name matches nothing, and those
+    /// of a change of the ledger.
+    ///
+    /// # Cancel safety
+    /// The removal happens wholly or not at all.
+    pub async fn prune(
+        &self,
+        request: PruneRequest,
+        requester: &Requester,
+    ) -> Result<PruneReport, KeepError> {
+        if request.keep_last.is_none() && request.unused_for_ms.is_none() {
+            return Err(KeepError::Invalid(
+                "say which versions are old, with keep_last or unused_for_ms".into(),
+            ));
+        }
+        let ledger = self.keeps.ledger.clone();
+        if !ledger.has_switched().await? {
+            return Err(KeepError::Busy(
+                "nothing is pruned while the cluster has no ledger; upgrade and start all members",
+            ));
+        }
+        ledger.await_changes().await;
+        let as_of = ledger.copy.read().position().clone();
+        let mut names = Vec::new();
+        for typed in &request.names {
+            names.push(self.name_to_prune(typed).await?);
+        }
+        if names.is_empty() {
+            names.extend(self.keeps.routes().kinds().into_iter().map(ArtifactName::all));
+        }
+        names.retain(|name| RecordKind::of(name.kind.about().name).is_some());
+        let members = self.keeps.cluster().map(|cluster| cluster.members()).unwrap_or_default();
+        let pruning = Arc::new(Pruning { request, names, ledger, as_of, members });
+        for _ in 0..RETRIES {
+            match self.prune_once(&pruning, requester).await {
+                Err(KeepError::Ledger(LedgerError::Overtaken(_))) => {}
+                outcome => return outcome,
+            }
+        }
+        self.prune_once(&pruning, requester).await
+    }
+
+    /// A text is only read as a beginning if no repository has that name.
+    async fn name_to_prune(&self, typed: &str) -> Result<ArtifactName, KeepError> {
+        let beginning = self.required_name(typed, true)?;
+        if beginning.version.is_some() {
+            return Err(KeepError::Invalid(format!(
+                "{beginning} is one version; give prune the name without it, or remove that version with rm"
+            )));
+        }
+        if beginning.repository.is_empty() {
+            return Ok(beginning);
+        }
+        let whole = typed.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
+        for name in whole.into_iter().chain([beginning.clone()]) {
+            let (found, missing) = self.find(&name).await?;
+            if !found.is_empty() || !missing.is_empty() {
+                return Ok(name);
+            }
+        }
+        Err(KeepError::NotFound(no_match_text(&beginning)))
+    }
+
+    async fn prune_once(
+        &self,
+        pruning: &Arc<Pruning>,
+        requester: &Requester,
+    ) -> Result<PruneReport, KeepError> {
+        let planner = Arc::clone(pruning);
+        let planning = self.with_inventory(move |inventory| {
+            // A member can fail at any question, so only the end shows whether the plan holds.
+            let planned = planner.plan(inventory)?;
+            if inventory.lacks_member() { planner.plan(inventory) } else { Ok(planned) }
+        });
+        let ((mut plan, versions), missing_members) = planning.await?;
+        let ledger = &pruning.ledger;
+        let items: Vec<_> = plan.artifacts.iter().filter_map(Artifact::item_id).collect();
+        let freed_bytes = freed_bytes(&ledger.copy.read(), &plan, &items);
+        let removed = pruning.request.remove;
+        if removed && !items.is_empty() {
+            // A member that is away may have other names for the blobs.
+            let unnamed_blobs = if missing_members.is_empty() {
+                BTreeSet::new()
+            } else {
+                std::mem::take(&mut plan.blobs)
+            };
+            let as_of = pruning.as_of.clone();
+            let removal = Removal { items, as_of, is_pruning: true, ..Removal::default() };
+            let removal = with_discards(removal, &ledger.copy.read(), &plan);
+            let stamp = requester.stamp(now_ms()).with_note(note_of(None, &plan));
+            ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;
+            ledger.copy.unnamed_blobs.add(unnamed_blobs);
+        }
+        Ok(PruneReport { versions, freed_bytes, removed, missing_members })
+    }
+}
+
+impl Pruning {
+    fn plan(
+        &self,
+        inventory: Inventory<'_>,
+    ) -> Result<(RemovalPlan, Vec<PruneRow>), InventoryError> {
+        let mut plan = RemovalPlan::default();
+        let mut rows = Vec::new();
+        for kind in inventory.kinds() {
+            let names: Vec<_> =
+                self.names.iter().filter(|name| name.kind == kind).cloned().collect();
+            if names.is_empty() {
+                continue;
+            }
+            let (last_pulls, coverages) = inventory.last_pulls(kind)?;
+            let cutoff_ms = self.request.unused_for_ms.map(|length_ms| {
+                if inventory.lacks_member() {
+                    return Err(PruneReason::MemberAway);
+                }
+                let cutoff = |coverage: &PullCoverage| coverage.cutoff_ms(length_ms, &self.members);
+                // `None` is the least, so one member that cannot tell decides.
+                coverages.iter().map(cutoff).min().flatten().ok_or(PruneReason::UnknownPulls)
+            });
+            let rules = PruneRules { keep_last: self.request.keep_last, cutoff_ms };
+            let survey =
+                Survey { inventory, ledger: &self.ledger, as_of: &self.as_of, last_pulls, rules };
+            plan = inventory.plan_pruning(plan, &names, |artifacts| {
+                let mut going = HashSet::new();
+                for (revision, row) in survey.judge(artifacts) {
+                    going.extend(row.remove.then_some(revision));
+                    rows.push(row);
+                }
+                going
+            })?;
+        }
+        Ok((plan, rows))
+    }
+}
+
+fn freed_bytes(ledger: &Ledger, plan: &RemovalPlan, items: &[ItemId]) -> u64 {
+    let files = plan.artifacts.iter().flat_map(|artifact| &artifact.files);
+    let stored = files.filter(|file| file.stored_bytes > 0);
+    let mut bodies: HashMap<_, _> =
+        stored.filter_map(|file| Some((file.stem()?, file.stored_bytes))).collect();
+    let is_unused = ledger.unused_without(items);
+    bodies.retain(|stem, _| !plan.spared_stems.contains(*stem) && is_unused(stem));
+    bodies.into_values().fold(0, u64::saturating_add)
+}

@@ -1,0 +1,161 @@
+//! Decides which versions of one repository are old. It does no I/O, and has no clock.
+use super::messages::PruneReason;
+
+#[derive(Debug, Clone, Copy)]
+pub(super) struct PruneRules {
+    pub(super) keep_last: Option<usize>,
+    /// A version is unused if all its times are before this one. The error says why the site cannot tell.
+    pub(super) cutoff_ms: Option<Result<u64, PruneReason>>,
+}
+
+/// How firmly a site has a version. A lesser one never pushes a greater one out of the count.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Firmness {
+    PartlyPulled,
+    Pulled,
+    Imported,
+    Kept,
+}
+
+/// What the rules know about a version.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct VersionFacts {
+    /// Why it stays under any rule.
+    pub(super) obstacle: Option<PruneReason>,
+    /// Why it has to stay even if the rules let it go.
+    pub(super) doubt: Option<PruneReason>,
+    pub(super) firmness: Firmness,
+    pub(super) is_complete: bool,
+    pub(super) is_own_model: bool,
+    pub(super) is_highest: bool,
+    /// The number of the change that has brought it, or has last moved a tag to it.
+    pub(super) number: u64,
+    /// The time of that change, or else that of its first response.
+    pub(super) time_ms: Option<u64>,
+    /// Orders the versions that have come together.
+    pub(super) place: usize,
+    pub(super) last_pulled_ms: Option<u64>,
+}
+
+impl VersionFacts {
+    /// Only a comparison with what clients have merely pulled needs the clock.
+    fn order_among(&self, least: Firmness) -> (u64, usize) {
+        let is_in_ledger = least >= Firmness::Imported;
+        (if is_in_ledger { self.number } else { self.time_ms.unwrap_or_default() }, self.place)
+    }
+}
+
+impl PruneRules {
+    /// The reason for each version.
+    pub(super) fn judge(self, versions: &[VersionFacts]) -> Vec<PruneReason> {
+        let all = [Firmness::PartlyPulled, Firmness::Pulled, Firmness::Imported, Firmness::Kept];
+        let rivals = all.map(|firmness| rivals_of(firmness, versions));
+        let judge_one = |version: &VersionFacts| {
+            version
+                .obstacle
+                .or_else(|| self.spared_by_count(version, &rivals[version.firmness as usize]))
+                .or_else(|| self.spared_by_time(version))
+                .or(version.doubt)
+                .unwrap_or(PruneReason::Old)
+        };
+        let mut reasons: Vec<_> = versions.iter().map(judge_one).collect();
+        let own_models = || (0..versions.len()).filter(|at| versions[*at].is_own_model);
+        if own_models().all(|at| reasons[at] == PruneReason::Old)
+            && let Some(newest) = own_models().max_by_key(|at| versions[*at].number)
+        {
+            reasons[newest] = PruneReason::LastOwn;
+        }
+        reasons
+    }
+
+    fn spared_by_count(
+        self,
+        version: &VersionFacts,
+        rivals: &[(u64, usize)],
+    ) -> Option<PruneReason> {
+        let count = self.keep_last.filter(|count| *count > 0)?;
+        let order = version.order_among(version.firmness);
+        let newer = rivals.len() - rivals.partition_point(|rival| *rival <= order);
+        if newer < count {
+            return Some(PruneReason::Newest);
+        }
+        version.is_highest.then_some(PruneReason::Highest)
+    }
+
+    fn spared_by_time(self, version: &VersionFacts) -> Option<PruneReason> {
+        match (self.cutoff_ms?, version.time_ms) {
+            (Err(reason), _) => Some(reason),
+            (Ok(cutoff_ms), _) if version.last_pulled_ms >= Some(cutoff_ms) => {
+                Some(PruneReason::Pulled)
+            }
+            (Ok(cutoff_ms), Some(time_ms)) => {
+                (time_ms >= cutoff_ms).then_some(PruneReason::Arrived)
+            }
+            (Ok(_), None) => Some(PruneReason::UnknownPulls),
+        }
+    }
+}
+
+/// The sorted orders of the versions that can take the place of one with this firmness.
+fn rivals_of(firmness: Firmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
+    let rivals = versions.iter().filter(|version| {
+        version.firmness >= firmness && (version.is_complete || firmness == Firmness::PartlyPulled)
+    });
+    let mut orders: Vec<_> = rivals.map(|version| version.order_among(firmness)).collect();
+    orders.sort_unstable();
+    orders
+}
+
+#[cfg(test)]
+mod tests {
+    use super::PruneReason::{
+        Arrived, Highest, LastOwn, Lock, MemberAway, Newest, Old, Pulled, UnknownPulls,
+    };
+    use super::{Firmness, PruneReason, PruneRules, VersionFacts};
+
+    fn kept(number: u64) -> VersionFacts {
+        VersionFacts {
+            obstacle: None,
+            doubt: None,
+            firmness: Firmness::Kept,
+            is_complete: true,
+            is_own_model: false,
+            is_highest: false,
+            number,
+            time_ms: Some(number * 10),
+            place: 0,
+            last_pulled_ms: None,
+        }
+    }
+
+    #[test]
+    fn a_version_goes_only_if_nothing_spares_it() {
+        type Edit = fn(&mut [VersionFacts; 3]);
+        let last = |count| PruneRules { keep_last: Some(count), cutoff_ms: None };
+        let since = |cutoff| PruneRules { keep_last: None, cutoff_ms: Some(cutoff) };
+        let both = PruneRules { keep_last: Some(1), cutoff_ms: Some(Ok(15)) };
+        let table: &[(PruneRules, Edit, [PruneReason; 3])] = &[
+            (last(2), |_| {}, [Old, Newest, Newest]),
+            (last(9), |_| {}, [Newest; 3]),
+            (last(0), |all| all[0].obstacle = Some(Lock), [Lock, Old, Old]),
+            (last(0), |all| all[1].is_own_model = true, [Old, LastOwn, Old]),
+            (last(1), |all| all[0].is_highest = true, [Highest, Old, Newest]),
+            (last(1), |all| all[0].doubt = Some(MemberAway), [MemberAway, Old, Newest]),
+            (last(1), |all| all[0].time_ms = Some(99), [Old, Old, Newest]),
+            (last(1), |all| all[1].number = 3, [Old, Newest, Newest]),
+            (last(1), |all| all[2].is_complete = false, [Old, Newest, Newest]),
+            (last(1), |all| all[2].firmness = Firmness::Pulled, [Old, Newest, Newest]),
+            (last(1), |all| all[1].firmness = Firmness::Pulled, [Old, Old, Newest]),
+            (since(Ok(25)), |all| all[0].last_pulled_ms = Some(25), [Pulled, Old, Arrived]),
+            (since(Ok(25)), |all| all[0].last_pulled_ms = Some(24), [Old, Old, Arrived]),
+            (since(Ok(99)), |all| all[0].time_ms = None, [UnknownPulls, Old, Old]),
+            (since(Err(UnknownPulls)), |_| {}, [UnknownPulls; 3]),
+            (both, |_| {}, [Old, Arrived, Newest]),
+        ];
+        for (row, (rules, edit, expected)) in table.iter().enumerate() {
+            let mut versions = [1, 2, 3].map(kept);
+            edit(&mut versions);
+            assert_eq!(rules.judge(&versions), *expected, "row {row}");
+        }
+    }
+}

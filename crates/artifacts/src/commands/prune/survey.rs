@@ -1,0 +1,230 @@
+//! [`Survey`]: gathers what the caches and the ledger know about the versions of a repository, and has the rules judge them.
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use serde::Deserialize;
+use straightway_ledger::{
+    Item, ItemId, Ledger, Moment, Owner, Position, PruneObstacle, RepositoryId,
+};
+use straightway_mirrors::record::RecordReason;
+use straightway_mirrors::record::image::subject_of_tag;
+
+use super::messages::{PruneReason, PruneRow};
+use super::rules::{Firmness, PruneRules, VersionFacts};
+use crate::inventory::{Artifact, Inventory, LastPulls};
+use crate::ledger::SiteLedger;
+
+/// For the repositories of one kind.
+pub(super) struct Survey<'a> {
+    pub(super) inventory: Inventory<'a>,
+    pub(super) ledger: &'a SiteLedger,
+    /// The position of the ledger when the command began.
+    pub(super) as_of: &'a Position,
+    pub(super) last_pulls: LastPulls,
+    pub(super) rules: PruneRules,
+}
+
+/// The tags that lead to each version.
+type TagsByVersion = BTreeMap<String, BTreeSet<String>>;
+
+#[derive(Deserialize)]
+struct NpmTags {
+    #[serde(default, rename = "dist-tags")]
+    tags: BTreeMap<String, String>,
+}
+
+impl Survey<'_> {
+    /// Each revision with its row of the plan.
+    pub(super) fn judge(&self, artifacts: &[Artifact]) -> Vec<(String, PruneRow)> {
+        let mut tags = TagsByVersion::new();
+        for artifact in artifacts {
+            let leading = artifact.pointers.iter().chain(&artifact.fallback_for).cloned();
+            tags.entry(revision_of(artifact).to_owned()).or_default().extend(leading);
+        }
+        let versions = versions_among(artifacts);
+        let rows = self.judge_with(&versions, tags.clone(), None);
+        // Pages are long, so they are read only if they can matter.
+        if !artifacts.iter().any(is_npm) || !rows.iter().any(|(_, row)| row.remove) {
+            return rows;
+        }
+        let is_read = self.add_page_tags(artifacts, &mut tags);
+        self.judge_with(&versions, tags, (!is_read).then_some(PruneReason::UnknownTags))
+    }
+
+    /// Returns false if pages are stored, and none can be read.
+    fn add_page_tags(&self, artifacts: &[Artifact], tags: &mut TagsByVersion) -> bool {
+        let pages = artifacts.iter().flat_map(|artifact| &artifact.documents);
+        let keys: BTreeSet<_> = pages.map(|page| &page.key).collect();
+        let mut has_failed = false;
+        let mut has_found = false;
+        for key in keys {
+            let text = self.inventory.document(key).ok().flatten();
+            let page = text.and_then(|text| serde_json::from_str::<NpmTags>(&text).ok());
+            has_failed |= page.is_none();
+            for (tag, version) in page.into_iter().flat_map(|page| page.tags) {
+                has_found = true;
+                tags.entry(version).or_default().insert(tag);
+            }
+        }
+        has_found || !has_failed
+    }
+
+    fn judge_with(
+        &self,
+        versions: &[(ItemId, &Artifact)],
+        mut tags: TagsByVersion,
+        doubt: Option<PruneReason>,
+    ) -> Vec<(String, PruneRow)> {
+        let Some((ItemId::Version(repository, _), first)) = versions.first() else {
+            return Vec::new();
+        };
+        let ledger = self.ledger.copy.read();
+        add_ledger_tags(&ledger, repository, is_npm(first), &mut tags);
+        let recency = ledger.recency(repository);
+        let mut all = Vec::new();
+        for (place, (id, artifact)) in versions.iter().enumerate() {
+            let mut facts = self.facts_of(&ledger, id, artifact, recency.get(id).copied());
+            if tags.get(revision_of(artifact)).is_some_and(|leading| !leading.is_empty()) {
+                facts.obstacle = Some(PruneReason::Tag);
+            }
+            if is_package(artifact) {
+                facts.place = place;
+                facts.is_highest = place + 1 == versions.len();
+            }
+            facts.doubt = facts.doubt.or(doubt);
+            all.push(facts);
+        }
+        let mut rows = Vec::new();
+        for (((id, artifact), facts), reason) in
+            versions.iter().zip(&all).zip(self.rules.judge(&all))
+        {
+            let arrival = ledger.item(id).and_then(Item::arrival);
+            let row = PruneRow {
+                name: artifact.versioned_name().to_string(),
+                remove: reason == PruneReason::Old,
+                reason,
+                tags: tags.remove(revision_of(artifact)).into_iter().flatten().collect(),
+                kept: facts.firmness == Firmness::Kept,
+                bytes: artifact.stored_bytes(),
+                arrived_ms: arrival.map(|moment| moment.time_ms).or(artifact.stored_ms),
+                last_pulled_ms: facts.last_pulled_ms,
+            };
+            rows.push((revision_of(artifact).to_owned(), row));
+        }
+        rows.sort_by_key(|(_, row)| Reverse(row.arrived_ms));
+        rows
+    }
+
+    fn facts_of(
+        &self,
+        ledger: &Ledger,
+        id: &ItemId,
+        artifact: &Artifact,
+        recency: Option<(Moment, usize)>,
+    ) -> VersionFacts {
+        let item = ledger.item(id);
+        let firmness = match item {
+            Some(item) if item.is_held() => Firmness::Kept,
+            Some(item) if item.reason() == RecordReason::Imported => Firmness::Imported,
+            None if artifact.is_complete() => Firmness::Pulled,
+            _ => Firmness::PartlyPulled,
+        };
+        let obstacle = ledger.prune_obstacle(id, self.as_of).map(|obstacle| match obstacle {
+            PruneObstacle::Tag => PruneReason::Tag,
+            PruneObstacle::Lock => PruneReason::Lock,
+            PruneObstacle::Command => PruneReason::Command,
+        });
+        let mut holds = item.into_iter().flat_map(Item::holds);
+        let may_be_locked = is_package(artifact) && holds.any(|hold| hold.owner == Owner::Unknown);
+        let is_held_as_paths =
+            firmness != Firmness::Kept && artifact.files.iter().any(|file| file.is_kept);
+        let is_own_model = item.is_some_and(Item::is_own);
+        // Without a service, the ledger has all tags.
+        let needs_no_member = is_own_model || item.is_some() && artifact.route.settings.offline;
+        let doubt = if may_be_locked || is_held_as_paths {
+            Some(PruneReason::UnknownHold)
+        } else {
+            (self.inventory.lacks_member() && !needs_no_member).then_some(PruneReason::MemberAway)
+        };
+        let (moment, place) = recency.unwrap_or_default();
+        VersionFacts {
+            obstacle,
+            doubt,
+            firmness,
+            is_complete: artifact.is_complete(),
+            is_own_model,
+            is_highest: false,
+            number: moment.number,
+            time_ms: if moment.time_ms > 0 { Some(moment.time_ms) } else { artifact.stored_ms },
+            place,
+            last_pulled_ms: self.last_pull_of(artifact),
+        }
+    }
+
+    /// Clients may also ask by a former name of a model, or by the digest of one platform of an image.
+    fn last_pull_of(&self, artifact: &Artifact) -> Option<u64> {
+        let aliases = artifact.records.iter().flat_map(|record| &record.aliases);
+        let renamed =
+            aliases.map(|alias| (alias.to_ascii_lowercase(), revision_of(artifact).to_owned()));
+        let digests = artifact.documents.iter().filter_map(|document| document.digest.as_ref());
+        let parts = digests.map(|digest| (artifact.name.repository.clone(), digest.to_string()));
+        let times = renamed.chain(parts).filter_map(|key| self.last_pulls.get(&key).copied());
+        times.chain(artifact.pulls.last_ms).max()
+    }
+}
+
+/// Each version once, and those of a package in rising order. Signatures and referrers are no versions.
+fn versions_among(artifacts: &[Artifact]) -> Vec<(ItemId, &Artifact)> {
+    let attachments = artifacts.iter().flat_map(|artifact| &artifact.attachments);
+    let mut seen: HashSet<_> = attachments.map(|attachment| attachment.digest.as_str()).collect();
+    let mut versions: Vec<(ItemId, &Artifact)> = Vec::new();
+    for artifact in artifacts {
+        let is_signature = artifact.pointers.iter().any(|tag| subject_of_tag(tag).is_some());
+        if !is_signature && seen.insert(revision_of(artifact)) {
+            versions.extend(artifact.item_id().map(|id| (id, artifact)));
+        }
+    }
+    // As for clients, any release is higher than a pre-release.
+    if artifacts.iter().any(is_npm) {
+        versions.sort_by_cached_key(|(_, artifact)| {
+            let version = semver::Version::parse(revision_of(artifact)).ok()?;
+            Some((version.pre.is_empty(), version))
+        });
+    } else if artifacts.iter().any(is_package) {
+        versions.sort_by_cached_key(|(_, artifact)| {
+            let version = revision_of(artifact).parse::<pep440_rs::Version>().ok()?;
+            Some((!version.any_prerelease(), version))
+        });
+    }
+    versions
+}
+
+/// If tags `only_rise`, each also leads to the highest version that it has named.
+fn add_ledger_tags(
+    ledger: &Ledger,
+    repository: &RepositoryId,
+    only_rise: bool,
+    tags: &mut TagsByVersion,
+) {
+    for tag in ledger.tags(repository) {
+        let named: Vec<_> =
+            ledger.tag(repository, tag).filter(|entry| entry.signature.is_none()).collect();
+        let risen = named.iter().filter(|_| only_rise);
+        let highest = risen.max_by_key(|entry| semver::Version::parse(&entry.version).ok());
+        for entry in named.first().into_iter().chain(highest) {
+            tags.entry(entry.version.to_string()).or_default().insert(tag.to_string());
+        }
+    }
+}
+
+fn revision_of(artifact: &Artifact) -> &str {
+    artifact.revision.as_deref().unwrap_or_default()
+}
+
+fn is_package(artifact: &Artifact) -> bool {
+    !artifact.name.kind.has_blobs()
+}
+
+fn is_npm(artifact: &Artifact) -> bool {
+    artifact.name.kind.about().name == "npm"
+}

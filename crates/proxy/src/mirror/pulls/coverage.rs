@@ -1,0 +1,123 @@
+//! [`PullCoverage`]: the times for which a node knows every pull, so that "unknown" is never taken for "unused". It does no I/O.
+use std::collections::{BTreeMap, VecDeque};
+
+use serde::{Deserialize, Serialize};
+
+/// Most runs that are remembered.
+const MAX_RUNS: usize = 512;
+/// Most members that are remembered one by one after they have left.
+const MAX_FORMER_MEMBERS: usize = 256;
+/// A clock that differs from the running time by more than this has been set.
+const STEP_MS: u64 = 2000;
+
+/// When a node has counted pulls. All times are those of its clock, in milliseconds since 1970. The default covers nothing.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PullCoverage {
+    /// The beginning and the end of each time in which it has run with a steady clock, the last one at the back.
+    runs: VecDeque<(u64, u64)>,
+    /// The latest pull that has made room for others.
+    forgotten_ms: Option<u64>,
+    /// The members that it has known, and when each has left with its counts. `None`: it was there at the last look.
+    members: BTreeMap<u64, Option<u64>>,
+}
+
+impl PullCoverage {
+    /// The earliest time that the clock has shown in the last `length_ms` of running time. So what has an earlier time is really that old,
+    /// even if the clock has jumped. `None`: pulls may be missing since then. `members` are those of the cluster now.
+    pub fn cutoff_ms(&self, length_ms: u64, members: &[u64]) -> Option<u64> {
+        let cutoff_ms = self.earliest_within(length_ms)?;
+        let former = self.members.iter().filter(|(id, _)| !members.contains(id));
+        let mut losses =
+            former.map(|(_, left_ms)| left_ms.unwrap_or(u64::MAX)).chain(self.forgotten_ms);
+        losses.all(|lost_ms| lost_ms < cutoff_ms).then_some(cutoff_ms)
+    }
+
+    fn earliest_within(&self, mut length_ms: u64) -> Option<u64> {
+        let mut earliest_ms = u64::MAX;
+        for &(from_ms, to_ms) in self.runs.iter().rev() {
+            let run_ms = to_ms.saturating_sub(from_ms);
+            if length_ms <= run_ms {
+                return Some(earliest_ms.min(to_ms - length_ms));
+            }
+            length_ms -= run_ms;
+            earliest_ms = earliest_ms.min(from_ms);
+        }
+        None
+    }
+
+    pub(super) fn begin_run(&mut self, time_ms: u64) {
+        if self.runs.len() >= MAX_RUNS {
+            self.runs.pop_front();
+        }
+        self.runs.push_back((time_ms, time_ms));
+    }
+
+    /// The clock shows `time_ms` after a further `elapsed_ms` of running time.
+    pub(super) fn advance(&mut self, time_ms: u64, elapsed_ms: u64) {
+        let Some((_, to_ms)) = self.runs.back_mut() else { return };
+        *to_ms = to_ms.saturating_add(elapsed_ms);
+        if to_ms.abs_diff(time_ms) <= STEP_MS {
+            *to_ms = time_ms;
+        } else {
+            self.begin_run(time_ms);
+        }
+    }
+
+    pub(super) fn forget_until(&mut self, time_ms: Option<u64>) {
+        self.forgotten_ms = self.forgotten_ms.max(time_ms);
+    }
+
+    /// Returns whether the members have changed.
+    pub(super) fn note_members(&mut self, members: &[u64], time_ms: u64) -> bool {
+        let mut is_changed = false;
+        for (id, left_ms) in &mut self.members {
+            if left_ms.is_none() && !members.contains(id) {
+                *left_ms = Some(time_ms);
+                is_changed = true;
+            }
+        }
+        for id in members {
+            is_changed |= self.members.insert(*id, None) != Some(None);
+        }
+        let last_ms = self.members.values().copied().max().flatten();
+        if self.members.len() > members.len() + MAX_FORMER_MEMBERS {
+            self.forget_until(last_ms);
+            self.members.retain(|_, left_ms| left_ms.is_none());
+        }
+        is_changed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY: u64 = 86_400_000;
+
+    #[test]
+    fn only_counted_running_time_makes_a_version_old() {
+        type Event = fn(&mut PullCoverage);
+        let table: [(&str, Event, u64, Option<u64>); 9] = [
+            ("a steady clock", |_| {}, 30, Some(170)),
+            ("too short a run", |_| {}, 101, None),
+            ("a jump ahead", |it| it.advance(900 * DAY, DAY), 30, Some(171)),
+            ("a jump back", |it| it.advance(5 * DAY, DAY), 30, Some(5)),
+            ("a late start", |it| it.begin_run(900 * DAY), 30, Some(170)),
+            ("an early overflow", |it| it.forget_until(Some(169 * DAY)), 30, Some(170)),
+            ("a late overflow", |it| it.forget_until(Some(171 * DAY)), 30, None),
+            ("a member has just left", |it| _ = it.note_members(&[1, 3], 199 * DAY), 30, None),
+            ("a member has left in that time", |_| {}, 95, None),
+        ];
+        for (what, event, days, cutoff) in table {
+            let mut coverage = PullCoverage::default();
+            coverage.begin_run(100 * DAY);
+            coverage.note_members(&[1, 2], 100 * DAY);
+            coverage.note_members(&[1], 110 * DAY);
+            coverage.advance(200 * DAY, 100 * DAY);
+            event(&mut coverage);
+            assert_eq!(coverage.cutoff_ms(days * DAY, &[1]), cutoff.map(|day| day * DAY), "{what}");
+        }
+        assert_eq!(PullCoverage::default().cutoff_ms(0, &[]), None);
+    }
+}

@@ -1,0 +1,293 @@
+//! [`PullTable`]: the pulls through this node, and their file.
+//!
+//! The file has a line of JSON with all counts, and one with the coverage. Until it is replaced, a line is appended for the first pull of
+//! each version, and for each client that lengthens its list. So a kill loses counts, but not that a version is in use.
+use std::collections::HashMap;
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::net::IpAddr;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use parking_lot::Mutex;
+use quick_cache::DefaultHashBuilder;
+use straightway_mirrors::ArtifactName;
+use tokio::sync::Notify;
+
+use super::{Pull, PullCount, PullCoverage, VersionKey};
+use crate::clock::now_ms;
+use crate::store::replace::replace_file;
+
+/// Most versions whose pulls are remembered.
+const MAX_VERSIONS: usize = 32 * 1024;
+/// How often a node without pulls writes that it has been counting.
+const IDLE_PERIOD: Duration = Duration::from_hours(1);
+
+type SavedCounts = Vec<(VersionKey, PullCount)>;
+
+/// The pulls through this node. Only one task may write its file.
+#[derive(Debug)]
+pub struct PullTable {
+    state: Mutex<TableState>,
+    has_news: Notify,
+}
+
+#[derive(Debug)]
+struct TableState {
+    versions: HashMap<Arc<VersionKey>, CountedVersion, DefaultHashBuilder>,
+    /// The versions that wait to be appended, each once.
+    news: Vec<Arc<VersionKey>>,
+    coverage: PullCoverage,
+    covered_until: Instant,
+    /// `None`: this run has not written the file, or has failed to.
+    saved_at: Option<Instant>,
+    is_changed: bool,
+}
+
+#[derive(Debug, Default)]
+struct CountedVersion {
+    pulls: PullCount,
+    save_state: SaveState,
+}
+
+/// What the file says about the pulls of a version since it was replaced.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum SaveState {
+    #[default]
+    NoPull,
+    Waiting,
+    Appended,
+}
+
+impl Default for PullTable {
+    fn default() -> Self {
+        let mut coverage = PullCoverage::default();
+        coverage.begin_run(now_ms());
+        let state = TableState {
+            versions: HashMap::default(),
+            news: Vec::new(),
+            coverage,
+            covered_until: Instant::now(),
+            saved_at: None,
+            is_changed: false,
+        };
+        Self { state: Mutex::new(state), has_news: Notify::new() }
+    }
+}
+
+impl PullTable {
+    pub(in crate::mirror) fn count(&self, pull: &Pull, address: Option<IpAddr>) {
+        let time_ms = now_ms();
+        let mut guard = self.state.lock();
+        let state = &mut *guard;
+        state.is_changed = true;
+        let is_news = match state.versions.get_mut(&pull.version) {
+            Some(version) => version.note(pull, address, time_ms),
+            None => state.entry(pull.version.clone()).note(pull, address, time_ms),
+        };
+        if is_news && let Some((key, _)) = state.versions.get_key_value(&pull.version) {
+            state.news.push(Arc::clone(key));
+            drop(guard);
+            self.has_news.notify_one();
+        }
+    }
+
+    /// The repositories that a name selects, with each version and its pulls.
+    pub(crate) fn of(&self, name: &ArtifactName) -> Vec<(String, String, PullCount)> {
+        let mut selected = Vec::new();
+        let state = self.state.lock();
+        for (key, counted) in &state.versions {
+            let (kind, repository, version) = &**key;
+            if **kind == *name.kind.about().name && name.selects(repository) {
+                selected.push((repository.clone(), version.clone(), counted.pulls.clone()));
+            }
+        }
+        selected
+    }
+
+    pub(crate) fn coverage(&self) -> PullCoverage {
+        self.state.lock().cover_now().clone()
+    }
+
+    /// Notes who is in the cluster, because a member that leaves takes its counts along.
+    pub fn note_members(&self, members: &[u64]) {
+        let mut state = self.state.lock();
+        let is_changed = state.coverage.note_members(members, now_ms());
+        state.is_changed |= is_changed;
+    }
+
+    /// Waits until there may be something to [append](Self::append). It is cancel safe.
+    pub async fn await_news(&self) {
+        self.has_news.notified().await;
+    }
+
+    /// Takes what an earlier run has written. Blocks.
+    pub fn load(&self, path: &Path) -> io::Result<()> {
+        let bytes = std::fs::read(path)?;
+        let mut lines = bytes.split_inclusive(|byte| *byte == b'\n');
+        let mut saved: SavedCounts = serde_json::from_slice(lines.next().unwrap_or_default())?;
+        // Earlier releases have written only the first line.
+        let coverage = lines.next().map(serde_json::from_slice::<PullCoverage>).transpose()?;
+        // A crash may have cut off the last one.
+        for line in lines.filter(|line| line.ends_with(b"\n")) {
+            saved.extend(serde_json::from_slice::<SavedCounts>(line)?);
+        }
+        let mut state = self.state.lock();
+        state.coverage = coverage.unwrap_or_default();
+        state.coverage.begin_run(now_ms());
+        state.covered_until = Instant::now();
+        for (key, mut pulls) in saved {
+            if pulls.clients.is_empty() {
+                pulls.clients = pulls.last_client().into_iter().collect();
+            }
+            state.entry(key).pulls = pulls;
+        }
+        // The next lines must not follow half of one.
+        state.saved_at = bytes.ends_with(b"\n").then(Instant::now);
+        Ok(())
+    }
+
+    /// Whether the file is outdated. A call each minute also notices when the clock is set.
+    pub fn is_due(&self) -> bool {
+        let mut state = self.state.lock();
+        state.cover_now();
+        state.is_changed || state.saved_at.is_none_or(|time| time.elapsed() >= IDLE_PERIOD)
+    }
+
+    /// Replaces the file. Blocks.
+    pub fn save(&self, path: &Path) -> io::Result<()> {
+        let mut state = self.state.lock();
+        let coverage = state.cover_now().clone();
+        let mut all = SavedCounts::with_capacity(state.versions.len());
+        for (key, version) in &mut state.versions {
+            version.save_state = SaveState::NoPull;
+            all.push((VersionKey::clone(key), version.pulls.clone()));
+        }
+        state.news.clear();
+        state.is_changed = false;
+        state.saved_at = Some(Instant::now());
+        drop(state);
+        let text =
+            format!("{}\n{}\n", serde_json::to_string(&all)?, serde_json::to_string(&coverage)?);
+        replace_file(path, text.as_bytes()).inspect_err(|_| {
+            self.state.lock().saved_at = None;
+            // After a restart, the old file would say that nobody has pulled since.
+            drop(std::fs::remove_file(path));
+        })
+    }
+
+    /// Adds the news to the file, or else replaces it. Blocks.
+    pub fn append(&self, path: &Path) -> io::Result<()> {
+        let Some(news) = self.state.lock().take_news() else { return self.save(path) };
+        if news.is_empty() {
+            return Ok(());
+        }
+        let line = serde_json::to_string(&news)? + "\n";
+        let file = File::options().append(true).open(path);
+        file.and_then(|mut file| file.write_all(line.as_bytes())).or_else(|_| self.save(path))
+    }
+}
+
+impl TableState {
+    fn entry(&mut self, key: VersionKey) -> &mut CountedVersion {
+        if self.versions.len() >= MAX_VERSIONS && !self.versions.contains_key(&key) {
+            self.forget_oldest();
+        }
+        self.versions.entry(Arc::new(key)).or_default()
+    }
+
+    /// Drops an eighth, so that the search is rare.
+    fn forget_oldest(&mut self) {
+        let mut times: Vec<_> = self.versions.values().map(|it| it.pulls.last_ms).collect();
+        let until_ms = *times.select_nth_unstable(self.versions.len() / 8).1;
+        self.versions.retain(|_, version| version.pulls.last_ms > until_ms);
+        self.news.retain(|key| self.versions.contains_key(key));
+        self.coverage.forget_until(until_ms);
+    }
+
+    fn cover_now(&mut self) -> &PullCoverage {
+        let earlier = std::mem::replace(&mut self.covered_until, Instant::now());
+        let elapsed = self.covered_until.saturating_duration_since(earlier);
+        self.coverage.advance(now_ms(), elapsed.as_millis().try_into().unwrap_or_default());
+        &self.coverage
+    }
+
+    /// `None`: there is no file to append them to.
+    fn take_news(&mut self) -> Option<SavedCounts> {
+        self.saved_at?;
+        let mut news = SavedCounts::new();
+        for key in self.news.drain(..) {
+            if let Some(version) = self.versions.get_mut(&key) {
+                version.save_state = SaveState::Appended;
+                news.push((VersionKey::clone(&key), version.pulls.clone()));
+            }
+        }
+        Some(news)
+    }
+}
+
+impl CountedVersion {
+    /// Returns whether it has to join the news.
+    fn note(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64) -> bool {
+        let has_more_clients = self.pulls.note(pull, address, time_ms);
+        let is_news = match self.save_state {
+            SaveState::NoPull => true,
+            SaveState::Waiting => false,
+            SaveState::Appended => has_more_clients,
+        };
+        if is_news {
+            self.save_state = SaveState::Waiting;
+        }
+        is_news
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn pull(version: &str) -> Pull {
+        let version = ("npm".into(), "demo".to_owned(), version.to_owned());
+        Pull { version, file: None, begins_download: true, token_name: Some("team".into()) }
+    }
+
+    fn versions_in(path: &Path) -> Vec<String> {
+        let table = PullTable::default();
+        table.load(path).unwrap();
+        let pulls = table.of(&"npm:demo".parse().unwrap());
+        let mut versions: Vec<_> = pulls.into_iter().map(|(_, version, _)| version).collect();
+        versions.sort();
+        versions
+    }
+
+    #[test]
+    fn pulls_outlast_an_upgrade_and_a_kill() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("pulls");
+        std::fs::write(&path, r#"[[["npm","demo","1"],{"count":1,"last_ms":5}]]"#).unwrap();
+        let table = PullTable::default();
+        table.load(&path).unwrap();
+        for version in ["2", "3"] {
+            table.count(&pull(version), None);
+            table.append(&path).unwrap();
+        }
+        File::options().append(true).open(&path).unwrap().write_all(b"[[[").unwrap();
+        assert_eq!(versions_in(&path), ["1", "2", "3"]);
+    }
+
+    #[test]
+    fn the_latest_clients_of_all_members_are_listed_once() {
+        let address = |number: u8| Some(IpAddr::from([10, 0, 0, number]));
+        let mut members = [PullCount::default(), PullCount::default()];
+        for (time, number) in (0..30).chain([29, 4]).enumerate() {
+            members[time % 2].note(&pull("1"), address(number), time as u64);
+        }
+        let [mut all, other] = members;
+        assert_eq!(other.clients.len(), 10);
+        all.add(&other);
+        let listed: Vec<_> = all.clients.iter().map(|client| client.address).collect();
+        assert_eq!(listed, [4, 29, 28, 27, 26, 25, 24, 23, 22, 21].map(address));
+        assert_eq!(all.count, 32);
+    }
+}

@@ -1,0 +1,29 @@
+//! `POST /api/prune`: plans the removal of old versions, and may carry it out.
+use http::{Request, Response};
+use hyper::body::Incoming;
+use straightway_artifacts::Requester;
+
+use super::messages::{Answer, json, read_json};
+use super::pulse::with_pulse;
+use crate::auth::Act;
+use crate::http::authorize::authorize;
+use crate::http::problem::Problem;
+use crate::state::NodeState;
+
+pub(super) async fn answer(
+    node: &NodeState,
+    request: Request<Incoming>,
+    requester: &Requester,
+) -> Result<Response<Answer>, Problem> {
+    authorize(node, request.headers(), Act::Purge)?;
+    let extensions = request.extensions().clone();
+    let wanted = read_json(request).await?;
+    let report = with_pulse(&extensions, Box::pin(node.artifacts.prune(wanted, requester))).await?;
+    if report.removed {
+        let versions = report.versions.iter().filter(|version| version.remove).count();
+        let token = requester.token.as_deref();
+        let client = requester.client.map(tracing::field::display);
+        tracing::info!(versions, bytes = report.freed_bytes, token, client, "prune");
+    }
+    json(&report)
+}

@@ -1,0 +1,153 @@
+//! `prune`: shows which old versions would go, and removes them with `--yes`.
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::{ArgGroup, Args};
+use http::header::CONTENT_TYPE;
+use http::{HeaderMap, HeaderValue, Method};
+use http_body_util::{BodyExt as _, Full};
+use straightway_artifacts::commands::{PruneReason, PruneReport, PruneRequest, PruneRow};
+
+use super::artifacts::{date, time_ago};
+use super::failure::Failure;
+use super::global::Global;
+use super::listeners;
+use super::missing::Missing;
+use super::output::{print_json, print_line, print_table};
+use super::typed_path::typed_path;
+use super::verify::name_or_beginning;
+use crate::config::units::{clean, duration, human_bytes, human_duration};
+use crate::shown::counted;
+
+const ENDPOINT: &str = "/api/prune";
+
+/// Arguments of `prune`.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("rule").required(true).multiple(true))]
+pub(super) struct Prune {
+    /// Names such as huggingface:ORG/MODEL and docker:IMAGE, or their beginnings, such as pypi: [default: all]
+    #[arg(value_name = "NAME", value_parser = name_or_beginning)]
+    names: Vec<String>,
+    /// Spare the newest N versions of each name
+    #[arg(long, group = "rule", value_name = "N")]
+    keep_last: Option<usize>,
+    /// Spare the versions that have arrived or were pulled within this time, such as 90d
+    #[arg(long, visible_alias = "older-than", group = "rule", value_name = "DURATION", value_parser = age)]
+    unused_for: Option<Duration>,
+    /// Remove the other versions, also kept ones, unless a tag leads to them or a lock file holds them
+    #[arg(long, short)]
+    yes: bool,
+    /// Only show the plan, even with --yes
+    #[arg(long)]
+    dry_run: bool,
+    /// File with the node's bearer token
+    #[arg(long, env = "STRAIGHTWAY_TOKEN_FILE", value_name = "FILE", value_parser = typed_path())]
+    token_file: Option<PathBuf>,
+}
+
+impl Prune {
+    pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
+        let report = self.request(global).await?;
+        Missing::of(report.missing_members.clone()).warn("looked at");
+        let has = |reason| report.versions.iter().any(|version| version.reason == reason);
+        if global.json {
+            print_json(&report)?;
+        } else if !global.quiet || !report.removed {
+            self.print(&report)?;
+            if has(PruneReason::Lock) {
+                eprintln!(
+                    "note: end the holds of an old lock with: straightway warm --keep 0 --file LOCK"
+                );
+            }
+        }
+        if has(PruneReason::UnknownPulls) {
+            eprintln!(
+                "warning: the counts of pulls do not reach back that far; give a shorter time, or only --keep-last"
+            );
+        }
+        if report.removed && has(PruneReason::MemberAway) {
+            return Err(Failure::Error(
+                "some versions stay because a member is away; repeat the command when it is back"
+                    .into(),
+            ));
+        }
+        Ok(())
+    }
+
+    async fn request(&self, global: &Global) -> Result<PruneReport, Failure> {
+        let client = listeners::admin(global, self.token_file.as_ref()).await?;
+        let request = serde_json::to_vec(&PruneRequest {
+            names: self.names.clone(),
+            keep_last: self.keep_last,
+            unused_for_ms: self
+                .unused_for
+                .map(|age| age.as_millis().try_into().unwrap_or(u64::MAX)),
+            remove: self.yes && !self.dry_run,
+        })?;
+        let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();
+        let headers =
+            HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);
+        let reply =
+            client.expect_success(Method::POST, ENDPOINT, ENDPOINT, headers, Some(body)).await?;
+        Ok(serde_json::from_str(&reply.text(256 << 20).await)?)
+    }
+
+    fn print(&self, report: &PruneReport) -> std::io::Result<()> {
+        let going = if report.removed { "removed" } else { "remove" };
+        let cells = |version: &PruneRow| {
+            vec![
+                if version.remove { going } else { "stays" }.to_owned(),
+                version.name.clone(),
+                human_bytes(version.bytes),
+                if version.kept { "yes" } else { "no" }.to_owned(),
+                date(version.arrived_ms),
+                version.last_pulled_ms.map_or("-".to_owned(), time_ago),
+                self.reason(version),
+            ]
+        };
+        if !report.versions.is_empty() {
+            let headings = ["PLAN", "VERSION", "SIZE", "KEPT", "ARRIVED", "LAST PULL", "REASON"];
+            print_table(&headings, &report.versions.iter().map(cells).collect::<Vec<_>>())?;
+        }
+        let count = report.versions.iter().filter(|version| version.remove).count();
+        let versions = counted(count, "version");
+        let size = human_bytes(report.freed_bytes);
+        let how = if self.dry_run { "use --yes without --dry-run" } else { "add --yes" };
+        print_line(&match count {
+            0 => "nothing to remove".to_owned(),
+            _ if report.removed => format!("removed {versions} and freed {size}"),
+            _ => format!("would remove {versions} and free {size}; {how} to do it"),
+        })
+    }
+
+    fn reason(&self, version: &PruneRow) -> String {
+        let count = self.keep_last.unwrap_or_default();
+        let age = human_duration(self.unused_for.unwrap_or_default());
+        match version.reason {
+            PruneReason::Old if self.unused_for.is_some() => format!("unused for {age}"),
+            PruneReason::Old => format!("not among the newest {count}"),
+            PruneReason::Tag => format!("tagged {}", version.tags.join(", ")),
+            PruneReason::Lock => "a lock file holds it".to_owned(),
+            PruneReason::UnknownHold => "its keep may be that of a lock; rm removes it".to_owned(),
+            PruneReason::Command => "another command uses it".to_owned(),
+            PruneReason::Newest => format!("among the newest {count}"),
+            PruneReason::Highest => "the highest release".to_owned(),
+            PruneReason::LastOwn => "the last version of an own model".to_owned(),
+            PruneReason::Pulled => format!("pulled within {age}"),
+            PruneReason::Arrived => format!("arrived within {age}"),
+            PruneReason::UnknownPulls => format!("its use within {age} is not known"),
+            PruneReason::UnknownTags => "its tags cannot be read; rm removes it".to_owned(),
+            PruneReason::MemberAway => "a member is away".to_owned(),
+        }
+    }
+}
+
+/// Other tools read `30` as days and `6m` as months. As seconds and minutes, they would remove nearly everything.
+fn age(typed: &str) -> Result<Duration, String> {
+    let time = duration(typed)?;
+    let unit = clean(typed).trim_start_matches(|char: char| !char.is_alphabetic());
+    if matches!(unit, "" | "m") && !time.is_zero() {
+        return Err(format!("{typed:?} needs a clear unit; write days as 90d, or minutes as 5min"));
+    }
+    Ok(time)
+}
