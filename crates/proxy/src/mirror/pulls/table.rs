@@ -172,7 +172,7 @@ impl PullTable {
             format!("{}\n{}\n", serde_json::to_string(&all)?, serde_json::to_string(&coverage)?);
         replace_file(path, text.as_bytes()).inspect_err(|_| {
             self.state.lock().saved_at = None;
-            // After a restart, the old file would say that nobody has pulled since.
+            // After a restart, the old file would say that no client has pulled since.
             drop(std::fs::remove_file(path));
         })
     }
