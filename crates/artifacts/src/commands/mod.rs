@@ -12,7 +12,9 @@
 //! | `prune/` | `prune` |
 //! | `export.rs`, `locked.rs` | `export`, by names and by lock files |
 //! | `verify.rs`, `verify_report.rs` | `verify` |
+//! | `card.rs` | the licence and the task of a model, for the dashboard |
 //! | `names.rs` | the names that commands take |
+mod card;
 mod chores;
 mod export;
 mod import;
@@ -27,6 +29,7 @@ mod remove;
 mod verify;
 mod verify_report;
 
+pub use card::ModelCard;
 pub use export::{ExportRequest, PreparedExport};
 pub use import::ImportRequest;
 pub use kept_names::KeptNames;

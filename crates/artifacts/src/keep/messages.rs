@@ -116,6 +116,17 @@ pub struct KeepSummary {
     pub shortage: Option<ReplicaShortage>,
 }
 
+/// One hold of a version.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+pub struct HoldSummary {
+    /// That of its owner: `exact`, `name`, `lock`, `bundle` or `unknown`.
+    pub kind: &'static str,
+    /// The name, or the digest of the lock file or bundle.
+    pub owner: Option<String>,
+    /// `None`: forever.
+    pub until_ms: Option<u64>,
+}
+
 impl KeepSummary {
     /// The warning for the operator who has just made it.
     pub fn warning(&self) -> Option<String> {

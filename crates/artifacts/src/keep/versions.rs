@@ -5,9 +5,9 @@ use std::sync::Arc;
 use straightway_ledger::{File, Item, ItemId, Ledger};
 use straightway_mirrors::ArtifactName;
 
-use super::messages::ReplicaShortage;
+use super::messages::{HoldSummary, ReplicaShortage};
 use super::names::{is_same_repository, stands_for};
-use super::views::{end_ms, keep_name, versions_of};
+use super::views::{end_ms, hold_summary, keep_name, versions_of};
 use crate::inventory::{Artifact, KeptResponse, KeptVersion};
 use crate::ledger::SiteLedger;
 
@@ -64,6 +64,16 @@ impl KeptVersions {
             .filter_map(|item| self.shortages.get(&**keep_name(item)?))
             .min()
             .copied()
+    }
+
+    /// Its holds, by their owners.
+    pub fn hold_summaries(&self, artifact: &Artifact) -> Vec<HoldSummary> {
+        let ledger = self.ledger.copy.read();
+        let items = self.of(&ledger, artifact);
+        let mut holds: Vec<_> = items.into_iter().flat_map(Item::holds).map(hold_summary).collect();
+        holds.sort_unstable();
+        holds.dedup();
+        holds
     }
 
     /// The name and the files of each of its keeps.

@@ -2,11 +2,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 
-use straightway_ledger::{File, Hold, HoldEnd, Item, ItemId, Ledger, MirrorId, RepositoryId, Text};
+use straightway_ledger::{
+    File, Hold, HoldEnd, Item, ItemId, Ledger, MirrorId, Owner, RepositoryId, Text,
+};
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::{StoredRecord, TagTarget};
 
-use super::messages::KeepSummary;
+use super::messages::{HoldSummary, KeepSummary};
 use crate::ledger::ItemSelection;
 
 /// A held item, which can be read while the ledger changes.
@@ -79,6 +81,18 @@ pub(super) fn summary(name: &str, items: &[&Item]) -> KeepSummary {
         bytes: stems.into_values().fold(0, u64::saturating_add),
         shortage: None,
     }
+}
+
+pub(super) fn hold_summary(hold: &Hold) -> HoldSummary {
+    let (kind, owner) = match &hold.owner {
+        Owner::Exact => ("exact", None),
+        Owner::Name(name) => ("name", Some(name)),
+        Owner::Lock(digest) => ("lock", Some(digest)),
+        Owner::Bundle(digest) => ("bundle", Some(digest)),
+        Owner::Unknown => ("unknown", None),
+    };
+    let until_ms = (hold.end != HoldEnd::Never).then(|| end_ms(hold.end));
+    HoldSummary { kind, owner: owner.map(ToString::to_string), until_ms }
 }
 
 /// The keeps of those items that are held, by name.

@@ -43,6 +43,8 @@ straightway admin listener
 /api/artifacts        stored models, images and packages: GET ?name=, ?search=, ?limit=, ?files=true; DELETE ?name=
 /api/changes          who has kept, imported, moved, removed or purged what: ?name=, ?exact=true, ?limit=
 /api/du               what takes the space, by route and next path segment: ?prefix=, ?host=, ?limit=
+/api/catalogue        stored names, each with the sums of its versions: ?kind=, ?search=, ?sort=, ?offset=, ?limit=;
+                      .../version?name= has the holds, the licence and the task of one version
 /api/mirrors          the mirrors, with the setting that a client needs: ?host=
 /api/purge            POST a JSON object with key, prefix, tag or all: true; soft: true only marks responses stale;
                       dry_run: true only names the kept artifacts that would be taken
@@ -120,6 +122,9 @@ async fn route(
             json(&Box::pin(super::changes::answer(node, request.headers(), query)).await?)
         }
         "/api/du" | "/api/mirrors" | "/api/changes" => Err(Problem::method("GET, HEAD")),
+        "/api/catalogue" | "/api/catalogue/version" => {
+            Box::pin(super::catalogue::answer(node, request)).await
+        }
         "/api/choices" if request.method() == Method::POST => {
             super::keeps::choose(node, request, &requester).await
         }

@@ -6,6 +6,7 @@ mod api;
 pub(crate) mod artifacts;
 mod bundles;
 mod cache_watch;
+mod catalogue;
 mod changes;
 mod cluster;
 mod dashboard;

@@ -1,0 +1,214 @@
+//! [`ModelCard`]: the licence and the task of a model, from its record, its stored description or its `README.md`.
+use std::sync::Arc;
+
+use serde::Serialize;
+use serde_json::Value;
+use straightway_mirrors::record::{
+    RecordKind, ServiceEntry, card_description, description_in, encoded_path,
+};
+use straightway_proxy::Proxy;
+use straightway_proxy::transfer::{
+    BundleOperator, HolderCall, MirrorSite, ResponseForm, ResponseHolders, WantedFile, collect,
+};
+use tokio::task::spawn_blocking;
+
+use crate::bundle::ArtifactReader;
+use crate::inventory::Artifact;
+
+const README: &str = "README.md";
+/// Longest description or card that is read.
+const MAX_BYTES: u64 = 4 << 20;
+/// Most descriptions that are read, and most files whose names are looked up.
+const MAX_TRIES: usize = 4;
+/// Where a value is cut.
+const MAX_CHARS: usize = 200;
+
+/// What the publisher says about a model.
+#[derive(Debug, Default, PartialEq, Eq, Serialize)]
+pub struct ModelCard {
+    license: Option<String>,
+    task: Option<String>,
+    library: Option<String>,
+}
+
+impl ModelCard {
+    /// Asks no origin. Only an admin gets what a login has fetched. `None`: the reader may see nothing of this model.
+    pub async fn read(
+        proxy: &Arc<Proxy>,
+        operator: &BundleOperator,
+        model: &Artifact,
+        is_admin: bool,
+    ) -> Option<Self> {
+        let route = Some(model.route.name().to_string());
+        let operator = BundleOperator { route, ..operator.clone() };
+        let site = proxy.site(&operator, RecordKind::HuggingFace, None).ok()?;
+        let holders = proxy.holders();
+        let reader = ArtifactReader::new(proxy, &operator);
+        if !is_admin && !is_public(&holders, &site, model).await {
+            // Any client may read the description of a gated model.
+            let card = described(&holders, &site, model, false).await;
+            if !has_public_readme(&holders, &site, model).await {
+                return card;
+            }
+            return Some(card.unwrap_or_default().or(in_readme(&reader, model).await));
+        }
+        let recorded = model.records.iter().find_map(|record| record.description.as_ref());
+        let mut card = recorded.map(Self::of).unwrap_or_default();
+        if !card.is_whole() {
+            card = card.or(described(&holders, &site, model, is_admin).await);
+        }
+        if !card.is_whole() {
+            card = card.or(in_readme(&reader, model).await);
+        }
+        Some(card)
+    }
+
+    fn of(description: &ServiceEntry) -> Self {
+        let fields = Value::Object(description.fields());
+        let stated = |pointer: &str| joined(words(fields.pointer(pointer)));
+        let tagged = |prefix: &str| {
+            joined(words(fields.get("tags")).filter_map(|tag| tag.strip_prefix(prefix)))
+        };
+        let license = stated("/cardData/license").or_else(|| tagged("license:"));
+        // The hub calls each licence that it does not know `other`.
+        let is_unknown = license.as_deref().is_none_or(|name| name == "other");
+        let task = ["/pipeline_tag", "/cardData/pipeline_tag", "/cardData/task_categories"];
+        Self {
+            license: stated("/cardData/license_name").filter(|_| is_unknown).or(license),
+            task: task.into_iter().find_map(stated).or_else(|| tagged("task_categories:")),
+            library: stated("/library_name").or_else(|| stated("/cardData/library_name")),
+        }
+    }
+
+    fn is_whole(&self) -> bool {
+        self.license.is_some() && self.task.is_some()
+    }
+
+    fn or(self, other: Option<Self>) -> Self {
+        let other = other.unwrap_or_default();
+        Self {
+            license: self.license.or(other.license),
+            task: self.task.or(other.task),
+            library: self.library.or(other.library),
+        }
+    }
+}
+
+/// Whether a client without a login at the hub gets a file of this commit.
+async fn is_public(holders: &ResponseHolders, site: &MirrorSite, model: &Artifact) -> bool {
+    let commit = model.revision.as_deref().unwrap_or_default();
+    let paths: Vec<_> = model
+        .files
+        .iter()
+        .filter(|file| file.stored_bytes > 0)
+        .take(MAX_TRIES)
+        .map(|file| {
+            encoded_path(&format!("{}/resolve/{commit}/{}", model.name.repository, file.name))
+        })
+        .collect();
+    for path in paths {
+        let Ok(request) = site.request(&path, &ResponseForm::Name) else { continue };
+        if matches!(holders.ask(&request, HolderCall::Read).await, Ok(Some(_))) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Whether such a client gets this very card by a branch or tag. Other files prove nothing there, because it may have seen an earlier commit.
+async fn has_public_readme(holders: &ResponseHolders, site: &MirrorSite, model: &Artifact) -> bool {
+    let readme = model.files.iter().find(|file| file.name == README);
+    let Some(digest) = readme.and_then(|file| file.digest.as_ref()) else { return false };
+    for pointer in model.pointers.iter().take(MAX_TRIES) {
+        let path = encoded_path(&format!("{}/resolve/{pointer}/{README}", model.name.repository));
+        let Ok(request) = site.request(&path, &ResponseForm::Name) else { continue };
+        let file = Some(WantedFile { digest: Some(digest.to_string()), len: None, seen_at: None });
+        let call = HolderCall::Check { file, is_use: false };
+        if matches!(holders.ask(&request, call).await, Ok(Some(_))) {
+            return true;
+        }
+    }
+    false
+}
+
+/// What the stored descriptions of this commit say. `None`: there is none for this reader.
+async fn described(
+    holders: &ResponseHolders,
+    site: &MirrorSite,
+    model: &Artifact,
+    is_admin: bool,
+) -> Option<ModelCard> {
+    let mut paths: Vec<_> = model.documents.iter().map(|document| document.path.clone()).collect();
+    paths.retain(|path| is_description(path, &model.name.repository));
+    paths.dedup();
+    paths.truncate(MAX_TRIES);
+    let mut card = None;
+    for path in paths {
+        let Ok(request) = site.request(&path, &ResponseForm::Any) else { continue };
+        let call =
+            if is_admin { HolderCall::ReadAny { file: None, skip: 0 } } else { HolderCall::Read };
+        let found = holders.ask(&request, call).await.ok().flatten();
+        let Some(bytes) = collect(found, MAX_BYTES).await else { continue };
+        let commit = model.revision.clone()?;
+        let parse = move || description_in(&bytes, &commit).as_ref().map(ModelCard::of);
+        if let Ok(Some(parsed)) = spawn_blocking(parse).await {
+            card = Some(parsed.or(card));
+        }
+    }
+    card
+}
+
+async fn in_readme(reader: &ArtifactReader, model: &Artifact) -> Option<ModelCard> {
+    let file = model.files.iter().find(|file| file.name == README && file.missing.is_none())?;
+    let bytes = reader.read_file(model, file, MAX_BYTES).await?;
+    let parse = move || card_description(&bytes).ok().flatten().as_ref().map(ModelCard::of);
+    spawn_blocking(parse).await.ok().flatten()
+}
+
+/// Whether one of the repository's paths is `api/models/NAME` or `api/datasets/NAME`, with or without a revision.
+fn is_description(path: &str, repository: &str) -> bool {
+    let named = path.strip_prefix("api/models/").or_else(|| path.strip_prefix("api/"));
+    let rest = named.and_then(|named| named.get(repository.len()..));
+    rest.is_some_and(|rest| !rest.starts_with('/') || rest.starts_with("/revision/"))
+}
+
+/// A field may have one word or a list.
+fn words(value: Option<&Value>) -> impl Iterator<Item = &str> {
+    let items = value.and_then(Value::as_array).into_iter().flatten();
+    items.chain(value).filter_map(Value::as_str)
+}
+
+fn joined<'a>(words: impl Iterator<Item = &'a str>) -> Option<String> {
+    let text = words.collect::<Vec<_>>().join(", ");
+    (!text.is_empty()).then(|| text.chars().take(MAX_CHARS).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_licence_has_many_forms() {
+        let long = "é".repeat(MAX_CHARS);
+        for (fields, expected) in [
+            (json!({ "cardData": { "license": ["mit", 1, "isc"] } }), Some("mit, isc")),
+            (json!({ "cardData": { "license": "other", "license_name": "acme" } }), Some("acme")),
+            (json!({ "cardData": { "license": "mit", "license_name": "acme" } }), Some("mit")),
+            (json!({ "cardData": 1, "tags": ["en", "license:mit"] }), Some("mit")),
+            (json!({ "cardData": { "license": long.repeat(2) } }), Some(long.as_str())),
+            (json!({ "cardData": { "license": {} }, "tags": null }), None),
+        ] {
+            let description = description_in(fields.to_string().as_bytes(), "").unwrap();
+            assert_eq!(ModelCard::of(&description).license.as_deref(), expected, "{fields}");
+        }
+    }
+
+    #[test]
+    fn a_list_is_no_description() {
+        assert!(is_description("api/models/org/tree?blobs=true", "org/tree"));
+        assert!(is_description("api/datasets/org/m/revision/main", "datasets/org/m"));
+        assert!(!is_description("api/models/org/revision/tree/main", "org/revision"));
+    }
+}

@@ -1,0 +1,26 @@
+//! `/api/catalogue`: what the dashboard's catalogue needs beside `/api/artifacts`.
+mod names;
+mod version;
+
+use http::{Method, Request, Response};
+use hyper::body::Incoming;
+
+use super::messages::{Answer, json};
+use crate::http::problem::Problem;
+use crate::state::NodeState;
+
+pub(super) async fn answer(
+    node: &NodeState,
+    request: Request<Incoming>,
+) -> Result<Response<Answer>, Problem> {
+    let (parts, _) = request.into_parts();
+    if !matches!(parts.method, Method::GET | Method::HEAD) {
+        return Err(Problem::method("GET, HEAD"));
+    }
+    let query = parts.uri.query().unwrap_or_default();
+    if parts.uri.path().ends_with("/version") {
+        json(&version::answer(node, &parts.headers, query).await?)
+    } else {
+        json(&names::answer(node, query).await?)
+    }
+}

@@ -1,0 +1,105 @@
+//! `/api/catalogue/version?name=&route=&host=`: the holds and the mirror of one version, and the card of a model.
+use std::time::Duration;
+
+use http::{HeaderMap, Uri};
+use serde::Serialize;
+use straightway_artifacts::commands::ModelCard;
+use straightway_artifacts::inventory::Artifact;
+use straightway_artifacts::keep::messages::HoldSummary;
+use straightway_proxy::transfer::BundleOperator;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use crate::admin::keeps::member_token;
+use crate::admin::mirrors::url_for;
+use crate::admin::query::{parameters, unknown};
+use crate::artifacts::lookup::nothing_matches;
+use crate::auth::Act;
+use crate::http::problem::Problem;
+use crate::mirror_list::ListedMirror;
+use crate::state::NodeState;
+
+/// Cards that are read at a time.
+static CARDS: Semaphore = Semaphore::const_new(2);
+/// After this time, the answer goes without its card. A member that has it may be away.
+const CARD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The answer.
+#[derive(Debug, Serialize)]
+pub(super) struct VersionDetails {
+    holds: Vec<HoldSummary>,
+    mirror: Option<ListedMirror>,
+    card: Option<ModelCard>,
+    /// Whether the card is left out because the request lacks the right to it.
+    card_needs_token: bool,
+}
+
+pub(super) async fn answer(
+    node: &NodeState,
+    headers: &HeaderMap,
+    query: &str,
+) -> Result<VersionDetails, Problem> {
+    let mut typed = String::new();
+    let mut route = String::new();
+    let mut host = String::new();
+    for parameter in parameters(query) {
+        match parameter? {
+            ("name", value) => typed = value,
+            ("route", value) => route = value,
+            ("host", value) => host = value,
+            (name, _) => return Err(unknown(name, "name, route and host")),
+        }
+    }
+    let url = url_for(node, &host)?;
+    let name = node.artifacts.required_name(&typed, false)?;
+    let (mut found, _) = node.artifacts.find(&name).await?;
+    found.retain(|artifact| route.is_empty() || **artifact.route.name() == *route);
+    let artifact = found.pop().ok_or_else(|| nothing_matches(&name))?;
+    let mut details = VersionDetails {
+        holds: node.artifacts.keeps.versions().hold_summaries(&artifact),
+        mirror: url.and_then(|url| ListedMirror::of(&artifact.route.settings, &node.tokens, &url)),
+        card: None,
+        card_needs_token: false,
+    };
+    let Some(proxy) = node.proxied().filter(|_| name.kind.is_hub()) else { return Ok(details) };
+    // An admin could also export the model.
+    let is_admin = node.tokens.judge(headers, Act::Manage).is_ok();
+    if !is_admin && !may_read(node, headers, &artifact) {
+        return Ok(VersionDetails { card_needs_token: true, ..details });
+    }
+    let authority = details.mirror.as_ref().and_then(|mirror| mirror.url.split('/').nth(2));
+    let operator = BundleOperator {
+        host: authority.unwrap_or_default().to_owned(),
+        route: None,
+        token: member_token(node, headers),
+    };
+    let reading = Box::pin(async {
+        let _turn = CARDS.acquire().await;
+        ModelCard::read(proxy, &operator, &artifact, is_admin).await
+    });
+    if let Ok(card) = timeout(CARD_TIMEOUT, reading).await {
+        details.card_needs_token = card.is_none() && !is_admin;
+        details.card = card;
+    }
+    Ok(details)
+}
+
+/// Whether the node's rules let this token read the card and the description from any network.
+fn may_read(node: &NodeState, headers: &HeaderMap, model: &Artifact) -> bool {
+    let settings = &model.route.settings;
+    let repository = &model.name.repository;
+    let revisions = model.revision.iter().chain(&model.pointers);
+    let cards = revisions.map(|revision| format!("{repository}/resolve/{revision}/README.md"));
+    let mut paths = Vec::new();
+    for below in cards.chain(model.documents.iter().map(|document| document.path.clone())) {
+        let Ok(uri) = format!("{}{below}", settings.path).parse::<Uri>() else { continue };
+        paths.push(uri.path().to_owned());
+        paths.extend(model.route.aliases(&uri));
+    }
+    let respelled = node.tokens.private_in_other_case(&paths);
+    paths.extend(respelled);
+    if paths.iter().any(|path| node.tokens.make_private(path)) {
+        return node.tokens.judge_any(headers, paths.iter().map(|path| Act::Read(path))).is_ok();
+    }
+    !paths.is_empty() && settings.allow_clients.is_none()
+}
