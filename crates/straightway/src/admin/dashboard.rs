@@ -31,8 +31,8 @@ const FILES: &[(&str, &str, &str)] = files! {
     SCRIPT: "dashboard.js" "address.js" "api.js" "dom.js" "feed.js" "format.js" "poll.js" "results.js" "verdict.js";
     // The overview.
     SCRIPT: "overview.js" "figures.js" "routes.js" "reasons.js" "hottest.js" "connect.js" "charts.js" "chart.js" "uplot/uPlot.iife.min.js";
-    // Models and images.
-    SCRIPT: "artifacts.js" "warm.js";
+    // The catalogue.
+    SCRIPT: "artifacts.js" "catalogue.js" "artifact.js" "activity.js" "kept.js" "names.js" "pull.js" "warm.js";
     // The other views.
     SCRIPT: "objects.js" "folders.js" "purge.js" "explain.js" "requests.js" "members.js" "internals.js" "events.js";
     TEXT: "uplot/LICENSE";

@@ -1,5 +1,7 @@
 // Requests to the admin listener, with the token if there is one.
-import { $, say } from "./dom.js";
+import { $, button, element, say } from "./dom.js";
+
+const WHERE = "Paste the content of a token file. It is kept until this tab is closed.";
 
 export const token = () => sessionStorage.getItem("token") ?? "";
 
@@ -18,8 +20,10 @@ export async function ask(path, { method = "GET", body, signal } = {}) {
   const answer = await fetch(`.${path}`, { method, headers, body: body && JSON.stringify(body), signal }).catch(() => null);
   const json = await answer?.json().catch(() => null);
   if (answer?.ok && json) return json;
-  if (answer?.status === 401 && shown === token()) {
-    askForToken(shown ? "The node does not accept this token." : "This node needs a token for hot URLs, live requests, events and changes.");
+  if (answer?.status === 401) {
+    if (shown === token()) showRefusal(path, method);
+    // The node's own words are for the author of a script.
+    throw Object.assign(new Error(`this needs ${shown ? "another" : "a"} token; enter it at the top of the page`), { status: 401 });
   }
   const message = json?.detail ?? (answer && !answer.ok ? `the node answers ${answer.status}` : "the node does not answer");
   throw Object.assign(new Error(message), { status: answer?.status });
@@ -56,22 +60,37 @@ export async function resolve(scope, typed) {
   return (await ask(withQuery("/api/resolve", { host, [scope]: typed }))).keys;
 }
 
-function askForToken(why) {
-  say($("access-why"), why);
+// The catalogue can be read without a token, so it shows the field only once that is wanted.
+function showRefusal(path, method) {
+  if (method !== "GET") return askForToken(token() ? "The node does not accept this token." : `Changes need a token. ${WHERE}`);
+  if (/^\/(events|api\/top)/.test(path)) document.body.classList.add("locked");
+  if ($("access").classList.contains("wanted")) return;
+  say($("access-why"), token() ? "The node does not accept this token." : "This node needs a token for hot URLs, live requests, events and changes. Paste the content of a token file.");
+  $("access").classList.toggle("wanted", Boolean(token()));
   $("access").hidden = false;
 }
 
+function askForToken(why) {
+  say($("access-why"), why);
+  $("access").classList.add("wanted");
+  $("access").hidden = false;
+  $("token").focus();
+}
+
+// A sentence that leads to the field for the token.
+export const tokenHint = (which, purpose) => element("span", "", button(`Enter ${which}`, "as-link", () => askForToken(WHERE)), ` ${purpose}.`);
+
 export function onToken(changed) {
   $("token-kept").hidden = !token();
-  $("token-change").onclick = () => {
-    askForToken("The token is kept until this tab is closed. Use an empty one to forget it.");
-    $("token").focus();
-  };
+  $("token-change").onclick = () => askForToken("The token is kept until this tab is closed. Use an empty one to forget it.");
+  $("token-enter").onclick = () => askForToken(WHERE);
   $("access").onsubmit = (event) => {
     event.preventDefault();
     sessionStorage.setItem("token", $("token").value.trim());
     $("token").value = "";
     $("access").hidden = true;
+    $("access").classList.remove("wanted");
+    document.body.classList.remove("locked");
     $("token-kept").hidden = !token();
     changed();
   };

@@ -1,6 +1,6 @@
 // The setting that makes a client use each mirror, as the node prints it at its start.
 import { ask, dataUrl, withQuery } from "./api.js";
-import { $, breakable, button, element, tell, update } from "./dom.js";
+import { breakable, button, element, tell, update } from "./dom.js";
 
 let askedFor = null;
 let suggestedUrl = null;
@@ -17,16 +17,17 @@ export async function showMirrors(stats) {
   const answer = await ask(withQuery("/api/mirrors", { host })).catch(() => null);
   suggestedUrl = answer?.url;
   if (!answer) askedFor = null;
-  else update($("mirrors"), answer.mirrors.map(item));
+  else for (const list of document.querySelectorAll(".mirrors")) update(list, answer.mirrors.map(item));
 }
 
 function item({ kind, origin, setting, login }) {
   const title = element("p", "", element("b", "", kind), element("span", "note when-online", ` mirror of ${origin}`));
   const forToken = login ? [element("p", "note", "with a token"), ...copyable(login, `login for ${kind}`)] : [];
-  return element("li", "", title, ...copyable(setting, `setting for ${kind}`), ...forToken);
+  return element("li", "copyable", title, ...copyable(setting, `setting for ${kind}`), ...forToken);
 }
 
-function copyable(setting, name) {
+// A line, and the button that copies it.
+export function copyable(setting, name) {
   // Words that say where a setting belongs are not copied with it.
   const [, before = "", text, after = ""] = setting.match(/^((?:in|at) [^:]+: )?(.*?)( in place of .*)?$/s);
   const copied = element("span", "", ...breakable(text));
@@ -37,7 +38,7 @@ function copyable(setting, name) {
 }
 
 // Pages that are served by plain HTTP from another machine have no `navigator.clipboard`.
-async function copy(line, text) {
+export async function copy(line, text) {
   getSelection().selectAllChildren(line);
   const isCopied = await navigator.clipboard?.writeText(text).then(() => true, () => false) || document.execCommand("copy");
   tell(isCopied ? "Copied." : "The line is selected. Copy it with the keyboard.");

@@ -23,12 +23,14 @@ import { showDoubt, showLoss, showVerdict } from "./verdict.js";
 const VIEWS = { overview, artifacts, objects, explain, requests, cluster, internals };
 const PAUSE_MS = 2000;
 
+let home = null; // the view of a URL that names none, once the node has said whether it has mirrors
 let shown = null;
 let stats = null;
 let feed = null;
 
 function show(place) {
-  const name = Object.hasOwn(VIEWS, place.view) ? place.view : "overview";
+  const name = Object.hasOwn(VIEWS, place.view) ? place.view : home;
+  if (!name) return;
   const isFirst = shown === null;
   if (shown !== name) VIEWS[shown]?.leave();
   shown = name;
@@ -52,12 +54,15 @@ const watch = new Poll(PAUSE_MS, async (signal) => {
   document.body.classList.toggle("offline", isOffline(stats));
   $("tab-cluster").hidden = !stats.cluster;
   showVerdict(stats);
-  VIEWS[shown].onStats?.(stats);
+  home = document.body.classList.contains("mirroring") ? "artifacts" : "overview";
+  if (shown) VIEWS[shown].onStats?.(stats);
+  else show(here());
 }, showLoss);
 
 function onFeedState(state) {
   const wasOpen = document.body.dataset.feed === "open";
   document.body.dataset.feed = state;
+  if (state === "open") document.body.classList.remove("locked");
   if (state !== "lost") return;
   // The feed notices the loss of the node before the next poll does.
   if (wasOpen) {

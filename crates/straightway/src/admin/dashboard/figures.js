@@ -26,7 +26,7 @@ export function showTiles({ now, total }, routed, period) {
   say($("latency-more"), now.latency_p99_us ? `p99 ${micros(now.latency_p99_us)}` : "no requests now");
 }
 
-export function showSpace({ total }, { cache }, objects, period) {
+export function showSpace({ total }, { cache, cluster }, routed, period) {
   // Keeps claim their space before their files arrive, and sizes are rounded up.
   const used = Math.min(cache.bytes, cache.capacity);
   const kept = Math.min(Math.max(cache.kept_bytes - cache.kept_lost_bytes, 0), used);
@@ -40,7 +40,8 @@ export function showSpace({ total }, { cache }, objects, period) {
   const lost = cache.kept_lost_files > 0 ? `; ${bytes(cache.kept_lost_bytes)} lost` : "";
   say($("kept-more"), `of at most ${bytes(cache.keep_limit_bytes)}${lost}`);
   show("evictable", used - kept, bytes);
-  show("objects", objects, number);
+  show("objects", cache.objects, number);
+  say($("objects-more"), cluster ? "on this member" : routed ? "including slices" : "");
   say($("evicted"), `${number(total.evictions)} in ${period}`);
   say($("evicted-more"), `${number(cache.evictions)} since the start`);
 }

@@ -54,7 +54,7 @@ export async function loadFolders(prefix, signal) {
     }
   }
   const { usage } = known;
-  say($("folders-sum"), `${count(usage.objects, "object")}, ${bytes(usage.bytes)}`);
+  say($("folders-sum"), `${count(usage.objects, "object")}, ${bytes(usage.bytes)}${usage.routes?.some(({ route }) => route) ? ". The slices of a large file count as one." : ""}`);
   say($("folders-said"), missingFrom(usage), "degraded");
   // The list of objects already says all about a few files.
   const isFlat = usage.rows.length <= FIRST_ROWS && !usage.rest && usage.rows.every((one) => !one.prefix.endsWith("/") && one.objects === 1);

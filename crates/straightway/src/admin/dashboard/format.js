@@ -52,6 +52,11 @@ export const shortened = (text, mark = "…") => text.replace(/(?<=^|[/@:])([0-9
 export const clock = new Intl.DateTimeFormat("en-GB", { timeStyle: "medium" });
 export const minuteClock = new Intl.DateTimeFormat("en-GB", { timeStyle: "short" });
 
+const calendar = new Intl.DateTimeFormat("en-GB", { dateStyle: "medium", timeStyle: "short" });
+// A hold may end after the last day that a browser knows.
+const LAST_MS = 8.64e15;
+export const date = (ms) => calendar.format(Math.min(ms, LAST_MS));
+
 // As in the node's logs: after the word conda, or before one of conda's folders and files.
 const CONDA_TOKEN = /(?<=conda[^?]*)\/t\/[^/?]+|\/t\/[^/?]+(?=(\/[^?]*)?(\/(noarch|linux-64|linux-aarch64|osx-64|osx-arm64|win-64)\/|\/repodata|\/channeldata|\.conda))/;
 

@@ -17,5 +17,5 @@ export async function loadHottest(by, signal) {
 
 export function showHottestError(error) {
   // The verdict says if the node does not answer.
-  if (error.status) say($("hottest-said"), error.status === 401 ? "This list needs the token." : sentence(error.message));
+  if (error.status) say($("hottest-said"), sentence(error.message));
 }

@@ -8,7 +8,7 @@ import { showDisks, showFirstSteps, showSpace, showTiles } from "./figures.js";
 import { loadHottest, showHottestError } from "./hottest.js";
 import { Poll } from "./poll.js";
 import { showReasons } from "./reasons.js";
-import { countedObjects, showRoutes } from "./routes.js";
+import { showRoutes } from "./routes.js";
 
 const PAUSE_MS = 2000;
 
@@ -28,7 +28,7 @@ function draw() {
   const routed = stats.routes.configured > 0;
   showFirstSteps(stats, routed);
   showTiles(history, routed, range.textContent);
-  showSpace(history, stats, routed ? countedObjects() : stats.cache.objects, range.textContent);
+  showSpace(history, stats, routed, range.textContent);
   showDisks(stats);
   showCharts(history, routed);
   showMirrors(stats);

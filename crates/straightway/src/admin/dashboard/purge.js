@@ -1,7 +1,8 @@
 // Purges: the dialog that confirms one, and the form for a typed key, prefix or tag.
 import { ask, resolve } from "./api.js";
 import { $, element, say, tell } from "./dom.js";
-import { number, sentence, withoutValues } from "./format.js";
+import { count, number, sentence, withoutValues } from "./format.js";
+import { keptWarning } from "./kept.js";
 
 const QUESTIONS = { key: "Purge this object", prefix: "Purge all objects that begin with this", tag: "Purge all objects with this tag", all: "Purge everything" };
 
@@ -12,18 +13,21 @@ export function onPurged(callback) {
 }
 
 // Asks, and then purges each of `names`. `scope` is "key", "prefix", "tag" or "all".
-export function confirmPurge(scope, names = []) {
+export async function confirmPurge(scope, names = []) {
+  const wanted = scope === "all" ? [{ all: true }] : names.map((name) => ({ [scope]: name }));
+  const warning = await keptWarning(wanted.map((what) => ask("/api/purge", { method: "POST", body: { ...what, dry_run: true } })));
   // A slow lookup must not change what an open dialog asks.
   if ($("confirm").open) return;
   const where = document.body.classList.contains("clustered") ? " in the whole cluster" : "";
   say($("confirm-h"), `${QUESTIONS[scope]}${where}?`);
   $("confirm-names").replaceChildren(...names.map((name) => element("li", "", element("code", "command", withoutValues(name)))));
+  $("confirm-kept").replaceChildren(...warning);
   const hasBlobs = scope === "prefix" && names.some((name) => name.endsWith("#sha256:"));
   say($("confirm-said"), hasBlobs ? "This removes all blobs of this service, also those that have names." : "");
   $("confirm-hard").checked = true;
   $("confirm-form").onsubmit = (event) => {
     event.preventDefault();
-    purge(scope === "all" ? [{ all: true }] : names.map((name) => ({ [scope]: name })), $("confirm-soft").checked);
+    purge(wanted, $("confirm-soft").checked);
   };
   $("confirm").showModal();
 }
@@ -31,14 +35,16 @@ export function confirmPurge(scope, names = []) {
 async function purge(wanted, soft) {
   $("confirm-yes").disabled = true;
   let [purged, isComplete] = [0, true];
+  let kept = 0;
   try {
     for (const what of wanted) {
       const answer = await ask("/api/purge", { method: "POST", body: soft ? { ...what, soft } : what });
       purged += answer.purged;
+      kept += answer.kept_total ?? 0;
       isComplete &&= answer.complete !== false;
     }
     $("confirm").close();
-    tell(`${number(purged)}${isComplete ? "" : " or more"} ${soft ? "marked as stale" : "purged"}`);
+    tell(`${number(purged)}${isComplete ? "" : " or more"} ${soft ? "marked as stale" : "purged"}${kept ? `, with files of ${count(kept, "kept artifact")}` : ""}`);
     listener();
   } catch (error) {
     // The dialog may have been closed while the node worked.

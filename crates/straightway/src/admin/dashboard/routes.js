@@ -9,11 +9,8 @@ const LEAST_PAUSE_MS = 15_000;
 const PAUSE_PER_MS = 200;
 const ERRORS = { unreachable: "unreachable", timed_out: "timed out", broken: "broke off", "5xx": "5xx" };
 
-// The bytes of each route, the objects of all, and the size of the cache when they were counted.
-const space = { routes: null, objects: null, cacheBytes: null, dueAt: 0 };
-
-// As the view of objects counts them. The statistics count each slice and each name of a file too.
-export const countedObjects = () => space.objects;
+// The bytes of each route, and the size of the cache when they were counted.
+const space = { routes: null, cacheBytes: null, dueAt: 0 };
 
 export function forgetSpace() {
   if (space.dueAt !== Infinity) space.dueAt = 0;
@@ -21,13 +18,13 @@ export function forgetSpace() {
 
 async function measure({ cache, cluster }) {
   // The objects of a cluster may all be on other members.
-  if (cache.objects === 0 && !cluster) Object.assign(space, { routes: [], objects: 0, cacheBytes: cache.bytes });
+  if (cache.objects === 0 && !cluster) Object.assign(space, { routes: [], cacheBytes: cache.bytes });
   if ((cache.bytes === space.cacheBytes && !cluster) || performance.now() < space.dueAt) return false;
   const began = performance.now();
   space.dueAt = Infinity;
   const usage = await ask("/api/du?limit=1").catch(() => null);
   space.dueAt = performance.now() + Math.max(LEAST_PAUSE_MS, PAUSE_PER_MS * (performance.now() - began));
-  if (usage) Object.assign(space, { routes: usage.routes, objects: usage.objects, cacheBytes: cache.bytes });
+  if (usage) Object.assign(space, { routes: usage.routes, cacheBytes: cache.bytes });
   return Boolean(usage);
 }
 

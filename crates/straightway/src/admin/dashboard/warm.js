@@ -3,6 +3,8 @@ import { go, here } from "./address.js";
 import { ask, missingFrom, withQuery } from "./api.js";
 import { $, badge, breakable, button, element, meter, row, say, tell, update } from "./dom.js";
 import { bytes, count, sentence, shortened } from "./format.js";
+import { keptWarning } from "./kept.js";
+import { isTagged, nameOf, withoutVersion } from "./names.js";
 import { Poll } from "./poll.js";
 import { share } from "./results.js";
 
@@ -44,12 +46,6 @@ async function warm(names, keep) {
   tell("The node has begun to warm it.");
   watchJobs.start();
 }
-
-// An image has a row for each of its tags, so its digest may stand for several rows.
-const isTagged = ({ name, pointers }) => pointers.some((tag) => name.endsWith(`:${tag}`));
-
-// The name that selects this row.
-export const nameOf = (one) => (isTagged(one) ? one.name : one.versioned_name);
 
 // Clients mostly ask by a branch or a tag, so those are kept beside the version itself.
 const namesOf = (one) => [one.versioned_name, ...(isTagged(one) ? [one.name] : one.pointers.map((pointer) => `${one.name}@${pointer}`))];
@@ -98,20 +94,23 @@ function confirmRelease(one) {
   });
 }
 
-function confirmRemoval(one) {
-  const kept = one.kept ? "It is kept, and the service may no longer have it. " : "";
-  confirm("Remove", one, `${kept}Files that other versions share stay. ${one.offline ? "Only an import brings the rest back." : "The next pull fetches the rest again."}`, async () => {
+async function confirmRemoval(one) {
+  const warning = await keptWarning([ask(withQuery("/api/artifacts", { name: nameOf(one), dry_run: true }), { method: "DELETE" })]);
+  confirm("Remove", one, `Files that other versions share stay. ${one.offline ? "Only an import brings the rest back." : "The next pull fetches the rest again."}`, async () => {
     const answer = await ask(withQuery("/api/artifacts", { name: nameOf(one) }), { method: "DELETE" });
     tell(missingFrom(answer) || `${count(answer.removed.length, "version")} removed.`);
-    if (here().params.name) go("artifacts");
-  });
+    if (here().params.name) go("artifacts", { name: withoutVersion(one.name) }, {}, { replaces: true });
+  }, warning);
 }
 
-function confirm(verb, one, text, run) {
+function confirm(verb, one, text, run, warning = []) {
+  // A slow lookup must not change what an open dialog asks.
+  if ($("act").open) return;
   const where = document.body.classList.contains("clustered") ? " in the whole cluster" : "";
   say($("act-h"), `${verb} ${one.revision ? "this version" : "all versions"}${where}?`);
   say($("act-name"), nameOf(one));
   say($("act-text"), text);
+  $("act-kept").replaceChildren(...warning);
   say($("act-said"), "");
   say($("act-yes"), verb);
   $("act-yes").classList.toggle("risky", verb === "Remove");

@@ -199,8 +199,7 @@ impl Browser {
         }
         assert_ne!(backgrounds[0], backgrounds[1]);
         for width in [360, 1280] {
-            let screen = json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 400 });
-            self.emulate("setDeviceMetricsOverride", screen).await;
+            self.resize(width).await;
             // Nothing scrolls sideways or sticks out, once the charts have followed the new width.
             let fits = format!(
                 "document.documentElement.scrollWidth <= {width} && \
@@ -216,6 +215,12 @@ impl Browser {
         let elsewhere = "return performance.getEntriesByType('resource').map((e) => e.name) \
                          .filter((url) => !url.startsWith(location.origin + '/') && !url.startsWith('data:'))";
         assert_eq!(self.run(elsewhere).await, json!([]), "nothing is loaded from elsewhere");
+    }
+
+    pub(super) async fn resize(&self, width: u32) {
+        let screen =
+            json!({ "width": width, "height": 900, "deviceScaleFactor": 1, "mobile": width < 400 });
+        self.emulate("setDeviceMetricsOverride", screen).await;
     }
 
     async fn emulate(&self, what: &str, params: Value) {

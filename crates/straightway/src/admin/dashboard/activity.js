@@ -1,0 +1,53 @@
+// Who holds a version, who has pulled it, and what has been done to its name.
+import { tokenHint } from "./api.js";
+import { $, element, say, update } from "./dom.js";
+import { ago, count, date, duration, number, shortened } from "./format.js";
+import { partsOf } from "./names.js";
+
+const MOST_NAMED = 3;
+const OWNERS = { exact: "For this exact version", name: "For", lock: "For the lock file", bundle: "For the import", unknown: "Set by an earlier release" };
+
+const code = (text) => element("code", "", shortened(text, ""));
+const item = (content, note) => element("li", "", element("p", "", ...content), element("p", "note", note));
+const plain = (...content) => element("li", "note", ...content);
+const who = (token, address) => (token && address ? `${token} at ${address}` : token ?? address);
+
+export function showHolds(holds) {
+  const items = holds.map(({ kind, owner, until_ms: until }) =>
+    item([OWNERS[kind] ?? kind, ...(owner ? [" ", code(owner)] : [])], until === null ? "forever" : `until ${date(until)}`));
+  update($("artifact-holds"), items.length ? items : [plain("None. It may be evicted when the cache needs room.")]);
+}
+
+export function showPulls({ pulls, last_pulled_ms: last, recent_clients: clients = [] }, showsClients) {
+  say($("artifact-pulls-sum"), pulls ? `${number(pulls)} in all` : "");
+  const items = clients.map(({ token, address, last_ms: time }) => item([who(token, address) ?? "An unknown client"], ago(time)));
+  if (!items.length) items.push(plain(last ? `The last one was ${ago(last)}.` : "No client has pulled this version."));
+  if (last && !showsClients) items.push(plain(tokenHint("an admin token", "to see who pulled it")));
+  update($("artifact-pulls"), items);
+}
+
+function changed({ name, tags = [], from, keep }) {
+  const version = code(partsOf(name).version ?? name);
+  if (from) return [`${tags.join(", ")} from `, code(from), " to ", version];
+  const time = keep === "forever" ? ", held forever" : keep ? `, held for ${duration(keep).replace(/ 0 \w+$/, "")}` : "";
+  return [version, tags.length ? ` (${tags.join(", ")})` : "", time];
+}
+
+function change({ action, artifacts, more_artifacts: unnamed = 0, target, time_ms: time, token, client, repeats }) {
+  const named = artifacts.slice(0, MOST_NAMED).flatMap((one, at) => [at ? ", " : "", ...changed(one)]);
+  const more = Math.max(0, artifacts.length - MOST_NAMED) + unnamed;
+  const what = named.length ? [...named, more ? ` and ${number(more)} more` : ""] : [shortened(target ?? "")];
+  const notes = [date(time), who(token, client), repeats && `${count(repeats, "time")} before`];
+  return item([element("b", "", action), " ", ...what], notes.filter(Boolean).join(" · "));
+}
+
+export function showHistory({ changes, total, dropped_until_ms: dropped, shows_clients: showsClients }) {
+  const items = changes.map(change);
+  if (total > changes.length) items.push(plain(code("straightway history"), ` has all ${number(total)} changes.`));
+  else if (dropped) items.push(plain(`Changes before ${date(dropped)} may be forgotten.`));
+  else if (!total) items.push(plain("No keep, import or removal is recorded."));
+  if (total && !showsClients) items.push(plain(tokenHint("an admin token", "to see who made the changes")));
+  update($("artifact-history"), items);
+}
+
+export const showHistoryError = (text) => update($("artifact-history"), [plain(text)]);

@@ -1,0 +1,20 @@
+// The kept artifacts that a purge or a removal takes, which its dialog names first.
+import { element, toned } from "./dom.js";
+import { count, number, sentence, shortened } from "./format.js";
+
+// The content of the warning. `previews` are requests with `dry_run`.
+export async function keptWarning(previews) {
+  const warning = (text) => toned("failing", element("p", "", text));
+  try {
+    const answers = await Promise.all(previews);
+    const names = [...new Set(answers.flatMap(({ kept = [] }) => kept))];
+    const more = Math.max(0, ...answers.map(({ kept = [], kept_total: total = 0 }) => total - kept.length));
+    if (!names.length) return [];
+    const items = names.map((name) => element("li", "", element("code", "", shortened(name))));
+    if (more) items.push(element("li", "", `and ${number(more)} more`));
+    return [warning(`This takes ${count(names.length + more, "kept artifact")}, which the service may no longer have:`), element("ul", "", ...items)];
+  } catch (error) {
+    const isRefused = [401, 403].includes(error.status);
+    return [warning(sentence(isRefused ? error.message : `this may take kept artifacts, but the node cannot name them: ${error.message}`))];
+  }
+}

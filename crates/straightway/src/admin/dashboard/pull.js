@@ -1,0 +1,65 @@
+// The shell command that pulls one version from the node.
+import { harmless } from "./dom.js";
+import { isTagged, nameOf, partsOf } from "./names.js";
+
+const MOST_FILES = 50;
+
+const quoted = (word) => (/^[\w@%+:,./-][\w@%+=:,./-]*$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+
+// A template whose values are words, or lists of words. An empty list leaves no space behind.
+const shell = (texts, ...values) => values.reduce((line, value, at) => {
+  const words = [value].flat().map(quoted).join(" ");
+  return `${words ? line : line.trimEnd()}${words}${texts[at + 1]}`;
+}, texts[0]);
+
+const storedFiles = ({ files }) => files.filter(({ missing }) => !missing);
+
+function model({ one, repository, url }) {
+  const [, type, name = repository] = repository.match(/^(dataset|space)s\/(.+)$/s) ?? [];
+  // An offline node lacks the files that were left out, and another one would fetch them.
+  const chosen = one.omitted_files || (one.offline && !one.complete) ? storedFiles(one).map((file) => file.name) : [];
+  const files = chosen.length <= MOST_FILES ? chosen.filter((file) => !file.startsWith("-")) : [];
+  return shell`HF_ENDPOINT=${url} hf download ${name} ${files} ${type ? ["--repo-type", type] : []} --revision ${one.revision}`;
+}
+
+function image({ one, repository, version, host, isPlain }) {
+  const [, owner, name] = repository.match(/^[^/]+\.ollama\.[^/]+\/([^/]+)\/([^/]+)$/) ?? [];
+  if (!name || !isTagged(one)) return shell`docker pull ${`${host}/${repository}${isTagged(one) ? ":" : "@"}${version}`}`;
+  const folder = owner === "library" ? "_ollama" : `_ollama__${owner}`;
+  return shell`ollama pull ${isPlain ? ["--insecure"] : []} ${`${host}/${folder}/${name}:${version}`}`;
+}
+
+function wheel({ repository, version, url, host, isPlain }) {
+  const trust = isPlain && !/^(127\.|\[::1\])/.test(host) ? ["--trusted-host", host] : [];
+  return shell`pip install --index-url ${`${url}/simple/`} ${trust} ${`${repository}==${version}`}`;
+}
+
+function conda({ repository, version, url }) {
+  const channel = repository.split("/");
+  const name = channel.pop();
+  return shell`conda install --override-channels -c ${[url, ...channel].join("/")} ${`${name}==${version}`}`;
+}
+
+// For the clients that take a mirror only from a file of settings.
+function download({ one, url, path }) {
+  const urls = storedFiles(one).slice(0, MOST_FILES).map((file) => `${url}/${file.path.slice(path.length)}`);
+  if (urls.length === 1) return shell`curl -fgL -o ${storedFiles(one)[0].name.split("/").pop()} ${urls}`;
+  return urls.length ? shell`curl -fgL --remote-name-all ${urls}` : null;
+}
+
+const COMMANDS = {
+  huggingface: model,
+  docker: image,
+  pypi: wheel,
+  conda,
+  npm: ({ repository, version, url }) => shell`npm install --registry ${`${url}/`} ${`${repository}@${version}`}`,
+  go: ({ repository, version, url }) => shell`GOPROXY=${url} go mod download ${`${repository}@${version}`}`,
+};
+
+// `one` has its files. Null: it has no version, or a name that a program or a terminal would misread.
+export function pullCommand(one, { url, path }) {
+  const { kind, repository, version } = partsOf(nameOf(one));
+  if (!version || /(^|\/)-/.test(repository)) return null;
+  const command = (COMMANDS[kind] ?? download)({ one, repository, version, url, path, host: url.split("/")[2], isPlain: url.startsWith("http:") });
+  return command && command === harmless(command) && !command.includes("\n") ? command : null;
+}
