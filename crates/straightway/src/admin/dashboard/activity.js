@@ -1,7 +1,7 @@
 // Who holds a version, who has pulled it, and what has been done to its name.
 import { tokenHint } from "./api.js";
 import { $, element, say, update } from "./dom.js";
-import { ago, count, date, duration, number, shortened } from "./format.js";
+import { ago, date, duration, number, shortened } from "./format.js";
 import { partsOf } from "./names.js";
 
 const MOST_NAMED = 3;
@@ -33,16 +33,17 @@ function changed({ name, tags = [], from, keep }) {
   return [version, tags.length ? ` (${tags.join(", ")})` : "", time];
 }
 
-function change({ action, artifacts, more_artifacts: unnamed = 0, target, time_ms: time, token, client, repeats }) {
+function change({ action, artifacts, more_artifacts: unnamed = 0, target, time_ms: time, token, client }) {
   const named = artifacts.slice(0, MOST_NAMED).flatMap((one, at) => [at ? ", " : "", ...changed(one)]);
   const more = Math.max(0, artifacts.length - MOST_NAMED) + unnamed;
   const what = named.length ? [...named, more ? ` and ${number(more)} more` : ""] : [shortened(target ?? "")];
-  const notes = [date(time), who(token, client), repeats && `${count(repeats, "time")} before`];
+  const notes = [date(time), who(token, client)];
   return item([element("b", "", action), " ", ...what], notes.filter(Boolean).join(" · "));
 }
 
-export function showHistory({ changes, total, dropped_until_ms: dropped, shows_clients: showsClients }) {
+export function showHistory({ changes, total, dropped_until_ms: dropped, shows_clients: showsClients, is_current: isCurrent }) {
   const items = changes.map(change);
+  if (!isCurrent) items.unshift(plain("This member may lack the latest changes of its cluster."));
   if (total > changes.length) items.push(plain(code("straightway history"), ` has all ${number(total)} changes.`));
   else if (dropped) items.push(plain(`Changes before ${date(dropped)} may be forgotten.`));
   else if (!total) items.push(plain("No keep, import or removal is recorded."));
