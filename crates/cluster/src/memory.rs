@@ -172,9 +172,14 @@ impl ObjectStore for MemoryStore {
             {
                 return Err(StoreError::Full { len: info.len });
             }
-            let (store, info) = (self.clone(), info.clone());
-            let (attributes, body) = (Bytes::new(), BytesMut::new());
-            let sink = Sink { store, id, info, attributes, body, whole: false };
+            let sink = Sink {
+                store: self.clone(),
+                id,
+                info: info.clone(),
+                attributes: Bytes::new(),
+                body: BytesMut::new(),
+                whole: false,
+            };
             Ok(Box::new(sink) as Box<dyn ObjectSink>)
         })
     }
@@ -266,7 +271,8 @@ impl ObjectSink for Sink {
                 return Err(StoreError::Digest);
             }
             self.whole = true;
-            let (info, body) = (std::mem::take(&mut self.info), std::mem::take(&mut self.body));
+            let info = std::mem::take(&mut self.info);
+            let body = std::mem::take(&mut self.body);
             self.store.set_attributes(self.id, std::mem::take(&mut self.attributes));
             self.store.insert(self.id, info, body.freeze());
             Ok(found)

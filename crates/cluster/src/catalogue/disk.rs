@@ -72,7 +72,8 @@ impl Place {
         let Self::Folder(folder) = self else {
             return Ok(());
         };
-        let (from, to) = (folder.join(FILE_BESIDE), folder.join(FILE));
+        let from = folder.join(FILE_BESIDE);
+        let to = folder.join(FILE);
         File::open(&from)
             .and_then(|file| file.sync_all())
             .map_err(ClusterError::file("flush", &from))?;

@@ -28,7 +28,6 @@ impl State {
         let request = RequestId::default();
         Command { request, op: Op::MemberChanged(changed.clone()) }.encode()?;
         let MemberChanged { id, name, addresses, mesh, http } = changed;
-        let (role, ticket, joined) = (Role::Voter, [0; 32], 1);
         let member = Arc::new(Member {
             id,
             key,
@@ -37,9 +36,9 @@ impl State {
             addresses,
             mesh,
             http,
-            role,
-            ticket,
-            joined,
+            role: Role::Voter,
+            ticket: [0; 32],
+            joined: 1,
         });
         let mut state = Self::default();
         state.meta.cluster = Some(cluster);

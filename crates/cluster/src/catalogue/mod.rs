@@ -346,7 +346,8 @@ impl Catalogue {
             return Err(ClusterError::Busy { what: "the place for a snapshot that is received" });
         }
         let Inner { place, receiving, .. } = &*self.shared;
-        let (place, receiving) = (place.clone(), Arc::clone(receiving));
+        let place = place.clone();
+        let receiving = Arc::clone(receiving);
         SnapshotReader::new(Slot { place, receiving, _open: self.shared.clone() })
     }
 

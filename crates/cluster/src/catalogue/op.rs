@@ -321,8 +321,10 @@ pub struct Forget {
 pub(super) fn examples() -> [Op; 10] {
     let object = |serial| ObjectId { node: 4, serial };
     let text = |what: &str| format!("{what} that is longer than what is kept in place");
-    let (addresses, mesh) = (vec![text("an address")], vec![text("a mesh address"), "m".into()]);
-    let (name, http) = (text("a name"), text("an HTTP address"));
+    let addresses = vec![text("an address")];
+    let mesh = vec![text("a mesh address"), "m".into()];
+    let name = text("a name");
+    let http = text("an HTTP address");
     [
         Op::Noop,
         Op::Put(Put {

@@ -99,7 +99,8 @@ impl SnapshotReader {
     pub fn write(&mut self, chunk: &[u8]) -> Result<(), ClusterError> {
         let mut bytes = std::mem::take(&mut self.pending);
         bytes.extend_from_slice(chunk);
-        let (mut at, mut rows) = (0, Vec::new());
+        let mut at = 0;
+        let mut rows = Vec::new();
         while let Some(taken) = self.step(bytes.get(at..).unwrap_or_default(), at, &mut rows)? {
             at += taken;
         }

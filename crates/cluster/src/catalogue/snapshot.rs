@@ -158,7 +158,8 @@ impl SnapshotWriter {
         let table = *table;
         if let Some(row) = rows.next() {
             let (key, value) = row.map_err(failed("read"))?;
-            let (key, value) = (key.value(), value.value());
+            let key = key.value();
+            let value = value.value();
             let too_long = |_| invalid("a row is longer than a snapshot can hold");
             let key_len = u16::try_from(key.len()).map_err(too_long)?;
             let value_len = u32::try_from(value.len()).map_err(too_long)?;

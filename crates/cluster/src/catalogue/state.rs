@@ -237,7 +237,8 @@ impl State {
     }
 
     fn purge(&mut self, purge: &ArchivedPurge, effects: &mut Effects<'_>) -> Outcome {
-        let (scope, value) = (PurgeScope::from(&purge.scope), purge.value.as_str());
+        let scope = PurgeScope::from(&purge.scope);
+        let value = purge.value.as_str();
         let count = match scope {
             PurgeScope::Key => usize::from(self.take(value, effects).is_some()),
             // `go_on` counts them when it removes them.

@@ -61,7 +61,8 @@ mod tests {
 
     #[test]
     fn a_read_that_arrives_during_a_round_waits_for_the_next() {
-        let (mut reads, mut done) = (Reads::default(), Vec::new());
+        let mut reads = Reads::default();
+        let mut done = Vec::new();
         reads.ask(1);
         reads.ask(2);
         let first = reads.begin().unwrap();
@@ -81,7 +82,8 @@ mod tests {
 
     #[test]
     fn rounds_are_bounded_and_nothing_is_lost() {
-        let (mut reads, mut done) = (Reads::default(), Vec::new());
+        let mut reads = Reads::default();
+        let mut done = Vec::new();
         let mut last = None;
         for token in 0..100 {
             reads.ask(token);

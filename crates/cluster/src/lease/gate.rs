@@ -97,7 +97,8 @@ mod models {
             let gate = Arc::new(LeaseGate::new());
             let purged = Arc::new(AtomicU64::new(0));
             let reader = {
-                let (gate, purged) = (gate.clone(), purged.clone());
+                let gate = gate.clone();
+                let purged = purged.clone();
                 loom::thread::spawn(move || {
                     // At 5 only the second grant is still good.
                     if gate.may_serve(BootTime(5)).is_ok() {

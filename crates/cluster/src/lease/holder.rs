@@ -100,7 +100,8 @@ impl LeaseHolder {
     /// The log is applied up to `index`: every lookup from now on sees the effects.
     pub fn applied(&mut self, index: u64) {
         self.applied = self.applied.max(index);
-        let (applied, gate) = (self.applied, &self.gate);
+        let applied = self.applied;
+        let gate = &self.gate;
         self.waiting.retain(|(min_applied, until)| {
             let good = applied >= *min_applied;
             if good {
@@ -163,7 +164,8 @@ mod tests {
     fn a_grant_that_waits_for_its_index_does_not_end_the_one_before() {
         let mut holder = LeaseHolder::new(1);
         holder.applied(5);
-        let (first, second) = (holder.ask(at(0)), holder.ask(at(500)));
+        let first = holder.ask(at(0));
+        let second = holder.ask(at(500));
         assert!(holder.granted(&grant(second.seq, 9, 1), at(510)));
         assert!(holder.may_serve(at(510)).is_err());
         assert!(holder.granted(&grant(first.seq, 5, 1), at(520)));

@@ -60,8 +60,14 @@ struct Round {
 
 impl Member {
     fn new(id: RaftId) -> Self {
-        let (until, grants) = (BootTime(0), VecDeque::new());
-        Self { id, current: true, applied: 0, until, grants, asked: None }
+        Self {
+            id,
+            current: true,
+            applied: 0,
+            until: BootTime(0),
+            grants: VecDeque::new(),
+            asked: None,
+        }
     }
 
     fn grant(&mut self, min_applied: u64, until: BootTime, now: BootTime) {

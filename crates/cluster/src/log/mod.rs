@@ -79,7 +79,8 @@ impl LogMark {
     pub fn to_snapshot(&self) -> Snapshot {
         let mut snapshot = Snapshot::default();
         let meta = snapshot.mut_metadata();
-        (meta.index, meta.term) = (self.index, self.term);
+        meta.index = self.index;
+        meta.term = self.term;
         meta.set_conf_state(self.conf_state.clone());
         snapshot
     }

@@ -181,7 +181,11 @@ impl Frame {
     pub(super) fn begin(&mut self, salt: u64, at: u64, batch: u64, chain: u32) {
         self.heads.clear();
         self.cuts.clear();
-        (self.threaded, self.salt, self.at, self.batch, self.chain) = (0, salt, at, batch, chain);
+        self.threaded = 0;
+        self.salt = salt;
+        self.at = at;
+        self.batch = batch;
+        self.chain = chain;
     }
 
     /// Bytes of the batch so far.

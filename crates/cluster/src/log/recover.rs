@@ -137,7 +137,8 @@ impl<'a> Walk<'a> {
     fn segment(&mut self, data: &[u8], header: Header) -> Result<bool, ClusterError> {
         let mut chain = self.chain;
         let mut staged: Vec<Op> = Vec::new();
-        let (mut at, mut end) = (HEADER, HEADER);
+        let mut at = HEADER;
+        let mut end = HEADER;
         while let Some(view) = record::read(data, at, header.salt) {
             if at == HEADER && self.used.is_empty() && view.head.kind == Kind::Start {
                 // The oldest segment names the checksum before its first record.
@@ -156,7 +157,8 @@ impl<'a> Walk<'a> {
                 ));
             };
             staged.push(op);
-            (at, chain) = (view.end, view.sum);
+            at = view.end;
+            chain = view.sum;
             if view.is_last() {
                 if end == HEADER {
                     self.used.push(Used { header, top: 0 });
@@ -166,7 +168,10 @@ impl<'a> Walk<'a> {
                     applied
                         .map_err(|reason| corrupt(self.volume, header.generation, end, &reason))?;
                 }
-                (end, self.at, self.chain, self.batch) = (at, at, chain, view.head.batch);
+                end = at;
+                self.at = at;
+                self.chain = chain;
+                self.batch = view.head.batch;
             }
         }
         let used = end > HEADER;
@@ -182,7 +187,8 @@ impl<'a> Walk<'a> {
             torn += len_without_zeros(data).saturating_sub(at) as u64;
         }
         if used {
-            (self.torn, self.dirty) = (torn, torn > 0);
+            self.torn = torn;
+            self.dirty = torn > 0;
         } else {
             self.torn += torn;
         }

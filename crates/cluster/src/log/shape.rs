@@ -71,7 +71,8 @@ impl Shape {
         self.last = self.last.min(keep);
         if self.base > keep {
             // The term of the entry at the new base is unknown. It is never read, because the mark must reach beyond it.
-            (self.base, self.base_term) = (keep, 0);
+            self.base = keep;
+            self.base_term = 0;
         }
     }
 
@@ -79,12 +80,15 @@ impl Shape {
     pub(super) fn set_mark(&mut self, mark: &LogMark, replaces: bool) {
         if replaces {
             self.runs.clear();
-            (self.base, self.base_term, self.last) = (mark.index, mark.term, mark.index);
+            self.base = mark.index;
+            self.base_term = mark.term;
+            self.last = mark.index;
         } else if mark.index > self.base && mark.index <= self.last {
             while self.runs.get(1).is_some_and(|(first, _)| *first <= mark.index) {
                 self.runs.pop_front();
             }
-            (self.base, self.base_term) = (mark.index, mark.term);
+            self.base = mark.index;
+            self.base_term = mark.term;
         }
         self.mark = Some(mark.clone());
     }
@@ -110,7 +114,8 @@ impl Shape {
     pub(super) fn check(&self, batch: &Batch<'_>) -> Result<(), ClusterError> {
         let invalid =
             |reason: String| ClusterError::Invalid { what: "a batch for the log", reason };
-        let (mut base, mut last) = (self.base, self.last);
+        let mut base = self.base;
+        let mut last = self.last;
         if let Some(mark) = batch.snapshot {
             let newest = self.mark.as_ref().map_or(0, |mark| mark.index);
             if mark.index == 0 || mark.index < newest {

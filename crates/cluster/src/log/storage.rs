@@ -137,7 +137,8 @@ impl RaftStorage {
             let entry = tail.entries.pop_front()?;
             tail.bytes -= held(&entry);
         }
-        (tail.base, tail.base_term) = (index, term);
+        tail.base = index;
+        tail.base_term = term;
         Some(LogMark { index, term, conf_state: tail.conf_state.clone() })
     }
 
@@ -228,7 +229,8 @@ impl Tail {
     fn install(&mut self, mark: &LogMark) {
         self.entries.clear();
         self.bytes = 0;
-        (self.base, self.base_term) = (mark.index, mark.term);
+        self.base = mark.index;
+        self.base_term = mark.term;
         self.conf_state = mark.conf_state.clone();
         self.hard_state.commit = self.hard_state.commit.max(mark.index);
         self.hard_state.term = self.hard_state.term.max(mark.term);

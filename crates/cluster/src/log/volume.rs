@@ -80,7 +80,8 @@ pub(super) fn zero(file: &dyn SegmentFile, from: u64, to: u64) -> io::Result<()>
     /// Small enough that a flush of the log never waits for much of it.
     const FLUSH: u64 = 4 << 20;
     let zeros = vec![0; usize::try_from(to.saturating_sub(from)).map_or(STEP, |len| len.min(STEP))];
-    let (mut at, mut flushed) = (from, from);
+    let mut at = from;
+    let mut flushed = from;
     while at < to {
         let step = usize::try_from(to - at).unwrap_or(STEP).min(STEP);
         write_all(file, &mut [IoSlice::new(&zeros[..step])], at).map_err(|(_, error)| error)?;

@@ -104,7 +104,8 @@ impl Pump {
     fn send_with(&mut self, act: impl FnOnce(&mut Mesh, &mut Sending<'_>)) {
         {
             let Driven { mesh, stats } = &mut *self.shared.lock();
-            let (sender, events) = (&mut self.sender, &self.events);
+            let sender = &mut self.sender;
+            let events = &self.events;
             act(mesh, &mut Sending { sender, events, stats });
         }
         self.flush();
@@ -123,7 +124,8 @@ impl Pump {
             }
             {
                 let Driven { mesh, stats } = &mut *self.shared.lock();
-                let (sender, events) = (&mut self.sender, &self.events);
+                let sender = &mut self.sender;
+                let events = &self.events;
                 let mut out = Sending { sender, events, stats };
                 for datagram in self.receiver.datagrams() {
                     out.stats.received += 1;

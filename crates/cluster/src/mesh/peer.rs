@@ -260,7 +260,8 @@ impl Rtt {
     pub(super) fn sample(&mut self, rtt: Duration) {
         self.min = Some(self.min.map_or(rtt, |min| min.min(rtt)));
         let Some(smoothed) = self.smoothed else {
-            (self.smoothed, self.variation) = (Some(rtt), rtt / 2);
+            self.smoothed = Some(rtt);
+            self.variation = rtt / 2;
             return;
         };
         let off = smoothed.abs_diff(rtt);

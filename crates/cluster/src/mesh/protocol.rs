@@ -359,7 +359,8 @@ impl Mesh {
 
     /// Sends a message for `to` to a peer; `false`: it has no address or no secret yet.
     fn send(&mut self, by: usize, to: MacAddr, control: Control, out: &mut impl Out) -> bool {
-        let (me, mac) = (self.config.me, self.mac);
+        let me = self.config.me;
+        let mac = self.mac;
         let peer = &mut self.peers[by];
         let (Some(addr), Some(keys)) = (peer.addr, peer.keys.last_mut()) else { return false };
         let mut datagram = Datagram::new();

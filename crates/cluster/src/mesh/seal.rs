@@ -34,7 +34,8 @@ impl Keys {
             hasher.update(b"straightway mesh 1").update(&from.to_be_bytes());
             *hasher.update(&to.to_be_bytes()).finalize().as_bytes()
         };
-        let (send, receive) = (direction(me, peer), direction(peer, me));
+        let send = direction(me, peer);
+        let receive = direction(peer, me);
         Self { secret, send, receive, counter: 0, window: Window::default() }
     }
 
@@ -152,7 +153,8 @@ mod tests {
         fn a_counter_is_taken_once_and_never_when_it_is_64_behind(
             counters in prop::collection::vec(prop_oneof![0..200u64, any::<u64>(), (u64::MAX - 70)..], 1..200),
         ) {
-            let (mut window, mut taken) = (Window::default(), HashSet::new());
+            let mut window = Window::default();
+            let mut taken = HashSet::new();
             for counter in counters {
                 let highest = taken.iter().max().copied().unwrap_or(0);
                 let expected = counter > 0 && !taken.contains(&counter)

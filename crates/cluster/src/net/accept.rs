@@ -37,7 +37,8 @@ pub(crate) async fn accept(shared: Arc<NetworkState>) {
         }
         let may_join =
             protocols.is_empty() || protocols.iter().any(|protocol| protocol == JOIN_ALPN);
-        let (now, ip) = (Instant::now(), address.ip());
+        let now = Instant::now();
+        let ip = address.ip();
         // A sender with forged addresses could use up the places of all members, or of one of them. So an address must be validated
         // before it takes the second half of any share, and before it counts as an attempt to join.
         if !incoming.remote_addr_validated()

@@ -38,7 +38,8 @@ mod tests {
 
     #[test]
     fn waits_double_up_to_the_most_and_differ() {
-        let (first, most) = (Duration::from_millis(50), Duration::from_secs(1));
+        let first = Duration::from_millis(50);
+        let most = Duration::from_secs(1);
         let mut backoff = Backoff::new(first, most, 7);
         for expected in [50, 100, 200, 400, 800, 1000, 1000].map(Duration::from_millis) {
             let wait = backoff.wait();

@@ -32,11 +32,13 @@ impl Dispatcher {
     pub(crate) fn new(shared: &Arc<NetworkState>, peer: &Arc<Peer>, lane: Lane) -> Self {
         let kept = AtomicUsize::new(0);
         let inbox = Inbox { shared: Arc::clone(shared), peer: Arc::clone(peer), lane, kept };
-        let (inbox, calls) = (Arc::new(inbox), Calls(Arc::clone(shared), Arc::clone(peer)));
+        let inbox = Arc::new(inbox);
+        let calls = Calls(Arc::clone(shared), Arc::clone(peer));
         // This limit holds for one connection. The service limits the calls of all connections together, and refuses further ones with a
         // reason.
         let most = shared.limits.calls_answered.saturating_add(1);
-        let (pending, metrics) = (peer.calls.clone(), Arc::clone(&shared.wire));
+        let pending = peer.calls.clone();
+        let metrics = Arc::clone(&shared.wire);
         let handler = RaftProtocolHandler::new(Arc::clone(&inbox), calls, pending, most, metrics);
         Self { inbox, handler, out: Segments::new(usize::MAX) }
     }
@@ -148,7 +150,9 @@ impl Inbox {
 
     /// Passes a Raft message to the node, if this peer may send it on this lane.
     fn take(&self, frame: Frame, room: Room<'_>) -> Result<(), WireError> {
-        let (peer, lane, me) = (self.peer.id, self.lane, self.shared.node.raft_id);
+        let peer = self.peer.id;
+        let lane = self.lane;
+        let me = self.shared.node.raft_id;
         let len = frame.payload.len();
         let wrong = |reason| WireError::Invalid { what: "a Raft message", reason };
         let mut message = deserialize_raft_message_fast(frame.payload)?;
@@ -174,7 +178,8 @@ impl Inbox {
         let snapshot = message.get_snapshot().data.len();
         let slices = snapshot > 0 || !message.get_entries().is_empty();
         let frame_bytes = if slices { self.kept.load(Ordering::Relaxed) } else { len };
-        let (message, Room { held, place }) = (Box::new(message), room);
+        let message = Box::new(message);
+        let Room { held, place } = room;
         place.send(Inbound::Raft { peer, lane, message, frame_bytes, held });
         Ok(())
     }

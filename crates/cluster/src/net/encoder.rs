@@ -41,8 +41,7 @@ impl Encoder {
     /// For a peer whose hello has not arrived. `most` is the longest message that every peer accepts.
     pub(crate) fn new(most: u32) -> Self {
         let segments = Segments::new(QUIC_CUT);
-        let (features, compressor, most) = (0, None, most as usize);
-        Self { segments, long: None, stream: 0, features, compressor, most }
+        Self { segments, long: None, stream: 0, features: 0, compressor: None, most: most as usize }
     }
 
     /// Encodes from now on for the features that both sides support, and compresses if `compress`.
@@ -62,7 +61,8 @@ impl Encoder {
     /// Appends a message; after an error nothing was appended. For a message in chunks nothing is appended yet: all its chunks must be
     /// written with [`Self::next_chunk`] before another message that could be as long.
     pub(crate) fn encode(&mut self, item: Outgoing) -> Result<Encoded, WireError> {
-        let (start, before) = (self.segments.mark(), self.long.is_some());
+        let start = self.segments.mark();
+        let before = self.long.is_some();
         let encoded = match item {
             Outgoing::Raft(message) => self.raft(&message),
             Outgoing::Request { id, method, payload, deadline_ms } => {
@@ -122,7 +122,8 @@ impl Encoder {
         let before = self.segments.mark();
         // Refuse a message that is longer than the peer accepts. The peer would close the connection, which would lose the other messages
         // on it.
-        let (out, most) = (&mut self.segments, self.most);
+        let out = &mut self.segments;
+        let most = self.most;
         if let Some(long) = encode_raft_message(out, &header, message, most, self.stream)? {
             return Ok(self.begin(long));
         }
@@ -178,7 +179,8 @@ mod tests {
         let mut parser = MessageParser::new(Limits::default());
         let encoded = encoder.encode(append(200_000)).expect("encoded");
         assert!(encoded.streamed && encoded.len > 200_000);
-        let (mut order, mut chunks) = (Vec::new(), 0);
+        let mut order = Vec::new();
+        let mut chunks = 0;
         while encoder.next_chunk().expect("written") {
             assert!(encoder.segments.len_bytes() < (64 << 10) + 100);
             encoder.ping([1; 16]).expect("written");

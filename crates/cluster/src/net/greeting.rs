@@ -115,7 +115,8 @@ async fn exchange_nonces(
 ) -> io::Result<(Nonce, Nonce)> {
     let own: Nonce = random_bytes().map_err(io::Error::other)?;
     stream.write_all(&[&PROTOCOL[..], &own].concat()).await?;
-    let (mut protocol, mut other) = ([0; PROTOCOL.len()], Nonce::default());
+    let mut protocol = [0; PROTOCOL.len()];
+    let mut other = Nonce::default();
     stream.read_exact(&mut protocol).await?;
     if protocol != PROTOCOL {
         return Err(io::Error::other("it is not the cluster listener of a node"));
@@ -141,7 +142,8 @@ async fn receive<T: DeserializeOwned>(
     if len > MAX_MESSAGE_BYTES {
         return Err(io::Error::other("its greeting is too long"));
     }
-    let (mut message, mut mac) = (vec![0; len.into()], [0; 32]);
+    let mut message = vec![0; len.into()];
+    let mut mac = [0; 32];
     stream.read_exact(&mut message).await?;
     stream.read_exact(&mut mac).await?;
     // Hashes are compared in constant time.
@@ -184,8 +186,9 @@ mod tests {
 
     #[tokio::test]
     async fn a_recorded_greeting_holds_no_secret_and_cannot_be_replayed() {
-        let (secret, opening, mut recorded) =
-            (secret("a"), [&PROTOCOL[..], &[7; 32]].concat(), Vec::new());
+        let secret = secret("a");
+        let opening = [&PROTOCOL[..], &[7; 32]].concat();
+        let mut recorded = Vec::new();
         greet(join(&opening[..], &mut recorded), &secret, &1).await.unwrap_err();
         for hidden in [[b'a'; 32], secret.0, secret.ticket().0] {
             assert!(!recorded.windows(32).any(|sent| sent == hidden));

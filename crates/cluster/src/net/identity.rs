@@ -304,7 +304,8 @@ mod tests {
         let folder = place.path().join("deep/data");
         let mut first = Identity::open(&folder).expect("made");
         assert_eq!((first.boot(), first.record().cluster), (1, None));
-        let (cluster, storage) = (ClusterId([7; 16]), StorageId([9; 16]));
+        let cluster = ClusterId([7; 16]);
+        let storage = StorageId([9; 16]);
         let member = |id: u8, storage| MemberAddress {
             id: id.into(),
             key: NodeKey([id; 32]),

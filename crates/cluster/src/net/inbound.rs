@@ -132,7 +132,8 @@ async fn serve_bulk(
         // One connection has no more streams than permits, but transfers of an older connection may still be under way.
         let permit = Arc::clone(&peer.served).acquire_owned().await;
         let permit = permit.map_err(|_| Refused::quietly(CloseCode::Stopping))?;
-        let (handler, peer) = (Arc::clone(&shared.handlers.bulk), peer.id);
+        let handler = Arc::clone(&shared.handlers.bulk);
+        let peer = peer.id;
         shared.spawn(async move {
             handler.serve(peer, send, receive).await;
             drop(permit);
@@ -177,8 +178,8 @@ impl Reader {
         let pieces = Pieces { stream, read: vec![Bytes::new(); PIECES], ready: 0..0 };
         // Without an idle limit of its own, because QUIC ends silent connections.
         let config = IoConfig { limits, idle: None, ..IoConfig::default() };
-        let (messages, counted) = (MessageReader::of(pieces, config), ParserStats::default());
-        Self { messages, limits, counted }
+        let messages = MessageReader::of(pieces, config);
+        Self { messages, limits, counted: ParserStats::default() }
     }
 
     /// Dispatches messages until the connection ends. `features` are those that both sides support.
@@ -192,9 +193,11 @@ impl Reader {
         let mut dispatcher = Dispatcher::new(shared, peer, lane);
         let mut decompressor = Decompressor::new(features);
         while let Some(frame) = self.messages.next().await? {
-            let (since, bytes) = (Instant::now(), frame.payload.len());
+            let since = Instant::now();
+            let bytes = frame.payload.len();
             let parser = self.messages.parser();
-            let (parsed, sliced) = (parser.stats(), parser.was_sliced());
+            let parsed = parser.stats();
+            let sliced = parser.was_sliced();
             let gathered = parsed.gathered_bytes.saturating_sub(self.counted.gathered_bytes);
             if frame.header.msg_type != MessageType::Heartbeat {
                 NetworkState::received(peer, lane, bytes, gathered);

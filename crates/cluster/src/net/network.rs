@@ -134,7 +134,8 @@ impl Network {
     /// Replaces the members. Former members are disconnected.
     pub fn set_members(&self, members: &[MemberAddress]) {
         let shared = &self.shared;
-        let (mut gone, mut new) = (Vec::new(), Vec::new());
+        let mut gone = Vec::new();
+        let mut new = Vec::new();
         {
             let mut peers = shared.peers.write();
             // Under the same lock as the peers, so that every known key has a peer.

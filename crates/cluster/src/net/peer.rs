@@ -361,7 +361,8 @@ mod tests {
             let mut waiting = std::pin::pin!(peer.control.hinted.notified());
             waiting.as_mut().enable()
         };
-        let (start, pause) = (Instant::now(), Duration::from_secs(1));
+        let start = Instant::now();
+        let pause = Duration::from_secs(1);
         peer.hint(&[address(2), address(1)], pause, start);
         assert_eq!(peer.addresses(), [address(1), address(2)]);
         assert!(woken(&peer));

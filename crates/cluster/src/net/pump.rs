@@ -176,7 +176,8 @@ async fn pump(
     let hello = shared.hello(out.lane);
     let encoder = Encoder::new(hello.max_message);
     let mut writer = Writer { out, stream, redial, encoder, sent: Sent::default() };
-    let (mut batch, mut passing) = (Vec::with_capacity(64), Vec::new());
+    let mut batch = Vec::with_capacity(64);
+    let mut passing = Vec::new();
     let goes_first = shared.node.raft_id < peer.id;
     loop {
         out.drain_into(&mut batch, limits.batch_bytes);
@@ -283,7 +284,8 @@ impl Writer<'_> {
     }
 
     async fn write(&mut self, shared: &NetworkState) -> Result<(), Lost> {
-        let (segments, counters) = (&mut self.encoder.segments, &self.out.counters);
+        let segments = &mut self.encoder.segments;
+        let counters = &self.out.counters;
         let bytes = segments.len_bytes();
         if bytes == 0 {
             return Ok(());

@@ -173,8 +173,10 @@ impl Queue {
     /// Empties the queue and returns the number of dropped messages.
     pub(crate) fn clear(&mut self) -> usize {
         let messages = self.messages();
-        let (raft, calls) = (self.raft.limits, self.calls.limits);
-        (self.raft, self.calls) = (Bounded::new(raft), Bounded::new(calls));
+        let raft = self.raft.limits;
+        let calls = self.calls.limits;
+        self.raft = Bounded::new(raft);
+        self.calls = Bounded::new(calls);
         messages
     }
 

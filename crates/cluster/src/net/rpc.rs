@@ -83,7 +83,8 @@ pub(crate) fn answer(
         return Some(RpcReply::Err(error));
     }
     let waits = ticket.deadline_ms().map_or(LONGEST, |ms| Duration::from_millis(ms.into()));
-    let (task_shared, peer) = (Arc::clone(shared), Arc::clone(peer));
+    let task_shared = Arc::clone(shared);
+    let peer = Arc::clone(peer);
     shared.spawn(async move {
         let shared = task_shared;
         let mut stop = peer.stopped();

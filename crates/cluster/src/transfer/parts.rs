@@ -192,7 +192,8 @@ impl Parts {
             }
         };
         if len > limit {
-            let (len, limit) = (len as u64, limit as u64);
+            let len = len as u64;
+            let limit = limit as u64;
             return Err(WireError::TooLarge { what: "a part of a transfer", len, limit }.into());
         }
         if header.compressed.is_some() {
@@ -347,7 +348,8 @@ mod tests {
             encode_end(&mut out, last, false).expect("encoded");
             expected.push(Part::End { aborted: false });
             let mut bytes = Bytes::from(out.finish().concat());
-            let (mut parts, mut found) = (parser(), Vec::new());
+            let mut parts = parser();
+            let mut found = Vec::new();
             for cut in cuts.iter().cycle() {
                 if bytes.is_empty() {
                     break;

@@ -120,7 +120,8 @@ impl Body {
                 };
                 let trailer = decode_trailer(&trailer)?;
                 if trailer.len != self.len {
-                    let (found, expected) = (self.len, trailer.len);
+                    let found = self.len;
+                    let expected = trailer.len;
                     return Err(invalid(&format_args!(
                         "{found} bytes came where {expected} were sent"
                     )));

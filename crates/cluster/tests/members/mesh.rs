@@ -140,7 +140,8 @@ fn a_heartbeat_and_its_answer_allocate_nothing() {
 #[tokio::test]
 async fn members_find_each_other_by_beacons_and_strangers_are_ignored() {
     let cluster = ClusterId([5; 16]);
-    let ((one, addr_one), (two, addr_two)) = (socket(), socket());
+    let (one, addr_one) = socket();
+    let (two, addr_two) = socket();
     let beacon = |id: RaftId, cluster| Beacon {
         cluster,
         key: key(id),

@@ -215,7 +215,8 @@ impl World {
             running.machine.applied + 1,
             "nothing is skipped and nothing comes twice"
         );
-        (running.machine.applied, running.machine.term) = (index, term);
+        running.machine.applied = index;
+        running.machine.term = term;
         self.confs.entry(index).or_insert_with(|| running.machine.conf_state.clone());
         let agreed = self.history.entry(index).or_insert_with(|| (term, data.clone()));
         assert_eq!(*agreed, (term, data), "committed entries are the same everywhere, for ever");

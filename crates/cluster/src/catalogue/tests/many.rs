@@ -66,7 +66,8 @@ fn a_purge_is_whole_once_it_counts_as_applied() {
         log.push(Op::Purge(Purge { scope, value: value.into() }));
         log.entries.len() as u64 + 1
     };
-    let (half, rest) = (purge(PurgeScope::Prefix, "1/"), purge(PurgeScope::Tag, "red"));
+    let half = purge(PurgeScope::Prefix, "1/");
+    let rest = purge(PurgeScope::Tag, "red");
     let seen = |until: u64, prefix: &str| {
         // A reader sees valid entries during the purge, and none at its end.
         while catalogue.applied().index < until {

@@ -92,7 +92,8 @@ fn a_crash_leaves_the_old_state_until_the_new_one_is_in_its_place() {
     let verified = reader.finish().expect("whole");
     // The folder after a power failure now or at any earlier moment.
     let copy = |name: &str| std::fs::read(folder.path().join(name)).expect("a file");
-    let (old, new) = (copy(FILE), copy("catalogue.redb.new"));
+    let old = copy(FILE);
+    let new = copy("catalogue.redb.new");
     for beside in [&new[..], &new[..new.len() / 2], b"", b"junk"] {
         let crashed = tempfile::tempdir().expect("a folder");
         std::fs::write(crashed.path().join(FILE), &old).expect("written");

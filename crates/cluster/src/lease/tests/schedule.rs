@@ -257,7 +257,9 @@ impl World {
         let removed_before = members.len() < 5;
         let (node, now) = self.node(id);
         node.boot += 1;
-        (node.leads, node.applied, node.scanned) = (None, applied, applied);
+        node.leads = None;
+        node.applied = applied;
+        node.scanned = applied;
         node.holder = LeaseHolder::new(node.boot);
         node.holder.applied(applied);
         node.table = LeaseTable::new(now, removed_before);
@@ -272,7 +274,9 @@ impl World {
             return;
         }
         node.table.restored(&members, committed, now);
-        (node.commit, node.scanned, node.applied) = (committed, committed, committed);
+        node.commit = committed;
+        node.scanned = committed;
+        node.applied = committed;
         node.holder.applied(committed);
         self.installed += 1;
     }
@@ -307,7 +311,8 @@ impl World {
             }
             Act::Commit(entry) => self.commit(entry),
             Act::Follow(id) => {
-                let (committed, term) = (self.committed(), self.term);
+                let committed = self.committed();
+                let term = self.term;
                 let member = self.members(committed).contains(&id);
                 let (node, _) = self.node(id);
                 if node.leads != Some(term) && member {
@@ -341,7 +346,8 @@ impl World {
     }
 
     fn confirm(&mut self, leader: Option<RaftId>) {
-        let (own, newest) = (self.own, self.term);
+        let own = self.own;
+        let newest = self.term;
         let Some(id) = leader.or_else(|| self.top()) else { return };
         let (node, now) = self.node(id);
         let Some(term) = node.leads else { return };

@@ -126,7 +126,8 @@ fn an_installed_snapshot_replaces_the_log_and_its_segments() {
     }
     assert!(log.stats().segments > 5);
     let installed = mark(50, 3);
-    let (behind, state) = (entries(51..=52, 3, 10), hard_state(3, 0, 50));
+    let behind = entries(51..=52, 3, 10);
+    let state = hard_state(3, 0, 50);
     let batch = Batch { snapshot: Some(&installed), entries: &behind, hard_state: Some(&state) };
     assert_eq!(append(&mut log, batch), 52);
     assert_eq!(log.stats().segments, 1);

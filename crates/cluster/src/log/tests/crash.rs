@@ -89,7 +89,8 @@ fn any_sectors_of_a_batch_that_was_not_flushed_may_be_missing() {
         let last = Last::after(&before);
         let mut after = before.clone();
         after.apply(&last.batch());
-        let (mut without, mut with) = (0, 0);
+        let mut without = 0;
+        let mut with = 0;
         for choice in 0_u32..64 {
             let disk = disk.copy();
             let (mut log, _) = open(&disk).unwrap();

@@ -38,7 +38,9 @@ fn used(disk: &Disk, name: &str) -> usize {
 fn no_flipped_bit_is_accepted() {
     let (disk, before, after, last) = several();
     let names = disk.names(".log");
-    let (mut refused, mut harmless, mut cut) = (0, 0, 0);
+    let mut refused = 0;
+    let mut harmless = 0;
+    let mut cut = 0;
     for (n, name) in names[..3].iter().enumerate() {
         let end = used(&disk, name);
         for at in 0..end {
@@ -143,7 +145,8 @@ fn salt(segment: &[u8]) -> u64 {
 fn forged(batches: &[(u8, u64, u64, Vec<u8>)]) -> Vec<u8> {
     let header = Header { generation: 1, storage: STORAGE, salt: 77, len: 4096, recycled: false };
     let mut bytes = header.encode().to_vec();
-    let (mut frame, mut chain) = (Frame::default(), 0);
+    let mut frame = Frame::default();
+    let mut chain = 0;
     for (n, (kind, term, index, payload)) in batches.iter().enumerate() {
         frame.begin(77, bytes.len() as u64, n as u64 + 1, chain);
         if n == 0 {

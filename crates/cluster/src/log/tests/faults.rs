@@ -7,13 +7,15 @@ use super::*;
 fn a_batch_is_one_write_and_one_flush_and_no_byte_of_an_entry_is_copied() {
     let (disk, mut log) = recycled();
     // Use a segment that was just begun. Beginning one makes the preparing thread create the next, whose calls are counted as well.
-    let (mut next, rolled) = (161, log.stats().rolled);
+    let mut next = 161;
+    let rolled = log.stats().rolled;
     while log.stats().rolled == rolled {
         append(&mut log, of(&entries(next..=next, 1, 100)));
         next += 1;
     }
     log.settle();
-    let (before, written) = (disk.calls(), log.stats());
+    let before = disk.calls();
+    let written = log.stats();
     let mut new = entries(next..next + 10, 1, 100);
     new[3] = full(next + 3);
     new[5].data = Bytes::new();

@@ -39,7 +39,9 @@ fn image(recovered: Recovered) -> Recovered {
 
 fn entry(index: u64, term: u64, data: impl Into<Bytes>) -> Entry {
     let mut entry = Entry::default();
-    (entry.index, entry.term, entry.data) = (index, term, data.into());
+    entry.index = index;
+    entry.term = term;
+    entry.data = data.into();
     entry
 }
 
@@ -60,7 +62,9 @@ fn full(index: u64) -> Entry {
 
 fn hard_state(term: u64, vote: u64, commit: u64) -> HardState {
     let mut state = HardState::default();
-    (state.term, state.vote, state.commit) = (term, vote, commit);
+    state.term = term;
+    state.vote = vote;
+    state.commit = commit;
     state
 }
 

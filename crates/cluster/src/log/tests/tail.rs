@@ -49,7 +49,8 @@ proptest! {
             let cut = ours.cut(through);
             prop_assert_eq!(cut.map(|mark| (mark.index, Some(mark.term))), (cut_is(through, base)).then_some((through, term)));
         }
-        let (low, high) = (ours.first(), ours.last() + 1);
+        let low = ours.first();
+        let high = ours.last() + 1;
         prop_assert_eq!((low, high - 1), (theirs.first_index().unwrap(), theirs.last_index().unwrap()));
         for from in low..high {
             prop_assert_eq!(ours.term(from).unwrap(), theirs.term(from).unwrap());

@@ -44,7 +44,8 @@ fn a_changed_round_trip_is_measured() {
     network.link(1, 2, 100);
     network.run(60);
     let status = network.mesh(1).status(2).unwrap();
-    let (rtt, min) = (status.rtt.unwrap(), status.min_rtt.unwrap());
+    let rtt = status.rtt.unwrap();
+    let min = status.min_rtt.unwrap();
     assert!(rtt > Duration::from_millis(190) && rtt < Duration::from_millis(201), "{rtt:?}");
     assert_eq!(min, Duration::from_millis(10));
     let mut order = [2, 3];

@@ -30,7 +30,8 @@ fn sealed(
     to: RaftId,
     change: impl FnOnce(&mut Heartbeat, &mut Message<'_>),
 ) -> Vec<u8> {
-    let (me, you) = (mac_address(&key(from)), mac_address(&key(to)));
+    let me = mac_address(&key(from));
+    let you = mac_address(&key(to));
     let mut heartbeat = Heartbeat { duration_ms: 5, id: 1, hops: 0, source: me };
     let mut message = Message::new(me, you, PacketType::Control(Control::Heartbeat(heartbeat)));
     change(&mut heartbeat, &mut message);
@@ -46,7 +47,8 @@ fn sealed(
 
 #[test]
 fn heartbeats_have_79_bytes_and_answers_85() {
-    let (mut a, mut b) = (mesh(1, 2), mesh(2, 2));
+    let mut a = mesh(1, 2);
+    let mut b = mesh(2, 2);
     let sent = heartbeats(&mut a, NOW);
     assert_eq!(sent.iter().map(Vec::len).collect::<Vec<_>>(), [79]);
     let (taken, kept) = give(&mut b, &sent[0], 1);
@@ -58,7 +60,8 @@ fn heartbeats_have_79_bytes_and_answers_85() {
 
 #[test]
 fn each_refusal_has_its_reason_and_changes_nothing() {
-    let (mut a, mut b) = (mesh(1, 3), mesh(2, 3));
+    let mut a = mesh(1, 3);
+    let mut b = mesh(2, 3);
     let first = heartbeats(&mut a, NOW).remove(0);
     assert_eq!(give(&mut b, &first, 1).0, Ok(()));
     let before = b.status(1);
@@ -82,7 +85,8 @@ fn each_refusal_has_its_reason_and_changes_nothing() {
 
 #[test]
 fn a_reflected_datagram_is_refused_whatever_it_says_of_its_sender() {
-    let (mut a, mut b) = (mesh(1, 2), mesh(2, 2));
+    let mut a = mesh(1, 2);
+    let mut b = mesh(2, 2);
     let mut own = heartbeats(&mut a, NOW).remove(0);
     assert_eq!(give(&mut a, &own, 2).0, Err(Reject::Reflected));
     own[46 + 9..46 + 17].copy_from_slice(&2u64.to_be_bytes());
@@ -114,7 +118,8 @@ fn members_that_lie_are_refused() {
     assert_eq!(lie(1, |_, message| message.to = mac_address(&key(9))), Reject::Misaddressed);
     assert_eq!(lie(1, |_, message| message.to = mac_address(&key(3))), Reject::NoWay);
     let far = |heartbeat: &mut Heartbeat, message: &mut Message<'_>| {
-        (heartbeat.hops, message.to) = (3, mac_address(&key(3)));
+        heartbeat.hops = 3;
+        message.to = mac_address(&key(3));
     };
     assert_eq!(lie(1, far), Reject::TooFar);
     let reply = |heartbeat: &mut Heartbeat, message: &mut Message<'_>| {
@@ -132,7 +137,8 @@ fn members_that_lie_are_refused() {
 
 #[test]
 fn secrets_change_without_a_gap_and_old_ones_end() {
-    let (mut a, mut b) = (mesh(1, 2), mesh(2, 2));
+    let mut a = mesh(1, 2);
+    let mut b = mesh(2, 2);
     let late = heartbeats(&mut a, NOW).remove(0);
     for n in 1..=3u8 {
         b.secret(1, [n; 32]);
@@ -155,7 +161,8 @@ fn secrets_change_without_a_gap_and_old_ones_end() {
 
 #[test]
 fn a_peer_without_an_address_is_found_where_it_is_heard() {
-    let (mut a, mut b) = (mesh(1, 2), Mesh::new(MeshConfig::new(2, key(2))));
+    let mut a = mesh(1, 2);
+    let mut b = Mesh::new(MeshConfig::new(2, key(2)));
     b.peer(1, &key(1), None).unwrap();
     b.secret(1, secret(1, 2));
     assert!(heartbeats(&mut b, NOW).is_empty());
@@ -187,7 +194,8 @@ proptest! {
     fn noise_changes_nothing(
         noise in prop::collection::vec((prop::collection::vec(any::<u8>(), 0..120), 0..4usize, 0..85usize), 1..40),
     ) {
-        let (mut a, mut b) = (mesh(1, 2), mesh(2, 2));
+        let mut a = mesh(1, 2);
+        let mut b = mesh(2, 2);
         let sent = heartbeats(&mut a, NOW).remove(0);
         let mut refused = 0;
         for (bytes, kind, at) in noise {

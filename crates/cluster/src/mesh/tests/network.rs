@@ -17,7 +17,8 @@ pub(super) fn addr(id: RaftId) -> SocketAddr {
 
 pub(super) fn secret(a: RaftId, b: RaftId) -> [u8; 32] {
     let mut secret = [7; 32];
-    (secret[0], secret[1]) = (u8::try_from(a.min(b)).unwrap(), u8::try_from(a.max(b)).unwrap());
+    secret[0] = u8::try_from(a.min(b)).unwrap();
+    secret[1] = u8::try_from(a.max(b)).unwrap();
     secret
 }
 

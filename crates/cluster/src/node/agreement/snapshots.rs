@@ -95,7 +95,8 @@ pub(crate) struct SnapshotFetcher {
 /// Fetches the snapshot that `message` announces, and hands both to Raft's thread.
 pub(crate) async fn fetch(fetcher: Weak<SnapshotFetcher>, message: Message) {
     let Some(fetcher) = fetcher.upgrade() else { return };
-    let (peer, index) = (message.from, message.get_snapshot().get_metadata().index);
+    let peer = message.from;
+    let index = message.get_snapshot().get_metadata().index;
     // On a task of its own, so that Raft's thread is notified of the end even after a panic, and may begin another fetch.
     let pulling = tokio::spawn(pull(fetcher.clone(), peer, index)).await;
     let fetched = pulling.unwrap_or_else(|error| {

@@ -37,7 +37,10 @@ pub(super) fn next_step(own: &Key, round: &Round) -> Step {
     if round.name_of(own).is_none() {
         return Step::Wait(NO_NAME);
     }
-    let (mut found, mut admitting, mut candidates, mut votes) = (None, Vec::new(), Vec::new(), 0);
+    let mut found = None;
+    let mut admitting = Vec::new();
+    let mut candidates = Vec::new();
+    let mut votes = 0;
     for (_, node) in round.nodes() {
         match node.stage {
             Stage::Member { cluster, admits } => {
@@ -128,7 +131,8 @@ mod tests {
     fn no_schedule_founds_a_cluster_beside_a_living_one() {
         let mut founded = 0;
         for seed in 0..300 {
-            let (mut random, mut keys) = (Random::new(seed), 0..=u8::MAX);
+            let mut random = Random::new(seed);
+            let mut keys = 0..=u8::MAX;
             let mut empty =
                 || (keys.next().unwrap(), Stage::New { priority: 0, vote: None }, Vec::new());
             let mut nodes = [empty(), empty(), empty()];

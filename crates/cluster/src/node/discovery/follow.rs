@@ -27,7 +27,8 @@ const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs until the member is gone.
 pub(super) async fn follow(greeter: Arc<Greeter>) {
-    let (mut silent_rounds, mut outsiders) = (0, Vec::new());
+    let mut silent_rounds = 0;
+    let mut outsiders = Vec::new();
     for count in 0_u64.. {
         let Some(node) = greeter.node.upgrade() else { return };
         let mut names = greeter.list.names.clone();
@@ -67,7 +68,8 @@ fn owned_name(node: &Node) -> Option<String> {
 
 /// The members that own or claim this name.
 fn holders(node: &Node, name: &PeerName) -> Vec<Arc<Member>> {
-    let (name, mut members) = (name.to_string(), node.peers.catalogue.members());
+    let name = name.to_string();
+    let mut members = node.peers.catalogue.members();
     members.retain(|member| {
         peer_name_of(member).is_some_and(|own| own.trim_end_matches(CLAIMED) == name)
     });

@@ -106,7 +106,8 @@ impl Greeter {
                 continue;
             };
             let Some(place) = half_open.enter(from.ip()) else { continue };
-            let (greeter, refusals) = (Arc::clone(&self), Arc::clone(&refusals));
+            let greeter = Arc::clone(&self);
+            let refusals = Arc::clone(&refusals);
             tokio::spawn(async move {
                 match greeter.answer(stream).await {
                     Ok(Greeted::Proved(other)) => greeter.hint(&other),

@@ -131,8 +131,8 @@ impl PeerDiscovery {
         let peers = &node.peers;
         let mut others = peers.by_distance().into_iter().filter(|id| peers.is_connected(*id));
         let state = node.leader.progress.detail().conf_state;
-        let (voters, least) =
-            (state.voters.len(), if self.greeter.list.names.len() < 3 { 1 } else { 3 });
+        let voters = state.voters.len();
+        let least = if self.greeter.list.names.len() < 3 { 1 } else { 3 };
         let is_promoted =
             voters % 2 == 1 || state.voters.contains(&peers.id) || peers.is_learner(peers.id);
         let has_voters = state.voters_outgoing.is_empty() && voters >= least && is_promoted;

@@ -188,7 +188,8 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     let Plan { config, listen, reserved, me, mesh, identity, store, observer } = plan;
     let Parts { catalogue, log, storage } = parts;
     let record = identity.record().clone();
-    let (id, boot) = (record.raft_id, identity.boot());
+    let id = record.raft_id;
+    let boot = identity.boot();
     let cluster = record.cluster.unwrap_or(ClusterId([0; 16]));
     let (wake, woken) = Wake::new();
     let (letterbox, inbox) = inbox::inbox(wake.clone());
@@ -197,8 +198,9 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     let (inbound_sender, inbound) = mpsc::channel(INBOUND);
 
     // The network answers peers with the help of parts that are built after it.
-    let (later_node, later_admission, later_attributes) =
-        (Later::default(), Later::default(), Later::default());
+    let later_node = Later::default();
+    let later_admission = Later::default();
+    let later_attributes = Later::default();
     let frozen = Arc::new(Frozen { tasks: task_sender.clone() });
     let mut served = TransferServer::new(store.clone(), frozen);
     served.unlogged = Some(Box::new(Arc::downgrade(&observer)));
@@ -405,7 +407,8 @@ fn members_changed(peers: &Arc<Peers>, repair: Arc<RepairProgress>) -> Box<dyn F
 }
 
 fn fetcher(fetcher: &Arc<SnapshotFetcher>) -> FetchSnapshot {
-    let (runtime, fetcher) = (Handle::current(), Arc::downgrade(fetcher));
+    let runtime = Handle::current();
+    let fetcher = Arc::downgrade(fetcher);
     Box::new(move |message| {
         runtime.spawn(snapshots::fetch(fetcher.clone(), message));
     })

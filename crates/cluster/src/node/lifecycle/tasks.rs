@@ -103,7 +103,8 @@ pub(crate) async fn introduce(leader: Weak<LeaderClient>, me: Me) {
 /// This node's entry as it should be, if the catalogue has another.
 fn correction(peers: &Peers, me: &Me) -> Option<MemberChanged> {
     let known = peers.catalogue.member(peers.id)?;
-    let (mut addresses, mesh) = (texts(&me.addresses), texts(&me.mesh));
+    let mut addresses = texts(&me.addresses);
+    let mesh = texts(&me.mesh);
     addresses.extend(
         peers
             .own_name

@@ -174,7 +174,9 @@ impl Copying {
     fn begin_one(&mut self) {
         if let Some(peer) = self.others.pop_front() {
             self.asked.insert(peer);
-            let (replicas, object, info) = (self.replicas.clone(), self.object, self.info.clone());
+            let replicas = self.replicas.clone();
+            let object = self.object;
+            let info = self.info.clone();
             let copy = async move { (peer, replicas.copy_to(peer, object, &info).await) };
             self.under_way.spawn_on(copy, &self.replicas.runtime);
         }

@@ -212,7 +212,9 @@ impl Fetches {
         if *ended.borrow() == Some(Ended::Stored) {
             return Ok(Fetched::Here);
         }
-        let (fetches, entry, reader) = (self.clone(), entry.clone(), arrival.reader(0, None));
+        let fetches = self.clone();
+        let entry = entry.clone();
+        let reader = arrival.reader(0, None);
         let way = Way::Along(Box::new(Along { fetches, entry, reader, patience: None }));
         Ok(Fetched::Arriving(Arriving { way, ended: Some(ended) }))
     }
@@ -244,7 +246,8 @@ impl Fetches {
         let under_way = UnderWay { arrival: publisher.arrival().clone(), ended };
         here.insert(entry.object, under_way.clone());
         drop(here);
-        let (fetches, entry) = (self.clone(), entry.clone());
+        let fetches = self.clone();
+        let entry = entry.clone();
         let fetch = Fetch { fetches, entry, ended: sender, how: Ended::Failed, publisher };
         self.replicas.runtime.spawn(fetch.run());
         Ok(under_way)
@@ -287,7 +290,8 @@ impl Drop for Fetch {
 
 impl Fetch {
     async fn run(mut self) {
-        let (replicas, entry) = (self.fetches.replicas.clone(), self.entry.clone());
+        let replicas = self.fetches.replicas.clone();
+        let entry = self.entry.clone();
         match self.bring().await {
             Ok(()) => {
                 self.how = Ended::Stored;
@@ -306,7 +310,8 @@ impl Fetch {
     }
 
     async fn bring(&mut self) -> Result<(), NotBrought> {
-        let (fetches, entry) = (self.fetches.clone(), self.entry.clone());
+        let fetches = self.fetches.clone();
+        let entry = self.entry.clone();
         if fetches.has(&entry).await {
             self.publisher.leave(true);
             return Ok(());

@@ -214,7 +214,9 @@ impl Watch {
         self.lost = lost;
         self.news |=
             (&others, &answering, fell_short) != (&self.others, &self.answering, self.fell_short);
-        (self.others, self.answering, self.fell_short) = (others, answering, fell_short);
+        self.others = others;
+        self.answering = answering;
+        self.fell_short = fell_short;
     }
 
     /// Whether earlier failures are to be repeated.
@@ -397,7 +399,8 @@ mod tests {
             })
             .collect();
         assert_eq!(waits, [5, 10, 18, 0, 5]);
-        (watch.seen, watch.news) = (7, false);
+        watch.seen = 7;
+        watch.news = false;
         watch.wait = Duration::from_hours(1);
         let tried = watch.tried;
         assert_eq!(watch.begin(), 7, "only what is new");
@@ -410,7 +413,8 @@ mod tests {
     #[test]
     fn failures_are_remembered_until_a_new_walk_begins() {
         let mut watch = Watch::new(Duration::from_secs(18));
-        (watch.again, watch.walk) = (true, Walk::Due(Some("k".into())));
+        watch.again = true;
+        watch.walk = Walk::Due(Some("k".into()));
         watch.begin();
         assert!(watch.again, "it goes on where it was interrupted");
         watch.walk = Walk::Due(None);

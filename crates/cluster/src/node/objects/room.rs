@@ -59,7 +59,8 @@ impl CatalogueRoom {
 
     /// Evicts one batch of the oldest objects if the catalogue is over its limit. A batch frees more than any put adds.
     async fn evict(&self, leader: &LeaderClient) -> Result<(), ClusterError> {
-        let (catalogue, limit) = (&leader.peers.catalogue, self.limit.load(Ordering::Relaxed));
+        let catalogue = &leader.peers.catalogue;
+        let limit = self.limit.load(Ordering::Relaxed);
         if catalogue.memory() <= limit {
             return Ok(());
         }

@@ -80,7 +80,8 @@ impl Unlogged {
         let _turn = self.questions.acquire().await;
         let mut asked = JoinSet::new();
         for member in members {
-            let (peers, key) = (self.peers.clone(), key.clone());
+            let peers = self.peers.clone();
+            let key = key.clone();
             let question = async move { peers.call(member, methods::KEEPS, key, PATIENCE).await };
             asked.spawn_on(question, &self.runtime);
         }

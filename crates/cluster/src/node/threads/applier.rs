@@ -73,7 +73,8 @@ pub(crate) struct Applier {
 impl Applier {
     /// Runs until it is stopped. `Err`: it cannot go on, and the node must stop.
     pub(crate) fn run(mut self, tasks: &Receiver<Task>) -> Result<(), ClusterError> {
-        let (mut synced, mut interval) = (Instant::now(), SYNC_EVERY);
+        let mut synced = Instant::now();
+        let mut interval = SYNC_EVERY;
         loop {
             let task = match tasks.recv_deadline(synced + interval) {
                 Ok(task) => Some(task),
@@ -108,7 +109,8 @@ impl Applier {
                 None => {}
             }
             if synced.elapsed() >= interval || self.catalogue.unsynced_bytes() >= SYNC_BYTES {
-                (synced, interval) = (Instant::now(), SYNC_EVERY);
+                synced = Instant::now();
+                interval = SYNC_EVERY;
                 self.sync()?;
             }
         }

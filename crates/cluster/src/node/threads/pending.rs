@@ -64,7 +64,8 @@ impl Pending {
     /// Takes the outcome of an applied command. Most commands come from other nodes.
     pub(crate) fn settle(&self, mut request: RequestId, index: u64, outcome: Outcome) {
         if request.boot == SOFT_BOOT {
-            (request.boot, request.serial) = (self.boot, request.serial ^ self.boot.reverse_bits());
+            request.boot = self.boot;
+            request.serial = request.serial ^ self.boot.reverse_bits();
         }
         if request.node != self.node || request.boot != self.boot {
             return;

@@ -165,7 +165,8 @@ async fn join_attempts_are_rate_limited_and_the_node_asks_again() {
     let node = Start { limits, ..Start::new(1) }.start().await;
     let ticket = ticket(&node);
     assert!(reason(ask(&ticket, &joiner()).await).contains("knows no such ticket"));
-    let (second, refused) = (joiner(), || node.network.stats().refused(Refusal::RateLimited));
+    let second = joiner();
+    let refused = || node.network.stats().refused(Refusal::RateLimited);
     tokio::select! {
         ended = ask(&ticket, &second) => panic!("it gave up: {ended:?}"),
         () = until("it has asked again", || refused() > 1) => {}

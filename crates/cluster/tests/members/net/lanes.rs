@@ -20,7 +20,8 @@ fn stats(node: &Node, peer: u64) -> PeerStats {
 async fn members_exchange_messages_on_both_lanes() {
     let mut nodes = cluster((1..=3).map(Start::new)).await;
     for node in &nodes {
-        let (network, from) = (&node.network, node.id);
+        let network = &node.network;
+        let from = node.id;
         for to in (1..=3).filter(|to| *to != from) {
             network.send_raft(to, Lane::Control, message(MessageType::MsgHeartbeat, from, to));
             network.send_raft(to, Lane::Append, append(from, to, 300_000, 7));
@@ -67,7 +68,8 @@ async fn entries_are_compressed_where_both_sides_have_said_so() {
         let mut start = Start::new(id);
         start.limits.compress = (id < 3).then_some(Compression::Zstd);
         // Pings would be counted too, so there are none.
-        (start.limits.idle, start.limits.keep_alive) = (LONG * 32, LONG * 16);
+        start.limits.idle = LONG * 32;
+        start.limits.keep_alive = LONG * 16;
         start
     };
     let mut nodes = cluster((1..=3).map(start)).await;
@@ -222,7 +224,8 @@ async fn a_peer_that_stops_reading_is_bounded_and_delays_no_other() {
         heartbeat
     };
     // A full queue may only be waiting for its turn. It stands still if no message leaves it while heartbeats arrive.
-    let (mut votes, mut heartbeats) = (0_u64, 0_u64);
+    let mut votes = 0_u64;
+    let mut heartbeats = 0_u64;
     soon("the control lane to stall", async {
         loop {
             while stats(&nodes[0], 2).control.queued < 8 {
@@ -275,7 +278,8 @@ async fn a_peer_that_stops_reading_is_bounded_and_delays_no_other() {
 
     // The peer reads again. It receives the heartbeats that were not replaced, the last one at the end.
     let placed = heartbeats - stats(&nodes[0], 2).control.replaced;
-    let (mut seen, mut votes_seen) = (Vec::new(), 0);
+    let mut seen = Vec::new();
+    let mut votes_seen = 0;
     while votes_seen < votes || seen.last() != Some(&heartbeats) {
         let (_, message) = nodes[1].message().await;
         match message.get_msg_type() {
@@ -377,7 +381,8 @@ fn runtime() -> tokio::runtime::Runtime {
 fn a_peer_that_was_killed_and_started_elsewhere_is_found_where_it_dials_from() {
     let limits = NetLimits::default();
     let start = |id| Start { limits: limits.clone(), ..Start::new(id) };
-    let (ours, theirs) = (runtime(), runtime());
+    let ours = runtime();
+    let theirs = runtime();
     let first = ours.block_on(start(1).start());
     let second = theirs.block_on(start(2).start());
     let members = [first.member(), second.member()];
@@ -403,10 +408,12 @@ fn a_peer_that_was_killed_and_started_again_is_back_at_once() {
     // Silent connections do not time out within the test.
     let limits = NetLimits { idle: LONG * 4, ..Start::new(1).limits };
     let start = |id| Start { limits: limits.clone(), ..Start::new(id) };
-    let (ours, theirs) = (runtime(), runtime());
+    let ours = runtime();
+    let theirs = runtime();
     let mut first = ours.block_on(start(1).start());
     let second = theirs.block_on(start(2).start());
-    let (members, place) = ([first.member(), second.member()], second.address());
+    let members = [first.member(), second.member()];
+    let place = second.address();
     // In this order, because a first member that is not known yet would be refused and report that.
     second.network.set_members(&members);
     first.network.set_members(&members);

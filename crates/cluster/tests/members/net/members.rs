@@ -100,7 +100,8 @@ async fn a_single_member_cannot_stop_another() {
     let folders = folders();
     let mut members = three(&folders).await;
     let third = members.pop().expect("three");
-    let (at, third_id) = (third.local_addr(), third.id());
+    let at = third.local_addr();
+    let third_id = third.id();
     end(third, folders[2].path()).await;
     // An attacker with its key sends arbitrary reports.
     let identity = Identity::open(folders[2].path()).expect("opened");
@@ -304,7 +305,8 @@ async fn a_member_that_has_moved_is_found_where_it_dials_from() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_member_follows_a_leader_that_has_joined_while_it_was_away() {
-    let (folders, further) = (folders(), tempfile::tempdir().expect("a folder"));
+    let folders = folders();
+    let further = tempfile::tempdir().expect("a folder");
     let mut members = three(&folders).await;
     end(members.pop().expect("three"), folders[2].path()).await;
     let ticket = members[0].ticket(LONG, JoinRole::Voter).await.expect("issued");

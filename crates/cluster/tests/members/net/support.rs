@@ -158,8 +158,17 @@ impl Start {
         let limits = NetLimits { idle, dial: LONG, hello: LONG, ..NetLimits::default() };
         let secret = SecretKey::from_bytes(&[u8::try_from(id).expect("small"); 32]);
         let bulk = Arc::new(NoBulk);
-        let (bind, known, door) = (loopback(), Vec::new(), Arc::default());
-        Self { id, secret, boot: 1, bind, limits, unread: 1024, bulk, door, known }
+        Self {
+            id,
+            secret,
+            boot: 1,
+            bind: loopback(),
+            limits,
+            unread: 1024,
+            bulk,
+            door: Arc::default(),
+            known: Vec::new(),
+        }
     }
 
     pub(crate) fn node(&self) -> LocalNode {
@@ -173,7 +182,8 @@ impl Start {
 
     pub(crate) async fn start(self) -> Node {
         let (sender, inbound) = mpsc::channel(self.unread);
-        let (answers, door) = (Arc::new(Answers::default()), self.door.clone());
+        let answers = Arc::new(Answers::default());
+        let door = self.door.clone();
         let id = self.id;
         let (mut handlers, config, known) = self.parts();
         handlers.service = Arc::<Answers>::clone(&answers);

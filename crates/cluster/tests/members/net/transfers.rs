@@ -88,7 +88,8 @@ struct Pair {
 }
 
 async fn pair() -> Pair {
-    let (store, snapshots) = (MemoryStore::new(), Arc::new(Snapshots::default()));
+    let store = MemoryStore::new();
+    let snapshots = Arc::new(Snapshots::default());
     let held: Arc<Snapshots> = Arc::clone(&snapshots);
     let server = Arc::new(TransferServer::new(Arc::new(store.clone()), held));
     let limits = NetLimits { transfers: 2, ..Start::new(1).limits };
@@ -148,7 +149,8 @@ fn channel() -> (mpsc::Sender<Result<Bytes, StoreError>>, ChannelSource) {
 async fn an_object_arrives_as_it_was_both_ways_and_is_copied_once() {
     const LEN: usize = 64 << 20;
     let pair = pair().await;
-    let (ours, bytes) = (MemoryStore::new(), body(LEN));
+    let ours = MemoryStore::new();
+    let bytes = body(LEN);
     let known = ours.insert(ID, info(), bytes.clone());
     let before = copied().cursor;
     let mut source = stored(&ours).await;
@@ -161,7 +163,8 @@ async fn an_object_arrives_as_it_was_both_ways_and_is_copied_once() {
         .await
         .expect("found");
     assert_eq!(pull.about(), &known);
-    let (mut hasher, mut len) = (Sha256::new(), 0);
+    let mut hasher = Sha256::new();
+    let mut len = 0;
     while let Some(chunk) = soon("a chunk", pull.next_chunk()).await.expect("right") {
         hasher.update(&chunk);
         len += chunk.len();
@@ -394,7 +397,8 @@ async fn snapshots_are_fetched_one_at_a_time() {
     assert!(missing.to_string().contains("not there"), "{missing}");
     *pair.snapshots.kept.lock() = Some((mark, bytes.to_vec()));
     let pulls = (0..8).map(|number| {
-        let (transfers, bytes) = (pair.transfers.clone(), bytes.clone());
+        let transfers = pair.transfers.clone();
+        let bytes = bytes.clone();
         tokio::spawn(async move {
             let index = if number % 2 == 0 { 0 } else { 40 };
             // The earlier ones may take longer than it waits for its turn.

@@ -133,7 +133,8 @@ async fn slow_readers_of_ranges_do_not_keep_others_from_theirs() {
     for _ in 0..10 {
         let mut arriving = other.cluster.fetch_range(&entry, 0..entry.len).expect("begun");
         let mut hurry = hurry.subscribe();
-        let (cluster, entry) = (other.cluster.clone(), entry.clone());
+        let cluster = other.cluster.clone();
+        let entry = entry.clone();
         slow.spawn(async move {
             let mut found = 0;
             while found < entry.len {
@@ -200,11 +201,13 @@ async fn the_number_of_readers_that_bypass_a_stalled_fetch_is_limited() {
     const AT_A_TIME: usize = 64;
     let nodes = three().await;
     let (other, entry, mut first) = standing_fetch(&nodes).await;
-    let (passing, released) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicBool::new(false)));
+    let passing = Arc::new(AtomicUsize::new(0));
+    let released = Arc::new(AtomicBool::new(false));
     let mut readers = JoinSet::new();
     for _ in 0..AT_A_TIME + 6 {
         let mut arriving = begin(other, &entry).await;
-        let (passing, released) = (passing.clone(), released.clone());
+        let passing = passing.clone();
+        let released = released.clone();
         readers.spawn(async move {
             let mut went = false;
             while let Some(chunk) = arriving.next().await {

@@ -37,7 +37,8 @@ async fn a_put_waits_for_no_single_member_and_says_when_there_is_no_room() {
 async fn held_up(nodes: &[Node]) -> (JoinHandle<Result<PutOutcome, ClusterError>>, ObjectId) {
     nodes[1].store.fail(Fault::Held);
     nodes[2].store.fail(Fault::Held);
-    let (first, store) = (nodes[0].cluster.clone(), nodes[0].store.clone());
+    let first = nodes[0].cluster.clone();
+    let store = nodes[0].store.clone();
     let object = first.new_object();
     let id = object.id();
     let info = ObjectInfo { key: "film".to_owned(), ..ObjectInfo::default() };

@@ -41,7 +41,8 @@ impl Holders {
     }
 
     async fn begin(&mut self, peer: RaftId, at: u64) -> Result<(), ClusterError> {
-        let (transfers, object) = (&self.replicas.transfers, self.entry.object);
+        let transfers = &self.replicas.transfers;
+        let object = self.entry.object;
         let pull = transfers.pull(peer, object, (at, None), TransferSort::Store).await?;
         same(peer, pull.about(), &self.entry)?;
         self.is_from_one = at == 0;

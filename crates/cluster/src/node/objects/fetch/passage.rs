@@ -95,7 +95,8 @@ impl Passage {
     async fn pass_from(&mut self, peer: RaftId) -> Result<(), ClusterError> {
         let part = self.range.start..self.range.end.min(self.range.start.saturating_add(PART));
         let part_len = (part.start, Some(part.end - part.start));
-        let (object, sort) = (self.entry.object, TransferSort::Read);
+        let object = self.entry.object;
+        let sort = TransferSort::Read;
         let mut pull = self.replicas.transfers.pull(peer, object, part_len, sort).await?;
         same(peer, pull.about(), &self.entry)?;
         while let Some(chunk) = pull.next_chunk().await? {

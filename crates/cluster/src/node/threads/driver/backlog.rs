@@ -34,7 +34,8 @@ impl Backlog {
 
     /// Takes the next batch: at least one entry, if there is one.
     pub(super) fn take(&mut self) -> Vec<Committed> {
-        let (mut count, mut bytes) = (0, 0);
+        let mut count = 0;
+        let mut bytes = 0;
         for entry in self.entries.iter().take(MAX_TASK) {
             bytes += bytes_of(entry);
             if count > 0 && bytes > MAX_TASK_BYTES {

@@ -74,7 +74,8 @@ impl Driver {
             return;
         }
         let leading = self.leading();
-        let (lease, now) = (&self.state.lease, boot_clock());
+        let lease = &self.state.lease;
+        let now = boot_clock();
         for (index, answer) in std::mem::take(&mut self.state.releases) {
             if answer.is_closed() {
                 continue;

@@ -98,7 +98,8 @@ fn snapshot_through(index: u64, to: &Catalogue) -> Box<Verified> {
     let batch = purges(2..=index);
     let inputs: Vec<_> = batch.iter().map(|committed| input(committed, &[])).collect();
     source.apply(&inputs).1.unwrap();
-    let (mut writer, mut reader) = (source.snapshot().unwrap(), to.receive().unwrap());
+    let mut writer = source.snapshot().unwrap();
+    let mut reader = to.receive().unwrap();
     while let Some(chunk) = writer.next_chunk().unwrap() {
         reader.write(&chunk).unwrap();
     }

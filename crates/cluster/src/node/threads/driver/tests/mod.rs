@@ -126,7 +126,9 @@ fn a_leader_sends_its_entries_while_its_own_flush_is_under_way() {
 
 /// One entry from the leader that follows the log.
 fn entry(message: &mut Message) {
-    (message.index, message.log_term, message.commit) = (1, 1, 1);
+    message.index = 1;
+    message.log_term = 1;
+    message.commit = 1;
     message.set_entries(vec![Entry { index: 2, term: 2, ..Entry::default() }].into());
 }
 

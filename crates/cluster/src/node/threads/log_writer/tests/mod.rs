@@ -66,7 +66,8 @@ fn persist(number: u64, entries: std::ops::Range<u64>, len: usize) -> Persist {
 
 /// Runs the thread with `log` and these jobs.
 fn run(log: MemoryLog, todo: Vec<Job>) -> (Result<(), ClusterError>, Vec<Seen>, u64) {
-    let (record, persisted) = (Record::default(), Arc::new(AtomicU64::new(0)));
+    let record = Record::default();
+    let persisted = Arc::new(AtomicU64::new(0));
     let disk = Disk {
         log: Box::new(Watched(log, record.clone())),
         outbox: Box::new(Posted(record.clone(), persisted.clone())),
@@ -137,7 +138,8 @@ fn nothing_is_sent_when_the_flush_fails() {
 
 fn install() -> Persist {
     let mut snapshot = Snapshot::default();
-    (snapshot.mut_metadata().index, snapshot.mut_metadata().term) = (9, 2);
+    snapshot.mut_metadata().index = 9;
+    snapshot.mut_metadata().term = 2;
     Persist { snapshot: Some(snapshot), ..persist(2, 10..11, 5) }
 }
 
