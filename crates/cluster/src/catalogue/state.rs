@@ -109,8 +109,8 @@ impl State {
         if let Outcome::Purged(count) = &mut outcome {
             *count += effects.purged;
             for event in &mut effects.events {
-                if let Event::Purged { count: told, .. } = event {
-                    *told = *count;
+                if let Event::Purged { count: event_count, .. } = event {
+                    *event_count = *count;
                 }
             }
         }

@@ -225,9 +225,9 @@ impl Core {
         if !self.is_leader() {
             return Vec::new();
         }
-        let own = self.id();
+        let local_id = self.id();
         let prs = self.raw.raft.prs();
-        prs.iter().map(|(id, pr)| (*id, pr.matched, *id == own || pr.recent_active)).collect()
+        prs.iter().map(|(id, pr)| (*id, pr.matched, *id == local_id || pr.recent_active)).collect()
     }
 
     /// The present configuration.

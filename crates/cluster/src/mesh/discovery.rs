@@ -66,8 +66,8 @@ impl Beacon {
 
     /// Reads a beacon of this cluster; `None`: the bytes are something else.
     pub fn decode(bytes: &[u8], cluster: ClusterId) -> Option<Self> {
-        let (said, proof) = bytes.split_last_chunk::<MAC_BYTES>()?;
-        let (head, addresses) = said.split_first_chunk::<HEAD_BYTES>()?;
+        let (content, proof) = bytes.split_last_chunk::<MAC_BYTES>()?;
+        let (head, addresses) = content.split_first_chunk::<HEAD_BYTES>()?;
         let [version, rest @ .., count] = head;
         let (of, key) = rest.split_first_chunk()?;
         let key = NodeKey(key.try_into().ok()?);
@@ -77,7 +77,7 @@ impl Beacon {
             && usize::from(*count) == addresses.len()
             && addresses.len() <= MAX_ADDRESSES
             && left.is_empty()
-            && mac(cluster, said) == *proof;
+            && mac(cluster, content) == *proof;
         if !sound {
             return None;
         }
@@ -158,7 +158,7 @@ fn unusable(group: SocketAddr, error: &dyn std::error::Error) -> ClusterError {
     ClusterError::Config { what }
 }
 
-/// Sends `own` to `group` (a multicast, broadcast or plain address) every `period`. Returns the addresses of members that `is_member`
+/// Sends `local_beacon` to `group` (a multicast, broadcast or plain address) every `period`. Returns the addresses of members that `is_member`
 /// knows, each time that they change. At most 64 hints wait to be received.
 ///
 /// # Errors
@@ -166,7 +166,7 @@ fn unusable(group: SocketAddr, error: &dyn std::error::Error) -> ClusterError {
 pub fn start(
     socket: UdpSocket,
     group: SocketAddr,
-    own: Beacon,
+    local_beacon: Beacon,
     period: Duration,
     is_member: Arc<dyn Fn(&NodeKey) -> bool + Send + Sync>,
 ) -> Result<(Discovery, mpsc::Receiver<Hint>), ClusterError> {
@@ -175,20 +175,20 @@ pub fn start(
     let _entered = runtime.enter();
     let socket =
         tokio::net::UdpSocket::from_std(socket).map_err(|error| unusable(group, &error))?;
-    let (hints, told) = mpsc::channel(MAX_REMEMBERED);
-    let task = runtime.spawn(run(socket, group, own, period, is_member, hints));
-    Ok((Discovery(task.abort_handle()), told))
+    let (hints, receiver) = mpsc::channel(MAX_REMEMBERED);
+    let task = runtime.spawn(run(socket, group, local_beacon, period, is_member, hints));
+    Ok((Discovery(task.abort_handle()), receiver))
 }
 
 async fn run(
     socket: tokio::net::UdpSocket,
     group: SocketAddr,
-    own: Beacon,
+    local_beacon: Beacon,
     period: Duration,
     is_member: Arc<dyn Fn(&NodeKey) -> bool + Send + Sync>,
     hints: mpsc::Sender<Hint>,
 ) {
-    let bytes = own.encode();
+    let bytes = local_beacon.encode();
     let mut known: HashMap<NodeKey, Vec<SocketAddr>> = HashMap::new();
     let mut periods = tokio::time::interval(period.max(Duration::from_millis(10)));
     // One byte more than the longest beacon, to notice datagrams that are too long.
@@ -203,9 +203,9 @@ async fn run(
             }
             received = socket.recv_from(&mut buffer) => {
                 let Ok((len, _)) = received else { continue };
-                let beacon = buffer.get(..len).and_then(|bytes| Beacon::decode(bytes, own.cluster));
+                let beacon = buffer.get(..len).and_then(|bytes| Beacon::decode(bytes, local_beacon.cluster));
                 let Some(Beacon { key, addresses, .. }) = beacon else { continue };
-                if key == own.key || !is_member(&key) || known.get(&key) == Some(&addresses) {
+                if key == local_beacon.key || !is_member(&key) || known.get(&key) == Some(&addresses) {
                     continue;
                 }
                 if known.len() >= MAX_REMEMBERED {

@@ -90,10 +90,10 @@ impl Pump {
             BatchReceiver::new(socket.clone(), receive).map_err(|error| unusable(&error))?;
         let sending = SendOptions { queue: MAX_WAITING, offload };
         let sender = BatchSender::new(socket, sending).map_err(|error| unusable(&error))?;
-        let (events, told) = mpsc::channel(MAX_EVENTS);
+        let (events, event_receiver) = mpsc::channel(MAX_EVENTS);
         let shared = Driven { mesh: Mesh::new(config), stats: MeshStats::default() };
         let shared = Arc::new(Mutex::new(shared));
-        Ok((Self { shared, receiver, sender, events }, told))
+        Ok((Self { shared, receiver, sender, events }, event_receiver))
     }
 
     /// A period has passed.
@@ -194,12 +194,12 @@ pub fn start(
     let runtime = tokio::runtime::Handle::try_current().map_err(|error| unusable(&error))?;
     // The runtime's own handle of the socket, which only reports when it is readable.
     let ready = socket.try_clone().map_err(|error| unusable(&error))?;
-    let (pump, told) = Pump::new(Arc::new(socket), config)?;
+    let (pump, event_receiver) = Pump::new(Arc::new(socket), config)?;
     let _entered = runtime.enter();
     let ready = tokio::net::UdpSocket::from_std(ready).map_err(|error| unusable(&error))?;
     let shared = pump.shared.clone();
     let task = runtime.spawn(run(pump, ready, config.period)).abort_handle();
-    Ok((MeshHandle { shared, task: Some(Arc::new(Task(task))) }, told))
+    Ok((MeshHandle { shared, task: Some(Arc::new(Task(task))) }, event_receiver))
 }
 
 async fn run(mut pump: Pump, socket: tokio::net::UdpSocket, period: Duration) {

@@ -309,9 +309,9 @@ impl Mesh {
         control: Control,
         out: &mut impl Out,
     ) -> Result<(), Reject> {
-        let further = |heartbeat: Heartbeat, most: u32| {
+        let further = |heartbeat: Heartbeat, max_hops: u32| {
             let next = heartbeat.forwarded().map_err(|_| Reject::TooFar)?;
-            if next.hops > most { Err(Reject::TooFar) } else { Ok(next) }
+            if next.hops > max_hops { Err(Reject::TooFar) } else { Ok(next) }
         };
         let control = match control {
             Control::Heartbeat(heartbeat) => Control::Heartbeat(further(heartbeat, MAX_HOPS)?),

@@ -24,14 +24,17 @@ pub(crate) async fn accept(shared: Arc<NetworkState>) {
     let limits = &shared.limits;
     let mut gate = Gate::new(limits.connections, limits.connections_each);
     let half_open = HalfOpen::new(limits.half_open, limits.half_open_each);
-    let own = addressee(shared.endpoint.id());
+    let local_addressee = addressee(shared.endpoint.id());
     while let Some(incoming) = shared.endpoint.accept().await {
         let IncomingAddr::Ip(address) = incoming.remote_addr() else {
             incoming.ignore();
             continue;
         };
         let protocols = protocols(&incoming);
-        if protocols.iter().any(|protocol| protocol.starts_with(ADDRESSEE) && *protocol != own) {
+        if protocols
+            .iter()
+            .any(|protocol| protocol.starts_with(ADDRESSEE) && *protocol != local_addressee)
+        {
             incoming.ignore();
             continue;
         }

@@ -5,14 +5,14 @@ use std::time::Duration;
 #[derive(Debug)]
 pub(crate) struct Backoff {
     first: Duration,
-    most: Duration,
+    longest: Duration,
     next: Duration,
     seed: u64,
 }
 
 impl Backoff {
-    pub(crate) fn new(first: Duration, most: Duration, seed: u64) -> Self {
-        Self { first, most, next: first, seed: seed | 1 }
+    pub(crate) fn new(first: Duration, longest: Duration, seed: u64) -> Self {
+        Self { first, longest, next: first, seed: seed | 1 }
     }
 
     pub(crate) fn reset(&mut self) {
@@ -22,7 +22,7 @@ impl Backoff {
     /// Three quarters to five quarters of the present wait.
     pub(crate) fn wait(&mut self) -> Duration {
         let wait = self.next;
-        self.next = (wait * 2).min(self.most);
+        self.next = (wait * 2).min(self.longest);
         // Xorshift: enough to tell nodes apart.
         self.seed ^= self.seed << 13;
         self.seed ^= self.seed >> 7;
@@ -39,8 +39,8 @@ mod tests {
     #[test]
     fn waits_double_up_to_the_most_and_differ() {
         let first = Duration::from_millis(50);
-        let most = Duration::from_secs(1);
-        let mut backoff = Backoff::new(first, most, 7);
+        let longest = Duration::from_secs(1);
+        let mut backoff = Backoff::new(first, longest, 7);
         for expected in [50, 100, 200, 400, 800, 1000, 1000].map(Duration::from_millis) {
             let wait = backoff.wait();
             assert!(
@@ -50,7 +50,7 @@ mod tests {
         }
         backoff.reset();
         assert!(backoff.wait() <= first * 5 / 4);
-        let mut other = Backoff::new(first, most, 8);
+        let mut other = Backoff::new(first, longest, 8);
         let waits = |backoff: &mut Backoff| (0..8).map(|_| backoff.wait()).collect::<Vec<_>>();
         backoff.reset();
         assert_ne!(waits(&mut backoff), waits(&mut other));

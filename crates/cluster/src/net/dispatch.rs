@@ -36,10 +36,11 @@ impl Dispatcher {
         let calls = Calls(Arc::clone(shared), Arc::clone(peer));
         // This limit holds for one connection. The service limits the calls of all connections together, and refuses further ones with a
         // reason.
-        let most = shared.limits.calls_answered.saturating_add(1);
+        let max_calls = shared.limits.calls_answered.saturating_add(1);
         let pending = peer.calls.clone();
         let metrics = Arc::clone(&shared.wire);
-        let handler = RaftProtocolHandler::new(Arc::clone(&inbox), calls, pending, most, metrics);
+        let handler =
+            RaftProtocolHandler::new(Arc::clone(&inbox), calls, pending, max_calls, metrics);
         Self { inbox, handler, out: Segments::new(usize::MAX) }
     }
 

@@ -34,19 +34,26 @@ pub(crate) struct Encoder {
     features: u64,
     compressor: Option<Compressor>,
     /// Longest message that the peer takes.
-    most: usize,
+    max_message: usize,
 }
 
 impl Encoder {
-    /// For a peer whose hello has not arrived. `most` is the longest message that every peer accepts.
-    pub(crate) fn new(most: u32) -> Self {
+    /// For a peer whose hello has not arrived. `max_message` is the longest message that every peer accepts.
+    pub(crate) fn new(max_message: u32) -> Self {
         let segments = Segments::new(QUIC_CUT);
-        Self { segments, long: None, stream: 0, features: 0, compressor: None, most: most as usize }
+        Self {
+            segments,
+            long: None,
+            stream: 0,
+            features: 0,
+            compressor: None,
+            max_message: max_message as usize,
+        }
     }
 
     /// Encodes from now on for the features that both sides support, and compresses if `compress`.
     pub(crate) fn agree(&mut self, agreed: Agreed, compress: bool) {
-        self.most = agreed.max_message as usize;
+        self.max_message = agreed.max_message as usize;
         let features = if compress { agreed.features } else { 0 };
         if self.features == features {
             return;
@@ -115,7 +122,7 @@ impl Encoder {
         self.stream = self.stream.wrapping_add(1);
         if self.compressor.is_some() {
             let len = encoded_len(message);
-            if (COMPRESS_FROM..=self.most).contains(&len) {
+            if (COMPRESS_FROM..=self.max_message).contains(&len) {
                 return self.compressed(message, header);
             }
         }
@@ -123,8 +130,8 @@ impl Encoder {
         // Refuse a message that is longer than the peer accepts. The peer would close the connection, which would lose the other messages
         // on it.
         let out = &mut self.segments;
-        let most = self.most;
-        if let Some(long) = encode_raft_message(out, &header, message, most, self.stream)? {
+        let max_message = self.max_message;
+        if let Some(long) = encode_raft_message(out, &header, message, max_message, self.stream)? {
             return Ok(self.begin(long));
         }
         Ok(self.segments.len_since(before).saturating_sub(MIN_HEADER_SIZE))
@@ -138,7 +145,10 @@ impl Encoder {
         mut header: MessageHeader,
     ) -> Result<usize, WireError> {
         let plain = create_raft_rpc_request(message, None)?.into_shared().payload;
-        let smaller = self.compressor.as_mut().and_then(|it| it.compress(&mut header, &plain));
+        let smaller = self
+            .compressor
+            .as_mut()
+            .and_then(|compressor| compressor.compress(&mut header, &plain));
         let payload = Payload::Shared(smaller.unwrap_or(plain));
         let len = payload.len();
         let long = encode_message(&mut self.segments, &header, payload, self.stream)?;

@@ -37,7 +37,7 @@ impl Bucket {
 #[derive(Debug)]
 pub(crate) struct Gate {
     all: Rate,
-    each: Rate,
+    per_address: Rate,
     total: Option<Bucket>,
     addresses: HashMap<IpAddr, Bucket>,
     /// Time of the last search for addresses to forget.
@@ -45,8 +45,8 @@ pub(crate) struct Gate {
 }
 
 impl Gate {
-    pub(crate) fn new(all: Rate, each: Rate) -> Self {
-        Self { all, each, total: None, addresses: HashMap::new(), swept: None }
+    pub(crate) fn new(all: Rate, per_address: Rate) -> Self {
+        Self { all, per_address, total: None, addresses: HashMap::new(), swept: None }
     }
 
     /// Whether more than half of the burst has been used, of all addresses together or of this one.
@@ -58,7 +58,7 @@ impl Gate {
             })
         };
         used(self.total.as_mut(), self.all)
-            || used(self.addresses.get_mut(&address.to_canonical()), self.each)
+            || used(self.addresses.get_mut(&address.to_canonical()), self.per_address)
     }
 
     /// Whether another connection from `address` is admitted at `now`.
@@ -69,25 +69,26 @@ impl Gate {
                 return false;
             }
             self.swept = Some(now);
-            let each = self.each;
+            let per_address = self.per_address;
             // Forget full buckets, because a new one would be the same.
             self.addresses.retain(|_, bucket| {
-                bucket.refill(each, now);
-                bucket.tokens < each.burst
+                bucket.refill(per_address, now);
+                bucket.tokens < per_address.burst
             });
             if self.addresses.len() >= MAX_ADDRESSES {
                 return false;
             }
         }
         let full = |rate: Rate| Bucket { tokens: rate.burst, at: now };
-        let one = self.addresses.entry(address).or_insert_with(|| full(self.each));
-        one.refill(self.each, now);
+        let address_bucket =
+            self.addresses.entry(address).or_insert_with(|| full(self.per_address));
+        address_bucket.refill(self.per_address, now);
         let total = self.total.get_or_insert_with(|| full(self.all));
         total.refill(self.all, now);
-        if one.tokens < 1.0 || total.tokens < 1.0 {
+        if address_bucket.tokens < 1.0 || total.tokens < 1.0 {
             return false;
         }
-        one.tokens -= 1.0;
+        address_bucket.tokens -= 1.0;
         total.tokens -= 1.0;
         true
     }

@@ -64,26 +64,26 @@ pub(crate) enum Greeted<T> {
 pub(crate) async fn greet<T: Serialize + DeserializeOwned>(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     secret: &ClusterSecret,
-    own: &T,
+    local_message: &T,
 ) -> io::Result<Greeted<T>> {
     let (client, server) = exchange_nonces(&mut stream).await?;
     let keys = Keys::new(secret, &client, &server);
-    send(&mut stream, &keys.client, &serde_json::to_vec(own)?).await?;
+    send(&mut stream, &keys.client, &serde_json::to_vec(local_message)?).await?;
     receive(&mut stream, &keys.server).await
 }
 
-/// Answers a client, which learns `own` only if it has the secret. The caller limits the time.
+/// Answers a client, which learns `local_message` only if it has the secret. The caller limits the time.
 pub(crate) async fn answer<T: Serialize + DeserializeOwned>(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     secret: &ClusterSecret,
-    own: &T,
+    local_message: &T,
     is_member: bool,
 ) -> io::Result<Greeted<T>> {
     let (server, client) = exchange_nonces(&mut stream).await?;
     let keys = Keys::new(secret, &client, &server);
     let greeted = receive(&mut stream, &keys.client).await?;
     if matches!(greeted, Greeted::Proved(_)) {
-        send(&mut stream, &keys.server, &serde_json::to_vec(own)?).await?;
+        send(&mut stream, &keys.server, &serde_json::to_vec(local_message)?).await?;
     } else {
         // With a real key, any stranger could fetch a MAC against which to guess.
         send(&mut stream, &[0; 32], if is_member { REFUSED_BY_MEMBER } else { b"" }).await?;
@@ -113,8 +113,8 @@ impl Keys {
 async fn exchange_nonces(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
 ) -> io::Result<(Nonce, Nonce)> {
-    let own: Nonce = random_bytes().map_err(io::Error::other)?;
-    stream.write_all(&[&PROTOCOL[..], &own].concat()).await?;
+    let nonce: Nonce = random_bytes().map_err(io::Error::other)?;
+    stream.write_all(&[&PROTOCOL[..], &nonce].concat()).await?;
     let mut protocol = [0; PROTOCOL.len()];
     let mut other = Nonce::default();
     stream.read_exact(&mut protocol).await?;
@@ -122,7 +122,7 @@ async fn exchange_nonces(
         return Err(io::Error::other("it is not the cluster listener of a node"));
     }
     stream.read_exact(&mut other).await?;
-    Ok((own, other))
+    Ok((nonce, other))
 }
 
 async fn send(

@@ -8,14 +8,14 @@ use parking_lot::Mutex;
 #[derive(Debug, Default)]
 struct Counts {
     all: usize,
-    each: HashMap<IpAddr, usize>,
+    per_address: HashMap<IpAddr, usize>,
 }
 
 /// Handshakes under way.
 #[derive(Debug)]
 pub(crate) struct HalfOpen {
     all: usize,
-    each: usize,
+    per_address: usize,
     counts: Mutex<Counts>,
 }
 
@@ -27,15 +27,16 @@ pub(crate) struct Shaking {
 }
 
 impl HalfOpen {
-    pub(crate) fn new(all: usize, each: usize) -> Arc<Self> {
-        Arc::new(Self { all, each, counts: Mutex::default() })
+    pub(crate) fn new(all: usize, per_address: usize) -> Arc<Self> {
+        Arc::new(Self { all, per_address, counts: Mutex::default() })
     }
 
     /// Whether more than half of the places are taken, of all or of this address.
     pub(crate) fn is_busy(&self, address: IpAddr) -> bool {
         let counts = self.counts.lock();
-        let each = counts.each.get(&address.to_canonical());
-        counts.all > self.all / 2 || each.is_some_and(|each| *each > self.each / 2)
+        let per_address = counts.per_address.get(&address.to_canonical());
+        counts.all > self.all / 2
+            || per_address.is_some_and(|per_address| *per_address > self.per_address / 2)
     }
 
     /// Takes a place, if one is free.
@@ -45,11 +46,11 @@ impl HalfOpen {
         if counts.all >= self.all {
             return None;
         }
-        let each = counts.each.entry(address).or_default();
-        if *each >= self.each {
+        let per_address = counts.per_address.entry(address).or_default();
+        if *per_address >= self.per_address {
             return None;
         }
-        *each += 1;
+        *per_address += 1;
         counts.all += 1;
         Some(Shaking { half_open: Arc::clone(self), address })
     }
@@ -59,10 +60,10 @@ impl Drop for Shaking {
     fn drop(&mut self) {
         let mut counts = self.half_open.counts.lock();
         counts.all = counts.all.saturating_sub(1);
-        if let Some(each) = counts.each.get_mut(&self.address) {
-            *each = each.saturating_sub(1);
-            if *each == 0 {
-                counts.each.remove(&self.address);
+        if let Some(per_address) = counts.per_address.get_mut(&self.address) {
+            *per_address = per_address.saturating_sub(1);
+            if *per_address == 0 {
+                counts.per_address.remove(&self.address);
             }
         }
     }
@@ -95,6 +96,6 @@ mod tests {
         drop((first, second));
         assert!(half_open.enter(address(3)).is_some());
         drop(third);
-        assert!(half_open.counts.lock().each.is_empty(), "nothing is kept of what is over");
+        assert!(half_open.counts.lock().per_address.is_empty(), "nothing is kept of what is over");
     }
 }

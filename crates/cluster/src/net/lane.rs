@@ -92,7 +92,7 @@ pub(crate) struct OutLane {
     pub(crate) doubted: Notify,
     connection: Mutex<Option<Connection>>,
     /// Whether [`super::Inbound::Unreachable`] was reported, and the queue has not been empty since.
-    told: AtomicBool,
+    reported_unreachable: AtomicBool,
     /// The last reason for which the peer refused the connection, as it was reported.
     refused: Mutex<Option<CloseCode>>,
     /// The ping that waits for its echo, and when it was sent.
@@ -111,7 +111,7 @@ impl OutLane {
             hinted: Notify::new(),
             doubted: Notify::new(),
             connection: Mutex::new(None),
-            told: AtomicBool::new(false),
+            reported_unreachable: AtomicBool::new(false),
             refused: Mutex::new(None),
             pinged: Mutex::new(None),
             round_trip: Mutex::new(None),
@@ -143,7 +143,7 @@ impl OutLane {
 
     /// Whether the failure still has to be reported. It is reported once, until the queue has been sent again.
     pub(crate) fn tell_once(&self) -> bool {
-        !self.told.swap(true, Ordering::Relaxed)
+        !self.reported_unreachable.swap(true, Ordering::Relaxed)
     }
 
     /// Whether this reason differs from the last one that was reported.
@@ -243,7 +243,7 @@ impl OutLane {
     /// The queue was sent completely, so the next failure is reported again.
     pub(crate) fn caught_up(&self) {
         if self.waiting.lock().queue.messages() == 0 {
-            self.told.store(false, Ordering::Relaxed);
+            self.reported_unreachable.store(false, Ordering::Relaxed);
         }
     }
 

@@ -56,7 +56,7 @@ impl Refusal {
 }
 
 #[derive(Debug, Default, Clone, Copy)]
-struct Told {
+struct LastLogged {
     at: Option<Instant>,
     count: u64,
 }
@@ -65,7 +65,7 @@ struct Told {
 #[derive(Debug, Default)]
 pub(crate) struct Refusals {
     counts: [AtomicU64; REASONS.len()],
-    told: Mutex<[Told; REASONS.len()]>,
+    last_logged: Mutex<[LastLogged; REASONS.len()]>,
 }
 
 impl Refusals {
@@ -79,12 +79,12 @@ impl Refusals {
     /// The count to be logged, if a line is due.
     fn count_at(&self, why: Refusal, now: Instant) -> Option<u64> {
         let total = self.counts[why as usize].fetch_add(1, Ordering::Relaxed) + 1;
-        let told = &mut self.told.lock()[why as usize];
-        if told.at.is_some_and(|at| now.saturating_duration_since(at) < QUIET) {
+        let last_logged = &mut self.last_logged.lock()[why as usize];
+        if last_logged.at.is_some_and(|at| now.saturating_duration_since(at) < QUIET) {
             return None;
         }
-        let more = total.saturating_sub(told.count);
-        *told = Told { at: Some(now), count: total };
+        let more = total.saturating_sub(last_logged.count);
+        *last_logged = LastLogged { at: Some(now), count: total };
         Some(more)
     }
 

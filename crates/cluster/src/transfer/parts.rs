@@ -289,8 +289,8 @@ mod tests {
             parts.feed(frame.slice(..cut));
             assert!(parts.next_part().expect("valid").is_none());
             parts.feed(frame.slice(cut..));
-            let Some(Part::Request(said)) = parts.next_part().expect("valid") else { panic!() };
-            assert_eq!(decode_trailer(&said).expect("valid"), trailer);
+            let Some(Part::Request(payload)) = parts.next_part().expect("valid") else { panic!() };
+            assert_eq!(decode_trailer(&payload).expect("valid"), trailer);
         }
         // Cut within the header, the payload lies in one piece.
         let payload = frame.len() - header;

@@ -261,7 +261,7 @@ fn lost(error: &dyn std::fmt::Display) -> ClusterError {
 }
 
 pub(super) fn new_hasher() -> Hashing<Sha256> {
-    Hashing::new(Sha256::new(), |own, bytes| own.update(bytes))
+    Hashing::new(Sha256::new(), |hasher, bytes| hasher.update(bytes))
 }
 
 pub(super) fn not_hashed(error: std::io::Error) -> StoreError {

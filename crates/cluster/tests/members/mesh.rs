@@ -149,7 +149,7 @@ async fn members_find_each_other_by_beacons_and_strangers_are_ignored() {
     };
     let member = |known: RaftId| Arc::new(move |other: &NodeKey| *other == key(known));
     let period = Duration::from_millis(10);
-    let (_first, mut told) =
+    let (_first, mut hints) =
         discovery::start(one, addr_two, beacon(1, cluster), period, member(2)).unwrap();
     let (stranger, _) = socket();
     let noise = [
@@ -167,12 +167,12 @@ async fn members_find_each_other_by_beacons_and_strangers_are_ignored() {
         let Beacon { key, addresses, .. } = beacon(id, cluster);
         Hint { key, addresses }
     };
-    assert_eq!(tokio::time::timeout(LIMIT, told.recv()).await.unwrap(), Some(hint(2)));
+    assert_eq!(tokio::time::timeout(LIMIT, hints.recv()).await.unwrap(), Some(hint(2)));
     assert_eq!(tokio::time::timeout(LIMIT, heard.recv()).await.unwrap(), Some(hint(1)));
     // A repeated beacon is not reported, a changed one is.
     let mut moved = beacon(2, cluster);
     moved.addresses.push(addr_two);
     stranger.send_to(&moved.encode(), addr_one).unwrap();
-    let Hint { addresses, .. } = tokio::time::timeout(LIMIT, told.recv()).await.unwrap().unwrap();
+    let Hint { addresses, .. } = tokio::time::timeout(LIMIT, hints.recv()).await.unwrap().unwrap();
     assert_eq!(addresses, moved.addresses);
 }

@@ -75,10 +75,10 @@ fn durable_state_survives_a_kill() {
             .spawn()
             .expect("started");
         let out = BufReader::new(child.stdout.take().expect("a pipe"));
-        let said = out.lines().map_while(Result::ok).filter_map(|line| {
+        let indexes = out.lines().map_while(Result::ok).filter_map(|line| {
             line.strip_prefix("durable ").and_then(|index| index.parse::<u64>().ok())
         });
-        let durable = said.take(lines).last().expect("the child printed a line");
+        let durable = indexes.take(lines).last().expect("the child printed a line");
         child.kill().expect("killed");
         child.wait().expect("ended");
         assert!(durable > at_least);

@@ -160,19 +160,19 @@ proptest! {
             let len = cut.index(bytes.len());
             bytes.truncate(len);
         }
-        let (one, _) = state().replayed();
-        let (two, _) = state().replayed();
-        let index = one.applied().index + 1;
+        let (first, _) = state().replayed();
+        let (second, _) = state().replayed();
+        let index = first.applied().index + 1;
         let input = Input { index, term: 1, what: What::Command(&bytes) };
-        let applied = run(&one, &[input]).expect("applied");
-        prop_assert_eq!(&applied, &run(&two, &[input]).expect("applied"));
+        let applied = run(&first, &[input]).expect("applied");
+        prop_assert_eq!(&applied, &run(&second, &[input]).expect("applied"));
         prop_assert_eq!(applied[0].request, Command::request_of(&bytes));
-        prop_assert_eq!(one.state_digest(), two.state_digest());
+        prop_assert_eq!(first.state_digest(), second.state_digest());
         // The resulting state can be written and read again.
-        let (snapshot, _) = bytes_of(one.snapshot().expect("a snapshot"));
+        let (snapshot, _) = bytes_of(first.snapshot().expect("a snapshot"));
         let other = Catalogue::volatile().expect("a catalogue");
         install(&other, &snapshot, usize::MAX).expect("installed");
-        prop_assert_eq!(other.state_digest(), one.state_digest());
+        prop_assert_eq!(other.state_digest(), first.state_digest());
     }
 
     #[test]

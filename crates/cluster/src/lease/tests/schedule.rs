@@ -140,7 +140,7 @@ struct World {
     log: Vec<Entry>,
     /// The newest leader's term, and whether it has committed in it.
     term: u64,
-    own: bool,
+    committed_in_term: bool,
     asks: Vec<(RaftId, Ask)>,
     confirmations: Vec<Confirmation>,
     grants: Vec<(RaftId, Grant)>,
@@ -177,7 +177,7 @@ impl World {
             nodes,
             log: vec![Entry::Noop],
             term: 0,
-            own: false,
+            committed_in_term: false,
             asks: Vec::new(),
             confirmations: Vec::new(),
             grants: Vec::new(),
@@ -217,7 +217,7 @@ impl World {
             return;
         }
         self.term += 1;
-        self.own = false;
+        self.committed_in_term = false;
         let term = self.term;
         let (node, now) = self.node(id);
         node.leads = Some(term);
@@ -227,11 +227,11 @@ impl World {
     /// The newest leader commits an entry.
     fn commit(&mut self, entry: Entry) {
         let Some(top) = self.top() else { return };
-        if !self.own && entry != Entry::Noop {
+        if !self.committed_in_term && entry != Entry::Noop {
             return;
         }
         self.log.push(entry);
-        self.own = true;
+        self.committed_in_term = true;
         let committed = self.committed();
         self.node(top).0.commit = committed;
     }
@@ -251,8 +251,8 @@ impl World {
     }
 
     fn restart(&mut self, id: RaftId, applied: prop::sample::Index) {
-        let most = usize::try_from(self.node(id).0.applied).unwrap();
-        let applied = 1 + applied.index(most) as u64;
+        let max_applied = usize::try_from(self.node(id).0.applied).unwrap();
+        let applied = 1 + applied.index(max_applied) as u64;
         let members = self.members(applied);
         let removed_before = members.len() < 5;
         let (node, now) = self.node(id);
@@ -346,14 +346,14 @@ impl World {
     }
 
     fn confirm(&mut self, leader: Option<RaftId>) {
-        let own = self.own;
+        let committed_in_term = self.committed_in_term;
         let newest = self.term;
         let Some(id) = leader.or_else(|| self.top()) else { return };
         let (node, now) = self.node(id);
         let Some(term) = node.leads else { return };
         let read = node.commit;
         let Some(round) = node.table.confirm_wanted(now) else { return };
-        if own || term < newest {
+        if committed_in_term || term < newest {
             self.confirmations.push(Confirmation { node: id, term, round, read, confirmed: false });
         }
     }
@@ -373,7 +373,7 @@ impl World {
     }
 
     fn hurry(&mut self, id: RaftId, leader_scans: bool) {
-        let Some(top) = self.top().filter(|_| self.own) else { return };
+        let Some(top) = self.top().filter(|_| self.committed_in_term) else { return };
         let committed = self.committed();
         if leader_scans {
             self.scan(top);

@@ -24,7 +24,7 @@ enum Do {
 }
 
 fn steps() -> impl Strategy<Value = Vec<Do>> {
-    let one = prop_oneof![
+    let single_step = prop_oneof![
         8 => (0_u64..4, 1_u64..6, 0_usize..400, any::<bool>())
             .prop_map(|(back, count, len, state)| Do::Append { back, count, len, state }),
         1 => (1_u64..3, 5000_usize..20_000)
@@ -34,7 +34,7 @@ fn steps() -> impl Strategy<Value = Vec<Do>> {
         1 => (0_u64..10, 0_u64..3).prop_map(|(ahead, entries)| Do::Install { ahead, entries }),
         2 => Just(Do::Reopen),
     ];
-    proptest::collection::vec(one, 1..60)
+    proptest::collection::vec(single_step, 1..60)
 }
 
 struct Pair {

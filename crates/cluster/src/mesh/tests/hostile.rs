@@ -87,11 +87,11 @@ fn each_refusal_has_its_reason_and_changes_nothing() {
 fn a_reflected_datagram_is_refused_whatever_it_says_of_its_sender() {
     let mut a = mesh(1, 2);
     let mut b = mesh(2, 2);
-    let mut own = heartbeats(&mut a, NOW).remove(0);
-    assert_eq!(give(&mut a, &own, 2).0, Err(Reject::Reflected));
-    own[46 + 9..46 + 17].copy_from_slice(&2u64.to_be_bytes());
-    assert_eq!(give(&mut a, &own, 2).0, Err(Reject::Forged));
-    assert_eq!(give(&mut b, &own, 1).0, Err(Reject::Reflected));
+    let mut sent_by_a = heartbeats(&mut a, NOW).remove(0);
+    assert_eq!(give(&mut a, &sent_by_a, 2).0, Err(Reject::Reflected));
+    sent_by_a[46 + 9..46 + 17].copy_from_slice(&2u64.to_be_bytes());
+    assert_eq!(give(&mut a, &sent_by_a, 2).0, Err(Reject::Forged));
+    assert_eq!(give(&mut b, &sent_by_a, 1).0, Err(Reject::Reflected));
 }
 
 #[test]

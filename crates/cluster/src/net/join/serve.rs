@@ -54,14 +54,14 @@ pub(crate) async fn serve(
             Answer::Refused(refusal)
         }
     };
-    let told = async {
+    let send_answer = async {
         wire::tell(&mut send, id, &answer).await?;
         send.finish().map_err(|error| invalid(&error))?;
         // Wait until the joiner closes the connection. Closing it here could overtake the answer.
         connection.closed().await;
         Ok::<_, ClusterError>(())
     };
-    if tokio::time::timeout(shared.limits.hello, told).await.is_err() {
+    if tokio::time::timeout(shared.limits.hello, send_answer).await.is_err() {
         close(CloseCode::TooSlow);
     }
 }

@@ -66,10 +66,10 @@ impl Round {
     }
 
     /// For a member's log: each peer with another secret or of another cluster, with advice.
-    pub(super) fn outsiders(&self, own: ClusterId) -> Vec<String> {
+    pub(super) fn outsiders(&self, local_cluster: ClusterId) -> Vec<String> {
         let outsiders = self.0.iter().filter_map(|(name, found)| match found {
 Found::OtherSecret { .. } => Some(format!("{name} has another cluster secret; give all nodes the same --cluster-secret-file")),
-Found::Node(Announcement { stage: Stage::Member { cluster, .. }, .. }) if *cluster != own.0 => {
+Found::Node(Announcement { stage: Stage::Member { cluster, .. }, .. }) if *cluster != local_cluster.0 => {
 Some(format!("{name} is a member of another cluster; correct --cluster-peers, or empty the data directory of the node that should join the others"))
 }
 _ => None,

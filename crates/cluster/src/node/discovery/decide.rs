@@ -29,12 +29,12 @@ const TWO_CLUSTERS: &str =
 const NO_MAJORITY: &str = "the cluster admits this node once a majority of its members has started";
 const NOT_ALL: &str = "no member answers, and a new cluster is founded only when each name of --cluster-peers leads to a node of its own";
 
-/// Decides for the node with the key `own`, from a round over all names.
-pub(super) fn next_step(own: &Key, round: &Round) -> Step {
-    if has_wrong_secret(own, round) {
+/// Decides for the node with the key `local_key`, from a round over all names.
+pub(super) fn next_step(local_key: &Key, round: &Round) -> Step {
+    if has_wrong_secret(local_key, round) {
         return Step::GiveUp;
     }
-    if round.name_of(own).is_none() {
+    if round.name_of(local_key).is_none() {
         return Step::Wait(NO_NAME);
     }
     let mut found = None;
@@ -54,7 +54,7 @@ pub(super) fn next_step(own: &Key, round: &Round) -> Step {
             }
             Stage::New { priority, vote } => {
                 candidates.extend(round.name_of(&node.key).map(|_| (priority, node.key)));
-                votes += usize::from(vote == Some(*own));
+                votes += usize::from(vote == Some(*local_key));
             }
         }
     }
@@ -69,11 +69,11 @@ pub(super) fn next_step(own: &Key, round: &Round) -> Step {
 }
 
 /// Two nodes with different secrets cannot tell which is right. It takes a member, or all others, and none that agrees with this one.
-fn has_wrong_secret(own: &Key, round: &Round) -> bool {
+fn has_wrong_secret(local_key: &Key, round: &Round) -> bool {
     let by_member =
         round.0.iter().any(|(_, found)| matches!(found, Found::OtherSecret { is_member: true }));
     (by_member || round.strangers().len() + 1 >= round.0.len())
-        && round.nodes().all(|(_, node)| node.key == *own)
+        && round.nodes().all(|(_, node)| node.key == *local_key)
 }
 
 #[cfg(test)]
@@ -87,9 +87,9 @@ mod tests {
         Found::Node(Announcement { key: [key; 32], addresses: Vec::new(), stage })
     }
 
-    fn step(own: u8, found: impl IntoIterator<Item = Found>) -> Step {
+    fn step(local_key: u8, found: impl IntoIterator<Item = Found>) -> Step {
         let names = ["a", "b", "c"].map(|name| name.parse().unwrap());
-        next_step(&[own; 32], &Round(names.into_iter().zip(found).collect()))
+        next_step(&[local_key; 32], &Round(names.into_iter().zip(found).collect()))
     }
 
     #[test]

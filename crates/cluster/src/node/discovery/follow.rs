@@ -71,7 +71,7 @@ fn holders(node: &Node, name: &PeerName) -> Vec<Arc<Member>> {
     let name = name.to_string();
     let mut members = node.peers.catalogue.members();
     members.retain(|member| {
-        peer_name_of(member).is_some_and(|own| own.trim_end_matches(CLAIMED) == name)
+        peer_name_of(member).is_some_and(|recorded| recorded.trim_end_matches(CLAIMED) == name)
     });
     members
 }

@@ -46,7 +46,7 @@ impl Greeter {
             }
         };
         let mut found = names.into_iter().map(find).collect::<JoinSet<_>>().join_all().await;
-        found.sort_by(|(one, _), (other, _)| one.cmp(other));
+        found.sort_by(|(first, _), (other, _)| first.cmp(other));
         Round(found)
     }
 
@@ -59,13 +59,13 @@ impl Greeter {
         if !self.listen.is_loopback() && !self.listen.is_unspecified() {
             addresses
                 .iter_mut()
-                .filter(|own| own.ip().is_loopback())
-                .for_each(|own| own.set_ip(self.listen));
+                .filter(|address| address.ip().is_loopback())
+                .for_each(|address| address.set_ip(self.listen));
         }
         let mut found = Found::Nothing("has no address".to_owned());
         for address in addresses {
             found = match (found, self.greet(address).await) {
-                (Found::Node(one), Ok(Greeted::Proved(other))) if one.key != other.key => {
+                (Found::Node(first), Ok(Greeted::Proved(other))) if first.key != other.key => {
                     return Found::Nothing("leads to several nodes".to_owned());
                 }
                 (_, Ok(Greeted::Proved(node))) | (Found::Node(node), _) => Found::Node(node),
@@ -125,9 +125,10 @@ impl Greeter {
     }
 
     async fn answer(&self, stream: TcpStream) -> io::Result<Greeted<Announcement>> {
-        let own = self.announcement();
-        let is_member = matches!(own.stage, Stage::Member { .. });
-        timeout(TIMEOUT, greeting::answer(stream, &self.list.secret, &own, is_member)).await?
+        let announcement = self.announcement();
+        let is_member = matches!(announcement.stage, Stage::Member { .. });
+        timeout(TIMEOUT, greeting::answer(stream, &self.list.secret, &announcement, is_member))
+            .await?
     }
 
     fn announcement(&self) -> Announcement {

@@ -134,14 +134,16 @@ impl PeerList {
         while let Some(found) = lookups.join_next().await {
             let Ok(Some(peer)) = found else { continue };
             match source_for(peer) {
-                Some(own) if own == peer.ip() && !own.is_loopback() => return Some(own),
+                Some(source) if source == peer.ip() && !source.is_loopback() => {
+                    return Some(source);
+                }
                 source => sources.extend(source),
             }
         }
         // Debian resolves a machine's own name to loopback, which only serves if all peers are there.
         let is_complete = sources.len() == self.names.len();
-        let best = sources.into_iter().min_by_key(|own| (own.is_loopback(), *own));
-        best.filter(|own| is_complete || !own.is_loopback()).or_else(|| source_for(former?))
+        let best = sources.into_iter().min_by_key(|source| (source.is_loopback(), *source));
+        best.filter(|source| is_complete || !source.is_loopback()).or_else(|| source_for(former?))
     }
 }
 

@@ -65,7 +65,7 @@ impl PeerDiscovery {
         let addresses = advertised(&config, config.listen);
         config.http = addresses
             .first()
-            .and_then(|own| with_ip(&config.http, own.ip()))
+            .and_then(|address| with_ip(&config.http, address.ip()))
             .unwrap_or(config.http);
         let stage = match identity.record().cluster {
             Some(cluster) => Stage::Member { cluster: cluster.0, admits: false },
@@ -163,7 +163,8 @@ async fn listen_address(
 /// The URL of a listener on all addresses, as the peers reach it. `None`: it has an address of its own.
 fn with_ip(url: &str, ip: IpAddr) -> Option<String> {
     let (scheme, address) = url.split_once("://")?;
-    let address = address.parse::<SocketAddr>().ok().filter(|own| own.ip().is_unspecified())?;
+    let address =
+        address.parse::<SocketAddr>().ok().filter(|address| address.ip().is_unspecified())?;
     Some(format!("{scheme}://{}", SocketAddr::new(ip, address.port())))
 }
 
@@ -203,7 +204,7 @@ impl Waiting {
     async fn pause(&mut self, reason: &str, failures: &str) {
         let text =
             if failures.is_empty() { reason.to_owned() } else { format!("{reason}. {failures}") };
-        if self.0.as_ref().is_none_or(|(told, at)| *told != text || at.elapsed() >= REMINDER) {
+        if self.0.as_ref().is_none_or(|(logged, at)| *logged != text || at.elapsed() >= REMINDER) {
             tracing::warn!("waiting for peers: {text}");
             self.0 = Some((text, Instant::now()));
         }

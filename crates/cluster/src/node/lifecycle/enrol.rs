@@ -100,7 +100,7 @@ pub(crate) fn mesh_addresses(
     if config.advertise.is_empty() {
         return Ok(vec![bound]);
     }
-    Ok(config.advertise.iter().map(|told| SocketAddr::new(told.ip(), bound.port())).collect())
+    Ok(config.advertise.iter().map(|address| SocketAddr::new(address.ip(), bound.port())).collect())
 }
 
 /// The description that a node gives of itself.

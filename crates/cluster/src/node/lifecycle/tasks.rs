@@ -67,12 +67,12 @@ pub(crate) async fn watch_connections(peers: Weak<Peers>) {
 /// Notifies the observer of new leaders. This is not done on Raft's thread, which must not wait for the observer.
 pub(crate) async fn tell_leader(progress: Weak<Progress>, observer: Arc<dyn Observer>) {
     let Some(mut leaders) = progress.upgrade().map(|progress| progress.watch()) else { return };
-    let mut told = (0, 0);
+    let mut reported = (0, 0);
     loop {
         let now = *leaders.borrow_and_update();
         // Between two leaders, `leader` is 0.
-        if now.leader != 0 && told != (now.term, now.leader) {
-            told = (now.term, now.leader);
+        if now.leader != 0 && reported != (now.term, now.leader) {
+            reported = (now.term, now.leader);
             observer.leader(now.term, now.leader);
         }
         // The node has ended.

@@ -91,10 +91,10 @@ pub(crate) async fn run(leader: Weak<LeaderClient>, mut news: mpsc::Receiver<New
 fn sorted(batch: &[News]) -> Vec<Holders> {
     let mut last: BTreeMap<(RaftId, ObjectId), Fate> = BTreeMap::new();
     for News { node, object, fate } in batch {
-        let told = last.entry((*node, *object)).or_insert(*fate);
+        let last_fate = last.entry((*node, *object)).or_insert(*fate);
         // A member that does not find a damaged copy reports it as lost, which must not replace the report of the damage.
-        if (*told, *fate) != (Fate::Damaged, Fate::Lost) {
-            *told = *fate;
+        if (*last_fate, *fate) != (Fate::Damaged, Fate::Lost) {
+            *last_fate = *fate;
         }
     }
     let mut by_node: BTreeMap<RaftId, Holders> = BTreeMap::new();
@@ -122,7 +122,7 @@ mod tests {
     fn the_last_report_about_a_copy_wins() {
         let object = |serial| ObjectId { node: 1, serial };
         let news = |node, serial, fate| News { node, object: object(serial), fate };
-        let told = sorted(&[
+        let reports = sorted(&[
             news(2, 1, Fate::Gained),
             news(1, 1, Fate::Gained),
             news(2, 1, Fate::Lost),
@@ -132,12 +132,12 @@ mod tests {
             news(2, 4, Fate::Damaged),
             news(2, 4, Fate::Gained),
         ]);
-        assert_eq!(told.len(), 2);
-        assert_eq!((told[0].node, &told[0].gained), (1, &vec![object(1)]));
+        assert_eq!(reports.len(), 2);
+        assert_eq!((reports[0].node, &reports[0].gained), (1, &vec![object(1)]));
         assert_eq!(
-            (&told[1].gained, &told[1].lost),
+            (&reports[1].gained, &reports[1].lost),
             (&vec![object(2), object(4)], &vec![object(1)])
         );
-        assert_eq!(told[1].damaged, [object(3)]);
+        assert_eq!(reports[1].damaged, [object(3)]);
     }
 }

@@ -73,7 +73,7 @@ pub(crate) async fn run(repairer: Weak<Repairer>, patience: Duration) {
     if patience.is_zero() {
         return;
     }
-    let Some(progress) = going(&repairer).map(|one| one.progress.clone()) else { return };
+    let Some(progress) = going(&repairer).map(|running| running.progress.clone()) else { return };
     let gather = (patience / GATHER_PART).clamp(GATHER_LEAST, LATE_COPIES);
     let mut watch = Watch::new(patience);
     loop {
@@ -81,19 +81,19 @@ pub(crate) async fn run(repairer: Weak<Repairer>, patience: Duration) {
             () = progress.news.notified() => {}
             () = sleep(LOOK.min(gather)) => {}
         }
-        let Some(one) = going(&repairer) else { return };
-        watch.look(&one.replicas.peers);
-        let known = one.replicas.peers.catalogue.applied().index;
-        let due = watch.due(&one.replicas.peers.catalogue);
-        drop(one);
+        let Some(running) = going(&repairer) else { return };
+        watch.look(&running.replicas.peers);
+        let known = running.replicas.peers.catalogue.applied().index;
+        let due = watch.due(&running.replicas.peers.catalogue);
+        drop(running);
         if !due {
             continue;
         }
         // Meanwhile, a restarting node may return, and copies under way may arrive.
         sleep(gather).await;
-        let Some(one) = going(&repairer) else { return };
-        watch.look(&one.replicas.peers);
-        drop(one);
+        let Some(running) = going(&repairer) else { return };
+        watch.look(&running.replicas.peers);
+        drop(running);
         if work(&repairer, &mut watch, known).await.is_none() {
             return;
         }
@@ -111,24 +111,24 @@ async fn work(repairer: &Weak<Repairer>, watch: &mut Watch, known: u64) -> Optio
     let mut after = watch.begin();
     // Newer objects are left for the next pass, so that this one ends.
     while after < known && !watch.interrupted() {
-        let one = going(repairer)?;
+        let running = going(repairer)?;
         let range = (Bound::Excluded(after), Bound::Included(known));
-        let page = one.replicas.peers.catalogue.short(range, AT_ONCE);
+        let page = running.replicas.peers.catalogue.short(range, AT_ONCE);
         after = page.get(AT_ONCE - 1).map_or(known, |last| last.index);
-        one.mend_all(page, watch).await;
-        drop(one);
+        running.mend_all(page, watch).await;
+        drop(running);
         sleep(PAUSE).await;
     }
     watch.seen = watch.seen.max(after);
     while let Walk::Due(key) = &watch.walk
         && !watch.news
     {
-        let one = going(repairer)?;
-        let page = one.replicas.peers.catalogue.list("", key.as_deref(), AT_ONCE);
+        let running = going(repairer)?;
+        let page = running.replicas.peers.catalogue.list("", key.as_deref(), AT_ONCE);
         let last = page.get(AT_ONCE - 1).map(|last| last.key.clone());
         watch.walk = last.map_or(Walk::Done, |last| Walk::Due(Some(last)));
-        watch.again |= one.mend_all(page, watch).await;
-        drop(one);
+        watch.again |= running.mend_all(page, watch).await;
+        drop(running);
         sleep(PAUSE).await;
     }
     let left = !going(repairer)?.replicas.peers.catalogue.short(..=known, 1).is_empty();
@@ -302,8 +302,8 @@ impl Repairer {
         let answers = |id: RaftId| id == peers.id || peers.mesh.answers(id);
         let there = |id: &RaftId| members.contains(id) && !watch.lost.contains(id);
         let holders: Vec<_> = entry.holders.iter().copied().filter(there).collect();
-        let most = members.iter().filter(|id| there(id)).count();
-        let missing = entry.due().min(most).saturating_sub(holders.len());
+        let available = members.iter().filter(|id| there(id)).count();
+        let missing = entry.due().min(available).saturating_sub(holders.len());
         let mine = holders.iter().copied().find(|id| answers(*id)) == Some(peers.id);
         if missing == 0 || !mine || !entry.live(now_ms().saturating_add(SOON_MS)) {
             return Mended::Nothing;

@@ -19,7 +19,7 @@ mod tests {
         let mut counts = [0_u64; 3];
         for key in (0..7000).map(|index| format!("http://a/b#0123456789abcdef.{index:x}")) {
             let rank = |at: &usize| weighted_rank(&key, *at as u64, 1 << at);
-            let highest = (0..3).max_by(|one, other| rank(one).total_cmp(&rank(other)));
+            let highest = (0..3).max_by(|place, other| rank(place).total_cmp(&rank(other)));
             counts[highest.expect("a place")] += 1;
         }
         for (count, expected) in counts.into_iter().zip([1000, 2000, 4000]) {

@@ -11,8 +11,8 @@ use crate::node::peers::directory::Peers;
 
 /// Begins to send beacons and to listen for those of others, until the result is dropped. `None`: the network has no multicast. The node
 /// starts all the same.
-pub(crate) fn start(peers: &Arc<Peers>, listen: IpAddr, own: Beacon) -> Option<Discovery> {
-    match begin(peers, listen, own) {
+pub(crate) fn start(peers: &Arc<Peers>, listen: IpAddr, beacon: Beacon) -> Option<Discovery> {
+    match begin(peers, listen, beacon) {
         Ok((beacons, hints)) => {
             tokio::spawn(follow(Arc::downgrade(peers), hints));
             Some(beacons)
@@ -27,14 +27,14 @@ pub(crate) fn start(peers: &Arc<Peers>, listen: IpAddr, own: Beacon) -> Option<D
 fn begin(
     peers: &Arc<Peers>,
     listen: IpAddr,
-    own: Beacon,
+    beacon: Beacon,
 ) -> Result<(Discovery, Receiver<Hint>), ClusterError> {
     let weak = Arc::downgrade(peers);
     let is_member = move |key: &NodeKey| {
         weak.upgrade().is_some_and(|peers: Arc<Peers>| peers.network.knows(key))
     };
     let socket = discovery::socket(GROUP, listen)?;
-    discovery::start(socket, GROUP, own, BEACON_PERIOD, Arc::new(is_member))
+    discovery::start(socket, GROUP, beacon, BEACON_PERIOD, Arc::new(is_member))
 }
 
 /// Passes the addresses in beacons of members to the network, which dials them.

@@ -227,9 +227,9 @@ async fn a_removed_member_is_disconnected_with_the_reason() {
     let only = [nodes[0].member()];
     nodes[0].network.set_members(&only);
     assert!(nodes[0].network.peer_stats().is_empty());
-    let told =
+    let report =
         nodes[1].event("the refusal", |event| matches!(event, Inbound::Refused { .. })).await;
-    let Inbound::Refused { peer: 1, code, .. } = told else { panic!("{told:?}") };
+    let Inbound::Refused { peer: 1, code, .. } = report else { panic!("{report:?}") };
     assert!(matches!(code, CloseCode::Removed | CloseCode::NotAMember), "{code:?}");
     // It tries again, as a non-member.
     until("another try", || refused(&nodes[0], Refusal::Stranger) > 0).await;

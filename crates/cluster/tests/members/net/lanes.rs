@@ -271,10 +271,10 @@ async fn a_peer_that_stops_reading_is_bounded_and_delays_no_other() {
     // It is notified once, not for each dropped message, and again only after the queue was sent completely. One more report may date from
     // the time when the second did not know the first yet.
     let events = std::iter::from_fn(|| nodes[0].inbound.try_recv().ok());
-    let told = events.filter(|event| matches!(event, Inbound::Unreachable { peer: 2 })).count();
+    let reports = events.filter(|event| matches!(event, Inbound::Unreachable { peer: 2 })).count();
     let PeerStats { control, append, .. } = stats(&nodes[0], 2);
     let writes = control.batches + append.batches;
-    assert!(told as u64 <= 1 + writes, "{told} further reports in {writes} writes");
+    assert!(reports as u64 <= 1 + writes, "{reports} further reports in {writes} writes");
 
     // The peer reads again. It receives the heartbeats that were not replaced, the last one at the end.
     let placed = heartbeats - stats(&nodes[0], 2).control.replaced;
@@ -362,7 +362,7 @@ async fn calls_are_answered_refused_or_given_up() {
 /// Sends heartbeats to the second until one arrives, because a lane that dials again drops its queue.
 async fn heard(first: &Node, second: &mut Node) {
     soon("a heartbeat over there", async {
-        let came = |told| matches!(told, Inbound::Raft { peer: 1, .. });
+        let came = |event| matches!(event, Inbound::Raft { peer: 1, .. });
         while !second.inbound.try_recv().is_ok_and(came) {
             first.network.send_raft(2, Lane::Control, message(MessageType::MsgHeartbeat, 1, 2));
             // Pause: another task sends the lane's queue.

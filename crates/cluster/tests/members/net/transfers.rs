@@ -29,7 +29,7 @@ type Kept = Arc<Mutex<Option<(SnapshotMark, Vec<u8>)>>>;
 struct Snapshots {
     kept: Kept,
     open: Arc<AtomicUsize>,
-    most: AtomicUsize,
+    max_open: AtomicUsize,
 }
 
 struct Source {
@@ -69,7 +69,7 @@ impl SnapshotStore for Snapshots {
                 return Ok(None);
             };
             let open = self.open.fetch_add(1, Ordering::SeqCst) + 1;
-            self.most.fetch_max(open, Ordering::SeqCst);
+            self.max_open.fetch_max(open, Ordering::SeqCst);
             let chunks = bytes.chunks(100_000).map(Bytes::copy_from_slice).collect::<Vec<_>>();
             let open = Some(Open(Arc::clone(&self.open)));
             let source = Source { chunks: chunks.into_iter(), open };
@@ -422,7 +422,7 @@ async fn snapshots_are_fetched_one_at_a_time() {
     for pull in pulls.collect::<Vec<_>>() {
         soon("a snapshot", pull).await.expect("no panic");
     }
-    assert_eq!(pair.snapshots.most.load(Ordering::SeqCst), 1, "one at a time");
+    assert_eq!(pair.snapshots.max_open.load(Ordering::SeqCst), 1, "one at a time");
     let other = pair.transfers.pull_snapshot(2, 39).await.expect_err("another one");
     assert!(other.to_string().contains("not there"), "{other}");
 }

@@ -60,7 +60,7 @@ async fn grow_to_five(nodes: &mut Vec<Node>) {
     }
     until("five vote", || {
         let status = nodes[0].cluster.status();
-        status.members.iter().filter(|one| one.role != "learner").count() == 5
+        status.members.iter().filter(|member| member.role != "learner").count() == 5
     })
     .await;
 }
@@ -139,8 +139,8 @@ async fn a_put_that_stays_short_of_copies_is_not_called_stored() {
         node.store.fail(Fault::Full(0));
     }
     nodes[1].store.fail(Fault::None);
-    let told = begun.await.expect("no panic");
-    assert!(matches!(told, Err(ClusterError::Timeout { .. })), "{told:?}");
+    let result = begun.await.expect("no panic");
+    assert!(matches!(result, Err(ClusterError::Timeout { .. })), "{result:?}");
     // An unknown result does not mean that nothing happened.
     assert_eq!(entry(&nodes[0], "film").await.object, id);
     assert_eq!(holders(&nodes[0], id), [nodes[0].cluster.id(), nodes[1].cluster.id()]);
@@ -169,7 +169,8 @@ async fn the_put_of_a_learner_is_copied_to_a_voter() {
     }
     for learner in &nodes[3..] {
         until("all answer", || {
-            learner.cluster.status().members.iter().filter(|one| one.healthy).count() == nodes.len()
+            learner.cluster.status().members.iter().filter(|member| member.healthy).count()
+                == nodes.len()
         })
         .await;
         put(learner, "key", 1000).await.expect("stored");

@@ -63,7 +63,8 @@ pub(crate) async fn joined(
     for node in &nodes {
         until("all vote and answer", || {
             let members = node.cluster.status().members;
-            members.len() == 3 && members.iter().all(|one| one.role != "learner" && one.healthy)
+            members.len() == 3
+                && members.iter().all(|member| member.role != "learner" && member.healthy)
         })
         .await;
         assert!(node.cluster.ready(PATIENCE).await);

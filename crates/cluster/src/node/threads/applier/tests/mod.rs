@@ -11,9 +11,9 @@ use crate::node::threads::inbox::{Inbox, inbox};
 
 /// The reported events in order: their indices, and 0 for a snapshot.
 #[derive(Debug, Default)]
-struct Told(Mutex<Vec<u64>>);
+struct ReportedEvents(Mutex<Vec<u64>>);
 
-impl Observer for Told {
+impl Observer for ReportedEvents {
     fn event(&self, index: u64, _event: &Event) {
         self.0.lock().push(index);
     }
@@ -30,7 +30,7 @@ impl Observer for Told {
 struct Parts {
     folder: tempfile::TempDir,
     catalogue: Catalogue,
-    told: Arc<Told>,
+    reported: Arc<ReportedEvents>,
     marks: Arc<Marks>,
     pending: Arc<Pending>,
     inbox: Inbox,
@@ -59,21 +59,21 @@ fn parts() -> Parts {
     let catalogue = catalogue_in(folder.path());
     let (wake, _) = Wake::new();
     let (letterbox, inbox) = inbox(wake.clone());
-    let told = Arc::new(Told::default());
+    let reported = Arc::new(ReportedEvents::default());
     let marks = Arc::new(Marks::new(1, 1));
     let pending = Arc::new(Pending::new(1, 1));
     let applier = Applier {
         data_dir: folder.path().to_owned(),
         catalogue: catalogue.clone(),
         pending: pending.clone(),
-        observer: told.clone(),
+        observer: reported.clone(),
         marks: marks.clone(),
         lease: Arc::new(ServeLease::new(1)),
         members_changed: Box::new(|| {}),
         letterbox,
         wake,
     };
-    Parts { folder, catalogue, told, marks, pending, inbox, applier }
+    Parts { folder, catalogue, reported, marks, pending, inbox, applier }
 }
 
 /// A command that causes an event.
@@ -108,7 +108,7 @@ fn snapshot_through(index: u64, to: &Catalogue) -> Box<Verified> {
 
 #[test]
 fn tasks_run_in_order_and_applied_entries_survive_a_stop() {
-    let Parts { folder, catalogue, told, marks, inbox, applier, .. } = parts();
+    let Parts { folder, catalogue, reported, marks, inbox, applier, .. } = parts();
     let snapshot = snapshot_through(10, &catalogue);
     let (sender, tasks) = unbounded();
     let (freeze, frozen) = crossbeam_channel::bounded(1);
@@ -127,7 +127,7 @@ fn tasks_run_in_order_and_applied_entries_survive_a_stop() {
     applier.run(&tasks).unwrap();
     assert_eq!(frozen.recv().unwrap().unwrap().mark().index, 4);
     installed.recv().unwrap().unwrap();
-    assert_eq!(*told.0.lock(), [2, 3, 4, 5, 0, 11, 12]);
+    assert_eq!(*reported.0.lock(), [2, 3, 4, 5, 0, 11, 12]);
     let made = inbox.inputs.try_recv().unwrap();
     assert!(matches!(made, inbox::Input::SnapshotMade(mark) if mark.index == 12));
     let ends = (marks.applied.load(Ordering::Acquire), marks.durable.load(Ordering::Acquire));
@@ -159,7 +159,7 @@ fn a_frozen_snapshot_lets_the_log_be_cut() {
 
 #[test]
 fn outcomes_before_an_unreadable_entry_are_reported() {
-    let Parts { told, pending, applier, .. } = parts();
+    let Parts { reported, pending, applier, .. } = parts();
     let (request, mut settled) = pending.begin().unwrap();
     let foreign = Committed::Command {
         index: 3,
@@ -171,5 +171,5 @@ fn outcomes_before_an_unreadable_entry_are_reported() {
     let error = applier.run(&tasks).unwrap_err().to_string();
     assert!(error.contains("same release"), "{error}");
     assert_eq!(settled.try_recv().unwrap().index, 2);
-    assert_eq!(*told.0.lock(), [2]);
+    assert_eq!(*reported.0.lock(), [2]);
 }
