@@ -24,19 +24,19 @@ thread_local! {
 }
 
 /// Values that [`append`] can archive.
-pub(super) trait Record:
+pub(super) trait Archivable:
     for<'a, 'b> Serialize<LowSerializer<&'a mut Vec<u8>, ArenaHandle<'b>, Failure>>
 {
 }
 
-impl<T> Record for T where
+impl<T> Archivable for T where
     T: for<'a, 'b> Serialize<LowSerializer<&'a mut Vec<u8>, ArenaHandle<'b>, Failure>>
 {
 }
 
 /// Appends the archive of `value`. This fails only if memory runs out, because plain types have no conditions. The appended
 /// bytes are then no valid archive, and reading them returns an error.
-pub(super) fn append<T: Record>(value: &T, into: &mut Vec<u8>) {
+pub(super) fn append<T: Archivable>(value: &T, into: &mut Vec<u8>) {
     let mut write = |arena: &mut Arena| {
         let done = to_bytes_in_with_alloc::<_, _, Failure>(value, &mut *into, arena.acquire());
         debug_assert!(done.is_ok(), "plain types are always archived");
@@ -120,9 +120,9 @@ impl From<StorageIdDef> for StorageId {
 
 /// Borrowed text that is archived as a `String` would be.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Text<'a>(pub(super) &'a str);
+pub(super) struct BorrowedText<'a>(pub(super) &'a str);
 
-impl Archive for Text<'_> {
+impl Archive for BorrowedText<'_> {
     type Archived = ArchivedString;
     type Resolver = StringResolver;
 
@@ -131,7 +131,7 @@ impl Archive for Text<'_> {
     }
 }
 
-impl<S> Serialize<S> for Text<'_>
+impl<S> Serialize<S> for BorrowedText<'_>
 where
     S: Fallible<Error: Source> + ?Sized,
     str: SerializeUnsized<S>,

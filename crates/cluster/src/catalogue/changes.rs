@@ -3,24 +3,24 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::entry::ObjectEntry;
-use super::index::Index;
+use super::index::EntryIndex;
 use super::outcome::{Event, Outcome};
-use super::records::{Member, Ticket, Window};
+use super::records::{AnswerWindow, Member, Ticket};
 use crate::ids::{ObjectId, RaftId};
 
 /// The changed rows as they are now; `None`: the row was removed. A row that changes twice is written once.
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub(super) struct ChangedRows {
     /// Whether all earlier entries were removed.
     pub(super) cleared: bool,
     pub(super) entries: BTreeMap<Arc<str>, Option<Arc<ObjectEntry>>>,
     pub(super) members: BTreeMap<RaftId, Option<Arc<Member>>>,
     pub(super) tickets: BTreeMap<[u8; 32], Option<Ticket>>,
-    pub(super) windows: BTreeMap<RaftId, Option<Window>>,
+    pub(super) windows: BTreeMap<RaftId, Option<AnswerWindow>>,
     pub(super) answers: BTreeMap<(RaftId, u64), Option<Outcome>>,
 }
 
-impl Changes {
+impl ChangedRows {
     /// Number of rows to write.
     pub(super) fn rows(&self) -> usize {
         self.entries.len()
@@ -51,7 +51,7 @@ impl Changes {
         self.tickets.insert(hash, ticket);
     }
 
-    pub(super) fn window(&mut self, node: RaftId, window: Option<Window>) {
+    pub(super) fn window(&mut self, node: RaftId, window: Option<AnswerWindow>) {
         self.windows.insert(node, window);
     }
 
@@ -62,7 +62,7 @@ impl Changes {
 
 /// The rest of a command that changes many entries.
 #[derive(Debug)]
-pub(super) enum Rest {
+pub(super) enum RemainingWork {
     /// Remove the entries whose keys begin with this prefix.
     Prefix(Arc<str>),
     /// Remove the entries with this tag.
@@ -73,20 +73,20 @@ pub(super) enum Rest {
 
 /// The effects of one command besides the changed state.
 #[derive(Debug)]
-pub(super) struct Effects<'a> {
-    pub(super) changes: &'a mut Changes,
+pub(super) struct CommandEffects<'a> {
+    pub(super) changes: &'a mut ChangedRows,
     pub(super) events: Vec<Event>,
     pub(super) forget: Vec<ObjectId>,
-    /// The rest of the command; see [`State::go_on`](super::state::State::go_on).
-    pub(super) rest: Option<Rest>,
-    /// Entries that [`State::go_on`](super::state::State::go_on) has removed for a purge.
+    /// The rest of the command; see [`CatalogueState::go_on`](super::state::State::go_on).
+    pub(super) rest: Option<RemainingWork>,
+    /// Entries that [`CatalogueState::go_on`](super::state::State::go_on) has removed for a purge.
     pub(super) purged: u64,
     /// The old index, if everything was purged. It is walked and freed after the lock on the state has been released.
-    pub(super) retired: Option<Index>,
+    pub(super) retired: Option<EntryIndex>,
 }
 
-impl<'a> Effects<'a> {
-    pub(super) fn new(changes: &'a mut Changes) -> Self {
+impl<'a> CommandEffects<'a> {
+    pub(super) fn new(changes: &'a mut ChangedRows) -> Self {
         Self {
             changes,
             events: Vec::new(),

@@ -30,18 +30,18 @@ pub const VERSION: u8 = 1;
 
 /// Why bytes are not a command.
 #[derive(Debug)]
-pub(super) enum Unreadable {
+pub(super) enum UnreadableCommand {
     /// The bytes are no command for any build of this version, so all members refuse them alike.
     Malformed(&'static str),
     /// Another build may understand the command. If this node skipped it, its state would differ from the others'.
     Foreign(String),
 }
 
-impl From<Unreadable> for ClusterError {
-    fn from(why: Unreadable) -> Self {
+impl From<UnreadableCommand> for ClusterError {
+    fn from(why: UnreadableCommand) -> Self {
         let reason = match why {
-            Unreadable::Malformed(reason) => reason.into(),
-            Unreadable::Foreign(reason) => reason,
+            UnreadableCommand::Malformed(reason) => reason.into(),
+            UnreadableCommand::Foreign(reason) => reason,
         };
         Self::Invalid { what: "a command", reason }
     }
@@ -140,8 +140,8 @@ impl Command {
     }
 
     /// Reads a command in place without checking its limits.
-    pub(super) fn open(bytes: &[u8]) -> Result<&ArchivedCommand, Unreadable> {
-        let malformed = |reason| Err(Unreadable::Malformed(reason));
+    pub(super) fn open(bytes: &[u8]) -> Result<&ArchivedCommand, UnreadableCommand> {
+        let malformed = |reason| Err(UnreadableCommand::Malformed(reason));
         if bytes.len() > limits::COMMAND {
             return malformed("it is longer than a command may be");
         }
@@ -154,13 +154,13 @@ impl Command {
             return malformed("it does not begin like a command");
         }
         if version != VERSION {
-            return Err(Unreadable::Foreign(format!(
+            return Err(UnreadableCommand::Foreign(format!(
                 "its version is {version}, this build knows {VERSION}; bring all members to the same release"
             )));
         }
         let fingerprint = u32::from_le_bytes([a, b, c, d]);
         if (format, fingerprint) != (FORMAT, *FINGERPRINT) {
-            return Err(Unreadable::Foreign(format!(
+            return Err(UnreadableCommand::Foreign(format!(
                 "its layout is {format:#04x} {fingerprint:#010x}, this build's {FORMAT:#04x} {:#010x}; bring all \
                  members to the same release",
                 *FINGERPRINT

@@ -12,9 +12,11 @@ use redb::{
     TableError, WriteTransaction,
 };
 
-use super::changes::Changes;
-use super::rows::{Counts, FORMAT_KEY, Loader, Row, STATE_KEY, Table, node_key, request_key};
-use super::state::{Meta, State};
+use super::changes::ChangedRows;
+use super::rows::{
+    FORMAT_KEY, RowCounts, RowEncoder, STATE_KEY, StateLoader, Table, node_key, request_key,
+};
+use super::state::{CatalogueMeta, CatalogueState};
 use crate::error::ClusterError;
 
 /// The file, in the data folder.
@@ -26,12 +28,12 @@ const PAGE_CACHE: usize = 8 << 20;
 
 /// The location of the database.
 #[derive(Debug, Clone)]
-pub(super) enum Place {
+pub(super) enum DatabaseLocation {
     Folder(PathBuf),
     Memory,
 }
 
-impl Place {
+impl DatabaseLocation {
     /// The path for error messages.
     pub(super) fn path(&self) -> PathBuf {
         match self {
@@ -45,7 +47,7 @@ impl Place {
     }
 
     /// Creates an empty database beside the one in use.
-    pub(super) fn beside(&self) -> Result<Base, ClusterError> {
+    pub(super) fn beside(&self) -> Result<GuardedDatabase, ClusterError> {
         let Self::Folder(folder) = self else {
             return self.open_database();
         };
@@ -81,7 +83,7 @@ impl Place {
         sync_folder(folder)
     }
 
-    fn open_database(&self) -> Result<Base, ClusterError> {
+    fn open_database(&self) -> Result<GuardedDatabase, ClusterError> {
         match self {
             Self::Folder(folder) => {
                 let path = folder.join(FILE);
@@ -95,14 +97,14 @@ impl Place {
             Self::Memory => Builder::new()
                 .set_cache_size(PAGE_CACHE)
                 .create_with_backend(InMemoryBackend::new())
-                .map(Base::new)
+                .map(GuardedDatabase::new)
                 .map_err(failed("made")),
         }
     }
 
-    fn make(&self, path: &Path) -> Result<Base, ClusterError> {
-        Builder::new().set_cache_size(PAGE_CACHE).create(path).map(Base::new).map_err(|error| {
-            match error {
+    fn make(&self, path: &Path) -> Result<GuardedDatabase, ClusterError> {
+        Builder::new().set_cache_size(PAGE_CACHE).create(path).map(GuardedDatabase::new).map_err(
+            |error| match error {
                 DatabaseError::DatabaseAlreadyOpen => ClusterError::Locked { path: path.into() },
                 DatabaseError::Storage(StorageError::Corrupted(reason)) => self.damaged(reason),
                 DatabaseError::Storage(StorageError::Io(error))
@@ -117,8 +119,8 @@ impl Place {
                     ClusterError::file("open", path)(error)
                 }
                 other => failed("opened")(other),
-            }
-        })
+            },
+        )
     }
 }
 
@@ -135,9 +137,9 @@ pub(super) fn failed<E: Into<redb::Error>>(act: &'static str) -> impl Fn(E) -> C
 
 /// A database. Closing it is guarded against panics as well, because redb writes then.
 #[derive(Debug)]
-pub(super) struct Base(Option<Database>);
+pub(super) struct GuardedDatabase(Option<Database>);
 
-impl Base {
+impl GuardedDatabase {
     fn new(db: Database) -> Self {
         Self(Some(db))
     }
@@ -149,7 +151,7 @@ impl Base {
     }
 }
 
-impl Drop for Base {
+impl Drop for GuardedDatabase {
     fn drop(&mut self) {
         if guarded(|| drop(self.0.take())).is_none() {
             tracing::error!("the catalogue cannot be closed: {TORN}");
@@ -159,20 +161,20 @@ impl Drop for Base {
 
 /// The database in use.
 #[derive(Debug)]
-pub(super) struct Disk {
-    db: Arc<Base>,
-    place: Place,
-    row: Row,
+pub(super) struct CatalogueDisk {
+    db: Arc<GuardedDatabase>,
+    place: DatabaseLocation,
+    row: RowEncoder,
     /// Changes that are applied in memory but not written yet.
-    pending: Changes,
+    pending: ChangedRows,
     /// The first failure. Memory may be ahead of the disk since then, so nothing more is written.
     failure: Option<String>,
 }
 
-impl Disk {
+impl CatalogueDisk {
     /// Opens or makes the database, and reads the state.
-    pub(super) fn open(place: Place) -> Result<(Self, State), ClusterError> {
-        if let Place::Folder(folder) = &place {
+    pub(super) fn open(place: DatabaseLocation) -> Result<(Self, CatalogueState), ClusterError> {
+        if let DatabaseLocation::Folder(folder) = &place {
             fs::create_dir_all(folder).map_err(ClusterError::file("create", folder))?;
         }
         place.clear_beside()?;
@@ -183,8 +185,8 @@ impl Disk {
         let mut disk = Self {
             db: Arc::new(db),
             place,
-            row: Row::default(),
-            pending: Changes::default(),
+            row: RowEncoder::default(),
+            pending: ChangedRows::default(),
             failure: None,
         };
         let state = state.unwrap_or_default();
@@ -195,23 +197,23 @@ impl Disk {
     }
 
     /// Switches to a database that has replaced the one in use.
-    pub(super) fn swap(&mut self, db: Base) {
+    pub(super) fn swap(&mut self, db: GuardedDatabase) {
         self.db = Arc::new(db);
         // These changes belong to the replaced state.
-        self.pending = Changes::default();
+        self.pending = ChangedRows::default();
         self.failure = None;
     }
 
     /// Changes that are applied in memory but not written yet.
-    pub(super) fn pending(&mut self) -> &mut Changes {
+    pub(super) fn pending(&mut self) -> &mut ChangedRows {
         &mut self.pending
     }
 
-    pub(super) fn database(&self) -> Arc<Base> {
+    pub(super) fn database(&self) -> Arc<GuardedDatabase> {
         Arc::clone(&self.db)
     }
 
-    pub(super) fn place(&self) -> &Place {
+    pub(super) fn place(&self) -> &DatabaseLocation {
         &self.place
     }
 
@@ -234,9 +236,9 @@ impl Disk {
     /// Writes the changed rows and the applied index in one transaction.
     pub(super) fn write(
         &mut self,
-        meta: &Meta,
-        counts: Counts,
-        changes: &Changes,
+        meta: &CatalogueMeta,
+        counts: RowCounts,
+        changes: &ChangedRows,
         durability: Durability,
     ) -> Result<(), ClusterError> {
         self.healthy()?;
@@ -247,9 +249,9 @@ impl Disk {
 
     fn write_rows(
         &mut self,
-        meta: &Meta,
-        counts: Counts,
-        changes: &Changes,
+        meta: &CatalogueMeta,
+        counts: RowCounts,
+        changes: &ChangedRows,
         durability: Durability,
     ) -> Result<(), ClusterError> {
         let row = &mut self.row;
@@ -295,7 +297,7 @@ impl Disk {
     }
 
     /// Creates all tables, and the row that names the format.
-    fn initialise(&mut self, meta: &Meta) -> Result<(), ClusterError> {
+    fn initialise(&mut self, meta: &CatalogueMeta) -> Result<(), ClusterError> {
         let txn = begin(&self.db, Durability::Immediate)?;
         for table in Table::ALL {
             open(&txn, table)?;
@@ -307,10 +309,13 @@ impl Disk {
 }
 
 /// A table of rows that is open for writing.
-pub(super) type Rows<'a> = redb::Table<'a, &'static [u8], &'static [u8]>;
+pub(super) type WritableTable<'a> = redb::Table<'a, &'static [u8], &'static [u8]>;
 
 /// Begins to write.
-pub(super) fn begin(db: &Base, durability: Durability) -> Result<WriteTransaction, ClusterError> {
+pub(super) fn begin(
+    db: &GuardedDatabase,
+    durability: Durability,
+) -> Result<WriteTransaction, ClusterError> {
     let mut txn = db.get()?.begin_write().map_err(failed("written"))?;
     txn.set_durability(durability).map_err(failed("written"))?;
     // Keeps the time to open the database after a crash independent of its size.
@@ -319,13 +324,16 @@ pub(super) fn begin(db: &Base, durability: Durability) -> Result<WriteTransactio
 }
 
 /// Opens a table for writing.
-pub(super) fn open(txn: &WriteTransaction, table: Table) -> Result<Rows<'_>, ClusterError> {
+pub(super) fn open(
+    txn: &WriteTransaction,
+    table: Table,
+) -> Result<WritableTable<'_>, ClusterError> {
     txn.open_table(table.definition()).map_err(failed("opened"))
 }
 
 /// Writes or removes a row.
 pub(super) fn put(
-    rows: &mut Rows<'_>,
+    rows: &mut WritableTable<'_>,
     key: &[u8],
     value: Option<&[u8]>,
 ) -> Result<(), ClusterError> {
@@ -346,16 +354,22 @@ pub(super) fn guarded<T>(work: impl FnOnce() -> T) -> Option<T> {
 }
 
 /// Reads the state; `None`: nothing was ever written.
-pub(super) fn load(db: &Base, place: &Place) -> Result<Option<State>, ClusterError> {
+pub(super) fn load(
+    db: &GuardedDatabase,
+    place: &DatabaseLocation,
+) -> Result<Option<CatalogueState>, ClusterError> {
     guarded(|| read(db, place)).unwrap_or_else(|| Err(place.damaged(TORN.into())))
 }
 
-fn read(db: &Base, place: &Place) -> Result<Option<State>, ClusterError> {
+fn read(
+    db: &GuardedDatabase,
+    place: &DatabaseLocation,
+) -> Result<Option<CatalogueState>, ClusterError> {
     let txn = db.get()?.begin_read().map_err(failed("read"))?;
     if txn.list_tables().map_err(failed("read"))?.next().is_none() {
         return Ok(None);
     }
-    let mut loader = Loader::default();
+    let mut loader = StateLoader::default();
     for table in Table::ALL {
         let rows = match txn.open_table(table.definition()) {
             Ok(rows) => rows,
@@ -370,7 +384,7 @@ fn read(db: &Base, place: &Place) -> Result<Option<State>, ClusterError> {
     loader.finish().map(Some).map_err(|why| place.damaged(why))
 }
 
-fn unreadable(place: &Place) -> impl Fn(StorageError) -> ClusterError {
+fn unreadable(place: &DatabaseLocation) -> impl Fn(StorageError) -> ClusterError {
     let place = place.clone();
     move |error| match error {
         StorageError::Corrupted(reason) => place.damaged(reason),

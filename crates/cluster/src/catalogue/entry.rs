@@ -3,7 +3,7 @@ use std::sync::Arc;
 
 use rkyv::{Archive, Serialize};
 
-use super::archive::{ArchivedObjectId, ObjectIdDef, Text};
+use super::archive::{ArchivedObjectId, BorrowedText, ObjectIdDef};
 use crate::ids::{ObjectId, RaftId};
 use crate::store::ObjectInfo;
 
@@ -77,9 +77,9 @@ pub(super) struct EntryRecord<'a> {
     object: ObjectId,
     len: u64,
     digest: [u8; 32],
-    content_type: Text<'a>,
-    content_encoding: Text<'a>,
-    tags: Vec<Text<'a>>,
+    content_type: BorrowedText<'a>,
+    content_encoding: BorrowedText<'a>,
+    tags: Vec<BorrowedText<'a>>,
     expires_ms: u64,
     last_modified_ms: u64,
     holders: Vec<RaftId>,
@@ -94,9 +94,9 @@ impl<'a> From<&'a ObjectEntry> for EntryRecord<'a> {
             object: entry.object,
             len: entry.len,
             digest: entry.digest,
-            content_type: Text(&entry.content_type),
-            content_encoding: Text(&entry.content_encoding),
-            tags: entry.tags.iter().map(|tag| Text(tag)).collect(),
+            content_type: BorrowedText(&entry.content_type),
+            content_encoding: BorrowedText(&entry.content_encoding),
+            tags: entry.tags.iter().map(|tag| BorrowedText(tag)).collect(),
             expires_ms: entry.expires_ms,
             last_modified_ms: entry.last_modified_ms,
             holders: entry.holders.to_vec(),

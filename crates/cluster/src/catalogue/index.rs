@@ -27,7 +27,7 @@ fn memory_of(entry: &ObjectEntry) -> u64 {
 
 /// All entries by key, object, age, tag, expiry and missing copies.
 #[derive(Debug, Default)]
-pub(super) struct Index {
+pub(super) struct EntryIndex {
     by_key: BTreeMap<Arc<str>, Arc<ObjectEntry>>,
     /// The same entries for exact lookups, which take a third of the time here. Never iterated over.
     by_name: HashMap<Arc<str>, Arc<ObjectEntry>>,
@@ -47,7 +47,7 @@ pub(super) struct Index {
     texts: BTreeSet<Arc<str>>,
 }
 
-impl Index {
+impl EntryIndex {
     pub(super) fn get(&self, key: &str) -> Option<&Arc<ObjectEntry>> {
         self.by_name.get(key)
     }

@@ -2,14 +2,14 @@
 use std::sync::Arc;
 
 use super::archive::{ArchivedNodeKey, ArchivedStorageId};
-use super::changes::{Changes, Effects, Rest};
+use super::changes::{ChangedRows, CommandEffects, RemainingWork};
 use super::op::{
     ArchivedJoin, ArchivedMemberChanged, ArchivedTicketIssued, Command, MemberChanged, Op,
     RequestId, Role,
 };
 use super::outcome::{Event, Outcome, Refusal};
 use super::records::{Member, Ticket};
-use super::state::{Mark, State};
+use super::state::{CatalogueState, Mark};
 use super::{Bootstrap, limits};
 use crate::error::ClusterError;
 use crate::ids::{NodeKey, RaftId, StorageId};
@@ -18,9 +18,9 @@ fn strings(archived: &rkyv::vec::ArchivedVec<rkyv::string::ArchivedString>) -> V
     archived.iter().map(|text| text.as_str().into()).collect()
 }
 
-impl State {
+impl CatalogueState {
     /// The first state of a cluster, and its rows.
-    pub(super) fn first(first: &Bootstrap) -> Result<(Self, Changes), ClusterError> {
+    pub(super) fn first(first: &Bootstrap) -> Result<(Self, ChangedRows), ClusterError> {
         let Bootstrap { cluster, conf_state, key, storage, name, addresses, mesh, http } =
             first.clone();
         // Check the texts with the limits of `MemberChanged`.
@@ -45,15 +45,15 @@ impl State {
         state.meta.applied = Mark { index: 1, term: 1 };
         state.meta.next_id = 2;
         state.set_conf_state(&conf_state)?;
-        let mut changes = Changes::default();
-        state.set_member(&member, &mut Effects::new(&mut changes));
+        let mut changes = ChangedRows::default();
+        state.set_member(&member, &mut CommandEffects::new(&mut changes));
         Ok((state, changes))
     }
 
     pub(super) fn issue(
         &mut self,
         issued: &ArchivedTicketIssued,
-        effects: &mut Effects<'_>,
+        effects: &mut CommandEffects<'_>,
     ) -> Outcome {
         let now_ms = issued.now_ms.to_native();
         let stale: Vec<[u8; 32]> = self
@@ -85,7 +85,7 @@ impl State {
         Outcome::Done
     }
 
-    fn set_ticket(&mut self, ticket: Ticket, effects: &mut Effects<'_>) {
+    fn set_ticket(&mut self, ticket: Ticket, effects: &mut CommandEffects<'_>) {
         self.tickets.insert(ticket.hash, ticket);
         effects.changes.ticket(ticket.hash, Some(ticket));
     }
@@ -94,7 +94,7 @@ impl State {
         &mut self,
         index: u64,
         join: &ArchivedJoin,
-        effects: &mut Effects<'_>,
+        effects: &mut CommandEffects<'_>,
     ) -> Outcome {
         let key = NodeKey(ArchivedNodeKey::get(&join.key));
         let storage = StorageId(ArchivedStorageId::get(&join.storage));
@@ -149,7 +149,7 @@ impl State {
         index: u64,
         join: &ArchivedJoin,
         ticket: Ticket,
-        effects: &mut Effects<'_>,
+        effects: &mut CommandEffects<'_>,
     ) -> Result<RaftId, Refusal> {
         let id = self.meta.next_id;
         if self.members.len() >= limits::MEMBERS || id == RaftId::MAX {
@@ -173,7 +173,7 @@ impl State {
         Ok(id)
     }
 
-    fn set_member(&mut self, member: &Arc<Member>, effects: &mut Effects<'_>) {
+    fn set_member(&mut self, member: &Arc<Member>, effects: &mut CommandEffects<'_>) {
         self.members.insert(member.id, Arc::clone(member));
         effects.changes.member(member.id, Some(Arc::clone(member)));
     }
@@ -181,7 +181,7 @@ impl State {
     pub(super) fn change_member(
         &mut self,
         changed: &ArchivedMemberChanged,
-        effects: &mut Effects<'_>,
+        effects: &mut CommandEffects<'_>,
     ) -> Outcome {
         let Some(member) = self.members.get(&changed.id.to_native()) else {
             return Outcome::Refused(Refusal::UnknownMember);
@@ -200,7 +200,11 @@ impl State {
         Outcome::Done
     }
 
-    pub(super) fn forget_member(&mut self, id: RaftId, effects: &mut Effects<'_>) -> Outcome {
+    pub(super) fn forget_member(
+        &mut self,
+        id: RaftId,
+        effects: &mut CommandEffects<'_>,
+    ) -> Outcome {
         if !self.members.contains_key(&id) {
             return Outcome::Refused(Refusal::UnknownMember);
         }
@@ -212,7 +216,7 @@ impl State {
             effects.events.push(Event::Left(member));
         }
         self.requests.drop_node(id, effects.changes);
-        effects.rest = Some(Rest::Holder(id, None));
+        effects.rest = Some(RemainingWork::Holder(id, None));
         Outcome::Done
     }
 }

@@ -51,12 +51,12 @@ pub use records::{Member, Ticket};
 pub use snapshot::{CHUNK, CatalogueMark, Manifest, SnapshotWriter};
 pub use state::Mark;
 
-use self::changes::{Changes, Effects};
-use self::command::Unreadable;
-use self::disk::{Disk, Place};
-use self::index::Index;
-use self::receive::Slot;
-use self::state::{Meta, State};
+use self::changes::{ChangedRows, CommandEffects};
+use self::command::UnreadableCommand;
+use self::disk::{CatalogueDisk, DatabaseLocation};
+use self::index::EntryIndex;
+use self::receive::SnapshotSlot;
+use self::state::{CatalogueMeta, CatalogueState};
 use crate::error::ClusterError;
 use crate::ids::{ClusterId, NodeKey, ObjectId, RaftId, StorageId};
 
@@ -116,10 +116,10 @@ pub struct Installed {
 /// The state and its file, shared by all handles.
 #[derive(Debug)]
 struct Inner {
-    state: RwLock<State>,
+    state: RwLock<CatalogueState>,
     /// Locked before `state` by every writer, never by a reader.
-    disk: Mutex<Disk>,
-    place: Place,
+    disk: Mutex<CatalogueDisk>,
+    place: DatabaseLocation,
     applied: watch::Sender<u64>,
     durable: AtomicU64,
     unsynced: AtomicU64,
@@ -140,7 +140,7 @@ impl Catalogue {
     /// [`ClusterError::Corrupt`], if it is damaged or of another version; [`ClusterError::Locked`], if another process
     /// has it; [`ClusterError::File`] and [`ClusterError::Catalogue`].
     pub fn open(folder: &Path) -> Result<Self, ClusterError> {
-        Self::open_in(Place::Folder(PathBuf::from(folder)))
+        Self::open_in(DatabaseLocation::Folder(PathBuf::from(folder)))
     }
 
     /// An empty catalogue in memory.
@@ -148,11 +148,11 @@ impl Catalogue {
     /// # Errors
     /// [`ClusterError::Catalogue`].
     pub fn volatile() -> Result<Self, ClusterError> {
-        Self::open_in(Place::Memory)
+        Self::open_in(DatabaseLocation::Memory)
     }
 
-    fn open_in(place: Place) -> Result<Self, ClusterError> {
-        let (disk, state) = Disk::open(place.clone())?;
+    fn open_in(place: DatabaseLocation) -> Result<Self, ClusterError> {
+        let (disk, state) = CatalogueDisk::open(place.clone())?;
         let index = state.meta.applied.index;
         let shared = Inner {
             state: RwLock::new(state),
@@ -173,7 +173,7 @@ impl Catalogue {
     pub fn bootstrap(&self, first: &Bootstrap) -> Result<RaftId, ClusterError> {
         let mut disk = self.shared.disk.lock();
         let before = self.shared.state.read().meta.clone();
-        if before != Meta::default() {
+        if before != CatalogueMeta::default() {
             return Err(ClusterError::Config {
                 what: format!(
                     "{} belongs to a cluster already; start without --cluster, or take an empty data folder",
@@ -181,7 +181,7 @@ impl Catalogue {
                 ),
             });
         }
-        let (state, changes) = State::first(first)?;
+        let (state, changes) = CatalogueState::first(first)?;
         disk.write(&state.meta, state.counts(), &changes, Durability::Immediate)?;
         let index = state.meta.applied.index;
         *self.shared.state.write() = state;
@@ -234,7 +234,11 @@ impl Catalogue {
         self.write_by(&mut disk, Durability::None).map(drop)
     }
 
-    fn write_by(&self, disk: &mut Disk, durability: Durability) -> Result<u64, ClusterError> {
+    fn write_by(
+        &self,
+        disk: &mut CatalogueDisk,
+        durability: Durability,
+    ) -> Result<u64, ClusterError> {
         let (meta, counts) = {
             let state = self.shared.state.read();
             (state.meta.clone(), state.counts())
@@ -249,7 +253,7 @@ impl Catalogue {
     fn step(
         &self,
         input: &Input<'_>,
-        changes: &mut Changes,
+        changes: &mut ChangedRows,
     ) -> Result<Option<Applied>, ClusterError> {
         let Input { index, term, what } = *input;
         let mut state = self.shared.state.write();
@@ -270,7 +274,7 @@ impl Catalogue {
                 None
             }
             What::Command(bytes) => {
-                let mut effects = Effects::new(changes);
+                let mut effects = CommandEffects::new(changes);
                 let (request, duplicate, outcome) = match Command::open(bytes) {
                     Ok(command) => {
                         let executed = state.execute(index, command, &mut effects);
@@ -281,12 +285,12 @@ impl Catalogue {
                         let outcome = state.settle(&executed, &mut effects);
                         (Some(executed.request), executed.duplicate, outcome)
                     }
-                    Err(Unreadable::Malformed(_)) => {
+                    Err(UnreadableCommand::Malformed(_)) => {
                         (None, false, Outcome::Refused(Refusal::Malformed))
                     }
                     Err(foreign) => return Err(foreign.into()),
                 };
-                let Effects { events, forget, retired, .. } = effects;
+                let CommandEffects { events, forget, retired, .. } = effects;
                 let done = Applied { index, request, duplicate, outcome, events, forget };
                 Some((done, retired))
             }
@@ -295,7 +299,8 @@ impl Catalogue {
         drop(state);
         // After a purge of everything, the old index is walked and freed without the lock, so that readers do not wait.
         Ok(done.map(|(mut done, retired)| {
-            done.forget.extend(retired.iter().flat_map(Index::values).map(|entry| entry.object));
+            done.forget
+                .extend(retired.iter().flat_map(EntryIndex::values).map(|entry| entry.object));
             done
         }))
     }
@@ -348,7 +353,7 @@ impl Catalogue {
         let Inner { place, receiving, .. } = &*self.shared;
         let place = place.clone();
         let receiving = Arc::clone(receiving);
-        SnapshotReader::new(Slot { place, receiving, _open: self.shared.clone() })
+        SnapshotReader::new(SnapshotSlot { place, receiving, _open: self.shared.clone() })
     }
 
     /// Replaces the state by a snapshot. After a crash, the old or the new state is there completely.

@@ -9,7 +9,7 @@ use super::Catalogue;
 use super::entry::ObjectEntry;
 use super::op::RequestId;
 use super::records::{Member, Ticket};
-use super::requests::Known;
+use super::requests::RequestState;
 use super::state::Mark;
 use crate::ids::{ClusterId, NodeKey, ObjectId, RaftId};
 
@@ -37,7 +37,8 @@ impl Catalogue {
     /// Whether a request would take effect as the next entry. One that was proposed twice does so only the first time.
     pub(crate) fn is_new(&self, request: RequestId) -> bool {
         let state = self.shared.state.read();
-        state.members.contains_key(&request.node) && state.requests.look_up(request) == Known::New
+        state.members.contains_key(&request.node)
+            && state.requests.look_up(request) == RequestState::New
     }
 
     /// The entry of a key, even if it has expired: see [`ObjectEntry::live`].

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use redb::{Durability, WriteTransaction};
 
-use super::disk::{self, Base, begin, failed, open, put};
+use super::disk::{self, GuardedDatabase, begin, failed, open, put};
 use super::limits;
 use super::rows::{self, FORMAT_KEY, STATE_KEY, Table, VALUE};
 use super::snapshot::{
@@ -21,14 +21,14 @@ const COMMIT_BYTES: usize = 8 << 20;
 
 /// The right to receive a snapshot, which only one receiver has at a time. If the snapshot is not installed, dropping this removes it.
 #[derive(Debug)]
-pub(super) struct Slot {
-    pub(super) place: disk::Place,
+pub(super) struct SnapshotSlot {
+    pub(super) place: disk::DatabaseLocation,
     pub(super) receiving: Arc<AtomicBool>,
     /// Keeps the catalogue open, so that the file beside it is not one that another process receives.
     pub(super) _open: Arc<dyn Any + Send + Sync>,
 }
 
-impl Drop for Slot {
+impl Drop for SnapshotSlot {
     fn drop(&mut self) {
         // If removing it fails, the next start removes it.
         if let Err(error) = self.place.clear_beside() {
@@ -42,8 +42,8 @@ impl Drop for Slot {
 pub struct SnapshotReader {
     /// Declared first, so that the transaction is aborted before the slot removes the file.
     txn: Option<WriteTransaction>,
-    db: Base,
-    slot: Slot,
+    db: GuardedDatabase,
+    slot: SnapshotSlot,
     pending: Vec<u8>,
     hasher: blake3::Hasher,
     taken: u64,
@@ -62,14 +62,14 @@ impl std::fmt::Debug for SnapshotReader {
 }
 
 /// The position of a row in the received bytes.
-struct Place {
+struct RowPosition {
     table: Table,
     key: Range<usize>,
     value: Range<usize>,
 }
 
 impl SnapshotReader {
-    pub(super) fn new(slot: Slot) -> Result<Self, ClusterError> {
+    pub(super) fn new(slot: SnapshotSlot) -> Result<Self, ClusterError> {
         let db = slot.place.beside()?;
         let txn = begin(&db, Durability::None)?;
         for table in Table::ALL {
@@ -122,7 +122,7 @@ impl SnapshotReader {
         &mut self,
         bytes: &[u8],
         at: usize,
-        rows: &mut Vec<Place>,
+        rows: &mut Vec<RowPosition>,
     ) -> Result<Option<usize>, ClusterError> {
         if self.ended {
             return Ok(None);
@@ -157,7 +157,7 @@ impl SnapshotReader {
         &mut self,
         bytes: &[u8],
         at: usize,
-        rows: &mut Vec<Place>,
+        rows: &mut Vec<RowPosition>,
     ) -> Result<Option<usize>, ClusterError> {
         if bytes.first() == Some(&END) {
             return self.end(bytes);
@@ -184,7 +184,7 @@ impl SnapshotReader {
         self.check(table, key, value)?;
         let key = at + ROW_HEADER_BYTES..at + ROW_HEADER_BYTES + key_len;
         let value = key.end..key.end + value_len;
-        rows.push(Place { table, key, value });
+        rows.push(RowPosition { table, key, value });
         Ok(Some(ROW_HEADER_BYTES + key_len + value_len))
     }
 
@@ -204,7 +204,7 @@ impl SnapshotReader {
     }
 
     /// Writes rows that were found in `bytes`, table by table.
-    fn store(&mut self, bytes: &[u8], rows: &[Place]) -> Result<(), ClusterError> {
+    fn store(&mut self, bytes: &[u8], rows: &[RowPosition]) -> Result<(), ClusterError> {
         if self.txn.is_none() {
             self.txn = Some(begin(&self.db, Durability::None)?);
         }
@@ -216,7 +216,7 @@ impl SnapshotReader {
                 continue;
             };
             let mut table = open(txn, first.table)?;
-            for Place { key, value, .. } in of_one {
+            for RowPosition { key, value, .. } in of_one {
                 self.uncommitted += key.len() + value.len();
                 let key = bytes.get(key.clone()).unwrap_or_default();
                 put(&mut table, key, bytes.get(value.clone()))?;
@@ -271,8 +271,8 @@ impl SnapshotReader {
 pub struct Verified {
     manifest: Manifest,
     pub(super) cluster: Option<ClusterId>,
-    pub(super) db: Base,
-    pub(super) slot: Slot,
+    pub(super) db: GuardedDatabase,
+    pub(super) slot: SnapshotSlot,
 }
 
 impl std::fmt::Debug for Verified {

@@ -49,7 +49,7 @@ pub struct Ticket {
 
 /// The range of a member's answers that are remembered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize, Deserialize)]
-pub(super) struct Window {
+pub(super) struct AnswerWindow {
     /// The member's start to which they belong.
     pub(super) boot: u64,
     /// Serials below this one are not remembered.

@@ -4,28 +4,28 @@
 //! known whether it took effect.
 use std::collections::BTreeMap;
 
-use super::changes::Changes;
+use super::changes::ChangedRows;
 use super::limits;
 use super::op::RequestId;
 use super::outcome::{Outcome, Refusal};
-use super::records::Window;
+use super::records::AnswerWindow;
 use crate::ids::RaftId;
 
 #[derive(Debug)]
 struct Answers {
-    window: Window,
+    window: AnswerWindow,
     by_serial: BTreeMap<u64, Outcome>,
 }
 
 /// The answers of all members.
 #[derive(Debug, Default)]
-pub(super) struct Requests {
+pub(super) struct AnsweredRequests {
     nodes: BTreeMap<RaftId, Answers>,
 }
 
 /// The state of a request.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Known {
+pub(super) enum RequestState {
     /// Nothing: it may take effect.
     New,
     /// Its answer.
@@ -34,32 +34,37 @@ pub(super) enum Known {
     Refused(Refusal),
 }
 
-impl Requests {
-    pub(super) fn look_up(&self, request: RequestId) -> Known {
+impl AnsweredRequests {
+    pub(super) fn look_up(&self, request: RequestId) -> RequestState {
         let Some(answers) = self.nodes.get(&request.node) else {
-            return Known::New;
+            return RequestState::New;
         };
-        let Window { boot, floor } = answers.window;
+        let AnswerWindow { boot, floor } = answers.window;
         if request.boot != boot {
             let newer = request.boot > boot;
-            return if newer { Known::New } else { Known::Refused(Refusal::OldBoot) };
+            return if newer { RequestState::New } else { RequestState::Refused(Refusal::OldBoot) };
         }
         match answers.by_serial.get(&request.serial) {
-            Some(outcome) => Known::Answered(*outcome),
-            None if request.serial < floor => Known::Refused(Refusal::Forgotten),
-            None => Known::New,
+            Some(outcome) => RequestState::Answered(*outcome),
+            None if request.serial < floor => RequestState::Refused(Refusal::Forgotten),
+            None => RequestState::New,
         }
     }
 
     /// Remembers the answer of a request that [`Self::look_up`] found new.
-    pub(super) fn record(&mut self, request: RequestId, outcome: Outcome, changes: &mut Changes) {
+    pub(super) fn record(
+        &mut self,
+        request: RequestId,
+        outcome: Outcome,
+        changes: &mut ChangedRows,
+    ) {
         let RequestId { node, boot, serial } = request;
         let stale = self.nodes.get(&node).is_some_and(|answers| answers.window.boot != boot);
         if stale {
             self.drop_node(node, changes);
         }
         let answers = self.nodes.entry(node).or_insert_with(|| {
-            let window = Window { boot, floor: 0 };
+            let window = AnswerWindow { boot, floor: 0 };
             changes.window(node, Some(window));
             Answers { window, by_serial: BTreeMap::new() }
         });
@@ -75,7 +80,7 @@ impl Requests {
     }
 
     /// Forgets a member's answers.
-    pub(super) fn drop_node(&mut self, node: RaftId, changes: &mut Changes) {
+    pub(super) fn drop_node(&mut self, node: RaftId, changes: &mut ChangedRows) {
         if let Some(answers) = self.nodes.remove(&node) {
             changes.window(node, None);
             for serial in answers.by_serial.into_keys() {
@@ -85,7 +90,7 @@ impl Requests {
     }
 
     /// Restores a window from the disk.
-    pub(super) fn restore_window(&mut self, node: RaftId, window: Window) {
+    pub(super) fn restore_window(&mut self, node: RaftId, window: AnswerWindow) {
         self.nodes.insert(node, Answers { window, by_serial: BTreeMap::new() });
     }
 
@@ -106,7 +111,7 @@ impl Requests {
 
     /// All windows, in the order of the members' numbers.
     #[cfg(test)]
-    pub(super) fn windows(&self) -> impl Iterator<Item = (RaftId, Window)> {
+    pub(super) fn windows(&self) -> impl Iterator<Item = (RaftId, AnswerWindow)> {
         self.nodes.iter().map(|(node, answers)| (*node, answers.window))
     }
 

@@ -6,12 +6,14 @@ use rkyv::rend::unaligned::u64_ule;
 use rkyv::{Archive, Deserialize, Serialize};
 use straightway_wire::{Crc32c, crc32c};
 
-use super::archive::{Record, append, view};
+use super::archive::{Archivable, append, view};
 use super::entry::{ArchivedEntryRecord, EntryRecord, ObjectEntry};
 use super::op::{Op, Role, examples};
 use super::outcome::{ArchivedOutcome, Outcome};
-use super::records::{ArchivedMember, ArchivedTicket, ArchivedWindow, Member, Ticket, Window};
-use super::state::{Mark, Meta, State};
+use super::records::{
+    AnswerWindow, ArchivedAnswerWindow, ArchivedMember, ArchivedTicket, Member, Ticket,
+};
+use super::state::{CatalogueMeta, CatalogueState, Mark};
 use crate::ids::{ClusterId, RaftId};
 
 /// Version of the rows; another one is refused.
@@ -61,7 +63,7 @@ impl Table {
 }
 
 /// Number of rows in each table but the first. A lost page leaves rows that are valid, but too few.
-pub(super) type Counts = [u64; 5];
+pub(super) type RowCounts = [u64; 5];
 
 #[derive(Debug, Archive, Serialize, Deserialize)]
 struct MetaRecord {
@@ -69,7 +71,7 @@ struct MetaRecord {
     index: u64,
     term: u64,
     next_id: u64,
-    counts: Counts,
+    counts: RowCounts,
     conf_state: Vec<u8>,
 }
 
@@ -99,7 +101,7 @@ pub(super) fn format() -> [u8; 10] {
     let ticket =
         Ticket { hash: [1; 32], expires_ms: 2, role: Role::Learner, left: 16, used_by: Some(3) };
     append(&ticket, &mut bytes);
-    append(&Window { boot: 4, floor: 5 }, &mut bytes);
+    append(&AnswerWindow { boot: 4, floor: 5 }, &mut bytes);
     append(&Outcome::Refused(super::outcome::Refusal::LastMember), &mut bytes);
     let meta = MetaRecord {
         cluster: Some([6; 16]),
@@ -131,12 +133,12 @@ pub(super) fn sealed(key: &[u8], archive: &[u8]) -> Vec<u8> {
 
 /// Encodes the values of rows, reusing its memory.
 #[derive(Debug, Default)]
-pub(super) struct Row {
+pub(super) struct RowEncoder {
     value: Vec<u8>,
 }
 
-impl Row {
-    fn make(&mut self, key: &[u8], record: &impl Record) -> &[u8] {
+impl RowEncoder {
+    fn make(&mut self, key: &[u8], record: &impl Archivable) -> &[u8] {
         self.value.clear();
         append(record, &mut self.value);
         self.seal(key)
@@ -154,7 +156,7 @@ impl Row {
         self.seal(FORMAT_KEY)
     }
 
-    pub(super) fn meta(&mut self, meta: &Meta, counts: Counts) -> &[u8] {
+    pub(super) fn meta(&mut self, meta: &CatalogueMeta, counts: RowCounts) -> &[u8] {
         let record = MetaRecord {
             cluster: meta.cluster.map(|ClusterId(id)| id),
             index: meta.applied.index,
@@ -178,7 +180,7 @@ impl Row {
         self.make(&ticket.hash, ticket)
     }
 
-    pub(super) fn window(&mut self, node: RaftId, window: Window) -> &[u8] {
+    pub(super) fn window(&mut self, node: RaftId, window: AnswerWindow) -> &[u8] {
         self.make(&node_key(node), &window)
     }
 
@@ -199,9 +201,9 @@ pub(super) fn request_key((node, serial): (RaftId, u64)) -> [u8; 16] {
     key
 }
 
-impl State {
+impl CatalogueState {
     /// How many rows there are.
-    pub(super) fn counts(&self) -> Counts {
+    pub(super) fn counts(&self) -> RowCounts {
         let (windows, answers) = self.requests.counts();
         [self.index.len(), self.members.len(), self.tickets.len(), windows, answers]
             .map(|count| count as u64)
@@ -210,7 +212,7 @@ impl State {
     /// Passes all rows to `give`, in the order in which the disk has them.
     #[cfg(test)]
     pub(super) fn each_row(&self, mut give: impl FnMut(Table, &[u8], &[u8])) {
-        let mut row = Row::default();
+        let mut row = RowEncoder::default();
         give(Table::Meta, FORMAT_KEY, row.format());
         give(Table::Meta, STATE_KEY, row.meta(&self.meta, self.counts()));
         for entry in self.index.values() {
@@ -238,20 +240,20 @@ pub(super) fn open<'a>(key: &[u8], value: &'a [u8]) -> Option<&'a [u8]> {
 }
 
 /// Why rows are refused.
-pub(super) type Damage = String;
+pub(super) type RowError = String;
 
 /// Builds the state from its rows, which come table by table.
 #[derive(Debug, Default)]
-pub(super) struct Loader {
-    state: State,
+pub(super) struct StateLoader {
+    state: CatalogueState,
     format: bool,
     /// The expected number of rows.
-    expected: Option<Counts>,
+    expected: Option<RowCounts>,
 }
 
-impl Loader {
+impl StateLoader {
     /// Takes one row.
-    pub(super) fn row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), Damage> {
+    pub(super) fn row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), RowError> {
         let archive = open(key, value)
             .ok_or_else(|| format!("the checksum of a row of table {} is wrong", table.name()))?;
         self.take(table, key, archive)
@@ -259,7 +261,7 @@ impl Loader {
     }
 
     /// `None`: the archive is not valid, or is under the wrong key.
-    fn take(&mut self, table: Table, key: &[u8], archive: &[u8]) -> Option<Result<(), Damage>> {
+    fn take(&mut self, table: Table, key: &[u8], archive: &[u8]) -> Option<Result<(), RowError>> {
         match table {
             Table::Meta if key == FORMAT_KEY => {
                 self.format = true;
@@ -293,7 +295,7 @@ impl Loader {
             }
             Table::Windows => {
                 let node = RaftId::from_be_bytes(key.try_into().ok()?);
-                let window = rebuild::<Window, ArchivedWindow>(archive)?;
+                let window = rebuild::<AnswerWindow, ArchivedAnswerWindow>(archive)?;
                 self.state.requests.restore_window(node, window);
             }
             Table::Answers => {
@@ -308,7 +310,7 @@ impl Loader {
     }
 
     /// The state, if no row was missing.
-    pub(super) fn finish(self) -> Result<State, Damage> {
+    pub(super) fn finish(self) -> Result<CatalogueState, RowError> {
         let found = self.state.counts();
         match self.expected {
             None => Err("it does not say what has been applied".into()),
@@ -331,7 +333,7 @@ where
 }
 
 /// Whether rows are of this build's format.
-pub(super) fn check_format(found: &[u8]) -> Result<(), Damage> {
+pub(super) fn check_format(found: &[u8]) -> Result<(), RowError> {
     let ours = format();
     if found == ours {
         return Ok(());
@@ -347,9 +349,9 @@ pub(super) fn check_format(found: &[u8]) -> Result<(), Damage> {
 }
 
 /// Reads the state that exists once, and the expected numbers of rows.
-pub(super) fn read_meta(archive: &[u8]) -> Option<(Meta, Counts)> {
+pub(super) fn read_meta(archive: &[u8]) -> Option<(CatalogueMeta, RowCounts)> {
     let record = view::<ArchivedMetaRecord>(archive)?;
-    let meta = Meta {
+    let meta = CatalogueMeta {
         cluster: record.cluster.as_ref().map(|id| ClusterId(*id)),
         applied: Mark { index: record.index.to_native(), term: record.term.to_native() },
         conf_state: Bytes::copy_from_slice(&record.conf_state),

@@ -12,9 +12,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use redb::{ReadTransaction, ReadableDatabase};
 
-use super::disk::{Base, TORN, failed, guarded};
+use super::disk::{GuardedDatabase, TORN, failed, guarded};
 use super::rows::{self, STATE_KEY, Table};
-use super::state::Meta;
+use super::state::CatalogueMeta;
 use crate::error::ClusterError;
 
 /// Bytes of a chunk; only the last one is shorter.
@@ -48,7 +48,7 @@ pub struct Manifest {
     pub blake3: [u8; SUM_BYTES],
 }
 
-pub(super) fn mark_of(meta: Meta) -> CatalogueMark {
+pub(super) fn mark_of(meta: CatalogueMeta) -> CatalogueMark {
     CatalogueMark {
         index: meta.applied.index,
         term: meta.applied.term,
@@ -64,7 +64,7 @@ pub struct SnapshotWriter {
     rows: Option<(Table, Range)>,
     txn: ReadTransaction,
     /// Keeps the database open for this reader, even after another one has replaced it.
-    _db: Arc<Base>,
+    _db: Arc<GuardedDatabase>,
     mark: CatalogueMark,
     ready: Vec<u8>,
     hasher: blake3::Hasher,
@@ -82,7 +82,7 @@ impl std::fmt::Debug for SnapshotWriter {
 }
 
 impl SnapshotWriter {
-    pub(super) fn new(db: Arc<Base>) -> Result<Self, ClusterError> {
+    pub(super) fn new(db: Arc<GuardedDatabase>) -> Result<Self, ClusterError> {
         let txn = db.get()?.begin_read().map_err(failed("read"))?;
         let meta = txn.open_table(Table::Meta.definition()).map_err(failed("read"))?;
         let mark = meta

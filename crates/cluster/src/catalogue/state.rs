@@ -6,9 +6,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::archive::ArchivedObjectId;
-use super::changes::{Effects, Rest};
+use super::changes::{CommandEffects, RemainingWork};
 use super::entry::ObjectEntry;
-use super::index::Index;
+use super::index::EntryIndex;
 use super::limits;
 use super::op::{
     ArchivedCommand, ArchivedCondition, ArchivedHolders, ArchivedOp, ArchivedPurge, ArchivedPut,
@@ -16,7 +16,7 @@ use super::op::{
 };
 use super::outcome::{Event, Outcome, Refusal};
 use super::records::{Member, Ticket};
-use super::requests::{Known, Requests};
+use super::requests::{AnsweredRequests, RequestState};
 use crate::error::ClusterError;
 use crate::ids::{ClusterId, ObjectId, RaftId};
 
@@ -34,7 +34,7 @@ pub struct Mark {
 
 /// The parts of the state that exist once.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Meta {
+pub(super) struct CatalogueMeta {
     pub(super) cluster: Option<ClusterId>,
     pub(super) applied: Mark,
     /// Encoded Raft configuration.
@@ -43,7 +43,7 @@ pub(super) struct Meta {
     pub(super) next_id: RaftId,
 }
 
-impl Default for Meta {
+impl Default for CatalogueMeta {
     fn default() -> Self {
         Self { cluster: None, applied: Mark::default(), conf_state: Bytes::new(), next_id: 1 }
     }
@@ -51,7 +51,7 @@ impl Default for Meta {
 
 /// A command that has been started.
 #[derive(Debug)]
-pub(super) struct Executed {
+pub(super) struct StartedCommand {
     pub(super) request: RequestId,
     /// The request was answered before, so nothing was done.
     pub(super) duplicate: bool,
@@ -62,37 +62,37 @@ pub(super) struct Executed {
 
 /// The whole state.
 #[derive(Debug, Default)]
-pub(super) struct State {
-    pub(super) meta: Meta,
-    pub(super) index: Index,
+pub(super) struct CatalogueState {
+    pub(super) meta: CatalogueMeta,
+    pub(super) index: EntryIndex,
     pub(super) members: BTreeMap<RaftId, Arc<Member>>,
     pub(super) tickets: BTreeMap<[u8; 32], Ticket>,
-    pub(super) requests: Requests,
+    pub(super) requests: AnsweredRequests,
 }
 
-impl State {
+impl CatalogueState {
     /// Starts a command. Call [`Self::go_on`] while there is a rest, then [`Self::settle`].
     pub(super) fn execute(
         &mut self,
         index: u64,
         command: &ArchivedCommand,
-        effects: &mut Effects<'_>,
-    ) -> Executed {
+        effects: &mut CommandEffects<'_>,
+    ) -> StartedCommand {
         let request = command.request.get();
         let known = if self.members.contains_key(&request.node) {
             self.requests.look_up(request)
         } else {
-            Known::Refused(Refusal::NotAMember)
+            RequestState::Refused(Refusal::NotAMember)
         };
         let (known, outcome) = match known {
-            Known::Answered(outcome) => {
-                return Executed { request, duplicate: true, record: false, outcome };
+            RequestState::Answered(outcome) => {
+                return StartedCommand { request, duplicate: true, record: false, outcome };
             }
-            Known::Refused(refusal) => (true, Outcome::Refused(refusal)),
-            Known::New if limits::check(command).is_err() => {
+            RequestState::Refused(refusal) => (true, Outcome::Refused(refusal)),
+            RequestState::New if limits::check(command).is_err() => {
                 (false, Outcome::Refused(Refusal::Limit))
             }
-            Known::New => (false, self.perform(index, &command.op, effects)),
+            RequestState::New => (false, self.perform(index, &command.op, effects)),
         };
         if matches!(outcome, Outcome::Failed | Outcome::Refused(_))
             && let ArchivedOp::Put(put) = &command.op
@@ -100,12 +100,16 @@ impl State {
             // The put failed, so its bytes can be deleted.
             self.forget_unless_known(ArchivedObjectId::get(&put.object), effects);
         }
-        Executed { request, duplicate: false, record: !known, outcome }
+        StartedCommand { request, duplicate: false, record: !known, outcome }
     }
 
     /// Ends a command that has no rest, and remembers its outcome.
-    pub(super) fn settle(&mut self, executed: &Executed, effects: &mut Effects<'_>) -> Outcome {
-        let Executed { request, record, mut outcome, .. } = *executed;
+    pub(super) fn settle(
+        &mut self,
+        executed: &StartedCommand,
+        effects: &mut CommandEffects<'_>,
+    ) -> Outcome {
+        let StartedCommand { request, record, mut outcome, .. } = *executed;
         if let Outcome::Purged(count) = &mut outcome {
             *count += effects.purged;
             for event in &mut effects.events {
@@ -137,7 +141,12 @@ impl State {
         Ok(())
     }
 
-    fn perform(&mut self, index: u64, op: &ArchivedOp, effects: &mut Effects<'_>) -> Outcome {
+    fn perform(
+        &mut self,
+        index: u64,
+        op: &ArchivedOp,
+        effects: &mut CommandEffects<'_>,
+    ) -> Outcome {
         match op {
             ArchivedOp::Noop => Outcome::Done,
             ArchivedOp::Put(put) => self.put(index, put, effects),
@@ -170,7 +179,7 @@ impl State {
         (live.is_some(), met)
     }
 
-    fn put(&mut self, index: u64, put: &ArchivedPut, effects: &mut Effects<'_>) -> Outcome {
+    fn put(&mut self, index: u64, put: &ArchivedPut, effects: &mut CommandEffects<'_>) -> Outcome {
         let object = ArchivedObjectId::get(&put.object);
         if self.index.by_object(object).is_some_and(|entry| *entry.key != *put.key) {
             return Outcome::Refused(Refusal::ObjectInUse);
@@ -217,7 +226,7 @@ impl State {
         Outcome::Put { replaced }
     }
 
-    fn remove(&mut self, remove: &ArchivedRemove, effects: &mut Effects<'_>) -> Outcome {
+    fn remove(&mut self, remove: &ArchivedRemove, effects: &mut CommandEffects<'_>) -> Outcome {
         let (live, met) = self.meets(&remove.key, &remove.condition, remove.now_ms.to_native());
         if !met {
             return Outcome::Failed;
@@ -229,25 +238,25 @@ impl State {
     }
 
     /// Removes the entry of a key, and its object.
-    fn take(&mut self, key: &str, effects: &mut Effects<'_>) -> Option<Arc<ObjectEntry>> {
+    fn take(&mut self, key: &str, effects: &mut CommandEffects<'_>) -> Option<Arc<ObjectEntry>> {
         let entry = self.index.unlink(key)?;
         effects.changes.removed(&entry.key);
         effects.forget.push(entry.object);
         Some(entry)
     }
 
-    fn purge(&mut self, purge: &ArchivedPurge, effects: &mut Effects<'_>) -> Outcome {
+    fn purge(&mut self, purge: &ArchivedPurge, effects: &mut CommandEffects<'_>) -> Outcome {
         let scope = PurgeScope::from(&purge.scope);
         let value = purge.value.as_str();
         let count = match scope {
             PurgeScope::Key => usize::from(self.take(value, effects).is_some()),
             // `go_on` counts them when it removes them.
             PurgeScope::Tag => {
-                effects.rest = Some(Rest::Tag(value.into()));
+                effects.rest = Some(RemainingWork::Tag(value.into()));
                 0
             }
             PurgeScope::Prefix if !value.is_empty() => {
-                effects.rest = Some(Rest::Prefix(value.into()));
+                effects.rest = Some(RemainingWork::Prefix(value.into()));
                 0
             }
             PurgeScope::Prefix | PurgeScope::All => {
@@ -263,32 +272,32 @@ impl State {
     }
 
     /// Does the next part of a long command. Between two parts the caller can release the state, so that readers get a turn.
-    pub(super) fn go_on(&mut self, effects: &mut Effects<'_>) {
+    pub(super) fn go_on(&mut self, effects: &mut CommandEffects<'_>) {
         match effects.rest.take() {
             None => {}
-            Some(Rest::Prefix(prefix)) => {
+            Some(RemainingWork::Prefix(prefix)) => {
                 let some = self.index.range(&prefix, None).take(AT_ONCE);
                 let some: Vec<_> = some.map(|entry| Arc::clone(&entry.key)).collect();
-                effects.rest = (some.len() == AT_ONCE).then_some(Rest::Prefix(prefix));
+                effects.rest = (some.len() == AT_ONCE).then_some(RemainingWork::Prefix(prefix));
                 effects.purged += some.len() as u64;
                 for key in some {
                     self.take(&key, effects);
                 }
             }
-            Some(Rest::Tag(tag)) => {
+            Some(RemainingWork::Tag(tag)) => {
                 let some: Vec<_> = self.index.tagged(&tag).take(AT_ONCE).cloned().collect();
-                effects.rest = (some.len() == AT_ONCE).then_some(Rest::Tag(tag));
+                effects.rest = (some.len() == AT_ONCE).then_some(RemainingWork::Tag(tag));
                 effects.purged += some.len() as u64;
                 for key in some {
                     self.take(&key, effects);
                 }
             }
-            Some(Rest::Holder(node, after)) => {
+            Some(RemainingWork::Holder(node, after)) => {
                 let some: Vec<_> =
                     self.index.range("", after.as_deref()).take(AT_ONCE).cloned().collect();
                 if some.len() == AT_ONCE {
                     let last = some.last().map(|entry| Arc::clone(&entry.key));
-                    effects.rest = Some(Rest::Holder(node, last));
+                    effects.rest = Some(RemainingWork::Holder(node, last));
                 }
                 for entry in some {
                     self.release(&entry, node, false, effects);
@@ -297,7 +306,11 @@ impl State {
         }
     }
 
-    fn change_holders(&mut self, change: &ArchivedHolders, effects: &mut Effects<'_>) -> Outcome {
+    fn change_holders(
+        &mut self,
+        change: &ArchivedHolders,
+        effects: &mut CommandEffects<'_>,
+    ) -> Outcome {
         let node = change.node.to_native();
         if !self.members.contains_key(&node) {
             return Outcome::Refused(Refusal::UnknownMember);
@@ -337,7 +350,7 @@ impl State {
         entry: &Arc<ObjectEntry>,
         node: RaftId,
         no_room: bool,
-        effects: &mut Effects<'_>,
+        effects: &mut CommandEffects<'_>,
     ) {
         if entry.holders.binary_search(&node).is_err() {
             return;
@@ -356,7 +369,7 @@ impl State {
         &mut self,
         now_ms: u64,
         objects: impl Iterator<Item = ObjectId>,
-        effects: &mut Effects<'_>,
+        effects: &mut CommandEffects<'_>,
     ) -> Outcome {
         let mut count = 0;
         for object in objects {
@@ -369,7 +382,7 @@ impl State {
         Outcome::Expired(count)
     }
 
-    fn forget_unless_known(&self, object: ObjectId, effects: &mut Effects<'_>) {
+    fn forget_unless_known(&self, object: ObjectId, effects: &mut CommandEffects<'_>) {
         if self.index.by_object(object).is_none() {
             effects.forget.push(object);
         }

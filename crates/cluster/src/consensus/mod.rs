@@ -21,8 +21,8 @@ use crate::error::ClusterError;
 use crate::ids::RaftId;
 use crate::log::RaftStorage;
 
+use reads::PendingReads;
 pub use reads::ReadToken;
-use reads::Reads;
 
 /// Ticks without a message from a leader before a follower stands for election. The library draws a random number between this and twice
 /// this.
@@ -137,7 +137,7 @@ pub struct Core {
     raw: RawNode<RaftStorage>,
     storage: RaftStorage,
     leadership: Leadership,
-    reads: Reads,
+    reads: PendingReads,
     /// Followers that were offered a snapshot, and the number of ticks since their last message.
     offered: BTreeMap<RaftId, usize>,
     /// The last number that was reported as persisted.
@@ -188,7 +188,7 @@ impl Core {
             raw,
             storage,
             leadership: Leadership::default(),
-            reads: Reads::default(),
+            reads: PendingReads::default(),
             offered: BTreeMap::new(),
             persisted: 0,
         })

@@ -9,14 +9,14 @@ const MAX_ROUNDS: usize = 4;
 
 /// Pending reads, by the round that will confirm them.
 #[derive(Debug, Default)]
-pub(super) struct Reads {
+pub(super) struct PendingReads {
     /// Reads that are in no round yet.
     waiting: Vec<ReadToken>,
     rounds: VecDeque<(u64, Vec<ReadToken>)>,
     last_round: u64,
 }
 
-impl Reads {
+impl PendingReads {
     pub(super) fn ask(&mut self, token: ReadToken) {
         self.waiting.push(token);
     }
@@ -61,7 +61,7 @@ mod tests {
 
     #[test]
     fn a_read_that_arrives_during_a_round_waits_for_the_next() {
-        let mut reads = Reads::default();
+        let mut reads = PendingReads::default();
         let mut done = Vec::new();
         reads.ask(1);
         reads.ask(2);
@@ -82,7 +82,7 @@ mod tests {
 
     #[test]
     fn rounds_are_bounded_and_nothing_is_lost() {
-        let mut reads = Reads::default();
+        let mut reads = PendingReads::default();
         let mut done = Vec::new();
         let mut last = None;
         for token in 0..100 {

@@ -19,7 +19,7 @@ const RECYCLED: u32 = 1;
 
 /// The header of a segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Header {
+pub(super) struct SegmentHeader {
     /// Number of the segment in the order of use. A recycled file gets a new one.
     pub(super) generation: u64,
     pub(super) storage: StorageId,
@@ -31,7 +31,7 @@ pub(super) struct Header {
     pub(super) recycled: bool,
 }
 
-impl Header {
+impl SegmentHeader {
     pub(super) fn encode(&self) -> [u8; HEADER] {
         let mut out = [0; HEADER];
         out[..8].copy_from_slice(MAGIC);
@@ -117,8 +117,8 @@ mod tests {
 
     const OURS: StorageId = StorageId([7; 16]);
 
-    fn header() -> Header {
-        Header {
+    fn header() -> SegmentHeader {
+        SegmentHeader {
             generation: 9,
             storage: OURS,
             salt: 0x1234_5678_9abc_def0,
@@ -127,8 +127,8 @@ mod tests {
         }
     }
 
-    fn read(bytes: &[u8]) -> Result<Header, ClusterError> {
-        Header::read(bytes, Path::new("0009.log"), 9, OURS)
+    fn read(bytes: &[u8]) -> Result<SegmentHeader, ClusterError> {
+        SegmentHeader::read(bytes, Path::new("0009.log"), 9, OURS)
     }
 
     #[test]

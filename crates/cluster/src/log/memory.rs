@@ -1,7 +1,7 @@
 //! A log with a simulated disk, for simulations that crash it at any point.
 use raft::prelude::{Entry, HardState};
 
-use super::shape::Shape;
+use super::shape::LogOutline;
 use super::{Batch, LogMark, LogStats, LogStore, Recovered, Synced};
 use crate::error::ClusterError;
 
@@ -28,7 +28,7 @@ impl Staged {
 pub struct MemoryLog {
     synced: Recovered,
     staged: Vec<Staged>,
-    shape: Shape,
+    shape: LogOutline,
     failing: bool,
     stats: LogStats,
 }
@@ -42,7 +42,7 @@ impl MemoryLog {
     /// Opens the log after a crash.
     pub fn reopen(image: Recovered) -> (Self, Recovered) {
         let recovered = image.clone();
-        let mut shape = Shape::default();
+        let mut shape = LogOutline::default();
         if let Some(mark) = &image.snapshot {
             shape.set_mark(mark, true);
         }

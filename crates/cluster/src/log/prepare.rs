@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use crossbeam_channel::{Receiver, Sender, TryRecvError, bounded, never, select_biased};
 use parking_lot::Mutex;
 
-use super::header::Header;
+use super::header::SegmentHeader;
 use super::volume::{SegmentFile, Volume, write_all};
 use crate::error::ClusterError;
 use crate::ids::StorageId;
@@ -34,14 +34,14 @@ pub(super) fn generation_of(name: &str) -> Option<u64> {
 
 /// A segment with a header and no records.
 #[derive(Debug)]
-pub(super) struct Prepared {
+pub(super) struct PreparedSegment {
     pub(super) file: Box<dyn SegmentFile>,
-    pub(super) header: Header,
+    pub(super) header: SegmentHeader,
 }
 
 /// Creates segments, and keeps old ones to be used again.
 #[derive(Debug)]
-pub(super) struct Maker {
+pub(super) struct SegmentFactory {
     volume: Arc<dyn Volume>,
     storage: StorageId,
     len: u64,
@@ -56,7 +56,7 @@ struct State {
     put_away: u64,
 }
 
-impl Maker {
+impl SegmentFactory {
     /// Creates segments from generation `next` on. Files that an earlier process left are reused or removed.
     pub(super) fn new(
         volume: Arc<dyn Volume>,
@@ -89,12 +89,12 @@ impl Maker {
     }
 
     /// Creates a segment of the usual length.
-    pub(super) fn make_usual(&self) -> Result<Prepared, ClusterError> {
+    pub(super) fn make_usual(&self) -> Result<PreparedSegment, ClusterError> {
         self.make(self.len)
     }
 
     /// Creates a segment of `len` bytes.
-    pub(super) fn make(&self, len: u64) -> Result<Prepared, ClusterError> {
+    pub(super) fn make(&self, len: u64) -> Result<PreparedSegment, ClusterError> {
         let mut state = self.state.lock();
         let spare = if len == self.len { state.spares.pop() } else { None };
         let made = self.make_from(spare.as_deref(), state.next, len);
@@ -109,7 +109,7 @@ impl Maker {
         spare: Option<&str>,
         generation: u64,
         len: u64,
-    ) -> Result<Prepared, ClusterError> {
+    ) -> Result<PreparedSegment, ClusterError> {
         let act = "reserve room for the log in";
         let (from, file) = match spare {
             Some(spare) => (spare, self.volume.open(spare).map_err(self.file("open", spare))?),
@@ -124,7 +124,7 @@ impl Maker {
             source: io::Error::other(error),
         })?;
         let storage = self.storage;
-        let header = Header { generation, storage, salt, len, recycled: spare.is_some() };
+        let header = SegmentHeader { generation, storage, salt, len, recycled: spare.is_some() };
         let written = write_all(&*file, &mut [IoSlice::new(&header.encode())], 0);
         written.map_err(|(_, error)| self.file(act, from)(error))?;
         file.sync_data().map_err(self.file("flush", from))?;
@@ -132,11 +132,11 @@ impl Maker {
         let name = segment_name(generation);
         self.volume.rename(from, &name).map_err(self.file("rename", from))?;
         self.volume.sync().map_err(self.file("flush the folder of", &name))?;
-        Ok(Prepared { file, header })
+        Ok(PreparedSegment { file, header })
     }
 
     /// Retires a segment. After that it is no segment any more, not even after a crash.
-    pub(super) fn retire(&self, header: &Header) -> Result<(), ClusterError> {
+    pub(super) fn retire(&self, header: &SegmentHeader) -> Result<(), ClusterError> {
         let name = segment_name(header.generation);
         let mut state = self.state.lock();
         let keep = header.len == self.len && state.spares.len() < MAX_SPARES;
@@ -167,7 +167,7 @@ impl Maker {
     }
 
     /// Retires the newest segment, which has no records. The next one takes its number.
-    pub(super) fn withdraw(&self, header: &Header) -> Result<(), ClusterError> {
+    pub(super) fn withdraw(&self, header: &SegmentHeader) -> Result<(), ClusterError> {
         self.retire(header)?;
         self.state.lock().next = header.generation;
         Ok(())
@@ -176,18 +176,18 @@ impl Maker {
 
 /// The thread that creates segments.
 #[derive(Debug)]
-pub(super) struct Preparer {
-    maker: Arc<Maker>,
+pub(super) struct SegmentPreparer {
+    maker: Arc<SegmentFactory>,
     /// Requests for a new segment, and segments to be retired.
-    orders: Option<(Sender<()>, Sender<Header>)>,
-    ready: Receiver<Result<Prepared, ClusterError>>,
+    orders: Option<(Sender<()>, Sender<SegmentHeader>)>,
+    ready: Receiver<Result<PreparedSegment, ClusterError>>,
     /// Whether a segment is being created or waits in `ready`.
     ordered: bool,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Preparer {
-    pub(super) fn start(maker: Maker) -> Result<Self, ClusterError> {
+impl SegmentPreparer {
+    pub(super) fn start(maker: SegmentFactory) -> Result<Self, ClusterError> {
         let maker = Arc::new(maker);
         let (make, to_make) = bounded(1);
         let (retire, to_retire) = bounded(MAX_ORDERS);
@@ -215,7 +215,7 @@ impl Preparer {
         })
     }
 
-    pub(super) fn maker(&self) -> &Maker {
+    pub(super) fn maker(&self) -> &SegmentFactory {
         &self.maker
     }
 
@@ -227,7 +227,7 @@ impl Preparer {
     }
 
     /// The next segment, and whether the caller had to wait for it.
-    pub(super) fn take(&mut self) -> (Result<Prepared, ClusterError>, bool) {
+    pub(super) fn take(&mut self) -> (Result<PreparedSegment, ClusterError>, bool) {
         self.order();
         let gone = || {
             Err(ClusterError::Poisoned {
@@ -251,12 +251,12 @@ impl Preparer {
     }
 
     /// Retires a segment soon; `false`: too many are waiting, so ask again later.
-    pub(super) fn retire(&self, header: Header) -> bool {
+    pub(super) fn retire(&self, header: SegmentHeader) -> bool {
         self.orders.as_ref().is_some_and(|(_, retire)| retire.try_send(header).is_ok())
     }
 }
 
-impl Drop for Preparer {
+impl Drop for SegmentPreparer {
     fn drop(&mut self) {
         self.orders = None;
         if let Some(thread) = self.thread.take() {
@@ -268,13 +268,13 @@ impl Drop for Preparer {
 
 /// The state of the thread.
 struct Thread {
-    maker: Arc<Maker>,
+    maker: Arc<SegmentFactory>,
     to_make: Receiver<()>,
-    to_retire: Receiver<Header>,
-    done: Sender<Result<Prepared, ClusterError>>,
+    to_retire: Receiver<SegmentHeader>,
+    done: Sender<Result<PreparedSegment, ClusterError>>,
     /// Segments whose retirement has failed or was not tried. They are retired in their order, so that there is never a gap between
     /// segments.
-    retiring: VecDeque<Header>,
+    retiring: VecDeque<SegmentHeader>,
 }
 
 impl Thread {

@@ -26,7 +26,7 @@ const TYPE_MASK: u8 = 0x0c;
 
 /// The kind of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(super) enum RecordKind {
     /// The first record of a segment: the position of the log.
     Start = 1,
     /// An entry of Raft.
@@ -39,7 +39,7 @@ pub(super) enum Kind {
     Truncate = 5,
 }
 
-impl Kind {
+impl RecordKind {
     fn read(byte: u8) -> Option<Self> {
         [Self::Start, Self::Entry, Self::HardState, Self::Mark, Self::Truncate]
             .into_iter()
@@ -113,8 +113,8 @@ fn read_conf(payload: &[u8]) -> Option<ConfState> {
 
 /// The header of a record that is being written.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Head {
-    pub(super) kind: Kind,
+pub(super) struct RecordHeader {
+    pub(super) kind: RecordKind,
     pub(super) flags: u8,
     pub(super) batch: u64,
     pub(super) term: u64,
@@ -123,7 +123,7 @@ pub(super) struct Head {
     pub(super) prev: u32,
 }
 
-impl Head {
+impl RecordHeader {
     /// Builds the header for a position and payload, and returns the checksum.
     fn seal(&self, salt: u64, at: u64, payload: &[&[u8]]) -> ([u8; HEAD], u32) {
         let len: usize = payload.iter().map(|part| part.len()).sum();
@@ -164,7 +164,7 @@ fn sum(salt: u64, at: u64, head: &[u8; HEAD], payload: &[&[u8]]) -> u32 {
 
 /// The records of a batch: one buffer with headers and short payloads. The entries' bytes are inserted when it is written.
 #[derive(Debug, Default)]
-pub(super) struct Frame {
+pub(super) struct EncodedBatch {
     pub(super) heads: Vec<u8>,
     /// Positions in `heads` where the bytes of an entry are inserted.
     pub(super) cuts: Vec<usize>,
@@ -176,7 +176,7 @@ pub(super) struct Frame {
     chain: u32,
 }
 
-impl Frame {
+impl EncodedBatch {
     /// Begins a batch at byte `at` of a segment.
     pub(super) fn begin(&mut self, salt: u64, at: u64, batch: u64, chain: u32) {
         self.heads.clear();
@@ -198,9 +198,9 @@ impl Frame {
         self.chain
     }
 
-    fn seal(&mut self, kind: Kind, flags: u8, at: (u64, u64), payload: &[&[u8]]) {
+    fn seal(&mut self, kind: RecordKind, flags: u8, at: (u64, u64), payload: &[&[u8]]) {
         let (term, index) = at;
-        let head = Head { kind, flags, batch: self.batch, term, index, prev: self.chain };
+        let head = RecordHeader { kind, flags, batch: self.batch, term, index, prev: self.chain };
         let (bytes, sum) = head.seal(self.salt, self.at + self.len() as u64, payload);
         self.heads.extend_from_slice(&bytes);
         self.chain = sum;
@@ -212,7 +212,14 @@ impl Frame {
     }
 
     /// Adds a record without an entry.
-    pub(super) fn plain(&mut self, kind: Kind, flags: u8, term: u64, index: u64, payload: &[u8]) {
+    pub(super) fn plain(
+        &mut self,
+        kind: RecordKind,
+        flags: u8,
+        term: u64,
+        index: u64,
+        payload: &[u8],
+    ) {
         self.seal(kind, flags, (term, index), &[payload]);
         self.heads.extend_from_slice(payload);
         self.pad();
@@ -220,7 +227,13 @@ impl Frame {
 
     /// Adds a hard state.
     pub(super) fn hard_state(&mut self, flags: u8, state: &HardState) {
-        self.plain(Kind::HardState, flags, state.term, state.commit, &state.vote.to_le_bytes());
+        self.plain(
+            RecordKind::HardState,
+            flags,
+            state.term,
+            state.commit,
+            &state.vote.to_le_bytes(),
+        );
     }
 
     /// Adds an entry. Its bytes are not copied.
@@ -238,7 +251,7 @@ impl Frame {
             prefix = &lengths;
         }
         let payload = [prefix, &entry.data, &entry.context];
-        self.seal(Kind::Entry, flags, (entry.term, entry.index), &payload);
+        self.seal(RecordKind::Entry, flags, (entry.term, entry.index), &payload);
         self.heads.extend_from_slice(prefix);
         let threaded = entry.data.len() + entry.context.len();
         if threaded > 0 {
@@ -251,8 +264,8 @@ impl Frame {
 
 /// A record with a valid checksum.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct View<'a> {
-    pub(super) head: Head,
+pub(super) struct RecordView<'a> {
+    pub(super) head: RecordHeader,
     pub(super) sum: u32,
     /// Position after the record.
     pub(super) end: usize,
@@ -261,7 +274,7 @@ pub(super) struct View<'a> {
 
 /// The content of a record.
 #[derive(Debug)]
-pub(super) enum Op {
+pub(super) enum RecordContent {
     Start { term: u64, index: u64 },
     Entry(Entry),
     HardState(HardState),
@@ -270,16 +283,16 @@ pub(super) enum Op {
 }
 
 /// Reads the record at byte `at` of a segment; `None`: there is none.
-pub(super) fn read(segment: &[u8], at: usize, salt: u64) -> Option<View<'_>> {
+pub(super) fn read(segment: &[u8], at: usize, salt: u64) -> Option<RecordView<'_>> {
     let (bytes, rest) = segment.get(at..)?.split_first_chunk::<HEAD>()?;
     // These fields reject most positions without a record.
-    let kind = Kind::read(bytes[4])?;
+    let kind = RecordKind::read(bytes[4])?;
     if bytes[6..8] != tag(salt) || !kind.knows(bytes[5]) {
         return None;
     }
     let payload = rest.get(..u32_at(bytes, 0) as usize)?;
     let sum = sum(salt, at as u64, bytes, &[payload]);
-    let head = Head {
+    let head = RecordHeader {
         kind,
         flags: bytes[5],
         batch: u64_at(bytes, 8),
@@ -288,7 +301,7 @@ pub(super) fn read(segment: &[u8], at: usize, salt: u64) -> Option<View<'_>> {
         prev: u32_at(bytes, 32),
     };
     let end = at.checked_add(padded(payload.len()))?;
-    (sum == u32_at(bytes, 36)).then_some(View { head, sum, end, payload })
+    (sum == u32_at(bytes, 36)).then_some(RecordView { head, sum, end, payload })
 }
 
 fn u32_at(head: &[u8; HEAD], at: usize) -> u32 {
@@ -303,32 +316,37 @@ fn u64_at(head: &[u8; HEAD], at: usize) -> u64 {
     u64::from_le_bytes(bytes)
 }
 
-impl View<'_> {
+impl RecordView<'_> {
     /// Whether it is the last record of its batch.
     pub(super) fn is_last(&self) -> bool {
         self.head.flags & LAST != 0
     }
 
     /// Its content, copied; `None`: the payload does not fit its kind.
-    pub(super) fn op(&self) -> Option<Op> {
-        let Head { kind, flags, term, index, .. } = self.head;
+    pub(super) fn op(&self) -> Option<RecordContent> {
+        let RecordHeader { kind, flags, term, index, .. } = self.head;
         Some(match kind {
-            Kind::Start => Op::Start { term, index },
-            Kind::Truncate => Op::Truncate { from: index },
-            Kind::HardState => {
+            RecordKind::Start => RecordContent::Start { term, index },
+            RecordKind::Truncate => RecordContent::Truncate { from: index },
+            RecordKind::HardState => {
                 let vote = u64::from_le_bytes(self.payload.try_into().ok()?);
-                Op::HardState(HardState { term, vote, commit: index, ..HardState::default() })
+                RecordContent::HardState(HardState {
+                    term,
+                    vote,
+                    commit: index,
+                    ..HardState::default()
+                })
             }
-            Kind::Mark => {
+            RecordKind::Mark => {
                 let mark = LogMark { index, term, conf_state: read_conf(self.payload)? };
-                Op::Mark { mark, replaces: flags & REPLACES != 0 }
+                RecordContent::Mark { mark, replaces: flags & REPLACES != 0 }
             }
-            Kind::Entry => Op::Entry(self.entry()?),
+            RecordKind::Entry => RecordContent::Entry(self.entry()?),
         })
     }
 
     fn entry(&self) -> Option<Entry> {
-        let Head { flags, term, index, .. } = self.head;
+        let RecordHeader { flags, term, index, .. } = self.head;
         let entry_type = match (flags & TYPE_MASK) >> TYPE_SHIFT {
             0 => EntryType::EntryNormal,
             1 => EntryType::EntryConfChange,

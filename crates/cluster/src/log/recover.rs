@@ -8,10 +8,10 @@ use std::collections::VecDeque;
 
 use raft::prelude::Entry;
 
-use super::header::{HEADER, Header};
+use super::header::{HEADER, SegmentHeader};
 use super::prepare::{generation_of, segment_name};
-use super::record::{self, ALIGN, Kind, Op, View};
-use super::shape::Shape;
+use super::record::{self, ALIGN, RecordContent, RecordKind, RecordView};
+use super::shape::LogOutline;
 use super::volume::Volume;
 use super::{LogOptions, Recovered};
 use crate::error::ClusterError;
@@ -21,36 +21,36 @@ const UNWRITTEN: [u8; 4096] = [0; 4096];
 
 /// A segment with records.
 #[derive(Debug)]
-pub(super) struct Used {
-    pub(super) header: Header,
+pub(super) struct UsedSegment {
+    pub(super) header: SegmentHeader,
     /// The highest valid entry in it.
     pub(super) top: u64,
 }
 
 /// The result of reading the log.
 #[derive(Debug)]
-pub(super) struct Found {
+pub(super) struct ScannedLog {
     pub(super) recovered: Recovered,
-    pub(super) shape: Shape,
+    pub(super) shape: LogOutline,
     /// In order. Writing continues in the last one, at `at`.
-    pub(super) used: Vec<Used>,
+    pub(super) used: Vec<UsedSegment>,
     pub(super) at: u64,
     /// Whether the rest of an incomplete batch has to be overwritten behind `at`.
     pub(super) dirty: bool,
     /// Segments after the last one with records.
-    pub(super) unused: Vec<Header>,
+    pub(super) unused: Vec<SegmentHeader>,
     pub(super) chain: u32,
     pub(super) batch: u64,
     /// The first unused generation.
     pub(super) next: u64,
 }
 
-impl Found {
+impl ScannedLog {
     /// An empty log.
     pub(super) fn nothing() -> Self {
         Self {
             recovered: Recovered::default(),
-            shape: Shape::default(),
+            shape: LogOutline::default(),
             used: Vec::new(),
             at: HEADER as u64,
             dirty: false,
@@ -74,7 +74,7 @@ pub(super) fn generations(volume: &dyn Volume) -> Result<Vec<u64>, ClusterError>
 pub(super) fn recover(
     volume: &dyn Volume,
     options: &LogOptions,
-) -> Result<Option<Found>, ClusterError> {
+) -> Result<Option<ScannedLog>, ClusterError> {
     let generations = generations(volume)?;
     let Some(newest) = generations.last() else { return Ok(None) };
     let next = newest
@@ -86,7 +86,7 @@ pub(super) fn recover(
         let name = segment_name(generation);
         let path = volume.path(&name);
         let data = volume.read(&name).map_err(ClusterError::file("read", &path))?;
-        let header = Header::read(&data, &path, generation, options.storage)?;
+        let header = SegmentHeader::read(&data, &path, generation, options.storage)?;
         if walk.ended {
             walk.search(&data, HEADER, &header)?;
             unused.push(header);
@@ -105,7 +105,7 @@ fn corrupt(volume: &dyn Volume, generation: u64, at: usize, reason: &str) -> Clu
 struct Walk<'a> {
     volume: &'a dyn Volume,
     log: Replay,
-    used: Vec<Used>,
+    used: Vec<UsedSegment>,
     /// End of the last complete batch in the last segment of `used`, the checksum of its last record, and its number.
     at: usize,
     chain: u32,
@@ -134,13 +134,13 @@ impl<'a> Walk<'a> {
     }
 
     /// Reads the records of a segment; `false`: it has no complete batch.
-    fn segment(&mut self, data: &[u8], header: Header) -> Result<bool, ClusterError> {
+    fn segment(&mut self, data: &[u8], header: SegmentHeader) -> Result<bool, ClusterError> {
         let mut chain = self.chain;
-        let mut staged: Vec<Op> = Vec::new();
+        let mut staged: Vec<RecordContent> = Vec::new();
         let mut at = HEADER;
         let mut end = HEADER;
         while let Some(view) = record::read(data, at, header.salt) {
-            if at == HEADER && self.used.is_empty() && view.head.kind == Kind::Start {
+            if at == HEADER && self.used.is_empty() && view.head.kind == RecordKind::Start {
                 // The oldest segment names the checksum before its first record.
                 chain = view.head.prev;
                 self.batch = view.head.batch.saturating_sub(1);
@@ -161,7 +161,7 @@ impl<'a> Walk<'a> {
             chain = view.sum;
             if view.is_last() {
                 if end == HEADER {
-                    self.used.push(Used { header, top: 0 });
+                    self.used.push(UsedSegment { header, top: 0 });
                 }
                 for op in staged.drain(..) {
                     let applied = self.log.apply(op, &mut self.used);
@@ -195,16 +195,21 @@ impl<'a> Walk<'a> {
         Ok(end > HEADER)
     }
 
-    fn follows(&self, view: &View<'_>, chain: u32, at: usize) -> bool {
+    fn follows(&self, view: &RecordView<'_>, chain: u32, at: usize) -> bool {
         let head = view.head;
         head.prev == chain
             && Some(head.batch) == self.batch.checked_add(1)
-            && (head.kind == Kind::Start) == (at == HEADER)
+            && (head.kind == RecordKind::Start) == (at == HEADER)
     }
 
     /// Searches for records from `from` on, where only the batch that was being written may have left any. Returns the distance from `from`
     /// to the end of the last one.
-    fn search(&mut self, data: &[u8], from: usize, header: &Header) -> Result<u64, ClusterError> {
+    fn search(
+        &mut self,
+        data: &[u8],
+        from: usize,
+        header: &SegmentHeader,
+    ) -> Result<u64, ClusterError> {
         let under_way = self.batch.checked_add(1);
         let mut at = from;
         let mut reach = 0;
@@ -233,7 +238,7 @@ impl<'a> Walk<'a> {
         Ok(reach as u64)
     }
 
-    fn found(self, unused: Vec<Header>, next: u64) -> Result<Found, ClusterError> {
+    fn found(self, unused: Vec<SegmentHeader>, next: u64) -> Result<ScannedLog, ClusterError> {
         let oldest = self.used.first().map(|used| &used.header).or(unused.first());
         let first = oldest.map_or(0, |header| header.generation);
         // Earlier segments were dropped, so this one must have had flushed records.
@@ -248,7 +253,7 @@ impl<'a> Walk<'a> {
             entries: entries.into(),
             torn_bytes: self.torn,
         };
-        Ok(Found {
+        Ok(ScannedLog {
             recovered,
             shape,
             used: self.used,
@@ -265,29 +270,29 @@ impl<'a> Walk<'a> {
 /// Applies the records in order.
 #[derive(Default)]
 struct Replay {
-    shape: Option<Shape>,
+    shape: Option<LogOutline>,
     entries: VecDeque<Entry>,
 }
 
 impl Replay {
-    fn apply(&mut self, op: Op, used: &mut [Used]) -> Result<(), String> {
+    fn apply(&mut self, op: RecordContent, used: &mut [UsedSegment]) -> Result<(), String> {
         let Some(shape) = &mut self.shape else {
-            let Op::Start { term, index } = op else {
+            let RecordContent::Start { term, index } = op else {
                 return Err("the log has no beginning".to_owned());
             };
-            self.shape = Some(Shape::starting(index, term));
+            self.shape = Some(LogOutline::starting(index, term));
             return Ok(());
         };
         match op {
-            Op::Start { index, .. } if index != shape.last() => {
+            RecordContent::Start { index, .. } if index != shape.last() => {
                 return Err(format!(
                     "a segment begins behind entry {index}, and the log ends with {}",
                     shape.last()
                 ));
             }
-            Op::Start { .. } => {}
-            Op::HardState(state) => shape.hard_state = Some(state),
-            Op::Entry(entry) => {
+            RecordContent::Start { .. } => {}
+            RecordContent::HardState(state) => shape.hard_state = Some(state),
+            RecordContent::Entry(entry) => {
                 if Some(entry.index) != shape.last().checked_add(1) {
                     return Err(format!("entry {} follows on entry {}", entry.index, shape.last()));
                 }
@@ -297,7 +302,7 @@ impl Replay {
                 shape.push(entry.term);
                 self.entries.push_back(entry);
             }
-            Op::Truncate { from } => {
+            RecordContent::Truncate { from } => {
                 let settled = shape.mark.as_ref().map_or(0, |mark| mark.index);
                 if from <= settled || from > shape.last() {
                     return Err(format!(
@@ -311,7 +316,7 @@ impl Replay {
                 shape.truncate(from);
                 void(used.iter_mut().map(|used| &mut used.top), from);
             }
-            Op::Mark { mark, replaces } => {
+            RecordContent::Mark { mark, replaces } => {
                 if !replaces && mark.index > shape.last() {
                     return Err(format!(
                         "the mark at {} is beyond entry {}",
@@ -332,7 +337,7 @@ impl Replay {
         Ok(())
     }
 
-    fn finish(self) -> Result<(Shape, VecDeque<Entry>), String> {
+    fn finish(self) -> Result<(LogOutline, VecDeque<Entry>), String> {
         let shape = self.shape.unwrap_or_default();
         let settled = shape.mark.as_ref().map_or(0, |mark| mark.index);
         if settled < shape.base() {

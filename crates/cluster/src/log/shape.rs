@@ -8,7 +8,7 @@ use crate::error::ClusterError;
 
 /// A log's outline.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Shape {
+pub(super) struct LogOutline {
     /// The entry before the first one that is kept.
     base: u64,
     base_term: u64,
@@ -19,7 +19,7 @@ pub(super) struct Shape {
     pub(super) mark: Option<LogMark>,
 }
 
-impl Shape {
+impl LogOutline {
     /// A log whose entries through `base` were dropped.
     pub(super) fn starting(base: u64, base_term: u64) -> Self {
         Self { base, base_term, last: base, ..Self::default() }
@@ -146,7 +146,7 @@ mod tests {
 
     #[test]
     fn terms_of_entries_are_found_after_cuts_from_both_ends() {
-        let mut shape = Shape::starting(10, 2);
+        let mut shape = LogOutline::starting(10, 2);
         for term in [2, 2, 3, 5, 5] {
             shape.push(term);
         }

@@ -96,14 +96,14 @@ pub(super) fn zero(file: &dyn SegmentFile, from: u64, to: u64) -> io::Result<()>
 
 /// A folder of the file system, locked against other processes.
 #[derive(Debug)]
-pub(super) struct Folder {
+pub(super) struct LockedFolder {
     path: PathBuf,
     names: File,
     /// Keeps the lock.
     _lock: File,
 }
 
-impl Folder {
+impl LockedFolder {
     /// Opens `path`, which is made if it does not exist, and locks it.
     pub(super) fn lock(path: &Path) -> Result<Self, ClusterError> {
         fs::create_dir_all(path).map_err(ClusterError::file("make the folder", path))?;
@@ -125,7 +125,7 @@ impl Folder {
     }
 }
 
-impl Volume for Folder {
+impl Volume for LockedFolder {
     fn path(&self, name: &str) -> PathBuf {
         self.path.join(name)
     }

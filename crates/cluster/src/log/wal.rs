@@ -7,11 +7,11 @@ use std::sync::Arc;
 use raft::prelude::Entry;
 
 use super::header::{HEADER, MAX_SEGMENT, MIN_SEGMENT};
-use super::prepare::{Maker, Prepared, Preparer, segment_name};
-use super::record::{self, Frame, Kind, LAST, REPLACES};
-use super::recover::{self, Found, Used};
-use super::shape::Shape;
-use super::volume::{Folder, SegmentFile, Volume, is_full, write_all, zero};
+use super::prepare::{PreparedSegment, SegmentFactory, SegmentPreparer, segment_name};
+use super::record::{self, EncodedBatch, LAST, REPLACES, RecordKind};
+use super::recover::{self, ScannedLog, UsedSegment};
+use super::shape::LogOutline;
+use super::volume::{LockedFolder, SegmentFile, Volume, is_full, write_all, zero};
 use super::{Batch, LogMark, LogOptions, LogStats, LogStore, Recovered, Synced};
 use crate::error::ClusterError;
 
@@ -26,33 +26,33 @@ static ZEROS: [u8; PAGE] = [0; PAGE];
 #[derive(Debug)]
 pub struct SegmentLog {
     // Declared before the volume, which has the lock, so that the thread ends first.
-    preparer: Preparer,
+    preparer: SegmentPreparer,
     volume: Arc<dyn Volume>,
     options: LogOptions,
-    shape: Shape,
+    shape: LogOutline,
     /// Full segments, oldest first.
-    older: VecDeque<Used>,
+    older: VecDeque<UsedSegment>,
     /// The segment that is being written; `None`: none could be created.
     active: Option<Active>,
     /// The checksum of the last record, and the number of the last batch.
     chain: u32,
     batch: u64,
-    frame: Frame,
+    frame: EncodedBatch,
     stats: LogStats,
     poisoned: Option<String>,
 }
 
 #[derive(Debug)]
 struct Active {
-    used: Used,
+    used: UsedSegment,
     file: Box<dyn SegmentFile>,
     /// The offset of the next record.
     at: u64,
 }
 
 impl Active {
-    fn new(prepared: Prepared) -> Self {
-        let used = Used { header: prepared.header, top: 0 };
+    fn new(prepared: PreparedSegment) -> Self {
+        let used = UsedSegment { header: prepared.header, top: 0 };
         Self { used, file: prepared.file, at: HEADER as u64 }
     }
 
@@ -64,7 +64,7 @@ impl Active {
 impl SegmentLog {
     /// Opens the log in the folder `path`, or makes one. The folder stays locked until the log is dropped.
     pub fn open(path: &Path, options: LogOptions) -> Result<(Self, Recovered), ClusterError> {
-        Self::open_on(Arc::new(Folder::lock(path)?), options)
+        Self::open_on(Arc::new(LockedFolder::lock(path)?), options)
     }
 
     pub(super) fn open_on(
@@ -88,11 +88,11 @@ impl SegmentLog {
             return Err(ClusterError::Invalid { what: "the log", reason });
         }
         let next = found.as_ref().map_or(1, |found| found.next);
-        let maker = Maker::new(Arc::clone(&volume), options.storage, len, next)?;
-        let mut found = found.unwrap_or_else(Found::nothing);
+        let maker = SegmentFactory::new(Arc::clone(&volume), options.storage, len, next)?;
+        let mut found = found.unwrap_or_else(ScannedLog::nothing);
         let active = Self::reopen(&*volume, &maker, &mut found)?;
         let mut log = Self {
-            preparer: Preparer::start(maker)?,
+            preparer: SegmentPreparer::start(maker)?,
             volume,
             options: LogOptions { segment_bytes: len, ..options },
             shape: found.shape,
@@ -100,7 +100,7 @@ impl SegmentLog {
             active: Some(active),
             chain: found.chain,
             batch: found.batch,
-            frame: Frame::default(),
+            frame: EncodedBatch::default(),
             stats: LogStats::default(),
             poisoned: None,
         };
@@ -111,14 +111,14 @@ impl SegmentLog {
     /// Opens the segment in which writing continues. The rest of an incomplete batch is removed from all segments.
     fn reopen(
         volume: &dyn Volume,
-        maker: &Maker,
-        found: &mut Found,
+        maker: &SegmentFactory,
+        found: &mut ScannedLog,
     ) -> Result<Active, ClusterError> {
         let mut unused = std::mem::take(&mut found.unused).into_iter();
         let used = match found.used.pop() {
             Some(used) => used,
             None => match unused.next() {
-                Some(header) => Used { header, top: 0 },
+                Some(header) => UsedSegment { header, top: 0 },
                 None => return Ok(Active::new(maker.make_usual()?)),
             },
         };
@@ -221,7 +221,7 @@ impl SegmentLog {
         Ok(())
     }
 
-    fn usual(&mut self) -> Result<Prepared, ClusterError> {
+    fn usual(&mut self) -> Result<PreparedSegment, ClusterError> {
         let (mut made, mut waited) = self.preparer.take();
         if made.is_err() && !waited {
             // Creating it ahead failed, perhaps long ago. Try again, because the disk may have room now.
@@ -232,7 +232,7 @@ impl SegmentLog {
     }
 
     /// Creates a segment that is longer than usual, in place of the prepared ones without records.
-    fn large(&mut self, len: u64) -> Result<Prepared, ClusterError> {
+    fn large(&mut self, len: u64) -> Result<PreparedSegment, ClusterError> {
         let ready = self.usual()?;
         let empty = self.active.take_if(|active| active.is_empty());
         let headers = [Some(ready.header), empty.map(|active| active.used.header)];
@@ -252,12 +252,18 @@ impl SegmentLog {
         let Some(active) = active else { return };
         frame.begin(active.used.header.salt, active.at, self.batch.saturating_add(1), self.chain);
         if active.is_empty() {
-            frame.plain(Kind::Start, 0, shape.last_term(), shape.last(), &[]);
+            frame.plain(RecordKind::Start, 0, shape.last_term(), shape.last(), &[]);
             if let Some(state) = &shape.hard_state {
                 frame.hard_state(0, state);
             }
             if let Some(mark) = &shape.mark {
-                frame.plain(Kind::Mark, 0, mark.term, mark.index, &record::mark_payload(mark));
+                frame.plain(
+                    RecordKind::Mark,
+                    0,
+                    mark.term,
+                    mark.index,
+                    &record::mark_payload(mark),
+                );
             }
         }
         let last_if = |last: bool| if last { LAST } else { 0 };
@@ -268,11 +274,17 @@ impl SegmentLog {
                 flags |= REPLACES;
                 last_index = mark.index;
             }
-            frame.plain(Kind::Mark, flags, mark.term, mark.index, &record::mark_payload(mark));
+            frame.plain(
+                RecordKind::Mark,
+                flags,
+                mark.term,
+                mark.index,
+                &record::mark_payload(mark),
+            );
         }
         for (n, entry) in batch.entries.iter().enumerate() {
             if entry.index <= last_index {
-                frame.plain(Kind::Truncate, 0, entry.term, entry.index, &[]);
+                frame.plain(RecordKind::Truncate, 0, entry.term, entry.index, &[]);
             }
             last_index = entry.index;
             let last = n + 1 == batch.entries.len() && batch.hard_state.is_none();
@@ -390,7 +402,7 @@ impl LogStore for SegmentLog {
 }
 
 /// The headers, with the entries' bytes between them.
-fn thread<'a>(frame: &'a Frame, entries: &'a [Entry]) -> Vec<IoSlice<'a>> {
+fn thread<'a>(frame: &'a EncodedBatch, entries: &'a [Entry]) -> Vec<IoSlice<'a>> {
     let mut parts = Vec::with_capacity(3 * frame.cuts.len() + 1);
     let with_bytes =
         entries.iter().filter(|entry| !entry.data.is_empty() || !entry.context.is_empty());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use straightway_packet::MacAddr;
 
-use super::seal::Keys;
+use super::seal::SealKeys;
 use crate::ids::RaftId;
 use crate::lease::BootTime;
 
@@ -62,18 +62,18 @@ struct Probe {
 
 /// The result of an answer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Answer {
+pub(super) struct ProbeAnswer {
     pub(super) relayed: bool,
     pub(super) rtt: Duration,
 }
 
 #[derive(Debug)]
-pub(super) struct Peer {
+pub(super) struct MeshPeer {
     pub(super) id: RaftId,
     pub(super) mac: MacAddr,
     pub(super) addr: Option<SocketAddr>,
     /// The newest is last and seals outgoing messages.
-    pub(super) keys: Vec<Keys>,
+    pub(super) keys: Vec<SealKeys>,
     probes: [Probe; PROBES],
     next_probe: usize,
     /// The last direct heartbeats, the newest in the lowest bit, 1 for an answered one; and their number.
@@ -94,7 +94,7 @@ pub(super) struct Peer {
     answered: u64,
 }
 
-impl Peer {
+impl MeshPeer {
     pub(super) fn new(id: RaftId, mac: MacAddr, addr: Option<SocketAddr>) -> Self {
         Self {
             id,
@@ -126,7 +126,7 @@ impl Peer {
         if self.keys.len() >= SECRETS {
             self.keys.remove(0);
         }
-        self.keys.push(Keys::new(secret, me, self.id));
+        self.keys.push(SealKeys::new(secret, me, self.id));
     }
 
     /// A heartbeat of that number is being sent.
@@ -149,7 +149,7 @@ impl Peer {
     }
 
     /// Takes the answer to the heartbeat `id`; `None`: it was answered before, is too old, or was never sent.
-    pub(super) fn answer(&mut self, id: u32, now: BootTime) -> Option<Answer> {
+    pub(super) fn answer(&mut self, id: u32, now: BootTime) -> Option<ProbeAnswer> {
         let probe = self.probes.iter_mut().find(|probe| probe.open && probe.id == id)?;
         probe.open = false;
         let measured = if probe.relayed { &self.relayed } else { &self.direct }.smoothed.is_some();
@@ -159,7 +159,7 @@ impl Peer {
         if late && measured {
             return None;
         }
-        let answer = Answer { relayed: probe.relayed, rtt: now.since(probe.at) };
+        let answer = ProbeAnswer { relayed: probe.relayed, rtt: now.since(probe.at) };
         if !answer.relayed {
             self.answered += 1;
             self.is_awaited = false;
@@ -312,7 +312,7 @@ mod tests {
 
         #[test]
         fn loss_is_the_share_of_unanswered_heartbeats(answers in prop::collection::vec(any::<bool>(), 1..200)) {
-            let mut peer = Peer::new(2, MacAddr([2; 6]), None);
+            let mut peer = MeshPeer::new(2, MacAddr([2; 6]), None);
             for (id, answered) in (0..).zip(&answers) {
                 peer.probing(id, BootTime(u64::from(id)), false);
                 if *answered {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use straightway_packet::MacAddr;
 use straightway_packet::overlay::{Control, Heartbeat, HeartbeatReply, Message, PacketType};
 
-use super::peer::Peer;
-use super::seal::Sealed;
+use super::peer::MeshPeer;
+use super::seal::SealedDatagram;
 use super::{
     Datagram, Event, MAX_HOPS, MAX_PEERS, MeshConfig, Out, PeerStatus, Reach, Reject, Rejected,
     mac_address,
@@ -27,7 +27,7 @@ const MAX_TICKS_APART: usize = 8;
 pub struct Mesh {
     config: MeshConfig,
     mac: MacAddr,
-    peers: Vec<Peer>,
+    peers: Vec<MeshPeer>,
     rejected: Rejected,
     next_id: u32,
     ticks: usize,
@@ -81,7 +81,7 @@ impl Mesh {
         if self.peers.len() >= MAX_PEERS {
             return Err(ClusterError::Busy { what: "the list of peers in the mesh" });
         }
-        self.peers.push(Peer::new(id, mac, addr));
+        self.peers.push(MeshPeer::new(id, mac, addr));
         Ok(())
     }
 
@@ -182,7 +182,7 @@ impl Mesh {
 
     /// The state of a peer.
     pub fn status(&self, id: RaftId) -> Option<PeerStatus> {
-        self.peers.iter().find(|peer| peer.id == id).map(Peer::status)
+        self.peers.iter().find(|peer| peer.id == id).map(MeshPeer::status)
     }
 
     /// The states of all peers.
@@ -199,7 +199,7 @@ impl Mesh {
         self.config.period.saturating_mul(self.config.missed)
     }
 
-    fn find(&mut self, id: RaftId) -> Option<&mut Peer> {
+    fn find(&mut self, id: RaftId) -> Option<&mut MeshPeer> {
         self.peers.iter_mut().find(|peer| peer.id == id)
     }
 
@@ -209,7 +209,7 @@ impl Mesh {
         bytes: &'a [u8],
         from: SocketAddr,
     ) -> Result<(usize, Message<'a>), Reject> {
-        let sealed = Sealed::split(bytes).ok_or(Reject::Length)?;
+        let sealed = SealedDatagram::split(bytes).ok_or(Reject::Length)?;
         if !sealed.is_of_this_version() {
             return Err(Reject::Version);
         }
@@ -322,7 +322,7 @@ impl Mesh {
         let target =
             self.peers.iter().position(|peer| peer.mac == to).ok_or(Reject::Misaddressed)?;
         let direct = self.peers[target].reach == Reach::Direct;
-        let fits = |peer: &Peer| ![neighbour, origin, to].contains(&peer.mac);
+        let fits = |peer: &MeshPeer| ![neighbour, origin, to].contains(&peer.mac);
         let next = if direct { Some(target) } else { self.relay(fits) }.ok_or(Reject::NoWay)?;
         if self.passed_on >= MAX_PASSED_ON {
             return Err(Reject::NoWay);
@@ -333,8 +333,8 @@ impl Mesh {
     }
 
     /// Chooses a peer that answers, a different one at each tick.
-    fn relay(&self, fits: impl Fn(&Peer) -> bool) -> Option<usize> {
-        let direct = |(_, peer): &(usize, &Peer)| peer.reach == Reach::Direct && fits(peer);
+    fn relay(&self, fits: impl Fn(&MeshPeer) -> bool) -> Option<usize> {
+        let direct = |(_, peer): &(usize, &MeshPeer)| peer.reach == Reach::Direct && fits(peer);
         let count = self.peers.iter().enumerate().filter(direct).count();
         let chosen = self.ticks.checked_rem(count)?;
         self.peers.iter().enumerate().filter(direct).nth(chosen).map(|(place, _)| place)

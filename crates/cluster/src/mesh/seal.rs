@@ -19,15 +19,15 @@ const MAC_BYTES: usize = 16;
 
 /// A secret of two members, as each direction uses it.
 #[derive(Clone)]
-pub(super) struct Keys {
+pub(super) struct SealKeys {
     secret: [u8; 32],
     send: [u8; 32],
     receive: [u8; 32],
     counter: u64,
-    window: Window,
+    window: ReplayWindow,
 }
 
-impl Keys {
+impl SealKeys {
     pub(super) fn new(secret: [u8; 32], me: RaftId, peer: RaftId) -> Self {
         let direction = |from: RaftId, to: RaftId| {
             let mut hasher = blake3::Hasher::new_keyed(&secret);
@@ -36,7 +36,7 @@ impl Keys {
         };
         let send = direction(me, peer);
         let receive = direction(peer, me);
-        Self { secret, send, receive, counter: 0, window: Window::default() }
+        Self { secret, send, receive, counter: 0, window: ReplayWindow::default() }
     }
 
     pub(super) fn is_of(&self, secret: &[u8; 32]) -> bool {
@@ -56,7 +56,7 @@ impl Keys {
     }
 
     /// Whether the peer sealed the datagram with this secret.
-    pub(super) fn proves(&self, sealed: &Sealed<'_>) -> bool {
+    pub(super) fn proves(&self, sealed: &SealedDatagram<'_>) -> bool {
         let expected = mac(&self.receive, sealed.message, &sealed.trailer[..17]);
         // Compare all bytes, so that the time does not depend on the first difference.
         let pairs = expected.iter().zip(&sealed.trailer[17..]);
@@ -70,9 +70,9 @@ impl Keys {
 }
 
 /// Leaves the secret out of logs.
-impl std::fmt::Debug for Keys {
+impl std::fmt::Debug for SealKeys {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Keys").field("counter", &self.counter).finish_non_exhaustive()
+        f.debug_struct("SealKeys").field("counter", &self.counter).finish_non_exhaustive()
     }
 }
 
@@ -85,12 +85,12 @@ fn mac(key: &[u8; 32], message: &[u8], head: &[u8]) -> [u8; MAC_BYTES] {
 
 /// A parsed datagram that is not authenticated yet.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Sealed<'a> {
+pub(super) struct SealedDatagram<'a> {
     pub(super) message: &'a [u8],
     trailer: &'a [u8; TRAILER_BYTES],
 }
 
-impl<'a> Sealed<'a> {
+impl<'a> SealedDatagram<'a> {
     pub(super) fn split(datagram: &'a [u8]) -> Option<Self> {
         let (message, trailer) = datagram.split_last_chunk()?;
         matches!(message.len(), 46 | 52).then_some(Self { message, trailer })
@@ -115,13 +115,13 @@ impl<'a> Sealed<'a> {
 
 /// The accepted counters: the highest, and which of the 63 before it.
 #[derive(Debug, Clone, Copy, Default)]
-struct Window {
+struct ReplayWindow {
     highest: u64,
     /// Bit n: `highest - n`.
     taken: u64,
 }
 
-impl Window {
+impl ReplayWindow {
     fn take(&mut self, counter: u64) -> bool {
         if counter > self.highest {
             let further = u32::try_from(counter - self.highest).unwrap_or(u32::MAX);
@@ -153,7 +153,7 @@ mod tests {
         fn a_counter_is_taken_once_and_never_when_it_is_64_behind(
             counters in prop::collection::vec(prop_oneof![0..200u64, any::<u64>(), (u64::MAX - 70)..], 1..200),
         ) {
-            let mut window = Window::default();
+            let mut window = ReplayWindow::default();
             let mut taken = HashSet::new();
             for counter in counters {
                 let highest = taken.iter().max().copied().unwrap_or(0);
@@ -175,24 +175,24 @@ mod tests {
             let len = if short { 46 } else { 52 };
             let mut datagram = Datagram::new();
             datagram.extend_from(&message[..len]).unwrap();
-            let mut mine = Keys::new(secret, me, peer);
+            let mut mine = SealKeys::new(secret, me, peer);
             mine.seal(&mut datagram, me).unwrap();
             let total = datagram.len();
-            let sealed = Sealed::split(&datagram).unwrap();
-            let theirs = Keys::new(secret, peer, me);
+            let sealed = SealedDatagram::split(&datagram).unwrap();
+            let theirs = SealKeys::new(secret, peer, me);
             prop_assert!(theirs.proves(&sealed) && sealed.is_of_this_version());
             prop_assert_eq!((sealed.sender(), sealed.counter(), sealed.message), (me, 1, &message[..len]));
             prop_assert!(!mine.proves(&sealed), "sent back");
-            prop_assert!(!Keys::new(secret, peer, me.wrapping_add(1)).proves(&sealed), "another pair");
+            prop_assert!(!SealKeys::new(secret, peer, me.wrapping_add(1)).proves(&sealed), "another pair");
             let mut bent = datagram.clone();
             bent[flip % (total * 8) / 8] ^= 1 << (flip % 8);
-            prop_assert!(!theirs.proves(&Sealed::split(&bent).unwrap()));
+            prop_assert!(!theirs.proves(&SealedDatagram::split(&bent).unwrap()));
         }
 
         #[test]
         fn other_lengths_are_refused(len in 0..200usize) {
             let bytes = vec![0; len];
-            prop_assert_eq!(Sealed::split(&bytes).is_some(), len == 79 || len == 85);
+            prop_assert_eq!(SealedDatagram::split(&bytes).is_some(), len == 79 || len == 85);
         }
     }
 }

@@ -10,8 +10,8 @@ use iroh::endpoint::{
 };
 
 use super::endpoint::{ADDRESSEE, JOIN_ALPN, addressee, lane_of_alpn};
-use super::gate::Gate;
-use super::half_open::{HalfOpen, Shaking};
+use super::gate::RateLimiter;
+use super::half_open::{HalfOpen, HandshakePermit};
 use super::refusals::Refusal;
 use super::state::NetworkState;
 use super::{inbound, join};
@@ -22,7 +22,7 @@ const NO_APPLICATION_PROTOCOL: u8 = 120;
 /// Accepts incoming connections until the endpoint is closed.
 pub(crate) async fn accept(shared: Arc<NetworkState>) {
     let limits = &shared.limits;
-    let mut gate = Gate::new(limits.connections, limits.connections_each);
+    let mut gate = RateLimiter::new(limits.connections, limits.connections_each);
     let half_open = HalfOpen::new(limits.half_open, limits.half_open_each);
     let local_addressee = addressee(shared.endpoint.id());
     while let Some(incoming) = shared.endpoint.accept().await {
@@ -76,7 +76,7 @@ async fn take_in(
     shared: Arc<NetworkState>,
     incoming: Incoming,
     address: SocketAddr,
-    shaking: Shaking,
+    shaking: HandshakePermit,
 ) {
     let shaken = tokio::time::timeout(shared.limits.hello, shake(&shared, incoming, address)).await;
     let connection = match shaken {

@@ -90,12 +90,12 @@ impl fmt::Display for CloseCode {
 
 /// The code and reason with which the other side closed.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Closed {
+pub(crate) struct CloseReason {
     pub(crate) code: CloseCode,
     pub(crate) reason: String,
 }
 
-impl Closed {
+impl CloseReason {
     /// `None`: it did not close, the connection was lost or closed from here.
     pub(crate) fn of(error: &ConnectionError) -> Option<Self> {
         match error {
@@ -134,9 +134,9 @@ mod tests {
             error_code: VarInt::from_u32(66),
             reason: [&b"gone\x1b[2J"[..], &[b'x'; 1000]].concat().into(),
         });
-        let closed = Closed::of(&error).expect("closed by the peer");
+        let closed = CloseReason::of(&error).expect("closed by the peer");
         assert_eq!(closed.code, CloseCode::Removed);
         assert!(closed.reason.starts_with("gone[2Jxx") && closed.reason.len() < MAX_REASON);
-        assert_eq!(Closed::of(&ConnectionError::TimedOut), None);
+        assert_eq!(CloseReason::of(&ConnectionError::TimedOut), None);
     }
 }

@@ -14,16 +14,16 @@ use tokio::sync::mpsc;
 
 use super::close::CloseCode;
 use super::peer::Peer;
-use super::queue::Outgoing;
+use super::queue::OutgoingMessage;
 use super::refusals::Refusal;
-use super::refused::Refused;
+use super::refused::ConnectionRefusal;
 use super::rpc;
 use super::state::{Held, Inbound, NetworkState};
 
 /// Handles the messages of one lane that a member dialled.
 pub(crate) struct Dispatcher {
-    inbox: Arc<Inbox>,
-    handler: RaftProtocolHandler<Arc<Inbox>, Calls>,
+    inbox: Arc<LaneInbox>,
+    handler: RaftProtocolHandler<Arc<LaneInbox>, Calls>,
     /// Immediate answers of the handler. They form one part, which is queued completely or not at all.
     out: Segments,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Dispatcher {
 impl Dispatcher {
     pub(crate) fn new(shared: &Arc<NetworkState>, peer: &Arc<Peer>, lane: Lane) -> Self {
         let kept = AtomicUsize::new(0);
-        let inbox = Inbox { shared: Arc::clone(shared), peer: Arc::clone(peer), lane, kept };
+        let inbox = LaneInbox { shared: Arc::clone(shared), peer: Arc::clone(peer), lane, kept };
         let inbox = Arc::new(inbox);
         let calls = Calls(Arc::clone(shared), Arc::clone(peer));
         // This limit holds for one connection. The service limits the calls of all connections together, and refuses further ones with a
@@ -47,8 +47,12 @@ impl Dispatcher {
     /// Handles a message. Waits while the node is busy, which also slows the peer down.
     ///
     /// `kept`: bytes that stay in memory as long as a slice of the frame's payload does.
-    pub(crate) async fn dispatch(&mut self, frame: Frame, kept: usize) -> Result<(), Refused> {
-        let Inbox { shared, peer, lane, kept: of_frame } = &*self.inbox;
+    pub(crate) async fn dispatch(
+        &mut self,
+        frame: Frame,
+        kept: usize,
+    ) -> Result<(), ConnectionRefusal> {
+        let LaneInbox { shared, peer, lane, kept: of_frame } = &*self.inbox;
         of_frame.store(kept, Ordering::Relaxed);
         let kind = frame.header.msg_type;
         let placed = match kind {
@@ -61,7 +65,7 @@ impl Dispatcher {
         };
         if !placed {
             let text = format!("a {kind:?} is not allowed on the {lane:?} lane");
-            return Err(Refused::new(Refusal::Message, CloseCode::Protocol, text));
+            return Err(ConnectionRefusal::new(Refusal::Message, CloseCode::Protocol, text));
         }
         let event = self.handler.process_message_zero_copy(peer.id, frame, &mut self.out)?;
         if !self.out.is_empty() {
@@ -72,13 +76,17 @@ impl Dispatcher {
                 let frames = Bytes::copy_from_slice(&frames);
                 let alive = kind == MessageType::Heartbeat;
                 // Dropped if there is no room. That says nothing about whether the peer can be reached.
-                out.put(if alive { Outgoing::Echo(frames) } else { Outgoing::Frames(frames) });
+                out.put(if alive {
+                    OutgoingMessage::Echo(frames)
+                } else {
+                    OutgoingMessage::Frames(frames)
+                });
             }
         }
         match event {
             Some(Event::Busy(frame)) => {
                 let room = self.inbox.room(memory_of(&frame.payload)).await;
-                let room = room.ok_or_else(|| Refused::quietly(CloseCode::Stopping))?;
+                let room = room.ok_or_else(|| ConnectionRefusal::quietly(CloseCode::Stopping))?;
                 self.inbox.take(frame, room).map_err(|error| {
                     shared.wire.refused();
                     refused(&error)
@@ -106,12 +114,12 @@ impl Dispatcher {
     }
 }
 
-fn refused(error: &WireError) -> Refused {
-    Refused::new(Refusal::RaftMessage, CloseCode::Protocol, error.to_string())
+fn refused(error: &WireError) -> ConnectionRefusal {
+    ConnectionRefusal::new(Refusal::RaftMessage, CloseCode::Protocol, error.to_string())
 }
 
 /// The node's queue, as one member's lane writes to it.
-struct Inbox {
+struct LaneInbox {
     shared: Arc<NetworkState>,
     peer: Arc<Peer>,
     lane: Lane,
@@ -128,7 +136,7 @@ struct Room<'a> {
     place: mpsc::Permit<'a, Inbound>,
 }
 
-impl Inbox {
+impl LaneInbox {
     /// A message that is larger than the whole share takes all of it.
     fn share(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.clamp(1, self.shared.limits.inbound(self.lane))).unwrap_or(u32::MAX)
@@ -186,7 +194,7 @@ impl Inbox {
     }
 }
 
-impl RaftSink for Inbox {
+impl RaftSink for LaneInbox {
     fn deliver(&self, from: u64, message: Frame) -> Result<(), WireError> {
         let left = self.offer(from, message)?;
         left.map_or(Ok(()), |_| Err(WireError::Full { what: "the node's queue of messages" }))

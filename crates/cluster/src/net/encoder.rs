@@ -8,14 +8,14 @@ use straightway_wire::{
     encode_message, encode_request, encode_response,
 };
 
-use super::queue::Outgoing;
+use super::queue::OutgoingMessage;
 
 /// The service that all calls between members name.
 pub(crate) const SERVICE: &str = "node";
 
 /// A message that was encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Encoded {
+pub(crate) struct EncodedMessage {
     /// The payload's length.
     pub(crate) len: usize,
     /// Whether it goes in chunks: [`Encoder::next_chunk`] makes them.
@@ -67,12 +67,12 @@ impl Encoder {
 
     /// Appends a message; after an error nothing was appended. For a message in chunks nothing is appended yet: all its chunks must be
     /// written with [`Self::next_chunk`] before another message that could be as long.
-    pub(crate) fn encode(&mut self, item: Outgoing) -> Result<Encoded, WireError> {
+    pub(crate) fn encode(&mut self, item: OutgoingMessage) -> Result<EncodedMessage, WireError> {
         let start = self.segments.mark();
         let before = self.long.is_some();
         let encoded = match item {
-            Outgoing::Raft(message) => self.raft(&message),
-            Outgoing::Request { id, method, payload, deadline_ms } => {
+            OutgoingMessage::Raft(message) => self.raft(&message),
+            OutgoingMessage::Request { id, method, payload, deadline_ms } => {
                 let header = MessageHeader::new(MessageType::Request)
                     .with_request_id(id)
                     .with_deadline_ms(deadline_ms);
@@ -80,14 +80,14 @@ impl Encoder {
                 encode_request(&mut self.segments, &header, SERVICE, &method, payload)
                     .map(|()| 2 + SERVICE.len() + method.len() + len)
             }
-            Outgoing::Response { id, reply } => {
+            OutgoingMessage::Response { id, reply } => {
                 let len = match &reply {
                     RpcReply::Ok(payload) => payload.len(),
                     RpcReply::Err(text) => text.len(),
                 };
                 encode_response(&mut self.segments, id, reply).map(|()| 4 + len)
             }
-            Outgoing::Frames(frames) | Outgoing::Echo(frames) => {
+            OutgoingMessage::Frames(frames) | OutgoingMessage::Echo(frames) => {
                 let len = frames.len();
                 self.segments.push(frames);
                 Ok(len)
@@ -96,7 +96,7 @@ impl Encoder {
         if encoded.is_err() {
             self.segments.truncate(start);
         }
-        encoded.map(|len| Encoded { len, streamed: !before && self.long.is_some() })
+        encoded.map(|len| EncodedMessage { len, streamed: !before && self.long.is_some() })
     }
 
     /// Appends a ping, which the peer echoes.
@@ -170,12 +170,12 @@ mod tests {
 
     use super::*;
 
-    fn append(len: usize) -> Outgoing {
+    fn append(len: usize) -> OutgoingMessage {
         let mut message = Message { term: 1, from: 1, to: 2, ..Message::default() };
         message.set_msg_type(RaftType::MsgAppend);
         let data = Bytes::from(vec![7; len]);
         message.set_entries(vec![Entry { index: 1, term: 1, data, ..Entry::default() }].into());
-        Outgoing::Raft(Box::new(message))
+        OutgoingMessage::Raft(Box::new(message))
     }
 
     fn types(parser: &mut MessageParser) -> Vec<MessageType> {

@@ -10,10 +10,10 @@ use iroh::endpoint::{
 use iroh::{Endpoint, EndpointAddr, PublicKey, RelayMode, SecretKey};
 use straightway_wire::raft::Lane;
 
-use super::close::{CloseCode, Closed};
+use super::close::{CloseCode, CloseReason};
 use super::limits::NetLimits;
-use super::members::Members;
-use super::refusals::{Refusal, Refusals};
+use super::members::MemberTable;
+use super::refusals::{Refusal, RefusalCounters};
 use crate::error::ClusterError;
 use crate::ids::NodeKey;
 
@@ -83,8 +83,8 @@ fn transport(limits: &NetLimits, side: Side, window: u32, send_window: u32) -> Q
 /// Accepts connections from members, and from nodes that ask to join.
 #[derive(Debug)]
 struct MembersOnly {
-    members: Arc<Members>,
-    refusals: Arc<Refusals>,
+    members: Arc<MemberTable>,
+    refusals: Arc<RefusalCounters>,
 }
 
 impl EndpointHooks for MembersOnly {
@@ -115,8 +115,8 @@ pub(crate) async fn bind(
     address: SocketAddr,
     secret: &SecretKey,
     limits: &NetLimits,
-    members: Arc<Members>,
-    refusals: Arc<Refusals>,
+    members: Arc<MemberTable>,
+    refusals: Arc<RefusalCounters>,
 ) -> Result<Endpoint, ClusterError> {
     let alpns = LANES.map(alpn).into_iter().chain([JOIN_ALPN]);
     let builder = Endpoint::builder(presets::Minimal)
@@ -160,7 +160,7 @@ async fn bind_to(
 #[derive(Debug)]
 pub(crate) struct NotDialled {
     /// The peer's reason for closing, if it was reached.
-    pub(crate) closed: Option<Closed>,
+    pub(crate) closed: Option<CloseReason>,
     /// No node answered at the address; it may not have started yet.
     pub(crate) silent: bool,
     /// The peer has dropped the handshake, as it does beyond its limits on new connections.
@@ -170,7 +170,7 @@ pub(crate) struct NotDialled {
 
 impl NotDialled {
     pub(crate) fn lost(error: &ConnectionError) -> Self {
-        let closed = Closed::of(error);
+        let closed = CloseReason::of(error);
         let reason = match &closed {
             Some(closed) => closed.reason.clone(),
             None => error.to_string(),
@@ -182,7 +182,7 @@ impl NotDialled {
     }
 
     /// Why the peer refused the connection, if it did.
-    pub(crate) fn refusal(&self) -> Option<&Closed> {
+    pub(crate) fn refusal(&self) -> Option<&CloseReason> {
         self.closed.as_ref().filter(|closed| {
             !matches!(closed.code, CloseCode::Done | CloseCode::Stopping | CloseCode::Superseded)
         })

@@ -35,7 +35,7 @@ impl Bucket {
 
 /// Admits connections within the rates.
 #[derive(Debug)]
-pub(crate) struct Gate {
+pub(crate) struct RateLimiter {
     all: Rate,
     per_address: Rate,
     total: Option<Bucket>,
@@ -44,7 +44,7 @@ pub(crate) struct Gate {
     swept: Option<Instant>,
 }
 
-impl Gate {
+impl RateLimiter {
     pub(crate) fn new(all: Rate, per_address: Rate) -> Self {
         Self { all, per_address, total: None, addresses: HashMap::new(), swept: None }
     }
@@ -107,7 +107,7 @@ mod tests {
 
     #[test]
     fn one_address_does_not_use_up_the_share_of_another() {
-        let mut gate = Gate::new(MANY, ONE);
+        let mut gate = RateLimiter::new(MANY, ONE);
         let now = Instant::now();
         let admitted = (0..10).filter(|_| gate.admit(address(1), now)).count();
         assert_eq!(admitted, 2);
@@ -119,7 +119,7 @@ mod tests {
 
     #[test]
     fn all_together_are_bounded_whatever_their_addresses() {
-        let mut gate = Gate::new(ONE, MANY);
+        let mut gate = RateLimiter::new(ONE, MANY);
         let now = Instant::now();
         let admitted = (0..100).filter(|number| gate.admit(address(*number), now)).count();
         assert_eq!(admitted, 2);
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn memory_is_bounded_and_idle_addresses_are_forgotten_first() {
-        let mut gate = Gate::new(MANY, ONE);
+        let mut gate = RateLimiter::new(MANY, ONE);
         let now = Instant::now();
         let admitted = (0..10_000).filter(|number| gate.admit(address(*number), now)).count();
         assert_eq!((admitted, gate.addresses.len()), (MAX_ADDRESSES, MAX_ADDRESSES));
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn the_same_address_in_both_notations_is_one() {
-        let mut gate = Gate::new(MANY, ONE);
+        let mut gate = RateLimiter::new(MANY, ONE);
         let now = Instant::now();
         let mapped: IpAddr = std::net::Ipv4Addr::from(7).to_ipv6_mapped().into();
         assert!(gate.admit(address(7), now) && gate.admit(mapped, now));

@@ -53,7 +53,7 @@ impl fmt::Debug for ClusterSecret {
 
 /// What the other side has said.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Greeted<T> {
+pub(crate) enum GreetingOutcome<T> {
     /// It has proved the secret.
     Proved(T),
     /// It has another secret. That it is a member of a cluster is only its claim.
@@ -65,7 +65,7 @@ pub(crate) async fn greet<T: Serialize + DeserializeOwned>(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     secret: &ClusterSecret,
     local_message: &T,
-) -> io::Result<Greeted<T>> {
+) -> io::Result<GreetingOutcome<T>> {
     let (client, server) = exchange_nonces(&mut stream).await?;
     let keys = Keys::new(secret, &client, &server);
     send(&mut stream, &keys.client, &serde_json::to_vec(local_message)?).await?;
@@ -78,11 +78,11 @@ pub(crate) async fn answer<T: Serialize + DeserializeOwned>(
     secret: &ClusterSecret,
     local_message: &T,
     is_member: bool,
-) -> io::Result<Greeted<T>> {
+) -> io::Result<GreetingOutcome<T>> {
     let (server, client) = exchange_nonces(&mut stream).await?;
     let keys = Keys::new(secret, &client, &server);
     let greeted = receive(&mut stream, &keys.client).await?;
-    if matches!(greeted, Greeted::Proved(_)) {
+    if matches!(greeted, GreetingOutcome::Proved(_)) {
         send(&mut stream, &keys.server, &serde_json::to_vec(local_message)?).await?;
     } else {
         // With a real key, any stranger could fetch a MAC against which to guess.
@@ -137,7 +137,7 @@ async fn send(
 async fn receive<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
     key: &[u8; 32],
-) -> io::Result<Greeted<T>> {
+) -> io::Result<GreetingOutcome<T>> {
     let len = stream.read_u16().await?;
     if len > MAX_MESSAGE_BYTES {
         return Err(io::Error::other("its greeting is too long"));
@@ -148,9 +148,9 @@ async fn receive<T: DeserializeOwned>(
     stream.read_exact(&mut mac).await?;
     // Hashes are compared in constant time.
     if blake3::keyed_hash(key, &message) == mac {
-        Ok(Greeted::Proved(serde_json::from_slice(&message)?))
+        Ok(GreetingOutcome::Proved(serde_json::from_slice(&message)?))
     } else {
-        Ok(Greeted::OtherSecret { is_member: message == REFUSED_BY_MEMBER })
+        Ok(GreetingOutcome::OtherSecret { is_member: message == REFUSED_BY_MEMBER })
     }
 }
 
@@ -161,13 +161,16 @@ mod tests {
 
     use super::*;
 
-    const STRANGER: Greeted<u8> = Greeted::OtherSecret { is_member: false };
+    const STRANGER: GreetingOutcome<u8> = GreetingOutcome::OtherSecret { is_member: false };
 
     fn secret(letter: &str) -> ClusterSecret {
         ClusterSecret::new(&letter.repeat(32)).unwrap()
     }
 
-    async fn meet(client: &ClusterSecret, server: &ClusterSecret) -> (Greeted<u8>, Greeted<u8>) {
+    async fn meet(
+        client: &ClusterSecret,
+        server: &ClusterSecret,
+    ) -> (GreetingOutcome<u8>, GreetingOutcome<u8>) {
         let (near, far) = duplex(1024);
         tokio::try_join!(greet(near, client, &1), answer(far, server, &2, true)).unwrap()
     }
@@ -176,11 +179,11 @@ mod tests {
     async fn both_sides_need_the_secret() {
         assert_eq!(
             meet(&secret("a"), &secret("a")).await,
-            (Greeted::Proved(2), Greeted::Proved(1))
+            (GreetingOutcome::Proved(2), GreetingOutcome::Proved(1))
         );
         assert_eq!(
             meet(&secret("a"), &secret("b")).await,
-            (Greeted::OtherSecret { is_member: true }, STRANGER)
+            (GreetingOutcome::OtherSecret { is_member: true }, STRANGER)
         );
     }
 
@@ -210,7 +213,7 @@ mod tests {
             let sent = [&PROTOCOL[..], &[7; 32], &len.to_be_bytes(), &rest].concat();
             let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
             let greeted = runtime.block_on(answer(join(&sent[..], sink()), &secret("a"), &2, true));
-            prop_assert!(!matches!(greeted, Ok(Greeted::Proved(_))));
+            prop_assert!(!matches!(greeted, Ok(GreetingOutcome::Proved(_))));
         }
     }
 }

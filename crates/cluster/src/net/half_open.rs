@@ -21,7 +21,7 @@ pub(crate) struct HalfOpen {
 
 /// The place of one handshake, until it is dropped.
 #[derive(Debug)]
-pub(crate) struct Shaking {
+pub(crate) struct HandshakePermit {
     half_open: Arc<HalfOpen>,
     address: IpAddr,
 }
@@ -40,7 +40,7 @@ impl HalfOpen {
     }
 
     /// Takes a place, if one is free.
-    pub(crate) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<Shaking> {
+    pub(crate) fn enter(self: &Arc<Self>, address: IpAddr) -> Option<HandshakePermit> {
         let address = address.to_canonical();
         let mut counts = self.counts.lock();
         if counts.all >= self.all {
@@ -52,11 +52,11 @@ impl HalfOpen {
         }
         *per_address += 1;
         counts.all += 1;
-        Some(Shaking { half_open: Arc::clone(self), address })
+        Some(HandshakePermit { half_open: Arc::clone(self), address })
     }
 }
 
-impl Drop for Shaking {
+impl Drop for HandshakePermit {
     fn drop(&mut self) {
         let mut counts = self.half_open.counts.lock();
         counts.all = counts.all.saturating_sub(1);

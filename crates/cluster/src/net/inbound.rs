@@ -16,11 +16,11 @@ use super::close::CloseCode;
 use super::config::LocalNode;
 use super::dispatch::Dispatcher;
 use super::endpoint::{BULK_WINDOW, node_key};
-use super::half_open::Shaking;
+use super::half_open::HandshakePermit;
 use super::members::MemberAddress;
 use super::peer::Peer;
 use super::refusals::Refusal;
-use super::refused::Refused;
+use super::refused::ConnectionRefusal;
 use super::state::NetworkState;
 
 /// Pieces that are read together.
@@ -33,17 +33,18 @@ pub(crate) async fn serve(
     shared: Arc<NetworkState>,
     lane: Lane,
     connection: Connection,
-    shaking: Shaking,
+    shaking: HandshakePermit,
 ) {
     let key = node_key(connection.remote_id());
-    let greeted = match tokio::time::timeout(shared.limits.hello, greet(&shared, lane, &connection))
-        .await
-    {
-        Ok(greeted) => greeted,
-        Err(_) => {
-            Err(Refused::new(Refusal::Hello, CloseCode::NoHello, CloseCode::NoHello.to_string()))
-        }
-    };
+    let greeted =
+        match tokio::time::timeout(shared.limits.hello, greet(&shared, lane, &connection)).await {
+            Ok(greeted) => greeted,
+            Err(_) => Err(ConnectionRefusal::new(
+                Refusal::Hello,
+                CloseCode::NoHello,
+                CloseCode::NoHello.to_string(),
+            )),
+        };
     drop(shaking);
     let (peer, reader, features) = match greeted {
         Ok(greeted) => greeted,
@@ -75,11 +76,11 @@ async fn greet(
     shared: &NetworkState,
     lane: Lane,
     connection: &Connection,
-) -> Result<(Arc<Peer>, Reader, u64), Refused> {
+) -> Result<(Arc<Peer>, Reader, u64), ConnectionRefusal> {
     let stream = connection.accept_uni().await;
-    let stream = stream.map_err(|_| Refused::quietly(CloseCode::Done))?;
+    let stream = stream.map_err(|_| ConnectionRefusal::quietly(CloseCode::Done))?;
     let mut reader = Reader::new(stream, Limits::for_messages(shared.limits.message(lane)));
-    let no_hello = |text: String| Refused::new(Refusal::Hello, CloseCode::NoHello, text);
+    let no_hello = |text: String| ConnectionRefusal::new(Refusal::Hello, CloseCode::NoHello, text);
     let frame = match reader.messages.next().await? {
         Some(frame) if frame.header.msg_type == MessageType::Hello => frame,
         Some(frame) => {
@@ -90,16 +91,16 @@ async fn greet(
     let hello = Hello::decode(&frame.payload).map_err(|error| no_hello(error.to_string()))?;
     // It may have been removed since the handshake.
     let Some(member) = shared.members.by_key(node_key(connection.remote_id())) else {
-        return Err(Refused::quietly(CloseCode::NotAMember));
+        return Err(ConnectionRefusal::quietly(CloseCode::NotAMember));
     };
     check_hello(&shared.node, &member, &hello)
-        .map_err(|code| Refused::new(Refusal::Hello, code, code.to_string()))?;
+        .map_err(|code| ConnectionRefusal::new(Refusal::Hello, code, code.to_string()))?;
     // Every member has a peer, unless this node is closing its network.
     let Some(peer) = shared.peer(member.id) else {
-        return Err(Refused::quietly(CloseCode::Stopping));
+        return Err(ConnectionRefusal::quietly(CloseCode::Stopping));
     };
     peer.take_in(lane, &hello, connection)
-        .map_err(|code| Refused::new(Refusal::Hello, code, code.to_string()))?;
+        .map_err(|code| ConnectionRefusal::new(Refusal::Hello, code, code.to_string()))?;
     Ok((peer, reader, shared.hello(lane).agree(&hello).features))
 }
 
@@ -122,16 +123,16 @@ async fn serve_bulk(
     shared: &Arc<NetworkState>,
     peer: &Arc<Peer>,
     connection: &Connection,
-) -> Result<(), Refused> {
+) -> Result<(), ConnectionRefusal> {
     connection.set_receive_window(VarInt::from_u32(BULK_WINDOW));
     let streams = u32::try_from(shared.limits.streams()).unwrap_or(u32::MAX);
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(streams));
     loop {
         let streams = connection.accept_bi().await;
-        let (send, receive) = streams.map_err(|_| Refused::quietly(CloseCode::Done))?;
+        let (send, receive) = streams.map_err(|_| ConnectionRefusal::quietly(CloseCode::Done))?;
         // One connection has no more streams than permits, but transfers of an older connection may still be under way.
         let permit = Arc::clone(&peer.served).acquire_owned().await;
-        let permit = permit.map_err(|_| Refused::quietly(CloseCode::Stopping))?;
+        let permit = permit.map_err(|_| ConnectionRefusal::quietly(CloseCode::Stopping))?;
         let handler = Arc::clone(&shared.handlers.bulk);
         let peer = peer.id;
         shared.spawn(async move {
@@ -189,7 +190,7 @@ impl Reader {
         peer: &Arc<Peer>,
         lane: Lane,
         features: u64,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), ConnectionRefusal> {
         let mut dispatcher = Dispatcher::new(shared, peer, lane);
         let mut decompressor = Decompressor::new(features);
         while let Some(frame) = self.messages.next().await? {

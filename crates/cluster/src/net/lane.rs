@@ -9,7 +9,7 @@ use straightway_wire::raft::Lane;
 use tokio::sync::{Notify, watch};
 
 use super::close::CloseCode;
-use super::queue::{Outgoing, Put, Queue, QueueLimits};
+use super::queue::{LaneQueue, OutgoingMessage, QueueLimits, QueueOutcome};
 
 /// Counters of a lane.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl LaneStats {
 const LOST_ECHO: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
-pub(crate) struct Counters {
+pub(crate) struct LaneCounters {
     pub(crate) sent: AtomicU64,
     pub(crate) sent_bytes: AtomicU64,
     pub(crate) batches: AtomicU64,
@@ -72,7 +72,7 @@ pub(crate) fn add(counter: &AtomicU64, by: usize) {
 
 #[derive(Debug)]
 struct Waiting {
-    queue: Queue,
+    queue: LaneQueue,
     /// `true` while there is a connection, and at the start, when the first dial has not ended.
     open: bool,
 }
@@ -98,14 +98,14 @@ pub(crate) struct OutLane {
     /// The ping that waits for its echo, and when it was sent.
     pinged: Mutex<Option<(RequestId, Instant)>>,
     round_trip: Mutex<Option<Duration>>,
-    pub(crate) counters: Counters,
+    pub(crate) counters: LaneCounters,
 }
 
 impl OutLane {
     pub(crate) fn new(lane: Lane, limits: QueueLimits) -> Self {
         Self {
             lane,
-            waiting: Mutex::new(Waiting { queue: Queue::new(limits), open: true }),
+            waiting: Mutex::new(Waiting { queue: LaneQueue::new(limits), open: true }),
             wake: Notify::new(),
             redial: watch::Sender::new(0),
             hinted: Notify::new(),
@@ -115,26 +115,26 @@ impl OutLane {
             refused: Mutex::new(None),
             pinged: Mutex::new(None),
             round_trip: Mutex::new(None),
-            counters: Counters::default(),
+            counters: LaneCounters::default(),
         }
     }
 
     /// Puts a message into the queue; `false`: it was dropped.
-    pub(crate) fn put(&self, item: Outgoing) -> bool {
+    pub(crate) fn put(&self, item: OutgoingMessage) -> bool {
         let put = {
             let mut waiting = self.waiting.lock();
-            if waiting.open { waiting.queue.put(item) } else { Put::Full }
+            if waiting.open { waiting.queue.put(item) } else { QueueOutcome::Full }
         };
         match put {
-            Put::Queued => {
+            QueueOutcome::Queued => {
                 self.wake.notify_one();
                 true
             }
-            Put::Replaced => {
+            QueueOutcome::Replaced => {
                 add(&self.counters.replaced, 1);
                 true
             }
-            Put::Full => {
+            QueueOutcome::Full => {
                 add(&self.counters.dropped, 1);
                 false
             }
@@ -248,11 +248,11 @@ impl OutLane {
     }
 
     /// Takes messages that may be sent between the chunks of a long message.
-    pub(crate) fn drain_passing(&self, batch: &mut Vec<Outgoing>, bytes: usize) {
+    pub(crate) fn drain_passing(&self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
         self.waiting.lock().queue.drain_passing(batch, bytes);
     }
 
-    pub(crate) fn drain_into(&self, batch: &mut Vec<Outgoing>, bytes: usize) {
+    pub(crate) fn drain_into(&self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
         self.waiting.lock().queue.drain_into(batch, bytes);
     }
 }
@@ -281,7 +281,7 @@ mod tests {
     #[test]
     fn a_lane_that_is_down_drops_messages_and_reports_once() {
         let out = OutLane::new(Lane::Control, QueueLimits { messages: 2, bytes: 1 << 20 });
-        let message = || Outgoing::Raft(Box::default());
+        let message = || OutgoingMessage::Raft(Box::default());
         assert!(out.put(message()) && out.put(message()), "before the first connection they wait");
         assert!(!out.put(message()), "full");
         assert!(out.tell_once() && !out.tell_once());

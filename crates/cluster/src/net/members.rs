@@ -57,11 +57,11 @@ impl TryFrom<WrittenMember> for MemberAddress {
 
 /// The members at the moment.
 #[derive(Debug, Default)]
-pub(crate) struct Members {
+pub(crate) struct MemberTable {
     by_key: RwLock<HashMap<NodeKey, MemberAddress>>,
 }
 
-impl Members {
+impl MemberTable {
     pub(crate) fn replace(&self, members: &[MemberAddress]) {
         *self.by_key.write() = members.iter().map(|member| (member.key, member.clone())).collect();
     }

@@ -17,11 +17,11 @@ use super::close::{CloseCode, GOODBYE};
 use super::config::{LocalNode, NetConfig};
 use super::endpoint::{self, exported, node_key};
 use super::handlers::Handlers;
-use super::members::{MemberAddress, Members};
+use super::members::{MemberAddress, MemberTable};
 use super::peer::{Peer, PeerStats, TransferSort};
 use super::pump::{self, dial_with_hello};
-use super::queue::Outgoing;
-use super::refusals::{Refusal, Refusals};
+use super::queue::OutgoingMessage;
+use super::refusals::{Refusal, RefusalCounters};
 use super::rpc;
 use super::state::{Inbound, NetworkState};
 use crate::error::ClusterError;
@@ -83,8 +83,8 @@ impl Network {
     ) -> Result<Self, ClusterError> {
         let NetConfig { bind, secret, node, limits } = config;
         limits.check()?;
-        let known = Arc::new(Members::default());
-        let refusals = Arc::new(Refusals::default());
+        let known = Arc::new(MemberTable::default());
+        let refusals = Arc::new(RefusalCounters::default());
         let endpoint =
             endpoint::bind(bind, &secret, &limits, Arc::clone(&known), Arc::clone(&refusals))
                 .await?;
@@ -104,7 +104,7 @@ impl Network {
     /// Sends a Raft message. It is dropped if the queue is full or the peer is away, which is reported as [`Inbound::Unreachable`].
     pub fn send_raft(&self, to: RaftId, lane: Lane, message: Message) {
         if let Some(peer) = self.shared.peer(to) {
-            self.shared.send(&peer, lane, Outgoing::Raft(Box::new(message)));
+            self.shared.send(&peer, lane, OutgoingMessage::Raft(Box::new(message)));
         }
     }
 

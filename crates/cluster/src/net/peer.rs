@@ -15,7 +15,7 @@ use super::endpoint;
 use super::lane::{LaneStats, OutLane};
 use super::limits::NetLimits;
 use super::members::MemberAddress;
-use super::silence::{Action, Signs, Silence};
+use super::silence::{SignsOfLife, SilenceAction, SilenceDetector};
 use crate::ids::{NodeKey, RaftId};
 
 /// Addresses of a hint that are used at most.
@@ -97,7 +97,7 @@ pub(crate) struct Peer {
     pub(crate) calls: Pending,
     /// The cached result of [`super::Network::exporter_key`]. Cleared by each new connection.
     pub(crate) exported: Mutex<Option<[u8; 32]>>,
-    silence: Mutex<Silence>,
+    silence: Mutex<SilenceDetector>,
     stop: watch::Sender<bool>,
 }
 
@@ -282,10 +282,10 @@ impl Peer {
         let Some(connection) = self.control.connection() else { return };
         let writes = self.control.counters.batches.load(Ordering::Relaxed);
         let datagrams = connection.stats().udp_rx.datagrams;
-        let action = self.silence.lock().check(Signs { answers, writes, datagrams });
+        let action = self.silence.lock().check(SignsOfLife { answers, writes, datagrams });
         match action {
-            Some(Action::Ping) => self.control.doubted.notify_one(),
-            Some(Action::Disconnect) => {
+            Some(SilenceAction::Ping) => self.control.doubted.notify_one(),
+            Some(SilenceAction::Disconnect) => {
                 tracing::info!(peer = self.id, "closing the connections of a silent member");
                 // Earlier releases would take a new code for a refusal.
                 self.disconnect(

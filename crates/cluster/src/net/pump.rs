@@ -9,11 +9,11 @@ use tokio::sync::watch;
 
 use super::backoff::Backoff;
 use super::close::CloseCode;
-use super::encoder::{Encoded, Encoder};
+use super::encoder::{EncodedMessage, Encoder};
 use super::endpoint::{self, NotDialled};
 use super::lane::{OutLane, add};
 use super::peer::Peer;
-use super::queue::Outgoing;
+use super::queue::OutgoingMessage;
 use super::silence::until_ping;
 use super::state::NetworkState;
 use crate::timer::steady_time;
@@ -241,8 +241,8 @@ impl Writer<'_> {
     async fn send(
         &mut self,
         shared: &NetworkState,
-        batch: &mut Vec<Outgoing>,
-        passing: &mut Vec<Outgoing>,
+        batch: &mut Vec<OutgoingMessage>,
+        passing: &mut Vec<OutgoingMessage>,
     ) -> Result<(), Lost> {
         for item in batch.drain(..) {
             self.encode(item);
@@ -257,12 +257,12 @@ impl Writer<'_> {
         self.write(shared).await
     }
 
-    fn encode(&mut self, item: Outgoing) {
+    fn encode(&mut self, item: OutgoingMessage) {
         // Echoes do not count as messages.
-        let echo = matches!(item, Outgoing::Echo(_));
+        let echo = matches!(item, OutgoingMessage::Echo(_));
         match self.encoder.encode(item) {
             Ok(_) if echo => {}
-            Ok(Encoded { len, streamed }) => {
+            Ok(EncodedMessage { len, streamed }) => {
                 self.sent.messages += 1;
                 self.sent.lens.push((len, streamed));
             }

@@ -17,7 +17,7 @@ pub struct QueueLimits {
 
 /// A message to be sent on a lane.
 #[derive(Debug)]
-pub(crate) enum Outgoing {
+pub(crate) enum OutgoingMessage {
     Raft(Box<Message>),
     Request {
         id: RequestId,
@@ -35,7 +35,7 @@ pub(crate) enum Outgoing {
     Echo(Bytes),
 }
 
-impl Outgoing {
+impl OutgoingMessage {
     /// Approximate size in memory, never less than its payloads.
     fn weight(&self) -> usize {
         match self {
@@ -55,9 +55,9 @@ pub(crate) fn raft_bytes(message: &Message) -> usize {
     64 + entries + message.context.len() + message.get_snapshot().data.len()
 }
 
-/// The result of [`Queue::put`].
+/// The result of [`LaneQueue::put`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Put {
+pub(crate) enum QueueOutcome {
     /// It was queued.
     Queued,
     /// It replaced an older heartbeat or echo.
@@ -68,7 +68,7 @@ pub(crate) enum Put {
 
 #[derive(Debug)]
 struct Bounded {
-    items: VecDeque<(usize, Outgoing)>,
+    items: VecDeque<(usize, OutgoingMessage)>,
     bytes: usize,
     limits: QueueLimits,
 }
@@ -79,7 +79,7 @@ impl Bounded {
     }
 
     /// A single message may exceed the limit of bytes if it is alone in the queue.
-    fn push(&mut self, item: Outgoing) -> bool {
+    fn push(&mut self, item: OutgoingMessage) -> bool {
         let weight = item.weight();
         let fits = self.bytes.saturating_add(weight) <= self.limits.bytes || self.items.is_empty();
         if !fits || self.items.len() >= self.limits.messages {
@@ -90,7 +90,7 @@ impl Bounded {
         true
     }
 
-    fn pop(&mut self) -> Option<(usize, Outgoing)> {
+    fn pop(&mut self) -> Option<(usize, OutgoingMessage)> {
         let (weight, item) = self.items.pop_front()?;
         self.bytes -= weight;
         Some((weight, item))
@@ -99,42 +99,49 @@ impl Bounded {
 
 /// A lane's queue.
 #[derive(Debug)]
-pub(crate) struct Queue {
+pub(crate) struct LaneQueue {
     raft: Bounded,
     calls: Bounded,
 }
 
-impl Queue {
+impl LaneQueue {
     pub(crate) fn new(limits: QueueLimits) -> Self {
         Self { raft: Bounded::new(limits), calls: Bounded::new(limits) }
     }
 
     /// Queues a message. A heartbeat replaces an older one if it says everything that the older one does.
-    pub(crate) fn put(&mut self, item: Outgoing) -> Put {
-        let Outgoing::Raft(message) = item else {
-            if let Outgoing::Echo(_) = item
-                && let Some((_, older)) =
-                    self.calls.items.iter_mut().find(|(_, item)| matches!(item, Outgoing::Echo(_)))
+    pub(crate) fn put(&mut self, item: OutgoingMessage) -> QueueOutcome {
+        let OutgoingMessage::Raft(message) = item else {
+            if let OutgoingMessage::Echo(_) = item
+                && let Some((_, older)) = self
+                    .calls
+                    .items
+                    .iter_mut()
+                    .find(|(_, item)| matches!(item, OutgoingMessage::Echo(_)))
             {
                 *older = item;
-                return Put::Replaced;
+                return QueueOutcome::Replaced;
             }
-            return if self.calls.push(item) { Put::Queued } else { Put::Full };
+            return if self.calls.push(item) { QueueOutcome::Queued } else { QueueOutcome::Full };
         };
         if message.get_msg_type() == MessageType::MsgHeartbeat
             && let Some(older) = self.raft.items.iter_mut().find_map(|(_, item)| match item {
-                Outgoing::Raft(older) if covers(&message, older) => Some(older),
+                OutgoingMessage::Raft(older) if covers(&message, older) => Some(older),
                 _ => None,
             })
         {
             *older = message;
-            return Put::Replaced;
+            return QueueOutcome::Replaced;
         }
-        if self.raft.push(Outgoing::Raft(message)) { Put::Queued } else { Put::Full }
+        if self.raft.push(OutgoingMessage::Raft(message)) {
+            QueueOutcome::Queued
+        } else {
+            QueueOutcome::Full
+        }
     }
 
     /// Takes messages of up to `bytes` in all, at least one. Raft messages come first.
-    pub(crate) fn drain_into(&mut self, batch: &mut Vec<Outgoing>, bytes: usize) {
+    pub(crate) fn drain_into(&mut self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
         let mut taken = 0_usize;
         while taken < bytes
             && let Some((weight, item)) = self.raft.pop().or_else(|| self.calls.pop())
@@ -146,11 +153,11 @@ impl Queue {
 
     /// Takes messages of up to `bytes` that may be sent between the chunks of a long message: acknowledgements of entries, whose order
     /// relative to this node's own entries does not matter, and everything that is not Raft's.
-    pub(crate) fn drain_passing(&mut self, batch: &mut Vec<Outgoing>, bytes: usize) {
+    pub(crate) fn drain_passing(&mut self, batch: &mut Vec<OutgoingMessage>, bytes: usize) {
         let mut taken = 0_usize;
         let mut at = 0;
         while let Some((weight, item)) = self.raft.items.get(at) {
-            let passes = matches!(item, Outgoing::Raft(message)
+            let passes = matches!(item, OutgoingMessage::Raft(message)
                 if message.get_msg_type() == MessageType::MsgAppendResponse);
             if !passes || taken.saturating_add(*weight) > bytes {
                 at += 1;
@@ -205,26 +212,31 @@ mod tests {
 
     const LIMITS: QueueLimits = QueueLimits { messages: 4, bytes: 10_000 };
 
-    fn message(kind: MessageType, term: u64, commit: u64, context: &'static [u8]) -> Outgoing {
+    fn message(
+        kind: MessageType,
+        term: u64,
+        commit: u64,
+        context: &'static [u8],
+    ) -> OutgoingMessage {
         let mut message = Message { term, commit, ..Message::default() };
         message.set_msg_type(kind);
         message.context = Bytes::from_static(context);
-        Outgoing::Raft(Box::new(message))
+        OutgoingMessage::Raft(Box::new(message))
     }
 
-    fn append(bytes: usize) -> Outgoing {
+    fn append(bytes: usize) -> OutgoingMessage {
         let mut message = Message::default();
         message.set_msg_type(MessageType::MsgAppend);
         let entry = Entry { data: vec![0; bytes].into(), ..Entry::default() };
         message.set_entries(vec![entry].into());
-        Outgoing::Raft(Box::new(message))
+        OutgoingMessage::Raft(Box::new(message))
     }
 
-    fn call(bytes: usize) -> Outgoing {
-        Outgoing::Response { id: [0; 16], reply: RpcReply::Ok(vec![0; bytes].into()) }
+    fn call(bytes: usize) -> OutgoingMessage {
+        OutgoingMessage::Response { id: [0; 16], reply: RpcReply::Ok(vec![0; bytes].into()) }
     }
 
-    fn drained(queue: &mut Queue, bytes: usize) -> Vec<Outgoing> {
+    fn drained(queue: &mut LaneQueue, bytes: usize) -> Vec<OutgoingMessage> {
         let mut batch = Vec::new();
         queue.drain_into(&mut batch, bytes);
         batch
@@ -232,17 +244,24 @@ mod tests {
 
     #[test]
     fn a_newer_heartbeat_takes_the_place_of_an_older_one() {
-        let mut queue = Queue::new(LIMITS);
+        let mut queue = LaneQueue::new(LIMITS);
         let heartbeat = MessageType::MsgHeartbeat;
-        assert_eq!(queue.put(message(heartbeat, 3, 7, b"")), Put::Queued);
-        assert_eq!(queue.put(message(MessageType::MsgRequestVote, 3, 0, b"")), Put::Queued);
-        assert_eq!(queue.put(message(heartbeat, 3, 9, b"read")), Put::Replaced);
-        assert_eq!(queue.put(message(heartbeat, 3, 9, b"")), Put::Queued, "it confirms no read");
-        assert_eq!(queue.put(message(heartbeat, 3, 9, b"later")), Put::Replaced);
+        assert_eq!(queue.put(message(heartbeat, 3, 7, b"")), QueueOutcome::Queued);
+        assert_eq!(
+            queue.put(message(MessageType::MsgRequestVote, 3, 0, b"")),
+            QueueOutcome::Queued
+        );
+        assert_eq!(queue.put(message(heartbeat, 3, 9, b"read")), QueueOutcome::Replaced);
+        assert_eq!(
+            queue.put(message(heartbeat, 3, 9, b"")),
+            QueueOutcome::Queued,
+            "it confirms no read"
+        );
+        assert_eq!(queue.put(message(heartbeat, 3, 9, b"later")), QueueOutcome::Replaced);
         let commits = drained(&mut queue, usize::MAX)
             .into_iter()
             .map(|item| match item {
-                Outgoing::Raft(message) => (message.commit, message.context),
+                OutgoingMessage::Raft(message) => (message.commit, message.context),
                 other => panic!("{other:?}"),
             })
             .collect::<Vec<_>>();
@@ -252,68 +271,80 @@ mod tests {
 
     #[test]
     fn messages_and_bytes_are_bounded_and_calls_have_room_of_their_own() {
-        let mut queue = Queue::new(LIMITS);
-        assert_eq!(queue.put(append(20_000)), Put::Queued, "alone, whatever its size");
-        assert_eq!(queue.put(append(1)), Put::Full);
-        assert_eq!(queue.put(call(5000)), Put::Queued);
-        assert_eq!(queue.put(call(6000)), Put::Full);
+        let mut queue = LaneQueue::new(LIMITS);
+        assert_eq!(queue.put(append(20_000)), QueueOutcome::Queued, "alone, whatever its size");
+        assert_eq!(queue.put(append(1)), QueueOutcome::Full);
+        assert_eq!(queue.put(call(5000)), QueueOutcome::Queued);
+        assert_eq!(queue.put(call(6000)), QueueOutcome::Full);
         assert_eq!(drained(&mut queue, usize::MAX).len(), 2);
         assert_eq!((queue.messages(), queue.bytes()), (0, 0));
         for _ in 0..4 {
-            assert_eq!(queue.put(append(1)), Put::Queued);
+            assert_eq!(queue.put(append(1)), QueueOutcome::Queued);
         }
-        assert_eq!(queue.put(append(1)), Put::Full);
+        assert_eq!(queue.put(append(1)), QueueOutcome::Full);
         assert_eq!(queue.clear(), 4);
         assert_eq!((queue.messages(), queue.bytes()), (0, 0));
     }
 
     #[test]
     fn acknowledgements_and_calls_pass_entries_and_entries_pass_nothing() {
-        let mut queue = Queue::new(QueueLimits { messages: 8, bytes: 10_000 });
+        let mut queue = LaneQueue::new(QueueLimits { messages: 8, bytes: 10_000 });
         let acknowledgement = |index| {
             let mut message = Message { index, ..Message::default() };
             message.set_msg_type(MessageType::MsgAppendResponse);
-            Outgoing::Raft(Box::new(message))
+            OutgoingMessage::Raft(Box::new(message))
         };
         for item in [append(1), acknowledgement(1), append(2), acknowledgement(2), call(3)] {
-            assert_eq!(queue.put(item), Put::Queued);
+            assert_eq!(queue.put(item), QueueOutcome::Queued);
         }
         let mut passing = Vec::new();
         queue.drain_passing(&mut passing, usize::MAX);
         let indices: Vec<_> = passing
             .iter()
             .map(|item| match item {
-                Outgoing::Raft(message) => message.index,
+                OutgoingMessage::Raft(message) => message.index,
                 _ => 0,
             })
             .collect();
         assert_eq!(indices, [1, 2, 0], "in order");
         let rest = drained(&mut queue, usize::MAX);
-        assert!(matches!(rest[..], [Outgoing::Raft(_), Outgoing::Raft(_)]), "{rest:?}");
+        assert!(
+            matches!(rest[..], [OutgoingMessage::Raft(_), OutgoingMessage::Raft(_)]),
+            "{rest:?}"
+        );
         assert_eq!((queue.messages(), queue.bytes()), (0, 0));
     }
 
     #[test]
     fn an_echo_takes_the_place_of_one_that_waits() {
-        let mut queue = Queue::new(LIMITS);
-        assert_eq!(queue.put(call(1)), Put::Queued);
-        assert_eq!(queue.put(Outgoing::Echo(Bytes::from_static(b"1"))), Put::Queued);
+        let mut queue = LaneQueue::new(LIMITS);
+        assert_eq!(queue.put(call(1)), QueueOutcome::Queued);
+        assert_eq!(
+            queue.put(OutgoingMessage::Echo(Bytes::from_static(b"1"))),
+            QueueOutcome::Queued
+        );
         for _ in 0..1000 {
-            assert_eq!(queue.put(Outgoing::Echo(Bytes::from_static(b"2"))), Put::Replaced);
+            assert_eq!(
+                queue.put(OutgoingMessage::Echo(Bytes::from_static(b"2"))),
+                QueueOutcome::Replaced
+            );
         }
         let batch = drained(&mut queue, usize::MAX);
-        assert!(matches!(&batch[..], [_, Outgoing::Echo(last)] if last == "2"), "{batch:?}");
+        assert!(matches!(&batch[..], [_, OutgoingMessage::Echo(last)] if last == "2"), "{batch:?}");
     }
 
     #[test]
     fn a_batch_is_bounded_and_raft_goes_first() {
-        let mut queue = Queue::new(LIMITS);
-        assert_eq!(queue.put(call(10)), Put::Queued);
-        assert_eq!(queue.put(append(3000)), Put::Queued);
-        assert_eq!(queue.put(append(3000)), Put::Queued);
+        let mut queue = LaneQueue::new(LIMITS);
+        assert_eq!(queue.put(call(10)), QueueOutcome::Queued);
+        assert_eq!(queue.put(append(3000)), QueueOutcome::Queued);
+        assert_eq!(queue.put(append(3000)), QueueOutcome::Queued);
         let first = drained(&mut queue, 3000);
-        assert!(matches!(first[..], [Outgoing::Raft(_)]), "{first:?}");
+        assert!(matches!(first[..], [OutgoingMessage::Raft(_)]), "{first:?}");
         let rest = drained(&mut queue, usize::MAX);
-        assert!(matches!(rest[..], [Outgoing::Raft(_), Outgoing::Response { .. }]), "{rest:?}");
+        assert!(
+            matches!(rest[..], [OutgoingMessage::Raft(_), OutgoingMessage::Response { .. }]),
+            "{rest:?}"
+        );
     }
 }

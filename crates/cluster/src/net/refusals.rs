@@ -63,12 +63,12 @@ struct LastLogged {
 
 /// Counts by reason.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals {
+pub(crate) struct RefusalCounters {
     counts: [AtomicU64; REASONS.len()],
     last_logged: Mutex<[LastLogged; REASONS.len()]>,
 }
 
-impl Refusals {
+impl RefusalCounters {
     /// Counts a refusal, and logs it if none of its kind was logged for a second.
     pub(crate) fn count(&self, why: Refusal, detail: impl fmt::Display) {
         if let Some(more) = self.count_at(why, Instant::now()) {
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn all_refusals_are_counted_and_logging_is_rate_limited() {
-        let refusals = Refusals::default();
+        let refusals = RefusalCounters::default();
         let start = Instant::now();
         assert_eq!(refusals.count_at(Refusal::Frame, start), Some(1));
         for milliseconds in 0..999 {

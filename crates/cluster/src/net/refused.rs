@@ -3,17 +3,17 @@ use iroh::endpoint::Connection;
 use straightway_wire::WireError;
 
 use super::close::CloseCode;
-use super::refusals::{Refusal, Refusals};
+use super::refusals::{Refusal, RefusalCounters};
 
 /// Why a connection is closed from here.
 #[derive(Debug)]
-pub(crate) struct Refused {
+pub(crate) struct ConnectionRefusal {
     why: Option<Refusal>,
     code: CloseCode,
     text: String,
 }
 
-impl Refused {
+impl ConnectionRefusal {
     pub(crate) fn new(why: Refusal, code: CloseCode, text: impl Into<String>) -> Self {
         Self { why: Some(why), code, text: text.into() }
     }
@@ -25,7 +25,7 @@ impl Refused {
 
     pub(crate) fn close(
         &self,
-        refusals: &Refusals,
+        refusals: &RefusalCounters,
         connection: &Connection,
         who: &dyn std::fmt::Display,
     ) {
@@ -36,7 +36,7 @@ impl Refused {
     }
 }
 
-impl From<WireError> for Refused {
+impl From<WireError> for ConnectionRefusal {
     fn from(error: WireError) -> Self {
         match error {
             // The connection is lost already.

@@ -8,7 +8,7 @@ use straightway_wire::{LARGE_MESSAGE_THRESHOLD, RpcReply, RpcRequestView, Ticket
 
 use super::encoder::SERVICE;
 use super::peer::Peer;
-use super::queue::Outgoing;
+use super::queue::OutgoingMessage;
 use super::refusals::Refusal;
 use super::state::NetworkState;
 use crate::error::ClusterError;
@@ -45,7 +45,11 @@ pub(crate) async fn call(
     };
     let deadline_ms = u32::try_from(timeout.as_millis()).unwrap_or(u32::MAX);
     let method = method.into();
-    if !shared.send(&known, Lane::Control, Outgoing::Request { id, method, payload, deadline_ms }) {
+    if !shared.send(
+        &known,
+        Lane::Control,
+        OutgoingMessage::Request { id, method, payload, deadline_ms },
+    ) {
         return Err(if known.control().is_open() {
             ClusterError::Busy { what: "the queue of calls" }
         } else {
@@ -104,7 +108,7 @@ pub(crate) fn answer(
         };
         let id = ticket.id();
         drop((permit, ticket));
-        shared.send(&peer, Lane::Control, Outgoing::Response { id, reply });
+        shared.send(&peer, Lane::Control, OutgoingMessage::Response { id, reply });
     });
     None
 }

@@ -33,7 +33,7 @@ pub(super) fn until_ping(time: Duration, keep_alive: Duration, goes_first: bool)
 
 /// The signs of life of a peer at one check.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Signs {
+pub(super) struct SignsOfLife {
     /// Whether it answers the mesh directly.
     pub(super) answers: bool,
     /// Writes on the control lane.
@@ -44,20 +44,20 @@ pub(super) struct Signs {
 
 /// The result of a check.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Action {
+pub(super) enum SilenceAction {
     Ping,
     Disconnect,
 }
 
 /// For how long a doubtful peer has been silent.
 #[derive(Debug, Default)]
-pub(super) struct Silence {
-    last: Signs,
+pub(super) struct SilenceDetector {
+    last: SignsOfLife,
     checks: u32,
 }
 
-impl Silence {
-    pub(super) fn check(&mut self, signs: Signs) -> Option<Action> {
+impl SilenceDetector {
+    pub(super) fn check(&mut self, signs: SignsOfLife) -> Option<SilenceAction> {
         let last = std::mem::replace(&mut self.last, signs);
         let is_doubtful = self.checks > 0 || !signs.answers || signs.writes != last.writes;
         if signs.datagrams != last.datagrams || !is_doubtful {
@@ -70,9 +70,9 @@ impl Silence {
         }
         if self.checks >= LOST_CHECKS {
             *self = Self::default();
-            return Some(Action::Disconnect);
+            return Some(SilenceAction::Disconnect);
         }
-        self.checks.is_multiple_of(PING_CHECKS).then_some(Action::Ping)
+        self.checks.is_multiple_of(PING_CHECKS).then_some(SilenceAction::Ping)
     }
 }
 
@@ -100,14 +100,15 @@ mod tests {
             ("QUIC is blocked", true, 1, false, (5, Some(12))),
             ("killed", false, 0, false, (4, Some(9))),
         ] {
-            let mut silence = Silence::default();
-            silence.check(Signs { answers: true, writes: 0, datagrams: 1 });
+            let mut silence = SilenceDetector::default();
+            silence.check(SignsOfLife { answers: true, writes: 0, datagrams: 1 });
             let mut pings = 0;
             let disconnected = (1..=30).find(|_| {
                 let datagrams = if acknowledges { 1 + pings } else { 1 };
-                let action = silence.check(Signs { answers, writes: writes + pings, datagrams });
-                pings += u64::from(action == Some(Action::Ping));
-                action == Some(Action::Disconnect)
+                let action =
+                    silence.check(SignsOfLife { answers, writes: writes + pings, datagrams });
+                pings += u64::from(action == Some(SilenceAction::Ping));
+                action == Some(SilenceAction::Disconnect)
             });
             assert_eq!((pings, disconnected), expected, "{case}");
         }

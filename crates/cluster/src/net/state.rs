@@ -15,14 +15,14 @@ use tokio::task::JoinSet;
 use super::close::CloseCode;
 use super::config::LocalNode;
 use super::endpoint::NotDialled;
-use super::gate::Gate;
+use super::gate::RateLimiter;
 use super::handlers::Handlers;
 use super::lane::OutLane;
 use super::limits::NetLimits;
-use super::members::Members;
+use super::members::MemberTable;
 use super::peer::Peer;
-use super::queue::Outgoing;
-use super::refusals::Refusals;
+use super::queue::OutgoingMessage;
+use super::refusals::RefusalCounters;
 use crate::ids::RaftId;
 
 /// A message or report from the network to the node.
@@ -89,15 +89,15 @@ pub(crate) struct NetworkState {
     pub(crate) node: LocalNode,
     pub(crate) limits: NetLimits,
     pub(crate) endpoint: Endpoint,
-    pub(crate) members: Arc<Members>,
-    pub(crate) refusals: Arc<Refusals>,
+    pub(crate) members: Arc<MemberTable>,
+    pub(crate) refusals: Arc<RefusalCounters>,
     pub(crate) peers: RwLock<BTreeMap<RaftId, Arc<Peer>>>,
     pub(crate) inbound: mpsc::Sender<Inbound>,
     pub(crate) handlers: Handlers,
     pub(crate) ids: RequestIds,
     /// Counters of the control and append lanes of all peers together.
     pub(crate) wire: Arc<WireMetrics>,
-    pub(crate) joins: Mutex<Gate>,
+    pub(crate) joins: Mutex<RateLimiter>,
     news: Mutex<BTreeMap<RaftId, News>>,
     wake: Notify,
     tasks: Mutex<Option<JoinSet<()>>>,
@@ -112,13 +112,13 @@ impl NetworkState {
         node: LocalNode,
         limits: NetLimits,
         endpoint: Endpoint,
-        members: Arc<Members>,
-        refusals: Arc<Refusals>,
+        members: Arc<MemberTable>,
+        refusals: Arc<RefusalCounters>,
         inbound: mpsc::Sender<Inbound>,
         handlers: Handlers,
         ids: RequestIds,
     ) -> Self {
-        let joins = Mutex::new(Gate::new(limits.joins, limits.joins_each));
+        let joins = Mutex::new(RateLimiter::new(limits.joins, limits.joins_each));
         Self {
             node,
             limits,
@@ -170,7 +170,7 @@ impl NetworkState {
     }
 
     /// Queues a message. If it is dropped, the node gets a report.
-    pub(crate) fn send(&self, peer: &Peer, lane: Lane, item: Outgoing) -> bool {
+    pub(crate) fn send(&self, peer: &Peer, lane: Lane, item: OutgoingMessage) -> bool {
         let Some(out) = peer.out(lane) else { return false };
         let queued = out.put(item);
         if !queued {

@@ -8,20 +8,20 @@ use crate::ids::RaftId;
 use crate::lease::Ask;
 use crate::net::Service;
 use crate::node::cluster::Node;
-use crate::node::later::Later;
+use crate::node::later::DeferredWeak;
 use crate::node::membership::missed;
 use crate::node::peers::methods::{
     APPLIED, ATTRIBUTES, KEEPS, LEASE, MEMBER_LIST, MEMBERS, PROPOSE, QUESTION, READ, RELEASE,
     SNAPSHOT_FAILED, UNANNOUNCED, decode_index, encode_index,
 };
-use crate::node::threads::inbox::Input;
+use crate::node::threads::inbox::DriverInput;
 use crate::store::BoxFuture;
 
 /// Answers members. Holds the node weakly: the network must not keep it alive.
 #[derive(Debug)]
-pub(crate) struct Answers(pub(crate) Later<Node>);
+pub(crate) struct CallHandler(pub(crate) DeferredWeak<Node>);
 
-impl Service for Answers {
+impl Service for CallHandler {
     fn call<'a>(
         &'a self,
         peer: RaftId,
@@ -56,20 +56,22 @@ async fn answer(
             // The log keeps it, and a slice would keep all of QUIC's receive buffer in memory.
             count_copied(payload.len(), Reason::Gather);
             let payload = Bytes::copy_from_slice(&payload);
-            leader.ask_driver(|answer| Input::Propose(payload, answer)).await.map(done)
+            leader.ask_driver(|answer| DriverInput::Propose(payload, answer)).await.map(done)
         }
-        READ => leader.ask_driver(Input::Read).await.map(encode_index),
+        READ => leader.ask_driver(DriverInput::Read).await.map(encode_index),
         LEASE => {
             let ask = Ask::decode(&payload)?;
-            let grant = leader.ask_driver(|answer| Input::Ask(peer, ask, answer)).await?;
+            let grant = leader.ask_driver(|answer| DriverInput::Ask(peer, ask, answer)).await?;
             Ok(Bytes::copy_from_slice(&grant.encode()))
         }
-        APPLIED => leader.letterbox.put(Input::Applied(peer, decode_index(&payload)?)).map(done),
+        APPLIED => {
+            leader.letterbox.put(DriverInput::Applied(peer, decode_index(&payload)?)).map(done)
+        }
         RELEASE => {
             let index = decode_index(&payload)?;
-            leader.ask_driver(|answer| Input::Release(index, answer)).await.map(done)
+            leader.ask_driver(|answer| DriverInput::Release(index, answer)).await.map(done)
         }
-        SNAPSHOT_FAILED => leader.letterbox.put(Input::SnapshotFailed(peer)).map(done),
+        SNAPSHOT_FAILED => leader.letterbox.put(DriverInput::SnapshotFailed(peer)).map(done),
         UNANNOUNCED => node.unannounced.answer(&payload),
         ATTRIBUTES => node.attributes.answer(&payload).await,
         KEEPS => node.unlogged.answer(&payload).await,

@@ -20,14 +20,14 @@ use crate::node::agreement::snapshots::SnapshotFetcher;
 use crate::node::membership::admit::Admission;
 use crate::node::membership::change::Membership;
 use crate::node::membership::removed::RemovalWatch;
-use crate::node::objects::attributes::Attributes;
-use crate::node::objects::fetch::{Arriving, Fetched, Fetches};
-use crate::node::objects::put::{PutOutcome, Writes};
+use crate::node::objects::attributes::AttributeExchange;
+use crate::node::objects::fetch::{Arriving, Fetched, ObjectFetcher};
+use crate::node::objects::put::{ObjectWriter, PutOutcome};
 use crate::node::objects::read::{Consistency, read};
 use crate::node::objects::repair::Repairer;
 use crate::node::objects::replicas::Replicas;
-use crate::node::objects::unannounced::{NewObject, Unannounced};
-use crate::node::objects::unlogged::Unlogged;
+use crate::node::objects::unannounced::{NewObject, UnannouncedObjects};
+use crate::node::objects::unlogged::UnloggedData;
 use crate::node::peers::directory::Peers;
 use crate::node::threads::handles::Threads;
 use crate::node::threads::lease::ServeLease;
@@ -50,11 +50,11 @@ pub(crate) struct Node {
     pub(crate) admission: Arc<Admission>,
     pub(crate) removal: Arc<RemovalWatch>,
     pub(crate) replicas: Arc<Replicas>,
-    pub(crate) writes: Writes,
-    pub(crate) fetches: Arc<Fetches>,
-    pub(crate) attributes: Arc<Attributes>,
-    pub(crate) unannounced: Arc<Unannounced>,
-    pub(crate) unlogged: Unlogged,
+    pub(crate) writes: ObjectWriter,
+    pub(crate) fetches: Arc<ObjectFetcher>,
+    pub(crate) attributes: Arc<AttributeExchange>,
+    pub(crate) unannounced: Arc<UnannouncedObjects>,
+    pub(crate) unlogged: UnloggedData,
     pub(crate) repairer: Arc<Repairer>,
     pub(crate) served: Arc<TransferServer>,
     /// Raft's thread holds it weakly.

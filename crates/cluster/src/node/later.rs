@@ -3,9 +3,9 @@ use std::fmt;
 use std::sync::{Arc, OnceLock, Weak};
 
 /// A weak reference to a part that is built later. It does not keep the part alive, so the network can hold it.
-pub(crate) struct Later<T>(Arc<OnceLock<Weak<T>>>);
+pub(crate) struct DeferredWeak<T>(Arc<OnceLock<Weak<T>>>);
 
-impl<T> Later<T> {
+impl<T> DeferredWeak<T> {
     /// Sets the reference; only the first call counts.
     pub(crate) fn set(&self, part: &Arc<T>) {
         let _ = self.0.set(Arc::downgrade(part));
@@ -17,20 +17,20 @@ impl<T> Later<T> {
     }
 }
 
-impl<T> Clone for Later<T> {
+impl<T> Clone for DeferredWeak<T> {
     fn clone(&self) -> Self {
         Self(self.0.clone())
     }
 }
 
-impl<T> Default for Later<T> {
+impl<T> Default for DeferredWeak<T> {
     fn default() -> Self {
         Self(Arc::default())
     }
 }
 
-impl<T> fmt::Debug for Later<T> {
+impl<T> fmt::Debug for DeferredWeak<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Later")
+        f.write_str("DeferredWeak")
     }
 }

@@ -8,9 +8,13 @@ use straightway_buffer::MemoryPool;
 use straightway_wire::CHUNK_BYTES;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::parts::Part;
-use super::stream::{Body, PROGRESS, Piece, Receiver, Sender, new_hasher, not_hashed};
-use super::talk::{Answer, Opening, Trailer, decode_answer, encode_opening, invalid};
+use super::parts::TransferFrame;
+use super::stream::{
+    BodyPiece, BodyReader, PROGRESS, TransferReceiver, TransferSender, new_hasher, not_hashed,
+};
+use super::talk::{
+    Trailer, TransferAnswer, TransferRequest, decode_answer, encode_opening, invalid,
+};
 use super::{ChunkSource, SnapshotMark};
 use crate::error::ClusterError;
 use crate::ids::{ObjectId, RaftId};
@@ -27,8 +31,8 @@ pub struct Transfers {
 
 /// An open stream.
 struct Open {
-    sender: Sender,
-    receiver: Receiver,
+    sender: TransferSender,
+    receiver: TransferReceiver,
     permit: OwnedSemaphorePermit,
 }
 
@@ -50,7 +54,7 @@ impl Transfers {
         info: &ObjectInfo,
         source: &mut dyn ChunkSource,
     ) -> Result<[u8; 32], ClusterError> {
-        let opening = Opening::Push { id: id.to_bytes(), info: info.clone() };
+        let opening = TransferRequest::Push { id: id.to_bytes(), info: info.clone() };
         let (trailer, digest) = self.send(peer, opening, source).await?;
         if trailer.digest.is_some_and(|sent| sent != digest) {
             return Err(StoreError::Digest.into());
@@ -69,9 +73,9 @@ impl Transfers {
         (offset, len): (u64, Option<u64>),
         sort: TransferSort,
     ) -> Result<Pull<ObjectInfo>, ClusterError> {
-        let opening = Opening::Pull { id: id.to_bytes(), offset, len };
+        let opening = TransferRequest::Pull { id: id.to_bytes(), offset, len };
         match self.fetch(peer, &opening, sort).await? {
-            (Answer::Found { info: about }, body, permit) => {
+            (TransferAnswer::Found { info: about }, body, permit) => {
                 let rest = about.len.map(|whole| whole.saturating_sub(offset));
                 let whole = offset == 0 && len.is_none();
                 let promised = Promised {
@@ -90,8 +94,11 @@ impl Transfers {
         peer: RaftId,
         question: Vec<u8>,
     ) -> Result<Pull<()>, ClusterError> {
-        match self.fetch(peer, &Opening::PullUnlogged { question }, TransferSort::Store).await? {
-            (Answer::Found { .. }, body, permit) => {
+        match self
+            .fetch(peer, &TransferRequest::PullUnlogged { question }, TransferSort::Store)
+            .await?
+        {
+            (TransferAnswer::Found { .. }, body, permit) => {
                 Ok(Pull::new(peer, (), Promised { len: None, digest: None }, false, body, permit))
             }
             (other, ..) => Err(other.into_error()),
@@ -107,9 +114,9 @@ impl Transfers {
         peer: RaftId,
         index: u64,
     ) -> Result<Pull<SnapshotMark>, ClusterError> {
-        let opening = Opening::PullSnapshot { index };
+        let opening = TransferRequest::PullSnapshot { index };
         match self.fetch(peer, &opening, TransferSort::Snapshot).await? {
-            (Answer::FoundSnapshot { mark }, body, permit) => {
+            (TransferAnswer::FoundSnapshot { mark }, body, permit) => {
                 let promised = Promised { len: mark.len, digest: None };
                 Ok(Pull::new(peer, mark, promised, true, body, permit))
             }
@@ -120,7 +127,7 @@ impl Transfers {
     async fn open(
         &self,
         peer: RaftId,
-        opening: &Opening,
+        opening: &TransferRequest,
         sort: TransferSort,
     ) -> Result<Open, ClusterError> {
         let permit = self.network.transfer_permit(peer, sort).await?;
@@ -130,8 +137,8 @@ impl Transfers {
         let opened = tokio::time::timeout(PROGRESS, connection.open_bi()).await;
         let opened = opened.map_err(|_| unreachable(format!("no stream within {PROGRESS:?}")))?;
         let (send, receive) = opened.map_err(|error| unreachable(error.to_string()))?;
-        let mut sender = Sender::new(send);
-        let receiver = Receiver::new(receive, self.pool.clone());
+        let mut sender = TransferSender::new(send);
+        let receiver = TransferReceiver::new(receive, self.pool.clone());
         encode_opening(&mut sender.out, opening)?;
         Ok(Open { sender, receiver, permit })
     }
@@ -140,7 +147,7 @@ impl Transfers {
     async fn send(
         &self,
         peer: RaftId,
-        opening: Opening,
+        opening: TransferRequest,
         source: &mut dyn ChunkSource,
     ) -> Result<(Trailer, [u8; 32]), ClusterError> {
         let Open { mut sender, mut receiver, permit } =
@@ -172,11 +179,11 @@ impl Transfers {
             Err(answer) => (None, answer.unwrap_or_else(|| Err(invalid(&"no answer")))),
         };
         drop(permit);
-        let Part::Response(answer) = answer.map_err(|error| at(peer, error))? else {
+        let TransferFrame::Response(answer) = answer.map_err(|error| at(peer, error))? else {
             return Err(invalid(&"another frame came in place of its answer"));
         };
         match (decode_answer(&answer)?, trailer) {
-            (Answer::Stored { digest }, Some(trailer)) => Ok((trailer, digest)),
+            (TransferAnswer::Stored { digest }, Some(trailer)) => Ok((trailer, digest)),
             (other, _) => Err(other.into_error()),
         }
     }
@@ -184,17 +191,17 @@ impl Transfers {
     async fn fetch(
         &self,
         peer: RaftId,
-        opening: &Opening,
+        opening: &TransferRequest,
         sort: TransferSort,
-    ) -> Result<(Answer, Body, OwnedSemaphorePermit), ClusterError> {
+    ) -> Result<(TransferAnswer, BodyReader, OwnedSemaphorePermit), ClusterError> {
         let Open { mut sender, mut receiver, permit } = self.open(peer, opening, sort).await?;
         sender.flush().await.map_err(|error| at(peer, error))?;
         sender.finish();
         let answer = receiver.next(PROGRESS).await.map_err(|error| at(peer, error))?;
-        let Part::Response(answer) = answer else {
+        let TransferFrame::Response(answer) = answer else {
             return Err(invalid(&"another frame came in place of its answer"));
         };
-        Ok((decode_answer(&answer)?, Body::new(receiver), permit))
+        Ok((decode_answer(&answer)?, BodyReader::new(receiver), permit))
     }
 }
 
@@ -223,7 +230,7 @@ pub struct Pull<About> {
     peer: RaftId,
     about: About,
     promised: Promised,
-    body: Body,
+    body: BodyReader,
     /// Only for complete bodies.
     hasher: Option<Hashing<Sha256>>,
     /// Set once the body has ended. Its last bytes may not be hashed yet.
@@ -247,7 +254,7 @@ impl<About> Pull<About> {
         about: About,
         promised: Promised,
         whole: bool,
-        body: Body,
+        body: BodyReader,
         permit: OwnedSemaphorePermit,
     ) -> Self {
         let hasher = whole.then(new_hasher);
@@ -274,16 +281,16 @@ impl<About> Pull<About> {
         }
         if self.trailer.is_none() {
             match self.body.next().await.map_err(|error| at(self.peer, error))? {
-                Piece::Chunk(_) if promised.is_some_and(|len| self.body.len() > len) => {
+                BodyPiece::Chunk(_) if promised.is_some_and(|len| self.body.len() > len) => {
                     return Err(StoreError::Digest.into());
                 }
-                Piece::Chunk(chunk) => {
+                BodyPiece::Chunk(chunk) => {
                     if let Some(hasher) = &mut self.hasher {
                         hasher.push(chunk.clone());
                     }
                     return Ok(Some(chunk));
                 }
-                Piece::End(trailer) => self.trailer = Some(trailer),
+                BodyPiece::End(trailer) => self.trailer = Some(trailer),
             }
         }
         let mut is_wrong = promised.is_some_and(|len| self.body.len() != len);

@@ -41,7 +41,7 @@ pub(crate) fn encode_alive(out: &mut Segments) -> Result<(), WireError> {
 
 /// A frame of a transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Part {
+pub(crate) enum TransferFrame {
     /// The request, or the trailer.
     Request(Bytes),
     /// An answer.
@@ -105,7 +105,7 @@ impl State {
 
 /// Reads frames from pieces of any length. A payload within one piece is a slice of it. Others are gathered once, chunks in pooled buffers.
 #[derive(Debug)]
-pub(crate) struct Parts {
+pub(crate) struct TransferParser {
     pool: MemoryPool,
     current: Bytes,
     queue: VecDeque<Bytes>,
@@ -114,7 +114,7 @@ pub(crate) struct Parts {
     seq: u32,
 }
 
-impl Parts {
+impl TransferParser {
     pub(crate) fn new(pool: MemoryPool) -> Self {
         Self { pool, current: Bytes::new(), queue: VecDeque::new(), state: State::START, seq: 0 }
     }
@@ -134,7 +134,7 @@ impl Parts {
     }
 
     /// The next part, if it has arrived completely. After an error, the rest of the stream cannot be read.
-    pub(crate) fn next_part(&mut self) -> Result<Option<Part>, ClusterError> {
+    pub(crate) fn next_part(&mut self) -> Result<Option<TransferFrame>, ClusterError> {
         loop {
             match &mut self.state {
                 State::Header { bytes, have } => {
@@ -181,7 +181,7 @@ impl Parts {
     }
 
     /// The part, if its payload is there in one piece.
-    fn begin(&mut self, header: MessageHeader) -> Result<Option<Part>, ClusterError> {
+    fn begin(&mut self, header: MessageHeader) -> Result<Option<TransferFrame>, ClusterError> {
         let len = header.payload_len as usize;
         let limit = match header.msg_type {
             MessageType::StreamChunk => CHUNK_BYTES,
@@ -213,7 +213,11 @@ impl Parts {
         Ok(None)
     }
 
-    fn complete(&mut self, header: &MessageHeader, payload: Bytes) -> Result<Part, ClusterError> {
+    fn complete(
+        &mut self,
+        header: &MessageHeader,
+        payload: Bytes,
+    ) -> Result<TransferFrame, ClusterError> {
         let expected = header.payload_crc.ok_or_else(|| invalid(&"a part without a checksum"))?;
         let found = crc32c(&payload);
         if expected != found {
@@ -226,11 +230,11 @@ impl Parts {
             }
         }
         Ok(match (header.msg_type, header.stream.map(|part| part.role)) {
-            (MessageType::Request, _) => Part::Request(payload),
-            (MessageType::Response, _) => Part::Response(payload),
-            (_, Some(StreamRole::Chunk)) => Part::Chunk(payload),
-            (_, Some(StreamRole::End { aborted })) => Part::End { aborted },
-            _ => Part::Alive,
+            (MessageType::Request, _) => TransferFrame::Request(payload),
+            (MessageType::Response, _) => TransferFrame::Response(payload),
+            (_, Some(StreamRole::Chunk)) => TransferFrame::Chunk(payload),
+            (_, Some(StreamRole::End { aborted })) => TransferFrame::End { aborted },
+            _ => TransferFrame::Alive,
         })
     }
 }
@@ -244,11 +248,11 @@ mod tests {
 
     use crate::transfer::talk::{Trailer, decode_trailer, encode_trailer};
 
-    fn parser() -> Parts {
-        Parts::new(MemoryPool::new(CHUNK_BYTES))
+    fn parser() -> TransferParser {
+        TransferParser::new(MemoryPool::new(CHUNK_BYTES))
     }
 
-    fn parsed(parts: &mut Parts) -> Vec<Part> {
+    fn parsed(parts: &mut TransferParser) -> Vec<TransferFrame> {
         std::iter::from_fn(|| parts.next_part().expect("valid")).collect()
     }
 
@@ -263,7 +267,7 @@ mod tests {
         let mut parts = parser();
         parts.feed(bytes.clone());
         let whole = parsed(&mut parts);
-        let Part::Chunk(chunk) = &whole[0] else { panic!("{whole:?}") };
+        let TransferFrame::Chunk(chunk) = &whole[0] else { panic!("{whole:?}") };
         assert_eq!(chunk.as_ptr(), bytes[bytes.len() - CHUNK_BYTES..].as_ptr());
 
         let before = copied().cursor;
@@ -271,7 +275,7 @@ mod tests {
         for piece in 0..bytes.len().div_ceil(1400) {
             parts.feed(bytes.slice(piece * 1400..bytes.len().min((piece + 1) * 1400)));
         }
-        assert_eq!(parsed(&mut parts), [Part::Chunk(body)]);
+        assert_eq!(parsed(&mut parts), [TransferFrame::Chunk(body)]);
         // Concurrent tests can only raise the copy counter.
         assert!(copied().cursor - before >= CHUNK_BYTES as u64);
     }
@@ -289,7 +293,9 @@ mod tests {
             parts.feed(frame.slice(..cut));
             assert!(parts.next_part().expect("valid").is_none());
             parts.feed(frame.slice(cut..));
-            let Some(Part::Request(payload)) = parts.next_part().expect("valid") else { panic!() };
+            let Some(TransferFrame::Request(payload)) = parts.next_part().expect("valid") else {
+                panic!()
+            };
             assert_eq!(decode_trailer(&payload).expect("valid"), trailer);
         }
         // Cut within the header, the payload lies in one piece.
@@ -342,11 +348,11 @@ mod tests {
                 let chunk = Bytes::from(vec![seq.to_le_bytes()[0]; *size]);
                 encode_chunk(&mut out, seq, chunk.clone()).expect("encoded");
                 encode_alive(&mut out).expect("encoded");
-                expected.extend([Part::Chunk(chunk), Part::Alive]);
+                expected.extend([TransferFrame::Chunk(chunk), TransferFrame::Alive]);
             }
             let last = u32::try_from(sizes.len()).expect("few") + 1;
             encode_end(&mut out, last, false).expect("encoded");
-            expected.push(Part::End { aborted: false });
+            expected.push(TransferFrame::End { aborted: false });
             let mut bytes = Bytes::from(out.finish().concat());
             let mut parts = parser();
             let mut found = Vec::new();

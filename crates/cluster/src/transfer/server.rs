@@ -8,10 +8,12 @@ use iroh::endpoint::{RecvStream, SendStream};
 use straightway_buffer::MemoryPool;
 use straightway_wire::CHUNK_BYTES;
 
-use super::parts::Part;
+use super::parts::TransferFrame;
 use super::sources::ReaderSource;
-use super::stream::{Body, PROGRESS, Piece, Receiver, Sender};
-use super::talk::{Answer, Opening, decode_opening, encode_answer, invalid, object};
+use super::stream::{BodyPiece, BodyReader, PROGRESS, TransferReceiver, TransferSender};
+use super::talk::{
+    TransferAnswer, TransferRequest, decode_opening, encode_answer, invalid, object,
+};
 use super::{ChunkSource, SnapshotMark};
 use crate::error::ClusterError;
 use crate::ids::{ObjectId, RaftId};
@@ -119,44 +121,45 @@ impl TransferServer {
     async fn transfer(
         &self,
         peer: RaftId,
-        mut sender: Sender,
-        mut receiver: Receiver,
+        mut sender: TransferSender,
+        mut receiver: TransferReceiver,
     ) -> Result<(), ClusterError> {
-        let Part::Request(opening) = receiver.next(PROGRESS).await? else {
+        let TransferFrame::Request(opening) = receiver.next(PROGRESS).await? else {
             return Err(invalid(&"it does not begin with a request"));
         };
         match decode_opening(&opening)? {
-            Opening::Push { id, info } => {
-                let stored = self.take_object(peer, object(id), info, Body::new(receiver)).await;
-                let stored = stored.map(|digest| Answer::Stored { digest });
+            TransferRequest::Push { id, info } => {
+                let stored =
+                    self.take_object(peer, object(id), info, BodyReader::new(receiver)).await;
+                let stored = stored.map(|digest| TransferAnswer::Stored { digest });
                 self.conclude(&mut sender, stored, &self.counters.stored).await
             }
-            Opening::Pull { id, offset, len } => {
+            TransferRequest::Pull { id, offset, len } => {
                 let reader: Arc<dyn ObjectReader> = match self.store.open(object(id)).await {
                     Ok(Some(reader)) => reader.into(),
-                    Ok(None) => return say(&mut sender, &Answer::Missing).await,
+                    Ok(None) => return say(&mut sender, &TransferAnswer::Missing).await,
                     Err(error) => return say(&mut sender, &error.into()).await,
                 };
-                let answer = Answer::Found { info: reader.info().clone() };
+                let answer = TransferAnswer::Found { info: reader.info().clone() };
                 let count = if len.is_some() { &self.counters.parts } else { &self.counters.sent };
                 let mut source = ReaderSource::part(reader, offset, len);
                 self.give(&mut sender, &answer, &mut source, count).await
             }
-            Opening::PullUnlogged { question } => {
+            TransferRequest::PullUnlogged { question } => {
                 let opened = async { self.unlogged.as_ref()?.open(question).await };
                 let Some(mut source) = opened.await else {
-                    return say(&mut sender, &Answer::Missing).await;
+                    return say(&mut sender, &TransferAnswer::Missing).await;
                 };
-                let answer = Answer::Found { info: ObjectInfo::default() };
+                let answer = TransferAnswer::Found { info: ObjectInfo::default() };
                 self.give(&mut sender, &answer, &mut *source, &self.counters.parts).await
             }
-            Opening::PullSnapshot { index } => {
+            TransferRequest::PullSnapshot { index } => {
                 let (mark, mut source) = match self.snapshots.open(index).await {
                     Ok(Some(found)) => found,
-                    Ok(None) => return say(&mut sender, &Answer::Missing).await,
+                    Ok(None) => return say(&mut sender, &TransferAnswer::Missing).await,
                     Err(error) => return say(&mut sender, &error.into()).await,
                 };
-                let answer = Answer::FoundSnapshot { mark };
+                let answer = TransferAnswer::FoundSnapshot { mark };
                 self.give(&mut sender, &answer, &mut *source, &self.counters.snapshots).await
             }
         }
@@ -165,8 +168,8 @@ impl TransferServer {
     /// Sends an answer and a body.
     async fn give(
         &self,
-        sender: &mut Sender,
-        answer: &Answer,
+        sender: &mut TransferSender,
+        answer: &TransferAnswer,
         source: &mut dyn ChunkSource,
         count: &AtomicU64,
     ) -> Result<(), ClusterError> {
@@ -184,7 +187,7 @@ impl TransferServer {
         peer: RaftId,
         id: ObjectId,
         info: ObjectInfo,
-        body: Body,
+        body: BodyReader,
     ) -> Result<[u8; 32], ClusterError> {
         let mut sink = self.store.create(id, &info).await?;
         let taken = self.take_body(&info, body, &mut *sink);
@@ -199,19 +202,19 @@ impl TransferServer {
     async fn take_body(
         &self,
         info: &ObjectInfo,
-        mut body: Body,
+        mut body: BodyReader,
         sink: &mut dyn ObjectSink,
     ) -> Result<Option<[u8; 32]>, ClusterError> {
         loop {
             match body.next().await? {
-                Piece::Chunk(chunk) => {
+                BodyPiece::Chunk(chunk) => {
                     self.counters.bytes_in.fetch_add(chunk.len() as u64, Ordering::Relaxed);
                     if info.len.is_some_and(|len| body.len() > len) {
                         return Err(StoreError::Digest.into());
                     }
                     sink.write(chunk).await?;
                 }
-                Piece::End(trailer) => {
+                BodyPiece::End(trailer) => {
                     if info.len.is_some_and(|len| body.len() != len) {
                         return Err(StoreError::Digest.into());
                     }
@@ -231,8 +234,8 @@ impl TransferServer {
     /// Answers the sender of a body.
     async fn conclude(
         &self,
-        sender: &mut Sender,
-        outcome: Result<Answer, ClusterError>,
+        sender: &mut TransferSender,
+        outcome: Result<TransferAnswer, ClusterError>,
         count: &AtomicU64,
     ) -> Result<(), ClusterError> {
         match outcome {
@@ -246,14 +249,14 @@ impl TransferServer {
             }
             Err(error) => {
                 // The peer may have gone, so a failure to answer is ignored.
-                let _ = say(sender, &Answer::failed(&error)).await;
+                let _ = say(sender, &TransferAnswer::failed(&error)).await;
                 Err(error)
             }
         }
     }
 }
 
-async fn say(sender: &mut Sender, answer: &Answer) -> Result<(), ClusterError> {
+async fn say(sender: &mut TransferSender, answer: &TransferAnswer) -> Result<(), ClusterError> {
     encode_answer(&mut sender.out, answer)?;
     sender.flush().await?;
     sender.finish();
@@ -263,8 +266,8 @@ async fn say(sender: &mut Sender, answer: &Answer) -> Result<(), ClusterError> {
 impl BulkHandler for TransferServer {
     fn serve(&self, peer: RaftId, send: SendStream, receive: RecvStream) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let receiver = Receiver::new(receive, self.pool.clone());
-            if let Err(error) = self.transfer(peer, Sender::new(send), receiver).await {
+            let receiver = TransferReceiver::new(receive, self.pool.clone());
+            if let Err(error) = self.transfer(peer, TransferSender::new(send), receiver).await {
                 self.counters.failed.fetch_add(1, Ordering::Relaxed);
                 tracing::info!(peer, %error, "a transfer failed");
             }

@@ -11,7 +11,7 @@ use straightway_buffer::MemoryPool;
 use straightway_wire::{CHUNK_BYTES, QUIC_CUT, Segments, WireError};
 
 use super::ChunkSource;
-use super::parts::{Part, Parts, encode_alive, encode_chunk, encode_end};
+use super::parts::{TransferFrame, TransferParser, encode_alive, encode_chunk, encode_end};
 use super::talk::{Trailer, decode_trailer, encode_trailer, invalid};
 use crate::error::ClusterError;
 use crate::store::{BoxFuture, StoreError};
@@ -29,21 +29,21 @@ const ABANDONED: VarInt = VarInt::from_u32(1);
 
 /// The receiving direction. Dropped before its end, it tells the sender to stop.
 #[derive(Debug)]
-pub(crate) struct Receiver {
+pub(crate) struct TransferReceiver {
     stream: RecvStream,
-    parts: Parts,
+    parts: TransferParser,
     pieces: Vec<Bytes>,
     ready: std::ops::Range<usize>,
 }
 
-impl Receiver {
+impl TransferReceiver {
     pub(crate) fn new(stream: RecvStream, pool: MemoryPool) -> Self {
         let pieces = vec![Bytes::new(); PIECES];
-        Self { stream, parts: Parts::new(pool), pieces, ready: 0..0 }
+        Self { stream, parts: TransferParser::new(pool), pieces, ready: 0..0 }
     }
 
     /// The next part, heartbeats included; `None`: the sender has ended the stream.
-    async fn any(&mut self) -> Result<Option<Part>, ClusterError> {
+    async fn any(&mut self) -> Result<Option<TransferFrame>, ClusterError> {
         loop {
             if let Some(part) = self.parts.next_part()? {
                 return Ok(Some(part));
@@ -66,7 +66,7 @@ impl Receiver {
     }
 
     /// The next part except heartbeats. `within`: longest silence.
-    pub(crate) async fn next(&mut self, within: Duration) -> Result<Part, ClusterError> {
+    pub(crate) async fn next(&mut self, within: Duration) -> Result<TransferFrame, ClusterError> {
         loop {
             let Ok(part) = tokio::time::timeout(within, self.any()).await else {
                 return Err(ClusterError::Timeout {
@@ -75,7 +75,7 @@ impl Receiver {
                 });
             };
             match part? {
-                Some(Part::Alive) => {}
+                Some(TransferFrame::Alive) => {}
                 Some(part) => return Ok(part),
                 None => return Err(invalid(&"it was cut off")),
             }
@@ -85,14 +85,14 @@ impl Receiver {
 
 /// Reads a body: chunks, the end, and the trailer.
 #[derive(Debug)]
-pub(crate) struct Body {
-    receiver: Receiver,
+pub(crate) struct BodyReader {
+    receiver: TransferReceiver,
     len: u64,
     done: bool,
 }
 
-impl Body {
-    pub(crate) fn new(receiver: Receiver) -> Self {
+impl BodyReader {
+    pub(crate) fn new(receiver: TransferReceiver) -> Self {
         Self { receiver, len: 0, done: false }
     }
 
@@ -102,20 +102,20 @@ impl Body {
     }
 
     /// The next chunk, or the trailer, once.
-    pub(crate) async fn next(&mut self) -> Result<Piece, ClusterError> {
+    pub(crate) async fn next(&mut self) -> Result<BodyPiece, ClusterError> {
         if self.done {
             return Err(invalid(&"it has ended"));
         }
         match self.receiver.next(PROGRESS).await? {
-            Part::Chunk(chunk) => {
+            TransferFrame::Chunk(chunk) => {
                 self.len = self.len.saturating_add(chunk.len() as u64);
-                Ok(Piece::Chunk(chunk))
+                Ok(BodyPiece::Chunk(chunk))
             }
-            Part::End { aborted: true } => {
+            TransferFrame::End { aborted: true } => {
                 Err(ClusterError::Refused { reason: "the sender has given up".to_owned() })
             }
-            Part::End { aborted: false } => {
-                let Part::Request(trailer) = self.receiver.next(PROGRESS).await? else {
+            TransferFrame::End { aborted: false } => {
+                let TransferFrame::Request(trailer) = self.receiver.next(PROGRESS).await? else {
                     return Err(invalid(&"another frame came in place of its trailer"));
                 };
                 let trailer = decode_trailer(&trailer)?;
@@ -127,9 +127,9 @@ impl Body {
                     )));
                 }
                 self.done = true;
-                Ok(Piece::End(trailer))
+                Ok(BodyPiece::End(trailer))
             }
-            Part::Request(_) | Part::Response(_) | Part::Alive => {
+            TransferFrame::Request(_) | TransferFrame::Response(_) | TransferFrame::Alive => {
                 Err(invalid(&"another frame came in place of its body"))
             }
         }
@@ -138,21 +138,21 @@ impl Body {
 
 /// A piece of a body.
 #[derive(Debug)]
-pub(crate) enum Piece {
+pub(crate) enum BodyPiece {
     Chunk(Bytes),
     End(Trailer),
 }
 
 /// The sending direction. Dropped before its end, it tells the receiver that no more will come.
 #[derive(Debug)]
-pub(crate) struct Sender {
+pub(crate) struct TransferSender {
     stream: SendStream,
     pub(crate) out: Segments,
     seq: u32,
     finished: bool,
 }
 
-impl Drop for Sender {
+impl Drop for TransferSender {
     fn drop(&mut self) {
         if !self.finished {
             // If this fails, the connection is lost, and the receiver learns it from that.
@@ -161,7 +161,7 @@ impl Drop for Sender {
     }
 }
 
-impl Sender {
+impl TransferSender {
     pub(crate) fn new(stream: SendStream) -> Self {
         Self { stream, out: Segments::new(QUIC_CUT), seq: 0, finished: false }
     }

@@ -15,7 +15,7 @@ const MAX_WORDS: usize = 512;
 
 /// The first frame on a stream: which transfer the peer requests.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub(crate) enum Opening {
+pub(crate) enum TransferRequest {
     /// Sends an object.
     Push { id: [u8; 16], info: ObjectInfo },
     /// Fetches an object from `offset` on, `len` bytes at most.
@@ -28,7 +28,7 @@ pub(crate) enum Opening {
 
 /// The answer to a request.
 #[derive(Debug, Clone, PartialEq, Eq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
-pub(crate) enum Answer {
+pub(crate) enum TransferAnswer {
     /// The body was stored. For an object, with its digest.
     Stored { digest: [u8; 32] },
     /// The object follows.
@@ -54,7 +54,7 @@ pub(crate) struct Trailer {
     pub(crate) digest: Option<[u8; 32]>,
 }
 
-impl From<StoreError> for Answer {
+impl From<StoreError> for TransferAnswer {
     fn from(error: StoreError) -> Self {
         match error {
             StoreError::Full { len } => Self::Full { len },
@@ -64,7 +64,7 @@ impl From<StoreError> for Answer {
     }
 }
 
-impl Answer {
+impl TransferAnswer {
     pub(crate) fn failed(why: &dyn std::fmt::Display) -> Self {
         let mut words = why.to_string();
         words.truncate(words.floor_char_boundary(MAX_WORDS));
@@ -111,8 +111,8 @@ macro_rules! talk {
     )*};
 }
 talk! {
-    Opening, encode_opening, decode_opening, Request;
-    Answer, encode_answer, decode_answer, Response;
+    TransferRequest, encode_opening, decode_opening, Request;
+    TransferAnswer, encode_answer, decode_answer, Response;
     Trailer, encode_trailer, decode_trailer, Request;
 }
 
@@ -138,9 +138,9 @@ mod tests {
     fn transfer_messages_round_trip() {
         let mark = SnapshotMark { index: 3, term: 2, len: None };
         for opening in [
-            Opening::Push { id: [1; 16], info: info() },
-            Opening::Pull { id: [2; 16], offset: 77, len: Some(3) },
-            Opening::PullSnapshot { index: 0 },
+            TransferRequest::Push { id: [1; 16], info: info() },
+            TransferRequest::Pull { id: [2; 16], offset: 77, len: Some(3) },
+            TransferRequest::PullSnapshot { index: 0 },
         ] {
             let mut out = Segments::new(QUIC_CUT);
             encode_opening(&mut out, &opening).expect("encoded");
@@ -148,12 +148,12 @@ mod tests {
             assert_eq!(decode_opening(&frame[MIN_HEADER_SIZE..]).expect("valid"), opening);
         }
         for answer in [
-            Answer::Stored { digest: [1; 32] },
-            Answer::Found { info: info() },
-            Answer::FoundSnapshot { mark },
-            Answer::Missing,
-            Answer::Full { len: Some(1) },
-            Answer::failed(&"x".repeat(10_000)),
+            TransferAnswer::Stored { digest: [1; 32] },
+            TransferAnswer::Found { info: info() },
+            TransferAnswer::FoundSnapshot { mark },
+            TransferAnswer::Missing,
+            TransferAnswer::Full { len: Some(1) },
+            TransferAnswer::failed(&"x".repeat(10_000)),
         ] {
             let mut out = Segments::new(QUIC_CUT);
             encode_answer(&mut out, &answer).expect("encoded");

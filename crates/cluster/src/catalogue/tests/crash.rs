@@ -18,8 +18,8 @@ fn op(n: u64) -> Op {
     }
 }
 
-fn first_entries(len: u64) -> Log {
-    let mut log = Log::default();
+fn first_entries(len: u64) -> TestLog {
+    let mut log = TestLog::default();
     (0..len).for_each(|n| {
         log.push(op(n));
     });
@@ -98,7 +98,7 @@ fn a_copy_of_the_file_holds_at_least_the_durable_state() {
     let folder = tempfile::tempdir().expect("a folder");
     let catalogue = started(Catalogue::open(folder.path()).expect("a catalogue"));
     for (len, sync) in [(100, true), (150, false), (300, false), (301, true), (400, false)] {
-        Log { serial: 0, entries: log.entries[..len].to_vec() }.feed(&catalogue, 17);
+        TestLog { serial: 0, entries: log.entries[..len].to_vec() }.feed(&catalogue, 17);
         assert!(catalogue.unsynced_bytes() > 0);
         if sync {
             assert_eq!(catalogue.sync().expect("synced"), len as u64 + 1);

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use super::*;
 
 fn written(folder: &Path) -> [u8; 32] {
-    let mut log = Log::of_three();
+    let mut log = TestLog::of_three();
     for serial in 1..200 {
         log.push(Op::Put(put(&format!("key {serial}"), serial)));
     }

@@ -102,7 +102,7 @@ fn a_command_over_a_limit_is_refused_when_encoded_and_when_applied() {
 
 #[test]
 fn commands_of_another_release_stop_the_node_and_earlier_ones_stay_applied() {
-    let mut log = Log::default();
+    let mut log = TestLog::default();
     log.push(Op::Put(put("k", 1)));
     log.push(Op::Put(put("l", 2)));
     for (at, byte) in [(1, VERSION + 1), (3, 0x07), (5, 0xEE)] {
@@ -123,8 +123,8 @@ fn commands_of_another_release_stop_the_node_and_earlier_ones_stay_applied() {
     }
 }
 
-fn state() -> Log {
-    let mut log = Log::of_three();
+fn state() -> TestLog {
+    let mut log = TestLog::of_three();
     log.push(ticket(TICKET));
     for serial in 1..9 {
         let tags = vec!["t".into(), "a tag that is longer than what is kept in place".into()];

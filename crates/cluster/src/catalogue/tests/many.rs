@@ -57,7 +57,7 @@ fn a_hundred_thousand_entries_are_purged_at_once() {
 #[test]
 fn a_purge_is_whole_once_it_counts_as_applied() {
     let catalogue = started(Catalogue::volatile().expect("a catalogue"));
-    let mut log = Log::default();
+    let mut log = TestLog::default();
     for n in 0..3000 {
         let tags = vec!["red".into()];
         log.push(Op::Put(Put { tags, ..put(&format!("{}/{n}", n % 2), n) }));

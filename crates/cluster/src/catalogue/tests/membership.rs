@@ -7,7 +7,7 @@ fn request(node: RaftId, boot: u64, serial: u64) -> RequestId {
 
 #[test]
 fn a_ticket_lets_one_node_in() {
-    let mut log = Log::default();
+    let mut log = TestLog::default();
     let issued = log.push(ticket(TICKET));
     let joined = log.push(join(2, TICKET));
     let again = log.push(join(2, TICKET));
@@ -43,7 +43,7 @@ fn a_ticket_lets_one_node_in() {
 
 #[test]
 fn numbers_are_never_given_twice() {
-    let mut log = Log::of_three();
+    let mut log = TestLog::of_three();
     let left = log.push(Op::Forget(Forget { id: 3 }));
     log.push(ticket(TICKET));
     let back = log.push(join(3, TICKET));
@@ -59,7 +59,7 @@ fn numbers_are_never_given_twice() {
 
 #[test]
 fn a_wiped_disk_and_a_copied_folder_are_told_apart() {
-    let mut log = Log::of_three();
+    let mut log = TestLog::of_three();
     log.push(ticket(TICKET));
     let Op::Join(two) = join(2, TICKET) else { unreachable!() };
     let wiped = log.push(Op::Join(Join { storage: StorageId([9; 16]), ..two.clone() }));
@@ -76,7 +76,7 @@ fn a_wiped_disk_and_a_copied_folder_are_told_apart() {
 
 #[test]
 fn tickets_are_bounded_and_dropped_when_they_have_expired() {
-    let mut log = Log::default();
+    let mut log = TestLog::default();
     let hash = |n: usize| {
         let mut hash = [0; 32];
         hash[..8].copy_from_slice(&n.to_le_bytes());
@@ -109,7 +109,7 @@ fn tickets_are_bounded_and_dropped_when_they_have_expired() {
 
 #[test]
 fn members_are_bounded() {
-    let mut log = Log::default();
+    let mut log = TestLog::default();
     for node in 2..=65 {
         log.push(ticket([node; 32]));
         log.push(join(node, [node; 32]));
@@ -124,7 +124,7 @@ fn members_are_bounded() {
 
 #[test]
 fn removing_a_member_removes_objects_without_another_holder() {
-    let mut log = Log::of_three();
+    let mut log = TestLog::of_three();
     log.push(Op::Put(Put { holders: vec![2], ..put("only", 1) }));
     log.push(Op::Put(Put { holders: vec![1, 2], copies: 2, ..put("both", 2) }));
     // If enough holders remain, no copy is missing.
@@ -152,7 +152,7 @@ fn removing_a_member_removes_objects_without_another_holder() {
 
 #[test]
 fn a_change_of_address_is_reported_once() {
-    let mut log = Log::of_three();
+    let mut log = TestLog::of_three();
     let change = |id| {
         Op::MemberChanged(MemberChanged {
             id,
@@ -237,7 +237,7 @@ fn answers_are_bounded() {
 
 #[test]
 fn a_ticket_for_two_lets_two_in_and_no_third() {
-    let mut log = Log::default();
+    let mut log = TestLog::default();
     log.push(Op::TicketIssued(TicketIssued {
         hash: TICKET,
         now_ms: NOW,

@@ -75,13 +75,13 @@ pub(super) fn put(key: &str, serial: u64) -> Put {
 
 /// A log as its leader would have written it.
 #[derive(Debug, Default)]
-pub(super) struct Log {
+pub(super) struct TestLog {
     serial: u64,
     /// Entries from index 2 on.
     pub(super) entries: Vec<Bytes>,
 }
 
-impl Log {
+impl TestLog {
     /// A log whose cluster has members 1, 2 and 3.
     pub(super) fn of_three() -> Self {
         let mut log = Self::default();
@@ -208,7 +208,7 @@ fn a_cluster_begins_once() {
 
 #[test]
 fn after_a_failed_write_nothing_is_written_and_all_is_read() {
-    let mut log = Log::default();
+    let mut log = TestLog::default();
     log.push(Op::Put(put("k", 1)));
     let (catalogue, _) = log.replayed();
     let lost = ClusterError::Catalogue { act: "written", reason: "the disk is gone".into() };

@@ -241,7 +241,7 @@ proptest! {
 
     #[test]
     fn all_ways_lead_to_the_same_state(commands in commands(), batch in 1..20_usize, reopened in 0..60_usize, synced: bool) {
-        let mut log = Log::of_three();
+        let mut log = TestLog::of_three();
         let mut model = Model::default();
         // The requests that let members 2 and 3 in.
         model.boots.insert(1, 1);
@@ -274,7 +274,7 @@ proptest! {
         let folder = tempfile::tempdir().expect("a folder");
         let disk = started(Catalogue::open(folder.path()).expect("a catalogue"));
         let cut = reopened.min(log.entries.len());
-        Log { serial: 0, entries: log.entries[..cut].to_vec() }.feed(&disk, batch);
+        TestLog { serial: 0, entries: log.entries[..cut].to_vec() }.feed(&disk, batch);
         if synced {
             prop_assert_eq!(disk.sync().expect("synced"), cut as u64 + 1);
         }
@@ -296,7 +296,7 @@ proptest! {
         prop_assert_eq!(other.state_digest(), digest);
         let folder = tempfile::tempdir().expect("a folder");
         let older = started(Catalogue::open(folder.path()).expect("a catalogue"));
-        Log { serial: 0, entries: log.entries[..cut.min(log.entries.len() - 1)].to_vec() }.feed(&older, batch);
+        TestLog { serial: 0, entries: log.entries[..cut.min(log.entries.len() - 1)].to_vec() }.feed(&older, batch);
         let before = older.list("", None, usize::MAX);
         let installed = install(&older, &bytes, usize::MAX).expect("installed");
         prop_assert_eq!(older.state_digest(), digest);

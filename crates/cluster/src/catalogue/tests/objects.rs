@@ -40,14 +40,14 @@ fn conditions_treat_expired_objects_as_absent() {
     for (before, conditions) in cases {
         let live = before == Some(0);
         for (condition, met) in conditions {
-            let mut log = Log::default();
+            let mut log = TestLog::default();
             match before {
                 Some(expires_ms) => log.push(Op::Put(Put { expires_ms, ..put("k", 1) })),
                 None => log.push(Op::Noop),
             };
             let condition = *condition;
             let removal = Op::Remove(Remove { key: "k".into(), condition, now_ms: NOW });
-            let mut removing = Log { serial: log.serial, entries: log.entries.clone() };
+            let mut removing = TestLog { serial: log.serial, entries: log.entries.clone() };
             removing.push(removal);
             let (catalogue, applied) = removing.replayed();
             let wanted = if *met { Outcome::Removed(live) } else { Outcome::Failed };
@@ -73,7 +73,7 @@ fn conditions_treat_expired_objects_as_absent() {
 
 #[test]
 fn an_entry_is_found_by_key_object_and_prefix() {
-    let mut log = Log::of_three();
+    let mut log = TestLog::of_three();
     for (serial, key) in (1..).zip(["b/2", "a", "b/1", "b", "b/3", "c"]) {
         log.push(Op::Put(Put { holders: vec![3, 9, 1, 3], ..put(key, serial) }));
     }
@@ -109,7 +109,7 @@ fn purges_remove_the_matching_entries() {
         (PurgeScope::All, "", vec![]),
     ];
     for (scope, value, left) in cases {
-        let mut log = Log::default();
+        let mut log = TestLog::default();
         for (serial, key) in (1..).zip(["a", "b", "b/1", "b/2", "c"]) {
             let tags =
                 if serial % 4 == 2 || serial == 3 { vec!["red", "blue"] } else { vec!["blue"] };
@@ -133,13 +133,13 @@ fn purges_remove_the_matching_entries() {
 
 #[test]
 fn an_object_without_holders_is_gone() {
-    let mut log = Log::of_three();
+    let mut log = TestLog::of_three();
     log.push(Op::Put(put("k", 1)));
     let change = |node, gained: &[u64], lost: &[u64]| {
         let ids = |serials: &[u64]| serials.iter().copied().map(object).collect();
         Op::Holders(Holders { node, gained: ids(gained), lost: ids(lost), damaged: vec![] })
     };
-    let holders = |log: &Log| {
+    let holders = |log: &TestLog| {
         let (catalogue, mut applied) = log.replayed();
         let holders = catalogue.get("k").map(|entry| entry.holders.to_vec());
         (holders, applied.pop().expect("applied"))
@@ -167,7 +167,7 @@ fn an_object_without_holders_is_gone() {
 
 #[test]
 fn expired_objects_are_found_and_removed() {
-    let mut log = Log::default();
+    let mut log = TestLog::default();
     for (key, serial, expires_ms) in [("a", 1, 300), ("b", 2, 100), ("c", 3, 0), ("d", 4, 200)] {
         log.push(Op::Put(Put { expires_ms, ..put(key, serial) }));
     }
@@ -190,7 +190,7 @@ fn expired_objects_are_found_and_removed() {
 
 #[test]
 fn objects_belong_to_one_key_and_have_a_holder() {
-    let mut log = Log::default();
+    let mut log = TestLog::default();
     log.push(Op::Put(put("k", 1)));
     let stolen = log.push(Op::Put(put("other", 1)));
     let again = log.push(Op::Put(Put { len: 11, ..put("k", 1) }));

@@ -3,8 +3,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn log() -> Log {
-    let mut log = Log::of_three();
+fn log() -> TestLog {
+    let mut log = TestLog::of_three();
     for serial in 1..600 {
         let key = format!("some/path/that/is/not/short/{serial}");
         log.push(Op::Put(Put { tags: vec!["tag".into()], ..put(&key, serial) }));
@@ -114,7 +114,7 @@ fn a_crash_leaves_the_old_state_until_the_new_one_is_in_its_place() {
 fn an_outgoing_snapshot_survives_the_installation_of_another() {
     let folder = tempfile::tempdir().expect("a folder");
     let catalogue = started(Catalogue::open(folder.path()).expect("a catalogue"));
-    let short = Log { serial: 0, entries: log().entries[..300].to_vec() };
+    let short = TestLog { serial: 0, entries: log().entries[..300].to_vec() };
     short.feed(&catalogue, 50);
     let digest = catalogue.state_digest();
     let sending = catalogue.snapshot().expect("a snapshot");
@@ -151,7 +151,7 @@ proptest! {
 
     #[test]
     fn damaged_snapshots_are_refused(at in any::<prop::sample::Index>(), bit in 0..8_u8, cut: bool, longer: bool, chunk in 1..70_000_usize) {
-        let mut log = Log::of_three();
+        let mut log = TestLog::of_three();
         for serial in 1..40 {
             log.push(Op::Put(put(&format!("key {serial}"), serial)));
         }

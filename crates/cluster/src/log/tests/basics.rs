@@ -72,7 +72,7 @@ fn one_process_one_storage_and_never_another_log_in_its_place() {
 
 #[test]
 fn a_batch_longer_than_a_segment_has_one_of_its_own() {
-    let disk = Disk::default();
+    let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     let mut expected = Recovered::default();
     // The first batch finds an empty segment, the others a used one and a prepared one.
@@ -90,7 +90,7 @@ fn a_batch_longer_than_a_segment_has_one_of_its_own() {
 
 #[test]
 fn an_inconsistent_batch_is_refused_and_changes_nothing() {
-    let disk = Disk::default();
+    let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     append(&mut log, of(&entries(1..=10, 2, 10)));
     log.compact(&mark(5, 2)).unwrap();
@@ -119,7 +119,7 @@ fn an_inconsistent_batch_is_refused_and_changes_nothing() {
 
 #[test]
 fn an_installed_snapshot_replaces_the_log_and_its_segments() {
-    let disk = Disk::default();
+    let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     for index in 1..=100 {
         append(&mut log, of(&entries([index], 2, 200)));

@@ -5,8 +5,8 @@ use rustix::io::Errno;
 use super::*;
 
 /// A log with some batches in a fresh segment.
-fn fresh() -> (Disk, SegmentLog) {
-    let disk = Disk::default();
+fn fresh() -> (SimulatedDisk, SegmentLog) {
+    let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     append(&mut log, of(&entries(1..=4, 1, 100)));
     let state = hard_state(1, 2, 3);
@@ -37,7 +37,7 @@ impl Last {
 }
 
 /// The log has the content `before` or `after`. New batches can be written to it, and are there at the next start.
-fn goes_on(disk: &Disk, before: &Recovered, after: Option<&Recovered>) {
+fn goes_on(disk: &SimulatedDisk, before: &Recovered, after: Option<&Recovered>) {
     let (mut log, found) = open(disk).unwrap();
     let mut now = image(found);
     assert!(now == *before || Some(&now) == after, "{now:?}");
@@ -142,7 +142,7 @@ fn recovered_entries_survive_the_next_crash() {
 #[test]
 fn a_first_batch_that_tore_leaves_an_empty_log() {
     for room in [0, 1, 40, 63, 64, 100, 500] {
-        let disk = Disk::default();
+        let disk = SimulatedDisk::default();
         let (mut log, _) = open(&disk).unwrap();
         log.settle();
         disk.fault(|faults| faults.write = Some((room, Errno::IO.raw_os_error())));
@@ -203,7 +203,7 @@ proptest! {
     fn every_flushed_batch_survives_every_crash(
         lives in proptest::collection::vec((proptest::collection::vec((1_u64..5, 0_usize..700), 0..12), any::<u64>()), 1..6),
     ) {
-        let mut disk = Disk::default();
+        let mut disk = SimulatedDisk::default();
         let mut model = Recovered::default();
         for (batches, mut luck) in lives {
             let (mut log, found) = open(&disk).unwrap();

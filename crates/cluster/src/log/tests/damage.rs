@@ -2,12 +2,12 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::log::header::{HEADER, Header};
-use crate::log::record::{self, Frame, Kind, LAST};
+use crate::log::header::{HEADER, SegmentHeader};
+use crate::log::record::{self, EncodedBatch, LAST, RecordKind};
 
 /// Three segments with several batches, and the content before and after the last batch.
-fn several() -> (Disk, Recovered, Recovered, usize) {
-    let disk = Disk::default();
+fn several() -> (SimulatedDisk, Recovered, Recovered, usize) {
+    let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     let first = mark(1, 1);
     append(&mut log, Batch { snapshot: Some(&first), ..Batch::default() });
@@ -29,7 +29,7 @@ fn several() -> (Disk, Recovered, Recovered, usize) {
 }
 
 /// Bytes of a segment up to the end of its last record.
-fn used(disk: &Disk, name: &str) -> usize {
+fn used(disk: &SimulatedDisk, name: &str) -> usize {
     let bytes = disk.bytes(name);
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| (last + 1).next_multiple_of(8))
 }
@@ -143,17 +143,23 @@ fn salt(segment: &[u8]) -> u64 {
 
 /// Valid segments with arbitrary changes.
 fn forged(batches: &[(u8, u64, u64, Vec<u8>)]) -> Vec<u8> {
-    let header = Header { generation: 1, storage: STORAGE, salt: 77, len: 4096, recycled: false };
+    let header =
+        SegmentHeader { generation: 1, storage: STORAGE, salt: 77, len: 4096, recycled: false };
     let mut bytes = header.encode().to_vec();
-    let mut frame = Frame::default();
+    let mut frame = EncodedBatch::default();
     let mut chain = 0;
     for (n, (kind, term, index, payload)) in batches.iter().enumerate() {
         frame.begin(77, bytes.len() as u64, n as u64 + 1, chain);
         if n == 0 {
-            frame.plain(Kind::Start, 0, *term, *index, &[]);
+            frame.plain(RecordKind::Start, 0, *term, *index, &[]);
         }
-        let kind = [Kind::Start, Kind::Entry, Kind::HardState, Kind::Mark, Kind::Truncate]
-            [usize::from(kind % 5)];
+        let kind = [
+            RecordKind::Start,
+            RecordKind::Entry,
+            RecordKind::HardState,
+            RecordKind::Mark,
+            RecordKind::Truncate,
+        ][usize::from(kind % 5)];
         let flags = [0, 0x01, 0x02, 0x08, 0x0c, 0x10][usize::from(term.to_le_bytes()[0] % 6)];
         frame.plain(kind, LAST | flags, *term, *index, payload);
         chain = frame.chain();
@@ -175,10 +181,10 @@ proptest! {
         let mut bytes = bytes;
         if headed {
             let len = (bytes.len() + HEADER) as u64;
-            let header = Header { generation: 1, storage: STORAGE, salt: 0, len, recycled: false };
+            let header = SegmentHeader { generation: 1, storage: STORAGE, salt: 0, len, recycled: false };
             bytes.splice(0..0, header.encode());
         }
-        let disk = Disk::default();
+        let disk = SimulatedDisk::default();
         disk.put("0000000000000001.log", bytes);
         let _any = open(&disk);
     }
@@ -192,7 +198,7 @@ proptest! {
         ),
         flips in proptest::collection::vec((0_usize..1000, any::<u8>()), 0..3),
     ) {
-        let disk = Disk::default();
+        let disk = SimulatedDisk::default();
         let mut bytes = forged(&batches);
         for (at, with) in flips {
             bytes[at] ^= with;

@@ -15,7 +15,7 @@ type Shared = Arc<Mutex<State>>;
 
 /// The folder. Clones share it.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Disk(Shared);
+pub(super) struct SimulatedDisk(Shared);
 
 type Files = BTreeMap<String, Arc<Mutex<Content>>>;
 
@@ -25,7 +25,7 @@ struct State {
     /// The names on the disk, and the changes since the last flush, in order.
     flushed: Files,
     pending: Vec<Change>,
-    calls: Calls,
+    calls: CallCounts,
     faults: Faults,
 }
 
@@ -87,7 +87,7 @@ impl Content {
 
 /// Counters of the calls.
 #[derive(Debug, Default, Clone)]
-pub(super) struct Calls {
+pub(super) struct CallCounts {
     pub(super) syncs: u64,
     pub(super) writes: u64,
     /// The addresses and lengths of the parts of the last write.
@@ -111,8 +111,8 @@ pub(super) struct Faults {
     pub(super) short: Option<usize>,
 }
 
-impl Disk {
-    pub(super) fn calls(&self) -> Calls {
+impl SimulatedDisk {
+    pub(super) fn calls(&self) -> CallCounts {
         self.0.lock().calls.clone()
     }
 
@@ -181,7 +181,7 @@ impl Disk {
     }
 }
 
-impl Volume for Disk {
+impl Volume for SimulatedDisk {
     fn path(&self, name: &str) -> PathBuf {
         PathBuf::from("/memory").join(name)
     }
@@ -246,7 +246,7 @@ fn fail(faults: &mut Vec<i32>) -> io::Result<()> {
 
 #[derive(Debug)]
 struct Handle {
-    disk: Disk,
+    disk: SimulatedDisk,
     content: Arc<Mutex<Content>>,
 }
 

@@ -58,7 +58,7 @@ fn batches_of_more_parts_than_one_call_takes_are_flushed_once() {
 
 #[test]
 fn a_flush_that_failed_is_never_tried_again() {
-    let disk = Disk::default();
+    let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     append(&mut log, of(&entries(1..=2, 1, 10)));
     log.settle();
@@ -77,7 +77,7 @@ fn a_flush_that_failed_is_never_tried_again() {
 
 #[test]
 fn a_full_disk_is_an_error_and_no_more_while_nothing_was_written() {
-    let disk = Disk::default();
+    let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     append(&mut log, of(&entries(1..=2, 1, 10)));
     log.settle();
@@ -98,7 +98,7 @@ fn a_full_disk_is_an_error_and_no_more_while_nothing_was_written() {
 
 #[test]
 fn a_segment_that_cannot_be_made_is_asked_for_again() {
-    let disk = Disk::default();
+    let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     log.settle();
     disk.fault(|faults| faults.create = Some(Errno::NOSPC.raw_os_error()));
@@ -131,7 +131,7 @@ fn a_segment_that_cannot_be_made_is_asked_for_again() {
 
 #[test]
 fn a_segment_that_could_not_be_made_ahead_is_no_error_once_there_is_room() {
-    let disk = Disk::default();
+    let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     log.settle();
     disk.fault(|faults| faults.create = Some(Errno::NOSPC.raw_os_error()));
@@ -162,7 +162,7 @@ fn segments_that_cannot_be_retired_leave_no_gap() {
         |faults| faults.folder_sync = Some(Errno::IO.raw_os_error()),
     ];
     for (which, fault) in faults.into_iter().enumerate() {
-        let disk = Disk::default();
+        let disk = SimulatedDisk::default();
         let (mut log, _) = open(&disk).unwrap();
         for index in (1..=80).step_by(4) {
             append(&mut log, of(&entries(index..index + 4, 1, 200)));
@@ -188,7 +188,7 @@ fn segments_that_cannot_be_retired_leave_no_gap() {
 
 #[test]
 fn short_writes_are_continued_until_the_batch_is_complete() {
-    let disk = Disk::default();
+    let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     log.settle();
     disk.fault(|faults| faults.short = Some(7));

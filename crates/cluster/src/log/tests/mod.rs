@@ -13,7 +13,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raft::prelude::{ConfState, Entry, EntryType, HardState};
 
-use self::disk::Disk;
+use self::disk::SimulatedDisk;
 use super::{Batch, LogMark, LogOptions, LogStore as _, Recovered, SegmentLog};
 use crate::ClusterError;
 use crate::ids::StorageId;
@@ -24,12 +24,12 @@ fn tiny() -> LogOptions {
     LogOptions { segment_bytes: 4096, ..LogOptions::new(STORAGE) }
 }
 
-fn open(disk: &Disk) -> Result<(SegmentLog, Recovered), ClusterError> {
+fn open(disk: &SimulatedDisk) -> Result<(SegmentLog, Recovered), ClusterError> {
     SegmentLog::open_on(Arc::new(disk.clone()), tiny())
 }
 
 /// The content of a log that must open.
-fn held(disk: &Disk) -> Recovered {
+fn held(disk: &SimulatedDisk) -> Recovered {
     image(open(disk).unwrap().1)
 }
 
@@ -86,8 +86,8 @@ fn of(entries: &[Entry]) -> Batch<'_> {
 }
 
 /// A log whose active segment is recycled, and so has old records behind its end.
-fn recycled() -> (Disk, SegmentLog) {
-    let disk = Disk::default();
+fn recycled() -> (SimulatedDisk, SegmentLog) {
+    let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     for index in (1..=160).step_by(4) {
         append(&mut log, of(&entries(index..index + 4, 1, 100)));

@@ -38,7 +38,7 @@ fn steps() -> impl Strategy<Value = Vec<Do>> {
 }
 
 struct Pair {
-    disk: Disk,
+    disk: SimulatedDisk,
     log: Option<SegmentLog>,
     model: Recovered,
     term: u64,
@@ -109,7 +109,7 @@ proptest! {
 
     #[test]
     fn the_log_matches_a_list_model(steps in steps()) {
-        let disk = Disk::default();
+        let disk = SimulatedDisk::default();
         let log = open(&disk).unwrap().0;
         let mut pair = Pair { disk, log: Some(log), model: Recovered::default(), term: 1 };
         for step in &steps {
@@ -121,7 +121,7 @@ proptest! {
 
 #[test]
 fn a_commit_index_beyond_the_log_is_refused() {
-    let disk = Disk::default();
+    let disk = SimulatedDisk::default();
     let (mut log, _) = open(&disk).unwrap();
     let state = hard_state(1, 1, 9);
     append(

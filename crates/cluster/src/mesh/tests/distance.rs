@@ -4,10 +4,10 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::super::{Event, Reach};
-use super::network::Network;
+use super::network::VirtualNetwork;
 
-fn triangle() -> Network {
-    let mut network = Network::new(3);
+fn triangle() -> VirtualNetwork {
+    let mut network = VirtualNetwork::new(3);
     network.link(1, 2, 5);
     network.link(1, 3, 20);
     network.link(2, 3, 30);
@@ -55,7 +55,7 @@ fn a_changed_round_trip_is_measured() {
 
 #[test]
 fn a_round_trip_longer_than_the_silence_limit_is_measured() {
-    let mut network = Network::new(2);
+    let mut network = VirtualNetwork::new(2);
     network.link(1, 2, 800);
     network.run(100);
     let status = network.mesh(1).status(2).unwrap();
@@ -148,7 +148,7 @@ fn a_cut_link_is_bypassed_and_no_peer_is_suspected() {
 fn messages_are_passed_on_three_times_and_no_more() {
     // A chain: each node reaches only its neighbours, and knows all members.
     let reached = |count: u64| {
-        let mut network = Network::new(count);
+        let mut network = VirtualNetwork::new(count);
         (1..count).for_each(|id| network.link(id, id + 1, 1));
         network.run(40);
         network.mesh(1).status(count).unwrap().reach
@@ -160,8 +160,8 @@ fn messages_are_passed_on_three_times_and_no_more() {
 }
 
 /// Members that all reach each other, and have just exchanged heartbeats.
-fn complete(count: u64) -> Network {
-    let mut network = Network::new(count);
+fn complete(count: u64) -> VirtualNetwork {
+    let mut network = VirtualNetwork::new(count);
     for a in 1..=count {
         (1..a).for_each(|b| network.link(a, b, 1));
     }
@@ -171,7 +171,7 @@ fn complete(count: u64) -> Network {
 
 #[test]
 fn the_heartbeats_of_a_member_do_not_grow_with_the_cluster() {
-    let sent = |network: &mut Network| -> u64 {
+    let sent = |network: &mut VirtualNetwork| -> u64 {
         network.mesh(1).statuses().iter().map(|(_, status)| status.sent).sum()
     };
     for (count, expected) in [(3, 16), (5, 32), (12, 22), (24, 23)] {
@@ -227,7 +227,7 @@ proptest! {
         links in prop::collection::vec(prop::option::weighted(0.6, 1..60u64), 6), again in prop::collection::vec(prop::option::weighted(0.6, 1..60u64), 6),
     ) {
         let pairs = [(1, 2), (1, 3), (1, 4), (2, 3), (2, 4), (3, 4)];
-        let mut network = Network::new(4);
+        let mut network = VirtualNetwork::new(4);
         for links in [&links, &again] {
             for ((a, b), ms) in pairs.iter().zip(links) {
                 match ms {

@@ -2,9 +2,9 @@
 use proptest::prelude::*;
 use straightway_packet::overlay::{Control, Heartbeat, Message, PacketType};
 
-use super::super::seal::Keys;
+use super::super::seal::SealKeys;
 use super::super::{Datagram, MAX_PEERS, Mesh, MeshConfig, Reject, mac_address};
-use super::network::{Kept, addr, key, mesh, secret};
+use super::network::{RecordedOutput, addr, key, mesh, secret};
 use crate::error::ClusterError;
 use crate::ids::RaftId;
 use crate::lease::BootTime;
@@ -13,14 +13,14 @@ const NOW: BootTime = BootTime(1_000_000_000);
 
 /// The heartbeats that a mesh sends.
 fn heartbeats(mesh: &mut Mesh, now: BootTime) -> Vec<Vec<u8>> {
-    let mut kept = Kept::default();
+    let mut kept = RecordedOutput::default();
     mesh.tick(now, &mut kept);
     kept.datagrams.into_iter().map(|(_, bytes)| bytes).collect()
 }
 
 /// The result of a datagram, and the datagrams that are sent in return.
-fn give(mesh: &mut Mesh, bytes: &[u8], from: RaftId) -> (Result<(), Reject>, Kept) {
-    let mut kept = Kept::default();
+fn give(mesh: &mut Mesh, bytes: &[u8], from: RaftId) -> (Result<(), Reject>, RecordedOutput) {
+    let mut kept = RecordedOutput::default();
     (mesh.received(bytes, addr(from), NOW, &mut kept), kept)
 }
 
@@ -40,7 +40,7 @@ fn sealed(
     }
     let mut datagram = Datagram::new();
     datagram.fill_with(|room| message.write_to(room)).unwrap();
-    let mut keys = Keys::new(secret(from, to), from, to);
+    let mut keys = SealKeys::new(secret(from, to), from, to);
     keys.seal(&mut datagram, from).unwrap();
     datagram.to_vec()
 }
@@ -171,7 +171,7 @@ fn a_peer_without_an_address_is_found_where_it_is_heard() {
     forged[0] ^= 1;
     assert_eq!(give(&mut b, &forged, 9).0, Err(Reject::Forged));
     assert_eq!(give(&mut b, &sent, 1).0, Ok(()));
-    let mut kept = Kept::default();
+    let mut kept = RecordedOutput::default();
     b.tick(NOW, &mut kept);
     assert_eq!(kept.datagrams[0].0, addr(1));
 }

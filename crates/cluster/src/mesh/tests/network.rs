@@ -24,12 +24,12 @@ pub(super) fn secret(a: RaftId, b: RaftId) -> [u8; 32] {
 
 /// Collects the output of a mesh.
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct RecordedOutput {
     pub(super) datagrams: Vec<(SocketAddr, Vec<u8>)>,
     pub(super) events: Vec<Event>,
 }
 
-impl Out for Kept {
+impl Out for RecordedOutput {
     fn datagram(&mut self, to: SocketAddr, bytes: Datagram) {
         self.datagrams.push((to, bytes.to_vec()));
     }
@@ -50,7 +50,7 @@ pub(super) fn mesh(me: RaftId, count: RaftId) -> Mesh {
 }
 
 #[derive(Debug)]
-pub(super) struct Network {
+pub(super) struct VirtualNetwork {
     pub(super) now: BootTime,
     pub(super) meshes: Vec<Mesh>,
     /// One-way delays; a link without one is cut.
@@ -64,7 +64,7 @@ pub(super) struct Network {
     pub(super) events: Vec<(RaftId, Event)>,
 }
 
-impl Network {
+impl VirtualNetwork {
     pub(super) fn new(count: RaftId) -> Self {
         Self {
             now: BootTime(1_000_000_000_000),
@@ -123,8 +123,8 @@ impl Network {
         self.now = until;
     }
 
-    pub(super) fn act(&mut self, id: RaftId, act: impl FnOnce(&mut Mesh, &mut Kept)) {
-        let mut kept = Kept::default();
+    pub(super) fn act(&mut self, id: RaftId, act: impl FnOnce(&mut Mesh, &mut RecordedOutput)) {
+        let mut kept = RecordedOutput::default();
         act(self.mesh(id), &mut kept);
         self.events.extend(kept.events.into_iter().map(|event| (id, event)));
         for (to, bytes) in kept.datagrams {

@@ -8,7 +8,7 @@ use iroh::{Endpoint, SecretKey};
 use straightway_wire::RequestIds;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::wire::{self, Answer, Answered, Asked, invalid, proof, understood};
+use super::wire::{self, JoinReply, WireJoinAnswer, WireJoinRequest, invalid, proof, understood};
 use crate::error::ClusterError;
 use crate::ids::NodeKey;
 use crate::net::close::{CloseCode, GOODBYE};
@@ -103,15 +103,15 @@ async fn ask_all(
     me: &Joiner,
     limits: &NetLimits,
     mut last: ClusterError,
-) -> Result<Answered, NotJoined> {
+) -> Result<WireJoinAnswer, NotJoined> {
     let key = node_key(secret.public());
     let mut again = Duration::ZERO;
     for member in &ticket.members {
         let asked = ask(endpoint, member.key, &member.addresses, ticket, me, key, limits);
         let waited = AGREEING + limits.hello * 2;
         let not_joined = match timeout(waited, asked).await {
-            Ok(Ok(Answer::Joined(answered))) => return Ok(answered),
-            Ok(Ok(Answer::Refused(refusal))) => {
+            Ok(Ok(JoinReply::Joined(answered))) => return Ok(answered),
+            Ok(Ok(JoinReply::Refused(refusal))) => {
                 let again =
                     if matches!(refusal, JoinRefusal::NotNow(_)) { INSIST } else { Duration::ZERO };
                 let error = ClusterError::Refused { reason: refusal.to_string() };
@@ -149,7 +149,7 @@ async fn ask(
     me: &Joiner,
     key: NodeKey,
     limits: &NetLimits,
-) -> Result<Answer, NotJoined> {
+) -> Result<JoinReply, NotJoined> {
     let dialled = endpoint::dial(endpoint, member, addresses, JOIN_ALPN, limits).await;
     let connection = dialled.map_err(|error| {
         let NotDialled { silent, reason, .. } = &error;
@@ -159,7 +159,7 @@ async fn ask(
     let id = ticket.secret.id();
     let proof = proof(&connection, &ticket.secret.verifier(), id, ticket.role, key);
     let proof = proof.ok_or_else(|| invalid(&"TLS exports no key material"))?;
-    let asked = Asked {
+    let asked = WireJoinRequest {
         cluster: ticket.cluster.to_string(),
         ticket: HEXLOWER.encode(&id.0),
         voter: ticket.role == JoinRole::Voter,

@@ -7,11 +7,11 @@ use data_encoding::HEXLOWER;
 use iroh::endpoint::{Connection, SendStream, VarInt};
 use straightway_wire::RequestId;
 
-use super::wire::{self, Answer, Asked, answered, invalid, proof};
+use super::wire::{self, JoinReply, WireJoinRequest, answered, invalid, proof};
 use crate::error::ClusterError;
 use crate::net::close::CloseCode;
 use crate::net::endpoint::node_key;
-use crate::net::half_open::Shaking;
+use crate::net::half_open::HandshakePermit;
 use crate::net::join_service::{
     AGREEING, JoinAnswer, JoinRefusal, JoinRequest, Joiner, MAX_ADDRESSES, MAX_TEXT,
 };
@@ -24,7 +24,7 @@ pub(crate) async fn serve(
     shared: Arc<NetworkState>,
     connection: Connection,
     address: SocketAddr,
-    shaking: Shaking,
+    shaking: HandshakePermit,
 ) {
     connection.set_max_concurrent_bi_streams(VarInt::from_u32(1));
     let step = shared.limits.hello;
@@ -48,10 +48,10 @@ pub(crate) async fn serve(
         Err(_) => Err(JoinRefusal::NotNow("the cluster took too long to agree".to_owned())),
     };
     let answer = match answer {
-        Ok(answer) => Answer::Joined(answered(&answer)),
+        Ok(answer) => JoinReply::Joined(answered(&answer)),
         Err(refusal) => {
             shared.refusals.count(Refusal::Ticket, format_args!("{address}: {refusal}"));
-            Answer::Refused(refusal)
+            JoinReply::Refused(refusal)
         }
     };
     let send_answer = async {
@@ -69,7 +69,7 @@ pub(crate) async fn serve(
 async fn asked(
     connection: &Connection,
     step: Duration,
-) -> Result<(SendStream, RequestId, Asked), ClusterError> {
+) -> Result<(SendStream, RequestId, WireJoinRequest), ClusterError> {
     let (send, mut receive) = connection.accept_bi().await.map_err(|error| invalid(&error))?;
     let (id, asked) = wire::asked(&mut receive, step).await?;
     Ok((send, id, asked))
@@ -79,7 +79,7 @@ async fn asked(
 async fn judge(
     shared: &NetworkState,
     connection: &Connection,
-    asked: Asked,
+    asked: WireJoinRequest,
 ) -> Result<JoinAnswer, JoinRefusal> {
     if asked.cluster.parse() != Ok(shared.node.cluster) {
         return Err(JoinRefusal::WrongCluster);
@@ -107,8 +107,8 @@ async fn judge(
     service.join(JoinRequest { ticket, role, key, node }).await
 }
 
-fn joiner(asked: Asked) -> Result<Joiner, JoinRefusal> {
-    let Asked { storage, name, addresses, mesh, http, .. } = asked;
+fn joiner(asked: WireJoinRequest) -> Result<Joiner, JoinRefusal> {
+    let WireJoinRequest { storage, name, addresses, mesh, http, .. } = asked;
     let bad = |what: &str| JoinRefusal::Invalid(what.to_owned());
     let plain = |text: &str| text.len() <= MAX_TEXT && !text.chars().any(char::is_control);
     if !plain(&name) || !plain(&http) {

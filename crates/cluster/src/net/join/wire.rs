@@ -28,7 +28,7 @@ const SERVICE: &str = "join";
 const METHOD: &str = "join";
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Asked {
+pub(super) struct WireJoinRequest {
     pub(super) cluster: String,
     pub(super) ticket: String,
     pub(super) voter: bool,
@@ -41,7 +41,7 @@ pub(super) struct Asked {
 }
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct Answered {
+pub(super) struct WireJoinAnswer {
     cluster: String,
     raft_id: RaftId,
     members: Vec<WrittenMember>,
@@ -49,8 +49,8 @@ pub(super) struct Answered {
 
 #[derive(Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Answer {
-    Joined(Answered),
+pub(super) enum JoinReply {
+    Joined(WireJoinAnswer),
     Refused(JoinRefusal),
 }
 
@@ -76,7 +76,7 @@ pub(super) fn invalid(reason: &dyn fmt::Display) -> ClusterError {
 pub(super) async fn ask(
     stream: &mut SendStream,
     id: RequestId,
-    asked: &Asked,
+    asked: &WireJoinRequest,
 ) -> Result<(), ClusterError> {
     let payload = serde_json::to_vec(asked).map_err(|error| invalid(&error))?;
     let request = RpcRequest { service: SERVICE.to_owned(), method: METHOD.to_owned(), payload };
@@ -89,12 +89,12 @@ pub(super) async fn ask(
 pub(super) async fn tell(
     stream: &mut SendStream,
     id: RequestId,
-    answer: &Answer,
+    answer: &JoinReply,
 ) -> Result<(), ClusterError> {
     let payload = serde_json::to_vec(answer).map_err(|error| invalid(&error))?;
     let error = match answer {
-        Answer::Joined(_) => None,
-        Answer::Refused(refusal) => Some(refusal.to_string()),
+        JoinReply::Joined(_) => None,
+        JoinReply::Refused(refusal) => Some(refusal.to_string()),
     };
     let response = RpcResponse { success: error.is_none(), payload: Some(payload), error };
     let mut body = Segments::default();
@@ -116,7 +116,7 @@ async fn write(
 pub(super) async fn asked(
     stream: &mut RecvStream,
     step: Duration,
-) -> Result<(RequestId, Asked), ClusterError> {
+) -> Result<(RequestId, WireJoinRequest), ClusterError> {
     let (id, payload) = read(stream, MessageType::Request, step, step).await?;
     let request = RpcRequest::decode(&payload).map_err(|error| invalid(&error))?;
     if (request.service.as_str(), request.method.as_str()) != (SERVICE, METHOD) {
@@ -131,7 +131,7 @@ pub(super) async fn answer(
     stream: &mut RecvStream,
     id: RequestId,
     step: Duration,
-) -> Result<Answer, ClusterError> {
+) -> Result<JoinReply, ClusterError> {
     let (found, payload) = read(stream, MessageType::Response, step, AGREEING + step).await?;
     if found != id {
         return Err(invalid(&"an answer to another request"));
@@ -166,15 +166,15 @@ fn from_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ClusterError> {
     serde_json::from_slice(bytes).map_err(|error| invalid(&error))
 }
 
-pub(super) fn answered(answer: &JoinAnswer) -> Answered {
-    Answered {
+pub(super) fn answered(answer: &JoinAnswer) -> WireJoinAnswer {
+    WireJoinAnswer {
         cluster: answer.cluster.to_string(),
         raft_id: answer.raft_id,
         members: answer.members.iter().map(WrittenMember::from).collect(),
     }
 }
 
-pub(super) fn understood(answered: Answered) -> Result<JoinAnswer, ClusterError> {
+pub(super) fn understood(answered: WireJoinAnswer) -> Result<JoinAnswer, ClusterError> {
     let member = |member| MemberAddress::try_from(member).map_err(|error| invalid(&error));
     Ok(JoinAnswer {
         cluster: answered.cluster.parse().map_err(|error| invalid(&error))?,

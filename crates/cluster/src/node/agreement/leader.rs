@@ -14,9 +14,9 @@ use crate::ids::RaftId;
 use crate::node::peers::directory::Peers;
 use crate::node::peers::methods;
 use crate::node::threads::health::Health;
-use crate::node::threads::inbox::{Answer, Input, Letterbox};
-use crate::node::threads::pending::{Pending, Settled, as_soft};
-use crate::node::threads::progress::Progress;
+use crate::node::threads::inbox::{DriverInput, InboxSender, ReplySender};
+use crate::node::threads::pending::{PendingCommands, SettledCommand, as_soft};
+use crate::node::threads::progress::RaftProgress;
 
 /// How long a change may take.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(10);
@@ -28,10 +28,10 @@ const PAUSE: Duration = Duration::from_millis(25);
 /// The way to the leader. If this node leads, Raft's thread answers directly.
 pub(crate) struct LeaderClient {
     pub(crate) peers: Arc<Peers>,
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) progress: Arc<RaftProgress>,
     pub(crate) health: Arc<Health>,
-    pub(crate) letterbox: Letterbox,
-    pending: Arc<Pending>,
+    pub(crate) letterbox: InboxSender,
+    pending: Arc<PendingCommands>,
     releases: Releases,
 }
 
@@ -47,10 +47,10 @@ struct Releases {
 impl LeaderClient {
     pub(crate) fn new(
         peers: Arc<Peers>,
-        progress: Arc<Progress>,
+        progress: Arc<RaftProgress>,
         health: Arc<Health>,
-        letterbox: Letterbox,
-        pending: Arc<Pending>,
+        letterbox: InboxSender,
+        pending: Arc<PendingCommands>,
     ) -> Self {
         Self { peers, progress, health, letterbox, pending, releases: Releases::default() }
     }
@@ -68,7 +68,7 @@ impl LeaderClient {
     /// Gets `op` into the log and waits until it is applied here.
     ///
     /// If the future is dropped, the change happens once or not at all.
-    pub(crate) async fn change(&self, op: Op) -> Result<Settled, ClusterError> {
+    pub(crate) async fn change(&self, op: Op) -> Result<SettledCommand, ClusterError> {
         self.change_with(op, &[]).await
     }
 
@@ -77,12 +77,12 @@ impl LeaderClient {
         &self,
         op: Op,
         attachment: &[u8],
-    ) -> Result<Settled, ClusterError> {
+    ) -> Result<SettledCommand, ClusterError> {
         self.change_as(op, attachment, |request| request).await
     }
 
     /// As [`Self::change`], as a soft purge, which the state machine refuses.
-    pub(crate) async fn change_softly(&self, op: Op) -> Result<Settled, ClusterError> {
+    pub(crate) async fn change_softly(&self, op: Op) -> Result<SettledCommand, ClusterError> {
         self.change_as(op, &[], as_soft).await
     }
 
@@ -91,7 +91,7 @@ impl LeaderClient {
         op: Op,
         attachment: &[u8],
         named: fn(RequestId) -> RequestId,
-    ) -> Result<Settled, ClusterError> {
+    ) -> Result<SettledCommand, ClusterError> {
         let (request, settled) = self.pending.begin()?;
         let _forget = GiveUp { pending: &self.pending, request };
         let request = named(request);
@@ -137,7 +137,7 @@ impl LeaderClient {
             return Err(ClusterError::NoQuorum { waited: Duration::ZERO });
         }
         if leader == self.id() {
-            return self.ask_driver(|answer| Input::Propose(command, answer)).await;
+            return self.ask_driver(|answer| DriverInput::Propose(command, answer)).await;
         }
         self.peers.call(leader, methods::PROPOSE, command, AGAIN).await.map(drop)
     }
@@ -145,7 +145,7 @@ impl LeaderClient {
     /// Asks Raft's thread of this node.
     pub(crate) async fn ask_driver<T>(
         &self,
-        input: impl FnOnce(Answer<T>) -> Input,
+        input: impl FnOnce(ReplySender<T>) -> DriverInput,
     ) -> Result<T, ClusterError> {
         let (answer, answered) = oneshot::channel();
         self.letterbox.put(input(answer))?;
@@ -167,7 +167,7 @@ impl LeaderClient {
             let leader = self.progress.leadership().leader;
             let asked = async {
                 if leader == self.id() {
-                    self.ask_driver(Input::Read).await
+                    self.ask_driver(DriverInput::Read).await
                 } else if leader == 0 {
                     Err(ClusterError::NoQuorum { waited: Duration::ZERO })
                 } else {
@@ -213,7 +213,7 @@ impl LeaderClient {
             let leader = self.progress.leadership().leader;
             let asked = async {
                 if leader == self.id() {
-                    self.ask_driver(|answer| Input::Release(index, answer)).await
+                    self.ask_driver(|answer| DriverInput::Release(index, answer)).await
                 } else if leader == 0 {
                     Err(ClusterError::NoQuorum { waited: Duration::ZERO })
                 } else {
@@ -275,7 +275,7 @@ impl std::fmt::Display for Leader {
 
 /// Forgets a command when its caller stops waiting.
 struct GiveUp<'a> {
-    pending: &'a Pending,
+    pending: &'a PendingCommands,
     request: RequestId,
 }
 

@@ -8,7 +8,7 @@ use crate::error::ClusterError;
 use crate::lease::{ASK_EVERY, Ask, Grant, LENGTH, boot_clock};
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::peers::methods;
-use crate::node::threads::inbox::Input;
+use crate::node::threads::inbox::DriverInput;
 use crate::node::threads::lease::ServeLease;
 use crate::timer::next_period;
 
@@ -51,7 +51,7 @@ async fn once(client: &LeaderClient, lease: &ServeLease, leader: u64) -> Result<
     let ask = lease.holder.lock().ask(boot_clock());
     let asked = async {
         if leader == client.id() {
-            client.ask_driver(|answer| Input::Ask(leader, ask, answer)).await
+            client.ask_driver(|answer| DriverInput::Ask(leader, ask, answer)).await
         } else {
             let answer = client.peers.call(leader, methods::LEASE, encode(&ask), PATIENCE).await?;
             Grant::decode(&answer)

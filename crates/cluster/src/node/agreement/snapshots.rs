@@ -10,24 +10,24 @@ use crate::error::ClusterError;
 use crate::ids::RaftId;
 use crate::node::peers::directory::Peers;
 use crate::node::peers::methods;
-use crate::node::threads::applier::Task;
+use crate::node::threads::applier::ApplierTask;
 use crate::node::threads::driver::TICK;
-use crate::node::threads::inbox::{Input, Letterbox};
+use crate::node::threads::inbox::{DriverInput, InboxSender};
 use crate::store::{BoxFuture, StoreError};
 use crate::transfer::{ChunkSource, SnapshotMark, SnapshotStore, Transfers};
 
 /// Provides snapshots for peers: the catalogue at the moment of the request.
-pub(crate) struct Frozen {
-    pub(crate) tasks: Sender<Task>,
+pub(crate) struct SnapshotProvider {
+    pub(crate) tasks: Sender<ApplierTask>,
 }
 
-impl std::fmt::Debug for Frozen {
+impl std::fmt::Debug for SnapshotProvider {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str("Frozen")
+        f.write_str("SnapshotProvider")
     }
 }
 
-impl SnapshotStore for Frozen {
+impl SnapshotStore for SnapshotProvider {
     fn open(
         &self,
         index: u64,
@@ -56,10 +56,10 @@ fn failed(
     StoreError::Failed { what, source: error.into() }
 }
 
-fn freeze(tasks: &Sender<Task>) -> Result<SnapshotWriter, ClusterError> {
+fn freeze(tasks: &Sender<ApplierTask>) -> Result<SnapshotWriter, ClusterError> {
     let stopped = || ClusterError::Stopped { reason: "is being stopped".to_owned() };
     let (done, frozen) = crossbeam_channel::bounded(1);
-    tasks.send(Task::Freeze(done)).map_err(|_| stopped())?;
+    tasks.send(ApplierTask::Freeze(done)).map_err(|_| stopped())?;
     frozen.recv().map_err(|_| stopped())?
 }
 
@@ -89,7 +89,7 @@ impl ChunkSource for Chunks {
 pub(crate) struct SnapshotFetcher {
     pub(crate) peers: Arc<Peers>,
     pub(crate) transfers: Transfers,
-    pub(crate) letterbox: Letterbox,
+    pub(crate) letterbox: InboxSender,
 }
 
 /// Fetches the snapshot that `message` announces, and hands both to Raft's thread.
@@ -113,7 +113,7 @@ pub(crate) async fn fetch(fetcher: Weak<SnapshotFetcher>, message: Message) {
         }
     };
     // There is one fetch at a time, so there will be room.
-    let mut input = Input::Snapshot(Box::new((message, verified)));
+    let mut input = DriverInput::Snapshot(Box::new((message, verified)));
     while let Err(back) = fetcher.letterbox.offer(input) {
         let Some(back) = back else { return };
         input = back;

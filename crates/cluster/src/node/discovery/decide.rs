@@ -3,19 +3,19 @@
 //! A majority of new nodes is not enough to found, because the silent one may have the only copy of everything. So every name must
 //! answer, each with another new node, and all must vote for the same founder. The votes keep two nodes from founding at once if their
 //! lists differ, or if a node is replaced meanwhile.
-use super::announcement::{Found, Key, Round, Stage};
+use super::announcement::{GreetingRound, JoinStage, NameStatus, PublicKeyBytes};
 use crate::ids::{ClusterId, NodeKey};
 use crate::net::TicketMember;
 use crate::net::ticket::{MAX_ADDRESSES, MAX_MEMBERS};
 
 /// The next step of a new node.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum DiscoveryStep {
     Found,
     /// With the members to ask.
     Join(ClusterId, Vec<TicketMember>),
     /// Announce this founder, and greet again.
-    Vote(Key),
+    Vote(PublicKeyBytes),
     /// With the reason.
     Wait(&'static str),
     /// This node's secret is the wrong one.
@@ -30,12 +30,12 @@ const NO_MAJORITY: &str = "the cluster admits this node once a majority of its m
 const NOT_ALL: &str = "no member answers, and a new cluster is founded only when each name of --cluster-peers leads to a node of its own";
 
 /// Decides for the node with the key `local_key`, from a round over all names.
-pub(super) fn next_step(local_key: &Key, round: &Round) -> Step {
+pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> DiscoveryStep {
     if has_wrong_secret(local_key, round) {
-        return Step::GiveUp;
+        return DiscoveryStep::GiveUp;
     }
     if round.name_of(local_key).is_none() {
-        return Step::Wait(NO_NAME);
+        return DiscoveryStep::Wait(NO_NAME);
     }
     let mut found = None;
     let mut admitting = Vec::new();
@@ -43,16 +43,16 @@ pub(super) fn next_step(local_key: &Key, round: &Round) -> Step {
     let mut votes = 0;
     for (_, node) in round.nodes() {
         match node.stage {
-            Stage::Member { cluster, admits } => {
+            JoinStage::Member { cluster, admits } => {
                 if *found.get_or_insert(cluster) != cluster {
-                    return Step::Wait(TWO_CLUSTERS);
+                    return DiscoveryStep::Wait(TWO_CLUSTERS);
                 }
                 if admits && admitting.len() < MAX_MEMBERS {
                     let addresses = node.addresses.iter().copied().take(MAX_ADDRESSES).collect();
                     admitting.push(TicketMember { key: NodeKey(node.key), addresses });
                 }
             }
-            Stage::New { priority, vote } => {
+            JoinStage::New { priority, vote } => {
                 candidates.extend(round.name_of(&node.key).map(|_| (priority, node.key)));
                 votes += usize::from(vote == Some(*local_key));
             }
@@ -60,18 +60,20 @@ pub(super) fn next_step(local_key: &Key, round: &Round) -> Step {
     }
     let founder = candidates.iter().max().filter(|_| candidates.len() == round.0.len());
     match (found, founder) {
-        (Some(_), _) if admitting.is_empty() => Step::Wait(NO_MAJORITY),
-        (Some(cluster), _) => Step::Join(ClusterId(cluster), admitting),
-        (None, None) => Step::Wait(NOT_ALL),
-        (None, Some(_)) if votes == round.0.len() => Step::Found,
-        (None, Some((_, founder))) => Step::Vote(*founder),
+        (Some(_), _) if admitting.is_empty() => DiscoveryStep::Wait(NO_MAJORITY),
+        (Some(cluster), _) => DiscoveryStep::Join(ClusterId(cluster), admitting),
+        (None, None) => DiscoveryStep::Wait(NOT_ALL),
+        (None, Some(_)) if votes == round.0.len() => DiscoveryStep::Found,
+        (None, Some((_, founder))) => DiscoveryStep::Vote(*founder),
     }
 }
 
 /// Two nodes with different secrets cannot tell which is right. It takes a member, or all others, and none that agrees with this one.
-fn has_wrong_secret(local_key: &Key, round: &Round) -> bool {
-    let by_member =
-        round.0.iter().any(|(_, found)| matches!(found, Found::OtherSecret { is_member: true }));
+fn has_wrong_secret(local_key: &PublicKeyBytes, round: &GreetingRound) -> bool {
+    let by_member = round
+        .0
+        .iter()
+        .any(|(_, found)| matches!(found, NameStatus::OtherSecret { is_member: true }));
     (by_member || round.strangers().len() + 1 >= round.0.len())
         && round.nodes().all(|(_, node)| node.key == *local_key)
 }
@@ -83,44 +85,44 @@ mod tests {
     use super::super::announcement::Announcement;
     use super::*;
 
-    fn node(key: u8, stage: Stage) -> Found {
-        Found::Node(Announcement { key: [key; 32], addresses: Vec::new(), stage })
+    fn node(key: u8, stage: JoinStage) -> NameStatus {
+        NameStatus::Node(Announcement { key: [key; 32], addresses: Vec::new(), stage })
     }
 
-    fn step(local_key: u8, found: impl IntoIterator<Item = Found>) -> Step {
+    fn step(local_key: u8, found: impl IntoIterator<Item = NameStatus>) -> DiscoveryStep {
         let names = ["a", "b", "c"].map(|name| name.parse().unwrap());
-        next_step(&[local_key; 32], &Round(names.into_iter().zip(found).collect()))
+        next_step(&[local_key; 32], &GreetingRound(names.into_iter().zip(found).collect()))
     }
 
     #[test]
     fn each_view_has_its_step() {
-        let new = |key| node(key, Stage::New { priority: 0, vote: Some([1; 32]) });
-        let undecided = |key, priority| node(key, Stage::New { priority, vote: None });
+        let new = |key| node(key, JoinStage::New { priority: 0, vote: Some([1; 32]) });
+        let undecided = |key, priority| node(key, JoinStage::New { priority, vote: None });
         let member =
-            |key, cluster, admits| node(key, Stage::Member { cluster: [cluster; 16], admits });
-        let silent = || Found::Nothing(String::new());
-        let stranger = |is_member| Found::OtherSecret { is_member };
+            |key, cluster, admits| node(key, JoinStage::Member { cluster: [cluster; 16], admits });
+        let silent = || NameStatus::Nothing(String::new());
+        let stranger = |is_member| NameStatus::OtherSecret { is_member };
         let join = || {
-            Step::Join(
+            DiscoveryStep::Join(
                 ClusterId([7; 16]),
                 vec![TicketMember { key: NodeKey([2; 32]), addresses: Vec::new() }],
             )
         };
         for (found, expected) in [
-            ([new(1), new(2), new(3)], Step::Found),
-            ([new(1), new(2), undecided(3, 0)], Step::Vote([3; 32])),
-            ([new(1), undecided(2, 5), new(3)], Step::Vote([2; 32])),
-            ([new(1), new(2), silent()], Step::Wait(NOT_ALL)),
-            ([new(1), new(2), new(2)], Step::Wait(NOT_ALL)),
-            ([new(1), new(1), new(1)], Step::Wait(NO_NAME)),
-            ([silent(), member(2, 7, true), silent()], Step::Wait(NO_NAME)),
-            ([new(1), new(2), member(3, 7, false)], Step::Wait(NO_MAJORITY)),
-            ([new(1), member(2, 7, true), member(3, 8, true)], Step::Wait(TWO_CLUSTERS)),
+            ([new(1), new(2), new(3)], DiscoveryStep::Found),
+            ([new(1), new(2), undecided(3, 0)], DiscoveryStep::Vote([3; 32])),
+            ([new(1), undecided(2, 5), new(3)], DiscoveryStep::Vote([2; 32])),
+            ([new(1), new(2), silent()], DiscoveryStep::Wait(NOT_ALL)),
+            ([new(1), new(2), new(2)], DiscoveryStep::Wait(NOT_ALL)),
+            ([new(1), new(1), new(1)], DiscoveryStep::Wait(NO_NAME)),
+            ([silent(), member(2, 7, true), silent()], DiscoveryStep::Wait(NO_NAME)),
+            ([new(1), new(2), member(3, 7, false)], DiscoveryStep::Wait(NO_MAJORITY)),
+            ([new(1), member(2, 7, true), member(3, 8, true)], DiscoveryStep::Wait(TWO_CLUSTERS)),
             ([new(1), member(2, 7, true), silent()], join()),
             ([new(1), member(2, 7, true), stranger(true)], join()),
-            ([new(1), stranger(false), silent()], Step::Wait(NOT_ALL)),
-            ([new(1), stranger(false), stranger(false)], Step::GiveUp),
-            ([silent(), stranger(true), silent()], Step::GiveUp),
+            ([new(1), stranger(false), silent()], DiscoveryStep::Wait(NOT_ALL)),
+            ([new(1), stranger(false), stranger(false)], DiscoveryStep::GiveUp),
+            ([silent(), stranger(true), silent()], DiscoveryStep::GiveUp),
         ] {
             assert_eq!(step(1, found.clone()), expected, "{found:?}");
         }
@@ -134,7 +136,7 @@ mod tests {
             let mut random = Random::new(seed);
             let mut keys = 0..=u8::MAX;
             let mut empty =
-                || (keys.next().unwrap(), Stage::New { priority: 0, vote: None }, Vec::new());
+                || (keys.next().unwrap(), JoinStage::New { priority: 0, vote: None }, Vec::new());
             let mut nodes = [empty(), empty(), empty()];
             for _ in 0..150 {
                 let at = usize::try_from(random.below(3)).unwrap();
@@ -143,12 +145,12 @@ mod tests {
                 }
                 // A node may be much faster than the others.
                 for _ in 0..=random.below(6) {
-                    if matches!(nodes[at].1, Stage::Member { .. }) {
+                    if matches!(nodes[at].1, JoinStage::Member { .. }) {
                         break;
                     }
                     if let Some((key, stage, _)) = nodes.get(nodes[at].2.len()) {
                         let found = if random.below(30) == 0 {
-                            Found::Nothing(String::new())
+                            NameStatus::Nothing(String::new())
                         } else {
                             node(*key, *stage)
                         };
@@ -156,16 +158,16 @@ mod tests {
                         continue;
                     }
                     nodes[at].1 = match step(nodes[at].0, std::mem::take(&mut nodes[at].2)) {
-                        Step::Found => {
+                        DiscoveryStep::Found => {
                             assert!(
-                                nodes.iter().all(|node| matches!(node.1, Stage::New { .. })),
+                                nodes.iter().all(|node| matches!(node.1, JoinStage::New { .. })),
                                 "seed {seed}"
                             );
                             founded += 1;
-                            Stage::Member { cluster: [0; 16], admits: false }
+                            JoinStage::Member { cluster: [0; 16], admits: false }
                         }
-                        Step::Vote(key) => Stage::New { priority: 0, vote: Some(key) },
-                        _ => Stage::New { priority: 0, vote: None },
+                        DiscoveryStep::Vote(key) => JoinStage::New { priority: 0, vote: Some(key) },
+                        _ => JoinStage::New { priority: 0, vote: None },
                     };
                 }
             }

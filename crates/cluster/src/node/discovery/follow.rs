@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::announcement::Round;
+use super::announcement::GreetingRound;
 use super::greeter::Greeter;
 use super::names::PeerName;
 use crate::catalogue::Member;
@@ -77,13 +77,13 @@ fn holders(node: &Node, name: &PeerName) -> Vec<Arc<Member>> {
 }
 
 /// The name that leads to this node. If the list has the node's host name, as for a pod, any other is a stale record of a reused address.
-fn own_name<'a>(node: &Node, round: &'a Round) -> Option<&'a PeerName> {
+fn own_name<'a>(node: &Node, round: &'a GreetingRound) -> Option<&'a PeerName> {
     let is_listed = round.0.iter().any(|(name, _)| name.is_of(&node.name));
     round.name_of(&node.admission.key.0).filter(|name| !is_listed || name.is_of(&node.name))
 }
 
 /// Takes the name if it is free or can be freed. Returns for how many rounds its holders have now been silent.
-async fn take_name(node: &Node, name: &PeerName, round: &Round, silent_rounds: u32) -> u32 {
+async fn take_name(node: &Node, name: &PeerName, round: &GreetingRound, silent_rounds: u32) -> u32 {
     if owned_name(node) == Some(name.to_string())
         || node.leader.barrier(BARRIER_TIMEOUT).await.is_err()
     {

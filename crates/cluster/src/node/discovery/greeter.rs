@@ -9,15 +9,15 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-use super::announcement::{Announcement, Found, Key, Round, Stage};
+use super::announcement::{Announcement, GreetingRound, JoinStage, NameStatus, PublicKeyBytes};
 use super::names::{PeerList, PeerName};
 use crate::ids::NodeKey;
 use crate::net::NetLimits;
-use crate::net::greeting::{self, Greeted};
+use crate::net::greeting::{self, GreetingOutcome};
 use crate::net::half_open::HalfOpen;
-use crate::net::refusals::{Refusal, Refusals};
+use crate::net::refusals::{Refusal, RefusalCounters};
 use crate::node::cluster::{Cluster, Node};
-use crate::node::later::Later;
+use crate::node::later::DeferredWeak;
 
 /// For one greeting, with its connection.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -28,16 +28,16 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug)]
 pub(super) struct Greeter {
     pub(super) list: PeerList,
-    pub(super) key: Key,
+    pub(super) key: PublicKeyBytes,
     pub(super) listen: IpAddr,
     pub(super) addresses: Vec<SocketAddr>,
-    pub(super) stage: Mutex<Stage>,
-    pub(super) node: Later<Node>,
+    pub(super) stage: Mutex<JoinStage>,
+    pub(super) node: DeferredWeak<Node>,
 }
 
 impl Greeter {
     /// Greets these names side by side.
-    pub(super) async fn round(self: &Arc<Self>, names: Vec<PeerName>) -> Round {
+    pub(super) async fn round(self: &Arc<Self>, names: Vec<PeerName>) -> GreetingRound {
         let find = |name| {
             let greeter = Arc::clone(self);
             async move {
@@ -47,13 +47,13 @@ impl Greeter {
         };
         let mut found = names.into_iter().map(find).collect::<JoinSet<_>>().join_all().await;
         found.sort_by(|(first, _), (other, _)| first.cmp(other));
-        Round(found)
+        GreetingRound(found)
     }
 
-    async fn find(&self, name: &PeerName) -> Found {
+    async fn find(&self, name: &PeerName) -> NameStatus {
         let mut addresses = match name.resolve().await {
             Ok(addresses) => addresses,
-            Err(error) => return Found::Nothing(format!("is not in DNS ({error})")),
+            Err(error) => return NameStatus::Nothing(format!("is not in DNS ({error})")),
         };
         // Debian resolves a machine's own name to loopback.
         if !self.listen.is_loopback() && !self.listen.is_unspecified() {
@@ -62,24 +62,30 @@ impl Greeter {
                 .filter(|address| address.ip().is_loopback())
                 .for_each(|address| address.set_ip(self.listen));
         }
-        let mut found = Found::Nothing("has no address".to_owned());
+        let mut found = NameStatus::Nothing("has no address".to_owned());
         for address in addresses {
             found = match (found, self.greet(address).await) {
-                (Found::Node(first), Ok(Greeted::Proved(other))) if first.key != other.key => {
-                    return Found::Nothing("leads to several nodes".to_owned());
+                (NameStatus::Node(first), Ok(GreetingOutcome::Proved(other)))
+                    if first.key != other.key =>
+                {
+                    return NameStatus::Nothing("leads to several nodes".to_owned());
                 }
-                (_, Ok(Greeted::Proved(node))) | (Found::Node(node), _) => Found::Node(node),
-                (_, Ok(Greeted::OtherSecret { is_member }))
-                | (Found::OtherSecret { is_member }, _) => Found::OtherSecret { is_member },
+                (_, Ok(GreetingOutcome::Proved(node))) | (NameStatus::Node(node), _) => {
+                    NameStatus::Node(node)
+                }
+                (_, Ok(GreetingOutcome::OtherSecret { is_member }))
+                | (NameStatus::OtherSecret { is_member }, _) => {
+                    NameStatus::OtherSecret { is_member }
+                }
                 (_, Err(error)) => {
-                    Found::Nothing(format!("does not answer by TCP at {address} ({error})"))
+                    NameStatus::Nothing(format!("does not answer by TCP at {address} ({error})"))
                 }
             };
         }
         found
     }
 
-    async fn greet(&self, address: SocketAddr) -> io::Result<Greeted<Announcement>> {
+    async fn greet(&self, address: SocketAddr) -> io::Result<GreetingOutcome<Announcement>> {
         let greeting = async {
             greeting::greet(
                 TcpStream::connect(address).await?,
@@ -89,7 +95,7 @@ impl Greeter {
             .await
         };
         let greeted = timeout(TIMEOUT, greeting).await??;
-        if let Greeted::Proved(other) = &greeted {
+        if let GreetingOutcome::Proved(other) = &greeted {
             self.hint(other);
         }
         Ok(greeted)
@@ -99,7 +105,7 @@ impl Greeter {
     pub(super) async fn serve(self: Arc<Self>, listener: TcpListener) {
         let limits = NetLimits::default();
         let half_open = HalfOpen::new(limits.half_open, limits.half_open_each);
-        let refusals = Arc::new(Refusals::default());
+        let refusals = Arc::new(RefusalCounters::default());
         loop {
             let Ok((stream, from)) = listener.accept().await else {
                 sleep(ACCEPT_PAUSE).await;
@@ -110,8 +116,8 @@ impl Greeter {
             let refusals = Arc::clone(&refusals);
             tokio::spawn(async move {
                 match greeter.answer(stream).await {
-                    Ok(Greeted::Proved(other)) => greeter.hint(&other),
-                    Ok(Greeted::OtherSecret { .. }) => {
+                    Ok(GreetingOutcome::Proved(other)) => greeter.hint(&other),
+                    Ok(GreetingOutcome::OtherSecret { .. }) => {
                         refusals.count(
                             Refusal::Stranger,
                             format_args!("the node at {} has another cluster secret", from.ip()),
@@ -124,16 +130,16 @@ impl Greeter {
         }
     }
 
-    async fn answer(&self, stream: TcpStream) -> io::Result<Greeted<Announcement>> {
+    async fn answer(&self, stream: TcpStream) -> io::Result<GreetingOutcome<Announcement>> {
         let announcement = self.announcement();
-        let is_member = matches!(announcement.stage, Stage::Member { .. });
+        let is_member = matches!(announcement.stage, JoinStage::Member { .. });
         timeout(TIMEOUT, greeting::answer(stream, &self.list.secret, &announcement, is_member))
             .await?
     }
 
     fn announcement(&self) -> Announcement {
         let mut stage = *self.stage.lock();
-        if let (Stage::Member { admits, .. }, Some(node)) = (&mut stage, self.node.upgrade()) {
+        if let (JoinStage::Member { admits, .. }, Some(node)) = (&mut stage, self.node.upgrade()) {
             *admits = node.admission.standing_ticket.get().is_some() && Cluster(node).may_serve();
         }
         Announcement { key: self.key, addresses: self.addresses.clone(), stage }

@@ -8,8 +8,8 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::announcement::Stage;
-use super::decide::{Step, next_step};
+use super::announcement::JoinStage;
+use super::decide::{DiscoveryStep, next_step};
 use super::follow::{follow, lacks_name};
 use super::greeter::Greeter;
 use super::names::PeerList;
@@ -17,7 +17,7 @@ use crate::error::ClusterError;
 use crate::net::{Identity, JoinRole, Ticket};
 use crate::node::cluster::{Cluster, Node};
 use crate::node::config::{ClusterConfig, Start};
-use crate::node::later::Later;
+use crate::node::later::DeferredWeak;
 use crate::node::lifecycle::enrol::{advertised, listen_ip};
 use crate::node::observer::Observer;
 use crate::store::ObjectStore;
@@ -68,17 +68,17 @@ impl PeerDiscovery {
             .and_then(|address| with_ip(&config.http, address.ip()))
             .unwrap_or(config.http);
         let stage = match identity.record().cluster {
-            Some(cluster) => Stage::Member { cluster: cluster.0, admits: false },
-            None => Stage::New { priority, vote: None },
+            Some(cluster) => JoinStage::Member { cluster: cluster.0, admits: false },
+            None => JoinStage::New { priority, vote: None },
         };
-        let is_new = matches!(stage, Stage::New { .. }) && config.start == Start::First;
+        let is_new = matches!(stage, JoinStage::New { .. }) && config.start == Start::First;
         let greeter = Arc::new(Greeter {
             list,
             key: identity.key().0,
             listen: config.listen.ip(),
             addresses,
             stage: Mutex::new(stage),
-            node: Later::default(),
+            node: DeferredWeak::default(),
         });
         drop(identity);
         let mut tasks = JoinSet::new();
@@ -103,7 +103,7 @@ impl PeerDiscovery {
             }
         };
         *greeter.stage.lock() =
-            Stage::Member { cluster: cluster.0.admission.cluster.0, admits: false };
+            JoinStage::Member { cluster: cluster.0.admission.cluster.0, admits: false };
         greeter.node.set(&cluster.0);
         tasks.spawn(follow(greeter.clone()));
         *cluster.0.discovery.lock() = tasks;
@@ -173,21 +173,21 @@ async fn find_cluster(greeter: &Arc<Greeter>, priority: u64) -> Result<Start, Cl
     loop {
         let round = greeter.round(greeter.list.names.clone()).await;
         let step = next_step(&greeter.key, &round);
-        let vote = if let Step::Vote(founder) = step { Some(founder) } else { None };
-        *greeter.stage.lock() = Stage::New { priority, vote };
+        let vote = if let DiscoveryStep::Vote(founder) = step { Some(founder) } else { None };
+        *greeter.stage.lock() = JoinStage::New { priority, vote };
         match step {
-            Step::Found => {
+            DiscoveryStep::Found => {
                 tracing::info!("all peers are new, so this node founds the cluster");
                 return Ok(Start::First);
             }
-            Step::Join(cluster, members) => {
+            DiscoveryStep::Join(cluster, members) => {
                 let secret = greeter.list.secret.ticket();
                 let ticket = Ticket { cluster, members, secret, expires_ms: u64::MAX, role: JoinRole::Voter };
                 return Ok(Start::Join(Box::new(ticket)));
             }
-            Step::Vote(_) => waiting.pause("all are new and choose a founder, for which they need the same --cluster-peers", "").await,
-            Step::Wait(reason) => waiting.pause(reason, &round.failures()).await,
-            Step::GiveUp => {
+            DiscoveryStep::Vote(_) => waiting.pause("all are new and choose a founder, for which they need the same --cluster-peers", "").await,
+            DiscoveryStep::Wait(reason) => waiting.pause(reason, &round.failures()).await,
+            DiscoveryStep::GiveUp => {
                 let peers = round.strangers().join(", ");
                 let what = format!("this node's cluster secret was refused by {peers}; give all nodes the same --cluster-secret-file");
                 return Err(ClusterError::Config { what });

@@ -104,7 +104,7 @@ pub(crate) fn mesh_addresses(
 }
 
 /// The description that a node gives of itself.
-pub(crate) struct Me {
+pub(crate) struct NodeDescription {
     pub(crate) name: String,
     pub(crate) addresses: Vec<SocketAddr>,
     pub(crate) mesh: Vec<SocketAddr>,
@@ -120,7 +120,7 @@ pub(crate) fn texts(addresses: &[SocketAddr]) -> Vec<String> {
 pub(crate) async fn enrol(
     config: &ClusterConfig,
     listen: SocketAddr,
-    me: &Me,
+    me: &NodeDescription,
     identity: &mut Identity,
 ) -> Result<(), ClusterError> {
     let storage = match identity.record().storage {

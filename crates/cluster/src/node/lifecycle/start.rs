@@ -19,43 +19,44 @@ use crate::mesh::discovery::Beacon;
 use crate::net::{Handlers, Identity, Lane, LocalNode, NetConfig, Network, silence};
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::agreement::lease_renewal;
-use crate::node::agreement::snapshots::{self, Frozen, SnapshotFetcher};
-use crate::node::answers::Answers;
+use crate::node::agreement::snapshots::{self, SnapshotFetcher, SnapshotProvider};
+use crate::node::answers::CallHandler;
 use crate::node::cluster::{Cluster, Node};
 use crate::node::config::{ClusterConfig, Start};
-use crate::node::later::Later;
+use crate::node::later::DeferredWeak;
 use crate::node::lifecycle::enrol::{
-    CATALOGUE, LOG, Me, advertised, clear, enrol, listen_address, mesh_addresses, mesh_socket,
+    CATALOGUE, LOG, NodeDescription, advertised, clear, enrol, listen_address, mesh_addresses,
+    mesh_socket,
 };
 use crate::node::lifecycle::tasks::{introduce, receive, tell_leader, watch_connections};
-use crate::node::membership::admit::{Admission, Gatekeeper};
+use crate::node::membership::admit::{Admission, JoinHandler};
 use crate::node::membership::change::{Membership, promote};
 use crate::node::membership::missed::ask_for_members;
 use crate::node::membership::removed::RemovalWatch;
 use crate::node::membership::silent::remove_silent_learners;
-use crate::node::objects::attributes::{Attributes, OfSender};
+use crate::node::objects::attributes::{AttributeExchange, SenderAttributes};
 use crate::node::objects::expire;
-use crate::node::objects::fetch::Fetches;
-use crate::node::objects::holdings::{self, Holdings};
-use crate::node::objects::put::Writes;
+use crate::node::objects::fetch::ObjectFetcher;
+use crate::node::objects::holdings::{self, CopyReporter};
+use crate::node::objects::put::ObjectWriter;
 use crate::node::objects::repair::{self, RepairProgress, Repairer};
 use crate::node::objects::replicas::Replicas;
 use crate::node::objects::room::CatalogueRoom;
-use crate::node::objects::unannounced::Unannounced;
-use crate::node::objects::unlogged::Unlogged;
+use crate::node::objects::unannounced::UnannouncedObjects;
+use crate::node::objects::unlogged::UnloggedData;
 use crate::node::observer::Observer;
 use crate::node::peers::beacons;
 use crate::node::peers::directory::{Peers, member_addresses};
-use crate::node::peers::mesh::Mesh;
-use crate::node::threads::applier::{Applier, Marks};
-use crate::node::threads::driver::{Driver, FetchSnapshot, State, members_of};
+use crate::node::peers::mesh::MemberMesh;
+use crate::node::threads::applier::{Applier, ApplierProgress};
+use crate::node::threads::driver::{Driver, DriverState, FetchSnapshot, members_of};
 use crate::node::threads::handles::{self, Threads};
 use crate::node::threads::health::Health;
 use crate::node::threads::lease::ServeLease;
-use crate::node::threads::log_writer::{Disk, Jobs, Outbox};
-use crate::node::threads::pending::Pending;
-use crate::node::threads::progress::{Detail, Progress};
-use crate::node::threads::wake::Wake;
+use crate::node::threads::log_writer::{LogJobSender, LogWriter, Outbox};
+use crate::node::threads::pending::PendingCommands;
+use crate::node::threads::progress::{ProgressDetail, RaftProgress};
+use crate::node::threads::wake::ThreadWaker;
 use crate::node::threads::{inbox, installing};
 use crate::store::ObjectStore;
 use crate::transfer::{TransferServer, Transfers};
@@ -81,7 +82,7 @@ impl Cluster {
         let mut identity = Identity::open(&config.data_dir)?;
         let (listen, reserved) = listen_address(&config, &identity)?;
         let mesh = mesh_socket(listen)?;
-        let me = Me {
+        let me = NodeDescription {
             name: config.name.clone(),
             addresses: advertised(&config, listen),
             mesh: mesh_addresses(&config, &mesh)?,
@@ -173,7 +174,7 @@ struct Plan {
     listen: SocketAddr,
     /// Reserves that address until the network takes it.
     reserved: UdpSocket,
-    me: Me,
+    me: NodeDescription,
     mesh: UdpSocket,
     identity: Identity,
     store: Arc<dyn ObjectStore>,
@@ -191,24 +192,25 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     let id = record.raft_id;
     let boot = identity.boot();
     let cluster = record.cluster.unwrap_or(ClusterId([0; 16]));
-    let (wake, woken) = Wake::new();
+    let (wake, woken) = ThreadWaker::new();
     let (letterbox, inbox) = inbox::inbox(wake.clone());
     let (task_sender, tasks) = crossbeam_channel::bounded(TASKS);
     let (job_sender, jobs) = crossbeam_channel::bounded(JOBS);
     let (inbound_sender, inbound) = mpsc::channel(INBOUND);
 
     // The network answers peers with the help of parts that are built after it.
-    let later_node = Later::default();
-    let later_admission = Later::default();
-    let later_attributes = Later::default();
-    let frozen = Arc::new(Frozen { tasks: task_sender.clone() });
+    let later_node = DeferredWeak::default();
+    let later_admission = DeferredWeak::default();
+    let later_attributes = DeferredWeak::default();
+    let frozen = Arc::new(SnapshotProvider { tasks: task_sender.clone() });
     let mut served = TransferServer::new(store.clone(), frozen);
     served.unlogged = Some(Box::new(Arc::downgrade(&observer)));
-    let served = Arc::new(served.with_attributes(Arc::new(OfSender(later_attributes.clone()))));
+    let served =
+        Arc::new(served.with_attributes(Arc::new(SenderAttributes(later_attributes.clone()))));
     let handlers = Handlers {
-        service: Arc::new(Answers(later_node.clone())),
+        service: Arc::new(CallHandler(later_node.clone())),
         bulk: served.clone(),
-        join: Arc::new(Gatekeeper(later_admission.clone())),
+        join: Arc::new(JoinHandler(later_admission.clone())),
     };
     let known = member_addresses(&catalogue);
     // Before the first snapshot has arrived, the catalogue has no members. The member that sends it must be let in.
@@ -225,7 +227,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     net.limits.idle = silence::IDLE;
     drop(reserved);
     let network = Network::start(net, inbound_sender, handlers, &known).await?;
-    let mesh = Mesh::start(mesh, id, identity.key(), &catalogue)?;
+    let mesh = MemberMesh::start(mesh, id, identity.key(), &catalogue)?;
     let key = identity.key();
     let peers = Arc::new(Peers {
         id,
@@ -248,12 +250,16 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     lease_table.members(&members_of(&conf_state), applied, now);
     lease_table.scanned(applied);
 
-    let progress = Arc::new(Progress::new());
+    let progress = Arc::new(RaftProgress::new());
     // Raft's thread publishes this later, but the number of copies that a put needs depends on it from the start.
-    progress.set_detail(Detail { conf_state, commit_index: applied, ..Detail::default() });
-    let marks = Arc::new(Marks::new(applied, catalogue.durable()));
+    progress.set_detail(ProgressDetail {
+        conf_state,
+        commit_index: applied,
+        ..ProgressDetail::default()
+    });
+    let marks = Arc::new(ApplierProgress::new(applied, catalogue.durable()));
     let persisted = Arc::new(AtomicU64::new(0));
-    let pending = Arc::new(Pending::new(id, boot));
+    let pending = Arc::new(PendingCommands::new(id, boot));
     let lease = Arc::new(ServeLease::new(boot));
     lease.applied(applied, false);
     let health = Arc::new(Health::new(progress.clone(), lease.clone()));
@@ -277,7 +283,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     let removal = Arc::new(RemovalWatch::new(id, progress.clone(), health.clone()));
 
     let transfers = Transfers::new(network.clone());
-    let (holdings, news) = Holdings::new();
+    let (holdings, news) = CopyReporter::new();
     let runtime = Handle::current();
     let replicas = Arc::new(Replicas {
         peers: peers.clone(),
@@ -286,7 +292,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         holdings,
         runtime: runtime.clone(),
     });
-    let attributes = Arc::new(Attributes::new(replicas.clone()));
+    let attributes = Arc::new(AttributeExchange::new(replicas.clone()));
     later_attributes.set(&attributes);
     let repair_progress = Arc::new(RepairProgress::default());
     let repairer = Arc::new(Repairer {
@@ -302,7 +308,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         storage,
         inbox,
         wake: woken,
-        jobs: Jobs(job_sender.clone()),
+        jobs: LogJobSender(job_sender.clone()),
         tasks: task_sender.clone(),
         outbox: Box::new(Lanes(network.clone())),
         persisted: persisted.clone(),
@@ -310,9 +316,9 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         fetch: fetcher(&snapshots),
         progress: progress.clone(),
         cut_entries: config.log_entries.max(1),
-        state: State::new(lease_table),
+        state: DriverState::new(lease_table),
     };
-    let disk = Disk {
+    let disk = LogWriter {
         log: Box::new(log),
         outbox: Box::new(Lanes(network.clone())),
         persisted,
@@ -336,16 +342,16 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     let node = Arc::new(Node {
         name: config.name,
         address: network.local_addr().unwrap_or(listen),
-        writes: Writes {
+        writes: ObjectWriter {
             leader: leader.clone(),
             replicas: replicas.clone(),
             copies: config.copies,
             late: Arc::new(Semaphore::new(LATE)),
             room: CatalogueRoom::new(),
         },
-        fetches: Arc::new(Fetches::new(replicas.clone(), attributes.clone())),
-        unannounced: Arc::new(Unannounced::new(leader.clone(), boot)),
-        unlogged: Unlogged::new(peers.clone(), Arc::downgrade(&observer), runtime),
+        fetches: Arc::new(ObjectFetcher::new(replicas.clone(), attributes.clone())),
+        unannounced: Arc::new(UnannouncedObjects::new(leader.clone(), boot)),
+        unlogged: UnloggedData::new(peers.clone(), Arc::downgrade(&observer), runtime),
         peers,
         leader,
         lease,
@@ -365,7 +371,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     let failing = || Arc::downgrade(&health);
     let threads = Threads {
         tasks: task_sender,
-        jobs: Jobs(job_sender),
+        jobs: LogJobSender(job_sender),
         handles: vec![
             handles::start("raft", failing(), move || driver.run())?,
             handles::start("raft-log", failing(), move || disk.run(&jobs))?,

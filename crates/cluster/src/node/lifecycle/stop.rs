@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use crate::error::ClusterError;
 use crate::node::cluster::{Cluster, Node};
-use crate::node::membership::change::Change;
-use crate::node::threads::applier::Task;
+use crate::node::membership::change::MembershipChange;
+use crate::node::threads::applier::ApplierTask;
 use crate::node::threads::handles::Threads;
-use crate::node::threads::inbox::Input;
-use crate::node::threads::log_writer::Job;
+use crate::node::threads::inbox::DriverInput;
+use crate::node::threads::log_writer::LogJob;
 
 const STOP_PAUSE: Duration = Duration::from_millis(10);
 /// How long a stopping leader tries to hand over.
@@ -29,7 +29,8 @@ impl Cluster {
         node.peers.mesh.stop();
         drop(node.beacons.lock().take());
         // Raft's thread first, because it feeds the others.
-        while matches!(node.leader.letterbox.put(Input::Stop), Err(ClusterError::Busy { .. })) {
+        while matches!(node.leader.letterbox.put(DriverInput::Stop), Err(ClusterError::Busy { .. }))
+        {
             tokio::time::sleep(STOP_PAUSE).await;
         }
         let Threads { tasks, jobs, handles } = threads;
@@ -37,9 +38,9 @@ impl Cluster {
             let mut handles = handles.into_iter();
             let mut join = || handles.next().map(JoinHandle::join);
             join();
-            let _ = jobs.give(Job::Stop);
+            let _ = jobs.give(LogJob::Stop);
             join();
-            let _ = tasks.send(Task::Stop);
+            let _ = tasks.send(ApplierTask::Stop);
             join();
         });
         let _ = ended.await;
@@ -57,6 +58,6 @@ async fn hand_over(node: &Node) {
     let voters = leader.progress.detail().conf_state.voters;
     let others = voters.into_iter().filter(|id| *id != leader.id());
     if let Some(heir) = node.membership.healthiest(others) {
-        let _ = node.membership.change(Change::Transfer(heir), HAND_OVER).await;
+        let _ = node.membership.change(MembershipChange::Transfer(heir), HAND_OVER).await;
     }
 }

@@ -9,11 +9,11 @@ use crate::log::detach;
 use crate::net::{CloseCode, Inbound, silence};
 use crate::node::agreement::leader::LeaderClient;
 use crate::node::cluster::Node;
-use crate::node::lifecycle::enrol::{Me, texts};
+use crate::node::lifecycle::enrol::{NodeDescription, texts};
 use crate::node::observer::Observer;
 use crate::node::peers::directory::{PEER_NAME, Peers, peer_name_of};
-use crate::node::threads::inbox::Arrived;
-use crate::node::threads::progress::Progress;
+use crate::node::threads::inbox::PeerInput;
+use crate::node::threads::progress::RaftProgress;
 use crate::timer::next_period;
 
 /// Pause while the queue of Raft's thread is full.
@@ -32,7 +32,7 @@ pub(crate) async fn receive(node: Weak<Node>, mut inbound: mpsc::Receiver<Inboun
                 let copied = detach(message.mut_entries(), frame_bytes);
                 // Copied entries keep nothing of the frame in memory.
                 let bytes = if copied > 0 { copied } else { frame_bytes };
-                let mut arrived = Arrived::Raft { lane, message, held };
+                let mut arrived = PeerInput::Raft { lane, message, held };
                 while let Err(back) = node.leader.letterbox.arrived(arrived, bytes) {
                     arrived = back;
                     tokio::time::sleep(FULL_PAUSE).await;
@@ -40,7 +40,7 @@ pub(crate) async fn receive(node: Weak<Node>, mut inbound: mpsc::Receiver<Inboun
             }
             Inbound::Unreachable { peer } => {
                 // This may be dropped, because Raft probes the peer again anyway.
-                let _ = node.leader.letterbox.arrived(Arrived::Unreachable(peer), 0);
+                let _ = node.leader.letterbox.arrived(PeerInput::Unreachable(peer), 0);
             }
             Inbound::Reachable { .. } => node.peers.mesh.refresh(&node.peers.network),
             Inbound::Refused { peer, code, reason } => {
@@ -65,7 +65,7 @@ pub(crate) async fn watch_connections(peers: Weak<Peers>) {
 }
 
 /// Notifies the observer of new leaders. This is not done on Raft's thread, which must not wait for the observer.
-pub(crate) async fn tell_leader(progress: Weak<Progress>, observer: Arc<dyn Observer>) {
+pub(crate) async fn tell_leader(progress: Weak<RaftProgress>, observer: Arc<dyn Observer>) {
     let Some(mut leaders) = progress.upgrade().map(|progress| progress.watch()) else { return };
     let mut reported = (0, 0);
     loop {
@@ -84,7 +84,7 @@ pub(crate) async fn tell_leader(progress: Weak<Progress>, observer: Arc<dyn Obse
 
 /// Keeps this node's addresses and names in the catalogue up to date. Once at the start is not enough, because the catalogue may be
 /// behind then.
-pub(crate) async fn introduce(leader: Weak<LeaderClient>, me: Me) {
+pub(crate) async fn introduce(leader: Weak<LeaderClient>, me: NodeDescription) {
     loop {
         let Some(leader) = leader.upgrade() else { return };
         // Without the barrier, the correction could drop a peer name that this node has yet to apply.
@@ -101,7 +101,7 @@ pub(crate) async fn introduce(leader: Weak<LeaderClient>, me: Me) {
 }
 
 /// This node's entry as it should be, if the catalogue has another.
-fn correction(peers: &Peers, me: &Me) -> Option<MemberChanged> {
+fn correction(peers: &Peers, me: &NodeDescription) -> Option<MemberChanged> {
     let known = peers.catalogue.member(peers.id)?;
     let mut addresses = texts(&me.addresses);
     let mesh = texts(&me.mesh);

@@ -11,8 +11,8 @@ use crate::net::{
 };
 use crate::node::agreement::leader::{LeaderClient, refused};
 use crate::node::clock::now_ms;
-use crate::node::later::Later;
-use crate::node::membership::change::{Change, Membership};
+use crate::node::later::DeferredWeak;
+use crate::node::membership::change::{Membership, MembershipChange};
 use crate::node::peers::directory::{addresses_of, member_addresses};
 use crate::store::BoxFuture;
 
@@ -97,9 +97,9 @@ impl Admission {
 
 /// Answers nodes that want to join. Holds the node weakly: the network must not keep it alive.
 #[derive(Debug)]
-pub(crate) struct Gatekeeper(pub(crate) Later<Admission>);
+pub(crate) struct JoinHandler(pub(crate) DeferredWeak<Admission>);
 
-impl JoinService for Gatekeeper {
+impl JoinService for JoinHandler {
     fn now_ms(&self) -> u64 {
         now_ms()
     }
@@ -213,6 +213,6 @@ impl Admission {
     }
 
     async fn make_learner(&self, id: RaftId) -> Result<(), ClusterError> {
-        self.membership.change(Change::AddLearner(id), PATIENCE).await
+        self.membership.change(MembershipChange::AddLearner(id), PATIENCE).await
     }
 }

@@ -13,7 +13,7 @@ use crate::error::ClusterError;
 use crate::ids::RaftId;
 use crate::node::agreement::leader::{LeaderClient, refused};
 use crate::node::peers::methods;
-use crate::node::threads::inbox::Input;
+use crate::node::threads::inbox::DriverInput;
 use crate::timer::next_period;
 
 /// How long a change of members may take.
@@ -28,7 +28,7 @@ const MAX_VOTERS: usize = 5;
 
 /// A change of members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Change {
+pub(crate) enum MembershipChange {
     /// A node that has joined begins to follow.
     AddLearner(RaftId),
     /// Learners vote from now on, all at once.
@@ -39,7 +39,7 @@ pub(crate) enum Change {
     Transfer(RaftId),
 }
 
-impl Change {
+impl MembershipChange {
     fn is_done(&self, leader: RaftId, state: &ConfState) -> bool {
         let settled = state.voters_outgoing.is_empty();
         let is_voter = |id: &RaftId| state.voters.contains(id);
@@ -80,7 +80,7 @@ impl Membership {
     /// Lets a learner vote, even where that makes the number of voters even.
     pub(crate) async fn add(&self, id: RaftId) -> Result<(), ClusterError> {
         self.known(id)?;
-        self.change(Change::Promote(vec![id]), DEADLINE).await
+        self.change(MembershipChange::Promote(vec![id]), DEADLINE).await
     }
 
     /// Removes a member for good.
@@ -101,7 +101,7 @@ impl Membership {
             })?;
             self.transfer(heir).await?;
         }
-        self.change(Change::Remove(id), DEADLINE).await?;
+        self.change(MembershipChange::Remove(id), DEADLINE).await?;
         match self.leader.change(Op::Forget(Forget { id })).await?.outcome {
             Outcome::Done => Ok(()),
             other => Err(refused(&other)),
@@ -115,7 +115,7 @@ impl Membership {
             let what = format!("member {to} does not vote; let it vote first (cluster add {to})");
             return Err(ClusterError::Config { what });
         }
-        self.change(Change::Transfer(to), DEADLINE).await
+        self.change(MembershipChange::Transfer(to), DEADLINE).await
     }
 
     fn known(&self, id: RaftId) -> Result<(), ClusterError> {
@@ -131,7 +131,7 @@ impl Membership {
     /// Repeats a change of members until it is in force, even if the leader changes meanwhile.
     pub(crate) async fn change(
         &self,
-        change: Change,
+        change: MembershipChange,
         patience: Duration,
     ) -> Result<(), ClusterError> {
         let deadline = Instant::now() + patience;
@@ -174,18 +174,18 @@ impl Membership {
     }
 
     /// Proposes a change of members here.
-    async fn begin(&self, change: &Change) -> Result<(), ClusterError> {
-        if let Change::Transfer(to) = change {
+    async fn begin(&self, change: &MembershipChange) -> Result<(), ClusterError> {
+        if let MembershipChange::Transfer(to) = change {
             let to = *to;
-            return self.leader.ask_driver(|answer| Input::Transfer(to, answer)).await;
+            return self.leader.ask_driver(|answer| DriverInput::Transfer(to, answer)).await;
         }
         let proposal = Box::new(change.to_raft());
-        self.leader.ask_driver(|answer| Input::Members(proposal, answer)).await
+        self.leader.ask_driver(|answer| DriverInput::Members(proposal, answer)).await
     }
 
     /// Answers another member, which takes this one for the leader.
     pub(crate) async fn answer(&self, payload: &Bytes) -> Result<Bytes, ClusterError> {
-        let change: Change = deserialize_payload(payload)?;
+        let change: MembershipChange = deserialize_payload(payload)?;
         self.begin(&change).await?;
         Ok(Bytes::new())
     }
@@ -219,7 +219,9 @@ pub(crate) async fn promote(membership: Weak<Membership>) {
         let promoted = to_promote(voters, &steady);
         if !promoted.is_empty() {
             tracing::info!(members = ?promoted, "promoting learners that have caught up");
-            if let Err(error) = membership.change(Change::Promote(promoted), DEADLINE).await {
+            if let Err(error) =
+                membership.change(MembershipChange::Promote(promoted), DEADLINE).await
+            {
                 tracing::warn!(%error, "learners could not be promoted");
             }
         }

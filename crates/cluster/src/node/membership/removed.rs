@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 
 use crate::ids::RaftId;
 use crate::node::threads::health::Health;
-use crate::node::threads::progress::Progress;
+use crate::node::threads::progress::RaftProgress;
 
 /// Interval between two checks.
 const LOOK: Duration = Duration::from_secs(1);
@@ -21,12 +21,12 @@ pub(crate) struct RemovalWatch {
     any: AtomicBool,
     members: Mutex<BTreeSet<RaftId>>,
     id: RaftId,
-    progress: Arc<Progress>,
+    progress: Arc<RaftProgress>,
     health: Arc<Health>,
 }
 
 impl RemovalWatch {
-    pub(crate) fn new(id: RaftId, progress: Arc<Progress>, health: Arc<Health>) -> Self {
+    pub(crate) fn new(id: RaftId, progress: Arc<RaftProgress>, health: Arc<Health>) -> Self {
         Self { any: AtomicBool::new(false), members: Mutex::default(), id, progress, health }
     }
 

@@ -16,7 +16,7 @@ use crate::catalogue::ObjectEntry;
 use crate::error::ClusterError;
 use crate::ids::{ObjectId, RaftId};
 use crate::net::MAX_CALL_BYTES;
-use crate::node::later::Later;
+use crate::node::later::DeferredWeak;
 use crate::node::objects::replicas::Replicas;
 use crate::node::peers::methods;
 use crate::store::{BoxFuture, MAX_ATTRIBUTES_BYTES, ObjectSink, StoreError};
@@ -36,7 +36,7 @@ const COPY_PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 
 /// Asks other members for attributes, and answers them.
-pub(crate) struct Attributes {
+pub(crate) struct AttributeExchange {
     replicas: Arc<Replicas>,
     /// Permits for questions to other members.
     turns: Semaphore,
@@ -62,7 +62,7 @@ impl Recent {
     }
 }
 
-impl Attributes {
+impl AttributeExchange {
     pub(crate) fn new(replicas: Arc<Replicas>) -> Self {
         Self { replicas, turns: Semaphore::new(AT_ONCE), recent: Recent::default() }
     }
@@ -171,9 +171,9 @@ fn decode(payload: &[u8]) -> Result<ObjectId, ClusterError> {
 
 /// Asks the member that sends an object for its attributes. Holds the node weakly: the network must not keep it alive.
 #[derive(Debug)]
-pub(crate) struct OfSender(pub(crate) Later<Attributes>);
+pub(crate) struct SenderAttributes(pub(crate) DeferredWeak<AttributeExchange>);
 
-impl AttributeSource for OfSender {
+impl AttributeSource for SenderAttributes {
     fn of(&self, peer: RaftId, object: ObjectId) -> BoxFuture<'_, Result<Bytes, ClusterError>> {
         Box::pin(async move {
             let Some(attributes) = self.0.upgrade() else {

@@ -23,7 +23,7 @@ const MOST: u8 = 64;
 const _: () = assert!(MOST as usize == limits::HOLDERS);
 
 /// Copies an object of this node to other members. Dropping it cancels the copies that are under way.
-pub(crate) struct Copying {
+pub(crate) struct PutReplication {
     replicas: Arc<Replicas>,
     object: ObjectId,
     info: Arc<ObjectInfo>,
@@ -42,7 +42,7 @@ pub(crate) struct Copying {
     late: Option<OwnedSemaphorePermit>,
 }
 
-impl Copying {
+impl PutReplication {
     /// Begins as many copies as make `needed` holders with this node. If `late` has a permit, also begins the further ones up to `copies`,
     /// to members that answer.
     pub(crate) fn begin(

@@ -21,13 +21,13 @@ use straightway_arrival::{Arrival, Next, Publisher, Reader, Sink, Unfilled, fill
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Sleep, sleep};
 
-use self::ended::Ended;
-use self::holders::Holders;
-use self::passage::{Chunks, pass};
+use self::ended::FetchOutcome;
+use self::holders::HolderReader;
+use self::passage::{PassageChunks, pass};
 use crate::catalogue::ObjectEntry;
 use crate::error::ClusterError;
 use crate::ids::ObjectId;
-use crate::node::objects::attributes::Attributes;
+use crate::node::objects::attributes::AttributeExchange;
 use crate::node::objects::replicas::Replicas;
 use crate::store::{ObjectInfo, ObjectSink, StoreError};
 
@@ -54,7 +54,7 @@ pub enum Fetched {
 pub struct Arriving {
     way: Way,
     /// `None`: the object is not being stored here.
-    ended: Option<watch::Receiver<Option<Ended>>>,
+    ended: Option<watch::Receiver<Option<FetchOutcome>>>,
 }
 
 #[derive(Debug)]
@@ -62,14 +62,14 @@ enum Way {
     /// Reads the shared transfer.
     Along(Box<Along>),
     /// Reads a passage.
-    Past(Chunks),
+    Past(PassageChunks),
     /// Has ended.
     Over,
 }
 
 /// A reader of the shared transfer.
 struct Along {
-    fetches: Arc<Fetches>,
+    fetches: Arc<ObjectFetcher>,
     entry: Arc<ObjectEntry>,
     reader: Reader,
     /// The timeout for the next bytes, and the number of bytes that had arrived when it began.
@@ -136,7 +136,7 @@ impl Arriving {
     /// Waits until the object is stored here. `false`: it will not be, and [`crate::Cluster::fetch_range`] has the rest.
     pub async fn stored(&mut self) -> bool {
         match &mut self.ended {
-            Some(ended) => Ended::of(ended).await == Ended::Stored,
+            Some(ended) => FetchOutcome::of(ended).await == FetchOutcome::Stored,
             None => false,
         }
     }
@@ -153,7 +153,10 @@ impl Along {
     }
 
     /// Gets a passage, if nothing has arrived during the timeout and there are not too many. Otherwise the reader waits again.
-    fn go_past(&mut self, ended: Option<&watch::Receiver<Option<Ended>>>) -> Option<Chunks> {
+    fn go_past(
+        &mut self,
+        ended: Option<&watch::Receiver<Option<FetchOutcome>>>,
+    ) -> Option<PassageChunks> {
         let (before, _) = self.patience.take()?;
         if self.reader.arrival().arrived() > before {
             return None;
@@ -167,8 +170,8 @@ impl Along {
         self.fetches.fetch_range(&self.entry, self.rest())
     }
 
-    fn failure(&self, ended: Option<&watch::Receiver<Option<Ended>>>) -> ClusterError {
-        if ended.is_some_and(|ended| *ended.borrow() == Some(Ended::Failed)) {
+    fn failure(&self, ended: Option<&watch::Receiver<Option<FetchOutcome>>>) -> ClusterError {
+        if ended.is_some_and(|ended| *ended.borrow() == Some(FetchOutcome::Failed)) {
             return not_had(&self.entry);
         }
         // The object is being fetched again.
@@ -177,9 +180,9 @@ impl Along {
 }
 
 /// The objects that are being fetched.
-pub(crate) struct Fetches {
+pub(crate) struct ObjectFetcher {
     replicas: Arc<Replicas>,
-    attributes: Arc<Attributes>,
+    attributes: Arc<AttributeExchange>,
     here: Mutex<HashMap<ObjectId, UnderWay>>,
     passing: Arc<Semaphore>,
     second: Arc<Semaphore>,
@@ -189,11 +192,11 @@ pub(crate) struct Fetches {
 #[derive(Debug, Clone)]
 struct UnderWay {
     arrival: Arc<Arrival>,
-    ended: watch::Receiver<Option<Ended>>,
+    ended: watch::Receiver<Option<FetchOutcome>>,
 }
 
-impl Fetches {
-    pub(crate) fn new(replicas: Arc<Replicas>, attributes: Arc<Attributes>) -> Self {
+impl ObjectFetcher {
+    pub(crate) fn new(replicas: Arc<Replicas>, attributes: Arc<AttributeExchange>) -> Self {
         Self {
             replicas,
             attributes,
@@ -209,7 +212,7 @@ impl Fetches {
         entry: &Arc<ObjectEntry>,
     ) -> Result<Fetched, ClusterError> {
         let UnderWay { arrival, ended } = self.begin_fetch(entry)?;
-        if *ended.borrow() == Some(Ended::Stored) {
+        if *ended.borrow() == Some(FetchOutcome::Stored) {
             return Ok(Fetched::Here);
         }
         let fetches = self.clone();
@@ -225,10 +228,10 @@ impl Fetches {
         entry: &Arc<ObjectEntry>,
     ) -> Result<bool, ClusterError> {
         let UnderWay { mut ended, .. } = self.begin_fetch(entry)?;
-        match Ended::of(&mut ended).await {
-            Ended::Stored => Ok(true),
-            Ended::NoRoom => Ok(false),
-            Ended::Failed => Err(not_had(entry)),
+        match FetchOutcome::of(&mut ended).await {
+            FetchOutcome::Stored => Ok(true),
+            FetchOutcome::NoRoom => Ok(false),
+            FetchOutcome::Failed => Err(not_had(entry)),
         }
     }
 
@@ -248,7 +251,7 @@ impl Fetches {
         drop(here);
         let fetches = self.clone();
         let entry = entry.clone();
-        let fetch = Fetch { fetches, entry, ended: sender, how: Ended::Failed, publisher };
+        let fetch = Fetch { fetches, entry, ended: sender, how: FetchOutcome::Failed, publisher };
         self.replicas.runtime.spawn(fetch.run());
         Ok(under_way)
     }
@@ -273,10 +276,10 @@ impl Fetches {
 
 /// A fetch in the list of those under way. Dropping it removes it from the list and notifies its readers.
 struct Fetch {
-    fetches: Arc<Fetches>,
+    fetches: Arc<ObjectFetcher>,
     entry: Arc<ObjectEntry>,
-    ended: watch::Sender<Option<Ended>>,
-    how: Ended,
+    ended: watch::Sender<Option<FetchOutcome>>,
+    how: FetchOutcome,
     /// Dropped last, so that a reader of a failed transfer knows whether the object is being fetched again.
     publisher: Publisher,
 }
@@ -294,13 +297,13 @@ impl Fetch {
         let entry = self.entry.clone();
         match self.bring().await {
             Ok(()) => {
-                self.how = Ended::Stored;
+                self.how = FetchOutcome::Stored;
                 replicas.holdings.gained(replicas.peers.id, entry.object);
                 // The object may have been removed meanwhile.
                 replicas.forget_unless_known(vec![entry.object]).await;
             }
             Err(NotBrought::NoRoom) => {
-                self.how = Ended::NoRoom;
+                self.how = FetchOutcome::NoRoom;
                 self.publisher.leave(false);
             }
             Err(NotBrought::Failed(error)) => {
@@ -317,7 +320,7 @@ impl Fetch {
             return Ok(());
         }
         let info = ObjectInfo::from(&*entry);
-        let mut holders = Holders::new(&fetches.replicas, &entry);
+        let mut holders = HolderReader::new(&fetches.replicas, &entry);
         loop {
             let sink = fetches.replicas.store.create(entry.object, &info).await;
             let mut sink = sink.map_err(NotBrought::from)?;
@@ -351,7 +354,7 @@ impl Fetch {
 
 /// The copy that this node makes.
 struct OwnCopy<'a> {
-    attributes: &'a Attributes,
+    attributes: &'a AttributeExchange,
     entry: &'a ObjectEntry,
     sink: Box<dyn ObjectSink>,
 }

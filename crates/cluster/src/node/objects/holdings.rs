@@ -30,7 +30,7 @@ enum Fate {
 
 /// The report of a gained or lost copy.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct News {
+pub(crate) struct CopyReport {
     node: RaftId,
     object: ObjectId,
     fate: Fate,
@@ -38,29 +38,29 @@ pub(crate) struct News {
 
 /// Queues reports without waiting.
 #[derive(Debug, Clone)]
-pub(crate) struct Holdings(mpsc::Sender<News>);
+pub(crate) struct CopyReporter(mpsc::Sender<CopyReport>);
 
-impl Holdings {
-    pub(crate) fn new() -> (Self, mpsc::Receiver<News>) {
+impl CopyReporter {
+    pub(crate) fn new() -> (Self, mpsc::Receiver<CopyReport>) {
         let (sender, receiver) = mpsc::channel(MAX_NEWS);
         (Self(sender), receiver)
     }
 
     pub(crate) fn gained(&self, node: RaftId, object: ObjectId) {
-        let _ = self.0.try_send(News { node, object, fate: Fate::Gained });
+        let _ = self.0.try_send(CopyReport { node, object, fate: Fate::Gained });
     }
 
     pub(crate) fn lost(&self, node: RaftId, object: ObjectId) {
-        let _ = self.0.try_send(News { node, object, fate: Fate::Lost });
+        let _ = self.0.try_send(CopyReport { node, object, fate: Fate::Lost });
     }
 
     pub(crate) fn damaged(&self, node: RaftId, object: ObjectId) {
-        let _ = self.0.try_send(News { node, object, fate: Fate::Damaged });
+        let _ = self.0.try_send(CopyReport { node, object, fate: Fate::Damaged });
     }
 }
 
 /// Sends reports to the catalogue until the node stops.
-pub(crate) async fn run(leader: Weak<LeaderClient>, mut news: mpsc::Receiver<News>) {
+pub(crate) async fn run(leader: Weak<LeaderClient>, mut news: mpsc::Receiver<CopyReport>) {
     let mut batch = Vec::new();
     while news.recv_many(&mut batch, MAX_BATCH).await > 0 {
         tokio::time::sleep(GATHER).await;
@@ -88,9 +88,9 @@ pub(crate) async fn run(leader: Weak<LeaderClient>, mut news: mpsc::Receiver<New
 }
 
 /// The last report about each copy, by member.
-fn sorted(batch: &[News]) -> Vec<Holders> {
+fn sorted(batch: &[CopyReport]) -> Vec<Holders> {
     let mut last: BTreeMap<(RaftId, ObjectId), Fate> = BTreeMap::new();
-    for News { node, object, fate } in batch {
+    for CopyReport { node, object, fate } in batch {
         let last_fate = last.entry((*node, *object)).or_insert(*fate);
         // A member that does not find a damaged copy reports it as lost, which must not replace the report of the damage.
         if (*last_fate, *fate) != (Fate::Damaged, Fate::Lost) {
@@ -121,7 +121,7 @@ mod tests {
     #[test]
     fn the_last_report_about_a_copy_wins() {
         let object = |serial| ObjectId { node: 1, serial };
-        let news = |node, serial, fate| News { node, object: object(serial), fate };
+        let news = |node, serial, fate| CopyReport { node, object: object(serial), fate };
         let reports = sorted(&[
             news(2, 1, Fate::Gained),
             news(1, 1, Fate::Gained),

@@ -13,10 +13,10 @@ use crate::error::ClusterError;
 use crate::ids::{ObjectId, RaftId};
 use crate::node::agreement::leader::{LeaderClient, encode, refused};
 use crate::node::clock::now_ms;
-use crate::node::objects::copying::Copying;
+use crate::node::objects::copying::PutReplication;
 use crate::node::objects::replicas::Replicas;
 use crate::node::objects::room::CatalogueRoom;
-use crate::node::threads::pending::Settled;
+use crate::node::threads::pending::SettledCommand;
 use crate::store::ObjectInfo;
 
 /// How often a put checks the required number of holders, which may grow meanwhile. Members come and go one at a time.
@@ -34,7 +34,7 @@ pub enum PutOutcome {
 }
 
 /// Stores, removes and purges objects in the whole cluster.
-pub(crate) struct Writes {
+pub(crate) struct ObjectWriter {
     pub(crate) leader: Arc<LeaderClient>,
     pub(crate) replicas: Arc<Replicas>,
     /// Copies that an object should have, at most one for each voter.
@@ -44,7 +44,7 @@ pub(crate) struct Writes {
     pub(crate) room: CatalogueRoom,
 }
 
-impl Writes {
+impl ObjectWriter {
     /// See [`crate::Cluster::put`].
     ///
     /// Cancel-safe: if the future is dropped, the object may or may not have been announced.
@@ -107,7 +107,7 @@ impl Writes {
         condition: Condition,
     ) -> Result<Option<bool>, ClusterError> {
         let op = Op::Remove(Remove { key: key.to_owned(), condition, now_ms: now_ms() });
-        let Settled { index, outcome } = self.leader.change(op).await?;
+        let SettledCommand { index, outcome } = self.leader.change(op).await?;
         match outcome {
             Outcome::Removed(removed) => {
                 self.leader.released(index).await?;
@@ -122,7 +122,7 @@ impl Writes {
     /// one.
     pub(crate) async fn purge(&self, scope: PurgeScope, value: &str) -> Result<u64, ClusterError> {
         let op = Op::Purge(Purge { scope, value: value.to_owned() });
-        let Settled { index, outcome } = self.leader.change(op).await?;
+        let SettledCommand { index, outcome } = self.leader.change(op).await?;
         match outcome {
             Outcome::Purged(count) => {
                 self.leader.released(index).await?;
@@ -140,7 +140,7 @@ impl Writes {
     ) -> Result<u64, ClusterError> {
         let op = purge
             .map_or(Op::Noop, |(scope, value)| Op::Purge(Purge { scope, value: value.to_owned() }));
-        let Settled { index, outcome } = self.leader.change_with(op, attachment).await?;
+        let SettledCommand { index, outcome } = self.leader.change_with(op, attachment).await?;
         let count = match outcome {
             Outcome::Purged(count) => count,
             Outcome::Done => 0,
@@ -161,7 +161,7 @@ impl Writes {
             other => return Err(refused(&other)),
         }
         let op = Op::Purge(Purge { scope, value: value.to_owned() });
-        let Settled { index, .. } = self.leader.change_softly(op).await?;
+        let SettledCommand { index, .. } = self.leader.change_softly(op).await?;
         self.leader.released(index).await
     }
 
@@ -170,14 +170,14 @@ impl Writes {
         &self,
         object: ObjectId,
         info: &Arc<ObjectInfo>,
-    ) -> Result<Copying, ClusterError> {
+    ) -> Result<PutReplication, ClusterError> {
         if info.len.is_none() || info.digest.is_none() {
             let what = "an object is announced with its length and digest".to_owned();
             return Err(ClusterError::Config { what });
         }
         let needed = self.needed();
         let mut copying =
-            Copying::begin(&self.replicas, object, info, needed, self.copies, &self.late);
+            PutReplication::begin(&self.replicas, object, info, needed, self.copies, &self.late);
         copying.reach(needed).await?;
         Ok(copying)
     }
@@ -194,7 +194,11 @@ impl Writes {
 
     /// The members may have changed between the start of the copies and the put's place in the log. Makes any further copies that a
     /// majority now needs, and records them in the log before the put returns.
-    async fn complete(&self, object: ObjectId, copying: &mut Copying) -> Result<(), ClusterError> {
+    async fn complete(
+        &self,
+        object: ObjectId,
+        copying: &mut PutReplication,
+    ) -> Result<(), ClusterError> {
         for _ in 0..COMPLETED {
             let needed = self.needed();
             // The object has been removed meanwhile, so no copy is missing.

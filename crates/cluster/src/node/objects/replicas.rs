@@ -5,7 +5,7 @@ use tokio::runtime::Handle;
 
 use crate::error::ClusterError;
 use crate::ids::{ObjectId, RaftId};
-use crate::node::objects::holdings::Holdings;
+use crate::node::objects::holdings::CopyReporter;
 use crate::node::peers::directory::Peers;
 use crate::store::{ObjectInfo, ObjectStore};
 use crate::transfer::{StoredSource, Transfers};
@@ -15,7 +15,7 @@ pub(crate) struct Replicas {
     pub(crate) peers: Arc<Peers>,
     pub(crate) store: Arc<dyn ObjectStore>,
     pub(crate) transfers: Transfers,
-    pub(crate) holdings: Holdings,
+    pub(crate) holdings: CopyReporter,
     /// Runs the transfers, so that they do not depend on the task that requests them.
     pub(crate) runtime: Handle,
 }

@@ -22,7 +22,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 const ID_BYTES: usize = 16;
 
 /// Numbers of objects of puts that are under way, here and at other members.
-pub(crate) struct Unannounced {
+pub(crate) struct UnannouncedObjects {
     leader: Arc<LeaderClient>,
     /// The next object's number; its upper bits count the starts of this node.
     serial: AtomicU64,
@@ -32,7 +32,7 @@ pub(crate) struct Unannounced {
 
 /// A number for an object that is to be put. While this value exists, no member deletes the object's bytes.
 pub struct NewObject {
-    unannounced: Arc<Unannounced>,
+    unannounced: Arc<UnannouncedObjects>,
     id: ObjectId,
 }
 
@@ -55,7 +55,7 @@ impl Drop for NewObject {
     }
 }
 
-impl Unannounced {
+impl UnannouncedObjects {
     /// `boot` counts the starts of this node.
     pub(crate) fn new(leader: Arc<LeaderClient>, boot: u64) -> Self {
         Self { leader, serial: AtomicU64::new(boot << 40), under_way: Mutex::default() }

@@ -24,7 +24,7 @@ const PATIENCE: Duration = Duration::from_millis(500);
 const AT_ONCE: usize = 16;
 
 /// Data that members keep outside the log, such as cached responses.
-pub(crate) struct Unlogged {
+pub(crate) struct UnloggedData {
     peers: Arc<Peers>,
     /// Weak, because the observer may hold the member.
     observer: Weak<dyn Observer>,
@@ -35,7 +35,7 @@ pub(crate) struct Unlogged {
     runtime: Handle,
 }
 
-impl Unlogged {
+impl UnloggedData {
     pub(crate) fn new(peers: Arc<Peers>, observer: Weak<dyn Observer>, runtime: Handle) -> Self {
         let [questions, long_questions] = [AT_ONCE; 2].map(Semaphore::new);
         Self { peers, observer, questions, long_questions, runtime }

@@ -9,7 +9,7 @@ use crate::catalogue::{Catalogue, Member, ObjectEntry, Role};
 use crate::error::ClusterError;
 use crate::ids::RaftId;
 use crate::net::{Identity, MemberAddress, Network};
-use crate::node::peers::mesh::Mesh;
+use crate::node::peers::mesh::MemberMesh;
 
 /// Marks a member's name in the list of peers among its addresses in the catalogue. All versions skip texts there that are no address.
 pub(crate) const PEER_NAME: &str = "peer:";
@@ -21,7 +21,7 @@ pub(crate) struct Peers {
     pub(crate) id: RaftId,
     pub(crate) catalogue: Catalogue,
     pub(crate) network: Network,
-    pub(crate) mesh: Mesh,
+    pub(crate) mesh: MemberMesh,
     /// This member's name in the list of peers, if discovery has found a new one.
     pub(crate) own_name: Mutex<Option<String>>,
     /// The log index of the members that the network has from another member. Earlier changes must not undo them.

@@ -13,14 +13,14 @@ use crate::net::Network;
 
 /// A handle to the mesh.
 #[derive(Debug)]
-pub(crate) struct Mesh {
+pub(crate) struct MemberMesh {
     me: RaftId,
     handle: MeshHandle,
     /// The last secret that the mesh got for each peer.
     secrets: Mutex<HashMap<RaftId, [u8; 32]>>,
 }
 
-impl Mesh {
+impl MemberMesh {
     pub(crate) fn start(
         socket: UdpSocket,
         me: RaftId,

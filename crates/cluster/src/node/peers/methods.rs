@@ -15,7 +15,7 @@ pub(crate) const APPLIED: &str = "applied";
 pub(crate) const RELEASE: &str = "release";
 /// The asking member could not get the snapshot that it was offered. Answer: nothing.
 pub(crate) const SNAPSHOT_FAILED: &str = "snapshot-failed";
-/// Add, remove or promote members, or transfer leadership. Payload: `Change` in `membership/change.rs`.
+/// Add, remove or promote members, or transfer leadership. Payload: `MembershipChange` in `membership/change.rs`.
 pub(crate) const MEMBERS: &str = "members";
 /// The members that the asked one knows. Answer: `MemberList` in `membership/missed.rs`, as JSON.
 pub(crate) const MEMBER_LIST: &str = "member-list";

@@ -8,7 +8,7 @@ use crate::ids::RaftId;
 use crate::lease::boot_clock;
 use crate::node::cluster::{Cluster, Node};
 use crate::node::peers::directory::PEER_NAME;
-use crate::node::threads::progress::Detail;
+use crate::node::threads::progress::ProgressDetail;
 
 /// The status of the cluster at one moment, as a node sees it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
@@ -102,7 +102,7 @@ impl Cluster {
 }
 
 impl Node {
-    fn member_status(&self, member: &Member, detail: &Detail) -> MemberStatus {
+    fn member_status(&self, member: &Member, detail: &ProgressDetail) -> MemberStatus {
         let id = member.id;
         let me = id == self.peers.id;
         let leader = self.leader.progress.leadership().leader;

@@ -13,11 +13,11 @@ use crate::catalogue::{
 use crate::consensus::Committed;
 use crate::error::ClusterError;
 use crate::node::observer::Observer;
-use crate::node::threads::inbox::{self, Letterbox};
+use crate::node::threads::inbox::{self, InboxSender};
 use crate::node::threads::installing;
 use crate::node::threads::lease::ServeLease;
-use crate::node::threads::pending::Pending;
-use crate::node::threads::wake::Wake;
+use crate::node::threads::pending::PendingCommands;
+use crate::node::threads::wake::ThreadWaker;
 
 /// The catalogue is made durable after this time, or after this many bytes of commands. The log in memory is cut only up to there.
 const SYNC_EVERY: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ const SYNC_PURGES_EVERY: Duration = Duration::from_millis(100);
 const WRITE_ROWS: usize = 1024;
 
 /// A task of the applying thread. Tasks are done in order.
-pub(crate) enum Task {
+pub(crate) enum ApplierTask {
     /// Apply these entries.
     Apply(Vec<Committed>),
     /// Replace the catalogue by this snapshot, then answer.
@@ -43,14 +43,14 @@ pub(crate) enum Task {
 
 /// The progress of the applying thread, readable without waiting for it.
 #[derive(Debug, Default)]
-pub(crate) struct Marks {
+pub(crate) struct ApplierProgress {
     /// The last applied index.
     pub(crate) applied: AtomicU64,
     /// The last index that is applied and on the disk.
     pub(crate) durable: AtomicU64,
 }
 
-impl Marks {
+impl ApplierProgress {
     pub(crate) fn new(applied: u64, durable: u64) -> Self {
         Self { applied: AtomicU64::new(applied), durable: AtomicU64::new(durable) }
     }
@@ -60,19 +60,19 @@ impl Marks {
 pub(crate) struct Applier {
     pub(crate) data_dir: PathBuf,
     pub(crate) catalogue: Catalogue,
-    pub(crate) pending: Arc<Pending>,
+    pub(crate) pending: Arc<PendingCommands>,
     pub(crate) observer: Arc<dyn Observer>,
-    pub(crate) marks: Arc<Marks>,
+    pub(crate) marks: Arc<ApplierProgress>,
     pub(crate) lease: Arc<ServeLease>,
     /// Called after the members have changed.
     pub(crate) members_changed: Box<dyn Fn() + Send>,
-    pub(crate) letterbox: Letterbox,
-    pub(crate) wake: Wake,
+    pub(crate) letterbox: InboxSender,
+    pub(crate) wake: ThreadWaker,
 }
 
 impl Applier {
     /// Runs until it is stopped. `Err`: it cannot go on, and the node must stop.
-    pub(crate) fn run(mut self, tasks: &Receiver<Task>) -> Result<(), ClusterError> {
+    pub(crate) fn run(mut self, tasks: &Receiver<ApplierTask>) -> Result<(), ClusterError> {
         let mut synced = Instant::now();
         let mut interval = SYNC_EVERY;
         loop {
@@ -82,14 +82,14 @@ impl Applier {
                 Err(RecvTimeoutError::Disconnected) => break,
             };
             match task {
-                Some(Task::Apply(batch)) => {
+                Some(ApplierTask::Apply(batch)) => {
                     // Whether an attachment counts depends on all entries before it.
                     for run in batch.chunk_by(|_, next| attachment_of(next).is_none()) {
                         self.apply(run)?;
                     }
                     interval = interval.min(sync_interval(&batch));
                 }
-                Some(Task::Install(snapshot, done)) => {
+                Some(ApplierTask::Install(snapshot, done)) => {
                     let installed = self.install(*snapshot);
                     let failed = installed.is_err();
                     // The log's thread has stopped if it does not receive this.
@@ -98,14 +98,15 @@ impl Applier {
                         tracing::warn!("a snapshot could not be installed");
                     }
                 }
-                Some(Task::Mark) => {
+                Some(ApplierTask::Mark) => {
                     // Raft repeats the request if this is lost.
-                    let _ = self.letterbox.put(inbox::Input::SnapshotMade(self.catalogue.mark()));
+                    let _ =
+                        self.letterbox.put(inbox::DriverInput::SnapshotMade(self.catalogue.mark()));
                 }
-                Some(Task::Freeze(done)) => {
+                Some(ApplierTask::Freeze(done)) => {
                     let _ = done.send(self.sync().and_then(|()| self.catalogue.snapshot()));
                 }
-                Some(Task::Stop) => break,
+                Some(ApplierTask::Stop) => break,
                 None => {}
             }
             if synced.elapsed() >= interval || self.catalogue.unsynced_bytes() >= SYNC_BYTES {

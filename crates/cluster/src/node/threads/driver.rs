@@ -22,10 +22,10 @@ use crate::ids::RaftId;
 use crate::lease::{Grant, LeaseTable, Wait, boot_clock};
 use crate::log::{LogMark, RaftStorage};
 use crate::net::{Held, Lane};
-use crate::node::threads::applier::{Marks, Task};
-use crate::node::threads::inbox::{Answer, Arrived, Inbox, Input};
-use crate::node::threads::log_writer::{Job, Jobs, Outbox};
-use crate::node::threads::progress::{Detail, Progress};
+use crate::node::threads::applier::{ApplierProgress, ApplierTask};
+use crate::node::threads::inbox::{DriverInput, Inbox, PeerInput, ReplySender};
+use crate::node::threads::log_writer::{LogJob, LogJobSender, Outbox};
+use crate::node::threads::progress::{ProgressDetail, RaftProgress};
 
 /// Length of a tick.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
@@ -37,7 +37,7 @@ const KEEP_ONE_IN: u64 = 10;
 const MIN_CUT_BYTES: u64 = 16 << 20;
 const MAX_CUT_BYTES: u64 = 64 << 20;
 
-/// Starts to fetch the snapshot that a message announces. The result arrives as [`Input::Snapshot`].
+/// Starts to fetch the snapshot that a message announces. The result arrives as [`DriverInput::Snapshot`].
 pub(crate) type FetchSnapshot = Box<dyn Fn(Message) + Send>;
 
 /// Raft's thread.
@@ -46,28 +46,28 @@ pub(crate) struct Driver {
     pub(crate) storage: RaftStorage,
     pub(crate) inbox: Inbox,
     pub(crate) wake: Receiver<()>,
-    pub(crate) jobs: Jobs,
-    pub(crate) tasks: Sender<Task>,
+    pub(crate) jobs: LogJobSender,
+    pub(crate) tasks: Sender<ApplierTask>,
     pub(crate) outbox: Box<dyn Outbox>,
     pub(crate) persisted: Arc<AtomicU64>,
-    pub(crate) marks: Arc<Marks>,
+    pub(crate) marks: Arc<ApplierProgress>,
     pub(crate) fetch: FetchSnapshot,
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) progress: Arc<RaftProgress>,
     /// The log is cut when this many durably applied entries are in it.
     pub(crate) cut_entries: u64,
-    pub(crate) state: State,
+    pub(crate) state: DriverState,
 }
 
 /// The state of Raft's thread between two rounds.
-pub(crate) struct State {
+pub(crate) struct DriverState {
     lease: LeaseTable,
     /// Reads and lease rounds that wait until a majority has confirmed this leader.
     reads: HashMap<ReadToken, Reader>,
     last_token: ReadToken,
     /// Requests for a serve lease, the latest one of each member.
-    asks: HashMap<RaftId, Answer<Grant>>,
+    asks: HashMap<RaftId, ReplySender<Grant>>,
     /// Requests that wait until no member can serve the objects that the command at this index removed.
-    releases: Vec<(u64, Answer<()>)>,
+    releases: Vec<(u64, ReplySender<()>)>,
     /// Committed entries that the applying thread has not taken yet, and messages that wait while there are too many.
     committed: Backlog,
     late: VecDeque<(Lane, Box<Message>, Held)>,
@@ -81,12 +81,12 @@ pub(crate) struct State {
 
 enum Reader {
     /// A linearizable read.
-    Barrier(Answer<u64>),
+    Barrier(ReplySender<u64>),
     /// A round of serve leases, by its number.
     Leases(u64),
 }
 
-impl State {
+impl DriverState {
     pub(crate) fn new(lease: LeaseTable) -> Self {
         Self {
             lease,
@@ -116,7 +116,7 @@ impl Driver {
             let mut proposals = Vec::new();
             select! {
                 recv(self.inbox.inputs) -> input => match input {
-                    Ok(Input::Stop) | Err(_) => return Ok(()),
+                    Ok(DriverInput::Stop) | Err(_) => return Ok(()),
                     Ok(input) => self.take(input, &mut proposals),
                 },
                 recv(self.wake) -> _ => {}
@@ -124,7 +124,7 @@ impl Driver {
             }
             for _ in 0..MAX_INPUTS {
                 match self.inbox.inputs.try_recv() {
-                    Ok(Input::Stop) | Err(TryRecvError::Disconnected) => return Ok(()),
+                    Ok(DriverInput::Stop) | Err(TryRecvError::Disconnected) => return Ok(()),
                     Ok(input) => self.take(input, &mut proposals),
                     Err(TryRecvError::Empty) => break,
                 }
@@ -146,11 +146,11 @@ impl Driver {
         }
     }
 
-    fn take(&mut self, input: Input, proposals: &mut Vec<(Bytes, Answer<()>)>) {
+    fn take(&mut self, input: DriverInput, proposals: &mut Vec<(Bytes, ReplySender<()>)>) {
         match input {
-            Input::Propose(command, answer) => proposals.push((command, answer)),
-            Input::Read(answer) => self.read(answer),
-            Input::Ask(member, ask, answer) => {
+            DriverInput::Propose(command, answer) => proposals.push((command, answer)),
+            DriverInput::Read(answer) => self.read(answer),
+            DriverInput::Ask(member, ask, answer) => {
                 if self.state.lease.asked(member, &ask) {
                     // A member that asks again has given up on its earlier request.
                     self.state.asks.insert(member, answer);
@@ -159,31 +159,31 @@ impl Driver {
                     reply(answer, Err(NotProposed::NotLeader(leader)));
                 }
             }
-            Input::Applied(member, index) => self.state.lease.applied(member, index),
-            Input::Release(index, answer) => self.state.releases.push((index, answer)),
-            Input::Members(change, answer) => {
+            DriverInput::Applied(member, index) => self.state.lease.applied(member, index),
+            DriverInput::Release(index, answer) => self.state.releases.push((index, answer)),
+            DriverInput::Members(change, answer) => {
                 // The requester may know less than the leader. A change that would make a voter a learner again is out of date.
                 let overtaken = demotes(&change, &self.core.conf_state());
                 let begun =
                     if overtaken { self.leading() } else { self.core.propose_members(&change) };
                 reply(answer, begun);
             }
-            Input::Transfer(to, answer) => {
+            DriverInput::Transfer(to, answer) => {
                 let led = self.core.is_leader();
                 if led {
                     self.core.transfer(to);
                 }
                 reply(answer, self.leading());
             }
-            Input::Snapshot(arrived) => self.snapshot_arrived(*arrived),
-            Input::SnapshotFailed(peer) => self.core.snapshot_failed(peer),
-            Input::SnapshotMade(mark) => {
+            DriverInput::Snapshot(arrived) => self.snapshot_arrived(*arrived),
+            DriverInput::SnapshotFailed(peer) => self.core.snapshot_failed(peer),
+            DriverInput::SnapshotMade(mark) => {
                 if let Ok(mark) = mark.decode() {
                     self.storage.set_snapshot(mark.to_snapshot());
                 }
             }
             // Handled by the loop.
-            Input::Stop => {}
+            DriverInput::Stop => {}
         }
     }
 
@@ -196,7 +196,7 @@ impl Driver {
     }
 
     /// Adds all proposals of a round to the log together, so that each follower gets one append message.
-    fn propose(&mut self, proposals: Vec<(Bytes, Answer<()>)>) {
+    fn propose(&mut self, proposals: Vec<(Bytes, ReplySender<()>)>) {
         if proposals.is_empty() {
             return;
         }
@@ -215,13 +215,13 @@ impl Driver {
         self.take_late()?;
         for _ in 0..MAX_INPUTS {
             match self.inbox.peers.pop() {
-                Some(Arrived::Raft { lane, message, held }) => {
+                Some(PeerInput::Raft { lane, message, held }) => {
                     if let Some((message, held)) = self.put_off(lane, message, held) {
                         self.step(lane, *message)?;
                         drop(held);
                     }
                 }
-                Some(Arrived::Unreachable(peer)) => self.core.unreachable(peer),
+                Some(PeerInput::Unreachable(peer)) => self.core.unreachable(peer),
                 None => break,
             }
         }
@@ -315,12 +315,12 @@ impl Driver {
             let job = match (&persist.snapshot, self.state.arrived.take()) {
                 (None, kept) => {
                     self.state.arrived = kept;
-                    Job::Persist(persist)
+                    LogJob::Persist(persist)
                 }
                 (Some(_), Some(verified)) => {
                     let (done, installed) = crossbeam_channel::bounded(1);
-                    self.hand_over(Task::Install(Box::new(verified), done))?;
-                    Job::Install(persist, installed)
+                    self.hand_over(ApplierTask::Install(Box::new(verified), done))?;
+                    LogJob::Install(persist, installed)
                 }
                 (Some(_), None) => {
                     return Err(ClusterError::Raft("a snapshot without its bytes".to_owned()));
@@ -356,7 +356,7 @@ impl Driver {
         self.publish();
         if self.storage.take_snapshot_request() && !self.tasks.is_full() {
             // The answer comes as an input.
-            let _ = self.tasks.try_send(Task::Mark);
+            let _ = self.tasks.try_send(ApplierTask::Mark);
         }
         self.cut_log()
     }
@@ -374,12 +374,12 @@ impl Driver {
             return Ok(());
         }
         let Some(mark) = self.storage.cut(through) else { return Ok(()) };
-        self.jobs.give(Job::Compact(mark))
+        self.jobs.give(LogJob::Compact(mark))
     }
 
     /// Publishes the state of Raft's thread.
     fn publish(&self) {
-        self.progress.set_detail(Detail {
+        self.progress.set_detail(ProgressDetail {
             commit_index: self.core.commit_index(),
             log_first: self.storage.first(),
             members: self.core.progress(),
@@ -423,7 +423,7 @@ pub(crate) fn members_of(conf_state: &ConfState) -> Vec<RaftId> {
 }
 
 /// Answers a request. The requester may have given up, which is no error.
-fn reply<T>(answer: Answer<T>, with: Result<T, NotProposed>) {
+fn reply<T>(answer: ReplySender<T>, with: Result<T, NotProposed>) {
     let _ = answer.send(with);
 }
 

@@ -6,14 +6,14 @@ use std::thread::JoinHandle;
 use crossbeam_channel::Sender;
 
 use crate::error::ClusterError;
-use crate::node::threads::applier::Task;
+use crate::node::threads::applier::ApplierTask;
 use crate::node::threads::health::Health;
-use crate::node::threads::log_writer::Jobs;
+use crate::node::threads::log_writer::LogJobSender;
 
 /// The threads of a member, and how to end them.
 pub(crate) struct Threads {
-    pub(crate) tasks: Sender<Task>,
-    pub(crate) jobs: Jobs,
+    pub(crate) tasks: Sender<ApplierTask>,
+    pub(crate) jobs: LogJobSender,
     pub(crate) handles: Vec<JoinHandle<()>>,
 }
 

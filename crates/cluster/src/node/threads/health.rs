@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use crate::consensus::Leadership;
 use crate::error::ClusterError;
 use crate::node::threads::lease::ServeLease;
-use crate::node::threads::progress::Progress;
+use crate::node::threads::progress::RaftProgress;
 
 /// Whether the member can go on.
 #[derive(Debug)]
@@ -15,12 +15,12 @@ pub(crate) struct Health {
     /// Why the member has stopped, once it has.
     ended: watch::Sender<Option<String>>,
     stopping: AtomicBool,
-    progress: Arc<Progress>,
+    progress: Arc<RaftProgress>,
     lease: Arc<ServeLease>,
 }
 
 impl Health {
-    pub(crate) fn new(progress: Arc<Progress>, lease: Arc<ServeLease>) -> Self {
+    pub(crate) fn new(progress: Arc<RaftProgress>, lease: Arc<ServeLease>) -> Self {
         let stopping = AtomicBool::new(false);
         Self { ended: watch::Sender::new(None), stopping, progress, lease }
     }

@@ -11,27 +11,27 @@ use crate::error::ClusterError;
 use crate::ids::RaftId;
 use crate::lease::{Ask, Grant};
 use crate::net::{Held, Lane};
-use crate::node::threads::wake::Wake;
+use crate::node::threads::wake::ThreadWaker;
 
 /// The channel for the answer to a request.
-pub(crate) type Answer<T> = oneshot::Sender<Result<T, NotProposed>>;
+pub(crate) type ReplySender<T> = oneshot::Sender<Result<T, NotProposed>>;
 
 /// A request to Raft's thread.
-pub(crate) enum Input {
+pub(crate) enum DriverInput {
     /// Put a command into the log; the answer says that the leader has it, not that it is committed.
-    Propose(Bytes, Answer<()>),
+    Propose(Bytes, ReplySender<()>),
     /// The index that a linearizable read must wait for.
-    Read(Answer<u64>),
+    Read(ReplySender<u64>),
     /// A member asks for a serve lease.
-    Ask(RaftId, Ask, Answer<Grant>),
+    Ask(RaftId, Ask, ReplySender<Grant>),
     /// A member has applied the log up to this index.
     Applied(RaftId, u64),
     /// Answer when no member can serve the objects that the command at this index removed.
-    Release(u64, Answer<()>),
+    Release(u64, ReplySender<()>),
     /// Change the members.
-    Members(Box<ConfChangeV2>, Answer<()>),
+    Members(Box<ConfChangeV2>, ReplySender<()>),
     /// Hand over leadership.
-    Transfer(RaftId, Answer<()>),
+    Transfer(RaftId, ReplySender<()>),
     /// A snapshot that a leader announced has arrived and is whole; `None`: it could not be fetched.
     Snapshot(Box<(Message, Option<Verified>)>),
     /// A follower could not get the snapshot that it was offered.
@@ -49,7 +49,7 @@ const MAX_MESSAGES: usize = 4096;
 const MAX_BYTES: usize = 64 << 20;
 
 /// A message or report of a peer.
-pub(crate) enum Arrived {
+pub(crate) enum PeerInput {
     /// A Raft message whose sender was authenticated.
     Raft {
         /// The lane that it came on.
@@ -65,27 +65,27 @@ pub(crate) enum Arrived {
 
 /// The receiving side, for Raft's thread.
 pub(crate) struct Inbox {
-    pub(crate) inputs: Receiver<Input>,
-    pub(crate) peers: std::sync::Arc<Ring<Arrived>>,
+    pub(crate) inputs: Receiver<DriverInput>,
+    pub(crate) peers: std::sync::Arc<Ring<PeerInput>>,
 }
 
 /// The sending side. Cheap to clone.
 #[derive(Clone)]
-pub(crate) struct Letterbox {
-    inputs: Sender<Input>,
-    peers: std::sync::Arc<Ring<Arrived>>,
+pub(crate) struct InboxSender {
+    inputs: Sender<DriverInput>,
+    peers: std::sync::Arc<Ring<PeerInput>>,
 }
 
 /// Creates both sides.
-pub(crate) fn inbox(wake: Wake) -> (Letterbox, Inbox) {
+pub(crate) fn inbox(wake: ThreadWaker) -> (InboxSender, Inbox) {
     let (sender, inputs) = bounded(MAX_INPUTS);
     let peers = std::sync::Arc::new(Ring::new(MAX_MESSAGES, MAX_BYTES, move || wake.wake()));
-    (Letterbox { inputs: sender, peers: peers.clone() }, Inbox { inputs, peers })
+    (InboxSender { inputs: sender, peers: peers.clone() }, Inbox { inputs, peers })
 }
 
-impl Letterbox {
+impl InboxSender {
     /// Queues a request without waiting.
-    pub(crate) fn put(&self, input: Input) -> Result<(), ClusterError> {
+    pub(crate) fn put(&self, input: DriverInput) -> Result<(), ClusterError> {
         self.inputs.try_send(input).map_err(|error| match error {
             TrySendError::Full(_) => ClusterError::Busy { what: "the queue of this node's log" },
             TrySendError::Disconnected(_) => {
@@ -95,7 +95,7 @@ impl Letterbox {
     }
 
     /// Queues a request that must not be lost. Returns it if there is no room; `Err(None)`: the node is being stopped.
-    pub(crate) fn offer(&self, input: Input) -> Result<(), Option<Input>> {
+    pub(crate) fn offer(&self, input: DriverInput) -> Result<(), Option<DriverInput>> {
         self.inputs.try_send(input).map_err(|error| match error {
             TrySendError::Full(input) => Some(input),
             TrySendError::Disconnected(_) => None,
@@ -103,7 +103,7 @@ impl Letterbox {
     }
 
     /// Queues a message of a peer. Returns it if there is no room.
-    pub(crate) fn arrived(&self, what: Arrived, bytes: usize) -> Result<(), Arrived> {
+    pub(crate) fn arrived(&self, what: PeerInput, bytes: usize) -> Result<(), PeerInput> {
         self.peers.try_push(what, bytes)
     }
 }

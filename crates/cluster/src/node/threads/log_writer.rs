@@ -10,15 +10,15 @@ use crate::error::ClusterError;
 use crate::ids::RaftId;
 use crate::log::{Batch, LogMark, LogStore};
 use crate::net::Lane;
-use crate::node::threads::progress::Progress;
-use crate::node::threads::wake::Wake;
+use crate::node::threads::progress::RaftProgress;
+use crate::node::threads::wake::ThreadWaker;
 
 /// Entries, and their bytes, after which no more are added to a batch.
 const MAX_BATCH: usize = 4096;
 const MAX_BATCH_BYTES: usize = 8 << 20;
 
 /// A job of the log's thread. Jobs are done in order.
-pub(crate) enum Job {
+pub(crate) enum LogJob {
     /// Write and flush the data, report it, and send the messages that waited for it.
     Persist(Persist),
     /// Install a snapshot: wait until the catalogue has it, then replace the log.
@@ -38,30 +38,30 @@ pub(crate) trait Outbox: Send {
 }
 
 /// The state of the log's thread.
-pub(crate) struct Disk {
+pub(crate) struct LogWriter {
     pub(crate) log: Box<dyn LogStore>,
     pub(crate) outbox: Box<dyn Outbox>,
     /// The last [`Persist::number`] that is on the disk.
     pub(crate) persisted: Arc<AtomicU64>,
-    pub(crate) wake: Wake,
+    pub(crate) wake: ThreadWaker,
     /// Gets the counters of the log.
-    pub(crate) progress: Arc<Progress>,
+    pub(crate) progress: Arc<RaftProgress>,
 }
 
-impl Disk {
+impl LogWriter {
     /// Runs until it is stopped. `Err`: the disk has failed, and the node must stop.
-    pub(crate) fn run(mut self, jobs: &Receiver<Job>) -> Result<(), ClusterError> {
+    pub(crate) fn run(mut self, jobs: &Receiver<LogJob>) -> Result<(), ClusterError> {
         let mut next = None;
         loop {
             let Some(job) = next.take().or_else(|| jobs.recv().ok()) else { return Ok(()) };
             match job {
-                Job::Persist(first) => next = self.persist(first, jobs)?,
-                Job::Install(persist, installed) => {
+                LogJob::Persist(first) => next = self.persist(first, jobs)?,
+                LogJob::Install(persist, installed) => {
                     installed.recv().map_err(|_| stopped())??;
                     self.write(persist)?;
                 }
-                Job::Compact(mark) => self.log.compact(&mark)?,
-                Job::Stop => return Ok(()),
+                LogJob::Compact(mark) => self.log.compact(&mark)?,
+                LogJob::Stop => return Ok(()),
             }
             self.progress.set_log(self.log.stats());
         }
@@ -71,15 +71,15 @@ impl Disk {
     fn persist(
         &mut self,
         first: Persist,
-        jobs: &Receiver<Job>,
-    ) -> Result<Option<Job>, ClusterError> {
+        jobs: &Receiver<LogJob>,
+    ) -> Result<Option<LogJob>, ClusterError> {
         let mut all = first;
         let mut other = None;
         let mut bytes = bytes_of(&all);
         while all.entries.len() < MAX_BATCH && bytes < MAX_BATCH_BYTES {
             match jobs.try_recv() {
                 // A batch must not have entries that replace others of the same batch.
-                Ok(Job::Persist(persist)) if follows(&all, &persist) => {
+                Ok(LogJob::Persist(persist)) if follows(&all, &persist) => {
                     bytes += bytes_of(&persist);
                     join(&mut all, persist);
                 }
@@ -138,11 +138,11 @@ fn stopped() -> ClusterError {
 
 /// Passes jobs to the log's thread.
 #[derive(Debug, Clone)]
-pub(crate) struct Jobs(pub(crate) Sender<Job>);
+pub(crate) struct LogJobSender(pub(crate) Sender<LogJob>);
 
-impl Jobs {
+impl LogJobSender {
     /// Waits while the queue is full, because a node with a blocked disk must not go on.
-    pub(crate) fn give(&self, job: Job) -> Result<(), ClusterError> {
+    pub(crate) fn give(&self, job: LogJob) -> Result<(), ClusterError> {
         self.0.send(job).map_err(|_| stopped())
     }
 }

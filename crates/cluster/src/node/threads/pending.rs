@@ -17,7 +17,7 @@ const _: () = assert!(MAX_SPAN <= limits::IN_FLIGHT);
 
 /// The result of a command.
 #[derive(Debug)]
-pub(crate) struct Settled {
+pub(crate) struct SettledCommand {
     /// Its index in the log.
     pub(crate) index: u64,
     /// Its outcome.
@@ -26,7 +26,7 @@ pub(crate) struct Settled {
 
 /// Commands under way, by serial.
 #[derive(Debug)]
-pub(crate) struct Pending {
+pub(crate) struct PendingCommands {
     node: RaftId,
     boot: u64,
     waiting: Mutex<Waiting>,
@@ -35,16 +35,18 @@ pub(crate) struct Pending {
 #[derive(Debug, Default)]
 struct Waiting {
     last: u64,
-    by_serial: BTreeMap<u64, oneshot::Sender<Settled>>,
+    by_serial: BTreeMap<u64, oneshot::Sender<SettledCommand>>,
 }
 
-impl Pending {
+impl PendingCommands {
     pub(crate) fn new(node: RaftId, boot: u64) -> Self {
         Self { node, boot, waiting: Mutex::default() }
     }
 
-    /// Registers a new command. Returns its number and the receiver of its outcome. [`Pending::give_up`] removes it.
-    pub(crate) fn begin(&self) -> Result<(RequestId, oneshot::Receiver<Settled>), ClusterError> {
+    /// Registers a new command. Returns its number and the receiver of its outcome. [`PendingCommands::give_up`] removes it.
+    pub(crate) fn begin(
+        &self,
+    ) -> Result<(RequestId, oneshot::Receiver<SettledCommand>), ClusterError> {
         let mut waiting = self.waiting.lock();
         let serial = waiting.last + 1;
         let oldest = waiting.by_serial.keys().next().copied().unwrap_or(serial);
@@ -72,7 +74,7 @@ impl Pending {
         }
         if let Some(sender) = self.waiting.lock().by_serial.remove(&request.serial) {
             // The request may have been given up.
-            let _ = sender.send(Settled { index, outcome });
+            let _ = sender.send(SettledCommand { index, outcome });
         }
     }
 }
@@ -89,7 +91,7 @@ mod tests {
 
     #[test]
     fn only_ones_own_commands_settle_and_their_number_is_bounded() {
-        let pending = Pending::new(3, 7);
+        let pending = PendingCommands::new(3, 7);
         let (first, mut waiting) = pending.begin().unwrap();
         pending.settle(RequestId { node: 4, ..first }, 5, Outcome::Done);
         pending.settle(RequestId { boot: 6, ..first }, 5, Outcome::Done);

@@ -9,15 +9,15 @@ use crate::log::LogStats;
 
 /// The state of Raft's thread.
 #[derive(Debug)]
-pub(crate) struct Progress {
+pub(crate) struct RaftProgress {
     leadership: watch::Sender<Leadership>,
-    detail: Mutex<Detail>,
+    detail: Mutex<ProgressDetail>,
     log: Mutex<LogStats>,
 }
 
 /// The values that change often.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Detail {
+pub(crate) struct ProgressDetail {
     pub(crate) commit_index: u64,
     /// The first entry that the log has.
     pub(crate) log_first: u64,
@@ -27,7 +27,7 @@ pub(crate) struct Detail {
     pub(crate) conf_state: ConfState,
 }
 
-impl Progress {
+impl RaftProgress {
     pub(crate) fn new() -> Self {
         Self {
             leadership: watch::Sender::new(Leadership::default()),
@@ -40,7 +40,7 @@ impl Progress {
         self.leadership.send_replace(leadership);
     }
 
-    pub(crate) fn set_detail(&self, detail: Detail) {
+    pub(crate) fn set_detail(&self, detail: ProgressDetail) {
         *self.detail.lock() = detail;
     }
 
@@ -52,7 +52,7 @@ impl Progress {
         self.leadership.subscribe()
     }
 
-    pub(crate) fn detail(&self) -> Detail {
+    pub(crate) fn detail(&self) -> ProgressDetail {
         self.detail.lock().clone()
     }
 

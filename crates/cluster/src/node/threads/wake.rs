@@ -3,9 +3,9 @@ use crossbeam_channel::{Receiver, Sender, bounded};
 
 /// The sending side.
 #[derive(Debug, Clone)]
-pub(crate) struct Wake(Sender<()>);
+pub(crate) struct ThreadWaker(Sender<()>);
 
-impl Wake {
+impl ThreadWaker {
     /// Creates both sides.
     pub(crate) fn new() -> (Self, Receiver<()>) {
         let (sender, receiver) = bounded(1);

@@ -3,7 +3,7 @@ use tokio::sync::watch;
 
 /// How a fetch has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Ended {
+pub(crate) enum FetchOutcome {
     /// The object is stored here.
     Stored,
     /// There is no room for it here.
@@ -12,7 +12,7 @@ pub(crate) enum Ended {
     Failed,
 }
 
-impl Ended {
+impl FetchOutcome {
     /// Waits for the end.
     pub(crate) async fn of(watch: &mut watch::Receiver<Option<Self>>) -> Self {
         let ended = watch.wait_for(Option::is_some).await.ok().and_then(|ended| *ended);

@@ -13,7 +13,7 @@ use crate::store::{ObjectInfo, StoreError};
 use crate::transfer::Pull;
 
 /// The holders of an object, the nearest first. If one fails, the next one continues from the same position.
-pub(super) struct Holders {
+pub(super) struct HolderReader {
     replicas: Arc<Replicas>,
     entry: Arc<ObjectEntry>,
     others: std::vec::IntoIter<RaftId>,
@@ -23,7 +23,7 @@ pub(super) struct Holders {
     failure: ClusterError,
 }
 
-impl Holders {
+impl HolderReader {
     pub(super) fn new(replicas: &Arc<Replicas>, entry: &Arc<ObjectEntry>) -> Self {
         Self {
             replicas: replicas.clone(),
@@ -51,7 +51,7 @@ impl Holders {
     }
 }
 
-impl Upstream for Holders {
+impl Upstream for HolderReader {
     type Error = ClusterError;
     const HAS_DIGEST: bool = true;
 

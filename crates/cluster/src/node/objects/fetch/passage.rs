@@ -10,7 +10,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::timeout;
 
-use super::ended::Ended;
+use super::ended::FetchOutcome;
 use super::holders::{all_came, none_left, same};
 use crate::catalogue::ObjectEntry;
 use crate::error::ClusterError;
@@ -29,7 +29,7 @@ const ROOM: usize = CHUNKS / 2;
 /// Bytes that pass in one turn, so that a turn is short even for a long range.
 const PART: u64 = 4 << 20;
 
-pub(super) type Chunks = mpsc::Receiver<Result<Bytes, ClusterError>>;
+pub(super) type PassageChunks = mpsc::Receiver<Result<Bytes, ClusterError>>;
 
 /// Passes a part of an object on to a client. `stored` is the end of the fetch that brings the object here, if there is one: after that,
 /// the rest is read here.
@@ -38,8 +38,8 @@ pub(crate) fn pass(
     entry: &Arc<ObjectEntry>,
     range: Range<u64>,
     turn: OwnedSemaphorePermit,
-    stored: Option<watch::Receiver<Option<Ended>>>,
-) -> Chunks {
+    stored: Option<watch::Receiver<Option<FetchOutcome>>>,
+) -> PassageChunks {
     let (sender, chunks) = mpsc::channel(CHUNKS);
     let passage =
         Passage { replicas: replicas.clone(), entry: entry.clone(), range, sender, stored };
@@ -54,7 +54,7 @@ struct Passage {
     range: Range<u64>,
     sender: mpsc::Sender<Result<Bytes, ClusterError>>,
     /// The end of the fetch of the same object. Once the object is here, the reader continues in this node's store.
-    stored: Option<watch::Receiver<Option<Ended>>>,
+    stored: Option<watch::Receiver<Option<FetchOutcome>>>,
 }
 
 impl Passage {
@@ -68,16 +68,20 @@ impl Passage {
                 Ok(Ok(room)) => drop(room),
                 _ => return,
             }
-            if self.stored.as_ref().is_some_and(|ended| *ended.borrow() == Some(Ended::Stored)) {
+            if self
+                .stored
+                .as_ref()
+                .is_some_and(|ended| *ended.borrow() == Some(FetchOutcome::Stored))
+            {
                 return;
             }
             let Some(from) = peer else {
                 if let Some(stored) = &mut self.stored {
                     let ended = tokio::select! {
-                        ended = Ended::of(stored) => ended,
+                        ended = FetchOutcome::of(stored) => ended,
                         () = self.sender.closed() => return,
                     };
-                    if ended == Ended::Stored {
+                    if ended == FetchOutcome::Stored {
                         return;
                     }
                 }

@@ -5,7 +5,7 @@ use raft::prelude::{Message, MessageType};
 use super::Driver;
 use crate::error::ClusterError;
 use crate::net::{Held, Lane};
-use crate::node::threads::applier::Task;
+use crate::node::threads::applier::ApplierTask;
 
 /// Batches that may wait for the applying thread. Its queue has more places (`TASKS` in `start.rs`). They are for other tasks, such as a
 /// mark or a snapshot for a peer, which must not wait until this thread leaves a place free, and for [`Driver::hand_over`], which passes on
@@ -20,9 +20,9 @@ impl Driver {
         let backlog = &mut self.state.committed;
         while !backlog.is_empty() && self.tasks.len() < MAX_AHEAD {
             if let Err(
-                TrySendError::Full(Task::Apply(back))
-                | TrySendError::Disconnected(Task::Apply(back)),
-            ) = self.tasks.try_send(Task::Apply(backlog.take()))
+                TrySendError::Full(ApplierTask::Apply(back))
+                | TrySendError::Disconnected(ApplierTask::Apply(back)),
+            ) = self.tasks.try_send(ApplierTask::Apply(backlog.take()))
             {
                 return backlog.give_back(back);
             }
@@ -30,11 +30,11 @@ impl Driver {
     }
 
     /// Passes on a task that must come after all committed entries.
-    pub(super) fn hand_over(&mut self, task: Task) -> Result<(), ClusterError> {
+    pub(super) fn hand_over(&mut self, task: ApplierTask) -> Result<(), ClusterError> {
         let stopped = || ClusterError::Stopped { reason: "is being stopped".to_owned() };
         while !self.state.committed.is_empty() {
             let batch = self.state.committed.take();
-            self.tasks.send(Task::Apply(batch)).map_err(|_| stopped())?;
+            self.tasks.send(ApplierTask::Apply(batch)).map_err(|_| stopped())?;
         }
         self.tasks.send(task).map_err(|_| stopped())
     }

@@ -1,10 +1,12 @@
 //! Requests that wait for a majority or for all members: reads, serve leases and confirmed removals.
-use super::{Answer, Driver, NotProposed, ReadToken, Reader, Wait, boot_clock, members_of, reply};
+use super::{
+    Driver, NotProposed, ReadToken, Reader, ReplySender, Wait, boot_clock, members_of, reply,
+};
 use crate::consensus::Committed;
 use crate::lease::BootTime;
 
 impl Driver {
-    pub(super) fn read(&mut self, answer: Answer<u64>) {
+    pub(super) fn read(&mut self, answer: ReplySender<u64>) {
         let token = self.next_token();
         match self.core.read(token) {
             Ok(()) => {

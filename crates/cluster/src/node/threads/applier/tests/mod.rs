@@ -31,8 +31,8 @@ struct Parts {
     folder: tempfile::TempDir,
     catalogue: Catalogue,
     reported: Arc<ReportedEvents>,
-    marks: Arc<Marks>,
-    pending: Arc<Pending>,
+    marks: Arc<ApplierProgress>,
+    pending: Arc<PendingCommands>,
     inbox: Inbox,
     applier: Applier,
 }
@@ -57,11 +57,11 @@ fn catalogue_in(folder: &std::path::Path) -> Catalogue {
 fn parts() -> Parts {
     let folder = tempfile::tempdir().unwrap();
     let catalogue = catalogue_in(folder.path());
-    let (wake, _) = Wake::new();
+    let (wake, _) = ThreadWaker::new();
     let (letterbox, inbox) = inbox(wake.clone());
     let reported = Arc::new(ReportedEvents::default());
-    let marks = Arc::new(Marks::new(1, 1));
-    let pending = Arc::new(Pending::new(1, 1));
+    let marks = Arc::new(ApplierProgress::new(1, 1));
+    let pending = Arc::new(PendingCommands::new(1, 1));
     let applier = Applier {
         data_dir: folder.path().to_owned(),
         catalogue: catalogue.clone(),
@@ -114,13 +114,13 @@ fn tasks_run_in_order_and_applied_entries_survive_a_stop() {
     let (freeze, frozen) = crossbeam_channel::bounded(1);
     let (done, installed) = crossbeam_channel::bounded(1);
     for task in [
-        Task::Apply(purges(2..=4)),
-        Task::Freeze(freeze),
-        Task::Apply(purges(5..=5)),
-        Task::Install(snapshot, done),
-        Task::Apply(purges(11..=12)),
-        Task::Mark,
-        Task::Stop,
+        ApplierTask::Apply(purges(2..=4)),
+        ApplierTask::Freeze(freeze),
+        ApplierTask::Apply(purges(5..=5)),
+        ApplierTask::Install(snapshot, done),
+        ApplierTask::Apply(purges(11..=12)),
+        ApplierTask::Mark,
+        ApplierTask::Stop,
     ] {
         sender.send(task).unwrap();
     }
@@ -129,7 +129,7 @@ fn tasks_run_in_order_and_applied_entries_survive_a_stop() {
     installed.recv().unwrap().unwrap();
     assert_eq!(*reported.0.lock(), [2, 3, 4, 5, 0, 11, 12]);
     let made = inbox.inputs.try_recv().unwrap();
-    assert!(matches!(made, inbox::Input::SnapshotMade(mark) if mark.index == 12));
+    assert!(matches!(made, inbox::DriverInput::SnapshotMade(mark) if mark.index == 12));
     let ends = (marks.applied.load(Ordering::Acquire), marks.durable.load(Ordering::Acquire));
     assert_eq!(ends, (12, 12));
     drop(catalogue);
@@ -148,12 +148,12 @@ fn a_frozen_snapshot_lets_the_log_be_cut() {
     let Parts { marks, applier, .. } = parts();
     let (sender, tasks) = unbounded();
     let (freeze, frozen) = crossbeam_channel::bounded(1);
-    sender.send(Task::Apply(purges(2..=4))).unwrap();
-    sender.send(Task::Freeze(freeze)).unwrap();
+    sender.send(ApplierTask::Apply(purges(2..=4))).unwrap();
+    sender.send(ApplierTask::Freeze(freeze)).unwrap();
     let thread = std::thread::spawn(move || applier.run(&tasks));
     frozen.recv().unwrap().unwrap();
     assert_eq!(marks.durable.load(Ordering::Acquire), 4);
-    sender.send(Task::Stop).unwrap();
+    sender.send(ApplierTask::Stop).unwrap();
     thread.join().unwrap().unwrap();
 }
 
@@ -167,7 +167,7 @@ fn outcomes_before_an_unreadable_entry_are_reported() {
         data: Bytes::from_static(&[0xC7, 99, 0, 0, 0, 0, 0, 0]),
     };
     let (sender, tasks) = unbounded();
-    sender.send(Task::Apply(vec![purge(2, request), foreign])).unwrap();
+    sender.send(ApplierTask::Apply(vec![purge(2, request), foreign])).unwrap();
     let error = applier.run(&tasks).unwrap_err().to_string();
     assert!(error.contains("same release"), "{error}");
     assert_eq!(settled.try_recv().unwrap().index, 2);

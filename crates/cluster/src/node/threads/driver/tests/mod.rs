@@ -7,8 +7,8 @@ use tokio::sync::oneshot;
 use super::*;
 use crate::consensus::Committed;
 use crate::log::Recovered;
-use crate::node::threads::inbox::{Letterbox, inbox};
-use crate::node::threads::wake::Wake;
+use crate::node::threads::inbox::{InboxSender, inbox};
+use crate::node::threads::wake::ThreadWaker;
 
 #[derive(Clone, Default)]
 struct Posted(Arc<Mutex<Vec<Message>>>);
@@ -34,10 +34,10 @@ impl Posted {
 
 struct Place {
     driver: Driver,
-    letterbox: Letterbox,
+    letterbox: InboxSender,
     posted: Posted,
-    jobs: Receiver<Job>,
-    tasks: Receiver<Task>,
+    jobs: Receiver<LogJob>,
+    tasks: Receiver<ApplierTask>,
 }
 
 /// Member 1 of three, with a log that holds the bootstrap and nothing else.
@@ -50,7 +50,7 @@ fn place() -> Place {
         ..Recovered::default()
     };
     let storage = RaftStorage::recover(recovered, Some(mark)).unwrap();
-    let (wake, woken) = Wake::new();
+    let (wake, woken) = ThreadWaker::new();
     let (letterbox, inbox) = inbox(wake);
     let (job_sender, jobs) = bounded(64);
     let (task_sender, tasks) = bounded(64);
@@ -60,15 +60,15 @@ fn place() -> Place {
         storage,
         inbox,
         wake: woken,
-        jobs: Jobs(job_sender),
+        jobs: LogJobSender(job_sender),
         tasks: task_sender,
         outbox: Box::new(posted.clone()),
         persisted: Arc::default(),
-        marks: Arc::new(Marks::new(1, 1)),
+        marks: Arc::new(ApplierProgress::new(1, 1)),
         fetch: Box::new(|_| {}),
-        progress: Arc::new(Progress::new()),
+        progress: Arc::new(RaftProgress::new()),
         cut_entries: 100,
-        state: State::new(LeaseTable::new(boot_clock(), false)),
+        state: DriverState::new(LeaseTable::new(boot_clock(), false)),
     };
     Place { driver, letterbox, posted, jobs, tasks }
 }
@@ -78,7 +78,7 @@ impl Place {
         let mut message = Message { from: 2, to: 1, term: 2, ..Message::default() };
         message.set_msg_type(kind);
         change(&mut message);
-        let arrived = Arrived::Raft { lane, message: Box::new(message), held: Held::default() };
+        let arrived = PeerInput::Raft { lane, message: Box::new(message), held: Held::default() };
         assert!(self.letterbox.arrived(arrived, 100).is_ok());
     }
 
@@ -93,7 +93,7 @@ impl Place {
     /// Does the work of the log's thread.
     fn flush(&mut self) {
         for job in self.jobs.try_iter() {
-            let Job::Persist(persist) = job else { continue };
+            let LogJob::Persist(persist) = job else { continue };
             self.driver.persisted.store(persist.number, Ordering::Release);
             persist.messages.into_iter().for_each(|message| self.posted.send(message));
         }
@@ -160,7 +160,7 @@ fn entries_wait_while_too_much_is_to_be_applied_and_heartbeats_do_not() {
     let mut applied = 0;
     for _ in 0..100 {
         for task in place.tasks.try_iter() {
-            let Task::Apply(batch) = task else { continue };
+            let ApplierTask::Apply(batch) = task else { continue };
             applied += batch.len();
         }
         place.turn();

@@ -65,21 +65,21 @@ fn persist(number: u64, entries: std::ops::Range<u64>, len: usize) -> Persist {
 }
 
 /// Runs the thread with `log` and these jobs.
-fn run(log: MemoryLog, todo: Vec<Job>) -> (Result<(), ClusterError>, Vec<Seen>, u64) {
+fn run(log: MemoryLog, todo: Vec<LogJob>) -> (Result<(), ClusterError>, Vec<Seen>, u64) {
     let record = Record::default();
     let persisted = Arc::new(AtomicU64::new(0));
-    let disk = Disk {
+    let disk = LogWriter {
         log: Box::new(Watched(log, record.clone())),
         outbox: Box::new(Posted(record.clone(), persisted.clone())),
         persisted: persisted.clone(),
-        wake: Wake::new().0,
-        progress: Arc::new(Progress::new()),
+        wake: ThreadWaker::new().0,
+        progress: Arc::new(RaftProgress::new()),
     };
     let (sender, jobs) = unbounded();
     for job in todo {
         sender.send(job).unwrap();
     }
-    sender.send(Job::Stop).unwrap();
+    sender.send(LogJob::Stop).unwrap();
     let ended = disk.run(&jobs);
     let seen = std::mem::take(&mut *record.lock());
     (ended, seen, persisted.load(Ordering::Acquire))
@@ -91,13 +91,13 @@ fn queued_jobs_are_flushed_together_before_messages_are_sent() {
     let (ended, seen, persisted) = run(
         MemoryLog::new(),
         vec![
-            Job::Persist(persist(1, 1..3, 5)),
-            Job::Persist(persist(2, 3..4, 5)),
-            Job::Compact(cut),
+            LogJob::Persist(persist(1, 1..3, 5)),
+            LogJob::Persist(persist(2, 3..4, 5)),
+            LogJob::Compact(cut),
             // Replaces entries of the batch before.
-            Job::Persist(persist(3, 3..5, 5)),
-            Job::Persist(persist(4, 4..5, 5)),
-            Job::Persist(persist(5, 5..5, 5)),
+            LogJob::Persist(persist(3, 3..5, 5)),
+            LogJob::Persist(persist(4, 4..5, 5)),
+            LogJob::Persist(persist(5, 5..5, 5)),
         ],
     );
     ended.unwrap();
@@ -118,7 +118,7 @@ fn queued_jobs_are_flushed_together_before_messages_are_sent() {
 
 #[test]
 fn no_more_is_gathered_than_a_flush_should_take() {
-    let jobs = (0..4).map(|n| Job::Persist(persist(n + 1, n + 1..n + 2, 5 << 20))).collect();
+    let jobs = (0..4).map(|n| LogJob::Persist(persist(n + 1, n + 1..n + 2, 5 << 20))).collect();
     let (ended, seen, _) = run(MemoryLog::new(), jobs);
     ended.unwrap();
     let flushed: Vec<_> =
@@ -130,7 +130,7 @@ fn no_more_is_gathered_than_a_flush_should_take() {
 fn nothing_is_sent_when_the_flush_fails() {
     let mut log = MemoryLog::new();
     log.fail_sync();
-    let jobs = vec![Job::Persist(persist(1, 1..3, 5)), Job::Persist(persist(2, 4..5, 5))];
+    let jobs = vec![LogJob::Persist(persist(1, 1..3, 5)), LogJob::Persist(persist(2, 4..5, 5))];
     let (ended, seen, persisted) = run(log, jobs);
     assert!(matches!(ended, Err(ClusterError::Poisoned { .. })));
     assert_eq!((seen.len(), persisted), (0, 0));
@@ -147,7 +147,7 @@ fn install() -> Persist {
 fn a_snapshot_is_in_the_state_machine_before_the_log_says_so() {
     let (done, installed) = crossbeam_channel::bounded(1);
     done.send(Ok(())).unwrap();
-    let jobs = vec![Job::Persist(persist(1, 1..3, 5)), Job::Install(install(), installed)];
+    let jobs = vec![LogJob::Persist(persist(1, 1..3, 5)), LogJob::Install(install(), installed)];
     let (ended, seen, _) = run(MemoryLog::new(), jobs);
     ended.unwrap();
     let expected = [
@@ -164,7 +164,7 @@ fn a_snapshot_is_in_the_state_machine_before_the_log_says_so() {
             done.send(answer).unwrap();
         }
         drop(done);
-        let jobs = vec![Job::Install(install(), installed)];
+        let jobs = vec![LogJob::Install(install(), installed)];
         let (ended, seen, persisted) = run(MemoryLog::new(), jobs);
         assert!(ended.is_err());
         assert_eq!((seen.len(), persisted), (0, 0));
