@@ -7,7 +7,7 @@ use crate::error::{ErrorCode, S3Error};
 use crate::listing::{ListRequest, token_after};
 use crate::pager::{ListEntry, Page};
 use crate::query::IN_PATH;
-use crate::xml::{Document, NAMESPACE};
+use crate::xml::{NAMESPACE, XmlDocument};
 
 /// The region for clients that ask. Signatures may name any region.
 const REGION: HeaderValue = HeaderValue::from_static("us-east-1");
@@ -32,8 +32,10 @@ impl BucketProbe {
         let mut response = match self {
             Self::Exists => Response::default(),
             // An empty constraint means us-east-1.
-            Self::Location => Document::new("LocationConstraint", NAMESPACE).into_response(),
-            Self::Versioning => Document::new("VersioningConfiguration", NAMESPACE).into_response(),
+            Self::Location => XmlDocument::new("LocationConstraint", NAMESPACE).into_response(),
+            Self::Versioning => {
+                XmlDocument::new("VersioningConfiguration", NAMESPACE).into_response()
+            }
             Self::ObjectLock => {
                 let code = ErrorCode::ObjectLockConfigurationNotFoundError;
                 S3Error::new(code, "the bucket is read-only and has no locks").into_response()
@@ -52,7 +54,7 @@ pub fn object_tag(digest: &str) -> String {
 
 /// The answer to ListBuckets.
 pub fn bucket_list<'a>(names: impl IntoIterator<Item = &'a str>) -> Response<String> {
-    let mut xml = Document::new("ListAllMyBucketsResult", NAMESPACE);
+    let mut xml = XmlDocument::new("ListAllMyBucketsResult", NAMESPACE);
     xml.group("Owner", |xml| {
         xml.field("ID", "straightway");
         xml.field("DisplayName", "straightway");
@@ -70,7 +72,7 @@ pub fn bucket_list<'a>(names: impl IntoIterator<Item = &'a str>) -> Response<Str
 
 /// The answer to ListObjects, in the version of the request.
 pub fn object_list(bucket: &str, request: &ListRequest, page: &Page) -> Response<String> {
-    let mut xml = Document::new("ListBucketResult", NAMESPACE);
+    let mut xml = XmlDocument::new("ListBucketResult", NAMESPACE);
     xml.field("Name", bucket);
     xml.field("Prefix", &spelled(request, &request.prefix));
     write_position(&mut xml, request, page);
@@ -102,7 +104,7 @@ pub fn object_list(bucket: &str, request: &ListRequest, page: &Page) -> Response
 }
 
 /// Writes where this page and the next one begin.
-fn write_position(xml: &mut Document, request: &ListRequest, page: &Page) {
+fn write_position(xml: &mut XmlDocument, request: &ListRequest, page: &Page) {
     let last = page.entries.keys().next_back().filter(|_| page.is_truncated);
     if !request.is_v2 {
         xml.field("Marker", &spelled(request, &request.start_after));

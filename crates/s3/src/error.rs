@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use http::header::{ALLOW, CONTENT_RANGE, RETRY_AFTER};
 use http::{HeaderValue, Response, StatusCode};
 
-use crate::xml::Document;
+use crate::xml::XmlDocument;
 
 /// The answer to a request that fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl S3Error {
 
     /// The response, whose body the server leaves out for `HEAD`.
     pub fn into_response(self) -> Response<String> {
-        let mut xml = Document::new("Error", "");
+        let mut xml = XmlDocument::new("Error", "");
         xml.field("Code", &format!("{:?}", self.code));
         xml.field("Message", &self.message.replace(char::is_control, " "));
         if let Some(bytes) = self.object_bytes {

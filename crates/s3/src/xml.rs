@@ -1,4 +1,4 @@
-//! [`Document`]: writes the XML of an answer.
+//! [`XmlDocument`]: writes the XML of an answer.
 use std::fmt::Write;
 
 use http::header::CONTENT_TYPE;
@@ -8,12 +8,12 @@ use http::{HeaderValue, Response};
 pub(crate) const NAMESPACE: &str = r#" xmlns="http://s3.amazonaws.com/doc/2006-03-01/""#;
 
 /// A document whose root is still open.
-pub(crate) struct Document {
+pub(crate) struct XmlDocument {
     root: &'static str,
     text: String,
 }
 
-impl Document {
+impl XmlDocument {
     pub(crate) fn new(root: &'static str, attributes: &str) -> Self {
         let text = format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<{root}{attributes}>");
         Self { root, text }

@@ -20,8 +20,8 @@ pub struct Signature<'a> {
 }
 
 enum Version {
-    V2(v2::Claim),
-    V4(v4::Claim),
+    V2(v2::SignatureV2),
+    V4(v4::SignatureV4),
 }
 
 impl<'a> Signature<'a> {
@@ -31,9 +31,9 @@ impl<'a> Signature<'a> {
         let lines = request.headers.get_all(AUTHORIZATION).iter().count();
         let version = match (lines, query.value(v4::PARAMETER), query.value(v2::PARAMETER)) {
             (0, None, None) => return Ok(None),
-            (1, None, None) => Version::V4(v4::Claim::in_header(&request.headers)?),
-            (0, Some(_), None) => Version::V4(v4::Claim::in_url(&query)?),
-            (0, None, Some(_)) => Version::V2(v2::Claim::in_url(&query)?),
+            (1, None, None) => Version::V4(v4::SignatureV4::in_header(&request.headers)?),
+            (0, Some(_), None) => Version::V4(v4::SignatureV4::in_url(&query)?),
+            (0, None, Some(_)) => Version::V2(v2::SignatureV2::in_url(&query)?),
             _ => return Err(S3Error::invalid_argument("the request has several logins; send one")),
         };
         Ok(Some(Self { request, query, version }))

@@ -16,13 +16,13 @@ pub(super) const PARAMETER: &str = "Signature";
 const SIGNED: [&str; 5] = ["location", "object-lock", "partNumber", "versionId", "versioning"];
 
 /// The parts of a signature.
-pub(super) struct Claim {
+pub(super) struct SignatureV2 {
     pub(super) key_id: String,
     pub(super) validity: Validity,
     tag: Vec<u8>,
 }
 
-impl Claim {
+impl SignatureV2 {
     pub(super) fn in_url(query: &Query) -> Result<Self, S3Error> {
         let read = || {
             let expires = query.value("Expires")?.parse().ok()?;

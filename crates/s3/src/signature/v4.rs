@@ -25,7 +25,7 @@ const MAX_URL_SECONDS: i64 = 7 * 24 * 60 * 60;
 const MAX_SIGNED_HEADERS: usize = 64;
 
 /// The parts of a signature.
-pub(super) struct Claim {
+pub(super) struct SignatureV4 {
     pub(super) key_id: String,
     pub(super) validity: Validity,
     time: Timestamp,
@@ -36,7 +36,7 @@ pub(super) struct Claim {
     tag: Vec<u8>,
 }
 
-impl Claim {
+impl SignatureV4 {
     pub(super) fn in_header(headers: &HeaderMap) -> Result<Self, S3Error> {
         let login = joined(headers, "authorization").unwrap_or_default();
         let Some((ALGORITHM, parts)) = login.split_once(' ') else {
