@@ -16,7 +16,7 @@ pub struct S3Error {
     retry_after: Option<HeaderValue>,
 }
 
-/// The codes of S3. The name of a variant is sent as it is.
+/// The error codes of S3. The name of a variant is sent as it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ErrorCode {
     /// The client may not do this, or its signed URL has expired.

@@ -27,9 +27,10 @@ pub struct ObjectKey {
 /// The models whose keys can begin with a prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PrefixScope {
-    /// This model alone, whether it is stored or not.
+    /// The prefix lies inside this model's folder, whether the model is stored or not.
     Inside(ModelFolder),
-    /// The stored models. If the prefix lacks only the slash of a folder, that folder counts too, provided that it exists.
+    /// The prefix lies above the folders, so the stored models count. If the prefix lacks only the slash of a folder, that folder counts
+    /// too, provided that it exists.
     Above(Option<ModelFolder>),
 }
 

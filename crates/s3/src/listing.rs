@@ -17,7 +17,7 @@ pub struct ListRequest {
     pub(crate) delimiter: Option<String>,
     pub(crate) max_keys: usize,
     pub(crate) encodes_keys: bool,
-    /// `marker` or `start-after`.
+    /// The value of `marker` or `start-after`, after which the listing begins.
     pub(crate) start_after: String,
     /// The entry that the continuation token names. It overrides `start_after`.
     pub(crate) continued_after: Option<String>,
@@ -76,7 +76,7 @@ impl ListRequest {
     }
 }
 
-/// A token holds only a position, so it is valid at every member and grants nothing.
+/// The continuation token for the page after `entry`. It holds only a position, so it is valid at every member and grants nothing.
 pub(crate) fn token_after(entry: &str) -> String {
     BASE64URL_NOPAD.encode(entry.as_bytes())
 }

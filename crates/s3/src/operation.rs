@@ -50,9 +50,9 @@ pub enum Operation {
 /// A request for a file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ObjectRequest {
-    /// `None`: no file can have the key. Clients try folders as keys, and expect `NoSuchKey` if the bucket exists.
+    /// The file's key. `None`: no file can have the key. Clients try folders as keys, and expect `NoSuchKey` if the bucket exists.
     pub key: Option<ObjectKey>,
-    /// Whether it asks for part 1, which is the whole file. The answer is that to `Range: bytes=0-`, but 200 for an empty file.
+    /// Whether the request asks for part 1, which is the whole file. It is answered like `Range: bytes=0-`, but with 200 for an empty file.
     pub is_for_part: bool,
     /// Headers that replace those of a successful response.
     pub overrides: HeaderMap,
@@ -113,8 +113,8 @@ fn check_method(method: &Method) -> Result<(), S3Error> {
     Err(S3Error::new(code, "the buckets are read-only; add models with `straightway import`"))
 }
 
-/// A sub-resource is a parameter without a value, which also finds those that S3 adds later. Like S3, the node ignores other unknown
-/// parameters, such as `x-id`.
+/// The sub-resource that a query names. Any parameter without a value counts as one, which also covers those that S3 adds later. Like S3,
+/// the node ignores other unknown parameters, such as `x-id`.
 fn sub_resource(query: &Query) -> Option<&str> {
     let is_argument = |name: &str| {
         ARGUMENTS.contains(&name)

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::key::{ModelFolder, is_path};
 use crate::listing::ListRequest;
 
-/// A page in the making. Call [`Self::add_file`] for the files of each [`Self::next_folder`], and then [`Self::finish`].
+/// Builds one page of a listing. Call [`Self::add_file`] for the files of each [`Self::next_folder`], and then [`Self::finish`].
 #[derive(Debug)]
 pub struct Pager<'a> {
     request: &'a ListRequest,
@@ -34,7 +34,7 @@ pub enum ListEntry {
 /// The description of a file. It must equal that in the file's headers, because clients make conditions from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileInfo {
-    /// The length.
+    /// The length of the file.
     pub size_bytes: u64,
     /// The `ETag`, with its quotes.
     pub etag: String,
@@ -91,7 +91,7 @@ impl<'a> Pager<'a> {
         }
     }
 
-    /// The page.
+    /// Returns the finished page.
     pub fn finish(mut self) -> Page {
         let is_truncated = self.entries.len() > self.request.max_keys;
         if is_truncated {

@@ -15,7 +15,7 @@ const MAX_PARAMETERS: usize = 64;
 pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
-    /// Refuses a repeated name, because a signature does not cover the order of its values.
+    /// Parses the query of a URI. Refuses a repeated name, because a signature does not cover the order of its values.
     pub(crate) fn of(uri: &Uri) -> Result<Self, S3Error> {
         let mut pairs = Vec::new();
         for pair in uri.query().unwrap_or_default().split('&').filter(|pair| !pair.is_empty()) {

@@ -7,7 +7,7 @@ use http::{HeaderValue, Response};
 /// The attribute of every root but that of an error, which botocore recognises only without it.
 pub(crate) const NAMESPACE: &str = r#" xmlns="http://s3.amazonaws.com/doc/2006-03-01/""#;
 
-/// A document whose root is still open.
+/// An XML document whose root element is still open.
 pub(crate) struct XmlDocument {
     root: &'static str,
     text: String,

@@ -15,7 +15,7 @@ pub(super) const PARAMETER: &str = "Signature";
 /// The signed parameters among those that the node answers, besides `response-*`. As in S3, the prefix of a listing is not signed.
 const SIGNED: [&str; 5] = ["location", "object-lock", "partNumber", "versionId", "versioning"];
 
-/// The parts of a signature.
+/// The parsed fields of a signature of version 2, not yet verified.
 pub(super) struct SignatureV2 {
     pub(super) key_id: String,
     pub(super) validity: Validity,

@@ -24,12 +24,12 @@ const EMPTY_PAYLOAD: &str = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca49
 const MAX_URL_SECONDS: i64 = 7 * 24 * 60 * 60;
 const MAX_SIGNED_HEADERS: usize = 64;
 
-/// The parts of a signature.
+/// The parsed fields of a signature of version 4, not yet verified.
 pub(super) struct SignatureV4 {
     pub(super) key_id: String,
     pub(super) validity: Validity,
     time: Timestamp,
-    /// `DATE/REGION/s3/aws4_request`.
+    /// The credential scope: `DATE/REGION/s3/aws4_request`.
     scope: String,
     signed_headers: Vec<HeaderName>,
     payload_hash: String,
@@ -110,7 +110,7 @@ impl SignatureV4 {
         })
     }
 
-    /// `None`: a signed header is missing, or the path is not UTF-8.
+    /// The canonical request, which the signature covers. `None`: a signed header is missing, or the path is not UTF-8.
     fn canonical_request(&self, request: &Parts, query: &Query) -> Option<String> {
         let mut headers = HeaderMap::new();
         for name in &self.signed_headers {

@@ -4,7 +4,7 @@ use crate::error::{ErrorCode, S3Error};
 /// How far the clocks may differ, as in S3.
 const MAX_SKEW_SECONDS: i64 = 15 * 60;
 
-/// Times are seconds since the Unix epoch.
+/// The period in which a signature is valid. Times are seconds since the Unix epoch.
 #[derive(Clone, Copy)]
 pub(super) enum Validity {
     Header { signed: i64 },
