@@ -41,7 +41,7 @@ pub enum ClusterError {
         "the log cannot be written since an earlier failure ({first}); check the disk and start the node again"
     )]
     Poisoned {
-        /// The failure.
+        /// The message of the first failure.
         first: String,
     },
     /// Another process holds a folder.

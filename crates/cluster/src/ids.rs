@@ -22,9 +22,10 @@ pub struct NodeKey(pub [u8; 32]);
 /// The id of one version of an object. Given by the member that stored it, and never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ObjectId {
-    /// The member that stored it first.
+    /// The member that stored the object first.
     pub node: RaftId,
-    /// Counts that member's objects; the upper 24 bits count its starts, and the next one tells that the object has attributes.
+    /// The object's number at that member. The upper 24 bits count the member's starts, and the next bit says that the object has
+    /// attributes.
     pub serial: u64,
 }
 
@@ -37,7 +38,7 @@ impl ObjectId {
         self.serial & Self::ATTRIBUTES != 0
     }
 
-    /// As 16 bytes, little-endian, node first.
+    /// The id as 16 bytes, little-endian, node first.
     pub fn to_bytes(self) -> [u8; 16] {
         let mut bytes = [0; 16];
         bytes[..8].copy_from_slice(&self.node.to_le_bytes());

@@ -28,7 +28,7 @@ impl Observer for NoObserver {
 /// A fault that a test causes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Fault {
-    /// Nothing.
+    /// No fault.
     #[default]
     None,
     /// There is room for this many more bytes.
@@ -46,7 +46,7 @@ struct Inner {
     objects: HashMap<ObjectId, (ObjectInfo, Bytes)>,
     attributes: HashMap<ObjectId, Bytes>,
     fault: Fault,
-    /// Sinks that were dropped before they were whole.
+    /// Number of sinks that were dropped before they were whole.
     aborted: u64,
     /// Reads and writes that have been held.
     held: u64,
@@ -76,7 +76,7 @@ impl fmt::Debug for MemoryStore {
 }
 
 impl MemoryStore {
-    /// An empty one.
+    /// An empty store.
     pub fn new() -> Self {
         Self::default()
     }
@@ -87,12 +87,12 @@ impl MemoryStore {
         self.changed.notify_waiters();
     }
 
-    /// Objects.
+    /// Number of stored objects.
     pub fn len(&self) -> usize {
         self.inner.lock().objects.len()
     }
 
-    /// Whether there is none.
+    /// Whether the store has no objects.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -107,12 +107,12 @@ impl MemoryStore {
         self.inner.lock().attributes.get(&id).cloned().unwrap_or_default()
     }
 
-    /// Gives an object other attributes; empty ones: none.
+    /// Replaces the attributes of an object. Empty bytes stand for no attributes.
     pub fn set_attributes(&self, id: ObjectId, attributes: Bytes) {
         self.inner.lock().attributes.insert(id, attributes);
     }
 
-    /// Sinks that were dropped before they were whole.
+    /// Number of sinks that were dropped before they were whole.
     pub fn aborted(&self) -> u64 {
         self.inner.lock().aborted
     }
@@ -122,7 +122,7 @@ impl MemoryStore {
         self.inner.lock().held
     }
 
-    /// Stores at once.
+    /// Stores an object at once, without a sink.
     pub fn insert(&self, id: ObjectId, info: ObjectInfo, body: Bytes) -> ObjectInfo {
         let digest = Some(Sha256::digest(&body).into());
         let info = ObjectInfo { len: Some(body.len() as u64), digest, ..info };

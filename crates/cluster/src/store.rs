@@ -20,7 +20,7 @@ pub type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
     Debug, Clone, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct ObjectInfo {
-    /// The key under which it is asked for.
+    /// The key under which the object is asked for.
     pub key: String,
     /// Body length in bytes, as far as it is known when storing begins.
     pub len: Option<u64>,
@@ -32,9 +32,9 @@ pub struct ObjectInfo {
     pub content_encoding: String,
     /// Tags.
     pub tags: Vec<String>,
-    /// When it stops being served, in milliseconds since the Unix epoch; 0: never.
+    /// When the object stops being served, in milliseconds since the Unix epoch; 0: never.
     pub expires_ms: u64,
-    /// When it was last changed, in milliseconds since the Unix epoch.
+    /// When the object was last changed, in milliseconds since the Unix epoch.
     pub last_modified_ms: u64,
 }
 
@@ -51,12 +51,12 @@ pub enum StoreError {
     /// The bytes are not those that were announced.
     #[error("the bytes are not those that were announced")]
     Digest,
-    /// Anything else.
+    /// The store failed for any other reason.
     #[error("{what} failed")]
     Failed {
         /// The operation that failed.
         what: &'static str,
-        /// Why it failed.
+        /// Why the operation failed.
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
@@ -91,7 +91,7 @@ pub trait ObjectStore: fmt::Debug + Send + Sync + 'static {
 
 /// An object that is open for reading.
 pub trait ObjectReader: fmt::Debug + Send + Sync {
-    /// Its description, with length and digest.
+    /// The object's description, with length and digest.
     fn info(&self) -> &ObjectInfo;
     /// The attributes from [`ObjectSink::set_attributes`]; empty if there were none.
     fn attributes(&self) -> Bytes {

@@ -61,7 +61,7 @@ where
 #[rkyv(remote = ObjectId, archived = ArchivedObjectId)]
 #[rkyv(derive(Debug, Clone, Copy))]
 pub struct ObjectIdDef {
-    /// The member that stored it first.
+    /// The member that stored the object first.
     pub node: u64,
     /// Counts that member's objects.
     pub serial: u64,
@@ -74,7 +74,7 @@ impl From<ObjectIdDef> for ObjectId {
 }
 
 impl ArchivedObjectId {
-    /// The id.
+    /// The archived id as an [`ObjectId`].
     pub fn get(&self) -> ObjectId {
         ObjectId { node: self.node.to_native(), serial: self.serial.to_native() }
     }
@@ -87,7 +87,7 @@ impl ArchivedObjectId {
 pub struct NodeKeyDef(pub [u8; 32]);
 
 impl ArchivedNodeKey {
-    /// Its bytes.
+    /// The key's bytes.
     pub fn get(&self) -> [u8; 32] {
         self.0
     }
@@ -106,7 +106,7 @@ impl From<NodeKeyDef> for NodeKey {
 pub struct StorageIdDef(pub [u8; 16]);
 
 impl ArchivedStorageId {
-    /// Its bytes.
+    /// The id's bytes.
     pub fn get(&self) -> [u8; 16] {
         self.0
     }

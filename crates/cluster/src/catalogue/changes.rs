@@ -60,7 +60,7 @@ impl ChangedRows {
     }
 }
 
-/// The rest of a command that changes many entries.
+/// The work that remains of a command that changes many entries.
 #[derive(Debug)]
 pub(super) enum RemainingWork {
     /// Remove the entries whose keys begin with this prefix.
@@ -77,9 +77,9 @@ pub(super) struct CommandEffects<'a> {
     pub(super) changes: &'a mut ChangedRows,
     pub(super) events: Vec<Event>,
     pub(super) forget: Vec<ObjectId>,
-    /// The rest of the command; see [`CatalogueState::go_on`](super::state::State::go_on).
+    /// The rest of the command; see [`CatalogueState::go_on`](super::state::CatalogueState::go_on).
     pub(super) rest: Option<RemainingWork>,
-    /// Entries that [`CatalogueState::go_on`](super::state::State::go_on) has removed for a purge.
+    /// Entries that [`CatalogueState::go_on`](super::state::CatalogueState::go_on) has removed for a purge.
     pub(super) purged: u64,
     /// The old index, if everything was purged. It is walked and freed after the lock on the state has been released.
     pub(super) retired: Option<EntryIndex>,

@@ -23,7 +23,8 @@ use crate::error::ClusterError;
 pub const HEADER_BYTES: usize = 8;
 const MAGIC: u8 = 0xC7;
 
-/// Without an attachment, a text or the number of a member stands in its place. It is neither, so the key of a purge cannot forge it.
+/// The marker in front of an attachment. A command without one has a text or a member's number at this position. The marker is neither, so
+/// the key of a purge cannot forge it.
 const ATTACHED: &[u8] = b"\xffattach\xff";
 /// The version of commands that this build writes and reads.
 pub const VERSION: u8 = 1;
@@ -174,8 +175,8 @@ impl Command {
     }
 }
 
-/// Changes with the layout of any operation and with any limit, because members that refuse different commands would get different states.
-/// A test keeps it constant.
+/// A checksum of the commands' format. It changes with the layout of any operation and with any limit, because members that refuse
+/// different commands would get different states. A test keeps it constant.
 static FINGERPRINT: LazyLock<u32> = LazyLock::new(|| {
     let mut bytes = Vec::new();
     for limit in limits::ALL {

@@ -19,11 +19,11 @@ use super::rows::{
 use super::state::{CatalogueMeta, CatalogueState};
 use crate::error::ClusterError;
 
-/// The file, in the data folder.
+/// The name of the catalogue's file in the data folder.
 pub const FILE: &str = "catalogue.redb";
-/// A snapshot that is being received, beside it.
+/// The name of the file that holds a snapshot while it is being received.
 const FILE_BESIDE: &str = "catalogue.redb.new";
-/// Page cache of redb. Only writing needs it, because reads are answered from the index in memory.
+/// Bytes of redb's page cache. Only writing needs it, because reads are answered from the index in memory.
 const PAGE_CACHE: usize = 8 << 20;
 
 /// The location of the database.

@@ -24,17 +24,17 @@ pub struct ObjectEntry {
     pub content_encoding: Arc<str>,
     /// Tags.
     pub tags: Arc<[Arc<str>]>,
-    /// When it stops being served, in milliseconds since the Unix epoch; 0: never.
+    /// When the object stops being served, in milliseconds since the Unix epoch; 0: never.
     pub expires_ms: u64,
-    /// When it was last changed, in milliseconds since the Unix epoch.
+    /// When the object was last changed, in milliseconds since the Unix epoch.
     pub last_modified_ms: u64,
     /// The members that hold the bytes, in the order of their numbers; at least one.
     pub holders: Arc<[RaftId]>,
-    /// Number of holders that its put requested.
+    /// Number of holders that the object's put requested.
     pub copies: u8,
     /// Number of evicted copies. Subtracted from `copies`, so that repair does not recreate them.
     pub evicted: u8,
-    /// The index of the command that put it there.
+    /// The log index of the command that put the object under its key.
     pub index: u64,
 }
 
@@ -49,7 +49,7 @@ impl ObjectEntry {
         self.due().saturating_sub(self.holders.len())
     }
 
-    /// Whether it may be served at that time.
+    /// Whether the object may be served at that time.
     pub fn live(&self, now_ms: u64) -> bool {
         self.expires_ms == 0 || self.expires_ms > now_ms
     }

@@ -29,13 +29,13 @@ fn memory_of(entry: &ObjectEntry) -> u64 {
 #[derive(Debug, Default)]
 pub(super) struct EntryIndex {
     by_key: BTreeMap<Arc<str>, Arc<ObjectEntry>>,
-    /// The same entries for exact lookups, which take a third of the time here. Never iterated over.
+    /// All entries in a hash map, in which an exact lookup takes a third of the time. Never iterated over.
     by_name: HashMap<Arc<str>, Arc<ObjectEntry>>,
     /// Pairs of tag and key. A set for each tag would take 200 bytes more for a tag that only one object has.
     by_tag: BTreeSet<(Arc<str>, Arc<str>)>,
-    /// By the index of the command that put them.
+    /// The objects by the log index of the command that put them.
     by_age: BTreeMap<u64, ObjectId>,
-    /// Never iterated over, because its order differs from member to member.
+    /// The key of each object. Never iterated over, because its order differs from member to member.
     by_object: HashMap<ObjectId, Arc<str>>,
     by_expiry: BTreeSet<(u64, ObjectId)>,
     /// Entries with missing copies, by the index of the command that put them.

@@ -6,39 +6,39 @@ use rkyv::vec::ArchivedVec;
 use super::op::{ArchivedCommand, ArchivedOp, ArchivedPurge, ArchivedPurgeScope, ArchivedPut};
 use crate::error::ClusterError;
 
-/// Bytes of a key; it has at least one.
+/// Maximum length in bytes of a key; it has at least one.
 pub const KEY: usize = 2048;
-/// Tags of an object.
+/// Maximum number of tags of an object.
 pub const TAGS: usize = 64;
-/// Bytes of a tag; it has at least one.
+/// Maximum length in bytes of a tag; it has at least one.
 pub const TAG: usize = 256;
-/// Bytes of any other text: a name, an address, a content type.
+/// Maximum length in bytes of any other text: a name, an address, a content type.
 pub const TEXT: usize = 256;
-/// Addresses of a member, of each sort.
+/// Maximum number of addresses of a member, of each sort.
 pub const ADDRESSES: usize = 16;
-/// Holders of an object that are remembered.
+/// Maximum number of holders of an object that are remembered.
 pub const HOLDERS: usize = 64;
 const _: () = assert!(HOLDERS >= MEMBERS);
-/// Objects that one command may name.
+/// Maximum number of objects that one command may name.
 pub const IDS: usize = 4096;
-/// Members of a cluster, and of a Raft configuration.
+/// Maximum number of members of a cluster, and of a Raft configuration.
 pub const MEMBERS: usize = 64;
-/// Tickets that are remembered at a time.
+/// Maximum number of tickets that are remembered at a time.
 pub const TICKETS: usize = 256;
-/// Answers that are remembered for each node.
+/// Maximum number of answers that are remembered for each node.
 pub const WINDOW: usize = 4096;
-/// Span of unanswered requests of a node, from the oldest to the newest.
+/// Maximum span of unanswered requests of a node, from the oldest to the newest.
 pub const IN_FLIGHT: u64 = WINDOW as u64 / 2;
-/// Bytes of an encoded Raft configuration.
+/// Maximum length in bytes of an encoded Raft configuration.
 pub const CONF_STATE: usize = 4096;
-/// Bytes of a command, header included.
+/// Maximum length in bytes of a command, header included.
 pub const COMMAND: usize = 256 * 1024;
 
 /// All limits that decide the outcome of a command. Members with different limits refuse each other's commands.
 pub(super) const ALL: [usize; 12] =
     [KEY, TAGS, TAG, TEXT, ADDRESSES, HOLDERS, IDS, MEMBERS, TICKETS, WINDOW, CONF_STATE, COMMAND];
 
-/// Whether all parts of a command are within their limits.
+/// Checks that all parts of a command are within their limits.
 pub(super) fn check(command: &ArchivedCommand) -> Result<(), ClusterError> {
     match &command.op {
         ArchivedOp::Noop | ArchivedOp::TicketIssued(_) | ArchivedOp::Forget(_) => Ok(()),

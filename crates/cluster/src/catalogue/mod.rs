@@ -75,11 +75,11 @@ pub enum What<'a> {
 /// One committed entry of the log.
 #[derive(Debug, Clone, Copy)]
 pub struct Input<'a> {
-    /// Its index.
+    /// The entry's index.
     pub index: u64,
-    /// Its term.
+    /// The entry's term.
     pub term: u64,
-    /// Its content.
+    /// The entry's content.
     pub what: What<'a>,
 }
 
@@ -88,19 +88,19 @@ pub struct Input<'a> {
 pub struct Bootstrap {
     /// The cluster.
     pub cluster: ClusterId,
-    /// Its first Raft configuration, encoded.
+    /// The cluster's first Raft configuration, encoded.
     pub conf_state: Bytes,
     /// The first member's key.
     pub key: NodeKey,
-    /// Its log.
+    /// The id of the first member's log.
     pub storage: StorageId,
-    /// Its name.
+    /// The first member's name.
     pub name: String,
-    /// The addresses of its cluster listener.
+    /// The addresses of the first member's cluster listener.
     pub addresses: Vec<String>,
-    /// The addresses of its mesh socket.
+    /// The addresses of the first member's mesh socket.
     pub mesh: Vec<String>,
-    /// Address of its data listener.
+    /// Address of the first member's data listener.
     pub http: String,
 }
 
@@ -117,7 +117,7 @@ pub struct Installed {
 #[derive(Debug)]
 struct Inner {
     state: RwLock<CatalogueState>,
-    /// Locked before `state` by every writer, never by a reader.
+    /// The database. Locked before `state` by every writer, never by a reader.
     disk: Mutex<CatalogueDisk>,
     place: DatabaseLocation,
     applied: watch::Sender<u64>,
@@ -317,7 +317,7 @@ impl Catalogue {
         Ok(index)
     }
 
-    /// Up to which index the state survives a crash.
+    /// The log index up to which the state survives a crash.
     pub fn durable(&self) -> u64 {
         self.shared.durable.load(Ordering::Acquire)
     }

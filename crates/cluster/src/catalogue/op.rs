@@ -24,18 +24,19 @@ use crate::ids::{NodeKey, ObjectId, RaftId, StorageId};
 pub struct RequestId {
     /// The member that sends the request.
     pub node: RaftId,
-    /// The number of that member's start. It only grows.
+    /// The sender's boot counter, which grows with each of its starts.
     pub boot: u64,
-    /// Counts its requests since that start.
+    /// The number of the request among those since the sender's start.
     pub serial: u64,
 }
 
-/// The start that a soft purge names in its request. Real starts count from 1, so the state machine of every version refuses the command
-/// and leaves the catalogue alone. Members still apply it to the data outside the log, and those that know no soft purges remove that data.
+/// The boot counter that a soft purge names in its request. Real starts count from 1, so the state machine of every version refuses the
+/// command and leaves the catalogue alone. Members still apply it to the data outside the log, and those that know no soft purges remove
+/// that data.
 pub(crate) const SOFT_BOOT: u64 = 0;
 
 impl ArchivedRequestId {
-    /// The id.
+    /// The archived id as a [`RequestId`].
     pub fn get(&self) -> RequestId {
         RequestId {
             node: self.node.to_native(),
@@ -49,18 +50,18 @@ impl ArchivedRequestId {
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Command {
-    /// The id of its request.
+    /// The id of the command's request.
     pub request: RequestId,
     /// The change.
     pub op: Op,
 }
 
-/// The change.
+/// The change of the catalogue that a command makes.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 #[repr(u8)]
 pub enum Op {
-    /// Nothing.
+    /// Change nothing.
     Noop,
     /// Put an object under a key.
     Put(Put),
@@ -109,15 +110,15 @@ kinds!(ArchivedOp);
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub enum Condition {
-    /// Nothing.
+    /// No condition.
     Any,
     /// There is no object under the key.
     Absent,
-    /// There is one.
+    /// There is an object under the key.
     Present,
-    /// There is one, and this is the SHA-256 of its body.
+    /// The key has an object whose body has this SHA-256.
     Digest([u8; 32]),
-    /// There is one, and this is the index of the command that put it there.
+    /// The key has an object that the command at this log index has put there.
     Version(u64),
 }
 
@@ -154,7 +155,7 @@ impl From<&ArchivedPurgeScope> for PurgeScope {
 pub enum Role {
     /// A voter, as soon as it has caught up and makes the number of voters odd.
     Voter,
-    /// It stays a learner.
+    /// The member stays a learner.
     Learner,
 }
 
@@ -186,9 +187,9 @@ pub struct Put {
     pub content_encoding: String,
     /// Tags.
     pub tags: Vec<String>,
-    /// When it stops being served, in milliseconds since the Unix epoch; 0: never.
+    /// When the object stops being served, in milliseconds since the Unix epoch; 0: never.
     pub expires_ms: u64,
-    /// When it was last changed, in milliseconds since the Unix epoch.
+    /// When the object was last changed, in milliseconds since the Unix epoch.
     pub last_modified_ms: u64,
     /// The proposer's clock, in milliseconds since the Unix epoch. Decides whether the present object has expired.
     pub now_ms: u64,
@@ -214,7 +215,7 @@ pub struct Remove {
     pub now_ms: u64,
 }
 
-/// Purges.
+/// Removes the objects of a key, a prefix or a tag, or all objects.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Purge {
@@ -231,13 +232,14 @@ pub struct Purge {
 pub struct Holders {
     /// The member.
     pub node: RaftId,
-    /// Objects that it holds now.
+    /// Objects that the member holds now.
     #[rkyv(with = Map<ObjectIdDef>)]
     pub gained: Vec<ObjectId>,
-    /// Objects that it evicted. An object without holders leaves the catalogue.
+    /// Objects that the member evicted. An object without holders leaves the catalogue.
     #[rkyv(with = Map<ObjectIdDef>)]
     pub lost: Vec<ObjectId>,
-    /// Objects whose copy there is damaged. It is removed from the holders as if it were evicted, but repair makes another one.
+    /// Objects whose copy on the member is damaged. The member is removed from their holders as after an eviction, but repair makes another
+    /// copy.
     #[rkyv(with = Map<ObjectIdDef>)]
     pub damaged: Vec<ObjectId>,
 }
@@ -246,7 +248,7 @@ pub struct Holders {
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct Expire {
-    /// The proposer's clock.
+    /// The proposer's clock, in milliseconds since the Unix epoch.
     pub now_ms: u64,
     /// The objects.
     #[rkyv(with = Map<ObjectIdDef>)]
@@ -257,15 +259,15 @@ pub struct Expire {
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 #[rkyv(derive(Debug))]
 pub struct TicketIssued {
-    /// Hash of its secret.
+    /// Hash of the ticket's secret.
     pub hash: [u8; 32],
     /// The proposer's clock. Tickets that have expired by then are dropped.
     pub now_ms: u64,
-    /// When it expires, in milliseconds since the Unix epoch.
+    /// When the ticket expires, in milliseconds since the Unix epoch.
     pub expires_ms: u64,
-    /// How many nodes may join with it.
+    /// How many nodes may join with the ticket.
     pub uses: u8,
-    /// The role of a node that joins with it.
+    /// The role of a node that joins with the ticket.
     pub role: Role,
 }
 
@@ -278,16 +280,16 @@ pub struct Join {
     /// The node's key.
     #[rkyv(with = NodeKeyDef)]
     pub key: NodeKey,
-    /// Its log.
+    /// The id of the node's log.
     #[rkyv(with = StorageIdDef)]
     pub storage: StorageId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// The addresses of its cluster listener.
+    /// The addresses of the node's cluster listener.
     pub addresses: Vec<String>,
-    /// The addresses of its mesh socket.
+    /// The addresses of the node's mesh socket.
     pub mesh: Vec<String>,
-    /// Address of its data listener.
+    /// Address of the node's data listener.
     pub http: String,
     /// The proposer's clock. Decides whether the ticket has expired.
     pub now_ms: u64,
@@ -299,13 +301,13 @@ pub struct Join {
 pub struct MemberChanged {
     /// The member.
     pub id: RaftId,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// The addresses of its cluster listener.
+    /// The addresses of the member's cluster listener.
     pub addresses: Vec<String>,
-    /// The addresses of its mesh socket.
+    /// The addresses of the member's mesh socket.
     pub mesh: Vec<String>,
-    /// Address of its data listener.
+    /// Address of the member's data listener.
     pub http: String,
 }
 

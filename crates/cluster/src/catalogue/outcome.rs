@@ -11,14 +11,14 @@ use crate::ids::{ObjectId, RaftId};
 /// The result of a command. It is the same on every node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub enum Outcome {
-    /// It took effect.
+    /// The command took effect.
     Done,
     /// The object was put under its key.
     Put {
-        /// Whether it replaced an object that could be served.
+        /// Whether the new object replaced an object that could be served.
         replaced: bool,
     },
-    /// Its condition did not hold.
+    /// The command's condition did not hold.
     Failed,
     /// The key has no object any more. `true`: it had one that could be served.
     Removed(bool),
@@ -28,10 +28,10 @@ pub enum Outcome {
     Expired(u64),
     /// The node is a member.
     Joined {
-        /// Its number.
+        /// The member's number.
         id: RaftId,
     },
-    /// It did not take effect.
+    /// The command did not take effect.
     Refused(Refusal),
 }
 
@@ -62,7 +62,7 @@ pub enum Refusal {
     /// The ticket was never issued, or it has expired and was dropped.
     #[error("the ticket is not known here; ask for a new one with `straightway cluster ticket`")]
     TicketUnknown,
-    /// Another node joined with it.
+    /// Another node joined with the ticket.
     #[error(
         "the ticket has been used by another node; ask for a new one with `straightway cluster ticket`"
     )]
@@ -112,7 +112,7 @@ pub enum Event {
         scope: PurgeScope,
         /// The key, prefix or tag.
         value: Arc<str>,
-        /// How many objects.
+        /// Number of purged objects.
         count: u64,
     },
     /// A node became a member.
@@ -126,15 +126,15 @@ pub enum Event {
 /// The effects of one command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Applied {
-    /// Its index in the log.
+    /// The command's index in the log.
     pub index: u64,
-    /// The id of its request; `None`: the bytes are not a valid command.
+    /// The id of the command's request; `None`: the bytes are not a valid command.
     pub request: Option<RequestId>,
     /// The request had been answered before. `outcome` is that answer, and nothing happened.
     pub duplicate: bool,
-    /// Its result.
+    /// The command's result.
     pub outcome: Outcome,
-    /// The events that it caused.
+    /// The events that the command caused.
     pub events: Vec<Event>,
     /// Objects that are under no key any more. Their bytes can be deleted.
     pub forget: Vec<ObjectId>,

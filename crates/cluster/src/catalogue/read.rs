@@ -83,7 +83,7 @@ impl Catalogue {
         self.shared.state.read().index.len()
     }
 
-    /// Whether there are none.
+    /// Whether the catalogue has no entries.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

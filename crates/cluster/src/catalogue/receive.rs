@@ -282,7 +282,7 @@ impl std::fmt::Debug for Verified {
 }
 
 impl Verified {
-    /// Its description, to be compared with the announcement.
+    /// The snapshot's description, to be compared with the announcement.
     pub fn manifest(&self) -> &Manifest {
         &self.manifest
     }

@@ -8,49 +8,49 @@ use crate::ids::{NodeKey, RaftId, StorageId};
 /// A member of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Member {
-    /// Its number, never given to another one.
+    /// The member's number, never given to another one.
     pub id: RaftId,
-    /// Its key.
+    /// The member's key.
     #[rkyv(with = NodeKeyDef)]
     pub key: NodeKey,
-    /// Its log.
+    /// The id of the member's log.
     #[rkyv(with = StorageIdDef)]
     pub storage: StorageId,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// The addresses of its cluster listener.
+    /// The addresses of the member's cluster listener.
     pub addresses: Vec<String>,
-    /// The addresses of its mesh socket.
+    /// The addresses of the member's mesh socket.
     pub mesh: Vec<String>,
-    /// Address of its data listener.
+    /// Address of the member's data listener.
     pub http: String,
-    /// The role that it is to have.
+    /// The role that the member is to have.
     pub role: Role,
-    /// Hash of the ticket that it joined with; zeros for the first member.
+    /// Hash of the ticket that the member joined with; zeros for the first member.
     pub ticket: [u8; 32],
-    /// Index of the command by which it joined.
+    /// Index of the command by which the member joined.
     pub joined: u64,
 }
 
 /// A ticket that was issued, and that no command has found expired.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub struct Ticket {
-    /// Hash of its secret.
+    /// Hash of the ticket's secret.
     pub hash: [u8; 32],
-    /// When it expires, in milliseconds since the Unix epoch.
+    /// When the ticket expires, in milliseconds since the Unix epoch.
     pub expires_ms: u64,
-    /// The role of a node that joins with it.
+    /// The role of a node that joins with the ticket.
     pub role: Role,
-    /// How many nodes may still join with it.
+    /// How many nodes may still join with the ticket.
     pub left: u8,
-    /// The member that joined with it last.
+    /// The member that joined with the ticket last.
     pub used_by: Option<RaftId>,
 }
 
 /// The range of a member's answers that are remembered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Archive, Serialize, Deserialize)]
 pub(super) struct AnswerWindow {
-    /// The member's start to which they belong.
+    /// The member's boot counter in the remembered requests.
     pub(super) boot: u64,
     /// Serials below this one are not remembered.
     pub(super) floor: u64,

@@ -26,11 +26,11 @@ pub(super) struct AnsweredRequests {
 /// The state of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum RequestState {
-    /// Nothing: it may take effect.
+    /// The request is unknown, so it may take effect.
     New,
-    /// Its answer.
+    /// The request was answered before, with this outcome.
     Answered(Outcome),
-    /// It is too old.
+    /// The request is too old.
     Refused(Refusal),
 }
 
@@ -94,7 +94,7 @@ impl AnsweredRequests {
         self.nodes.insert(node, Answers { window, by_serial: BTreeMap::new() });
     }
 
-    /// Restores an answer from the disk; whether its member has a window.
+    /// Restores an answer from the disk. `false`: its member has no window.
     pub(super) fn restore_answer(&mut self, node: RaftId, serial: u64, outcome: Outcome) -> bool {
         let Some(answers) = self.nodes.get_mut(&node) else {
             return false;

@@ -20,9 +20,9 @@ use crate::ids::{ClusterId, RaftId};
 pub(super) const VERSION: u16 = 1;
 /// Key of the row that names the format.
 pub(super) const FORMAT_KEY: &[u8] = b"format";
-/// Key of the row with the state that exists once.
+/// Key of the row that holds the [`CatalogueMeta`].
 pub(super) const STATE_KEY: &[u8] = b"state";
-/// Longest value.
+/// Maximum length of a row's value in bytes.
 pub(super) const VALUE: usize = 256 * 1024;
 const SUM_BYTES: usize = 4;
 
@@ -189,7 +189,7 @@ impl RowEncoder {
     }
 }
 
-/// Big-endian, so that the rows are sorted by number.
+/// The row key of a member: its number in big-endian, so that the rows are sorted by number.
 pub(super) fn node_key(node: RaftId) -> [u8; 8] {
     node.to_be_bytes()
 }
@@ -260,7 +260,7 @@ impl StateLoader {
             .ok_or_else(|| format!("a row of table {} is not a valid record", table.name()))?
     }
 
-    /// `None`: the archive is not valid, or is under the wrong key.
+    /// Adds a row to the state. `None`: the archive is not valid, or is under the wrong key.
     fn take(&mut self, table: Table, key: &[u8], archive: &[u8]) -> Option<Result<(), RowError>> {
         match table {
             Table::Meta if key == FORMAT_KEY => {
@@ -332,7 +332,7 @@ where
     rkyv::api::low::deserialize::<T, rkyv::rancor::Failure>(view::<A>(archive)?).ok()
 }
 
-/// Whether rows are of this build's format.
+/// Checks that the rows are of this build's format.
 pub(super) fn check_format(found: &[u8]) -> Result<(), RowError> {
     let ours = format();
     if found == ours {
@@ -348,7 +348,7 @@ pub(super) fn check_format(found: &[u8]) -> Result<(), RowError> {
     }
 }
 
-/// Reads the state that exists once, and the expected numbers of rows.
+/// Reads the catalogue's metadata and the expected numbers of rows. `None`: the archive is not valid.
 pub(super) fn read_meta(archive: &[u8]) -> Option<(CatalogueMeta, RowCounts)> {
     let record = view::<ArchivedMetaRecord>(archive)?;
     let meta = CatalogueMeta {

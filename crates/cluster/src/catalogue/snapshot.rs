@@ -29,9 +29,9 @@ pub(super) const SUM_BYTES: usize = 32;
 /// The place in the log up to which a snapshot reaches.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CatalogueMark {
-    /// Index of the last command in it.
+    /// Index of the last command in the snapshot.
     pub index: u64,
-    /// Its term.
+    /// The term of the snapshot's last command.
     pub term: u64,
     /// Encoded Raft configuration.
     pub conf_state: Bytes,
@@ -40,11 +40,11 @@ pub struct CatalogueMark {
 /// The description of a complete snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
-    /// The place in the log up to which it reaches.
+    /// The place in the log up to which the snapshot reaches.
     pub mark: CatalogueMark,
-    /// Its length in bytes, sum included.
+    /// The snapshot's length in bytes, sum included.
     pub len: u64,
-    /// BLAKE3 of all but the sum itself.
+    /// BLAKE3 of the snapshot, without the checksum at its end.
     pub blake3: [u8; SUM_BYTES],
 }
 

@@ -28,11 +28,11 @@ const AT_ONCE: usize = 256;
 pub struct Mark {
     /// Index of the entry.
     pub index: u64,
-    /// Its term.
+    /// The entry's term.
     pub term: u64,
 }
 
-/// The parts of the state that exist once.
+/// The catalogue's single values, such as the applied index and the Raft configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct CatalogueMeta {
     pub(super) cluster: Option<ClusterId>,
@@ -55,12 +55,12 @@ pub(super) struct StartedCommand {
     pub(super) request: RequestId,
     /// The request was answered before, so nothing was done.
     pub(super) duplicate: bool,
-    /// Whether its answer is to be remembered.
+    /// Whether the command's answer is to be remembered.
     record: bool,
     outcome: Outcome,
 }
 
-/// The whole state.
+/// The whole state of the catalogue, in memory.
 #[derive(Debug, Default)]
 pub(super) struct CatalogueState {
     pub(super) meta: CatalogueMeta,
@@ -71,7 +71,7 @@ pub(super) struct CatalogueState {
 }
 
 impl CatalogueState {
-    /// Starts a command. Call [`Self::go_on`] while there is a rest, then [`Self::settle`].
+    /// Starts a command. Call [`Self::go_on`] while work remains, then [`Self::settle`].
     pub(super) fn execute(
         &mut self,
         index: u64,
@@ -103,7 +103,7 @@ impl CatalogueState {
         StartedCommand { request, duplicate: false, record: !known, outcome }
     }
 
-    /// Ends a command that has no rest, and remembers its outcome.
+    /// Ends a command of which no work remains, and remembers its outcome.
     pub(super) fn settle(
         &mut self,
         executed: &StartedCommand,

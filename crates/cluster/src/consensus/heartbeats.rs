@@ -37,8 +37,9 @@ pub(super) fn resume(raft: &mut Raft<RaftStorage>, member: RaftId) {
     }
 }
 
-/// A learner neither confirms reads nor stands for election, so it needs heartbeats only to catch up. The library clears `recent_active`
-/// after each election timeout, so an idle learner still gets one in that time.
+/// Whether a member is a learner that needs no heartbeat now. A learner neither confirms reads nor stands for election, so it needs
+/// heartbeats only to catch up. The library clears `recent_active` after each election timeout, so an idle learner still gets one in that
+/// time.
 fn is_idle_learner(raft: &Raft<RaftStorage>, member: RaftId) -> bool {
     raft.prs().conf().learners().contains(&member)
         && raft.prs().get(member).is_some_and(|progress| {

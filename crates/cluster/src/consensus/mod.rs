@@ -33,11 +33,11 @@ pub const HEARTBEAT_TICKS: usize = 2;
 const OFFER_TICKS: usize = 100;
 /// Most bytes of entries that are read for one append message, or one entry of any length.
 pub(crate) const MAX_APPEND_BYTES: u64 = 256 << 10;
-/// Append messages under way to one follower.
+/// Maximum number of append messages under way to one follower.
 const MAX_INFLIGHT: usize = 32;
-/// Bytes of entries proposed and not yet committed; further proposals are refused as busy.
+/// Maximum number of bytes of entries proposed and not yet committed; further proposals are refused as busy.
 const MAX_UNCOMMITTED_BYTES: u64 = 64 << 20;
-/// Bytes of committed entries handed out at a time.
+/// Maximum number of bytes of committed entries handed out at a time.
 const MAX_COMMITTED_BYTES: u64 = 4 << 20;
 
 /// The role of a member.
@@ -57,16 +57,16 @@ pub enum Role {
 pub struct Leadership {
     /// The term.
     pub term: u64,
-    /// Its leader, 0 while there is none.
+    /// The term's leader, 0 while there is none.
     pub leader: RaftId,
-    /// The role of this member in it.
+    /// The role of this member in the term.
     pub role: Role,
 }
 
 /// Data that must reach the disk, in the order of `number`. After that, call [`Core::persisted`] with `number` and send `messages`.
 #[derive(Debug, Default)]
 pub struct Persist {
-    /// Grows with each one.
+    /// The sequence number of this write.
     pub number: u64,
     /// A snapshot to be installed first, replacing the log.
     pub snapshot: Option<Snapshot>,
@@ -105,18 +105,18 @@ pub struct Output {
 pub enum Committed {
     /// A command, or nothing if `data` is empty.
     Command {
-        /// Its place.
+        /// The entry's log index.
         index: u64,
-        /// Its term.
+        /// The entry's term.
         term: u64,
         /// The command.
         data: Bytes,
     },
     /// A change of members, and the configuration after it.
     Members {
-        /// Its place.
+        /// The entry's log index.
         index: u64,
-        /// Its term.
+        /// The entry's term.
         term: u64,
         /// The configuration.
         conf_state: ConfState,
@@ -140,7 +140,7 @@ pub struct Core {
     reads: PendingReads,
     /// Followers that were offered a snapshot, and the number of ticks since their last message.
     offered: BTreeMap<RaftId, usize>,
-    /// The last number that was reported as persisted.
+    /// The last [`Persist::number`] that was reported as persisted.
     persisted: u64,
 }
 
@@ -336,25 +336,25 @@ impl Core {
         self.raw.transfer_leader(to);
     }
 
-    /// A peer could not be sent to.
+    /// Reports to Raft that a message could not be sent to a peer.
     pub fn unreachable(&mut self, peer: RaftId) {
         self.raw.report_unreachable(peer);
         heartbeats::resume(&mut self.raw.raft, peer);
     }
 
-    /// A peer could not take a snapshot.
+    /// Notes that a peer could not take a snapshot.
     pub fn snapshot_failed(&mut self, peer: RaftId) {
         self.raw.report_snapshot(peer, SnapshotStatus::Failure);
     }
 
-    /// Everything through `number` has reached the disk.
+    /// Notes that everything through `number` has reached the disk.
     pub fn persisted(&mut self, number: u64) {
         self.persisted = self.persisted.max(number);
         self.raw.on_persist_ready(number);
     }
 
-    /// The state machine has applied everything through `index`. Call this again and again: an index that is not persisted here yet,
-    /// because a snapshot was installed before the log had it, counts only later.
+    /// Notes that the state machine has applied everything through `index`. Call this again and again: an index that is not persisted here
+    /// yet, because a snapshot was installed before the log had it, counts only later.
     pub fn applied(&mut self, index: u64) {
         let log = &self.raw.raft.raft_log;
         let index = index.min(log.committed).min(log.persisted);

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 /// The caller's number for a read.
 pub type ReadToken = u64;
 
-/// Rounds under way at a time. Reads that arrive meanwhile join the next one.
+/// Maximum number of rounds under way at a time. Reads that arrive meanwhile join the next one.
 const MAX_ROUNDS: usize = 4;
 
 /// Pending reads, by the round that will confirm them.
@@ -31,7 +31,7 @@ impl PendingReads {
         Some(self.last_round.to_le_bytes().to_vec())
     }
 
-    /// A majority has answered this round, which also confirms all earlier ones.
+    /// Notes that a majority has answered this round, which also confirms all earlier ones.
     pub(super) fn confirmed(
         &mut self,
         context: &[u8],

@@ -28,11 +28,11 @@ pub struct LeaseHeld(());
 /// Why a node may not serve its objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NoLease {
-    /// It never had a lease since it started, or gave it up.
+    /// The node never had a lease since it started, or gave it up.
     Never,
-    /// Its lease has expired: it hears no leader, or has not applied the index that the leader requires.
+    /// The node's lease has expired: it hears no leader, or has not applied the index that the leader requires.
     Expired {
-        /// Time since then.
+        /// Time since the lease expired.
         ago: Duration,
     },
 }
@@ -75,7 +75,7 @@ impl LeaseGate {
         Some(BootTime(self.until.load(Ordering::Acquire))).filter(|until| until.0 > 0)
     }
 
-    /// A grant is in force from now on.
+    /// Puts a grant into force that lasts until `until`.
     pub(super) fn extend(&self, until: BootTime) {
         self.until.fetch_max(until.0, Ordering::AcqRel);
     }

@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::gate::{LeaseGate, LeaseHeld, NoLease};
 use super::{Ask, BootTime, Grant};
 
-/// Requests that are remembered, and grants that wait until their index is applied.
+/// Maximum number of requests that are remembered, and grants that wait until their index is applied.
 const REMEMBERED: usize = 8;
-/// A grant counts for this long at most. A shorter lease is always safe.
+/// The longest time for which a member uses a grant. A shorter lease is always safe.
 const LONGEST: Duration = Duration::from_mins(1);
 
 /// Requests leases and holds them. Every member has one, even the leader, which asks itself.
@@ -97,7 +97,7 @@ impl LeaseHolder {
         true
     }
 
-    /// The log is applied up to `index`: every lookup from now on sees the effects.
+    /// Notes that the log is applied up to `index`: every lookup from now on sees the effects.
     pub fn applied(&mut self, index: u64) {
         self.applied = self.applied.max(index);
         let applied = self.applied;

@@ -6,7 +6,7 @@ use crate::error::ClusterError;
 /// A member asks for a lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Ask {
-    /// Its number. The member never reuses it, not even after a restart.
+    /// The request's number. The member never reuses it, not even after a restart.
     pub seq: u64,
     /// The member's applied index.
     pub applied: u64,
@@ -17,7 +17,7 @@ pub struct Ask {
 pub struct Grant {
     /// The number of the request.
     pub seq: u64,
-    /// Its length in milliseconds, counted from the request.
+    /// The lease's length in milliseconds, counted from the request.
     pub length_ms: u32,
     /// The index that the member must have applied before it may serve.
     pub min_applied: u64,
@@ -26,10 +26,10 @@ pub struct Grant {
 }
 
 impl Ask {
-    /// Bytes that it takes.
+    /// Length of an encoded request in bytes.
     pub const BYTES: usize = 16;
 
-    /// As bytes.
+    /// Encodes the request.
     pub fn encode(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         bytes[..8].copy_from_slice(&self.seq.to_le_bytes());
@@ -52,15 +52,15 @@ impl Ask {
 }
 
 impl Grant {
-    /// Bytes that it takes.
+    /// Length of an encoded grant in bytes.
     pub const BYTES: usize = 28;
 
-    /// How long it lasts.
+    /// How long the lease lasts.
     pub fn length(&self) -> Duration {
         Duration::from_millis(self.length_ms.into())
     }
 
-    /// As bytes.
+    /// Encodes the grant.
     pub fn encode(&self) -> [u8; Self::BYTES] {
         let mut bytes = [0; Self::BYTES];
         bytes[..8].copy_from_slice(&self.seq.to_le_bytes());

@@ -5,9 +5,10 @@ use std::time::Duration;
 use super::{Ask, BootTime, Grant, LENGTH, recorded};
 use crate::ids::RaftId;
 
-/// Confirmations under way at a time. Requests that arrive meanwhile join the next one.
+/// Maximum number of confirmations under way at a time. Requests that arrive meanwhile join the next one.
 const MAX_ROUNDS: usize = 4;
-/// Grants that are recorded separately for each member: those within one lease's length, at the pace at which members ask.
+/// Maximum number of grants that are recorded separately for each member: those within one lease's length, at the pace at which members
+/// ask.
 const MAX_GRANTS: usize = 16;
 /// After this time a confirmation counts as failed. The members have asked again by then.
 const ROUND_LASTS: Duration = Duration::from_secs(1);
@@ -33,11 +34,11 @@ pub struct LeaseTable {
 #[derive(Debug)]
 struct Member {
     id: RaftId,
-    /// `false`: removed, and kept until its lease is over.
+    /// `false`: the member was removed, and is recorded only until its lease is over.
     current: bool,
-    /// The applied index that it reported last.
+    /// The applied index that the member reported last.
     applied: u64,
-    /// When all leases that this leader granted to it have certainly expired.
+    /// When all leases that this leader granted to the member have certainly expired.
     until: BootTime,
     /// The index that each unexpired grant requires, and when it expires. Both only grow.
     grants: VecDeque<(u64, BootTime)>,
@@ -101,7 +102,7 @@ impl Member {
 pub enum Wait {
     /// No member can serve the purged objects.
     Released,
-    /// Not before this time, unless all members report earlier that they have applied it.
+    /// The purge must wait until this time, unless all members report earlier that they have applied it.
     Until(BootTime),
     /// This node does not lead: ask the one that does.
     NotLeader,
@@ -123,8 +124,9 @@ impl LeaseTable {
         }
     }
 
-    /// The members from `index` of the log on: voters, those of both halves during a joint change, and learners. Call this on every node,
-    /// in the order of the log, as soon as a change is in force, and at the start. A change that is older than the recorded one is ignored.
+    /// Records the members from `index` of the log on: voters, those of both halves during a joint change, and learners. Call this on every
+    /// node, in the order of the log, as soon as a change is in force, and at the start. A change that is older than the recorded one is
+    /// ignored.
     pub fn members(&mut self, members: &[RaftId], index: u64, now: BootTime) {
         if index < self.members_at {
             return;
@@ -148,19 +150,19 @@ impl LeaseTable {
         self.scanned(index);
     }
 
-    /// The members of a snapshot at `index`. Other members may have come and gone in the entries that it replaces. A snapshot that is older
-    /// than the recorded members, and so will not be installed, changes nothing.
+    /// Records the members of a snapshot at `index`. Other members may have come and gone in the entries that it replaces. A snapshot that
+    /// is older than the recorded members, and so will not be installed, changes nothing.
     pub fn restored(&mut self, members: &[RaftId], index: u64, now: BootTime) {
         self.members(members, index, now);
         self.removed_until = self.removed_until.max(now.after(recorded(self.length)));
     }
 
-    /// Changes of members are known up to `index`, which is committed.
+    /// Notes that changes of members are known up to `index`, which is committed.
     pub fn scanned(&mut self, index: u64) {
         self.scanned = self.scanned.max(index);
     }
 
-    /// This node has become leader. Call this before it grants a lease or confirms a purge.
+    /// Notes that this node has become leader. Call this before it grants a lease or confirms a purge.
     pub fn became_leader(&mut self, term: u64, now: BootTime) {
         if self.leading.is_some_and(|leading| leading.term == term) {
             return;
@@ -169,14 +171,14 @@ impl LeaseTable {
         self.leading = Some(Leading { term, since: now });
     }
 
-    /// This node leads no longer. The next leader, perhaps this node again, waits until the grants have expired.
+    /// Notes that this node leads no longer. The next leader, perhaps this node again, waits until the grants have expired.
     pub fn stepped_down(&mut self) {
         self.leading = None;
         self.rounds.clear();
         self.members.iter_mut().for_each(|member| member.asked = None);
     }
 
-    /// A member asks for a lease. `false`: it gets none here, because this node does not lead or does not know the member.
+    /// Records a member's request for a lease. `false`: it gets none here, because this node does not lead or does not know the member.
     pub fn asked(&mut self, member: RaftId, ask: &Ask) -> bool {
         self.applied(member, ask.applied);
         let leads = self.leading.is_some();
@@ -242,7 +244,7 @@ impl LeaseTable {
         grants
     }
 
-    /// The round of this number has failed.
+    /// Notes that the round of this number has failed.
     pub fn failed(&mut self, round: u64) {
         for (id, seq) in self.end(round).unwrap_or_default() {
             if let Some(member) = self.find(id).filter(|member| member.current) {
@@ -251,7 +253,7 @@ impl LeaseTable {
         }
     }
 
-    /// A member (or this node) has applied the log up to `index`, so it serves no object that was purged before.
+    /// Notes that a member (or this node) has applied the log up to `index`, so it serves no object that was purged before.
     pub fn applied(&mut self, member: RaftId, index: u64) {
         if let Some(member) = self.find(member) {
             member.applied = member.applied.max(index);

@@ -34,7 +34,7 @@ pub struct MemoryLog {
 }
 
 impl MemoryLog {
-    /// An empty one.
+    /// An empty log.
     pub fn new() -> Self {
         Self::default()
     }

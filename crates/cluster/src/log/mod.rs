@@ -45,8 +45,8 @@ pub struct Batch<'a> {
     pub entries: &'a [Entry],
     /// Term, vote and commit.
     pub hard_state: Option<&'a HardState>,
-    /// If the log has its entry with this term, the entries after it stay. Otherwise it replaces the whole log, because a snapshot was
-    /// installed.
+    /// A new mark. If the log has the marked entry with the same term, the entries after it stay. Otherwise the mark replaces the whole
+    /// log, because a snapshot was installed.
     pub snapshot: Option<&'a LogMark>,
 }
 
@@ -57,12 +57,13 @@ impl Batch<'_> {
     }
 }
 
-/// The state machine has stored everything through this entry durably, so the log needs neither it nor the entries before it.
+/// A position at which the log can be cut. The state machine has stored everything through this entry durably, so the log needs neither it
+/// nor the entries before it.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct LogMark {
-    /// The entry.
+    /// The index of the marked entry.
     pub index: u64,
-    /// Its term.
+    /// The term of the marked entry.
     pub term: u64,
     /// The members at that entry, or later.
     pub conf_state: ConfState,
@@ -109,19 +110,20 @@ impl Synced {
 pub struct LogOptions {
     /// The id of the log. A log with another id is refused.
     pub storage: StorageId,
-    /// Length of a segment. A longer batch gets a segment of its own.
+    /// Length of a segment in bytes. A longer batch gets a segment of its own.
     pub segment_bytes: u64,
     /// Whether a missing log is an error. A member that lost its log must not return as the same member.
     pub must_exist: bool,
 }
 
 impl LogOptions {
-    /// Segments of 64 MiB. Creates a log if there is none.
+    /// Options with segments of 64 MiB, which create a log if there is none.
     pub fn new(storage: StorageId) -> Self {
         Self { storage, segment_bytes: 64 << 20, must_exist: false }
     }
 
-    /// A member's entries are small, because bodies stay outside the log. Its first start waits until two segments are zeroed.
+    /// Options with short segments for a member's log. Its entries are small, because bodies stay outside the log, and its first start
+    /// waits until two segments are zeroed.
     pub(crate) fn of_member(storage: StorageId) -> Self {
         Self { segment_bytes: 8 << 20, ..Self::new(storage) }
     }
@@ -174,7 +176,7 @@ pub struct LogStats {
     pub batches: u64,
     /// Flushes. As many as batches, unless one failed.
     pub syncs: u64,
-    /// Calls to the system that wrote them.
+    /// System calls that wrote the batches.
     pub writes: u64,
     /// Entries written.
     pub entries: u64,
@@ -186,7 +188,7 @@ pub struct LogStats {
     pub segments: u64,
     /// Number of times that a new segment was begun.
     pub rolled: u64,
-    /// Number of recycled segments among them.
+    /// Number of new segments that reused the file of an old one.
     pub recycled: u64,
     /// Number of batches that waited for a segment.
     pub waited: u64,

@@ -16,9 +16,9 @@ use crate::ids::StorageId;
 const UNFINISHED: &str = "unfinished";
 /// The suffix of files that are kept to be used again.
 const SPARE: &str = ".spare";
-/// Files kept to be used again.
+/// Maximum number of files kept to be used again.
 const MAX_SPARES: usize = 2;
-/// Segments that may wait to be retired, and the same number whose retirement has failed.
+/// Maximum number of segments that may wait to be retired, and the same number whose retirement has failed.
 const MAX_ORDERS: usize = 64;
 
 /// The name of the segment of a generation.

@@ -8,7 +8,7 @@ use straightway_wire::Crc32c;
 
 use super::LogMark;
 
-/// Bytes before a payload.
+/// Length of a record's header in bytes.
 pub(super) const HEAD: usize = 40;
 /// Alignment of records.
 pub(super) const ALIGN: usize = 8;
@@ -119,7 +119,7 @@ pub(super) struct RecordHeader {
     pub(super) batch: u64,
     pub(super) term: u64,
     pub(super) index: u64,
-    /// The checksum of the record before it.
+    /// The checksum of the previous record.
     pub(super) prev: u32,
 }
 
@@ -317,12 +317,12 @@ fn u64_at(head: &[u8; HEAD], at: usize) -> u64 {
 }
 
 impl RecordView<'_> {
-    /// Whether it is the last record of its batch.
+    /// Whether this is the last record of its batch.
     pub(super) fn is_last(&self) -> bool {
         self.head.flags & LAST != 0
     }
 
-    /// Its content, copied; `None`: the payload does not fit its kind.
+    /// The record's content, copied; `None`: the payload does not fit its kind.
     pub(super) fn op(&self) -> Option<RecordContent> {
         let RecordHeader { kind, flags, term, index, .. } = self.head;
         Some(match kind {

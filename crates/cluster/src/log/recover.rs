@@ -23,7 +23,7 @@ const UNWRITTEN: [u8; 4096] = [0; 4096];
 #[derive(Debug)]
 pub(super) struct UsedSegment {
     pub(super) header: SegmentHeader,
-    /// The highest valid entry in it.
+    /// The index of the highest valid entry in the segment.
     pub(super) top: u64,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct UsedSegment {
 pub(super) struct ScannedLog {
     pub(super) recovered: Recovered,
     pub(super) shape: LogOutline,
-    /// In order. Writing continues in the last one, at `at`.
+    /// The segments with records, in order. Writing continues in the last one, at `at`.
     pub(super) used: Vec<UsedSegment>,
     pub(super) at: u64,
     /// Whether the rest of an incomplete batch has to be overwritten behind `at`.
@@ -110,7 +110,7 @@ struct Walk<'a> {
     at: usize,
     chain: u32,
     batch: u64,
-    /// Generation and position at which a record did not follow.
+    /// Whether the end of the log was found, so that later segments can add no batch.
     ended: bool,
     broken: (u64, usize),
     torn: u64,
@@ -366,7 +366,7 @@ fn len_without_zeros(mut data: &[u8]) -> usize {
     data.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
 
-/// Entries from `from` on are void, so they keep their segments no longer.
+/// Lowers each segment's highest index to below `from`, because truncated entries no longer keep a segment in use.
 pub(super) fn void<'a>(tops: impl Iterator<Item = &'a mut u64>, from: u64) {
     for top in tops {
         *top = (*top).min(from.saturating_sub(1));

@@ -9,7 +9,7 @@ use crate::error::ClusterError;
 /// A log's outline.
 #[derive(Debug, Clone, Default)]
 pub(super) struct LogOutline {
-    /// The entry before the first one that is kept.
+    /// The index of the entry before the first one that is kept.
     base: u64,
     base_term: u64,
     last: u64,

@@ -23,7 +23,7 @@ pub struct RaftStorage(Arc<RwLock<Tail>>);
 struct Tail {
     hard_state: HardState,
     conf_state: ConfState,
-    /// The entry before the first one that is kept, and its term.
+    /// The index of the entry before the first one that is kept, and its term.
     base: u64,
     base_term: u64,
     entries: VecDeque<Entry>,
@@ -152,12 +152,12 @@ impl RaftStorage {
         self.0.write().snapshot = Some(snapshot);
     }
 
-    /// The first entry that is kept, or will be.
+    /// The index of the first entry that is kept, or will be.
     pub fn first(&self) -> u64 {
         self.0.read().base + 1
     }
 
-    /// The last entry.
+    /// The index of the last entry.
     pub fn last(&self) -> u64 {
         self.0.read().last()
     }
@@ -168,7 +168,7 @@ impl RaftStorage {
         self.0.read().term(index)
     }
 
-    /// Memory that the entries take.
+    /// Bytes of memory that the entries take.
     pub fn bytes(&self) -> u64 {
         self.0.read().bytes
     }
@@ -184,7 +184,7 @@ impl RaftStorage {
     }
 }
 
-/// Memory that an entry takes.
+/// Bytes of memory that an entry takes.
 fn held(entry: &Entry) -> u64 {
     (size_of::<Entry>() + entry.data.len() + entry.context.len()) as u64
 }

@@ -10,7 +10,7 @@ use rustix::io::Errno;
 use crate::error::ClusterError;
 use crate::sys::{drop_cached_pages, zero_past_cache};
 
-/// A folder.
+/// The folder that holds the log's segments.
 pub(super) trait Volume: Send + Sync + Debug {
     /// The path of a file for error messages.
     fn path(&self, name: &str) -> PathBuf;
@@ -77,7 +77,7 @@ pub(super) fn is_full(error: &io::Error) -> bool {
 /// Writes zeros durably. The first write to space that was only allocated would be journaled by the file system.
 pub(super) fn zero(file: &dyn SegmentFile, from: u64, to: u64) -> io::Result<()> {
     const STEP: usize = 256 << 10;
-    /// Small enough that a flush of the log never waits for much of it.
+    /// Bytes of zeros between two flushes: few enough that a flush of the log never waits long for them.
     const FLUSH: u64 = 4 << 20;
     let zeros = vec![0; usize::try_from(to.saturating_sub(from)).map_or(STEP, |len| len.min(STEP))];
     let mut at = from;

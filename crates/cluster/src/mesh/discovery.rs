@@ -28,7 +28,7 @@ const ADDRESS_BYTES: usize = 18;
 const MAC_BYTES: usize = 16;
 const MAX_BYTES: usize = HEAD_BYTES + MAX_ADDRESSES * ADDRESS_BYTES + MAC_BYTES;
 const VERSION: u8 = 1;
-/// Members whose last hint is remembered, so that it is reported once.
+/// Maximum number of members whose last hint is remembered, so that it is reported once.
 const MAX_REMEMBERED: usize = super::MAX_PEERS;
 
 /// The addresses of a node.
@@ -38,12 +38,12 @@ pub struct Beacon {
     pub cluster: ClusterId,
     /// The node.
     pub key: NodeKey,
-    /// Its addresses. The first eight are sent.
+    /// The node's addresses. The first eight are sent.
     pub addresses: Vec<SocketAddr>,
 }
 
 impl Beacon {
-    /// As bytes.
+    /// Encodes the beacon.
     pub fn encode(&self) -> Vec<u8> {
         let addresses = self.addresses.iter().take(MAX_ADDRESSES);
         let mut bytes = Vec::with_capacity(MAX_BYTES);
@@ -103,7 +103,7 @@ fn mac(cluster: ClusterId, bytes: &[u8]) -> [u8; MAC_BYTES] {
 pub struct Hint {
     /// The member.
     pub key: NodeKey,
-    /// The addresses in its beacon.
+    /// The addresses in the member's beacon.
     pub addresses: Vec<SocketAddr>,
 }
 

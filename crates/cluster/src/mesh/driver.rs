@@ -17,11 +17,11 @@ use crate::ids::{NodeKey, RaftId};
 use crate::lease::{BootTime, boot_clock};
 use crate::timer::{next_period, period_number};
 
-/// Events that may wait to be received; more are dropped and counted.
+/// Maximum number of events that may wait to be received; more are dropped and counted.
 const MAX_EVENTS: usize = 256;
-/// Datagrams that may wait to be sent; more are dropped and counted. Twice what a tick of a full mesh sends.
+/// Maximum number of datagrams that may wait to be sent; more are dropped and counted. Twice what a tick of a full mesh sends.
 const MAX_WAITING: usize = 256;
-/// Batches that are received before other tasks get a turn.
+/// Maximum number of batches that are received before other tasks get a turn.
 const BATCHES_A_TURN: usize = 8;
 
 /// Counters of the socket.
@@ -96,7 +96,7 @@ impl Pump {
         Ok((Self { shared, receiver, sender, events }, event_receiver))
     }
 
-    /// A period has passed.
+    /// Sends the heartbeats of one period, and finds silent peers.
     pub fn tick(&mut self, now: BootTime) {
         self.send_with(|mesh, out| mesh.tick(now, out));
     }
@@ -225,10 +225,10 @@ async fn run(mut pump: Pump, socket: tokio::net::UdpSocket, period: Duration) {
 }
 
 impl MeshHandle {
-    /// As [`Mesh::peer`].
+    /// Adds a peer, or changes its address.
     ///
     /// # Errors
-    /// As there.
+    /// As [`Mesh::peer`].
     pub fn peer(
         &self,
         id: RaftId,
@@ -238,27 +238,27 @@ impl MeshHandle {
         self.shared.lock().mesh.peer(id, key, addr)
     }
 
-    /// As [`Mesh::secret`].
+    /// Adds a secret that this node shares with a peer. See [`Mesh::secret`].
     pub fn secret(&self, id: RaftId, secret: [u8; 32]) {
         self.shared.lock().mesh.secret(id, secret);
     }
 
-    /// As [`Mesh::forget`].
+    /// Forgets a peer and its secrets.
     pub fn forget(&self, id: RaftId) {
         self.shared.lock().mesh.forget(id);
     }
 
-    /// As [`Mesh::nearest`].
+    /// Sorts members by preference. See [`Mesh::nearest`].
     pub fn nearest(&self, ids: &mut [RaftId]) {
         self.shared.lock().mesh.nearest(ids);
     }
 
-    /// As [`Mesh::status`].
+    /// The state of a peer. `None`: the mesh does not know it.
     pub fn status(&self, id: RaftId) -> Option<PeerStatus> {
         self.shared.lock().mesh.status(id)
     }
 
-    /// As [`Mesh::statuses`].
+    /// The states of all peers.
     pub fn statuses(&self) -> Vec<(RaftId, PeerStatus)> {
         self.shared.lock().mesh.statuses()
     }

@@ -37,7 +37,7 @@ pub use seal::MAX_DATAGRAM;
 
 /// How often a heartbeat is sent to each peer. In a large cluster, peers that answer get fewer.
 pub const PERIOD: Duration = Duration::from_millis(250);
-/// Peers, at most.
+/// Maximum number of peers.
 pub const MAX_PEERS: usize = 64;
 /// Nodes that may forward a heartbeat; its answer may take as many again.
 pub const MAX_HOPS: u32 = 3;
@@ -47,7 +47,7 @@ pub const MAX_HOPS: u32 = 3;
 pub struct MeshConfig {
     /// This node.
     pub me: RaftId,
-    /// Its key.
+    /// The node's key.
     pub key: NodeKey,
     /// How often a heartbeat is sent to each peer, at most.
     pub period: Duration,

@@ -8,9 +8,10 @@ use super::seal::SealKeys;
 use crate::ids::RaftId;
 use crate::lease::BootTime;
 
-/// Secrets of a peer that are accepted. Both sides dial, and dial again, and do not switch to a new secret at the same moment.
+/// Maximum number of secrets of a peer that are accepted. Both sides dial, and dial again, and do not switch to a new secret at the same
+/// moment.
 const SECRETS: usize = 4;
-/// Heartbeats that may be unanswered at a time.
+/// Maximum number of heartbeats that may be unanswered at a time.
 const PROBES: usize = 32;
 
 /// How a peer is reached.
@@ -19,33 +20,33 @@ pub enum Reach {
     /// Not measured yet.
     #[default]
     Unknown,
-    /// It answers.
+    /// The peer answers.
     Direct,
-    /// It answers heartbeats that another member forwards.
+    /// The peer answers heartbeats that another member forwards.
     Relayed {
-        /// That member.
+        /// The member that forwards.
         via: RaftId,
         /// Number of hops of heartbeat and answer together.
         hops: u32,
     },
-    /// It has answered nothing for too long.
+    /// The peer has answered nothing for too long.
     Suspect,
 }
 
 /// The state of a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct PeerStatus {
-    /// How it is reached.
+    /// How the peer is reached.
     pub reach: Reach,
-    /// Smoothed round-trip time on the path by which it is reached.
+    /// Smoothed round-trip time on the path by which the peer is reached.
     pub rtt: Option<Duration>,
     /// The shortest direct round trip.
     pub min_rtt: Option<Duration>,
     /// Share of unanswered heartbeats among the last 64 direct ones, in thousandths.
     pub loss_permille: u16,
-    /// Heartbeats sent to it directly.
+    /// Heartbeats sent to the peer directly.
     pub sent: u64,
-    /// Those that it answered.
+    /// Direct heartbeats that the peer answered.
     pub answered: u64,
 }
 
@@ -56,11 +57,11 @@ struct Probe {
     at: BootTime,
     relayed: bool,
     open: bool,
-    /// Whether it was counted as lost.
+    /// Whether the heartbeat was counted as lost.
     late: bool,
 }
 
-/// The result of an answer.
+/// The measurement from an answered heartbeat.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ProbeAnswer {
     pub(super) relayed: bool,
@@ -72,7 +73,7 @@ pub(super) struct MeshPeer {
     pub(super) id: RaftId,
     pub(super) mac: MacAddr,
     pub(super) addr: Option<SocketAddr>,
-    /// The newest is last and seals outgoing messages.
+    /// The keys that are shared with the peer. The newest is last and seals outgoing messages.
     pub(super) keys: Vec<SealKeys>,
     probes: [Probe; PROBES],
     next_probe: usize,
@@ -82,9 +83,9 @@ pub(super) struct MeshPeer {
     pub(super) relayed: Rtt,
     /// The path of the last forwarded answer.
     pub(super) via: (RaftId, u32),
-    /// Since when it is being sent to.
+    /// When this node began to send heartbeats to the peer.
     pub(super) since: Option<BootTime>,
-    /// When it last answered directly, or its heartbeat was skipped.
+    /// When the peer last answered directly, or its heartbeat was skipped.
     pub(super) last_direct: Option<BootTime>,
     /// Whether no direct answer has arrived since the last heartbeat.
     is_awaited: bool,
@@ -129,7 +130,7 @@ impl MeshPeer {
         self.keys.push(SealKeys::new(secret, me, self.id));
     }
 
-    /// A heartbeat of that number is being sent.
+    /// Notes that a heartbeat of that number is being sent.
     pub(super) fn probing(&mut self, id: u32, at: BootTime, relayed: bool) {
         self.count_lost(self.next_probe);
         self.probes[self.next_probe] = Probe { id, at, relayed, open: true, late: false };
@@ -195,7 +196,7 @@ impl MeshPeer {
         self.outcomes = ((bits << 1) | u64::from(answered), (count + 1).min(u64::BITS));
     }
 
-    /// Whether it has not answered directly within `doubt` and the expected round trip.
+    /// Whether the peer has not answered directly within `doubt` and the expected round trip.
     pub(super) fn is_doubtful(
         &self,
         now: BootTime,

@@ -17,9 +17,9 @@ use crate::lease::BootTime;
 
 /// Messages that are forwarded between two ticks, at most.
 const MAX_PASSED_ON: u32 = 256;
-/// For each this many members, the heartbeats to a peer that answers are one more tick apart.
+/// The interval between heartbeats to a peer that answers grows by one tick for every this many members.
 const MEMBERS_PER_TICK: usize = 3;
-/// The most ticks between them, which limits how late a failure is noticed.
+/// The most ticks between two heartbeats to a peer, which limits how late a failure is noticed.
 const MAX_TICKS_APART: usize = 8;
 
 /// One node of the mesh.
@@ -276,7 +276,7 @@ impl Mesh {
         }
     }
 
-    /// A peer has answered through `neighbour`.
+    /// Notes that a peer has answered through `neighbour`.
     fn answered(
         &mut self,
         speaker: usize,
@@ -373,7 +373,7 @@ impl Mesh {
         true
     }
 
-    /// How a peer is reached now, and whether that is news.
+    /// Updates how a peer is reached, and reports a change as an event.
     fn judge(&mut self, place: usize, now: BootTime, out: &mut impl Out) {
         let reach = self.peers[place].reached(now, self.awake_since, self.limit());
         let peer = &mut self.peers[place];

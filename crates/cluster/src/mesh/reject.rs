@@ -3,34 +3,34 @@
 /// Why a datagram was refused. A refused datagram changes nothing but a counter.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Reject {
-    /// Not as long as a heartbeat or a reply.
+    /// The datagram has the length of neither a heartbeat nor a reply.
     Length,
-    /// Of another version of the format.
+    /// The datagram is of another version of the format.
     Version,
-    /// It names this node as its sender.
+    /// The datagram names this node as its sender.
     Reflected,
-    /// It names a sender that is no member.
+    /// The datagram names a sender that is no member.
     Unknown,
-    /// It comes from a member without a shared secret.
+    /// The datagram comes from a member without a shared secret.
     Unkeyed,
-    /// Its authentication code is wrong.
+    /// The datagram's authentication code is wrong.
     Forged,
-    /// It was received before, or is too old to tell.
+    /// The datagram was received before, or is too old to tell.
     Replayed,
-    /// It is authentic, but no heartbeat or reply.
+    /// The datagram is authentic, but no heartbeat or reply.
     Malformed,
-    /// It is authentic, but its sender or receiver is impossible.
+    /// The datagram is authentic, but its sender or receiver is impossible.
     Misaddressed,
-    /// It answers no heartbeat, or came too late for a measurement.
+    /// The datagram answers no heartbeat, or came too late for a measurement.
     Unasked,
-    /// It was forwarded as often as allowed.
+    /// The datagram was forwarded as often as allowed.
     TooFar,
-    /// It was to be forwarded, but there is no path or too many messages are being forwarded.
+    /// The datagram was to be forwarded, but there is no path or too many messages are being forwarded.
     NoWay,
 }
 
 impl Reject {
-    /// All of them.
+    /// All reasons.
     pub const ALL: [Self; 12] = [
         Self::Length,
         Self::Version,
@@ -46,7 +46,7 @@ impl Reject {
         Self::NoWay,
     ];
 
-    /// Its name in metrics.
+    /// The reason's name in metrics.
     pub fn name(self) -> &'static str {
         match self {
             Self::Length => "length",

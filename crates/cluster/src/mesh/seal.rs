@@ -9,7 +9,7 @@
 use super::Datagram;
 use crate::ids::RaftId;
 
-/// Bytes behind the message.
+/// Length of the trailer behind a message, in bytes.
 pub(super) const TRAILER_BYTES: usize = 33;
 /// The longest datagram: a reply.
 pub const MAX_DATAGRAM: usize = 52 + TRAILER_BYTES;
@@ -17,7 +17,7 @@ pub const MAX_DATAGRAM: usize = 52 + TRAILER_BYTES;
 const VERSION: u8 = 1;
 const MAC_BYTES: usize = 16;
 
-/// A secret of two members, as each direction uses it.
+/// The keys and counters of both directions between two members, derived from one secret.
 #[derive(Clone)]
 pub(super) struct SealKeys {
     secret: [u8; 32],
@@ -117,7 +117,7 @@ impl<'a> SealedDatagram<'a> {
 #[derive(Debug, Clone, Copy, Default)]
 struct ReplayWindow {
     highest: u64,
-    /// Bit n: `highest - n`.
+    /// Bit n is set if the counter `highest - n` was accepted.
     taken: u64,
 }
 

@@ -19,7 +19,7 @@ impl Backoff {
         self.next = self.first;
     }
 
-    /// Three quarters to five quarters of the present wait.
+    /// The next pause: three quarters to five quarters of the present wait, which is then doubled.
     pub(crate) fn wait(&mut self) -> Duration {
         let wait = self.next;
         self.next = (wait * 2).min(self.longest);

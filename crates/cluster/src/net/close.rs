@@ -65,13 +65,13 @@ codes! {
     WrongNumber = 69, "the member number does not belong to this key";
     /// The first frame did not come, or was no `Hello`.
     NoHello = 70, "a connection begins with a hello";
-    /// It broke the wire format, or sent a message that no member sends.
+    /// The peer broke the wire format, or sent a message that no member sends.
     Protocol = 71, "broke the protocol";
     /// A newer connection took its place.
     Superseded = 72, "a newer connection took the place of this one";
-    /// It comes from a start of the peer that was not its last.
+    /// The connection comes from an earlier start of the peer.
     StaleBoot = 73, "the node was started again since";
-    /// Took too long.
+    /// The peer took too long.
     TooSlow = 75, "took too long";
 }
 
@@ -96,7 +96,7 @@ pub(crate) struct CloseReason {
 }
 
 impl CloseReason {
-    /// `None`: it did not close, the connection was lost or closed from here.
+    /// The reason in a connection's error. `None`: the peer did not close the connection, because it was lost or closed by this node.
     pub(crate) fn of(error: &ConnectionError) -> Option<Self> {
         match error {
             ConnectionError::ApplicationClosed(ApplicationClose { error_code, reason }) => {

@@ -9,13 +9,13 @@ use crate::ids::{ClusterId, RaftId, StorageId};
 /// The identity of this node, as its hello names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LocalNode {
-    /// Its cluster.
+    /// The node's cluster.
     pub cluster: ClusterId,
-    /// Its number.
+    /// The node's member number.
     pub raft_id: RaftId,
-    /// Its log.
+    /// The id of the node's log.
     pub storage: StorageId,
-    /// Which start this is.
+    /// The node's boot counter, which grows with each start.
     pub boot: u64,
 }
 
@@ -26,7 +26,7 @@ pub struct NetConfig {
     pub bind: SocketAddr,
     /// The node's key pair.
     pub secret: SecretKey,
-    /// Its identity.
+    /// The node's identity.
     pub node: LocalNode,
     /// The limits.
     pub limits: NetLimits,

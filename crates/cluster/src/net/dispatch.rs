@@ -137,7 +137,7 @@ struct Room<'a> {
 }
 
 impl LaneInbox {
-    /// A message that is larger than the whole share takes all of it.
+    /// The bytes of the peer's memory share that a message takes. A message that is larger than the whole share takes all of it.
     fn share(&self, bytes: usize) -> u32 {
         u32::try_from(bytes.clamp(1, self.shared.limits.inbound(self.lane))).unwrap_or(u32::MAX)
     }

@@ -18,7 +18,7 @@ pub(crate) const SERVICE: &str = "node";
 pub(crate) struct EncodedMessage {
     /// The payload's length.
     pub(crate) len: usize,
-    /// Whether it goes in chunks: [`Encoder::next_chunk`] makes them.
+    /// Whether the message goes in chunks: [`Encoder::next_chunk`] makes them.
     pub(crate) streamed: bool,
 }
 
@@ -38,7 +38,7 @@ pub(crate) struct Encoder {
 }
 
 impl Encoder {
-    /// For a peer whose hello has not arrived. `max_message` is the longest message that every peer accepts.
+    /// An encoder for a peer whose hello has not arrived. `max_message` is the longest message that every peer accepts.
     pub(crate) fn new(max_message: u32) -> Self {
         let segments = Segments::new(QUIC_CUT);
         Self {

@@ -36,11 +36,11 @@ pub(crate) fn lane_of_alpn(protocol: &[u8]) -> Option<Lane> {
     LANES.into_iter().find(|lane| alpn(*lane) == protocol)
 }
 
-/// Begins a further protocol name in the handshake of a lane. It is never chosen, and only tells which node is dialled.
+/// The prefix of an extra protocol name in the handshake of a lane. That protocol is never chosen, and only tells which node is dialled.
 pub(crate) const ADDRESSEE: &[u8] = b"straightway/to/";
 
-/// That protocol name for a node. The library sends a handshake to every address that a peer has ever had, and uses the node that
-/// answers first. So a nearer member that has taken over one of them must be able to stay silent.
+/// The extra protocol name that tells which node is dialled. The library sends a handshake to every address that a peer has ever had, and
+/// uses the node that answers first. So a nearer member that has taken over one of them must be able to stay silent.
 pub(crate) fn addressee(key: PublicKey) -> Vec<u8> {
     [ADDRESSEE, &blake3::derive_key("straightway addressee 1", key.as_bytes())[..8]].concat()
 }
@@ -50,7 +50,7 @@ pub(crate) fn addressee(key: PublicKey) -> Vec<u8> {
 const STREAM_WINDOW: u32 = 1 << 20;
 /// The window of all streams of a control or append connection together.
 const LANE_WINDOW: u32 = 4 << 20;
-/// The same for a bulk connection.
+/// The window of all streams of a bulk connection together, in bytes.
 pub(crate) const BULK_WINDOW: u32 = 16 << 20;
 
 /// The assumed round-trip time until the first one is measured. With the library's default, a third of a second, a first packet that

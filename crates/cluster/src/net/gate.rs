@@ -12,8 +12,8 @@ pub struct Rate {
     pub burst: f64,
 }
 
-/// Addresses that are counted separately. Beyond that number, addresses that have been quiet long enough are forgotten, and new ones have
-/// to wait.
+/// Maximum number of addresses that are counted separately. Beyond that number, addresses that have been quiet long enough are forgotten,
+/// and new ones have to wait.
 const MAX_ADDRESSES: usize = 4096;
 
 /// Minimum time between two searches for addresses to forget, because a search costs more than refusing a connection.

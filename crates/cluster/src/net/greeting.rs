@@ -15,9 +15,9 @@ use crate::error::ClusterError;
 
 const PROTOCOL: [u8; 20] = *b"straightway/greet/1\n";
 const MAX_MESSAGE_BYTES: u16 = 4096;
-/// A recorded greeting lets an attacker guess the secret offline.
+/// Minimum length of the secret, because a recorded greeting lets an attacker guess it offline.
 const MIN_SECRET_BYTES: usize = 32;
-/// A member's answer to a wrong secret. That of any other node is empty. Neither has a valid MAC.
+/// A member's answer to a wrong secret. A node that is no member answers with an empty message. Neither has a valid MAC.
 const REFUSED_BY_MEMBER: &[u8] = b"member";
 
 /// The secret that all nodes of a cluster are given. `Debug` hides it.
@@ -51,12 +51,12 @@ impl fmt::Debug for ClusterSecret {
     }
 }
 
-/// What the other side has said.
+/// The result of a greeting.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum GreetingOutcome<T> {
-    /// It has proved the secret.
+    /// The other side has proved the secret, and sent this message.
     Proved(T),
-    /// It has another secret. That it is a member of a cluster is only its claim.
+    /// The other side has another secret. `is_member` is its unverified claim to be a member of a cluster.
     OtherSecret { is_member: bool },
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct HalfOpen {
     counts: Mutex<Counts>,
 }
 
-/// The place of one handshake, until it is dropped.
+/// The permit for one handshake. Dropping it makes room for another.
 #[derive(Debug)]
 pub(crate) struct HandshakePermit {
     half_open: Arc<HalfOpen>,

@@ -24,19 +24,19 @@ const MAX_RECORD_BYTES: u64 = 256 << 10;
 /// The record that a node keeps across starts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeRecord {
-    /// The cluster that it belongs to; `None` before it has joined.
+    /// The cluster that the node belongs to; `None` before it has joined.
     pub cluster: Option<ClusterId>,
-    /// Its number there; 0 before it has joined.
+    /// The node's member number; 0 before it has joined.
     pub raft_id: RaftId,
-    /// Its log. Written before it asks to join, so that it asks as the same node again if the answer was lost.
+    /// The id of the node's log. Written before the node asks to join, so that it asks as the same node again if the answer was lost.
     pub storage: Option<StorageId>,
-    /// The members, from the answer to its request to join. Used until the catalogue has arrived.
+    /// The members, from the answer to the node's request to join. Used until the catalogue has arrived.
     pub members: Vec<MemberAddress>,
-    /// How often it was started, this start included.
+    /// How often the node was started, this start included.
     pub boot: u64,
     /// The address that the node last listened on.
     pub listen: Option<SocketAddr>,
-    /// Its name.
+    /// The node's name.
     pub name: String,
 }
 
@@ -140,7 +140,7 @@ impl Identity {
         &self.secret
     }
 
-    /// Which start this is, from 1 on.
+    /// The node's boot counter, which is 1 at its first start.
     pub fn boot(&self) -> u64 {
         self.record.boot
     }

@@ -23,7 +23,7 @@ use super::refusals::Refusal;
 use super::refused::ConnectionRefusal;
 use super::state::NetworkState;
 
-/// Pieces that are read together.
+/// Maximum number of pieces that are read together.
 const PIECES: usize = 64;
 /// A piece of a packet keeps at least this much memory alive, because the packets that QUIC received together share one buffer.
 const SLICED_FROM: usize = 64 << 10;

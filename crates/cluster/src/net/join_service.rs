@@ -20,15 +20,15 @@ pub(super) const AGREEING: Duration = Duration::from_secs(10);
 /// A node that wants to join, as it describes itself.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joiner {
-    /// Its log.
+    /// The id of the node's log.
     pub storage: StorageId,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// The addresses of its cluster listener.
+    /// The addresses of the node's cluster listener.
     pub addresses: Vec<SocketAddr>,
-    /// The address of its mesh socket.
+    /// The address of the node's mesh socket.
     pub mesh: Option<SocketAddr>,
-    /// The URL of its data listener.
+    /// The URL of the node's data listener.
     pub http: String,
 }
 
@@ -39,16 +39,16 @@ pub struct JoinRequest {
     pub ticket: TicketId,
     /// The role of the node that joins.
     pub role: JoinRole,
-    /// Its key, which its connection has proven.
+    /// The node's key, which its connection has proven.
     pub key: NodeKey,
-    /// Its description of itself.
+    /// The node's description of itself.
     pub node: Joiner,
 }
 
 /// The cluster's answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JoinAnswer {
-    /// Which cluster it is.
+    /// The id of the cluster that the node has joined.
     pub cluster: ClusterId,
     /// The joiner's number.
     pub raft_id: RaftId,
@@ -59,9 +59,9 @@ pub struct JoinAnswer {
 /// A ticket, as the cluster knows it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TicketGrant {
-    /// [`crate::net::TicketSecret::verifier`] of its secret.
+    /// [`crate::net::TicketSecret::verifier`] of the ticket's secret.
     pub verifier: [u8; 32],
-    /// The role of a node that joins with it.
+    /// The role of a node that joins with the ticket.
     pub role: JoinRole,
     /// Expiry time, in milliseconds since the Unix epoch.
     pub expires_ms: u64,
@@ -75,7 +75,7 @@ pub enum JoinRefusal {
     /// The ticket has expired.
     #[error("the ticket has expired; make a new one with `straightway cluster ticket`")]
     Expired,
-    /// Another node has joined with it.
+    /// Another node has joined with the ticket.
     #[error("the ticket has been used; make a new one with `straightway cluster ticket`")]
     Used,
     /// The ticket is unknown to the member that was asked.

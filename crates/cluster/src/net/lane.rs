@@ -14,17 +14,17 @@ use super::queue::{LaneQueue, OutgoingMessage, QueueLimits, QueueOutcome};
 /// Counters of a lane.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LaneStats {
-    /// Whether it is connected.
+    /// Whether the lane is connected.
     pub connected: bool,
     /// Messages in the queue.
     pub queued: usize,
-    /// Their size in bytes.
+    /// Bytes of the queued messages.
     pub queued_bytes: usize,
     /// Messages sent.
     pub sent: u64,
-    /// Their size in bytes.
+    /// Bytes of the sent messages.
     pub sent_bytes: u64,
-    /// Writes in which they were sent.
+    /// Number of writes in which the messages were sent.
     pub batches: u64,
     /// Heartbeats that were replaced by newer ones in the queue.
     pub replaced: u64,
@@ -34,9 +34,9 @@ pub struct LaneStats {
     pub connections: u64,
     /// Messages received.
     pub received: u64,
-    /// Their size in bytes.
+    /// Bytes of the received messages.
     pub received_bytes: u64,
-    /// Bytes of them that were copied together on arrival.
+    /// Received bytes that arrived in pieces and were copied into one buffer.
     pub gathered_bytes: u64,
     /// Time from the last ping on this connection to its echo; the peer may have been busy meanwhile. See
     /// [`super::NetLimits::keep_alive`].

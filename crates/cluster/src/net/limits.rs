@@ -43,27 +43,27 @@ pub struct NetLimits {
     pub control_message: u32,
     /// Largest message on the append lane; at least 512 KiB.
     pub append_message: u32,
-    /// How messages on the append lane are compressed, to and from members that have the same here. `None`: not at all.
+    /// How messages on the append lane are compressed, to and from members that have the same setting. `None`: not at all.
     pub compress: Option<Compression>,
-    /// Bytes of one peer's messages that are received and not yet handled.
+    /// Maximum number of bytes of one peer's messages that are received and not yet handled.
     pub inbound_bytes: usize,
-    /// Calls of one peer that are being answered.
+    /// Maximum number of calls of one peer that are being answered.
     pub calls_answered: usize,
-    /// Calls that wait for one peer's answer.
+    /// Maximum number of calls that wait for one peer's answer.
     pub calls_pending: usize,
-    /// Transfers of one peer in each direction, of each [sort](super::TransferSort) but snapshots, of which there is one.
+    /// Maximum number of transfers of one peer in each direction, of each [sort](super::TransferSort) but snapshots, of which there is one.
     pub transfers: usize,
-    /// Handshakes under way, in all.
+    /// Maximum number of handshakes under way, in all.
     pub half_open: usize,
-    /// Handshakes under way with one address.
+    /// Maximum number of handshakes under way with one address.
     pub half_open_each: usize,
-    /// Connections that are let in, in all.
+    /// The maximum rate of connections that are let in, in all.
     pub connections: Rate,
-    /// Connections that are let in from one address.
+    /// The maximum rate of connections that are let in from one address.
     pub connections_each: Rate,
-    /// Attempts to join, in all.
+    /// The maximum rate of attempts to join, in all.
     pub joins: Rate,
-    /// Attempts to join from one address.
+    /// The maximum rate of attempts to join from one address.
     pub joins_each: Rate,
 }
 

@@ -10,13 +10,13 @@ use crate::ids::{NodeKey, RaftId, StorageId};
 /// A member, as the catalogue knows it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MemberAddress {
-    /// Its number.
+    /// The member's number.
     pub id: RaftId,
-    /// Its key.
+    /// The member's key.
     pub key: NodeKey,
     /// The member's addresses. The first that answers is used.
     pub addresses: Vec<SocketAddr>,
-    /// Its log, if known. A node with this key but another log is refused.
+    /// The id of the member's log, if known. A node with this key but another log is refused.
     pub storage: Option<StorageId>,
 }
 

@@ -175,7 +175,7 @@ impl Network {
         self.shared.members.contains(*key)
     }
 
-    /// A member may be found at these addresses. They need not be true, because the node that answers there has to prove its key.
+    /// Adds addresses at which a member may be found. They need not be true, because the node that answers there has to prove its key.
     pub fn hint(&self, key: &NodeKey, addresses: &[SocketAddr]) {
         let member = self.shared.members.by_key(*key);
         if let Some(peer) = member.and_then(|member| self.shared.peer(member.id)) {
@@ -266,7 +266,7 @@ impl Network {
         self.shared.endpoint.bound_sockets().first().copied()
     }
 
-    /// Its public key.
+    /// The node's public key.
     pub fn key(&self) -> NodeKey {
         node_key(self.shared.endpoint.id())
     }

@@ -24,7 +24,7 @@ const MAX_HINTED: usize = 8;
 /// The purpose of a transfer. Each sort has permits of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum TransferSort {
-    /// An object from store to store: as fast as the two can.
+    /// An object is copied from store to store, as fast as both allow.
     Store,
     /// An object on its way to a client, which may be slow.
     Read,
@@ -35,9 +35,9 @@ pub enum TransferSort {
 /// The state of a peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PeerStats {
-    /// Its number.
+    /// The peer's number.
     pub id: RaftId,
-    /// Its key.
+    /// The peer's key.
     pub key: NodeKey,
     /// Round-trip time on the control lane, as QUIC measures it.
     pub round_trip: Option<Duration>,
@@ -58,14 +58,14 @@ pub struct PeerStats {
 struct Inbound {
     boot: u64,
     connections: [Option<Connection>; 3],
-    /// Its last hello on each lane.
+    /// The peer's last hello on each lane.
     hellos: [Option<Hello>; 3],
 }
 
 /// Addresses of a peer.
 #[derive(Debug, Default)]
 struct Addresses {
-    /// From the catalogue.
+    /// The addresses from the catalogue.
     known: Vec<SocketAddr>,
     /// Unverified addresses from discovery. The most recent hint replaces earlier ones.
     hinted: Vec<SocketAddr>,
@@ -73,7 +73,7 @@ struct Addresses {
     followed: Option<Instant>,
 }
 
-/// A peer.
+/// Another member, with its addresses, connections and permits.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) id: RaftId,
@@ -87,13 +87,13 @@ pub(crate) struct Peer {
     inbound: Mutex<Inbound>,
     /// Permits for bytes of messages that were received and are not handled yet.
     received: [Arc<Semaphore>; 2],
-    /// Calls that are being answered.
+    /// Permits for calls that are being answered.
     pub(crate) answering: Arc<Semaphore>,
-    /// Transfers that this node began, by sort.
+    /// Permits for transfers that this node began, by sort.
     transfers: [Arc<Semaphore>; 3],
-    /// Transfers that the peer began.
+    /// Permits for transfers that the peer began.
     pub(crate) served: Arc<Semaphore>,
-    /// Calls that wait for its answer.
+    /// Calls that wait for the peer's answer.
     pub(crate) calls: Pending,
     /// The cached result of [`super::Network::exporter_key`]. Cleared by each new connection.
     pub(crate) exported: Mutex<Option<[u8; 32]>>,
@@ -127,8 +127,8 @@ impl Peer {
         }
     }
 
-    /// Permits for bytes that it sends on a lane. Each lane has its own, so that votes and heartbeats do not wait for entries that are kept
-    /// back.
+    /// Permits for bytes that the peer sends on a lane. Each lane has its own, so that votes and heartbeats do not wait for entries that
+    /// are kept back.
     pub(crate) fn received(&self, lane: Lane) -> &Arc<Semaphore> {
         &self.received[usize::from(lane != Lane::Control)]
     }
@@ -138,15 +138,15 @@ impl Peer {
         Arc::clone(&self.transfers[sort as usize])
     }
 
-    /// All addresses at which it is dialled. The node that answers there has to prove that it is this peer.
+    /// All addresses at which the peer is dialled. The node that answers there has to prove that it is this peer.
     pub(crate) fn addresses(&self) -> Vec<SocketAddr> {
         let Addresses { known, hinted, .. } = &*self.addresses.read();
         let more = hinted.iter().filter(|address| !known.contains(address));
         known.iter().chain(more).copied().collect()
     }
 
-    /// Takes a hint about its addresses. A lane that is not connected dials at once, unless a hint made it do so a moment ago: hints may be
-    /// forged, and must not make this node send packets without limit.
+    /// Takes a hint about the peer's addresses. A lane that is not connected dials at once, unless a hint made it do so a moment ago: hints
+    /// may be forged, and must not make this node send packets without limit.
     pub(crate) fn hint(&self, addresses: &[SocketAddr], pause: Duration, now: Instant) {
         {
             let mut known = self.addresses.write();
@@ -163,7 +163,7 @@ impl Peer {
         }
     }
 
-    /// Replaces its addresses, and dials the new ones at once.
+    /// Replaces the peer's addresses, and dials the new ones at once.
     pub(crate) fn move_to(&self, addresses: &[SocketAddr]) {
         {
             let known = &mut self.addresses.write().known;
@@ -297,7 +297,7 @@ impl Peer {
         }
     }
 
-    /// Ends its tasks and closes everything that connects to it.
+    /// Ends the peer's tasks and closes everything that connects to it.
     pub(crate) fn close(&self, code: CloseCode) {
         self.disconnect(code, &code.to_string());
         self.stop.send_replace(true);

@@ -270,7 +270,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Appends the next chunk of a long message; whether others follow it.
+    /// Appends the next chunk of a long message. Returns whether more chunks follow.
     fn next_chunk(&mut self) -> bool {
         self.encoder.next_chunk().unwrap_or_else(|error| {
             self.not_sent(&error);

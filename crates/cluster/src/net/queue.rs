@@ -9,9 +9,9 @@ use straightway_wire::{RequestId, RpcReply};
 /// Limits of a queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QueueLimits {
-    /// Raft messages. The same number of calls and answers may wait beside them.
+    /// Maximum number of Raft messages. The same number of calls and answers may wait beside them.
     pub messages: usize,
-    /// Bytes of each of the two kinds.
+    /// Maximum bytes of Raft messages, and separately of calls and answers.
     pub bytes: usize,
 }
 
@@ -58,11 +58,11 @@ pub(crate) fn raft_bytes(message: &Message) -> usize {
 /// The result of [`LaneQueue::put`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum QueueOutcome {
-    /// It was queued.
+    /// The message was queued.
     Queued,
-    /// It replaced an older heartbeat or echo.
+    /// The message replaced an older heartbeat or echo.
     Replaced,
-    /// It was dropped, because the queue is full.
+    /// The message was dropped, because the queue is full.
     Full,
 }
 
@@ -78,7 +78,7 @@ impl Bounded {
         Self { items: VecDeque::new(), bytes: 0, limits }
     }
 
-    /// A single message may exceed the limit of bytes if it is alone in the queue.
+    /// Queues a message; `false`: there is no room. A single message may exceed the limit of bytes if it is alone in the queue.
     fn push(&mut self, item: OutgoingMessage) -> bool {
         let weight = item.weight();
         let fits = self.bytes.saturating_add(weight) <= self.limits.bytes || self.items.is_empty();

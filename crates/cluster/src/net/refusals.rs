@@ -49,7 +49,7 @@ const REASONS: [(Refusal, &str); 11] = [
 const QUIET: Duration = Duration::from_secs(1);
 
 impl Refusal {
-    /// Its name in metrics.
+    /// The reason's name in metrics.
     pub fn name(self) -> &'static str {
         REASONS[self as usize].1
     }

@@ -34,11 +34,11 @@ pub(super) fn until_ping(time: Duration, keep_alive: Duration, goes_first: bool)
 /// The signs of life of a peer at one check.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct SignsOfLife {
-    /// Whether it answers the mesh directly.
+    /// Whether the peer answers the mesh directly.
     pub(super) answers: bool,
     /// Writes on the control lane.
     pub(super) writes: u64,
-    /// Datagrams that have arrived on that lane's connection.
+    /// Datagrams that have arrived on the control lane's connection.
     pub(super) datagrams: u64,
 }
 

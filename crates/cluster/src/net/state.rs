@@ -32,11 +32,11 @@ pub enum Inbound {
     Raft {
         /// The sender.
         peer: RaftId,
-        /// The lane on which it arrived.
+        /// The lane on which the message arrived.
         lane: Lane,
         /// The message; its entries are slices of the frame.
         message: Box<Message>,
-        /// Bytes that its entries keep in memory: the frame's, or more where those are part of something larger.
+        /// Bytes that the message's entries keep in memory: the frame's, or more where those are part of something larger.
         frame_bytes: usize,
         /// The peer's share of memory; given back when this is dropped.
         held: Held,

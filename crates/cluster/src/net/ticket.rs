@@ -17,10 +17,10 @@ const PREFIX: &str = "swjoin";
 const VERSION: &str = "1";
 /// Members that a ticket names at most.
 pub const MAX_MEMBERS: usize = 3;
-/// Addresses of each that it names at most.
+/// Maximum number of addresses that a ticket names for each member.
 pub const MAX_ADDRESSES: usize = 4;
 const CHECKSUM: usize = 4;
-/// Longer than any ticket. Longer texts are refused without being decoded.
+/// A length in bytes that no ticket reaches. Longer texts are refused without being decoded.
 const MAX_TEXT: usize = 1024;
 
 /// The role of a node that joins.
@@ -35,9 +35,9 @@ pub enum JoinRole {
 /// A member that a node can ask for admission.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TicketMember {
-    /// Its key.
+    /// The member's key.
     pub key: NodeKey,
-    /// The addresses of its cluster listener.
+    /// The addresses of the member's cluster listener.
     pub addresses: Vec<SocketAddr>,
 }
 
@@ -46,7 +46,7 @@ pub struct TicketMember {
 pub struct TicketSecret(pub [u8; 32]);
 
 impl TicketSecret {
-    /// A new one.
+    /// Makes a random secret.
     ///
     /// # Errors
     /// As [`random_bytes`].
@@ -86,7 +86,7 @@ impl TicketId {
     }
 }
 
-/// A ticket.
+/// A join ticket, with which a node finds a cluster and proves that it may join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ticket {
     /// The cluster.
@@ -110,7 +110,7 @@ pub enum TicketError {
         "this is not a join ticket: one begins with `{PREFIX}{VERSION}`, and is printed by `straightway cluster ticket`"
     )]
     NotATicket,
-    /// Of a version that this program does not know.
+    /// The ticket is of a version that this program does not know.
     #[error(
         "this join ticket is of version {found}, this program knows version {VERSION}: use the same version of straightway on all nodes"
     )]
@@ -118,7 +118,7 @@ pub enum TicketError {
         /// The version in the ticket.
         found: String,
     },
-    /// Cut short or mistyped.
+    /// The ticket is cut short or mistyped.
     #[error("this join ticket is damaged ({reason}): copy it again, whole")]
     Damaged {
         /// A description of the damage.
@@ -129,7 +129,7 @@ pub enum TicketError {
         "this join ticket expired {ago_seconds} s ago: make a new one with `straightway cluster ticket`"
     )]
     Expired {
-        /// How long ago.
+        /// Seconds since the ticket expired.
         ago_seconds: u64,
     },
 }

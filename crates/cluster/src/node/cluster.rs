@@ -57,9 +57,9 @@ pub(crate) struct Node {
     pub(crate) unlogged: UnloggedData,
     pub(crate) repairer: Arc<Repairer>,
     pub(crate) served: Arc<TransferServer>,
-    /// Raft's thread holds it weakly.
+    /// Keeps the snapshot fetcher alive, because Raft's thread holds it only weakly.
     pub(crate) _snapshots: Arc<SnapshotFetcher>,
-    /// Beacons are sent and received while this is there.
+    /// The task that sends and receives beacons, if there is one.
     pub(crate) beacons: Mutex<Option<Discovery>>,
     /// The tasks that greet peers, if the member has a list of them.
     pub(crate) discovery: Mutex<JoinSet<()>>,
@@ -204,7 +204,7 @@ impl Cluster {
         self.0.fetches.fetch(entry)
     }
 
-    /// Brings an object here that is not read meanwhile; `false`: it cannot be kept here.
+    /// Fetches an object into this member's store without reading it; `false`: it cannot be stored here.
     ///
     /// # Errors
     /// [`ClusterError::Refused`]: no member could send it; [`ClusterError::Busy`].
@@ -274,7 +274,7 @@ impl Cluster {
         self.0.unlogged.others_may_keep(key).await
     }
 
-    /// As [`Self::purge`], for this data alone: each member calls [`crate::Observer::purging_softly`], and the objects stay.
+    /// As [`Self::purge`], but only for data outside the log: each member calls [`crate::Observer::purging_softly`], and the objects stay.
     #[doc(hidden)]
     pub async fn purge_softly(&self, scope: PurgeScope, value: &str) -> Result<(), ClusterError> {
         self.0.writes.purge_softly(scope, value).await
@@ -291,7 +291,7 @@ impl Cluster {
         self.0.writes.append(attachment, purge).await
     }
 
-    /// Has [`crate::Observer::answer`] of a member, which may be this one, answer a question. Returns within `patience`, and at once if the
+    /// Sends a question to [`crate::Observer::answer`] of a member, which may be this one. Returns within `patience`, and at once if the
     /// member's heartbeats are missing.
     #[doc(hidden)]
     pub async fn ask(

@@ -10,9 +10,9 @@ use crate::net::Ticket;
 /// How a node becomes a member.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Start {
-    /// It founds a cluster, or did so at an earlier start.
+    /// The node founds a cluster, or did so at an earlier start.
     First,
-    /// It joins with a ticket. After it has joined, the ticket is ignored.
+    /// The node joins with a ticket. After it has joined, the ticket is ignored.
     Join(Box<Ticket>),
 }
 
@@ -21,15 +21,15 @@ pub enum Start {
 pub struct ClusterConfig {
     /// Folder of identity, log and catalogue.
     pub data_dir: PathBuf,
-    /// How it comes to its cluster.
+    /// Whether the node founds a cluster or joins one.
     pub start: Start,
     /// Address for connections of members (QUIC). The mesh uses the next free UDP port. Port 0: the port of the last start, or any.
     pub listen: SocketAddr,
-    /// Addresses that other members get; empty: the one that it listens on.
+    /// The addresses at which other members dial this one; empty: the address that it listens on.
     pub advertise: Vec<SocketAddr>,
-    /// Its name.
+    /// The member's name.
     pub name: String,
-    /// Address of its data listener, shown in the status.
+    /// Address of the member's data listener, shown in the status.
     pub http: String,
     /// Copies that a put makes of each object: at most one for each voter, and at least a majority of them.
     pub copies: usize,

@@ -11,7 +11,7 @@ impl<T> DeferredWeak<T> {
         let _ = self.0.set(Arc::downgrade(part));
     }
 
-    /// `None`: the part is not built yet, or the node is being stopped.
+    /// The part. `None`: it is not built yet, or the node is being stopped.
     pub(crate) fn upgrade(&self) -> Option<Arc<T>> {
         self.0.get().and_then(Weak::upgrade)
     }

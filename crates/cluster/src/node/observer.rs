@@ -9,7 +9,7 @@ use crate::transfer::{ChunkSource, UnloggedSource};
 /// Is notified of everything that the cluster has agreed on, on every node, in commit order. Called on the applying thread, so it must
 /// not block.
 pub trait Observer: std::fmt::Debug + Send + Sync + 'static {
-    /// An event, and its place in the log.
+    /// Reports an event, with its log index.
     fn event(&self, index: u64, event: &Event);
     /// A purge is about to be applied here. This method must remove everything that it covers from what the node keeps beside the
     /// catalogue, durably. May block.

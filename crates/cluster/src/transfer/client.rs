@@ -37,7 +37,7 @@ struct Open {
 }
 
 impl Transfers {
-    /// Over this network.
+    /// Creates a client for transfers over this network.
     pub fn new(network: Network) -> Self {
         Self { network, pool: MemoryPool::new(CHUNK_BYTES) }
     }
@@ -205,10 +205,10 @@ impl Transfers {
     }
 }
 
-/// For reads whose timeout is set elsewhere.
+/// A timeout that never expires in practice, for reads whose timeout is set elsewhere.
 const FOR_EVER: std::time::Duration = std::time::Duration::from_hours(24);
 
-/// Says which peer was lost.
+/// Names the peer in the error of a lost connection.
 fn at(peer: RaftId, error: ClusterError) -> ClusterError {
     match error {
         ClusterError::Wire(straightway_wire::WireError::Invalid { what: _, reason }) => {
@@ -231,11 +231,11 @@ pub struct Pull<About> {
     about: About,
     promised: Promised,
     body: BodyReader,
-    /// Only for complete bodies.
+    /// Hashes the body. `None` if only a part of it is fetched.
     hasher: Option<Hashing<Sha256>>,
     /// Set once the body has ended. Its last bytes may not be hashed yet.
     trailer: Option<Trailer>,
-    /// Released at the end, because the value may be kept for long after that.
+    /// The transfer's permit. Released at the end of the body, because the `Pull` may be kept for long after that.
     permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -261,7 +261,7 @@ impl<About> Pull<About> {
         Self { peer, about, promised, body, hasher, trailer: None, permit: Some(permit) }
     }
 
-    /// Its description. For an object, length and digest are set.
+    /// The description of the object or snapshot. For an object, length and digest are set.
     pub fn about(&self) -> &About {
         &self.about
     }

@@ -20,10 +20,10 @@ pub use sources::{ChunkSource, ReaderSource, StoredSource};
     Debug, Clone, Copy, PartialEq, Eq, Default, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize,
 )]
 pub struct SnapshotMark {
-    /// The last entry that it includes.
+    /// The last entry that the snapshot includes.
     pub index: u64,
-    /// That entry's term.
+    /// The term of the snapshot's last entry.
     pub term: u64,
-    /// Its length in bytes, if it is known.
+    /// The snapshot's length in bytes, if it is known.
     pub len: Option<u64>,
 }

@@ -27,7 +27,7 @@ pub(crate) fn encode_chunk(out: &mut Segments, seq: u32, chunk: Bytes) -> Result
     encode_frame(out, &header, chunk)
 }
 
-/// Writes the end.
+/// Writes the frame that follows the last chunk.
 pub(crate) fn encode_end(out: &mut Segments, seq: u32, aborted: bool) -> Result<(), WireError> {
     let stream = Some(StreamPart { id: 0, seq, role: StreamRole::End { aborted } });
     let header = MessageHeader { stream, ..MessageHeader::new(MessageType::StreamEnd) };
@@ -50,7 +50,7 @@ pub(crate) enum TransferFrame {
     Chunk(Bytes),
     /// The end of the chunks, or the sender has aborted.
     End { aborted: bool },
-    /// More is to come.
+    /// A heartbeat: the sender needs more time.
     Alive,
 }
 
@@ -66,7 +66,7 @@ enum State {
 enum Gather {
     /// A chunk, in a buffer of the pool.
     Body(ZeroCopyBuffer),
-    /// Anything else; `len`: how much it will be.
+    /// The payload of any other frame, which has `len` bytes when it is complete.
     Talk { bytes: Vec<u8>, len: usize },
 }
 

@@ -75,7 +75,7 @@ struct Counters {
 pub struct TransferServer {
     store: Arc<dyn ObjectStore>,
     snapshots: Arc<dyn SnapshotStore>,
-    /// `None`: received objects are stored without attributes.
+    /// Provides the attributes of received objects. `None`: received objects are stored without attributes.
     attributes: Option<Arc<dyn AttributeSource>>,
     pub(crate) unlogged: Option<Box<dyn UnloggedSource>>,
     pool: MemoryPool,

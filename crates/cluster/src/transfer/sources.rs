@@ -40,12 +40,12 @@ impl fmt::Debug for ReaderSource {
 }
 
 impl ReaderSource {
-    /// The whole object.
+    /// A source that reads the whole object.
     pub fn new(reader: Arc<dyn ObjectReader>) -> Self {
         Self::part(reader, 0, None)
     }
 
-    /// From `offset` on, at most `len` bytes.
+    /// A source that reads at most `len` bytes from `offset` on.
     pub fn part(reader: Arc<dyn ObjectReader>, offset: u64, len: Option<u64>) -> Self {
         let end = len.map_or(u64::MAX, |len| offset.saturating_add(len));
         Self { reader, offset, end, whole: offset == 0 && len.is_none() }
@@ -84,7 +84,7 @@ pub struct StoredSource {
 }
 
 impl StoredSource {
-    /// The whole object. `digest`: its digest, if it is known.
+    /// A source that reads the whole object. `digest`: its digest, if it is known.
     pub fn new(store: Arc<dyn ObjectStore>, object: ObjectId, digest: Option<[u8; 32]>) -> Self {
         Self { store, object, digest, open: None }
     }

@@ -22,7 +22,7 @@ pub(crate) const PROGRESS: Duration = Duration::from_secs(10);
 const ALIVE: Duration = Duration::from_secs(2);
 /// A shorter body is sent in one write, with the frames before and after it.
 const TOGETHER: usize = 16 << 10;
-/// Pieces that are read together.
+/// Maximum number of pieces that are read together.
 const PIECES: usize = 64;
 /// The code with which a stream is aborted.
 const ABANDONED: VarInt = VarInt::from_u32(1);
@@ -176,7 +176,7 @@ impl TransferSender {
         written.map_err(|error| lost(&error))
     }
 
-    /// No more will be sent.
+    /// Ends the stream.
     pub(crate) fn finish(&mut self) {
         self.finished = true;
         // If this fails, the connection is lost or the peer has stopped reading. Both are noticed elsewhere.

@@ -35,7 +35,7 @@ pub(crate) enum TransferAnswer {
     Found { info: ObjectInfo },
     /// The snapshot follows.
     FoundSnapshot { mark: SnapshotMark },
-    /// It is not here.
+    /// The object is not here.
     Missing,
     /// There is no room.
     Full { len: Option<u64> },
@@ -50,7 +50,7 @@ pub(crate) enum TransferAnswer {
 pub(crate) struct Trailer {
     /// Bytes that were sent.
     pub(crate) len: u64,
-    /// Their SHA-256; `None` for a part of an object.
+    /// The SHA-256 of the sent bytes; `None` for a part of an object.
     pub(crate) digest: Option<[u8; 32]>,
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn object(id: [u8; 16]) -> ObjectId {
 
 macro_rules! talk {
     ($($type:ty, $encode:ident, $decode:ident, $kind:ident;)*) => {$(
-        /// Writes it as a frame.
+        /// Writes the message as a frame.
         pub(crate) fn $encode(out: &mut Segments, value: &$type) -> Result<(), ClusterError> {
             let bytes = rkyv::to_bytes::<rkyv::rancor::Error>(value).map_err(|error| invalid(&error))?;
             if bytes.len() > MAX_TALK {

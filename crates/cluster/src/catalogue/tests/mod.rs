@@ -115,7 +115,7 @@ impl TestLog {
         inputs.chunks(batch).flat_map(|batch| run(catalogue, batch).expect("applied")).collect()
     }
 
-    /// A catalogue in memory that has applied all of it.
+    /// A catalogue in memory that has applied the whole log.
     pub(super) fn replayed(&self) -> (Catalogue, Vec<Applied>) {
         let catalogue = started(Catalogue::volatile().expect("a catalogue"));
         let applied = self.feed(&catalogue, usize::MAX);
@@ -123,7 +123,7 @@ impl TestLog {
     }
 }
 
-/// Applies, and writes.
+/// Applies the entries and writes their rows.
 pub(super) fn run(
     catalogue: &Catalogue,
     batch: &[Input<'_>],

@@ -118,7 +118,7 @@ struct Node {
     holder: LeaseHolder,
     table: LeaseTable,
     leads: Option<u64>,
-    /// The indices up to which it knows commits, has processed removals, and has applied.
+    /// The indices up to which the node knows commits, has processed removals, and has applied.
     commit: u64,
     scanned: u64,
     applied: u64,

@@ -105,9 +105,9 @@ pub(super) struct Faults {
     pub(super) renames: Vec<i32>,
     pub(super) removals: Vec<i32>,
     pub(super) create: Option<i32>,
-    /// Fails after this many more bytes.
+    /// A write fails with this error number after this many more bytes.
     pub(super) write: Option<(usize, i32)>,
-    /// No more bytes than these in one call.
+    /// Maximum number of bytes that one call writes.
     pub(super) short: Option<usize>,
 }
 

@@ -20,9 +20,9 @@ use crate::net::ticket::{JoinRole, Ticket};
 /// How long a node keeps asking while no member answers or the cluster has no leader: members may have been started together with
 /// this node, or may be electing a leader. A round that has begun is finished.
 const INSIST: Duration = Duration::from_secs(10);
-/// The same while a member is busy with other nodes that join: a whole fleet may have been started at once.
+/// How long a node keeps asking while a member is busy with other nodes that join, because a whole fleet may have been started at once.
 const QUEUE: Duration = Duration::from_mins(1);
-/// Not more often than a member lets one address ask ([`NetLimits::joins_each`]).
+/// The pause between two rounds of requests. It keeps the node within a member's limit for one address ([`NetLimits::joins_each`]).
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Joins a cluster: asks each member that the ticket names, until one admits this node. While one cannot be reached, or the cluster has no

@@ -21,7 +21,7 @@ use crate::net::members::{MemberAddress, WrittenMember};
 use crate::net::ticket::{JoinRole, TicketId};
 
 const LABEL: &[u8] = b"straightway join 1";
-/// Largest request and answer.
+/// Maximum length of a request or answer in bytes.
 const MAX_BYTES: u32 = 64 << 10;
 /// The one call that a joiner makes.
 const SERVICE: &str = "join";

@@ -25,7 +25,7 @@ const AGAIN: Duration = Duration::from_millis(500);
 /// Pause between two attempts while the leader is unknown or refuses.
 const PAUSE: Duration = Duration::from_millis(25);
 
-/// The way to the leader. If this node leads, Raft's thread answers directly.
+/// Sends requests to the leader. If this node leads, Raft's thread answers directly.
 pub(crate) struct LeaderClient {
     pub(crate) peers: Arc<Peers>,
     pub(crate) progress: Arc<RaftProgress>,

@@ -1,4 +1,4 @@
-//! What nodes tell each other in a greeting, and what a round of greetings has found.
+//! The messages of a greeting, and the results of a round of greetings.
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
@@ -13,29 +13,29 @@ pub(super) type PublicKeyBytes = [u8; 32];
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Announcement {
     pub(super) key: PublicKeyBytes,
-    /// Of its cluster listener.
+    /// The addresses of the node's cluster listener.
     pub(super) addresses: Vec<SocketAddr>,
     pub(super) stage: JoinStage,
 }
 
-/// How far a node is.
+/// Whether a node is new or a member of a cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum JoinStage {
-    /// It is in no cluster. `vote` is the node that it wants to found one, which is that of the highest `priority`.
+    /// The node is in no cluster. `vote` is its choice of a founder: the node with the highest `priority`.
     New { priority: u64, vote: Option<PublicKeyBytes> },
-    /// `admits`: it has started, and is in touch with a majority.
+    /// The node is a member. `admits`: it has started, and is in touch with a majority.
     Member { cluster: [u8; 16], admits: bool },
 }
 
-/// What is behind a name.
+/// The result of greeting one name from the list of peers.
 #[derive(Debug, Clone)]
 pub(super) enum NameStatus {
     Node(Announcement),
     OtherSecret {
         is_member: bool,
     },
-    /// With the reason.
+    /// No usable answer came, for this reason.
     Nothing(String),
 }
 

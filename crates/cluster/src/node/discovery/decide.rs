@@ -12,11 +12,11 @@ use crate::net::ticket::{MAX_ADDRESSES, MAX_MEMBERS};
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum DiscoveryStep {
     Found,
-    /// With the members to ask.
+    /// Join this cluster by asking these members.
     Join(ClusterId, Vec<TicketMember>),
     /// Announce this founder, and greet again.
     Vote(PublicKeyBytes),
-    /// With the reason.
+    /// Wait, for this reason.
     Wait(&'static str),
     /// This node's secret is the wrong one.
     GiveUp,
@@ -68,7 +68,8 @@ pub(super) fn next_step(local_key: &PublicKeyBytes, round: &GreetingRound) -> Di
     }
 }
 
-/// Two nodes with different secrets cannot tell which is right. It takes a member, or all others, and none that agrees with this one.
+/// Whether this node's secret is the wrong one. Two nodes with different secrets cannot tell which is right. So a member or all other nodes
+/// must refuse the secret, and no other node may share it.
 fn has_wrong_secret(local_key: &PublicKeyBytes, round: &GreetingRound) -> bool {
     let by_member = round
         .0

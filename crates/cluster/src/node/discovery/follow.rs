@@ -15,17 +15,17 @@ use crate::catalogue::Member;
 use crate::node::cluster::{Cluster, Node};
 use crate::node::peers::directory::peer_name_of;
 
-/// Between two rounds.
+/// The pause between two rounds of greetings.
 const PAUSE: Duration = Duration::from_secs(1);
 /// One of this many rounds greets all names, also if no member is missing.
 const FULL_ROUND: u64 = 30;
 /// Rounds in a row in which a predecessor must be silent. This member may have only just begun to dial it.
 const SILENT_ROUNDS: u32 = 4;
-/// Follows a name that is only claimed. If the claimant is lost too, the next one knows from it to remove both.
+/// The suffix of a name that is only claimed. If the claimant is lost too, the suffix tells the next one to remove both.
 const CLAIMED: char = '?';
 const BARRIER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Runs until the member is gone.
+/// Greets missing peers and claims this member's name, until the member is dropped.
 pub(super) async fn follow(greeter: Arc<Greeter>) {
     let mut silent_rounds = 0;
     let mut outsiders = Vec::new();

@@ -19,9 +19,9 @@ use crate::net::refusals::{Refusal, RefusalCounters};
 use crate::node::cluster::{Cluster, Node};
 use crate::node::later::DeferredWeak;
 
-/// For one greeting, with its connection.
+/// The timeout of one greeting, including the time to connect.
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// After a failure to accept, such as for lack of file descriptors.
+/// The pause after a failure to accept, such as for lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// This node's side of all greetings.
@@ -145,7 +145,8 @@ impl Greeter {
         Announcement { key: self.key, addresses: self.addresses.clone(), stage }
     }
 
-    /// Both sides of a greeting do this, so it is enough that DNS is up to date for one of them.
+    /// Passes the other node's addresses to the network. Both sides of a greeting do this, so it is enough that DNS is up to date for one
+    /// of them.
     fn hint(&self, other: &Announcement) {
         if let Some(node) = self.node.upgrade() {
             node.peers.network.hint(&NodeKey(other.key), &other.addresses);

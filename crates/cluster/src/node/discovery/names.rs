@@ -11,11 +11,11 @@ use crate::error::ClusterError;
 use crate::net::greeting::ClusterSecret;
 use crate::node::lifecycle::enrol::DEFAULT_PORT;
 
-/// With its prefix and port, a name must fit into a text of the catalogue.
+/// Maximum length of a host name. With its prefix and port, a name must fit into a text of the catalogue.
 const MAX_HOST_BYTES: usize = 240;
-/// Addresses of one name that are tried.
+/// Maximum number of addresses of one name that are tried.
 const MAX_ADDRESSES: usize = 8;
-/// Long enough for the system's resolver to give up two name servers.
+/// The timeout of a DNS lookup: long enough for the system's resolver to give up two name servers.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A node's DNS name or IP address, with the port of its cluster listener. Parsed from `HOST` or `HOST:PORT`.
@@ -36,7 +36,7 @@ impl FromStr for PeerName {
 }
 
 impl fmt::Display for PeerName {
-    /// The same text however the name was typed, because members compare it.
+    /// Writes the same text however the name was typed, because members compare it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.host.parse() {
             Ok(ip) => SocketAddr::new(ip, self.port).fmt(f),
@@ -93,7 +93,7 @@ pub struct PeerList {
 }
 
 impl PeerList {
-    /// The order of the names and repetitions do not matter.
+    /// Makes a list. The order of the names and repetitions do not matter.
     ///
     /// # Errors
     /// [`ClusterError::Config`] for fewer than 2 or more than 64 names, or for adjacent ports of one host.

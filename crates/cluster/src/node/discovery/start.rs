@@ -22,7 +22,7 @@ use crate::node::lifecycle::enrol::{advertised, listen_ip};
 use crate::node::observer::Observer;
 use crate::store::ObjectStore;
 
-/// Between two rounds of a node that waits.
+/// The pause between two rounds of greetings while a node waits.
 const PAUSE: Duration = Duration::from_millis(500);
 /// How often the log repeats what the node waits for.
 const REMINDER: Duration = Duration::from_secs(30);
@@ -140,7 +140,8 @@ impl PeerDiscovery {
     }
 }
 
-/// Fills in what the configuration leaves open. The port cannot be any free one, because the peers' lists name it.
+/// The address to listen on, with the IP address or port filled in if the configuration leaves it open. The port cannot be any free one,
+/// because the peers' lists name it.
 async fn listen_address(
     list: &PeerList,
     config: &ClusterConfig,

@@ -61,13 +61,13 @@ use crate::node::threads::{inbox, installing};
 use crate::store::ObjectStore;
 use crate::transfer::{TransferServer, Transfers};
 
-/// Messages of peers that may wait between the network and Raft's thread.
+/// Maximum number of messages of peers that may wait between the network and Raft's thread.
 const INBOUND: usize = 256;
-/// Tasks of all kinds for the applying thread. Raft's thread lets far fewer batches wait there (`MAX_AHEAD` in `driver/feeding.rs`).
+/// Capacity of the applying thread's queue. Raft's thread lets far fewer batches wait there (`MAX_AHEAD` in `driver/feeding.rs`).
 const TASKS: usize = 256;
-/// Puts at a time whose last copies are made after the answer.
+/// Maximum number of puts at a time whose last copies are made after the answer.
 const LATE: usize = 1024;
-/// Jobs for the log's thread.
+/// Capacity of the queue of the log's thread.
 const JOBS: usize = 1024;
 
 impl Cluster {
@@ -168,11 +168,11 @@ fn open(config: &ClusterConfig, identity: &Identity) -> Result<Parts, ClusterErr
     Ok(Parts { catalogue, log, storage })
 }
 
-/// Everything else that a node is built from.
+/// The inputs from which a node is built, besides its recovered [`Parts`].
 struct Plan {
     config: ClusterConfig,
     listen: SocketAddr,
-    /// Reserves that address until the network takes it.
+    /// Reserves the address `listen` until the network takes it.
     reserved: UdpSocket,
     me: NodeDescription,
     mesh: UdpSocket,

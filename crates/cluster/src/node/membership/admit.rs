@@ -24,7 +24,7 @@ const FORMING: usize = 3;
 const LEARNERS: u8 = u8::MAX;
 /// Lifetime of the ticket that a member issues and uses at once, for a node with the cluster secret.
 const EXCHANGED: Duration = Duration::from_mins(1);
-/// Members named in a ticket.
+/// Maximum number of members named in a ticket.
 const NAMED: usize = 3;
 
 /// A node that joins, as the log records it.

@@ -16,7 +16,7 @@ use crate::node::peers::methods;
 use crate::node::threads::lease::ServeLease;
 use crate::timer::next_period;
 
-/// Between two questions, and the timeout of each.
+/// The pause between two requests for the list of members, and the timeout of each.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The members as of a log index, or later.

@@ -29,7 +29,8 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// Maximum number of concurrent calls. A member answers 64 calls of another one at a time, and proposals and leases must find room among
 /// them.
 const AT_ONCE: usize = 16;
-/// Objects whose attributes are remembered. A reader asks for them before the object is fetched, and the copy needs them after that.
+/// Maximum number of objects whose attributes are remembered. A reader asks for them before the object is fetched, and the copy needs them
+/// after that.
 const RECENT: usize = 64;
 /// How long a member that gets a copy asks the sender before it refuses the copy, and the pause between two questions.
 const COPY_PATIENCE: Duration = Duration::from_secs(5);
@@ -53,7 +54,7 @@ impl Recent {
         recent.iter().find(|(known, _)| *known == object).map(|(_, attributes)| attributes.clone())
     }
 
-    /// Attributes never change, because a number stands for one version of an object.
+    /// Caches the attributes of an object. They never change, because a number stands for one version of an object.
     fn remember(&self, object: ObjectId, attributes: &Bytes) {
         let mut recent = self.0.lock();
         recent.retain(|(known, _)| *known != object);

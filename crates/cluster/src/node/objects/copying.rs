@@ -18,7 +18,7 @@ pub(crate) const LATE_COPIES: Duration = Duration::from_mins(1);
 /// If the copies take longer than this time plus the body's length at `SLOW_RATE`, another member is asked as well.
 const HEDGE: Duration = Duration::from_secs(1);
 const SLOW_RATE: u64 = 16 << 20;
-/// Holders that an entry can name.
+/// Maximum number of holders that an entry can name.
 const MOST: u8 = 64;
 const _: () = assert!(MOST as usize == limits::HOLDERS);
 
@@ -85,7 +85,8 @@ impl PutReplication {
         &self.holders
     }
 
-    /// The members have changed since the copies began. `holders` are the present ones, and `needed` are required. Returns the new holders.
+    /// Makes further copies after a change of members. `holders` are the present holders, and `needed` are required. Returns the new
+    /// holders.
     pub(crate) async fn reach_more(
         &mut self,
         holders: &[RaftId],
@@ -154,7 +155,7 @@ impl PutReplication {
         }
     }
 
-    /// Notes the end of a copy; whether it succeeded.
+    /// Notes the end of a copy. Returns whether it succeeded.
     fn came(&mut self, copied: Result<(RaftId, Result<(), ClusterError>), JoinError>) -> bool {
         if let Ok((peer, result)) = &copied {
             self.asked.remove(peer);
@@ -192,7 +193,7 @@ struct Failures {
 }
 
 impl Failures {
-    /// `false`: the copy failed.
+    /// Records the result of a copy. `false`: the copy failed.
     fn count(&mut self, copied: Result<(RaftId, Result<(), ClusterError>), JoinError>) -> bool {
         let error = match copied {
             Ok((_, Ok(()))) => return true,

@@ -8,7 +8,7 @@ use crate::timer::next_period;
 
 /// How often a leader checks for expired objects. Expired objects are not served meanwhile.
 const LOOK: Duration = Duration::from_secs(1);
-/// Objects removed together.
+/// Maximum number of objects removed together.
 const MAX_BATCH: usize = 1024;
 
 /// Removes expired objects, as long as the node runs and leads.

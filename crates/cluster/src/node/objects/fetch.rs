@@ -31,29 +31,29 @@ use crate::node::objects::attributes::AttributeExchange;
 use crate::node::objects::replicas::Replicas;
 use crate::store::{ObjectInfo, ObjectSink, StoreError};
 
-/// Objects fetched at a time.
+/// Maximum number of objects fetched at a time.
 const MAX_FETCHES: usize = 256;
-/// Readers with a passage of their own.
+/// Maximum number of readers with a passage: a transfer of their own, whose bytes are not stored here.
 const MAX_PASSING: usize = 256;
 /// Further passages, for readers of a transfer that has stopped.
 const MAX_SECOND: usize = 64;
 /// How long a reader waits for the next bytes of a shared transfer before it gets a passage.
 const SECOND: Duration = Duration::from_secs(2);
 
-/// A requested object.
+/// The result of asking for an object that another member holds.
 #[derive(Debug)]
 pub enum Fetched {
-    /// It is arriving.
+    /// The object is arriving.
     Arriving(Arriving),
-    /// It was fetched for another reader, and is stored here by now.
+    /// The object was fetched for another reader, and is stored here by now.
     Here,
 }
 
-/// Bytes that are arriving, in order.
+/// The bytes of an object that is being fetched, in order.
 #[derive(Debug)]
 pub struct Arriving {
     way: Way,
-    /// `None`: the object is not being stored here.
+    /// Reports the end of the fetch. `None`: the object is not being stored here.
     ended: Option<watch::Receiver<Option<FetchOutcome>>>,
 }
 
@@ -61,9 +61,9 @@ pub struct Arriving {
 enum Way {
     /// Reads the shared transfer.
     Along(Box<Along>),
-    /// Reads a passage.
+    /// Reads a passage: a transfer for this reader alone.
     Past(PassageChunks),
-    /// Has ended.
+    /// The reader has reached its end.
     Over,
 }
 
@@ -179,7 +179,7 @@ impl Along {
     }
 }
 
-/// The objects that are being fetched.
+/// Fetches objects from other members, and knows the fetches that are under way.
 pub(crate) struct ObjectFetcher {
     replicas: Arc<Replicas>,
     attributes: Arc<AttributeExchange>,
@@ -373,7 +373,7 @@ impl Sink for OwnCopy<'_> {
 
 /// Why an object was not stored here.
 enum NotBrought {
-    /// This node's store refused it.
+    /// This node's store refused the object.
     NoRoom,
     Failed(ClusterError),
 }

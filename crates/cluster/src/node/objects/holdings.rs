@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Fate {
     Gained,
-    /// It was evicted.
+    /// The copy was evicted.
     Lost,
     Damaged,
 }

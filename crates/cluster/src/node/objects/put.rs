@@ -132,7 +132,7 @@ impl ObjectWriter {
         }
     }
 
-    /// See [`crate::Cluster::append`].
+    /// Puts an attachment into the log. See [`crate::Cluster::append`].
     pub(crate) async fn append(
         &self,
         attachment: &[u8],
@@ -149,7 +149,7 @@ impl ObjectWriter {
         self.leader.released(index).await.map(|()| count)
     }
 
-    /// See [`crate::Cluster::purge_softly`].
+    /// Purges only data outside the log. See [`crate::Cluster::purge_softly`].
     pub(crate) async fn purge_softly(
         &self,
         scope: PurgeScope,

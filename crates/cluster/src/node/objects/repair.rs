@@ -25,7 +25,7 @@ use crate::node::peers::directory::Peers;
 use crate::node::threads::health::Health;
 use crate::store::ObjectInfo;
 
-/// Objects that are checked without a pause.
+/// Maximum number of objects that are checked without a pause.
 const AT_ONCE: usize = 256;
 const PAUSE: Duration = Duration::from_millis(10);
 /// How often the reachability of the members is checked.
@@ -36,8 +36,8 @@ const AGAIN: Duration = Duration::from_secs(5);
 const RATE: u64 = 64 << 20;
 /// An object that expires within this time gets no copy.
 const SOON_MS: u64 = 60_000;
-/// New missing copies are left alone for a tenth of the time after which a member counts as lost, but at least for `GATHER_LEAST` and at
-/// most for [`LATE_COPIES`].
+/// The divisor for the delay of repairs. New missing copies are left alone for a tenth of the time after which a member counts as lost, but
+/// at least for `GATHER_LEAST` and at most for [`LATE_COPIES`].
 const GATHER_PART: u32 = 10;
 const GATHER_LEAST: Duration = Duration::from_secs(1);
 
@@ -57,7 +57,7 @@ pub(crate) struct RepairProgress {
 }
 
 impl RepairProgress {
-    /// The members have changed.
+    /// Notes that the members have changed.
     pub(crate) fn news(&self) {
         self.news.notify_one();
     }
@@ -100,7 +100,7 @@ pub(crate) async fn run(repairer: Weak<Repairer>, patience: Duration) {
     }
 }
 
-/// `None`: the node stops.
+/// The repairer, unless the node is stopping.
 fn going(repairer: &Weak<Repairer>) -> Option<Arc<Repairer>> {
     repairer.upgrade().filter(|repairer| !repairer.health.is_stopping())
 }
@@ -140,7 +140,7 @@ async fn work(repairer: &Weak<Repairer>, watch: &mut Watch, known: u64) -> Optio
 #[derive(Debug, PartialEq, Eq)]
 enum Walk {
     Done,
-    /// It continues after this key.
+    /// The walk continues after this key.
     Due(Option<Arc<str>>),
 }
 
@@ -155,7 +155,7 @@ struct Watch {
     lost: BTreeSet<RaftId>,
     /// [`Catalogue::fell_short`]: grows when copies are damaged or their members are removed.
     fell_short: u64,
-    /// Whether any of this has changed since the last pass.
+    /// Whether the members, their reachability or `fell_short` have changed since the last pass.
     news: bool,
     /// A walk over all entries, due when another member is lost.
     walk: Walk,
@@ -165,7 +165,7 @@ struct Watch {
     seen: u64,
     /// Whether this pass repeats earlier failures.
     retried: bool,
-    /// When they were repeated last, and the time until the next repetition.
+    /// When failed repairs were last retried, and the time until the next retry.
     tried: Instant,
     wait: Duration,
 }
@@ -262,12 +262,12 @@ impl Watch {
     }
 }
 
-/// The result for one object.
+/// The result of repairing one object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Mended {
-    /// No member answers that lacks the object.
+    /// No reachable member lacks the object.
     Nowhere,
-    /// It needs no copy, or another member repairs it.
+    /// The object needs no copy, or another member repairs it.
     Nothing,
     /// All missing copies were made.
     Made,
@@ -276,7 +276,7 @@ enum Mended {
 }
 
 impl Repairer {
-    /// Repairs these objects; whether a repair failed.
+    /// Repairs these objects. Returns whether a repair failed.
     async fn mend_all(self: &Arc<Self>, entries: Vec<Arc<ObjectEntry>>, watch: &mut Watch) -> bool {
         let mut failed = false;
         for entry in entries {

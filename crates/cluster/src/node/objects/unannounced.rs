@@ -26,7 +26,7 @@ pub(crate) struct UnannouncedObjects {
     leader: Arc<LeaderClient>,
     /// The next object's number; its upper bits count the starts of this node.
     serial: AtomicU64,
-    /// Given to puts of this node that may still announce them.
+    /// The objects that puts of this node may still announce.
     under_way: Mutex<HashSet<ObjectId>>,
 }
 
@@ -43,7 +43,7 @@ impl std::fmt::Debug for NewObject {
 }
 
 impl NewObject {
-    /// The number.
+    /// The id of the object.
     pub fn id(&self) -> ObjectId {
         self.id
     }
@@ -56,7 +56,7 @@ impl Drop for NewObject {
 }
 
 impl UnannouncedObjects {
-    /// `boot` counts the starts of this node.
+    /// Begins without puts. `boot` counts the starts of this node.
     pub(crate) fn new(leader: Arc<LeaderClient>, boot: u64) -> Self {
         Self { leader, serial: AtomicU64::new(boot << 40), under_way: Mutex::default() }
     }

@@ -26,11 +26,11 @@ const AT_ONCE: usize = 16;
 /// Data that members keep outside the log, such as cached responses.
 pub(crate) struct UnloggedData {
     peers: Arc<Peers>,
-    /// Weak, because the observer may hold the member.
+    /// The program's observer. Weak, because the observer may hold the member.
     observer: Weak<dyn Observer>,
     /// Permits for questions to other members.
     questions: Semaphore,
-    /// Those for the program's questions, which may take much longer.
+    /// Permits for the program's questions, which may take much longer.
     long_questions: Semaphore,
     runtime: Handle,
 }
@@ -55,7 +55,7 @@ impl UnloggedData {
         (keeper.id != *id).then_some(keeper)
     }
 
-    /// See [`crate::Cluster::ranking`].
+    /// The other members that answer, by their rank for `key`. See [`crate::Cluster::ranking`].
     pub(crate) fn ranking(&self, key: &str) -> Vec<Arc<Member>> {
         let Peers { id, catalogue, mesh, .. } = &*self.peers;
         let mut others = catalogue.members();
@@ -93,7 +93,7 @@ impl UnloggedData {
         false
     }
 
-    /// See [`crate::Cluster::ask`].
+    /// Sends a question to the program of a member. See [`crate::Cluster::ask`].
     pub(crate) async fn ask(
         &self,
         member: RaftId,

@@ -24,7 +24,7 @@ pub(crate) struct Peers {
     pub(crate) mesh: MemberMesh,
     /// This member's name in the list of peers, if discovery has found a new one.
     pub(crate) own_name: Mutex<Option<String>>,
-    /// The log index of the members that the network has from another member. Earlier changes must not undo them.
+    /// The log index of the member list that the network got from another member. Earlier changes of members must not replace that list.
     pub(crate) expected: Mutex<u64>,
     /// Locks the data folder. Here, because each task that uses the catalogue holds this part, so the folder stays locked until the last
     /// one ends.

@@ -5,7 +5,7 @@ use crate::error::ClusterError;
 
 /// Put a command into the log. Payload: the command. Answer: nothing.
 pub(crate) const PROPOSE: &str = "propose";
-/// The index for a linearizable read. Answer: 8 bytes, little-endian, as are all that follow.
+/// The index for a linearizable read. Answer: 8 bytes, little-endian, as are the indexes of all other calls.
 pub(crate) const READ: &str = "read";
 /// A serve lease. Payload: [`Ask`](crate::lease::Ask). Answer: a grant.
 pub(crate) const LEASE: &str = "lease";

@@ -15,7 +15,7 @@ use straightway_wire::WireSnapshot;
 pub struct Metrics {
     /// Whether this member leads.
     pub is_leader: bool,
-    /// Whether it knows of a leader.
+    /// Whether the member knows of a leader.
     pub has_leader: bool,
     /// The term.
     pub term: u64,
@@ -29,9 +29,9 @@ pub struct Metrics {
     pub objects: u64,
     /// Number of objects with missing copies.
     pub objects_short: u64,
-    /// Members.
+    /// Number of members.
     pub members: u64,
-    /// Voters.
+    /// Number of voters.
     pub voters: u64,
     /// Whether this member has a serve lease.
     pub lease_held: bool,
@@ -43,7 +43,7 @@ pub struct Metrics {
     pub transfers: TransferStats,
     /// Missing copies that this member has made.
     pub repaired: u64,
-    /// Missing copies that it failed to make.
+    /// Missing copies that the member failed to make.
     pub repairs_failed: u64,
     /// Counters of the mesh.
     pub mesh: MeshStats,
@@ -61,9 +61,9 @@ pub struct Metrics {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
 pub struct PeerMetrics {
-    /// Its number.
+    /// The member's number.
     pub id: u64,
-    /// Whether it answers.
+    /// Whether the member answers.
     pub healthy: bool,
     /// Round-trip time in microseconds, as the mesh measures it; 0 while it is not known.
     pub rtt_us: u64,

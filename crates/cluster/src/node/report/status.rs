@@ -13,7 +13,7 @@ use crate::node::threads::progress::ProgressDetail;
 /// The status of the cluster at one moment, as a node sees it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct Status {
-    /// The cluster, in hexadecimal.
+    /// The cluster's id, in hexadecimal.
     pub cluster: String,
     /// This node's number.
     pub node: RaftId,
@@ -40,30 +40,30 @@ pub struct Status {
 /// A node's serve lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub struct LeaseStatus {
-    /// Whether it is in force.
+    /// Whether the lease is in force.
     pub held: bool,
-    /// Milliseconds left.
+    /// Milliseconds until the lease expires.
     pub remaining_ms: u64,
 }
 
 /// One member as this node sees it.
 #[derive(Debug, Clone, PartialEq, Serialize)]
 pub struct MemberStatus {
-    /// Its number.
+    /// The member's number.
     pub id: RaftId,
-    /// Its name.
+    /// The member's name.
     pub name: String,
     /// `leader`, `follower` (a voter that does not lead) or `learner`.
     pub role: &'static str,
     /// Round-trip time in microseconds; 0 for the node itself, `None` while it is not known.
     pub rtt_us: Option<u64>,
-    /// Whether it answers.
+    /// Whether the member answers.
     pub healthy: bool,
-    /// Number of entries by which its log is behind the leader's. Only the leader knows it.
+    /// Number of entries by which the member's log is behind the leader's. Only the leader knows it.
     pub lag: Option<u64>,
-    /// The addresses of its cluster listener.
+    /// The addresses of the member's cluster listener.
     pub addresses: Vec<String>,
-    /// The URL of its data listener.
+    /// The URL of the member's data listener.
     pub http: String,
 }
 

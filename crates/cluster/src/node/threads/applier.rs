@@ -22,7 +22,8 @@ use crate::node::threads::wake::ThreadWaker;
 /// The catalogue is made durable after this time, or after this many bytes of commands. The log in memory is cut only up to there.
 const SYNC_EVERY: Duration = Duration::from_secs(5);
 const SYNC_BYTES: u64 = 8 << 20;
-/// The time after a purge. A start applies the entries since the last sync again, and a purge then removes what was stored after it.
+/// The shorter sync interval that applies after a purge. A start applies the entries since the last sync again, and a purge then removes
+/// what was stored after it.
 const SYNC_PURGES_EVERY: Duration = Duration::from_millis(100);
 /// Rows that are written in one transaction. Until then, the log has them.
 const WRITE_ROWS: usize = 1024;
@@ -37,7 +38,7 @@ pub(crate) enum ApplierTask {
     Mark,
     /// Make a snapshot of the present state for a peer.
     Freeze(Sender<Result<SnapshotWriter, ClusterError>>),
-    /// End.
+    /// End the thread.
     Stop,
 }
 

@@ -29,7 +29,7 @@ use crate::node::threads::progress::{ProgressDetail, RaftProgress};
 
 /// Length of a tick.
 pub(crate) const TICK: Duration = Duration::from_millis(100);
-/// Inputs that are taken before their output is handled.
+/// Maximum number of inputs that are taken before their output is handled.
 const MAX_INPUTS: usize = 1024;
 /// When the log is cut, this fraction of `cut_entries` is kept, for followers that are a little late.
 const KEEP_ONE_IN: u64 = 10;

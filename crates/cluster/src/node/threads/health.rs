@@ -49,7 +49,7 @@ impl Health {
         }
     }
 
-    /// The member begins to stop: background work is not continued.
+    /// Notes that the member begins to stop: background work is not continued.
     pub(crate) fn set_stopping(&self) {
         self.stopping.store(true, Ordering::Relaxed);
     }

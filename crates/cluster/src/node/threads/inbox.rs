@@ -38,13 +38,13 @@ pub(crate) enum DriverInput {
     SnapshotFailed(RaftId),
     /// Make a snapshot's description for a follower.
     SnapshotMade(CatalogueMark),
-    /// End.
+    /// End the thread.
     Stop,
 }
 
-/// Requests that may wait.
+/// Maximum number of requests that may wait.
 const MAX_INPUTS: usize = 4096;
-/// Messages from peers that may wait, and their bytes.
+/// Maximum number of messages from peers that may wait, and their bytes.
 const MAX_MESSAGES: usize = 4096;
 const MAX_BYTES: usize = 64 << 20;
 
@@ -52,31 +52,31 @@ const MAX_BYTES: usize = 64 << 20;
 pub(crate) enum PeerInput {
     /// A Raft message whose sender was authenticated.
     Raft {
-        /// The lane that it came on.
+        /// The lane that the message came on.
         lane: Lane,
         /// The message.
         message: Box<Message>,
-        /// Its share of the memory for this sender's messages.
+        /// The message's share of the memory for this sender's messages.
         held: Held,
     },
     /// The peer cannot be sent to.
     Unreachable(RaftId),
 }
 
-/// The receiving side, for Raft's thread.
+/// The receiving side of the queues of Raft's thread.
 pub(crate) struct Inbox {
     pub(crate) inputs: Receiver<DriverInput>,
     pub(crate) peers: std::sync::Arc<Ring<PeerInput>>,
 }
 
-/// The sending side. Cheap to clone.
+/// The sending side of the queues of Raft's thread. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct InboxSender {
     inputs: Sender<DriverInput>,
     peers: std::sync::Arc<Ring<PeerInput>>,
 }
 
-/// Creates both sides.
+/// Creates the queues of Raft's thread.
 pub(crate) fn inbox(wake: ThreadWaker) -> (InboxSender, Inbox) {
     let (sender, inputs) = bounded(MAX_INPUTS);
     let peers = std::sync::Arc::new(Ring::new(MAX_MESSAGES, MAX_BYTES, move || wake.wake()));

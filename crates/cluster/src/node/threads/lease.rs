@@ -23,7 +23,8 @@ impl ServeLease {
         Self { holder: Mutex::new(holder), gate, removed: Notify::new() }
     }
 
-    /// The state machine has applied everything through `index`. `removed`: that may have removed objects, so the leader gets a report.
+    /// Notes that the state machine has applied everything through `index`. `removed`: that may have removed objects, so the leader gets a
+    /// report.
     pub(crate) fn applied(&self, index: u64, removed: bool) {
         self.holder.lock().applied(index);
         if removed {

@@ -25,7 +25,7 @@ pub(crate) enum LogJob {
     Install(Persist, Receiver<Result<(), ClusterError>>),
     /// Drop the entries before this mark.
     Compact(LogMark),
-    /// End.
+    /// End the thread.
     Stop,
 }
 

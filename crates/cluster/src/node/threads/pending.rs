@@ -18,9 +18,9 @@ const _: () = assert!(MAX_SPAN <= limits::IN_FLIGHT);
 /// The result of a command.
 #[derive(Debug)]
 pub(crate) struct SettledCommand {
-    /// Its index in the log.
+    /// The command's index in the log.
     pub(crate) index: u64,
-    /// Its outcome.
+    /// The command's outcome.
     pub(crate) outcome: Outcome,
 }
 

@@ -15,7 +15,7 @@ pub(crate) struct RaftProgress {
     log: Mutex<LogStats>,
 }
 
-/// The values that change often.
+/// The values of Raft's state that change often.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProgressDetail {
     pub(crate) commit_index: u64,

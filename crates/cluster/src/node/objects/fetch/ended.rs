@@ -6,14 +6,14 @@ use tokio::sync::watch;
 pub(crate) enum FetchOutcome {
     /// The object is stored here.
     Stored,
-    /// There is no room for it here.
+    /// There is no room for the object here.
     NoRoom,
     /// No member could send the object.
     Failed,
 }
 
 impl FetchOutcome {
-    /// Waits for the end.
+    /// Waits until the fetch has ended.
     pub(crate) async fn of(watch: &mut watch::Receiver<Option<Self>>) -> Self {
         let ended = watch.wait_for(Option::is_some).await.ok().and_then(|ended| *ended);
         ended.unwrap_or(Self::Failed)

@@ -35,7 +35,7 @@ impl HolderReader {
         }
     }
 
-    /// Whether one of them has not been asked yet.
+    /// Whether a holder has not been asked yet.
     pub(super) fn has_more(&self) -> bool {
         !self.others.as_slice().is_empty()
     }

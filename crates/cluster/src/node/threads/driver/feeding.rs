@@ -7,11 +7,11 @@ use crate::error::ClusterError;
 use crate::net::{Held, Lane};
 use crate::node::threads::applier::ApplierTask;
 
-/// Batches that may wait for the applying thread. Its queue has more places (`TASKS` in `start.rs`). They are for other tasks, such as a
-/// mark or a snapshot for a peer, which must not wait until this thread leaves a place free, and for [`Driver::hand_over`], which passes on
-/// the whole backlog.
+/// Maximum number of batches that may wait for the applying thread. Its queue has more places (`TASKS` in `start.rs`). They are for other
+/// tasks, such as a mark or a snapshot for a peer, which must not wait until this thread leaves a place free, and for
+/// [`Driver::hand_over`], which passes on the whole backlog.
 const MAX_AHEAD: usize = 8;
-/// Messages that may wait while the backlog is full. A leader sends fewer without an answer.
+/// Maximum number of messages that may wait while the backlog is full. A leader sends fewer without an answer.
 const MAX_LATE: usize = 1024;
 
 impl Driver {
