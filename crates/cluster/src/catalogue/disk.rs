@@ -153,8 +153,8 @@ impl GuardedDatabase {
 
 impl Drop for GuardedDatabase {
     fn drop(&mut self) {
-        if guarded(|| drop(self.0.take())).is_none() {
-            tracing::error!("the catalogue cannot be closed: {TORN}");
+        if let Err(reason) = guarded(|| drop(self.0.take())) {
+            tracing::error!("the catalogue cannot be closed: {reason}");
         }
     }
 }
@@ -178,8 +178,8 @@ impl CatalogueDisk {
             fs::create_dir_all(folder).map_err(ClusterError::file("create", folder))?;
         }
         place.clear_beside()?;
-        let db =
-            guarded(|| place.open_database()).unwrap_or_else(|| Err(place.damaged(TORN.into())))?;
+        let db = guarded(|| place.open_database())
+            .unwrap_or_else(|reason| Err(place.damaged(reason.into())))?;
         let state = load(&db, &place)?;
         let new = state.is_none();
         let mut disk = Self {
@@ -243,7 +243,9 @@ impl CatalogueDisk {
     ) -> Result<(), ClusterError> {
         self.healthy()?;
         guarded(|| self.write_rows(meta, counts, changes, durability))
-            .unwrap_or_else(|| Err(ClusterError::Catalogue { act: "written", reason: TORN.into() }))
+            .unwrap_or_else(|reason| {
+                Err(ClusterError::Catalogue { act: "written", reason: reason.into() })
+            })
             .inspect_err(|error| self.fail(error))
     }
 
@@ -345,12 +347,12 @@ pub(super) fn put(
 }
 
 /// The error for a file whose pages made redb panic.
-pub(super) const TORN: &str = "its pages do not hold together";
+const TORN: &str = "its pages do not hold together";
 
-/// Runs `work` and turns a panic into `None`. redb trusts its pages and panics if they are damaged. The file is input from outside, so that
-/// must be an ordinary error. After a panic, nothing that `work` changed may be used again.
-pub(super) fn guarded<T>(work: impl FnOnce() -> T) -> Option<T> {
-    catch_unwind(AssertUnwindSafe(work)).ok()
+/// Runs `work` and turns a panic into an error. redb trusts its pages and panics if they are damaged. The file is input from outside, so
+/// that must be an ordinary error. After a panic, nothing that `work` changed may be used again.
+pub(super) fn guarded<T>(work: impl FnOnce() -> T) -> Result<T, &'static str> {
+    catch_unwind(AssertUnwindSafe(work)).map_err(|_| TORN)
 }
 
 /// Reads the state; `None`: nothing was ever written.
@@ -358,7 +360,7 @@ pub(super) fn load(
     db: &GuardedDatabase,
     place: &DatabaseLocation,
 ) -> Result<Option<CatalogueState>, ClusterError> {
-    guarded(|| read(db, place)).unwrap_or_else(|| Err(place.damaged(TORN.into())))
+    guarded(|| read(db, place)).unwrap_or_else(|reason| Err(place.damaged(reason.into())))
 }
 
 fn read(

@@ -290,7 +290,9 @@ impl StateLoader {
             }
             Table::Tickets => {
                 let ticket: Ticket = rebuild::<Ticket, ArchivedTicket>(archive)?;
-                (key == ticket.hash).then_some(())?;
+                if key != ticket.hash {
+                    return None;
+                }
                 self.state.tickets.insert(ticket.hash, ticket);
             }
             Table::Windows => {
@@ -303,7 +305,9 @@ impl StateLoader {
                 let serial = u64::from_be_bytes(serial.try_into().ok()?);
                 let outcome = rebuild::<Outcome, ArchivedOutcome>(archive)?;
                 let node = RaftId::from_be_bytes(*node);
-                self.state.requests.restore_answer(node, serial, outcome).then_some(())?;
+                if !self.state.requests.restore_answer(node, serial, outcome) {
+                    return None;
+                }
             }
         }
         Some(Ok(()))

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use redb::{ReadTransaction, ReadableDatabase};
 
-use super::disk::{GuardedDatabase, TORN, failed, guarded};
+use super::disk::{GuardedDatabase, failed, guarded};
 use super::rows::{self, STATE_KEY, Table};
 use super::state::CatalogueMeta;
 use crate::error::ClusterError;
@@ -124,8 +124,8 @@ impl SnapshotWriter {
     /// # Errors
     /// [`ClusterError::Catalogue`], if the database cannot be read.
     pub fn next_chunk(&mut self) -> Result<Option<Bytes>, ClusterError> {
-        let torn = || ClusterError::Catalogue { act: "read", reason: TORN.into() };
-        guarded(|| self.fill()).ok_or_else(torn)??;
+        let torn = |reason: &str| ClusterError::Catalogue { act: "read", reason: reason.into() };
+        guarded(|| self.fill()).map_err(torn)??;
         if self.ready.is_empty() {
             return Ok(None);
         }

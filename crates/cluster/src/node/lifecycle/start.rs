@@ -271,8 +271,9 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         pending.clone(),
     ));
 
-    let membership = Arc::new(Membership { leader: leader.clone() });
+    let membership = Arc::new(Membership { peers: peers.clone(), leader: leader.clone() });
     let admission = Arc::new(Admission {
+        peers: peers.clone(),
         cluster,
         key,
         leader: leader.clone(),
@@ -296,6 +297,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
     later_attributes.set(&attributes);
     let repair_progress = Arc::new(RepairProgress::default());
     let repairer = Arc::new(Repairer {
+        peers: peers.clone(),
         progress: repair_progress.clone(),
         replicas: replicas.clone(),
         health: health.clone(),
@@ -343,6 +345,7 @@ async fn build(plan: Plan, parts: Parts) -> Result<Cluster, ClusterError> {
         name: config.name,
         address: network.local_addr().unwrap_or(listen),
         writes: ObjectWriter {
+            peers: peers.clone(),
             leader: leader.clone(),
             replicas: replicas.clone(),
             copies: config.copies,

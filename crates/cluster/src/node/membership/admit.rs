@@ -13,7 +13,7 @@ use crate::node::agreement::leader::{LeaderClient, refused};
 use crate::node::clock::now_ms;
 use crate::node::later::DeferredWeak;
 use crate::node::membership::change::{Membership, MembershipChange};
-use crate::node::peers::directory::{addresses_of, member_addresses};
+use crate::node::peers::directory::{Peers, addresses_of, member_addresses};
 use crate::store::BoxFuture;
 
 /// How long a request to join waits for a leader. The node that joins gives up after ten seconds, and may ask again.
@@ -40,6 +40,7 @@ struct Forwarded {
 
 /// Issues tickets and admits nodes that bring one.
 pub(crate) struct Admission {
+    pub(crate) peers: Arc<Peers>,
     pub(crate) cluster: ClusterId,
     /// This member's key.
     pub(crate) key: NodeKey,
@@ -58,7 +59,7 @@ impl Admission {
     ) -> Result<Ticket, ClusterError> {
         let now = now_ms();
         let lifetime_ms = u64::try_from(lifetime.as_millis()).unwrap_or(u64::MAX);
-        let members = self.leader.peers.catalogue.members();
+        let members = self.peers.catalogue.members();
         let mut named: Vec<_> = members
             .iter()
             .map(|member| TicketMember { key: member.key, addresses: addresses_of(member) })
@@ -142,7 +143,7 @@ impl JoinService for JoinHandler {
             Ok(JoinAnswer {
                 cluster: admission.cluster,
                 raft_id: id,
-                members: member_addresses(&admission.leader.peers.catalogue),
+                members: member_addresses(&admission.peers.catalogue),
             })
         })
     }
@@ -167,7 +168,7 @@ impl Admission {
     }
 
     fn find_ticket(&self, id: TicketId) -> Option<TicketGrant> {
-        let tickets = self.leader.peers.catalogue.tickets();
+        let tickets = self.peers.catalogue.tickets();
         let ticket = tickets.into_iter().find(|ticket| TicketId::of(&ticket.hash) == id)?;
         let role = match ticket.role {
             Role::Voter => JoinRole::Voter,
@@ -192,7 +193,6 @@ impl Admission {
             Outcome::Joined { id } => {
                 // A node that asks again because the answer was lost may have moved meanwhile.
                 let moved = self
-                    .leader
                     .peers
                     .catalogue
                     .member(id)

@@ -12,6 +12,7 @@ use crate::catalogue::{Forget, Op, Outcome, Role};
 use crate::error::ClusterError;
 use crate::ids::RaftId;
 use crate::node::agreement::leader::{LeaderClient, refused};
+use crate::node::peers::directory::Peers;
 use crate::node::peers::methods;
 use crate::node::threads::inbox::DriverInput;
 use crate::timer::next_period;
@@ -73,6 +74,7 @@ impl MembershipChange {
 
 /// Changes the members, with the leader's help.
 pub(crate) struct Membership {
+    pub(crate) peers: Arc<Peers>,
     pub(crate) leader: Arc<LeaderClient>,
 }
 
@@ -119,10 +121,10 @@ impl Membership {
     }
 
     fn known(&self, id: RaftId) -> Result<(), ClusterError> {
-        if self.leader.peers.catalogue.member(id).is_some() {
+        if self.peers.catalogue.member(id).is_some() {
             return Ok(());
         }
-        let members = self.leader.peers.catalogue.members();
+        let members = self.peers.catalogue.members();
         let known: Vec<_> = members.iter().map(|member| member.id.to_string()).collect();
         let what = format!("there is no member {id}; members are {}", known.join(", "));
         Err(ClusterError::Config { what })
@@ -150,7 +152,7 @@ impl Membership {
                 let mut payload = BytesMut::new();
                 serialize_payload_zero_copy(&change, &mut payload)?;
                 let payload = payload.freeze();
-                let peers = &self.leader.peers;
+                let peers = &self.peers;
                 peers.call(leader, methods::MEMBERS, payload, patience).await.map(drop)
             };
             match begun {
@@ -197,7 +199,7 @@ impl Membership {
             let known = progress.iter().find(|(member, ..)| *member == id);
             known.map_or(0, |(_, matched, _)| *matched)
         };
-        among.max_by_key(|id| (self.leader.peers.mesh.answers(*id), matched(*id)))
+        among.max_by_key(|id| (self.peers.mesh.answers(*id), matched(*id)))
     }
 }
 
@@ -240,12 +242,8 @@ impl Membership {
     fn ready_learners(&self) -> Vec<RaftId> {
         let detail = self.leader.progress.detail();
         let ready = |id: &RaftId| {
-            let willing = self
-                .leader
-                .peers
-                .catalogue
-                .member(*id)
-                .is_some_and(|member| member.role == Role::Voter);
+            let willing =
+                self.peers.catalogue.member(*id).is_some_and(|member| member.role == Role::Voter);
             let progress = detail.members.iter().find(|(member, ..)| member == id);
             willing
                 && progress.is_some_and(|(_, matched, active)| {

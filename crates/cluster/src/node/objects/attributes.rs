@@ -18,6 +18,7 @@ use crate::ids::{ObjectId, RaftId};
 use crate::net::MAX_CALL_BYTES;
 use crate::node::later::DeferredWeak;
 use crate::node::objects::replicas::Replicas;
+use crate::node::peers::directory::Peers;
 use crate::node::peers::methods;
 use crate::store::{BoxFuture, MAX_ATTRIBUTES_BYTES, ObjectSink, StoreError};
 use crate::transfer::AttributeSource;
@@ -38,6 +39,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// Asks other members for attributes, and answers them.
 pub(crate) struct AttributeExchange {
+    peers: Arc<Peers>,
     replicas: Arc<Replicas>,
     /// Permits for questions to other members.
     turns: Semaphore,
@@ -65,7 +67,12 @@ impl Recent {
 
 impl AttributeExchange {
     pub(crate) fn new(replicas: Arc<Replicas>) -> Self {
-        Self { replicas, turns: Semaphore::new(AT_ONCE), recent: Recent::default() }
+        Self {
+            peers: replicas.peers.clone(),
+            replicas,
+            turns: Semaphore::new(AT_ONCE),
+            recent: Recent::default(),
+        }
     }
 
     /// The attributes of an object, from the nearest other member that has them.
@@ -78,7 +85,7 @@ impl AttributeExchange {
             return Ok(known);
         }
         let mut failure = None;
-        for peer in self.replicas.peers.holders(entry) {
+        for peer in self.peers.holders(entry) {
             match self.ask_attributes(peer, object).await {
                 Ok(found) if found.is_empty() => {}
                 Ok(found) => {
@@ -100,7 +107,7 @@ impl AttributeExchange {
         let asked = async {
             let _turn = self.turns.acquire().await;
             let number = Bytes::copy_from_slice(&object.to_bytes());
-            self.replicas.peers.call(peer, methods::ATTRIBUTES, number, PATIENCE).await
+            self.peers.call(peer, methods::ATTRIBUTES, number, PATIENCE).await
         };
         let late = ClusterError::Timeout { what: "the attributes of an object", waited: PATIENCE };
         let found = match timeout(PATIENCE, asked).await.unwrap_or(Err(late)) {
@@ -151,7 +158,7 @@ impl AttributeExchange {
         };
         // The store may be older than the cluster, and have an old object under the same number. An object of a put under way has no entry
         // yet.
-        let entry = self.replicas.peers.catalogue.by_object(id);
+        let entry = self.peers.catalogue.by_object(id);
         let same = entry.is_none_or(|entry| info.digest == Some(entry.digest));
         Ok(if same { attributes } else { Bytes::new() })
     }

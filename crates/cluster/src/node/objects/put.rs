@@ -16,6 +16,7 @@ use crate::node::clock::now_ms;
 use crate::node::objects::copying::PutReplication;
 use crate::node::objects::replicas::Replicas;
 use crate::node::objects::room::CatalogueRoom;
+use crate::node::peers::directory::Peers;
 use crate::node::threads::pending::SettledCommand;
 use crate::store::ObjectInfo;
 
@@ -35,6 +36,7 @@ pub enum PutOutcome {
 
 /// Stores, removes and purges objects in the whole cluster.
 pub(crate) struct ObjectWriter {
+    pub(crate) peers: Arc<Peers>,
     pub(crate) leader: Arc<LeaderClient>,
     pub(crate) replicas: Arc<Replicas>,
     /// Copies that an object should have, at most one for each voter.
@@ -202,7 +204,7 @@ impl ObjectWriter {
         for _ in 0..COMPLETED {
             let needed = self.needed();
             // The object has been removed meanwhile, so no copy is missing.
-            let Some(entry) = self.replicas.peers.catalogue.by_object(object) else {
+            let Some(entry) = self.peers.catalogue.by_object(object) else {
                 return Ok(());
             };
             if entry.holders.len() >= needed {
@@ -220,7 +222,7 @@ impl ObjectWriter {
     /// Number of holders needed: a majority of the voters in the configuration that is applied here. After a change by this node, that
     /// configuration is at least as new as the change's log entry.
     fn needed(&self) -> usize {
-        let catalogue = &self.replicas.peers.catalogue;
+        let catalogue = &self.peers.catalogue;
         let majority = |voters: usize| voters.max(1) / 2 + 1;
         match decode_conf_state(catalogue.conf_state()) {
             Ok(conf) => majority(conf.voters.len()).max(majority(conf.voters_outgoing.len())),

@@ -43,6 +43,7 @@ const GATHER_LEAST: Duration = Duration::from_secs(1);
 
 /// Makes missing copies.
 pub(crate) struct Repairer {
+    pub(crate) peers: Arc<Peers>,
     pub(crate) progress: Arc<RepairProgress>,
     pub(crate) replicas: Arc<Replicas>,
     pub(crate) health: Arc<Health>,
@@ -82,9 +83,9 @@ pub(crate) async fn run(repairer: Weak<Repairer>, patience: Duration) {
             () = sleep(LOOK.min(gather)) => {}
         }
         let Some(running) = going(&repairer) else { return };
-        watch.look(&running.replicas.peers);
-        let known = running.replicas.peers.catalogue.applied().index;
-        let due = watch.due(&running.replicas.peers.catalogue);
+        watch.look(&running.peers);
+        let known = running.peers.catalogue.applied().index;
+        let due = watch.due(&running.peers.catalogue);
         drop(running);
         if !due {
             continue;
@@ -92,7 +93,7 @@ pub(crate) async fn run(repairer: Weak<Repairer>, patience: Duration) {
         // Meanwhile, a restarting node may return, and copies under way may arrive.
         sleep(gather).await;
         let Some(running) = going(&repairer) else { return };
-        watch.look(&running.replicas.peers);
+        watch.look(&running.peers);
         drop(running);
         if work(&repairer, &mut watch, known).await.is_none() {
             return;
@@ -113,7 +114,7 @@ async fn work(repairer: &Weak<Repairer>, watch: &mut Watch, known: u64) -> Optio
     while after < known && !watch.interrupted() {
         let running = going(repairer)?;
         let range = (Bound::Excluded(after), Bound::Included(known));
-        let page = running.replicas.peers.catalogue.short(range, AT_ONCE);
+        let page = running.peers.catalogue.short(range, AT_ONCE);
         after = page.get(AT_ONCE - 1).map_or(known, |last| last.index);
         running.mend_all(page, watch).await;
         drop(running);
@@ -124,14 +125,14 @@ async fn work(repairer: &Weak<Repairer>, watch: &mut Watch, known: u64) -> Optio
         && !watch.news
     {
         let running = going(repairer)?;
-        let page = running.replicas.peers.catalogue.list("", key.as_deref(), AT_ONCE);
+        let page = running.peers.catalogue.list("", key.as_deref(), AT_ONCE);
         let last = page.get(AT_ONCE - 1).map(|last| last.key.clone());
         watch.walk = last.map_or(Walk::Done, |last| Walk::Due(Some(last)));
         watch.again |= running.mend_all(page, watch).await;
         drop(running);
         sleep(PAUSE).await;
     }
-    let left = !going(repairer)?.replicas.peers.catalogue.short(..=known, 1).is_empty();
+    let left = !going(repairer)?.peers.catalogue.short(..=known, 1).is_empty();
     watch.done(left);
     Some(())
 }
@@ -284,7 +285,7 @@ impl Repairer {
             failed |= matches!(mended, Mended::Failed | Mended::Nowhere);
             if matches!(mended, Mended::Failed | Mended::Made) {
                 // The members may have changed during the copy.
-                watch.look(&self.replicas.peers);
+                watch.look(&self.peers);
                 if self.health.is_stopping() {
                     break;
                 }
