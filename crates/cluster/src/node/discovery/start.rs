@@ -20,7 +20,7 @@ use crate::node::config::{ClusterConfig, Start};
 use crate::node::later::DeferredWeak;
 use crate::node::lifecycle::enrol::{advertised, listen_ip};
 use crate::node::observer::Observer;
-use crate::store::ObjectStore;
+use crate::store::{BoxFuture, ObjectStore};
 
 /// The pause between two rounds of greetings while a node waits.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -48,66 +48,82 @@ impl PeerDiscovery {
     pub async fn start(
         list: PeerList,
         priority: Result<u64, ClusterError>,
-        mut config: ClusterConfig,
+        config: ClusterConfig,
         store: Arc<dyn ObjectStore>,
         observer: Arc<dyn Observer>,
     ) -> Result<(Cluster, Self), ClusterError> {
-        let identity = Identity::open(&config.data_dir)?;
-        let configured = config.listen.ip();
-        config.listen = listen_address(&list, &config, &identity).await;
-        // On all addresses if it may, because DNS may give the peers another IP family than the one that QUIC uses.
-        let choices = [SocketAddr::new(configured, config.listen.port()), config.listen];
-        let listener = TcpListener::bind(&choices[..]).await.map_err(|error| ClusterError::Config {
-            what: format!("cannot listen for the cluster on {} (TCP): {error}; free that port, or name another with --cluster-listen", config.listen),
-        })?;
-        let (priority, mut veto) = priority
-            .map_or_else(|error| (0, Some(error)), |priority| (priority.saturating_add(1), None));
-        let addresses = advertised(&config, config.listen);
-        config.http = addresses
-            .first()
-            .and_then(|address| with_ip(&config.http, address.ip()))
-            .unwrap_or(config.http);
-        let stage = match identity.record().cluster {
-            Some(cluster) => JoinStage::Member { cluster: cluster.0, admits: false },
-            None => JoinStage::New { priority, vote: None },
-        };
-        let is_new = matches!(stage, JoinStage::New { .. }) && config.start == Start::First;
-        let greeter = Arc::new(Greeter {
-            list,
-            key: identity.key().0,
-            listen: config.listen.ip(),
-            addresses,
-            stage: Mutex::new(stage),
-            node: DeferredWeak::default(),
-        });
-        drop(identity);
-        let mut tasks = JoinSet::new();
-        tasks.spawn(greeter.clone().serve(listener));
-        let cluster = loop {
-            if is_new {
-                config.start = find_cluster(&greeter, priority).await?;
-            }
-            if let Some(veto) = veto.take_if(|_| config.start == Start::First) {
-                return Err(veto);
-            }
-            match Cluster::start(config.clone(), store.clone(), observer.clone()).await {
-                Err(
-                    error @ (ClusterError::Unreachable { .. }
-                    | ClusterError::Refused { .. }
-                    | ClusterError::Timeout { .. }),
-                ) if is_new => {
-                    tracing::warn!(%error, "this node could not join its peers; trying again");
-                    sleep(PAUSE).await;
+        Self::start_boxed(list, priority, config, store, observer).await
+    }
+
+    /// The body of [`Self::start`], boxed for the same reason as `Cluster::start_boxed`.
+    #[inline(never)]
+    fn start_boxed(
+        list: PeerList,
+        priority: Result<u64, ClusterError>,
+        mut config: ClusterConfig,
+        store: Arc<dyn ObjectStore>,
+        observer: Arc<dyn Observer>,
+    ) -> BoxFuture<'static, Result<(Cluster, Self), ClusterError>> {
+        Box::pin(async move {
+            let identity = Identity::open(&config.data_dir)?;
+            let configured = config.listen.ip();
+            config.listen = listen_address(&list, &config, &identity).await;
+            // On all addresses if it may, because DNS may give the peers another IP family than the one that QUIC uses.
+            let choices = [SocketAddr::new(configured, config.listen.port()), config.listen];
+            let listener = TcpListener::bind(&choices[..]).await.map_err(|error| ClusterError::Config {
+                what: format!("cannot listen for the cluster on {} (TCP): {error}; free that port, or name another with --cluster-listen", config.listen),
+            })?;
+            let (priority, mut veto) = priority.map_or_else(
+                |error| (0, Some(error)),
+                |priority| (priority.saturating_add(1), None),
+            );
+            let addresses = advertised(&config, config.listen);
+            config.http = addresses
+                .first()
+                .and_then(|address| with_ip(&config.http, address.ip()))
+                .unwrap_or(config.http);
+            let stage = match identity.record().cluster {
+                Some(cluster) => JoinStage::Member { cluster: cluster.0, admits: false },
+                None => JoinStage::New { priority, vote: None },
+            };
+            let is_new = matches!(stage, JoinStage::New { .. }) && config.start == Start::First;
+            let greeter = Arc::new(Greeter {
+                list,
+                key: identity.key().0,
+                listen: config.listen.ip(),
+                addresses,
+                stage: Mutex::new(stage),
+                node: DeferredWeak::default(),
+            });
+            drop(identity);
+            let mut tasks = JoinSet::new();
+            tasks.spawn(greeter.clone().serve(listener));
+            let cluster = loop {
+                if is_new {
+                    config.start = find_cluster(&greeter, priority).await?;
                 }
-                started => break started?,
-            }
-        };
-        *greeter.stage.lock() =
-            JoinStage::Member { cluster: cluster.0.admission.cluster.0, admits: false };
-        greeter.node.set(&cluster.0);
-        tasks.spawn(follow(greeter.clone()));
-        *cluster.0.discovery.lock() = tasks;
-        Ok((cluster, Self { greeter }))
+                if let Some(veto) = veto.take_if(|_| config.start == Start::First) {
+                    return Err(veto);
+                }
+                match Cluster::start(config.clone(), store.clone(), observer.clone()).await {
+                    Err(
+                        error @ (ClusterError::Unreachable { .. }
+                        | ClusterError::Refused { .. }
+                        | ClusterError::Timeout { .. }),
+                    ) if is_new => {
+                        tracing::warn!(%error, "this node could not join its peers; trying again");
+                        sleep(PAUSE).await;
+                    }
+                    started => break started?,
+                }
+            };
+            *greeter.stage.lock() =
+                JoinStage::Member { cluster: cluster.0.admission.cluster.0, admits: false };
+            greeter.node.set(&cluster.0);
+            tasks.spawn(follow(greeter.clone()));
+            *cluster.0.discovery.lock() = tasks;
+            Ok((cluster, Self { greeter }))
+        })
     }
 
     /// Admits nodes with the secret from now on. Then waits, for at most 30 seconds, until the majority could spare another voter,

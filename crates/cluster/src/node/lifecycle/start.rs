@@ -58,7 +58,7 @@ use crate::node::threads::pending::PendingCommands;
 use crate::node::threads::progress::{ProgressDetail, RaftProgress};
 use crate::node::threads::wake::ThreadWaker;
 use crate::node::threads::{inbox, installing};
-use crate::store::ObjectStore;
+use crate::store::{BoxFuture, ObjectStore};
 use crate::transfer::{TransferServer, Transfers};
 
 /// Maximum number of messages of peers that may wait between the network and Raft's thread.
@@ -79,26 +79,39 @@ impl Cluster {
         store: Arc<dyn ObjectStore>,
         observer: Arc<dyn Observer>,
     ) -> Result<Self, ClusterError> {
-        let mut identity = Identity::open(&config.data_dir)?;
-        let (listen, reserved) = listen_address(&config, &identity)?;
-        let mesh = mesh_socket(listen)?;
-        let me = NodeDescription {
-            name: config.name.clone(),
-            addresses: advertised(&config, listen),
-            mesh: mesh_addresses(&config, &mesh)?,
-            http: config.http.clone(),
-        };
-        if identity.record().raft_id == 0 {
-            clear(&config.data_dir)?;
-            enrol(&config, listen, &me, &mut identity).await?;
-        }
-        check_ticket(&config, &identity)?;
-        let parts = open(&config, &identity)?;
-        if !identity.record().members.is_empty() && !parts.catalogue.members().is_empty() {
-            identity.update(|record| record.members.clear())?;
-        }
-        let plan = Plan { config, listen, reserved, me, mesh, identity, store, observer };
-        build(plan, parts).await
+        Self::start_boxed(config, store, observer).await
+    }
+
+    /// The body of [`Self::start`]. An `async fn` is compiled in the crate that awaits it, with all that it awaits or spawns. A boxed
+    /// future from a function that is never inlined is compiled here instead, which shortens the build of the program's crate.
+    #[inline(never)]
+    fn start_boxed(
+        config: ClusterConfig,
+        store: Arc<dyn ObjectStore>,
+        observer: Arc<dyn Observer>,
+    ) -> BoxFuture<'static, Result<Self, ClusterError>> {
+        Box::pin(async move {
+            let mut identity = Identity::open(&config.data_dir)?;
+            let (listen, reserved) = listen_address(&config, &identity)?;
+            let mesh = mesh_socket(listen)?;
+            let me = NodeDescription {
+                name: config.name.clone(),
+                addresses: advertised(&config, listen),
+                mesh: mesh_addresses(&config, &mesh)?,
+                http: config.http.clone(),
+            };
+            if identity.record().raft_id == 0 {
+                clear(&config.data_dir)?;
+                enrol(&config, listen, &me, &mut identity).await?;
+            }
+            check_ticket(&config, &identity)?;
+            let parts = open(&config, &identity)?;
+            if !identity.record().members.is_empty() && !parts.catalogue.members().is_empty() {
+                identity.update(|record| record.members.clear())?;
+            }
+            let plan = Plan { config, listen, reserved, me, mesh, identity, store, observer };
+            build(plan, parts).await
+        })
     }
 }
 

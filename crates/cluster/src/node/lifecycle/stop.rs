@@ -9,6 +9,7 @@ use crate::node::threads::applier::ApplierTask;
 use crate::node::threads::handles::Threads;
 use crate::node::threads::inbox::DriverInput;
 use crate::node::threads::log_writer::LogJob;
+use crate::store::BoxFuture;
 
 const STOP_PAUSE: Duration = Duration::from_millis(10);
 /// How long a stopping leader tries to hand over.
@@ -19,33 +20,43 @@ impl Cluster {
     /// under way fail with [`ClusterError::Stopped`], and transfers as their connections end. It is then not known whether such a change
     /// took effect.
     pub async fn stop(&self) {
-        let node = &*self.0;
-        let Some(threads) = node.threads.lock().take() else { return };
-        node.leader.health.set_stopping();
-        let mut discovery = std::mem::take(&mut *node.discovery.lock());
-        discovery.shutdown().await;
-        hand_over(node).await;
-        node.lease.holder.lock().revoke();
-        node.peers.mesh.stop();
-        drop(node.beacons.lock().take());
-        // Raft's thread first, because it feeds the others.
-        while matches!(node.leader.letterbox.put(DriverInput::Stop), Err(ClusterError::Busy { .. }))
-        {
-            tokio::time::sleep(STOP_PAUSE).await;
-        }
-        let Threads { tasks, jobs, handles } = threads;
-        let ended = tokio::task::spawn_blocking(move || {
-            let mut handles = handles.into_iter();
-            let mut join = || handles.next().map(JoinHandle::join);
-            join();
-            let _ = jobs.give(LogJob::Stop);
-            join();
-            let _ = tasks.send(ApplierTask::Stop);
-            join();
-        });
-        let _ = ended.await;
-        node.leader.health.end("was stopped".to_owned());
-        node.peers.network.close().await;
+        self.stop_boxed().await;
+    }
+
+    /// The body of [`Self::stop`], boxed for the same reason as `Cluster::start_boxed`.
+    #[inline(never)]
+    fn stop_boxed(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let node = &*self.0;
+            let Some(threads) = node.threads.lock().take() else { return };
+            node.leader.health.set_stopping();
+            let mut discovery = std::mem::take(&mut *node.discovery.lock());
+            discovery.shutdown().await;
+            hand_over(node).await;
+            node.lease.holder.lock().revoke();
+            node.peers.mesh.stop();
+            drop(node.beacons.lock().take());
+            // Raft's thread first, because it feeds the others.
+            while matches!(
+                node.leader.letterbox.put(DriverInput::Stop),
+                Err(ClusterError::Busy { .. })
+            ) {
+                tokio::time::sleep(STOP_PAUSE).await;
+            }
+            let Threads { tasks, jobs, handles } = threads;
+            let ended = tokio::task::spawn_blocking(move || {
+                let mut handles = handles.into_iter();
+                let mut join = || handles.next().map(JoinHandle::join);
+                join();
+                let _ = jobs.give(LogJob::Stop);
+                join();
+                let _ = tasks.send(ApplierTask::Stop);
+                join();
+            });
+            let _ = ended.await;
+            node.leader.health.end("was stopped".to_owned());
+            node.peers.network.close().await;
+        })
     }
 }
 
