@@ -158,8 +158,8 @@ fn unusable(group: SocketAddr, error: &dyn std::error::Error) -> ClusterError {
     ClusterError::Config { what }
 }
 
-/// Sends `local_beacon` to `group` (a multicast, broadcast or plain address) every `period`. Returns the addresses of members that `is_member`
-/// knows, each time that they change. At most 64 hints wait to be received.
+/// Sends `local_beacon` to `group` (a multicast, broadcast or plain address) every `period`. Returns the addresses of members that
+/// `is_member` knows, each time that they change. At most 64 hints wait to be received.
 ///
 /// # Errors
 /// [`ClusterError::Config`] when the socket cannot be used, or outside of a runtime.
