@@ -25,7 +25,8 @@ fn filtered(
     // The entries of a list keep their Xet hash above this size.
     let xet_from = (rewrite == HIDE_XET).then_some(9);
     let rewriter = Rewriter::new(rewrite, media_type, Box::new(map)).sparing_above(xet_from);
-    let (mut filter, mut out) = (DocumentFilter::new(is_gzip, Some(rewriter)), Vec::new());
+    let mut filter = DocumentFilter::new(is_gzip, Some(rewriter));
+    let mut out = Vec::new();
     for mut piece in bytes.chunks(step) {
         while !piece.is_empty() {
             let taken = filter.step(piece, &mut out).ok()?;
@@ -38,7 +39,8 @@ fn filtered(
 
 fuzz_target!(|data: &[u8]| {
     let [step, bytes @ ..] = data else { return };
-    let (step, map): (_, Map) = (usize::from(*step) + 1, |link| Some(format!("/\"&{link}")));
+    let step = usize::from(*step) + 1;
+    let map: Map = |link| Some(format!("/\"&{link}"));
     let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
     encoder.write_all(bytes).unwrap();
     let packed = encoder.finish().unwrap();

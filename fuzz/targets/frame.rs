@@ -46,9 +46,13 @@ fn smoltcps(bytes: &[u8]) -> Option<Seen> {
         EthernetFrame, EthernetProtocol, IpProtocol, Ipv4Packet, TcpPacket, UdpPacket,
     };
     let ethernet = EthernetFrame::new_checked(bytes).ok()?;
-    (ethernet.ethertype() == EthernetProtocol::Ipv4).then_some(())?;
+    if ethernet.ethertype() != EthernetProtocol::Ipv4 {
+        return None;
+    }
     let ip = Ipv4Packet::new_checked(ethernet.payload()).ok()?;
-    (ip.version() == 4 && !ip.more_frags() && ip.frag_offset() == 0).then_some(())?;
+    if ip.version() != 4 || ip.more_frags() || ip.frag_offset() != 0 {
+        return None;
+    }
     match ip.next_header() {
         IpProtocol::Udp => {
             let udp = UdpPacket::new_checked(ip.payload()).ok()?;

@@ -5,7 +5,9 @@ use straightway_packet::capture::pcap::{Reader, Writer};
 
 fuzz_target!(|bytes: &[u8]| {
     let Ok(mut reader) = Reader::new(bytes) else { return };
-    let (mut file, mut buffer, mut seen) = (Vec::new(), Vec::new(), Vec::new());
+    let mut file = Vec::new();
+    let mut buffer = Vec::new();
+    let mut seen = Vec::new();
     let mut writer = Writer::new(&mut file, reader.link_type()).expect("memory");
     while let Ok(Some(packet)) = reader.next(&mut buffer) {
         writer.write(packet.time, packet.bytes, packet.original_len).expect("memory");

@@ -12,7 +12,8 @@ type Seen = (u32, Duration, Vec<u8>, u32);
 /// The packets up to the end or the first error, and whether it was the end.
 fn all(file: impl Read) -> (Vec<Seen>, bool) {
     let Ok(mut reader) = pcapng::Reader::new(file) else { return (Vec::new(), false) };
-    let (mut buffer, mut seen) = (Vec::new(), Vec::new());
+    let mut buffer = Vec::new();
+    let mut seen = Vec::new();
     loop {
         match reader.next(&mut buffer) {
             Ok(Some((link, packet))) => {

@@ -38,7 +38,8 @@ fn search(preset: &dyn Preset, path: &str, document: &[u8], step: usize) -> Entr
 /// The document is a page of a list, a description, and the body of a `POST`.
 fn answer_from_list(request: HubRequest, head: &HeaderMap, document: &[u8]) {
     let request = request.clone().with_body(document).unwrap_or(request);
-    let (repository, commit) = (&request.repository, "0".repeat(40));
+    let repository = &request.repository;
+    let commit = "0".repeat(40);
     drop(ListedFile::all_in(document));
     HubRepository::commit_in(document, &request.revision);
     let list = format!("{}/tree/{commit}?", repository.api_path());
@@ -74,7 +75,8 @@ fn read_xet(client: &Client<'_>, query: Option<&str>, headers: &HeaderMap, docum
         head.headers_mut().insert("x-linked-size", len);
     }
     if let Some(XetFile { layout, .. }) = XetFile::of(client.path, head.headers()) {
-        let (len, last) = (layout.file_bytes(), layout.count() - 1);
+        let len = layout.file_bytes();
+        let last = layout.count() - 1;
         assert!(layout.bytes(last).end == len && layout.bytes(u64::MAX).is_empty());
         let text: String = layout.reconstruction(&(len - 1..len), 0, |_| String::new()).collect();
         let listed: Value = serde_json::from_str(&text).unwrap();
@@ -87,7 +89,8 @@ fn read_lfs(client: &Client<'_>, document: &[u8]) {
     if let Some(GitPost::Batch(repository)) = GitPost::of(client.path) {
         assert_eq!(GitPost::of(&LfsBatch::path(repository)), Some(GitPost::Batch(repository)));
     }
-    let (object, links) = (LfsObject::of(client.path), LfsLinks::of(document));
+    let object = LfsObject::of(client.path);
+    let links = LfsLinks::of(document);
     if let Some(((_, object), links)) = object.as_ref().zip(links.as_ref())
         && let Err(status) = links.link(&object.oid)
     {

@@ -25,7 +25,8 @@ fn there_and_back(packet: &[u8]) {
     // The reserved flag is not preserved.
     let comes_back = |ip: &Ipv4<'_>| !ip.is_fragment() && ip.header()[6] & 0x80 == 0;
     let whole = Ipv4::parse(packet).ok().filter(comes_back);
-    let (mut reassembler, mut scratch) = (Reassembler::default(), BytesMut::new());
+    let mut reassembler = Reassembler::default();
+    let mut scratch = BytesMut::new();
     let mut outcomes = Vec::new();
     let split = fragment_v4(packet, 68, &mut scratch, |piece| {
         assert!(piece.len() <= 68);

@@ -44,7 +44,10 @@ fn look(message: &Frame) {
     let Frame { header, payload } = message;
     assert_eq!(header.payload_len as usize, payload.len());
     if let Ok(call) = RpcRequestView::decode(payload.clone()) {
-        assert_eq!(2 + call.service().len() + call.method().len() + call.payload().len(), payload.len());
+        assert_eq!(
+            2 + call.service().len() + call.method().len() + call.payload().len(),
+            payload.len()
+        );
     }
     if let Ok(answer) = RpcResponseView::decode(payload.clone()) {
         assert!(answer.payload().map_or(0, |result| result.len()) + 4 <= payload.len());
@@ -71,13 +74,15 @@ fuzz_target!(|bytes: &[u8]| {
     let [piece, rest @ ..] = bytes else { return };
     let mut wire = rest.to_vec();
     mend(&mut wire);
-    let (mut whole, mut expected) = (MessageParser::new(limits()), Vec::new());
+    let mut whole = MessageParser::new(limits());
+    let mut expected = Vec::new();
     whole.feed(wire.clone().into());
     let refused = drain(&mut whole, &mut expected);
     assert!(whole.gathered_bytes() as usize <= 8 * wire.len() + MAX_HEADER_SIZE);
     expected.iter().for_each(look);
 
-    let (mut parser, mut back) = (MessageParser::new(limits()), Vec::new());
+    let mut parser = MessageParser::new(limits());
+    let mut back = Vec::new();
     let mut again = false;
     for piece in wire.chunks(usize::from(*piece).max(1)) {
         parser.feed(Bytes::copy_from_slice(piece));

@@ -130,7 +130,8 @@ fn measure(node: &mut Node, clients: &mut Clients, case: &Case) -> io::Result<Co
     let instructions = samples[1].instructions;
     samples.sort_by_key(|sample| sample.calls.len());
     let calls = &samples[SAMPLES / 2].calls;
-    let (name, system_calls) = (case.name, calls.len() as u64);
+    let name = case.name;
+    let system_calls = calls.len() as u64;
     println!(
         "{name}: {instructions} instructions, {system_calls} system calls ({})",
         calls.join(" ")

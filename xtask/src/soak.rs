@@ -110,7 +110,8 @@ fn soak(options: &Options, folder: &Path, may_limit: bool) -> io::Result<Vec<Str
     let report = Report::new(duration);
     thread::scope(|scope| {
         for deployment in [&single, &cluster] {
-            let (report, random) = (&report, Random::new(random.next_u64()));
+            let report = &report;
+            let random = Random::new(random.next_u64());
             scope.spawn(move || exercise(deployment, options.clients, report, random));
         }
     });

@@ -67,8 +67,7 @@ async fn http(url: &str, clients: usize, size: usize, time: Duration) -> Cell {
 
 fn cell(latencies: &Latencies, failed: u64, example: Option<String>) -> Cell {
     let at = |percent| latencies.percentile_ns(percent) as f64 / 1e6;
-    let (p50_ms, p99_ms) = (at(50.0), at(99.0));
-    Cell { done: latencies.count(), failed, p50_ms, p99_ms, example, ..Cell::default() }
+    Cell { done: latencies.count(), failed, p50_ms: at(50.0), p99_ms: at(99.0), example, ..Cell::default() }
 }
 
 /// `clients` tasks that call `ask` again and again, each on what `connect` gives it, with a number of its own each time.
@@ -91,7 +90,9 @@ where
     for (n, mut connection) in connections.into_iter().enumerate() {
         let ask = ask.clone();
         tasks.spawn(async move {
-            let (mut latencies, mut failed, mut example) = (Latencies::default(), 0, None);
+            let mut latencies = Latencies::default();
+            let mut failed = 0;
+            let mut example = None;
             let mut number = (n as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             while begun.elapsed() < time {
                 number = number.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
@@ -107,7 +108,9 @@ where
             (latencies, failed, example)
         });
     }
-    let (mut all, mut failures, mut words) = (Latencies::default(), 0, None);
+    let mut all = Latencies::default();
+    let mut failures = 0;
+    let mut words = None;
     while let Some(done) = tasks.join_next().await {
         let (latencies, failed, example) = done.expect("no panic");
         all.merge(&latencies);

@@ -141,7 +141,8 @@ async fn compare(options: &Options) {
 async fn measure(processes: &Processes, target: &Target, clients: usize, size: usize, seconds: f64) -> Cell {
     let warm = Duration::from_secs_f64(seconds / 4.0);
     load::run(target, clients, size, warm).await;
-    let (before, begun) = (processes.ticks(), Instant::now());
+    let before = processes.ticks();
+    let begun = Instant::now();
     let mut cell = load::run(target, clients, size, Duration::from_secs_f64(seconds)).await;
     cell.rate = cell.done as f64 / begun.elapsed().as_secs_f64();
     // A tick is 10 ms on every Linux in use.

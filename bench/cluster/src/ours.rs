@@ -24,7 +24,8 @@ fn serve(folder: &Path, name: &str, how: &[&str]) -> (Child, String, String) {
         .spawn()
         .expect("cargo build --release first");
     let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines();
-    let (mut data, mut admin) = (String::new(), String::new());
+    let mut data = String::new();
+    let mut admin = String::new();
     while let Some(Ok(line)) = lines.next() {
         let url = || line.split_whitespace().find(|word| word.starts_with("http://")).unwrap_or_default();
         let url = || url().trim_end_matches('/').to_owned();

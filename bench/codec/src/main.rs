@@ -121,9 +121,17 @@ fn compare(payload: usize) {
     assert_eq!(sonic_rs::from_slice::<Event>(&json).expect("sound"), value);
     assert_eq!(postcard::from_bytes::<PlainEvent>(&packed).expect("sound"), plain);
     assert_eq!(ProtoEvent::decode(&wire[..]).expect("sound"), proto);
-    let (mut text, mut sonic, mut card, mut prost_out) = (Vec::new(), Vec::new(), vec![0; BUFFER_BYTES], Vec::new());
-    let (value, plain, proto) = (&value, &plain, &proto);
-    let (archive, json, packed, wire) = (&archive, &json, &packed, &wire);
+    let mut text = Vec::new();
+    let mut sonic = Vec::new();
+    let mut card = vec![0; BUFFER_BYTES];
+    let mut prost_out = Vec::new();
+    let value = &value;
+    let plain = &plain;
+    let proto = &proto;
+    let archive = &archive;
+    let json = &json;
+    let packed = &packed;
+    let wire = &wire;
     let mut bare = Vec::new();
     assert_eq!(&rkyv::from_bytes::<Event, Failure>(archive).expect("sound"), value);
     let contestants: Vec<Contestant<'_>> = vec![

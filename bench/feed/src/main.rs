@@ -406,12 +406,14 @@ fn tungstenite(port: u16) {
     use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
     let clients = Arc::new(AtomicUsize::new(0));
     let (sender, _) = tokio::sync::broadcast::channel::<Message>(1024);
-    let (counting, publishing) = (clients.clone(), sender.clone());
+    let counting = clients.clone();
+    let publishing = sender.clone();
     std::thread::spawn(move || {
         runtime().block_on(async move {
             let listener = tokio::net::TcpListener::bind(("127.0.0.1", port)).await.expect("bound");
             while let Ok((stream, _)) = listener.accept().await {
-                let (clients, mut events) = (counting.clone(), sender.subscribe());
+                let clients = counting.clone();
+                let mut events = sender.subscribe();
                 tokio::spawn(async move {
                     stream.set_nodelay(true).expect("set");
                     let config = WebSocketConfig::default().read_buffer_size(4096).write_buffer_size(16 * 1024);
@@ -447,13 +449,15 @@ fn axum(port: u16) {
     use std::sync::atomic::{AtomicUsize, Ordering};
     let clients = Arc::new(AtomicUsize::new(0));
     let (sender, _) = tokio::sync::broadcast::channel::<Message>(1024);
-    let (counting, publishing) = (clients.clone(), sender.clone());
+    let counting = clients.clone();
+    let publishing = sender.clone();
     std::thread::spawn(move || {
         runtime().block_on(async move {
             let app = axum::Router::new().route(
                 "/",
                 axum::routing::any(move |upgrade: WebSocketUpgrade| {
-                    let (clients, mut events) = (counting.clone(), sender.subscribe());
+                    let clients = counting.clone();
+                    let mut events = sender.subscribe();
                     async move {
                         let upgrade = upgrade.read_buffer_size(4096).write_buffer_size(16 * 1024);
                         upgrade.on_upgrade(move |socket| async move {

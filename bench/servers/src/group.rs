@@ -58,7 +58,8 @@ impl Group {
         for folder in [Path::new(TOP).join("blkio"), own("blkio")?] {
             for way in ["read", "write"] {
                 let file = folder.join(format!("blkio.throttle.{way}_bps_device"));
-                let (set, lift) = (r#"echo "$2 $3" >"$1""#, r#"echo "$2 0" >"$1""#);
+                let set = r#"echo "$2 $3" >"$1""#;
+                let lift = r#"echo "$2 0" >"$1""#;
                 let limit = Undo::new(set, lift, &[&file, &device, &bps.to_string()]);
                 self.changes.push(limit.map_err(|error| format!("{}: {error}", file.display()))?);
             }
@@ -101,7 +102,8 @@ fn own(controller: &str) -> Result<PathBuf, String> {
 /// The disk under a path, as `MAJOR:MINOR`: limits are set for whole disks.
 pub fn device_of(path: &Path) -> Result<String, String> {
     let number = fs::metadata(path).map_err(|error| format!("{}: {error}", path.display()))?.dev();
-    let (major, minor) = (number >> 8 & 0xfff, number & 0xff | number >> 12 & 0xf_ff00);
+    let major = number >> 8 & 0xfff;
+    let minor = number & 0xff | number >> 12 & 0xf_ff00;
     let entry = PathBuf::from(format!("/sys/dev/block/{major}:{minor}"));
     let entry =
         entry.canonicalize().map_err(|_| format!("{} lies on no block device", path.display()))?;

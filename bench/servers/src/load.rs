@@ -32,12 +32,16 @@ pub struct Seen {
 
 /// Runs hot clients, with cold ones beside them if asked to.
 pub fn run(port: u16, objects: Objects, cold: bool, seconds: u64) -> Seen {
-    let (stop, cold_bytes) = (AtomicBool::new(false), AtomicU64::new(0));
+    let stop = AtomicBool::new(false);
+    let cold_bytes = AtomicU64::new(0);
     let shares = zipf(objects.cold);
-    let (started, before) = (Instant::now(), ticks());
+    let started = Instant::now();
+    let before = ticks();
     let mut waits: Vec<u64> = std::thread::scope(|scope| {
         for client in 0..if cold { COLD_CLIENTS } else { 0 } {
-            let (stop, cold_bytes, shares) = (&stop, &cold_bytes, &shares);
+            let stop = &stop;
+            let cold_bytes = &cold_bytes;
+            let shares = &shares;
             scope.spawn(move || ask_for_cold(port, client, shares, stop, cold_bytes));
         }
         let hot: Vec<_> = (0..HOT_CLIENTS)

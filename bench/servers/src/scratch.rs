@@ -42,7 +42,8 @@ impl Scratch {
         lock.try_lock().map_err(|_| {
             io::Error::other(format!("another benchmark uses {}; wait for its end", top.display()))
         })?;
-        let (files, marker) = (top.join("files"), top.join("marker"));
+        let files = top.join("files");
+        let marker = top.join("marker");
         kill_holders(&marker)?;
         fs::remove_dir_all(&files)?;
         fs::create_dir(&files)?;
@@ -53,7 +54,8 @@ impl Scratch {
 
     fn folder(&self, bytes: u64) -> io::Result<TempDir> {
         let disk = rustix::fs::statvfs(&self.files)?;
-        let (free, needed) = (disk.f_bavail * disk.f_frsize, bytes.saturating_add(RESERVE_BYTES));
+        let free = disk.f_bavail * disk.f_frsize;
+        let needed = bytes.saturating_add(RESERVE_BYTES);
         if free < needed {
             return Err(io::Error::other(format!(
                 "this benchmark needs {} GiB in {}, where {} GiB are free; make room, or choose a smaller size",

@@ -10,7 +10,8 @@ pub fn configure(
     remap: &str,
     more_records: &str,
 ) -> io::Result<()> {
-    let (root, etc) = (folder.display(), folder.join("etc"));
+    let root = folder.display();
+    let etc = folder.join("etc");
     fs::create_dir(&etc)?;
     for file in fs::read_dir("/etc/trafficserver")?.flatten().filter(|file| file.path().is_file()) {
         fs::copy(file.path(), etc.join(file.file_name()))?;

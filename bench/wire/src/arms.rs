@@ -26,7 +26,8 @@ pub async fn ours(write: impl Pipe, read: impl Pipe, message: &Message, n: u32, 
     let header = MessageHeader::new(MessageType::RaftMessage);
     let header = if sums { header } else { header.without_sum() };
     let sender = async {
-        let (mut write, mut out) = (write, Segments::default());
+        let mut write = write;
+        let mut out = Segments::default();
         for stream in 0..n {
             let long = encode_raft_message(&mut out, &header, message, LIMIT, stream);
             if let Some(mut chunks) = long.expect("encoded") {

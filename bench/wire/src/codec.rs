@@ -22,18 +22,25 @@ type Op = (&'static str, Box<dyn FnMut()>);
 
 fn ops(message: &Message) -> Vec<Op> {
     let wire = serialize_raft_message_fast(message).expect("encoded");
-    let (one, two) = (owned::Message::from(message), shared::Message::from(message));
+    let one = owned::Message::from(message);
+    let two = shared::Message::from(message);
     assert_eq!(message.write_to_bytes().expect("encoded"), wire);
     assert_eq!(one.encode_to_vec(), wire);
     assert_eq!(two.encode_to_vec(), wire);
     assert_eq!(&deserialize_raft_message_fast(&wire).expect("sound"), message);
-    let (mut segments, mut contiguous) = (Segments::default(), Vec::new());
-    let (mut first, mut second, mut third) = (Vec::new(), Vec::new(), Vec::new());
+    let mut segments = Segments::default();
+    let mut contiguous = Vec::new();
+    let mut first = Vec::new();
+    let mut second = Vec::new();
+    let mut third = Vec::new();
     let theirs = message.clone();
     let ours = [message.clone(), message.clone()];
     let [vectored, joined] = ours;
     let bytes = || Bytes::clone(&wire);
-    let (a, b, c, d) = (bytes(), bytes(), bytes(), bytes());
+    let a = bytes();
+    let b = bytes();
+    let c = bytes();
+    let d = bytes();
     vec![
         ("nothing", Box::new(|| {})),
         ("encode: ours, entries by reference", Box::new(move || {
@@ -94,7 +101,8 @@ pub fn run() {
             let before = allocated();
             (0..16).for_each(|_| act());
             let after = allocated();
-            let (calls, bytes) = ((after.0 - before.0) as f64 / 16.0, (after.1 - before.1) / 16);
+            let calls = (after.0 - before.0) as f64 / 16.0;
+            let bytes = (after.1 - before.1) / 16;
             let (count, ratio) = match &instructions {
                 Some(all) => (format!("{:.0}", all[at]), format!("{:.2}", all[at] / all[ours])),
                 None => ("-".into(), "-".into()),

@@ -144,9 +144,13 @@ async fn send<P: Pair>(arm: Arm, forms: &Forms, channel: Option<&Channel>, n: u3
 }
 
 async fn measured(count: u32, act: impl Future<Output = ()>) -> Cost {
-    let (before, worked_before, started) = (allocated(), worked(), Instant::now());
+    let before = allocated();
+    let worked_before = worked();
+    let started = Instant::now();
     act.await;
-    let (wall, cpu, after) = (started.elapsed(), worked() - worked_before, allocated());
+    let wall = started.elapsed();
+    let cpu = worked() - worked_before;
+    let after = allocated();
     let of = f64::from(count);
     [wall.as_nanos() as f64 / of, cpu / of, (after.0 - before.0) as f64 / of, (after.1 - before.1) as f64 / of]
 }

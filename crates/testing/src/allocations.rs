@@ -39,8 +39,12 @@ impl CountingAllocator {
 
     /// An allocator whose [`Self::watch`] counts only threads whose names begin with `prefix`.
     pub const fn for_threads(prefix: &'static str) -> Self {
-        let (allocations, bytes) = (AtomicU64::new(0), AtomicU64::new(0));
-        Self { threads: prefix, watching: AtomicBool::new(false), allocations, bytes }
+        Self {
+            threads: prefix,
+            watching: AtomicBool::new(false),
+            allocations: AtomicU64::new(0),
+            bytes: AtomicU64::new(0),
+        }
     }
 
     /// Counts allocations of several threads until [`Watch::finish`]. One watch at a time.

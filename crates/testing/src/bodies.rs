@@ -41,7 +41,8 @@ impl DescribedBody {
         let at = offset + wrong as u64;
         let record = wrong.saturating_sub(within_record(at))
             ..bytes.len().min(wrong + RECORD - within_record(at));
-        let (found, expected) = (&bytes[record.clone()], &expected[record]);
+        let found = &bytes[record.clone()];
+        let expected = &expected[record];
         Err(format!("byte {at}: name, version and offset are {found:02x?}, not {expected:02x?}"))
     }
 }

@@ -88,7 +88,8 @@ impl Clients {
     /// Sends one request and checks its answer. Returns the `Cache-Status`.
     pub(super) fn ask(&mut self, case: &Case) -> io::Result<String> {
         self.requests += 1;
-        let (number, len) = (self.requests, case.body_bytes);
+        let number = self.requests;
+        let len = case.body_bytes;
         let mut body = body(len);
         let line = match case.kind {
             Kind::Hit | Kind::TlsHit => format!("GET /origin/hit/{len} HTTP/1.1"),

@@ -63,7 +63,8 @@ pub(super) fn passes_fsck(node: &Node) -> io::Result<()> {
 
 /// Checks that the node stores a response and an own object of this length, and serves them from its cache.
 fn stores(node: &Node, len: usize) -> io::Result<()> {
-    let (proxied, own) = (format!("{ANY}{}/{len}", node.name), format!("/own/{}/{len}", node.name));
+    let proxied = format!("{ANY}{}/{len}", node.name);
+    let own = format!("/own/{}/{len}", node.name);
     let body = DescribedBody::new(&proxied, 1).part(0, len);
     let is_stored = || -> io::Result<bool> {
         let mut client = Client::connect(node.data)?;

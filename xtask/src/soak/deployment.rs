@@ -79,9 +79,12 @@ impl Deployment {
             |path: &str| format!("[[route]]\npath = {path:?}\norigin = {:?}\n", self.origin.url());
         let unused: String =
             (0..edition % 5).map(|n| route(&format!("/unused-{edition}-{n}/"))).collect();
-        let (idle, ttl, stall) =
-            (120 + edition % 7, 1 + edition % 9, origin::STALL_TIMEOUT.as_secs());
-        let (site, mirror, kept) = (route("/site/"), self.hub.route(), self.kept.route());
+        let idle = 120 + edition % 7;
+        let ttl = 1 + edition % 9;
+        let stall = origin::STALL_TIMEOUT.as_secs();
+        let site = route("/site/");
+        let mirror = self.hub.route();
+        let kept = self.kept.route();
         let times = format!("stall_timeout = \"{stall}s\"\nttl = \"{ttl}m\"\n");
         format!("idle_timeout = \"{idle}s\"\n{unused}{site}{times}{mirror}{times}{kept}")
     }

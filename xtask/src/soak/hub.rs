@@ -52,7 +52,8 @@ impl Hub {
 
     /// The table of the settings file for its mirror.
     pub(super) fn route(&self) -> String {
-        let (origin, storage) = (self.names.url(), self.storage.address);
+        let origin = self.names.url();
+        let storage = self.storage.address;
         format!(
             "[[route]]\nmirror = \"huggingface\"\norigin = {origin:?}\nallow_hosts = [\"{storage}\"]\n"
         )

@@ -88,7 +88,8 @@ impl Drop for PurgeOfAll<'_> {
 pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) {
     for number in 0.. {
         let len = random.one_of(&[1000, 300_000, 3 * MIB, SLICE + MIB]);
-        let (path, len) = (format!("{FOLDER}{number}"), usize::try_from(len).unwrap_or_default());
+        let path = format!("{FOLDER}{number}");
+        let len = usize::try_from(len).unwrap_or_default();
         *lock(&deployment.kept.state.file) = Some((path.clone(), len));
         let body = DescribedBody::new(&path, 1).part(0, len);
         let round = Round { deployment, report, path, body, began: Instant::now() };
@@ -147,7 +148,8 @@ impl Round<'_> {
 
     /// Purges or releases the file. Neither it nor its keep may come back.
     fn end(&self, random: &mut Random) {
-        let (node, is_purge) = (self.deployment.pick(random), random.one_in(2));
+        let node = self.deployment.pick(random);
+        let is_purge = random.one_in(2);
         *lock(&self.deployment.kept.state.file) = None;
         let key = json!({ "key": self.deployment.kept.server.url() + &self.path });
         let release = format!("/api/keeps?name={}", self.path);

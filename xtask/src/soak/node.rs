@@ -58,7 +58,8 @@ impl Node {
         let limit = limit_bytes.map(|bytes| MemoryLimit::new(name, bytes)).transpose()?;
         let (process, troubled_until) = Default::default();
         let disk_count = if WITH_TWO_DISKS.contains(&name) { 2 } else { 1 };
-        let (name, program) = (name.to_owned(), program.to_owned());
+        let name = name.to_owned();
+        let program = program.to_owned();
         Ok(Self {
             name,
             data,

@@ -28,7 +28,8 @@ pub(super) fn run(
     mut random: Random,
 ) -> io::Result<Vec<String>> {
     let models = models::all();
-    let (source, members) = (Source::start(program, models.clone())?, Members::start(program)?);
+    let source = Source::start(program, models.clone())?;
+    let members = Members::start(program)?;
     let founder = members.serving().remove(0);
     models.iter().try_for_each(|model| source.import_next(model, &founder))?;
     let report = Report::new(duration);

@@ -14,7 +14,8 @@ const REMOVAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) {
     while report.pause_about(400, &mut random) {
-        let (file, node) = (deployment.site.pick(&mut random), deployment.pick(&mut random));
+        let file = deployment.site.pick(&mut random);
+        let node = deployment.pick(&mut random);
         let url = |path: &str| deployment.hub.url(path).unwrap_or(deployment.origin.url() + path);
         let purge = |what: serde_json::Value| (node.admin, "POST", "/api/purge", what.to_string());
         let is_file = |other: &File| other.path == file.path;

@@ -23,7 +23,8 @@ const NAP: Duration = Duration::from_millis(100);
 /// One client: a few requests on each connection, until the run ends.
 pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) {
     while report.pause_about(100, &mut random) {
-        let (node, opened) = (deployment.pick(&mut random), Instant::now());
+        let node = deployment.pick(&mut random);
+        let opened = Instant::now();
         let mut connection = None;
         for _ in 0..=random.below(10) {
             let mut download = Download::new(node, deployment.site.pick(&mut random), &mut random);

@@ -94,7 +94,8 @@ impl Report {
         let counted =
             |counter: &str| lock(&self.counters).get(counter).copied().unwrap_or_default();
         for (excuse, &count) in lock(&self.excuses).iter() {
-            let (name, limit) = (excuse.name(), excuse.limit(counted));
+            let name = excuse.name();
+            let limit = excuse.limit(counted);
             println!("{count:>14} excused, of at most {limit}: {name}");
             if count > limit {
                 self.violation("too many excuses", format_args!("{count} {name}"));

@@ -24,7 +24,8 @@ pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) 
     let mut version = 0;
     while report.pause_about(400, &mut random) {
         let key = usize::try_from(random.below(KEYS as u64)).unwrap_or_default();
-        let (path, versions) = (format!("/own/{key}"), &mut keys[key]);
+        let path = format!("/own/{key}");
+        let versions = &mut keys[key];
         let node = deployment.pick(&mut random);
         let ask = |method: &str, header: (&str, &str), body: Option<&[u8]>, expected: &[u16]| {
             let began = Instant::now();

@@ -122,7 +122,8 @@ fn verdicts(index: &str) -> Result<Outcome, String> {
     let index: serde_json::Value =
         serde_json::from_str(index).map_err(|error| error.to_string())?;
     let cases = index["straightway"].as_object().ok_or("the report has no cases")?;
-    let (mut counts, mut failed) = (BTreeMap::new(), Vec::new());
+    let mut counts = BTreeMap::new();
+    let mut failed = Vec::new();
     for (case, verdict) in cases {
         let both = ["behavior", "behaviorClose"].map(|what| verdict[what].as_str().unwrap_or("?"));
         *counts.entry(both[0].to_owned()).or_default() += 1;

@@ -19,7 +19,8 @@ pub(super) fn kill_descendants(root: u32) {
     let listed = listed.map(|output| output.stdout).unwrap_or_default();
     let numbers: Vec<u32> =
         String::from_utf8_lossy(&listed).split_whitespace().flat_map(str::parse).collect();
-    let (mut parents, mut found) = (vec![root], Vec::new());
+    let mut parents = vec![root];
+    let mut found = Vec::new();
     while let Some(parent) = parents.pop() {
         for [child, _] in numbers.as_chunks().0.iter().filter(|[_, own]| *own == parent) {
             parents.push(*child);

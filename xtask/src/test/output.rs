@@ -42,7 +42,8 @@ struct CurrentTest {
 
 /// Copies a pipe line by line until it ends. What passing tests have printed is only searched.
 pub(super) fn follow(pipe: impl Read, mut onto: impl Write) -> Seen {
-    let (mut seen, mut place) = (Seen::default(), Place::default());
+    let mut seen = Seen::default();
+    let mut place = Place::default();
     let mut current = CurrentTest::default();
     let mut pipe = BufReader::new(pipe);
     let mut line = Vec::new();

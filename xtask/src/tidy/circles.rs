@@ -42,7 +42,8 @@ pub(super) fn check(files: &[(String, String)]) -> Vec<String> {
 fn circles(files: &[(&str, &str)]) -> BTreeSet<Vec<String>> {
     let modules: BTreeMap<Module, Imports> =
         files.iter().map(|(path, code)| (module(path), imports(&module(path), code))).collect();
-    let (mut of_files, mut of_siblings) = (Arrows::new(), Arrows::new());
+    let mut of_files = Arrows::new();
+    let mut of_siblings = Arrows::new();
     for (from, imports) in &modules {
         let homes = imports.paths.iter().filter_map(|path| home(&modules, path, 0));
         for to in homes.filter(|to| !to.starts_with(from)) {
@@ -62,7 +63,8 @@ type Arrows<'a> = BTreeMap<&'a [&'a str], BTreeSet<&'a [&'a str]>>;
 fn groups<'a>(arrows: &'a Arrows<'a>) -> impl Iterator<Item = Vec<String>> {
     let mut reached = Arrows::new();
     for module in arrows.keys() {
-        let (mut seen, mut next) = (BTreeSet::new(), vec![*module]);
+        let mut seen = BTreeSet::new();
+        let mut next = vec![*module];
         while let Some(from) = next.pop() {
             next.extend(arrows.get(from).into_iter().flatten().filter(|to| seen.insert(**to)));
         }
@@ -103,7 +105,9 @@ fn imports<'a>(module: &Module<'a>, code: &'a str) -> Imports<'a> {
     let declared = tokens.windows(3).filter(|next| next[0] == "mod" && next[2] == ";");
     let declared: BTreeSet<&str> = declared.map(|next| next[1]).collect();
     let mut imports = Imports::default();
-    let (mut at, mut in_use, mut is_public) = (0, false, false);
+    let mut at = 0;
+    let mut in_use = false;
+    let mut is_public = false;
     while at < tokens.len() {
         let next = tokens.get(at + 1).copied().unwrap_or_default();
         if tokens[at] == "use" {
@@ -135,7 +139,8 @@ fn imports<'a>(module: &Module<'a>, code: &'a str) -> Imports<'a> {
 /// Words, `::`, and single characters.
 fn tokens(code: &str) -> Vec<&str> {
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
-    let (mut tokens, mut rest) = (Vec::new(), code.trim_start());
+    let mut tokens = Vec::new();
+    let mut rest = code.trim_start();
     while let Some(first) = rest.chars().next() {
         let len = match first {
             _ if is_word(first) => rest.find(|c| !is_word(c)).unwrap_or(rest.len()),
@@ -212,7 +217,8 @@ mod tests {
         let top = ("lib.rs", "mod a;\nmod b;\nmod c;\npub use a::A;");
         let a = ("a.rs", "use std::fmt;\nuse crate::{b::{B, C as D}, c};\npub struct A(B);");
         let back = ("b.rs", "fn b() { super::a::new() }");
-        let (b, c) = (("b.rs", "use super::c::C;"), ("c/mod.rs", "pub struct C;"));
+        let b = ("b.rs", "use super::c::C;");
+        let c = ("c/mod.rs", "pub struct C;");
         assert_eq!(found(&[top, a, b, c]), Vec::<Vec<String>>::new());
         assert_eq!(found(&[top, a, back, c]), [["a", "b"]]);
         let far = ("c/mod.rs", "use crate::A;\npub struct C;");

@@ -53,7 +53,8 @@ fn compare_batches(title: &str, batch: u32, mut arms: Vec<Arm<'_>>) {
 
 fn frames(payload: usize) {
     let payload = vec![7u8; payload];
-    let (a, b) = ([2, 0, 0, 0, 0, 1], [2, 0, 0, 0, 0, 2]);
+    let a = [2, 0, 0, 0, 0, 1];
+    let b = [2, 0, 0, 0, 0, 2];
     let builder = UdpPacketBuilder::new("10.0.0.1:1000".parse().unwrap(), "10.0.0.2:53".parse().unwrap())
         .unwrap()
         .ethernet(MacAddr(a), MacAddr(b));
@@ -66,7 +67,9 @@ fn frames(payload: usize) {
     assert_eq!(frame[..16], reused[..16], "the same frame");
     assert_eq!(frame[22..24], reused[22..24], "the same frame");
     assert_eq!(frame[26..], reused[26..], "the same frame");
-    let (mut ours, mut smol, mut pnet) = (BytesMut::with_capacity(2000), vec![0; frame.len()], vec![0; frame.len()]);
+    let mut ours = BytesMut::with_capacity(2000);
+    let mut smol = vec![0; frame.len()];
+    let mut pnet = vec![0; frame.len()];
     emit_smoltcp(&mut smol, &payload);
     assert_eq!(frame[26..], smol[26..], "the same frame");
     emit_pnet(&mut pnet, &payload);
@@ -194,7 +197,8 @@ fn emit_smoltcp(out: &mut [u8], payload: &[u8]) {
         EthernetAddress, EthernetFrame, EthernetProtocol, EthernetRepr, IpProtocol, Ipv4Address, Ipv4Packet, Ipv4Repr, UdpPacket, UdpRepr,
     };
     let caps = ChecksumCapabilities::default();
-    let (from, to) = (Ipv4Address::new(10, 0, 0, 1), Ipv4Address::new(10, 0, 0, 2));
+    let from = Ipv4Address::new(10, 0, 0, 1);
+    let to = Ipv4Address::new(10, 0, 0, 2);
     let ethernet = EthernetRepr {
         src_addr: EthernetAddress([2, 0, 0, 0, 0, 1]),
         dst_addr: EthernetAddress([2, 0, 0, 0, 0, 2]),
@@ -221,7 +225,8 @@ fn emit_pnet(out: &mut [u8], payload: &[u8]) {
     use pnet_packet::ip::IpNextHeaderProtocols;
     use pnet_packet::ipv4::MutableIpv4Packet;
     use pnet_packet::udp::MutableUdpPacket;
-    let (from, to) = ([10, 0, 0, 1].into(), [10, 0, 0, 2].into());
+    let from = [10, 0, 0, 1].into();
+    let to = [10, 0, 0, 2].into();
     let mut ethernet = MutableEthernetPacket::new(&mut out[..14]).unwrap();
     ethernet.set_destination([2, 0, 0, 0, 0, 2].into());
     ethernet.set_source([2, 0, 0, 0, 0, 1].into());

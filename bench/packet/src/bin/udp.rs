@@ -126,9 +126,12 @@ fn measure(contestant: Contestant, bind: &str, to: &str, len: usize, arrived: &d
 fn measure_xdp(link: [MacAddr; 2], len: usize, arrived: &dyn Fn() -> u64) -> Result<f64, PacketError> {
     const BATCH: usize = 32;
     let mut socket = XdpSocket::open("wire0", 0, 1024)?;
-    let (from, to) = ("10.77.0.1:9".parse().expect("an address"), "10.77.0.2:9".parse().expect("an address"));
+    let from = "10.77.0.1:9".parse().expect("an address");
+    let to = "10.77.0.2:9".parse().expect("an address");
     let frame = UdpPacketBuilder::new(from, to)?.ethernet(link[0], link[1]).build(&vec![7; len])?;
-    let (before, cpu_before, started) = (arrived(), cpu(), Instant::now());
+    let before = arrived();
+    let cpu_before = cpu();
+    let started = Instant::now();
     while started.elapsed() < TIME {
         socket.send(std::iter::repeat_n(&frame[..], BATCH))?;
     }
@@ -154,7 +157,8 @@ const ARMS: [(&str, Contestant); 4] = [
 ];
 
 fn cable() {
-    let (a, b) = ("sw-bench-a", "sw-bench-b");
+    let a = "sw-bench-a";
+    let b = "sw-bench-b";
     sh(&format!("ip netns del {a}; ip netns del {b}"));
     let made = sh(&format!(
         "ip netns add {a} && ip netns add {b} && ip -n {a} link add wire0 type veth peer name wire0 netns {b} && \
@@ -170,7 +174,8 @@ fn cable() {
     for len in [22, 1472] {
         let frames = || sh(&format!("ip netns exec {b} cat /sys/class/net/wire0/statistics/rx_packets")).trim().parse().unwrap_or(0);
         let mut seen = vec![Vec::new(); ARMS.len()];
-        let (mut xdp, mut iperf) = (Vec::new(), Vec::new());
+        let mut xdp = Vec::new();
+        let mut iperf = Vec::new();
         for round in 0..ROUNDS {
             for n in 0..ARMS.len() {
                 let n = if round % 2 == 0 { n } else { ARMS.len() - 1 - n };

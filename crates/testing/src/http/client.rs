@@ -117,7 +117,8 @@ impl Incoming {
     /// As [`Self::open`], for any bytes.
     pub fn after(mut client: Client, request: &[u8]) -> io::Result<Self> {
         client.stream.get_mut().write_all(request)?;
-        let (mut head, mut interim) = (client.head()?, Vec::new());
+        let mut head = client.head()?;
+        let mut interim = Vec::new();
         while head.status < 200 {
             interim.push(std::mem::replace(&mut head, client.head()?));
         }
@@ -154,7 +155,8 @@ impl Incoming {
         let mut room = vec![0; 1 << 20];
         while left > 0 {
             let most = usize::try_from(left).unwrap_or(room.len()).min(room.len());
-            let (socket, flags) = (self.body.stream.get_ref(), rustix::net::RecvFlags::TRUNC);
+            let socket = self.body.stream.get_ref();
+            let flags = rustix::net::RecvFlags::TRUNC;
             let (_, taken) = rustix::net::recv(socket, &mut room[..most], flags)?;
             if taken == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());

@@ -95,9 +95,14 @@ impl Reply {
 
     /// A response without a body.
     pub fn status(status: u16) -> Self {
-        let (fields, interim, events) = (Vec::new(), Vec::new(), Vec::new());
-        let framing = Framing::Length(None);
-        Self { status, fields, interim, body: Bytes::new(), framing, events }
+        Self {
+            status,
+            fields: Vec::new(),
+            interim: Vec::new(),
+            body: Bytes::new(),
+            framing: Framing::Length(None),
+            events: Vec::new(),
+        }
     }
 
     /// The length of the body.

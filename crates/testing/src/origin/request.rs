@@ -40,7 +40,9 @@ impl Asked {
         }
         let mut words = line.split_whitespace().map(str::to_owned);
         let (method, target) = words.next().zip(words.next()).ok_or(io::ErrorKind::InvalidData)?;
-        let (version, body, answered) = (words.next().unwrap_or_default(), Vec::new(), None);
+        let version = words.next().unwrap_or_default();
+        let body = Vec::new();
+        let answered = None;
         let mut asked = Self { method, target, version, fields, body, complete: true, answered };
         if asked.field("expect").is_some() {
             reader.get_mut().write_all(b"HTTP/1.1 100 Continue\r\n\r\n")?;

@@ -100,11 +100,13 @@ impl Members {
 
     /// Waits until there are three voters and no member reports a missing replica, as an operator does before the next step.
     pub(super) fn wait_for_replicas(&self) -> io::Result<()> {
-        let (mut since, mut last) = (Instant::now(), Ok(()));
+        let mut since = Instant::now();
+        let mut last = Ok(());
         let is_whole = holds_within(COPYING_TIMEOUT, || {
             std::thread::sleep(NOTICING / 10);
             if let Err(error) = self.serving().iter().try_for_each(|node| misses_nothing(node)) {
-                (since, last) = (Instant::now(), Err(error));
+                since = Instant::now();
+                last = Err(error);
             }
             since.elapsed() > NOTICING
         });

@@ -52,8 +52,8 @@ impl<'a> Operator<'a> {
                 round.sort_by_cached_key(|_| self.random.next_u64());
             }
             let Some((name, step)) = round.pop() else { break };
-            let (voters, spared) =
-                (self.members.serving(), LONG_LIFE.contains(&self.report.progress()));
+            let voters = self.members.serving();
+            let spared = LONG_LIFE.contains(&self.report.progress());
             let voter = self.random.one_of(&voters.iter().skip(spared.into()).collect::<Vec<_>>());
             self.report.say(format_args!("{:7} {name}", voter.name));
             self.report.count(name);
@@ -102,7 +102,8 @@ impl<'a> Operator<'a> {
     fn check_removed(&self) {
         for node in self.members.serving() {
             for model in self.pulls.models {
-                let ([.., (file, _)], commit) = (model.files, commit(model.removed.load(SeqCst)));
+                let [.., (file, _)] = model.files;
+                let commit = commit(model.removed.load(SeqCst));
                 let path = format!("{MIRROR}/{}/resolve/{commit}/{file}", model.name);
                 let answer = Client::connect(node.data).and_then(|mut it| it.get(&path));
                 if answer.is_ok_and(|answer| answer.status == 200) {
@@ -145,7 +146,8 @@ fn lose_disk(operator: &mut Operator<'_>, voter: &Arc<Node>) -> io::Result<()> {
 }
 
 fn replace_running(operator: &mut Operator<'_>, voter: &Arc<Node>) -> io::Result<()> {
-    let (members, id) = (operator.members, id_of(voter)?);
+    let members = operator.members;
+    let id = id_of(voter)?;
     let successor = members.join("voter")?;
     operator.update(&successor)?;
     members.take_down(voter, |voter| operator.remove(voter, &id))

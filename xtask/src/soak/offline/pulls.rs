@@ -36,7 +36,8 @@ impl Pulls<'_> {
     pub(super) fn run(self, mut random: Random) {
         let models: Vec<_> = self.models.iter().collect();
         while self.report.pause_about(PAUSE_MS, &mut random) {
-            let (began, model) = (Instant::now(), random.one_of(&models));
+            let began = Instant::now();
+            let model = random.one_of(&models);
             let pinned = random.one_in(2).then(|| model.removed.load(SeqCst) + 1);
             self.pull(&self.members.pick(&mut random), model, pinned, began);
         }
@@ -88,7 +89,8 @@ impl Pulls<'_> {
                     report.count("pulls that got 503 during a failover");
                 }
                 Err(Failure::Refused(answer)) => {
-                    let (status, detail) = (answer.status, String::from_utf8_lossy(&answer.body));
+                    let status = answer.status;
+                    let detail = String::from_utf8_lossy(&answer.body);
                     report.violation(
                         "kept model not served",
                         format_args!("{what}: {status} {detail}"),

@@ -43,7 +43,8 @@ impl Source {
 
     /// Publishes a new version, and has `member` import and keep it.
     pub(super) fn import_next(&self, model: &Model, member: &Node) -> io::Result<()> {
-        let (version, name) = (model.published.fetch_add(1, SeqCst) + 1, model.artifact());
+        let version = model.published.fetch_add(1, SeqCst) + 1;
+        let name = model.artifact();
         self.node.api("POST", "/api/purge", Some(&json!({ "all": true })))?;
         self.node.command(&["warm", &name])?;
         self.node.command(&["export", &name, "--output", BUNDLE])?;

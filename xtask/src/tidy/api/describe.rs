@@ -32,7 +32,8 @@ pub(super) fn item(item: &Item) -> Vec<String> {
 
 /// The lines of a block that is listed under the item named `owner`.
 pub(super) fn implementation(block: &ItemImpl, owner: &str) -> Vec<String> {
-    let (parameters, target) = (generics(&block.generics), spell(&block.self_ty));
+    let parameters = generics(&block.generics);
+    let target = spell(&block.self_ty);
     let Some((path, _)) = &block.trait_ else {
         let context =
             if target == owner { String::new() } else { format!(" in impl{parameters} {target}") };
@@ -103,7 +104,8 @@ fn fields(
 }
 
 fn definition(item: &ItemTrait) -> Vec<String> {
-    let (mut lines, mut required) = (Vec::new(), Vec::new());
+    let mut lines = Vec::new();
+    let mut required = Vec::new();
     for member in &item.items {
         let (attributes, name, text, has_default) = match member {
             TraitItem::Fn(one) => {
@@ -124,7 +126,8 @@ fn definition(item: &ItemTrait) -> Vec<String> {
         }
     }
     let safety = if item.unsafety.is_some() { " unsafe" } else { "" };
-    let (parameters, parents) = (generics(&item.generics), bounds(&item.supertraits));
+    let parameters = generics(&item.generics);
+    let parents = bounds(&item.supertraits);
     lines.push(format!("{safety} trait{parameters}{parents} {}", braces(Some(required))));
     lines
 }

@@ -32,7 +32,8 @@ pub(super) fn expand(rules: &TokenStream, input: &TokenStream) -> Option<TokenSt
         })
         .collect();
     groups.chunks_exact(2).find_map(|rule| {
-        let (pattern, mut bindings) = (parts(rule[0].clone(), true), Bindings::new());
+        let pattern = parts(rule[0].clone(), true);
+        let mut bindings = Bindings::new();
         bind_all(&pattern, input.clone(), &mut bindings).ok()?;
         Some(transcribe(&parts(rule[1].clone(), false), &bindings, &[]))
     })
@@ -92,7 +93,8 @@ fn bind(pattern: &[Part], input: ParseStream, bindings: &mut Bindings) -> syn::R
             Part::Repetition(inner, separator) => {
                 let mut rounds = Vec::new();
                 while !input.is_empty() {
-                    let (ahead, mut round) = (input.fork(), Bindings::new());
+                    let ahead = input.fork();
+                    let mut round = Bindings::new();
                     let separator = separator.as_ref().filter(|_| !rounds.is_empty());
                     if separator.is_some_and(|token| skip(token, &ahead).is_err())
                         || bind(inner, &ahead, &mut round).is_err()

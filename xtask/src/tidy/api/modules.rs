@@ -164,7 +164,8 @@ impl CrateParser {
                     continue;
                 }
                 Item::Mod(child) => {
-                    let (path, folder) = (format!("{path}::{name}"), format!("{folder}/{name}"));
+                    let path = format!("{path}::{name}");
+                    let folder = format!("{folder}/{name}");
                     let inline = child.content.map(|(_, items)| items);
                     let items = (inline.or_else(|| self.files.remove(&format!("{folder}.rs"))))
                         .or_else(|| self.files.remove(&format!("{folder}/mod.rs")));
@@ -206,7 +207,8 @@ fn unreadable(place: &str, error: &dyn std::error::Error) -> String {
 
 /// Empties the bodies of functions, which would take most of the time to parse.
 fn without_bodies(tokens: TokenStream) -> TokenStream {
-    let (mut follows_fn, mut is_signature) = (false, false);
+    let mut follows_fn = false;
+    let mut is_signature = false;
     let emptied = tokens.into_iter().map(|token| {
         is_signature |= follows_fn && matches!(token, TokenTree::Ident(_));
         follows_fn = matches!(&token, TokenTree::Ident(word) if word == "fn");

@@ -35,13 +35,15 @@ pub fn pull(node: SocketAddr, path: &str, model: &Model, body: Body) -> io::Resu
         let request = format!("{method} {path} HTTP/1.1\r\nHost: {node}\r\n\r\n");
         (&socket).write_all(request.as_bytes())?;
         let head = Head::read(&mut reader)?;
-        let (status, len) = (head.word(1), head.field("content-length").unwrap_or("no"));
+        let status = head.word(1);
+        let len = head.field("content-length").unwrap_or("no");
         if status != "200" || len.parse() != Ok(model.len) {
             return Err(io::Error::other(format!("{method} {path}: {status} with {len} bytes")));
         }
     }
     reader.fill_buf()?;
-    let (first_byte, mut received) = (began.elapsed().as_secs_f64(), 0);
+    let first_byte = began.elapsed().as_secs_f64();
+    let mut received = 0;
     while received < model.len {
         sys::check_interrupt()?;
         let len = if body == Body::Discard && reader.buffer().is_empty() {
@@ -79,8 +81,10 @@ pub fn pull_for(
     let began = Instant::now();
     let field = range.as_ref().map(|it| format!("Range: bytes={}-{}\r\n", it.start, it.end - 1));
     let mut reader = send(server, "GET", path, &field.unwrap_or_default())?;
-    let (head, Range { start, end }) = (Head::read(&mut reader)?, range.unwrap_or(0..model.len));
-    let (status, len) = (head.word(1), head.field("content-length").unwrap_or("no"));
+    let head = Head::read(&mut reader)?;
+    let Range { start, end } = range.unwrap_or(0..model.len);
+    let status = head.word(1);
+    let len = head.field("content-length").unwrap_or("no");
     if len.parse() != Ok(end - start) {
         return Err(io::Error::other(format!("GET {path}: {status} with {len} bytes")));
     }

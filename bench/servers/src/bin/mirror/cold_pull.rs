@@ -36,7 +36,8 @@ pub fn run(options: &Options) -> io::Result<()> {
         io::Result::Ok((received, began.elapsed()))
     };
     let direct = in_ranges(hub.storage, &model)?;
-    let (mib, rate) = (MODEL_BYTES >> 20, BYTES_PER_SECOND >> 20);
+    let mib = MODEL_BYTES >> 20;
+    let rate = BYTES_PER_SECOND >> 20;
     println!("\nA cold model of {mib} MiB, from an origin that gives a connection {rate} MiB/s\n");
     println!(
         "| way | time | times one connection | times the direct download |\n|---|---|---|---|"
@@ -63,7 +64,8 @@ pub fn run(options: &Options) -> io::Result<()> {
 
 /// A download in equal ranges, each on a connection of its own.
 fn in_ranges(storage: SocketAddr, model: &Model) -> io::Result<Progress> {
-    let (began, len) = (Instant::now(), model.len / RANGES);
+    let began = Instant::now();
+    let len = model.len / RANGES;
     let received = thread::scope(|scope| {
         let pull =
             |n| client::pull_for(storage, "/model", model, Some(n * len..(n + 1) * len), SAMPLE);

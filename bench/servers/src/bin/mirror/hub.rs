@@ -27,10 +27,12 @@ impl Hub {
     /// `rate` is the most bytes a second that the storage gives one connection.
     pub fn start(model: &Arc<Model>, rate: Option<u64>) -> io::Result<Self> {
         let sent_bytes = Arc::<AtomicU64>::default();
-        let (own, counter) = (model.clone(), sent_bytes.clone());
+        let own = model.clone();
+        let counter = sent_bytes.clone();
         let storage =
             serve(move |request, socket| send_file(&own, rate, &counter, request, socket))?;
-        let (digest, len) = (model.sha256(), model.len);
+        let digest = model.sha256();
+        let len = model.len;
         let address = serve(move |request, mut socket| {
             let promise = match request.word(1) {
                 path if path == file_in(VERIFIED) => format!("X-Linked-ETag: \"{digest}\"\r\n"),
@@ -64,7 +66,8 @@ pub fn file_in(repository: &str) -> String {
 fn serve(
     answer: impl Fn(&Head, &TcpStream) -> io::Result<()> + Send + Sync + 'static,
 ) -> io::Result<SocketAddr> {
-    let (listener, answer) = (TcpListener::bind("127.0.0.1:0")?, Arc::new(answer));
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let answer = Arc::new(answer);
     let address = listener.local_addr()?;
     std::thread::spawn(move || {
         for socket in listener.incoming().flatten() {
@@ -91,7 +94,9 @@ fn send_file(
 ) -> io::Result<()> {
     let (status, range) = match request.field("range").and_then(|range| part(range, model.len)) {
         Some(range) => {
-            let (first, last, len) = (range.start, range.end - 1, model.len);
+            let first = range.start;
+            let last = range.end - 1;
+            let len = model.len;
             (format!("206 Partial Content\r\nContent-Range: bytes {first}-{last}/{len}"), range)
         }
         None => ("200 OK".to_owned(), 0..model.len),
@@ -105,7 +110,8 @@ fn send_file(
     if request.word(0) == "HEAD" {
         return Ok(());
     }
-    let (began, step) = (Instant::now(), if rate.is_some() { 64 << 10 } else { 4 << 20 });
+    let began = Instant::now();
+    let step = if rate.is_some() { 64 << 10 } else { 4 << 20 };
     for at in range.clone().step_by(step) {
         let end = range.end.min(at + step as u64);
         if let Some(rate) = rate {

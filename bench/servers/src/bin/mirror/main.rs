@@ -85,7 +85,8 @@ fn large_model(options: Options, bytes: u64) -> io::Result<()> {
 
 impl Rig {
     fn herd(&self, node: &Node) -> io::Result<[Row; 3]> {
-        let (path, mut peak_mib) = (mirrored(VERIFIED), 0_f64);
+        let path = mirrored(VERIFIED);
+        let mut peak_mib = 0_f64;
         let pulls = thread::scope(|scope| {
             let pull = || client::pull(node.address, &path, &self.model, Body::Discard);
             let clients = [(); CLIENTS].map(|()| scope.spawn(pull));
@@ -97,7 +98,8 @@ impl Rig {
             pulls.collect::<io::Result<Vec<_>>>()
         })?;
         let slowest = |time: fn(&Pulled) -> f64| pulls.iter().map(time).fold(0.0, f64::max);
-        let (transfers, first_byte) = (self.hub.take_transfers(), slowest(|one| one.first_byte));
+        let transfers = self.hub.take_transfers();
+        let first_byte = slowest(|one| one.first_byte);
         println!("{CLIENTS} clients have the model after {:.1} s", slowest(|one| one.last_byte));
         Ok([
             Row {

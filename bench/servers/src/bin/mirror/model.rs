@@ -43,7 +43,8 @@ impl Model {
 
     pub fn send(&self, range: Range<u64>, socket: &TcpStream) -> io::Result<()> {
         for run in in_block(range) {
-            let (mut at, end) = (run.start as u64, run.end as u64);
+            let mut at = run.start as u64;
+            let end = run.end as u64;
             while at < end {
                 let left = (end - at) as usize;
                 sendfile(socket, &self.file, Some(&mut at), left)?;

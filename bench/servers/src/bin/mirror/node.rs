@@ -22,8 +22,8 @@ pub struct Node {
 
 impl Node {
     pub fn start(options: &Options, hub: &Hub, model: u64) -> io::Result<Self> {
-        let (folder, Hub { address: origin, storage, .. }) =
-            (bench_servers::folder(3 * model), hub);
+        let folder = bench_servers::folder(3 * model);
+        let Hub { address: origin, storage, .. } = hub;
         let routes = format!(
             "[[route]]\nmirror = 'huggingface'\norigin = 'http://{origin}'\nallow_hosts = ['{storage}']\n\
              [[route]]\npath = '/plain/'\norigin = 'http://{storage}/'\n"

@@ -20,7 +20,8 @@ pub struct Rival {
 
 impl Rival {
     pub fn nginx(origin: SocketAddr) -> io::Result<Self> {
-        let (folder, address) = (bench_servers::folder(1 << 30), free_address()?);
+        let folder = bench_servers::folder(1 << 30);
+        let address = free_address()?;
         let settings = include_str!("../../../engines/nginx/slice.conf")
             .replace("ADDRESS", &address.to_string())
             .replace("ORIGIN", &origin.to_string());
@@ -31,7 +32,8 @@ impl Rival {
     }
 
     pub fn traffic_server(origin: SocketAddr) -> io::Result<Self> {
-        let (folder, address) = (bench_servers::folder(1 << 30), free_address()?);
+        let folder = bench_servers::folder(1 << 30);
+        let address = free_address()?;
         let remap = format!(
             "map http://{address}/ http://{origin}/ @plugin=slice.so @pparam=--blockbytes=8m @pparam=--prefetch-count=15 \
              @plugin=cache_range_requests.so\n"
@@ -51,7 +53,8 @@ impl Rival {
     /// Waits for a first answer, because Traffic Server listens before its cache is ready.
     fn start(mut command: Command, address: SocketAddr, folder: TempDir) -> io::Result<Self> {
         let process = command.stdout(Stdio::null()).spawn()?;
-        let (mut rival, began) = (Self { address, process, _folder: folder }, Instant::now());
+        let mut rival = Self { address, process, _folder: folder };
+        let began = Instant::now();
         while client::ask_head(address, "/ready").is_err() {
             sys::check_interrupt()?;
             if rival.process.try_wait()?.is_some() || began.elapsed() > START_TIMEOUT {

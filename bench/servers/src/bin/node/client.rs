@@ -132,9 +132,12 @@ impl<'a> Client<'a> {
             Until::Seconds(seconds) => (u64::MAX, seconds),
             Until::Count(count) => (count, f64::INFINITY),
         };
-        let (mut buffer, mut events) = (vec![0; READ_BYTES], Vec::with_capacity(64));
+        let mut buffer = vec![0; READ_BYTES];
+        let mut events = Vec::with_capacity(64);
         let timeout = Timespec { tv_sec: PATIENCE.as_secs() as i64, tv_nsec: 0 };
-        let (began, mut asked, mut finished) = (Instant::now(), 0, 0);
+        let began = Instant::now();
+        let mut asked = 0;
+        let mut finished = 0;
         for connection in self.connections.iter_mut().take(most as usize) {
             connection.ask(self.data, nth(asked))?;
             asked += 1;
@@ -308,7 +311,10 @@ impl Default for Response {
 
 impl Response {
     fn expect(&mut self, at: u64, len: u64, bodies: Bodies) {
-        (self.state, self.at, self.left, self.bodies) = (State::Head, at, len, bodies);
+        self.state = State::Head;
+        self.at = at;
+        self.left = len;
+        self.bodies = bodies;
         self.head.clear();
     }
 

@@ -186,7 +186,8 @@ fn start_traffic_server(
     );
     let records = if home.group.is_some() { &*less_memory } else { "" };
     let records = format!("{records}{more_records}");
-    let (root, etc) = (folder.path().display().to_string(), folder.path().join("etc"));
+    let root = folder.path().display().to_string();
+    let etc = folder.path().join("etc");
     bench_servers::traffic_server::configure(
         folder.path(),
         workers,

@@ -68,7 +68,8 @@ pub fn serve(
     epoll::add(&poller, listener, EventData::new_u64(LISTENER), EventFlags::IN)?;
     // By their descriptors.
     let mut connections: Vec<Option<Connection>> = Vec::new();
-    let (mut events, mut request) = (Vec::with_capacity(64), [0; 4096]);
+    let mut events = Vec::with_capacity(64);
+    let mut request = [0; 4096];
     loop {
         events.clear();
         match epoll::wait(&poller, spare_capacity(&mut events), None) {
@@ -108,7 +109,8 @@ pub fn serve(
             served.requests.fetch_add(u64::from(matches!(asked, Ok(Some(_)))), Ordering::Relaxed);
             if let Ok(Some(Pace::Herd)) = asked {
                 epoll::delete(&poller, &connection.socket)?;
-                let (connection, data) = (slot.take(), data.clone());
+                let connection = slot.take();
+                let data = data.clone();
                 thread::spawn(move || connection.map(|connection| connection.send_slowly(&data)));
             } else if asked
                 .and_then(|_| connection.send(data, served))
@@ -197,7 +199,8 @@ impl Connection {
             let of_body = sent.saturating_sub(head.len()) as u64;
             served.bytes.fetch_add(of_body, Ordering::Relaxed);
             self.head_sent += sent.min(head.len());
-            (self.at, self.left) = (self.at + of_body, self.left - of_body);
+            self.at += of_body;
+            self.left -= of_body;
             if self.way == Way::Corked && self.left == 0 {
                 sockopt::set_tcp_cork(&self.socket, false)?;
             }
@@ -226,7 +229,8 @@ type ByteRange = (u64, u64);
 /// The size and number of the object, and the requested range.
 fn parse(request: &str) -> Option<(u64, u64, Option<ByteRange>)> {
     let mut path = request.split(' ').nth(1)?.rsplit('/');
-    let (number, size) = (path.next()?.parse().ok()?, path.next()?.parse().ok()?);
+    let number = path.next()?.parse().ok()?;
+    let size = path.next()?.parse().ok()?;
     let range = request.split_once("ange: bytes=").and_then(|(_, rest)| {
         let (first, last) = rest.lines().next()?.split_once('-')?;
         Some((first.parse().ok()?, last.parse().unwrap_or(u64::MAX)))

@@ -20,7 +20,8 @@ pub struct LoopDisk {
 impl LoopDisk {
     /// Makes a disk of `bytes` in the empty `folder`.
     pub fn new(folder: TempDir, bytes: u64) -> io::Result<Self> {
-        let (image, top) = (folder.path().join("image"), folder.path().join("top"));
+        let image = folder.path().join("image");
+        let top = folder.path().join("top");
         fallocate(File::create(&image)?, FallocateFlags::empty(), 0, bytes)?;
         fs::create_dir(&top)?;
         // Direct I/O, because a page cache below the device would be memory beyond the limit. Its read-ahead outlasts the attachment.

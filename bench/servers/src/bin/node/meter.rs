@@ -83,13 +83,16 @@ impl Meter {
                 pids.into()
             })
         };
-        let (before, children) = (counted(), sys::seconds_of_children());
-        let (cores, began) = (cores_now()?, Instant::now());
+        let before = counted();
+        let children = sys::seconds_of_children();
+        let cores = cores_now()?;
+        let began = Instant::now();
         let mut done = work()?;
         if cost == Cost::Disk {
             done.seconds += self.wait_for_writes(pids)?.as_secs_f64();
         }
-        let (wall, cores_after) = (began.elapsed().as_secs_f64(), cores_now()?);
+        let wall = began.elapsed().as_secs_f64();
+        let cores_after = cores_now()?;
         let mut seconds: f64 =
             counted().iter().map(|(pid, after)| after - before.get(pid).unwrap_or(&0.0)).sum();
         if pids.is_empty() {
@@ -125,7 +128,8 @@ impl Meter {
         let mut last_write = began.elapsed();
         let spent = || seconds_by_process(pids).values().sum::<f64>();
         for _ in 0..200 {
-            let (seconds, written) = (spent(), written_bytes(pids));
+            let seconds = spent();
+            let written = written_bytes(pids);
             sleep(STEP);
             if written_bytes(pids) >= written + MIB {
                 last_write = began.elapsed() - STEP / 2;

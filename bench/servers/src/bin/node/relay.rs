@@ -34,7 +34,8 @@ pub fn run(port: &str, origin: &str, file: &Path) -> io::Result<()> {
     epoll::add(&poller, &listener, EventData::new_u64(LISTENER), EventFlags::IN)?;
     // The client's and the origin's socket, by the descriptor of the former. The lowest bit of an event's token names the side.
     let mut pairs: HashMap<u64, [TcpStream; 2]> = HashMap::new();
-    let (mut events, mut request) = (Vec::with_capacity(64), [0; 4096]);
+    let mut events = Vec::with_capacity(64);
+    let mut request = [0; 4096];
     loop {
         events.clear();
         match epoll::wait(&poller, spare_capacity(&mut events), None) {

@@ -56,8 +56,9 @@ impl Rig {
         let tls = tls::config(&folder.path().join("cert.pem"))?;
         let data = Arc::new(Data::create(&folder.path().join("data"), options.data_bytes)?);
         let origin = Arc::new(Served::default());
-        let (listener, bodies, served) =
-            (floor::listen(ORIGIN_PORT)?, data.clone(), origin.clone());
+        let listener = floor::listen(ORIGIN_PORT)?;
+        let bodies = data.clone();
+        let served = origin.clone();
         std::thread::spawn(move || {
             let ended = floor::serve(&listener, &bodies, Way::BySize, &served);
             eprintln!("the origin has stopped: {ended:?}");
@@ -102,7 +103,8 @@ impl Rig {
 /// The most disk space that one of the wanted parts takes. The node allocates its whole cache, and the rivals only what they store.
 fn scratch_bytes(options: &Options) -> u64 {
     let data = options.data_bytes.max(128 * MIB);
-    let (node, cluster) = (8 * data, (12 * data).max(4 * GIB));
+    let node = 8 * data;
+    let cluster = (12 * data).max(4 * GIB);
     // In each round, each of two rivals stores three sizes of objects, which take little more than 1 GiB together.
     let rivals = 2 * options.rounds as u64 * ((3 * data).min(GIB) + 64 * MIB);
     let has_relay = options.wants("misses") || options.wants("ranges");

@@ -63,7 +63,8 @@ impl Session {
             ClientConnection::new(config.clone(), name).map_err(io::Error::other)?;
         handshake.complete_io(socket)?;
         let secrets = handshake.dangerous_extract_secrets().map_err(io::Error::other)?;
-        let (sending, receiving) = (Direction::new(secrets.tx)?, Direction::new(secrets.rx)?);
+        let sending = Direction::new(secrets.tx)?;
+        let receiving = Direction::new(secrets.rx)?;
         Ok(Self { sending, receiving, buffer: vec![0; BUFFER_BYTES], start: 0, end: 0 })
     }
 
@@ -83,7 +84,8 @@ impl Session {
     /// Reads once from the socket, and returns the number of bytes.
     pub fn receive(&mut self, socket: &mut TcpStream) -> io::Result<usize> {
         self.buffer.copy_within(self.start..self.end, 0);
-        (self.start, self.end) = (0, self.end - self.start);
+        self.end -= self.start;
+        self.start = 0;
         let len = socket.read(&mut self.buffer[self.end..])?;
         self.end += len;
         Ok(len)

@@ -121,7 +121,8 @@ fn breaks_are_told_from_additions() {
 fn accepting_takes_additions_and_no_breaks() {
     let top = tempfile::tempdir().expect("a folder");
     let check = |code, accept| check(top.path(), &files(&[("a/src/lib.rs", code)]), accept);
-    let (first, changed) = ("pub fn a() {}", "pub fn a(b: u8) {}");
+    let first = "pub fn a() {}";
+    let changed = "pub fn a(b: u8) {}";
     assert!(check(first, false)[0].contains(ACCEPT));
     assert_eq!(check(first, true), [""; 0]);
     assert!(check(changed, true)[0].contains("`a fn()` was removed or changed"));

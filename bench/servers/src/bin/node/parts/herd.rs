@@ -24,7 +24,8 @@ pub fn herd(rig: &Rig, report: &mut Report) -> io::Result<()> {
         let mut client = rig.connect(Peer::Remote, contestant.listener, CLIENTS)?;
         let prefix = format!("herd/{round}");
         let requests = Requests::get(&prefix, size, 1);
-        let (before, began) = (rig.origin_requests(), Instant::now());
+        let before = rig.origin_requests();
+        let began = Instant::now();
         let done = client.run(requests, Until::Count(CLIENTS as u64))?;
         let first_byte =
             median(client.first_heads().map(|arrived| (arrived - began).as_secs_f64()));

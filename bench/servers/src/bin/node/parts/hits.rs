@@ -95,7 +95,8 @@ pub fn cost_of_hits(rig: &Rig, contestant: &Contestant, requests: Requests) -> i
 /// All caches, with nginx at each of its settings.
 fn caches(rig: &Rig, workers: usize) -> io::Result<Vec<Contestant>> {
     let [node, nginx, traffic_server] = engines::proxies(rig, workers)?;
-    let (corked, copying) = (engines::nginx_corked(&nginx), engines::nginx_copying(&nginx));
+    let corked = engines::nginx_corked(&nginx);
+    let copying = engines::nginx_copying(&nginx);
     Ok(vec![node, nginx, corked, copying, traffic_server, engines::varnish(rig, workers)?])
 }
 

@@ -18,8 +18,10 @@ const NODE: (&str, Role) = ("Straightway", Role::Node);
 pub fn after_a_start(rig: &Rig, report: &mut Report) -> io::Result<()> {
     let registry = Registry::start(rig)?;
     let _awake = registry.server.wake();
-    let (node, nginx) = (registry.mirror(0, &[])?, engines::nginx(rig.new_home()?, 1)?);
-    let (layer, plain) = (registry.layer(), Requests::get("layer", rig.options.data_bytes, 1));
+    let node = registry.mirror(0, &[])?;
+    let nginx = engines::nginx(rig.new_home()?, 1)?;
+    let layer = registry.layer();
+    let plain = Requests::get("layer", rig.options.data_bytes, 1);
     let alone = |server: &Server, requests| {
         let _awake = server.wake();
         pull(rig, server, &server.pids(), requests)
@@ -47,7 +49,8 @@ pub fn through_a_cluster(rig: &Rig, report: &mut Report) -> io::Result<()> {
     let back = engines::nginx_with_layer(rig.new_home()?, 8171, None)?;
     let front = engines::nginx_with_layer(rig.new_home()?, 8172, Some(&back))?;
     let _awake = [&registry.server, &back, &front].map(Server::wake);
-    let (layer, entrants) = (registry.layer(), [NODE, ("nginx, relaying", Role::Rival)]);
+    let layer = registry.layer();
+    let entrants = [NODE, ("nginx, relaying", Role::Rival)];
     let mut table = String::from(
         "One client pulls a stored layer through a cluster of three. CPU time is that of all servers, which share one core.\n\n\
          | layer | server | CPU time, s/GiB | wall time, s/GiB | Gbit/s for each core |\n|---|---|---|---|---|\n",
@@ -88,7 +91,8 @@ fn pull(rig: &Rig, from: &Server, pids: &[u32], requests: Requests) -> io::Resul
 
 fn table_row(kind: &str, Figures { name, median, .. }: &Figures, layer_bytes: u64) -> String {
     let gib = layer_bytes as f64 / GIB as f64;
-    let (cpu, wall) = (median.cost_us / 1e6 / gib, 1.0 / median.rate / gib);
+    let cpu = median.cost_us / 1e6 / gib;
+    let wall = 1.0 / median.rate / gib;
     let gbit_per_second = 8.0 * GIB as f64 / 1e9 / cpu;
     format!("| {kind} | {name} | {cpu:.2} | {wall:.2} | {gbit_per_second:.1} |\n")
 }
