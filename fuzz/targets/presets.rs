@@ -58,7 +58,8 @@ fn read_xet(client: &Client<'_>, query: Option<&str>, headers: &HeaderMap, docum
         Some(XetRequest::FileToken(target)) => assert!(target.starts_with(client.path)),
         Some(XetRequest::RevisionToken(revision)) => {
             let files = format!("{}{}/", revision.repository.files_path(), revision.name);
-            for (path, _) in [None, hash].into_iter().flat_map(|one| revision.find(document, one)) {
+            for (path, _) in [None, hash].into_iter().flat_map(|hash| revision.find(document, hash))
+            {
                 assert!(path.strip_prefix(&files).is_some_and(|file| !file.contains(['?', '#'])));
             }
         }
@@ -106,8 +107,12 @@ fn read_lfs(client: &Client<'_>, document: &[u8]) {
         let objects = answer["objects"].as_array().unwrap();
         assert_eq!(objects.len(), batch.count());
         // A link of the service may hold the route's credentials.
-        let mut hrefs = objects.iter().flat_map(|one| one["actions"]["download"]["href"].as_str());
-        assert!(hrefs.all(|href| LfsObject::of(href).is_some_and(|(own, _)| own == "a/b")));
+        let mut hrefs =
+            objects.iter().flat_map(|object| object["actions"]["download"]["href"].as_str());
+        assert!(
+            hrefs
+                .all(|href| LfsObject::of(href).is_some_and(|(repository, _)| repository == "a/b"))
+        );
         let answer = batch.answer(links.as_ref(), true, (client.target, login));
         assert!(serde_json::from_str::<Value>(&answer).is_ok());
     }
@@ -167,7 +172,12 @@ fuzz_target!(|data: &[u8]| {
             search_in(preset, path, document, usize::MAX)[..2]
         );
         assert!(preset.identity(path).is_none_or(|usual| usual != path));
-        assert!(preset.members("a/InRelease", document).iter().all(|own| !own.path.contains("..")));
+        assert!(
+            preset
+                .members("a/InRelease", document)
+                .iter()
+                .all(|member| !member.path.contains(".."))
+        );
         preset.locate_at_origin(path, query, ORIGINS[1]);
         preset.ties(path);
         preset.changed_by(path);

@@ -381,11 +381,11 @@ fn fuzz(tally: &mut Tally, manifest: &str, targets: &[&'static str]) {
                 together.iter().map(|target| scope.spawn(|| run_fuzzer(&host, target))).collect();
             threads.into_iter().map(|thread| thread.join().unwrap_or_default()).collect()
         });
-        for (target, (good, said)) in together.iter().zip(runs) {
+        for (target, (good, stderr)) in together.iter().zip(runs) {
             // After a failure all output, otherwise only the number of executions.
             let shown = |line: &&str| !good || line.starts_with("stat::number_of_executed");
-            said.lines().filter(shown).for_each(|line| println!("{target}: {line}"));
-            let reason = said.lines().skip_while(|line| !line.contains("panicked at")).take(4);
+            stderr.lines().filter(shown).for_each(|line| println!("{target}: {line}"));
+            let reason = stderr.lines().skip_while(|line| !line.contains("panicked at")).take(4);
             tally.details.extend(reason.filter(|_| !good).map(|line| format!("{target}: {line}")));
             tally.note(target, good);
         }

@@ -198,13 +198,13 @@ fn batches<C: Contestant>(contestant: &C, size: usize, held: usize, touch: bool)
 
 fn two_threads<C: Contestant>(contestant: &C, size: usize) -> f64 {
     let barrier = Barrier::new(2);
-    let one = || {
+    let measure_thread = || {
         barrier.wait();
         batches(contestant, size, 1, true)
     };
     std::thread::scope(|scope| {
-        let other = scope.spawn(one);
-        let mine = one();
+        let other = scope.spawn(measure_thread);
+        let mine = measure_thread();
         (mine + other.join().expect("measured")) / 2.0
     })
 }

@@ -189,10 +189,10 @@ fn report(options: &Options, writes: &BTreeMap<(usize, &str), Vec<Cell>>, object
     println!("\n| object | clients | where | MB/s | p50 ms | p99 ms | server CPU ms | failed |");
     println!("|---|---|---|---|---|---|---|---|");
     for (size, clients) in OBJECTS {
-        for (name, told) in [("straightway PUT", "three nodes, three copies"), ("straightway alone", "one node")] {
+        for (name, label) in [("straightway PUT", "three nodes, three copies"), ("straightway alone", "one node")] {
             let Some(cells) = objects.get(&(size, name)) else { continue };
             println!(
-                "| {} MiB | {clients} | {told} | {:.0} | {:.1} | {:.1} | {:.1} | {} |",
+                "| {} MiB | {clients} | {label} | {:.0} | {:.1} | {:.1} | {:.1} | {} |",
                 size >> 20,
                 median(cells, |cell| cell.rate * size as f64 / 1e6),
                 median(cells, |cell| cell.p50_ms),

@@ -59,9 +59,9 @@ pub async fn cluster(folder: &Path) -> (Processes, Target) {
     for n in 1..3 {
         let binary = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/straightway");
         let binary = std::env::var("STRAIGHTWAY").unwrap_or_else(|_| binary.to_owned());
-        let told = Command::new(binary).args(["--admin-url", &admin, "cluster", "ticket", "--json"]).output().expect("a ticket");
-        let told: serde_json::Value = serde_json::from_slice(&told.stdout).expect("JSON");
-        let ticket = told["ticket"].as_str().expect("a ticket");
+        let output = Command::new(binary).args(["--admin-url", &admin, "cluster", "ticket", "--json"]).output().expect("a ticket");
+        let output: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        let ticket = output["ticket"].as_str().expect("a ticket");
         let (child, data, admin) = serve(folder, &format!("n{n}"), &["--join", ticket, "--copies", "3"]);
         processes.0.push(child);
         nodes.push((data, admin));

@@ -37,7 +37,7 @@ struct Contestant {
     command: fn(u16) -> Option<Command>,
 }
 
-fn own(name: &'static str) -> impl Fn(u16) -> Option<Command> {
+fn built_in_server(name: &'static str) -> impl Fn(u16) -> Option<Command> {
     move |port| {
         let mut command = Command::new(std::env::current_exe().expect("this program"));
         command.args(["serve", name, &port.to_string()]);
@@ -55,11 +55,11 @@ fn script(runtime: &str, file: &str, port: u16) -> Option<Command> {
 }
 
 const CONTESTANTS: &[Contestant] = &[
-    Contestant { name: "straightway", command: |port| own("straightway")(port) },
+    Contestant { name: "straightway", command: |port| built_in_server("straightway")(port) },
     Contestant { name: "Bun", command: |port| script("bun", "bun.js", port) },
     Contestant { name: "ws on Node", command: |port| script("node", "ws.js", port) },
-    Contestant { name: "tokio-tungstenite", command: |port| own("tungstenite")(port) },
-    Contestant { name: "axum", command: |port| own("axum")(port) },
+    Contestant { name: "tokio-tungstenite", command: |port| built_in_server("tungstenite")(port) },
+    Contestant { name: "axum", command: |port| built_in_server("axum")(port) },
 ];
 
 struct Case {
@@ -119,7 +119,7 @@ struct Row {
 
 struct Server {
     child: Child,
-    said: BufReader<std::process::ChildStdout>,
+    stdout: BufReader<std::process::ChildStdout>,
 }
 
 impl Drop for Server {
@@ -140,7 +140,7 @@ impl Server {
 
     fn answer(&mut self) -> Result<[u64; 4], String> {
         let mut line = String::new();
-        self.said.read_line(&mut line).map_err(|e| e.to_string())?;
+        self.stdout.read_line(&mut line).map_err(|e| e.to_string())?;
         let numbers: Vec<u64> = line.split_whitespace().filter_map(|n| n.parse().ok()).collect();
         numbers.try_into().map_err(|_| format!("it said {line:?}"))
     }
@@ -152,10 +152,10 @@ fn run(contestant: &Contestant, case: &Case) -> Result<Row, String> {
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
     let mut child = child.map_err(|e| e.to_string())?;
     pin_process(child.id(), 0);
-    let said = BufReader::new(child.stdout.take().ok_or("no output")?);
-    let mut server = Server { child, said };
+    let stdout = BufReader::new(child.stdout.take().ok_or("no output")?);
+    let mut server = Server { child, stdout };
     let mut line = String::new();
-    server.said.read_line(&mut line).map_err(|e| e.to_string())?;
+    server.stdout.read_line(&mut line).map_err(|e| e.to_string())?;
     if line.trim() != "READY" {
         return Err(format!("it said {line:?}"));
     }

@@ -24,7 +24,7 @@ impl Group {
             // At the top, because a group that has processes, as ours, may have none with limits below it.
             (TOP.into(), "memory.max", "memory.swap.max")
         } else {
-            (own("memory")?, "memory.limit_in_bytes", "memory.swappiness")
+            (current_group("memory")?, "memory.limit_in_bytes", "memory.swappiness")
         };
         let folder = group.make(&parent)?;
         write(&folder.join(limit), &memory.to_string())?;
@@ -39,7 +39,7 @@ impl Group {
         if is_v2() {
             write(&self.folders[0].join("io.max"), &format!("{device} rbps={bps}"))?;
         } else {
-            let folder = self.make(&own("blkio")?)?;
+            let folder = self.make(&current_group("blkio")?)?;
             write(&folder.join("blkio.throttle.read_bps_device"), &format!("{device} {bps}"))?;
         }
         Ok(self)
@@ -55,7 +55,7 @@ impl Group {
             write(&self.folders[0].join("io.max"), &format!("{device} rbps={bps} wbps={bps}"))?;
             return Ok(self);
         }
-        for folder in [Path::new(TOP).join("blkio"), own("blkio")?] {
+        for folder in [Path::new(TOP).join("blkio"), current_group("blkio")?] {
             for way in ["read", "write"] {
                 let file = folder.join(format!("blkio.throttle.{way}_bps_device"));
                 let set = r#"echo "$2 $3" >"$1""#;
@@ -88,7 +88,7 @@ fn is_v2() -> bool {
 }
 
 /// The group that this program is in: what is below it keeps all limits that were set for us.
-fn own(controller: &str) -> Result<PathBuf, String> {
+fn current_group(controller: &str) -> Result<PathBuf, String> {
     let groups = fs::read_to_string("/proc/self/cgroup")
         .map_err(|error| format!("no control groups: {error}"))?;
     let path = groups.lines().find_map(|line| {

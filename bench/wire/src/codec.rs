@@ -22,10 +22,10 @@ type Op = (&'static str, Box<dyn FnMut()>);
 
 fn ops(message: &Message) -> Vec<Op> {
     let wire = serialize_raft_message_fast(message).expect("encoded");
-    let one = owned::Message::from(message);
+    let owned_message = owned::Message::from(message);
     let two = shared::Message::from(message);
     assert_eq!(message.write_to_bytes().expect("encoded"), wire);
-    assert_eq!(one.encode_to_vec(), wire);
+    assert_eq!(owned_message.encode_to_vec(), wire);
     assert_eq!(two.encode_to_vec(), wire);
     assert_eq!(&deserialize_raft_message_fast(&wire).expect("sound"), message);
     let mut segments = Segments::default();
@@ -60,7 +60,7 @@ fn ops(message: &Message) -> Vec<Op> {
         })),
         ("encode: prost, Vec", Box::new(move || {
             second.clear();
-            black_box(&one).encode(&mut second).expect("encoded");
+            black_box(&owned_message).encode(&mut second).expect("encoded");
             black_box(&second);
         })),
         ("encode: prost, Bytes", Box::new(move || {
@@ -138,8 +138,8 @@ fn instructions(message: usize, ops: usize) -> Option<Vec<f64>> {
             .args(["codec", &message.to_string(), &op.to_string(), &times.to_string()])
             .output()
             .ok()?;
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        let line = said.lines().find_map(|line| line.split("Collected : ").nth(1))?;
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        let line = stderr.lines().find_map(|line| line.split("Collected : ").nth(1))?;
         line.trim().parse::<f64>().ok()
     };
     // The difference between two lengths leaves out the work that happens once.

@@ -21,7 +21,7 @@ pub fn drop_pages(path: &Path) {
     let name = path.to_str().expect("a path in UTF-8");
     for line in maps.lines().filter(|line| line.ends_with(name) && line.contains(" r--s ")) {
         let (start, end) =
-            line.split(' ').next().and_then(|it| it.split_once('-')).expect("a range");
+            line.split(' ').next().and_then(|range| range.split_once('-')).expect("a range");
         let [start, end] =
             [start, end].map(|hex| usize::from_str_radix(hex, 16).expect("an address"));
         // SAFETY: madvise(2): a shared mapping of a file is filled from that file again, so no holder of a slice sees a change. The

@@ -28,8 +28,8 @@ pub(super) struct Verdict {
 /// The file of the installed compiler, which may not exist.
 pub(super) fn path() -> io::Result<PathBuf> {
     let output = Command::new("rustc").arg("-vV").output()?;
-    let said = String::from_utf8_lossy(&output.stdout);
-    let field = |name: &str| said.lines().find_map(|line| line.strip_prefix(name));
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    let field = |name: &str| stdout.lines().find_map(|line| line.strip_prefix(name));
     let (release, host) = field("release: ")
         .zip(field("host: "))
         .ok_or_else(|| io::Error::other("rustc -vV names no release and host"))?;
@@ -78,22 +78,28 @@ pub(super) fn compare(accepted: &Baseline, measured: &Baseline) -> Verdict {
 mod tests {
     use super::*;
 
-    fn one(name: &str, instructions: u64, system_calls: u64) -> Baseline {
+    fn baseline_of(name: &str, instructions: u64, system_calls: u64) -> Baseline {
         [(name.into(), Counts { instructions, system_calls })].into()
     }
 
     #[test]
     fn more_than_three_percent_above_the_baseline_is_worse() {
-        let worse = |now| compare(&one("hit", 1000, 3), &now).worse;
-        assert!(worse(one("hit", 1030, 3)).is_empty());
-        assert_eq!(worse(one("hit", 1031, 3)), ["hit: 1031 instructions instead of 1000 (+3.1 %)"]);
-        assert_eq!(worse(one("hit", 1000, 4)), ["hit: 4 system calls instead of 3 (+33.3 %)"]);
-        assert_eq!(worse(one("miss", 1, 1)), ["miss: not in the baseline"]);
+        let worse = |now| compare(&baseline_of("hit", 1000, 3), &now).worse;
+        assert!(worse(baseline_of("hit", 1030, 3)).is_empty());
+        assert_eq!(
+            worse(baseline_of("hit", 1031, 3)),
+            ["hit: 1031 instructions instead of 1000 (+3.1 %)"]
+        );
+        assert_eq!(
+            worse(baseline_of("hit", 1000, 4)),
+            ["hit: 4 system calls instead of 3 (+33.3 %)"]
+        );
+        assert_eq!(worse(baseline_of("miss", 1, 1)), ["miss: not in the baseline"]);
     }
 
     #[test]
     fn a_gain_is_reported_and_is_no_failure() {
-        let verdict = compare(&one("hit", 1000, 3), &one("hit", 900, 3));
+        let verdict = compare(&baseline_of("hit", 1000, 3), &baseline_of("hit", 900, 3));
         assert!(verdict.worse.is_empty());
         assert_eq!(verdict.better, ["hit: 900 instructions instead of 1000 (-10.0 %)"]);
     }

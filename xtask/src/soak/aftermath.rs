@@ -16,18 +16,18 @@ const OWN_BYTES: u64 = 1 << 20;
 
 pub(super) fn check(deployment: &Deployment, report: &Report) {
     deployment.site.is_calm.store(true, SeqCst);
-    let each = |kind, check: &dyn Fn(&Node) -> io::Result<()>| {
+    let check_nodes = |kind, check: &dyn Fn(&Node) -> io::Result<()>| {
         for node in &deployment.nodes {
             check(node).unwrap_or_else(|error| {
                 report.violation(kind, format_args!("{}: {error}", node.name));
             });
         }
     };
-    each("nothing is stored afterwards", &|node| {
+    check_nodes("nothing is stored afterwards", &|node| {
         [1000, 300_000, 5 << 20].into_iter().try_for_each(|len| stores(node, len))
     });
-    each("pins stay", &|node| falls_to(0, node, "/zero_copy/pins_held"));
-    each("damage", &|node| {
+    check_nodes("pins stay", &|node| falls_to(0, node, "/zero_copy/pins_held"));
+    check_nodes("damage", &|node| {
         let cache = &node.api("GET", "/api/stats", None)?["cache"];
         report.add(
             "evictions since the last restart",
@@ -35,16 +35,16 @@ pub(super) fn check(deployment: &Deployment, report: &Report) {
         );
         require(cache["checksum_failures"] == 0 && cache["io_errors"] == 0, &cache.to_string())
     });
-    each("space stays in use after a purge of all", &|node| {
+    check_nodes("space stays in use after a purge of all", &|node| {
         let purge = || node.api("POST", "/api/purge", Some(&json!({ "all": true })));
         require(holds_in_time(|| purge().is_ok()), "the purge fails")?;
         falls_to(OWN_BYTES, node, "/cache/bytes")
     });
     // Gives fsck something to read.
-    each("nothing is stored afterwards", &|node| stores(node, 2 << 20));
-    each("exit", &Node::terminate);
-    each("panic", &has_no_panic);
-    each("fsck", &passes_fsck);
+    check_nodes("nothing is stored afterwards", &|node| stores(node, 2 << 20));
+    check_nodes("exit", &Node::terminate);
+    check_nodes("panic", &has_no_panic);
+    check_nodes("fsck", &passes_fsck);
 }
 
 pub(super) fn has_no_panic(node: &Node) -> io::Result<()> {
@@ -64,14 +64,16 @@ pub(super) fn passes_fsck(node: &Node) -> io::Result<()> {
 /// Checks that the node stores a response and an own object of this length, and serves them from its cache.
 fn stores(node: &Node, len: usize) -> io::Result<()> {
     let proxied = format!("{ANY}{}/{len}", node.name);
-    let own = format!("/own/{}/{len}", node.name);
+    let object_path = format!("/own/{}/{len}", node.name);
     let body = DescribedBody::new(&proxied, 1).part(0, len);
     let is_stored = || -> io::Result<bool> {
         let mut client = Client::connect(node.data)?;
         client.get(&proxied)?;
         let cached =
             client.request("GET", &proxied, &[("cache-control", "only-if-cached")], None)?;
-        Ok(cached.body == body && client.put(&own, &body)? < 300 && client.get(&own)?.body == body)
+        Ok(cached.body == body
+            && client.put(&object_path, &body)? < 300
+            && client.get(&object_path)?.body == body)
     };
     require(holds_in_time(|| is_stored().unwrap_or(false)), &format!("{len} bytes"))
 }

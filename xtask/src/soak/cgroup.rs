@@ -34,11 +34,13 @@ impl MemoryLimit {
 /// The folder for new cgroups, and the name of their limit.
 fn place() -> io::Result<(PathBuf, &'static str)> {
     let groups = fs::read_to_string("/proc/self/cgroup")?;
-    let own = |mark: &str| groups.lines().find_map(|line| Some(line.split_once(mark)?.1));
-    if let Some(own) = own(":memory:/") {
-        return Ok((Path::new("/sys/fs/cgroup/memory").join(own), "memory.limit_in_bytes"));
+    let group_after = |mark: &str| groups.lines().find_map(|line| Some(line.split_once(mark)?.1));
+    if let Some(group) = group_after(":memory:/") {
+        return Ok((Path::new("/sys/fs/cgroup/memory").join(group), "memory.limit_in_bytes"));
     }
     // In version 2, a cgroup with processes cannot pass a controller on to children, so the new one is a sibling.
-    let own = Path::new(own("0::/").ok_or_else(|| io::Error::other("this system has no cgroups"))?);
-    Ok((Path::new("/sys/fs/cgroup").join(own.parent().unwrap_or(own)), "memory.max"))
+    let group = Path::new(
+        group_after("0::/").ok_or_else(|| io::Error::other("this system has no cgroups"))?,
+    );
+    Ok((Path::new("/sys/fs/cgroup").join(group.parent().unwrap_or(group)), "memory.max"))
 }

@@ -115,7 +115,7 @@ impl State {
     }
 
     fn digest(&self, file: &File, version: u32) -> String {
-        let known = lock(&self.digests).get(&file.path).filter(|it| it.0 == version).cloned();
+        let known = lock(&self.digests).get(&file.path).filter(|entry| entry.0 == version).cloned();
         known.map_or_else(
             || {
                 let len = usize::try_from(file.len(version)).unwrap_or_default();

@@ -135,7 +135,7 @@ impl Node {
 
     pub(super) fn signal(&self, signal: &str) -> io::Result<()> {
         let mut process = lock(&self.process);
-        let running = process.as_mut().and_then(|it| it.exit().is_none().then_some(it));
+        let running = process.as_mut().and_then(|child| child.exit().is_none().then_some(child));
         running.ok_or_else(|| self.failure("does not run"))?.signal(signal)
     }
 

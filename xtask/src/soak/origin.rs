@@ -114,9 +114,9 @@ impl Exchange<'_> {
         let len = reply.body_len();
         let cut = (len > 0 && self.fails_one_in(30)).then(|| self.random.below(len as u64));
         let cut = cut.and_then(|cut| usize::try_from(cut).ok());
-        let most = self.random.one_of(&[50_001, 1 << 18]);
+        let piece_len = self.random.one_of(&[50_001, 1 << 18]);
         let pause = Duration::from_millis(if self.random.one_in(5) { 3 } else { 0 });
-        for at in (most..cut.unwrap_or(len)).step_by(most) {
+        for at in (piece_len..cut.unwrap_or(len)).step_by(piece_len) {
             reply = reply.calls_at(at, move || thread::sleep(pause));
         }
         let Some(cut) = cut else { return reply };

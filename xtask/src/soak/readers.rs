@@ -261,7 +261,7 @@ impl fmt::Display for Download<'_> {
 
 /// Whether the node that was asked had the whole body. Its entry is the last one. A hit of several slices may lack the later ones.
 fn is_plain_hit(cache_status: &str, len: u64) -> bool {
-    len <= SLICE && cache_status.rsplit(", ").next().is_some_and(|own| own.contains("; hit"))
+    len <= SLICE && cache_status.rsplit(", ").next().is_some_and(|entry| entry.contains("; hit"))
 }
 
 /// A range that a body of at least `len` bytes can satisfy. Many begin at or just before the border of a slice.

@@ -67,8 +67,8 @@ fn install(python: &Path) -> Result<(), String> {
     if output.status.success() {
         Ok(())
     } else {
-        let said = String::from_utf8_lossy(&output.stderr);
-        Err(said.lines().last().unwrap_or("pip failed").to_owned())
+        let printed = String::from_utf8_lossy(&output.stderr);
+        Err(printed.lines().last().unwrap_or("pip failed").to_owned())
     }
 }
 
@@ -93,8 +93,8 @@ fn judge(python: &Path, cases: &[&str]) -> Result<Outcome, String> {
         .spawn();
     let mut echo = Echo(spawned.map_err(|error| format!("the echo example: {error}"))?);
     let mut line = String::new();
-    let said = echo.0.stdout.take().ok_or("the echo example says nothing")?;
-    BufReader::new(said).read_line(&mut line).map_err(|error| error.to_string())?;
+    let printed = echo.0.stdout.take().ok_or("the echo example says nothing")?;
+    BufReader::new(printed).read_line(&mut line).map_err(|error| error.to_string())?;
     let address = line.trim().strip_prefix("listening on ").ok_or(format!("it said {line:?}"))?;
     let specification = serde_json::json!({
         "outdir": REPORT,

@@ -22,7 +22,7 @@ pub(super) fn kill_descendants(root: u32) {
     let mut parents = vec![root];
     let mut found = Vec::new();
     while let Some(parent) = parents.pop() {
-        for [child, _] in numbers.as_chunks().0.iter().filter(|[_, own]| *own == parent) {
+        for [child, _] in numbers.as_chunks().0.iter().filter(|[_, ppid]| *ppid == parent) {
             parents.push(*child);
             found.push(child.to_string());
         }

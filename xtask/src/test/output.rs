@@ -179,14 +179,14 @@ mod tests {
         let many =
             "     Summary [   5.953s] 57 tests run: 55 passed (1 slow), 2 failed, 3 skipped\n";
         assert_eq!(counts(many), (55, 2, 3));
-        let one = "     Summary [   5.953s] 1 test run: 1 passed, 0 skipped\n";
-        assert_eq!(counts(one), (1, 0, 0));
+        let single_test = "     Summary [   5.953s] 1 test run: 1 passed, 0 skipped\n";
+        assert_eq!(counts(single_test), (1, 0, 0));
         let stuck =
             "     Summary [   9.000s] 4/5 tests run: 2 passed, 1 failed, 1 timed out, 1 skipped\n";
         assert_eq!(counts(stuck), (2, 2, 1));
         let cargo = "test result: FAILED. 3 passed; 1 failed; 2 ignored; 0 measured; 0 filtered out; finished in 1s\n";
         assert_eq!(counts(cargo), (3, 1, 2));
-        assert_eq!(counts(&format!("{one}{cargo}")), (4, 1, 2), "sums");
+        assert_eq!(counts(&format!("{single_test}{cargo}")), (4, 1, 2), "sums");
         assert_eq!(counts(&format!("    {cargo}")), (0, 0, 0), "a test's own output");
     }
 

@@ -35,9 +35,9 @@ fn passes(runner: &OsStr) -> bool {
             return false;
         }
     };
-    let said = String::from_utf8_lossy(&output.stdout);
-    print!("{said}");
-    let optimal = said.lines().next_back().and_then(optimal);
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    print!("{stdout}");
+    let optimal = stdout.lines().next_back().and_then(optimal);
     if output.status.success() && optimal < Some(OPTIMAL) {
         println!("at least {OPTIMAL} optimal cases must pass");
     }

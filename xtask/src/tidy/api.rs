@@ -76,8 +76,8 @@ fn without_aliases(lines: &BTreeSet<String>) -> BTreeSet<String> {
             continue;
         };
         let rests = lines.range(path.to_owned()..).map_while(|line| line.strip_prefix(path));
-        let own = rests.filter(|rest| rest.starts_with([' ', ':']));
-        all.extend(own.map(|rest| format!("{alias}{rest}")));
+        let suffixes = rests.filter(|rest| rest.starts_with([' ', ':']));
+        all.extend(suffixes.map(|rest| format!("{alias}{rest}")));
     }
     all
 }

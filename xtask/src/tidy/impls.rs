@@ -11,7 +11,7 @@ pub(super) fn check(files: &[(String, String)]) -> Vec<String> {
         let mut homes =
             files.clone().filter(|(_, code)| code.lines().any(|line| defines(line, name)));
         homes.any(|(home, _)| {
-            Path::new(home).parent().is_some_and(|own| Path::new(path).starts_with(own))
+            Path::new(home).parent().is_some_and(|folder| Path::new(path).starts_with(folder))
         })
     };
     let mut findings = Vec::new();

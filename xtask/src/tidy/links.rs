@@ -19,7 +19,7 @@ pub(super) fn check(path: &str, text: &str, read: impl Fn(&Path) -> Option<Strin
         let page = if file.is_empty() { Some(text.to_owned()) } else { read(&folder.join(file)) };
         let missing = match page {
             None => "file",
-            Some(page) if anchor.is_empty() || anchors(&page).any(|it| it == anchor) => {
+            Some(page) if anchor.is_empty() || anchors(&page).any(|heading| heading == anchor) => {
                 return None;
             }
             Some(_) => "heading",

@@ -114,9 +114,9 @@ fn remove_and_start(in_a_bundle: usize) {
             );
         }
         if bundle == 0 {
-            let each =
+            let removal_seconds =
                 (0..5).map(|number| node.run(folder, &format!("rm huggingface:org/m{number}")));
-            println!("| `rm` of one | {in_a_bundle} | {:.2} |", processes::median(each));
+            println!("| `rm` of one | {in_a_bundle} | {:.2} |", processes::median(removal_seconds));
         }
     }
     drop(node);

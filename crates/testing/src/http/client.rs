@@ -154,10 +154,10 @@ impl Incoming {
         let mut left = len.saturating_sub(self.body.stream.buffer().len() as u64);
         let mut room = vec![0; 1 << 20];
         while left > 0 {
-            let most = usize::try_from(left).unwrap_or(room.len()).min(room.len());
+            let max_len = usize::try_from(left).unwrap_or(room.len()).min(room.len());
             let socket = self.body.stream.get_ref();
             let flags = rustix::net::RecvFlags::TRUNC;
-            let (_, taken) = rustix::net::recv(socket, &mut room[..most], flags)?;
+            let (_, taken) = rustix::net::recv(socket, &mut room[..max_len], flags)?;
             if taken == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }

@@ -137,8 +137,10 @@ fn misses_nothing(node: &Node) -> io::Result<()> {
     let list = |path, field: &str| -> io::Result<Vec<Value>> {
         Ok(serde_json::from_value(node.api("GET", path, None)?[field].take())?)
     };
-    let voters =
-        list("/api/cluster", "members")?.iter().filter(|it| it["role"] != "learner").count();
+    let voters = list("/api/cluster", "members")?
+        .iter()
+        .filter(|member| member["role"] != "learner")
+        .count();
     if voters != VOTERS {
         return Err(io::Error::other(format!("{} sees {voters} voters", node.name)));
     }

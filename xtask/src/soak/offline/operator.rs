@@ -105,7 +105,7 @@ impl<'a> Operator<'a> {
                 let [.., (file, _)] = model.files;
                 let commit = commit(model.removed.load(SeqCst));
                 let path = format!("{MIRROR}/{}/resolve/{commit}/{file}", model.name);
-                let answer = Client::connect(node.data).and_then(|mut it| it.get(&path));
+                let answer = Client::connect(node.data).and_then(|mut client| client.get(&path));
                 if answer.is_ok_and(|answer| answer.status == 200) {
                     self.report.violation(
                         "removed version served",

@@ -113,13 +113,16 @@ fn fetch(
     model: &Model,
     file: Option<(&str, usize)>,
 ) -> Result<u32, Failure> {
-    let answer =
-        Client::connect(node.data).and_then(|mut it| it.get(path)).map_err(Failure::Broken)?;
+    let answer = Client::connect(node.data)
+        .and_then(|mut client| client.get(path))
+        .map_err(Failure::Broken)?;
     if answer.status != 200 {
         return Err(Failure::Refused(answer));
     }
     let version_of = |commit: Option<&str>| {
-        commit.and_then(|it| it.parse().ok()).ok_or_else(|| Failure::Wrong("no commit".to_owned()))
+        commit
+            .and_then(|commit| commit.parse().ok())
+            .ok_or_else(|| Failure::Wrong("no commit".to_owned()))
     };
     let Some((file, len)) = file else {
         return version_of(

@@ -38,11 +38,11 @@ pub(super) fn implementation(block: &ItemImpl, owner: &str) -> Vec<String> {
         let context =
             if target == owner { String::new() } else { format!(" in impl{parameters} {target}") };
         let members = block.items.iter().filter_map(|item| match item {
-            ImplItem::Fn(one) if is_public(&one.vis, &one.attrs) => {
-                Some(format!("::{} {}{context}", one.sig.ident, signature(&one.sig)))
+            ImplItem::Fn(member) if is_public(&member.vis, &member.attrs) => {
+                Some(format!("::{} {}{context}", member.sig.ident, signature(&member.sig)))
             }
-            ImplItem::Const(one) if is_public(&one.vis, &one.attrs) => {
-                Some(format!("::{} const {}{context}", one.ident, spell(&one.ty)))
+            ImplItem::Const(member) if is_public(&member.vis, &member.attrs) => {
+                Some(format!("::{} const {}{context}", member.ident, spell(&member.ty)))
             }
             _ => None,
         });
@@ -51,16 +51,18 @@ pub(super) fn implementation(block: &ItemImpl, owner: &str) -> Vec<String> {
     let target = if target == owner { String::new() } else { format!(" for {target}") };
     let head = format!(" impl{parameters} {}{target}", spell(&path.segments.last()));
     let types = block.items.iter().filter_map(|item| match item {
-        ImplItem::Type(one) => Some(format!(", {} = {}", one.ident, spell(&one.ty))),
+        ImplItem::Type(member) => Some(format!(", {} = {}", member.ident, spell(&member.ty))),
         _ => None,
     });
-    vec![types.fold(head, |line, one| line + &one)]
+    vec![types.fold(head, |line, binding| line + &binding)]
 }
 
 fn enumeration(item: &ItemEnum) -> Vec<String> {
-    let variants: Vec<_> = item.variants.iter().filter(|one| is_shown(&one.attrs)).collect();
+    let variants: Vec<_> =
+        item.variants.iter().filter(|variant| is_shown(&variant.attrs)).collect();
     let is_open = has(&item.attrs, "non_exhaustive") || variants.len() < item.variants.len();
-    let names = (!is_open).then(|| variants.iter().map(|one| one.ident.to_string()).collect());
+    let names =
+        (!is_open).then(|| variants.iter().map(|variant| variant.ident.to_string()).collect());
     let mut lines = vec![format!(" enum{} {}", generics(&item.generics), braces(names))];
     for variant in variants {
         let path = format!("::{}", variant.ident);
@@ -108,15 +110,18 @@ fn definition(item: &ItemTrait) -> Vec<String> {
     let mut required = Vec::new();
     for member in &item.items {
         let (attributes, name, text, has_default) = match member {
-            TraitItem::Fn(one) => {
-                (&one.attrs, &one.sig.ident, signature(&one.sig), one.default.is_some())
+            TraitItem::Fn(member) => {
+                (&member.attrs, &member.sig.ident, signature(&member.sig), member.default.is_some())
             }
-            TraitItem::Const(one) => {
-                (&one.attrs, &one.ident, format!("const {}", spell(&one.ty)), one.default.is_some())
-            }
-            TraitItem::Type(one) => {
-                let text = format!("type{}{}", generics(&one.generics), bounds(&one.bounds));
-                (&one.attrs, &one.ident, text, one.default.is_some())
+            TraitItem::Const(member) => (
+                &member.attrs,
+                &member.ident,
+                format!("const {}", spell(&member.ty)),
+                member.default.is_some(),
+            ),
+            TraitItem::Type(member) => {
+                let text = format!("type{}{}", generics(&member.generics), bounds(&member.bounds));
+                (&member.attrs, &member.ident, text, member.default.is_some())
             }
             _ => continue,
         };

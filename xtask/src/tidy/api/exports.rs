@@ -14,7 +14,7 @@ pub(super) fn lists(modules: &Modules, internal: &[&str]) -> BTreeMap<String, BT
         .map(|name| Exports::of(modules, name, internal))
         .collect();
     let public: BTreeSet<Target> =
-        crates.iter().flat_map(|one| one.paths.keys().cloned()).collect();
+        crates.iter().flat_map(|exports| exports.paths.keys().cloned()).collect();
     for (path, module) in &modules.0 {
         for item in &module.items {
             if let Item::Impl(block) = item

@@ -109,9 +109,9 @@ impl Modules {
             _ => {}
         }
         let names = &self.0[module].names;
-        let wanted = if names.iter().any(|one| one.text == name) { name } else { "*" };
-        let fitting = names.iter().filter(|one| one.text == wanted);
-        let targets = fitting.flat_map(|one| match &one.meaning {
+        let wanted = if names.iter().any(|candidate| candidate.text == name) { name } else { "*" };
+        let fitting = names.iter().filter(|candidate| candidate.text == wanted);
+        let targets = fitting.flat_map(|candidate| match &candidate.meaning {
             Meaning::Defined(target) => vec![target.clone()],
             Meaning::Imported(path) if wanted == "*" => {
                 self.resolve_within(module, &[path, &[name.to_owned()][..]].concat(), depth / 2)
@@ -281,5 +281,5 @@ pub(super) fn has(attributes: &[Attribute], start: &str) -> bool {
 fn is_for_tests(attributes: &[Attribute]) -> bool {
     let starts = ["cfg(test)", "cfg(loom)", "cfg(all(test", "cfg(all(loom"];
     let mut conditions = attributes.iter().filter(|attribute| attribute.path().is_ident("cfg"));
-    conditions.any(|one| starts.iter().any(|start| spell(&one.meta).starts_with(start)))
+    conditions.any(|condition| starts.iter().any(|start| spell(&condition.meta).starts_with(start)))
 }

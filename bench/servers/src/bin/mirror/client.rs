@@ -79,7 +79,8 @@ pub fn pull_for(
     limit: Duration,
 ) -> io::Result<u64> {
     let began = Instant::now();
-    let field = range.as_ref().map(|it| format!("Range: bytes={}-{}\r\n", it.start, it.end - 1));
+    let field =
+        range.as_ref().map(|range| format!("Range: bytes={}-{}\r\n", range.start, range.end - 1));
     let mut reader = send(server, "GET", path, &field.unwrap_or_default())?;
     let head = Head::read(&mut reader)?;
     let Range { start, end } = range.unwrap_or(0..model.len);

@@ -24,6 +24,8 @@ impl Head {
 
     pub fn field(&self, name: &str) -> Option<&str> {
         let mut fields = self.lines.iter().skip(1).filter_map(|line| line.split_once(':'));
-        fields.find(|(own, _)| own.eq_ignore_ascii_case(name)).map(|(_, value)| value.trim())
+        fields
+            .find(|(field_name, _)| field_name.eq_ignore_ascii_case(name))
+            .map(|(_, value)| value.trim())
     }
 }

@@ -27,10 +27,11 @@ impl Hub {
     /// `rate` is the most bytes a second that the storage gives one connection.
     pub fn start(model: &Arc<Model>, rate: Option<u64>) -> io::Result<Self> {
         let sent_bytes = Arc::<AtomicU64>::default();
-        let own = model.clone();
+        let stored_model = model.clone();
         let counter = sent_bytes.clone();
-        let storage =
-            serve(move |request, socket| send_file(&own, rate, &counter, request, socket))?;
+        let storage = serve(move |request, socket| {
+            send_file(&stored_model, rate, &counter, request, socket)
+        })?;
         let digest = model.sha256();
         let len = model.len;
         let address = serve(move |request, mut socket| {

@@ -99,8 +99,11 @@ impl Rig {
         })?;
         let slowest = |time: fn(&Pulled) -> f64| pulls.iter().map(time).fold(0.0, f64::max);
         let transfers = self.hub.take_transfers();
-        let first_byte = slowest(|one| one.first_byte);
-        println!("{CLIENTS} clients have the model after {:.1} s", slowest(|one| one.last_byte));
+        let first_byte = slowest(|times| times.first_byte);
+        println!(
+            "{CLIENTS} clients have the model after {:.1} s",
+            slowest(|times| times.last_byte)
+        );
         Ok([
             Row {
                 what: "eight clients: transfers at the origin",

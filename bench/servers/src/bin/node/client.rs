@@ -128,7 +128,7 @@ impl<'a> Client<'a> {
         until: Until,
         nth: impl Fn(u64) -> (Requests<'r>, u64),
     ) -> io::Result<Done> {
-        let (most, seconds) = match until {
+        let (max_requests, seconds) = match until {
             Until::Seconds(seconds) => (u64::MAX, seconds),
             Until::Count(count) => (count, f64::INFINITY),
         };
@@ -138,7 +138,7 @@ impl<'a> Client<'a> {
         let began = Instant::now();
         let mut asked = 0;
         let mut finished = 0;
-        for connection in self.connections.iter_mut().take(most as usize) {
+        for connection in self.connections.iter_mut().take(max_requests as usize) {
             connection.ask(self.data, nth(asked))?;
             asked += 1;
         }
@@ -155,7 +155,7 @@ impl<'a> Client<'a> {
                 let connection = &mut self.connections[event.data.u64() as usize];
                 if connection.advance(self.data, &mut buffer)? {
                     finished += 1;
-                    if has_time && asked < most {
+                    if has_time && asked < max_requests {
                         connection.ask(self.data, nth(asked))?;
                         asked += 1;
                     }

@@ -78,11 +78,11 @@ fn configure(address: Ipv4Addr, core: usize) -> io::Result<()> {
 pub fn output(command: &mut Command) -> io::Result<String> {
     let output = command.output()?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         return Err(io::Error::other(format!(
             "{}: {}",
             command.get_program().display(),
-            said.trim()
+            stderr.trim()
         )));
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())

@@ -98,9 +98,9 @@ impl<'a> Registry<'a> {
     }
 
     fn ticket(&self, member: &Server) -> io::Result<String> {
-        let said = self.command(member, &["cluster", "ticket", "--json"])?;
-        let ticket = strings_of(&said, "ticket").next().map(String::from);
-        ticket.ok_or_else(|| io::Error::other(format!("no ticket in {said:?}")))
+        let json = self.command(member, &["cluster", "ticket", "--json"])?;
+        let ticket = strings_of(&json, "ticket").next().map(String::from);
+        ticket.ok_or_else(|| io::Error::other(format!("no ticket in {json:?}")))
     }
 
     fn command(&self, mirror: &Server, words: &[&str]) -> io::Result<String> {

@@ -46,8 +46,8 @@ impl Rig {
             cores => cores.min(3) - 1,
         };
         sys::pin(None, [client_core])?;
-        let most = getrlimit(Resource::Nofile).maximum;
-        setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most })?;
+        let hard_limit = getrlimit(Resource::Nofile).maximum;
+        setrlimit(Resource::Nofile, Rlimit { current: hard_limit, maximum: hard_limit })?;
         let network = Network::new(client_core)?;
         let folder = bench_servers::folder(scratch_bytes(&options));
         let certify = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -subj /CN=bench -keyout key.pem -out cert.pem \

@@ -109,8 +109,8 @@ pub fn sizes(rig: &Rig, report: &mut Report) -> io::Result<()> {
     ] {
         all.push(engines::floor(rig, name, way, port)?);
     }
-    let most = rig.options.data_bytes;
-    for size in [KIB, 64 * KIB, MIB, 16 * MIB, (256 * MIB).min(most)] {
+    let max_bytes = rig.options.data_bytes;
+    for size in [KIB, 64 * KIB, MIB, 16 * MIB, (256 * MIB).min(max_bytes)] {
         let remote = Load::new(size, 1);
         remote.fill(rig, &all)?;
         remote.case(rig, report, &remote.title(), &all)?;
@@ -123,7 +123,7 @@ pub fn sizes(rig: &Rig, report: &mut Report) -> io::Result<()> {
         }
     }
     for (size, objects) in [(64 * KIB, 4096), (MIB, 512)] {
-        let load = Load::new(size, (most / size).min(objects));
+        let load = Load::new(size, (max_bytes / size).min(objects));
         load.fill(rig, &all)?;
         load.case(
             rig,
@@ -171,7 +171,7 @@ fn h2load(
     Requests { prefix, size, .. }: Requests,
     count: u64,
 ) -> io::Result<Done> {
-    let said = rig.network.at(Peer::Remote, |address| {
+    let stdout = rig.network.at(Peer::Remote, |address| {
         let mut command = Command::new("h2load");
         command.args([
             "-c8",
@@ -186,12 +186,12 @@ fn h2load(
     })?;
     let expected =
         ["protocol: h2".into(), format!(" {count} 2xx"), format!("({}) data", count * size)];
-    let rate = said
+    let rate = stdout
         .split_once(" req/s")
         .and_then(|(before, _)| before.rsplit(' ').next()?.parse::<f64>().ok());
-    let rate = rate.filter(|_| expected.iter().all(|text| said.contains(text)));
+    let rate = rate.filter(|_| expected.iter().all(|text| stdout.contains(text)));
     rate.map(|rate| Done { requests: count, seconds: count as f64 / rate })
-        .ok_or_else(|| io::Error::other(format!("h2load: {said:?}")))
+        .ok_or_else(|| io::Error::other(format!("h2load: {stdout:?}")))
 }
 
 pub fn connections(rig: &Rig, report: &mut Report) -> io::Result<()> {

@@ -120,14 +120,14 @@ fn package(number: u64) -> Object {
 
 /// Gets the paths that a pattern of curl stands for from a server that is awake. Returns the length of the last body.
 fn fetch(from: &Contestant, pattern: &str, field: &str) -> io::Result<u64> {
-    let said = output(
+    let stdout = output(
         Command::new("curl")
             .args(["--silent", "--show-error", "--fail", "--noproxy", "*"])
             .args(["--header", "Host: bench", "--header", "Accept:", "--header", field])
             .args(["--output", "/dev/null", "--write-out", "%{size_download}\n"])
             .arg(format!("http://127.0.0.1:{}{pattern}", from.listener.port)),
     )?;
-    said.lines().last().unwrap_or_default().parse().map_err(io::Error::other)
+    stdout.lines().last().unwrap_or_default().parse().map_err(io::Error::other)
 }
 
 /// Empty if the node has failed.
@@ -135,7 +135,7 @@ fn table_row(title: &str, all: &[Rounds<Sample>]) -> String {
     let cheapest = |role| {
         let rounds = all.iter().filter(|rounds| rounds.role == role);
         let figures = rounds.map(|rounds| rounds.figures(|sample| *sample));
-        figures.min_by(|one, other| one.median.cost_us.total_cmp(&other.median.cost_us))
+        figures.min_by(|left, right| left.median.cost_us.total_cmp(&right.median.cost_us))
     };
     let Some(node) = cheapest(Role::Node) else { return String::new() };
     let cost_us = node.median.cost_us;

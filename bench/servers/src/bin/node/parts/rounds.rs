@@ -44,9 +44,9 @@ pub fn interleave<E: Entrant, T>(
     report: &mut Report,
     title: &str,
     contestants: &[E],
-    one: impl Fn(&E, usize) -> io::Result<T>,
+    measure: impl Fn(&E, usize) -> io::Result<T>,
 ) -> io::Result<Vec<Rounds<T>>> {
-    interleave_times(rig, report, title, contestants, rig.options.rounds, one)
+    interleave_times(rig, report, title, contestants, rig.options.rounds, measure)
 }
 
 /// As [`interleave`], for a case with its own number of rounds.
@@ -56,7 +56,7 @@ pub fn interleave_times<E: Entrant, T>(
     title: &str,
     contestants: &[E],
     rounds: usize,
-    one: impl Fn(&E, usize) -> io::Result<T>,
+    measure: impl Fn(&E, usize) -> io::Result<T>,
 ) -> io::Result<Vec<Rounds<T>>> {
     let count = contestants.len();
     let mut all: Vec<_> = contestants
@@ -70,7 +70,7 @@ pub fn interleave_times<E: Entrant, T>(
     for round in 0..rounds {
         for index in (0..count).map(|turn| (turn + round * (count / rounds).max(1)) % count) {
             let Some(Rounds { name, role, results }) = &mut all[index] else { continue };
-            let result = one(&contestants[index], round);
+            let result = measure(&contestants[index], round);
             sys::check_interrupt()?;
             match result {
                 Ok(result) => results.push(result),
@@ -94,9 +94,9 @@ pub fn case(
     report: &mut Report,
     title: &str,
     contestants: &[Contestant],
-    one: impl Fn(&Contestant, usize) -> io::Result<Sample>,
+    measure: impl Fn(&Contestant, usize) -> io::Result<Sample>,
 ) -> io::Result<()> {
-    let all = interleave(rig, report, title, contestants, one)?;
+    let all = interleave(rig, report, title, contestants, measure)?;
     report.add(title, all.iter().map(|rounds| rounds.figures(|sample| *sample)).collect());
     Ok(())
 }
