@@ -8,6 +8,7 @@ mod deployment;
 mod excuses;
 mod hub;
 mod keeps;
+mod kept_origin;
 mod node;
 mod offline;
 mod origin;

@@ -31,7 +31,7 @@ fn findings(top: &Path, accept_api: bool) -> Vec<String> {
             return found;
         }
     };
-    let mut shipped = Vec::new();
+    let mut sources = Vec::new();
     for path in files {
         // A listed file that cannot be read was deleted and not yet committed, or is a folder behind a symbolic link.
         let Ok(bytes) = fs::read(top.join(&path)) else { continue };
@@ -39,16 +39,16 @@ fn findings(top: &Path, accept_api: bool) -> Vec<String> {
         found.extend(text::words(&path, &text));
         if has_extension(&path, "rs") {
             found.extend(source::check(&path, &text));
-            shipped.push((path.clone(), source::shipped(&path, &text)));
+            sources.push((path.clone(), source::without_tests(&path, &text)));
         }
         found.extend(links::check(&path, &text, |target| {
             let target = top.join(target);
             target.exists().then(|| fs::read_to_string(target).unwrap_or_default())
         }));
     }
-    found.extend(circles::check(&shipped));
-    found.extend(impls::check(&shipped));
-    found.extend(api::check(top, &shipped, accept_api));
+    found.extend(circles::check(&sources));
+    found.extend(impls::check(&sources));
+    found.extend(api::check(top, &sources, accept_api));
     found
 }
 

@@ -12,7 +12,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 use crate::Processes;
-use crate::load::{Asked, Target};
+use crate::target::{Asked, Target};
 
 /// Connections at most.
 const CONNECTIONS: usize = 64;

@@ -1,25 +1,14 @@
 //! Clients that send one request at a time each.
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use futures_util::future::BoxFuture;
 use straightway::bench::{Bench, Latencies, Mix, Options, Until};
 use straightway::client::Client;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
+use crate::target::{Asked, Target};
 use crate::{KEYS, VALUE, etcd};
-
-/// Where the leader takes writes.
-pub enum Target {
-    Http(String),
-    Front(SocketAddr),
-    Etcd(Vec<etcd::Kv>, usize),
-}
-
-/// An answer to come.
-pub type Asked<'a> = BoxFuture<'a, Result<(), String>>;
 
 /// The result.
 #[derive(Debug, Default)]

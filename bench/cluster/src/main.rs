@@ -16,13 +16,15 @@ mod etcd;
 mod load;
 mod node;
 mod ours;
+mod target;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
-use load::{Cell, Target};
+use load::Cell;
+use target::Target;
 
 /// Bytes of a value.
 const VALUE: usize = 1024;

@@ -12,7 +12,7 @@ use straightway_cluster::{Cluster, ClusterConfig, JoinRole, Start};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::load::Target;
+use crate::target::Target;
 use crate::{Processes, VALUE};
 
 /// This program as a member: `node FOLDER [TICKET]`.

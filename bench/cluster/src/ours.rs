@@ -8,7 +8,7 @@ use http::{HeaderMap, Method};
 use straightway::client::Client;
 
 use crate::Processes;
-use crate::load::Target;
+use crate::target::Target;
 
 fn serve(folder: &Path, name: &str, how: &[&str]) -> (Child, String, String) {
     let built = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/straightway");

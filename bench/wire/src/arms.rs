@@ -13,9 +13,10 @@ use tokio_util::codec::{
     Decoder, Encoder, FramedRead, FramedWrite, LengthDelimitedCodec,
 };
 
-use crate::pipe::BATCH_BYTES;
 use crate::rivals::{owned, shared};
 
+/// The size of one write while more messages are queued.
+pub const BATCH_BYTES: usize = 256 << 10;
 pub const LIMIT: usize = 16 << 20;
 
 pub trait Pipe: AsyncRead + AsyncWrite + Send + Unpin + 'static {}

@@ -15,8 +15,6 @@ use crate::rivals::{owned, shared};
 use crate::{median, messages, tonics};
 
 const ROUNDS: usize = 7;
-/// The size of one write while more messages are queued.
-pub const BATCH_BYTES: usize = 256 << 10;
 
 trait Pair: Pipe + Connected + Sized {
     const NAME: &'static str;

@@ -17,8 +17,7 @@ use tonic::server::{NamedService, StreamingService};
 use tonic::transport::{Channel, Endpoint, Server, server::Connected};
 use tonic::{Request, Response, Status, Streaming};
 
-use crate::arms::Pipe;
-use crate::pipe::BATCH_BYTES;
+use crate::arms::{BATCH_BYTES, Pipe};
 
 const LIMIT: usize = 16 << 20;
 const WINDOW: u32 = 16 << 20;

@@ -12,7 +12,7 @@ use straightway_testing::origin::Origin;
 
 use super::excuses::{CONTROL_REQUESTS, Excuse, REQUESTS};
 use super::hub::Hub;
-use super::keeps::KeptOrigin;
+use super::kept_origin::KeptOrigin;
 use super::node::{Node, holds_in_time};
 use super::origin;
 use super::report::Report;

@@ -1,43 +1,19 @@
 //! Keeps one file after the other, has its origin withdraw it, and checks that it outlasts the other traffic and the trouble.
 use std::io;
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::json;
 use straightway_testing::http::{Answer, Client};
-use straightway_testing::origin::{Origin, Reply};
 use straightway_testing::{DescribedBody, Random};
 
 use super::deployment::Deployment;
+use super::kept_origin::FOLDER;
 use super::node::{Node, holds_in_time};
-use super::report::{Report, lock};
+use super::report::Report;
 use super::site::{MIB, SLICE};
 
-const FOLDER: &str = "/kept/";
 /// Pauses of about a second for which a file is not asked for. The other clients turn the cache over meanwhile.
 const IDLE_PAUSES: usize = 4;
-/// How long a purge that has got no answer may still take effect.
-const PURGE_ECHO: Duration = Duration::from_secs(10);
-
-/// A server that never fails, and has one file at a time.
-#[derive(Debug)]
-pub(super) struct KeptOrigin {
-    server: Origin,
-    state: Arc<OriginState>,
-    /// The end of the last purge of everything, which is in the future while it lasts.
-    purged_until: Mutex<Option<Instant>>,
-}
-
-#[derive(Debug, Default)]
-struct OriginState {
-    /// The path and the length of its file.
-    file: Mutex<Option<(String, usize)>>,
-    downloads: AtomicU64,
-}
-
-/// A purge of everything that is under way.
-pub(super) struct PurgeOfAll<'a>(&'a KeptOrigin);
 
 /// One kept file.
 struct Round<'a> {
@@ -48,49 +24,12 @@ struct Round<'a> {
     began: Instant,
 }
 
-impl KeptOrigin {
-    pub(super) fn start() -> Self {
-        let state = Arc::<OriginState>::default();
-        let shared = state.clone();
-        let server = Origin::unrecorded(move |asked| {
-            let file = lock(&shared.file).clone().filter(|(path, _)| *path == asked.target);
-            let Some((path, len)) = file else { return Reply::status(404) };
-            let reply = if asked.field("if-none-match").is_some() {
-                Reply::status(304)
-            } else {
-                shared.downloads.fetch_add(1, SeqCst);
-                Reply::ranged(asked.field("range"), len, |part| {
-                    DescribedBody::new(&path, 1).part(part.start as u64, part.len())
-                })
-            };
-            reply.with("cache-control: max-age=1").with("etag: \"1\"").with("accept-ranges: bytes")
-        });
-        Self { server, state, purged_until: Mutex::default() }
-    }
-
-    /// The table of the settings file for its route.
-    pub(super) fn route(&self) -> String {
-        format!("[[route]]\npath = {FOLDER:?}\norigin = {:?}\n", self.server.url())
-    }
-
-    pub(super) fn during_purge_of_all(&self) -> PurgeOfAll<'_> {
-        *lock(&self.purged_until) = Some(Instant::now() + Duration::from_hours(1));
-        PurgeOfAll(self)
-    }
-}
-
-impl Drop for PurgeOfAll<'_> {
-    fn drop(&mut self) {
-        *lock(&self.0.purged_until) = Some(Instant::now() + PURGE_ECHO);
-    }
-}
-
 pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) {
     for number in 0.. {
         let len = random.one_of(&[1000, 300_000, 3 * MIB, SLICE + MIB]);
         let path = format!("{FOLDER}{number}");
         let len = usize::try_from(len).unwrap_or_default();
-        *lock(&deployment.kept.state.file) = Some((path.clone(), len));
+        deployment.kept.publish(&path, len);
         let body = DescribedBody::new(&path, 1).part(0, len);
         let round = Round { deployment, report, path, body, began: Instant::now() };
         let is_stored = round.store(deployment.pick(&mut random)).unwrap_or(false);
@@ -119,12 +58,12 @@ impl Round<'_> {
     }
 
     fn check(&self, random: &mut Random) {
-        let state = &self.deployment.kept.state;
-        let downloads = state.downloads.load(SeqCst);
+        let origin = &self.deployment.kept;
+        let downloads = origin.downloads();
         // Members may fetch a file again while they miss the heartbeats of its owner, so a cluster must do without the origin at once.
         for is_withdrawn in [self.deployment.is_cluster(), true] {
             if is_withdrawn {
-                *lock(&state.file) = None;
+                origin.withdraw();
             }
             for _ in 0..IDLE_PAUSES {
                 self.report.pause_about(1000, random);
@@ -137,9 +76,7 @@ impl Round<'_> {
                     .violation("kept file lost", format_args!("{} at {}", self.path, node.name));
             }
         }
-        if !self.deployment.is_cluster()
-            && state.downloads.load(SeqCst) > downloads
-            && !self.may_be_purged()
+        if !self.deployment.is_cluster() && origin.downloads() > downloads && !self.may_be_purged()
         {
             self.report.violation("kept file fetched twice", &self.path);
         }
@@ -150,8 +87,8 @@ impl Round<'_> {
     fn end(&self, random: &mut Random) {
         let node = self.deployment.pick(random);
         let is_purge = random.one_in(2);
-        *lock(&self.deployment.kept.state.file) = None;
-        let key = json!({ "key": self.deployment.kept.server.url() + &self.path });
+        self.deployment.kept.withdraw();
+        let key = json!({ "key": self.deployment.kept.url() + &self.path });
         let release = format!("/api/keeps?name={}", self.path);
         let end = || {
             if is_purge {
@@ -179,6 +116,6 @@ impl Round<'_> {
     }
 
     fn may_be_purged(&self) -> bool {
-        *lock(&self.deployment.kept.purged_until) >= Some(self.began)
+        self.deployment.kept.may_be_purged_since(self.began)
     }
 }

@@ -1,7 +1,7 @@
 //! Circles between the files or the folders of a crate: modules that import from each other, directly or through others. None of them
 //! can be read or tested alone. A folder imports what any of its files imports.
 //!
-//! An import is any path in shipped code that begins with `crate`, `super`, `self` or a module that the file declares. It leads to the
+//! An import is any path outside tests that begins with `crate`, `super`, `self` or a module that the file declares. It leads to the
 //! file that has the item, behind re-exports. Two kinds do not count: `pub use`, which only gives an item one more name, and what a module
 //! imports from the files below it, because it is made of them, and they may use what it defines. Paths that a macro writes are not seen.
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,12 +18,11 @@ struct Imports<'a> {
     names: BTreeMap<&'a str, Module<'a>>,
 }
 
-/// Checks the shipped code of all crates: the path of each file, and its lines.
+/// Checks all crates, including the benchmarks and xtask. `files` has the path and the code of each file.
 pub(super) fn check(files: &[(String, String)]) -> Vec<String> {
     let mut crates: BTreeMap<&str, Vec<(&str, &str)>> = BTreeMap::new();
     for (path, code) in files {
-        let place = path.strip_prefix("crates/").and_then(|path| path.split_once("/src/"));
-        if let Some((name, file)) = place {
+        if let Some((name, file)) = split_at_crate(path) {
             crates.entry(name).or_default().push((file, code));
         }
     }
@@ -31,11 +30,20 @@ pub(super) fn check(files: &[(String, String)]) -> Vec<String> {
         circles(files).into_iter().map(move |circle| {
             let modules = circle.join(", ");
             format!(
-                "crates/{name}: these modules import each other: {modules}; move what they share into a module that imports none of them"
+                "{name}: these modules import each other: {modules}; move what they share into a module that imports none of them"
             )
         })
     });
     found.collect()
+}
+
+/// Splits a path into the folder of its crate and the file's path among the crate's sources. Each folder in `src/bin` is a crate.
+pub(super) fn split_at_crate(path: &str) -> Option<(&str, &str)> {
+    let (package, file) = path.split_once("/src/")?;
+    match file.strip_prefix("bin/").and_then(|program| program.split_once('/')) {
+        Some((_, file)) => Some((path.strip_suffix(file)?.trim_end_matches('/'), file)),
+        None => Some((package, file)),
+    }
 }
 
 /// The groups of files, and of folders and files side by side, that import each other.
@@ -241,6 +249,18 @@ mod tests {
     fn a_module_and_the_files_below_it_may_use_each_other() {
         let files = [("a/mod.rs", "mod b;\nuse b::B;\npub struct A;"), ("a/b.rs", "use super::A;")];
         assert_eq!(found(&files), Vec::<Vec<String>>::new());
+    }
+
+    #[test]
+    fn tools_and_benchmarks_are_checked_too() {
+        for folder in ["xtask/src", "bench/x/src", "bench/x/src/bin/y"] {
+            let files = [("a", "use crate::b;"), ("b", "use crate::a;")].map(|(name, text)| {
+                let path = format!("{folder}/{name}.rs");
+                let code = crate::tidy::source::without_tests(&path, text);
+                (path, code)
+            });
+            assert_eq!(check(&files).len(), 1, "{folder}");
+        }
     }
 
     #[test]

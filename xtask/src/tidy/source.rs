@@ -21,10 +21,10 @@ pub(super) fn check(path: &str, text: &str) -> Vec<String> {
     RULES.iter().flat_map(|rule| rule(&source)).collect()
 }
 
-/// The shipped code of a file, without comment lines and tests.
-pub(super) fn shipped(path: &str, text: &str) -> String {
+/// The code of a file below `src`, without comment lines and tests. Empty for all other files.
+pub(super) fn without_tests(path: &str, text: &str) -> String {
     let source = Source::new(path, text);
-    let lines: Vec<&str> = source.production().map(|(_, line)| line).collect();
+    let lines: Vec<&str> = source.outside_tests().map(|(_, line)| line).collect();
     lines.join("\n")
 }
 
@@ -48,11 +48,16 @@ impl<'a> Source<'a> {
         code.filter(|(_, line)| !line.starts_with("//"))
     }
 
-    /// Code that is shipped.
+    /// The lines of code that belong to a library or a program, and not to its tests.
+    fn outside_tests(&self) -> impl Iterator<Item = (usize, &'a str)> + '_ {
+        let is_source = self.path.contains("/src/") && !self.in_tests();
+        self.code().take_while(move |(index, _)| is_source && *index < self.tests_from)
+    }
+
+    /// The lines of code that are shipped.
     fn production(&self) -> impl Iterator<Item = (usize, &'a str)> + '_ {
-        let shipped =
-            self.path.starts_with("crates/") && self.path.contains("/src/") && !self.in_tests();
-        self.code().take_while(move |(index, _)| shipped && *index < self.tests_from)
+        let is_shipped = self.path.starts_with("crates/");
+        self.outside_tests().take_while(move |_| is_shipped)
     }
 
     fn in_tests(&self) -> bool {
