@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use clap::{Args, ValueEnum};
 
 use self::files::{GENERATED, NOTICES, STAGE, empty};
-use self::program::{Program, Target};
+use self::program::{DistTarget, Program};
 
 pub(crate) use self::tools::install_from_pypi;
 use self::tools::{Result, Tools};
@@ -24,10 +24,10 @@ use crate::digest::sha256;
 const OUTPUT: &str = "target/distrib";
 
 #[derive(Debug, Args)]
-pub(crate) struct Options {
+pub(crate) struct DistOptions {
     /// Architecture of the packages, also as amd64 or arm64 [default: that of this machine]
     #[arg(long, value_enum, default_value = std::env::consts::ARCH, hide_default_value = true)]
-    target: Target,
+    target: DistTarget,
     /// Cargo profile of the build
     #[arg(long, value_name = "NAME", default_value = "dist")]
     profile: String,
@@ -50,11 +50,11 @@ enum Part {
     Image,
 }
 
-pub(crate) fn run(options: &Options) -> bool {
+pub(crate) fn run(options: &DistOptions) -> bool {
     make(options).inspect_err(|error| eprintln!("error: {error}")).is_ok()
 }
 
-fn make(options: &Options) -> Result<()> {
+fn make(options: &DistOptions) -> Result<()> {
     let target = options.target;
     let notices = notices::render(target)?;
     if options.notices {

@@ -82,11 +82,11 @@ enum Task {
         filter: String,
     },
     /// Run one node and a cluster of three under load, kills, stops and reloads, and check every response
-    Soak(soak::Options),
+    Soak(soak::SoakOptions),
     /// Count the instructions and system calls of several kinds of requests, and compare them with the baseline
-    Ratchet(ratchet::Options),
+    Ratchet(ratchet::RatchetOptions),
     /// Build an archive, a wheel, a Debian package and a container image for Linux (packaging/README.md)
-    Dist(dist::Options),
+    Dist(dist::DistOptions),
     /// Run the benchmarks, each beside other programs or libraries
     Bench {
         /// The benchmark to run
@@ -122,7 +122,9 @@ fn main() -> ExitCode {
             stress::run(times, one_in, most_ms, &filter)
         }
         Task::Soak(options) => soak::run(&options).failures.is_empty(),
-        Task::Ratchet(options) => matches!(test::count_requests(options), ratchet::Outcome::Passed),
+        Task::Ratchet(options) => {
+            matches!(test::count_requests(options), ratchet::RatchetOutcome::Passed)
+        }
         Task::Dist(options) => dist::run(&options),
         Task::Bench { what, arguments } => bench::run(what, &arguments),
     };

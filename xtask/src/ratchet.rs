@@ -9,9 +9,9 @@ mod requests;
 use std::path::{Path, PathBuf};
 use std::{fs, io, thread};
 
-use baseline::{Baseline, Counts};
-use node::{Node, Sample};
-use requests::{Case, Clients, NODES};
+use baseline::{Baseline, RequestCost};
+use node::{ProfiledNode, Sample};
+use requests::{Clients, NODES, RequestCase};
 use straightway_testing::quiet_port;
 
 /// Requests before the first sample, which fill pools and tables.
@@ -20,7 +20,7 @@ const SAMPLES: usize = 9;
 
 /// What to measure, and what to do with the counts.
 #[derive(Debug, Default, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct RatchetOptions {
     /// Write the counts as the new baseline of this compiler
     #[arg(long)]
     pub(crate) accept: bool,
@@ -31,7 +31,7 @@ pub(crate) struct Options {
 
 /// How a run ended.
 #[derive(Debug)]
-pub(crate) enum Outcome {
+pub(crate) enum RatchetOutcome {
     Passed,
     Failed,
     /// With the `SKIP` line.
@@ -39,29 +39,29 @@ pub(crate) enum Outcome {
 }
 
 /// Measures `program`, and compares the counts with the baseline or accepts them.
-pub(crate) fn run(program: &Path, accept: bool) -> Outcome {
+pub(crate) fn run(program: &Path, accept: bool) -> RatchetOutcome {
     let folder = PathBuf::from(format!("target/ratchet/{}", std::process::id()));
     let outcome = judge(program, &folder, accept).unwrap_or_else(|error| {
         println!("the ratchet could not count: {error}");
-        Outcome::Failed
+        RatchetOutcome::Failed
     });
     drop(fs::remove_dir_all(&folder));
-    if let Outcome::Skipped(line) = &outcome {
+    if let RatchetOutcome::Skipped(line) = &outcome {
         println!("{line}");
     }
     outcome
 }
 
-fn judge(program: &Path, folder: &Path, accept: bool) -> io::Result<Outcome> {
+fn judge(program: &Path, folder: &Path, accept: bool) -> io::Result<RatchetOutcome> {
     let path = baseline::path()?;
     if !accept && !path.exists() {
         let path = path.display();
-        return Ok(Outcome::Skipped(format!("SKIP ratchet baseline: there is no {path}")));
+        return Ok(RatchetOutcome::Skipped(format!("SKIP ratchet baseline: there is no {path}")));
     }
     let ports = std::iter::repeat_with(quiet_port);
     // Side by side, because valgrind runs only one thread of a node at a time.
     let counted: Vec<_> = thread::scope(|scope| {
-        let start = |(port, (flags, cases)): (u16, &'static (&[&str], &[Case]))| {
+        let start = |(port, (flags, cases)): (u16, &'static (&[&str], &[RequestCase]))| {
             let folder = folder.join(port.to_string());
             scope.spawn(move || measure_node(program, &folder, port, flags, cases))
         };
@@ -72,14 +72,14 @@ fn judge(program: &Path, folder: &Path, accept: bool) -> io::Result<Outcome> {
     for counts in counted {
         let Some(counts) = counts.map_err(|_| io::Error::other("a thread panicked"))?? else {
             let line = "SKIP ratchet system: needs Linux 6.7, direct writes below target/, and memory for frames";
-            return Ok(Outcome::Skipped(line.into()));
+            return Ok(RatchetOutcome::Skipped(line.into()));
         };
         measured.extend(counts);
     }
     if accept {
         baseline::write(&path, &measured)?;
         println!("wrote {}; commit it with the reason", path.display());
-        return Ok(Outcome::Passed);
+        return Ok(RatchetOutcome::Passed);
     }
     let verdict = baseline::compare(&baseline::read(&path)?, &measured);
     for line in verdict.worse.iter().chain(&verdict.better) {
@@ -88,7 +88,7 @@ fn judge(program: &Path, folder: &Path, accept: bool) -> io::Result<Outcome> {
     if !verdict.worse.is_empty() || !verdict.better.is_empty() {
         println!("to make these counts the baseline: cargo xtask ratchet --accept");
     }
-    Ok(if verdict.worse.is_empty() { Outcome::Passed } else { Outcome::Failed })
+    Ok(if verdict.worse.is_empty() { RatchetOutcome::Passed } else { RatchetOutcome::Failed })
 }
 
 /// The counts of the cases on a new node. `None`: it takes other ways than those of the baselines.
@@ -97,10 +97,10 @@ fn measure_node(
     folder: &Path,
     port: u16,
     flags: &[&str],
-    cases: &[Case],
+    cases: &[RequestCase],
 ) -> io::Result<Option<Baseline>> {
     let origin = requests::origin();
-    let mut node = Node::start(program, folder, port, origin.address, flags)?;
+    let mut node = ProfiledNode::start(program, folder, port, origin.address, flags)?;
     if !node.has_usual_ways() {
         return Ok(None);
     }
@@ -116,7 +116,11 @@ fn measure_node(
 ///
 /// Threads that spin and tables that grow only add instructions. So the second lowest sample counts, which also survives one lucky order
 /// of threads. Of the system calls, the median counts.
-fn measure(node: &mut Node, clients: &mut Clients, case: &Case) -> io::Result<Counts> {
+fn measure(
+    node: &mut ProfiledNode,
+    clients: &mut Clients,
+    case: &RequestCase,
+) -> io::Result<RequestCost> {
     for _ in 0..WARM_UP {
         clients.ask(case)?;
     }
@@ -136,5 +140,5 @@ fn measure(node: &mut Node, clients: &mut Clients, case: &Case) -> io::Result<Co
         "{name}: {instructions} instructions, {system_calls} system calls ({})",
         calls.join(" ")
     );
-    Ok(Counts { instructions, system_calls })
+    Ok(RequestCost { instructions, system_calls })
 }

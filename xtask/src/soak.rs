@@ -34,7 +34,7 @@ const MEMORY_LIMIT_BYTES: u64 = 160 << 20;
 
 /// What to run, and for how long.
 #[derive(Debug, clap::Args)]
-pub(crate) struct Options {
+pub(crate) struct SoakOptions {
     /// Duration of the load
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..))]
     minutes: u32,
@@ -52,7 +52,7 @@ pub(crate) struct Options {
     binary: Option<PathBuf>,
 }
 
-impl Options {
+impl SoakOptions {
     /// The run that is a step of `cargo xtask test`.
     pub(crate) fn one_minute(binary: &str) -> Self {
         Self { minutes: 1, seed: 1, clients: 4, offline: false, binary: Some(binary.into()) }
@@ -61,7 +61,7 @@ impl Options {
 
 /// How a run ended.
 #[derive(Debug)]
-pub(crate) struct Outcome {
+pub(crate) struct SoakOutcome {
     /// What went wrong, a line for each kind. Empty if all went well.
     pub(crate) failures: Vec<String>,
     /// The `SKIP` line, if the nodes ran without a memory limit.
@@ -69,7 +69,7 @@ pub(crate) struct Outcome {
 }
 
 /// Runs both deployments side by side, or the offline cluster. Their files are kept if the run fails.
-pub(crate) fn run(options: &Options) -> Outcome {
+pub(crate) fn run(options: &SoakOptions) -> SoakOutcome {
     let skip =
         (!options.offline).then(|| MemoryLimit::new("probe", MEMORY_LIMIT_BYTES).err()).flatten();
     let skip = skip.map(|error| format!("SKIP soak memory limit: {error}"));
@@ -79,7 +79,7 @@ pub(crate) fn run(options: &Options) -> Outcome {
     let folder = PathBuf::from(format!("target/soak/{}", std::process::id()));
     let failures = soak(options, &folder, skip.is_none())
         .unwrap_or_else(|error| vec![format!("the soak did not start: {error}")]);
-    let Options { minutes, seed, clients, .. } = options;
+    let SoakOptions { minutes, seed, clients, .. } = options;
     if failures.is_empty() {
         drop(fs::remove_dir_all(&folder));
         println!("soak: no violation");
@@ -91,10 +91,10 @@ pub(crate) fn run(options: &Options) -> Outcome {
             "again with: cargo xtask soak{mode} --minutes {minutes} --seed {seed} --clients {clients}"
         );
     }
-    Outcome { failures, skip }
+    SoakOutcome { failures, skip }
 }
 
-fn soak(options: &Options, folder: &Path, may_limit: bool) -> io::Result<Vec<String>> {
+fn soak(options: &SoakOptions, folder: &Path, may_limit: bool) -> io::Result<Vec<String>> {
     let program = options.binary.clone().map_or_else(build, Ok)?;
     fs::create_dir_all(folder)?;
     // A copy, because restarts must run the same program even if it is rebuilt meanwhile.

@@ -280,9 +280,10 @@ fn flush_programs() {
 }
 
 /// Runs the ratchet, on the program that the tests have built unless `options` name another one.
-pub(crate) fn count_requests(options: ratchet::Options) -> ratchet::Outcome {
+pub(crate) fn count_requests(options: ratchet::RatchetOptions) -> ratchet::RatchetOutcome {
     let program = options.binary.or_else(|| build_tests().then(|| proxy::NODE.into()));
-    program.map_or(ratchet::Outcome::Failed, |program| ratchet::run(&program, options.accept))
+    program
+        .map_or(ratchet::RatchetOutcome::Failed, |program| ratchet::run(&program, options.accept))
 }
 
 fn ratchet(tally: &mut Tally) {
@@ -291,10 +292,10 @@ fn ratchet(tally: &mut Tally) {
         tally.skips.insert(format!("SKIP ratchet: {missing} is not installed"));
         return;
     }
-    match count_requests(ratchet::Options::default()) {
-        ratchet::Outcome::Passed => tally.note("ratchet", true),
-        ratchet::Outcome::Failed => tally.note("ratchet", false),
-        ratchet::Outcome::Skipped(line) => drop(tally.skips.insert(line)),
+    match count_requests(ratchet::RatchetOptions::default()) {
+        ratchet::RatchetOutcome::Passed => tally.note("ratchet", true),
+        ratchet::RatchetOutcome::Failed => tally.note("ratchet", false),
+        ratchet::RatchetOutcome::Skipped(line) => drop(tally.skips.insert(line)),
     }
 }
 
@@ -303,7 +304,7 @@ fn soak(tally: &mut Tally) {
     if !build_tests() {
         return tally.note("soak", false);
     }
-    let outcome = crate::soak::run(&crate::soak::Options::one_minute(proxy::NODE));
+    let outcome = crate::soak::run(&crate::soak::SoakOptions::one_minute(proxy::NODE));
     tally.skips.extend(outcome.skip);
     tally.note("soak", outcome.failures.is_empty());
     tally.details.extend(outcome.failures);
@@ -421,12 +422,12 @@ fn run_fuzzer(host: &str, target: &str) -> (bool, String) {
 /// The Autobahn suite, if a Python for it is installed.
 fn autobahn(tally: &mut Tally, slow: bool) {
     match autobahn::run(slow) {
-        autobahn::Outcome::Skipped(line) => drop(tally.skips.insert(line)),
-        autobahn::Outcome::Broken(why) => {
+        autobahn::AutobahnOutcome::Skipped(line) => drop(tally.skips.insert(line)),
+        autobahn::AutobahnOutcome::Broken(why) => {
             println!("autobahn: {why}");
             tally.note("autobahn", false);
         }
-        autobahn::Outcome::Judged(counts, failed) => {
+        autobahn::AutobahnOutcome::Judged(counts, failed) => {
             println!("autobahn: {counts:?}");
             for case in &failed {
                 println!("autobahn: {case}");

@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 const CACACHE_HASH: cacache::Algorithm = cacache::Algorithm::Xxh3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Contestant {
+pub enum CacheKind {
     ZeroCopy,
     Regular,
     FoyerDisk,
@@ -23,7 +23,7 @@ pub enum Contestant {
     Files,
 }
 
-impl Contestant {
+impl CacheKind {
     pub const ALL: [Self; 7] =
         [Self::ZeroCopy, Self::Regular, Self::FoyerDisk, Self::FoyerMemory, Self::Cacache, Self::CacacheSync, Self::Files];
 
@@ -40,22 +40,22 @@ impl Contestant {
     }
 
     /// Opens the contestant's cache in a folder that only it uses.
-    pub async fn open(self, folder: &Path) -> Cache {
+    pub async fn open(self, folder: &Path) -> OpenCache {
         fs::create_dir_all(folder).expect("a folder");
         match self {
-            Self::ZeroCopy => Cache::ZeroCopy(open_straightway(folder).await),
-            Self::Regular => Cache::Regular(open_straightway(folder).await),
-            Self::FoyerDisk => Cache::FoyerDisk(open_foyer(folder, 1, HybridCachePolicy::WriteOnInsertion).await),
-            Self::FoyerMemory => Cache::FoyerMemory(open_foyer(folder, 4 << 30, HybridCachePolicy::WriteOnEviction).await),
-            Self::Cacache => Cache::Cacache(folder.to_owned()),
-            Self::CacacheSync => Cache::CacacheSync(folder.to_owned()),
-            Self::Files => Cache::Files(folder.to_owned()),
+            Self::ZeroCopy => OpenCache::ZeroCopy(open_straightway(folder).await),
+            Self::Regular => OpenCache::Regular(open_straightway(folder).await),
+            Self::FoyerDisk => OpenCache::FoyerDisk(open_foyer(folder, 1, HybridCachePolicy::WriteOnInsertion).await),
+            Self::FoyerMemory => OpenCache::FoyerMemory(open_foyer(folder, 4 << 30, HybridCachePolicy::WriteOnEviction).await),
+            Self::Cacache => OpenCache::Cacache(folder.to_owned()),
+            Self::CacacheSync => OpenCache::CacacheSync(folder.to_owned()),
+            Self::Files => OpenCache::Files(folder.to_owned()),
         }
     }
 }
 
 #[derive(Clone)]
-pub enum Cache {
+pub enum OpenCache {
     ZeroCopy(RawDiskCache),
     Regular(RawDiskCache),
     FoyerDisk(HybridCache<String, Bytes>),
@@ -65,7 +65,7 @@ pub enum Cache {
     Files(PathBuf),
 }
 
-impl Cache {
+impl OpenCache {
     /// Returns when the object would survive a crash of the process, except for foyer's memory.
     pub async fn store(&self, key: &str, body: Bytes) {
         match self {
@@ -114,8 +114,8 @@ impl Cache {
     /// again, and its next reads include the first check of the checksums.
     pub async fn cooled(self, folder: &Path) -> Self {
         let contestant = match &self {
-            Self::ZeroCopy(_) => Contestant::ZeroCopy,
-            Self::Regular(_) => Contestant::Regular,
+            Self::ZeroCopy(_) => CacheKind::ZeroCopy,
+            Self::Regular(_) => CacheKind::Regular,
             _ => {
                 drop_pages(folder);
                 return self;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
-use contestants::{Cache, Contestant};
+use contestants::{CacheKind, OpenCache};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
@@ -92,7 +92,7 @@ async fn measure_reads(objects: &Objects, samples: &mut Samples) {
         }
     }
     for round in 0..DISK_ROUNDS {
-        for (number, _) in turns(round).filter(|(_, contestant)| *contestant != Contestant::FoyerMemory) {
+        for (number, _) in turns(round).filter(|(_, contestant)| *contestant != CacheKind::FoyerMemory) {
             let cache = caches.remove(&number).expect("open").cooled(&folder(number)).await;
             samples.entry((number, Case::ColdRead)).or_default().push(time(Case::ColdRead, &cache, objects, round).await);
             caches.insert(number, cache);
@@ -103,7 +103,7 @@ async fn measure_reads(objects: &Objects, samples: &mut Samples) {
 /// Each round stores into a new cache, because cacache would not keep the same bytes twice.
 async fn measure_stores(objects: &Objects, samples: &mut Samples) {
     for round in 0..DISK_ROUNDS {
-        for (number, contestant) in turns(round).filter(|(_, contestant)| *contestant != Contestant::Regular) {
+        for (number, contestant) in turns(round).filter(|(_, contestant)| *contestant != CacheKind::Regular) {
             for case in [Case::Store, Case::StoreByTasks] {
                 let scratch = bench_servers::folder(1 << 30);
                 let cache = contestant.open(scratch.path()).await;
@@ -119,15 +119,15 @@ async fn print_first_passes(objects: &Objects) {
     let mut zero_copy = Vec::new();
     for round in 0..DISK_ROUNDS {
         let scratch = bench_servers::folder(1 << 30);
-        let cache = filled(Contestant::Regular, scratch.path(), objects).await;
-        let Cache::Regular(shared) = cache.clone() else { unreachable!("it was opened as such") };
+        let cache = filled(CacheKind::Regular, scratch.path(), objects).await;
+        let OpenCache::Regular(shared) = cache.clone() else { unreachable!("it was opened as such") };
         regular.push(time(Case::HandedOut, &cache, objects, round).await);
-        zero_copy.push(time(Case::HandedOut, &Cache::ZeroCopy(shared), objects, round).await);
+        zero_copy.push(time(Case::HandedOut, &OpenCache::ZeroCopy(shared), objects, round).await);
     }
     println!("\nfirst passes: lookup {}, which reads the disk, then lookup_zero_copy {}", summary(&regular), summary(&zero_copy));
 }
 
-async fn filled(contestant: Contestant, folder: &Path, objects: &Objects) -> Cache {
+async fn filled(contestant: CacheKind, folder: &Path, objects: &Objects) -> OpenCache {
     let cache = contestant.open(folder).await;
     for (key, body) in objects.iter() {
         cache.store(key, body.clone()).await;
@@ -136,12 +136,12 @@ async fn filled(contestant: Contestant, folder: &Path, objects: &Objects) -> Cac
 }
 
 /// The contestants with their numbers, beginning with another one in each round.
-fn turns(round: usize) -> impl Iterator<Item = (usize, Contestant)> {
-    Contestant::ALL.into_iter().enumerate().cycle().skip(round).take(Contestant::ALL.len())
+fn turns(round: usize) -> impl Iterator<Item = (usize, CacheKind)> {
+    CacheKind::ALL.into_iter().enumerate().cycle().skip(round).take(CacheKind::ALL.len())
 }
 
 /// One pass over all objects, in microseconds for each.
-async fn time(case: Case, cache: &Cache, objects: &Objects, round: usize) -> f64 {
+async fn time(case: Case, cache: &OpenCache, objects: &Objects, round: usize) -> f64 {
     let order = shuffled(objects.len(), round);
     let tasks = if matches!(case, Case::ReadByTasks | Case::StoreByTasks) { TASKS } else { 1 };
     let mut socket = if case == Case::Sent { Some(connect().await) } else { None };
@@ -159,7 +159,7 @@ async fn time(case: Case, cache: &Cache, objects: &Objects, round: usize) -> f64
 }
 
 /// Returns when it began and ended.
-async fn pass(case: Case, cache: Cache, objects: Objects, share: Vec<usize>, mut socket: Option<TcpStream>) -> (Instant, Instant) {
+async fn pass(case: Case, cache: OpenCache, objects: Objects, share: Vec<usize>, mut socket: Option<TcpStream>) -> (Instant, Instant) {
     let begun = Instant::now();
     for (key, body) in share.into_iter().map(|number| &objects[number]) {
         match case {

@@ -11,8 +11,8 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-use crate::Processes;
-use crate::target::{Asked, Target};
+use crate::ServerProcesses;
+use crate::target::{PendingWrite, WriteTarget};
 
 /// Connections at most.
 const CONNECTIONS: usize = 64;
@@ -86,9 +86,9 @@ impl<A, B: prost::Message + Default> Decoder for Prost<A, B> {
 }
 
 /// A connection to a member, shared by some clients.
-pub type Kv = Grpc<Channel>;
+pub type EtcdClient = Grpc<Channel>;
 
-async fn call<A, B>(kv: &mut Kv, path: &'static str, request: A) -> Result<B, String>
+async fn call<A, B>(kv: &mut EtcdClient, path: &'static str, request: A) -> Result<B, String>
 where
     A: prost::Message + 'static,
     B: prost::Message + Default + 'static,
@@ -99,7 +99,7 @@ where
     answer.map(tonic::Response::into_inner).map_err(|status| status.to_string())
 }
 
-pub fn put(kv: &mut Kv, number: u64, value: Bytes) -> Asked<'_> {
+pub fn put(kv: &mut EtcdClient, number: u64, value: Bytes) -> PendingWrite<'_> {
     Box::pin(async move {
         let request = PutRequest { key: format!("bench/{number:08}").into(), value };
         let answer: PutResponse = call(kv, "/etcdserverpb.KV/Put", request).await?;
@@ -128,10 +128,10 @@ pub fn install() {
 }
 
 /// Three members. Clients send to the leader.
-pub async fn cluster(folder: &Path, share: usize) -> (Processes, Target) {
+pub async fn cluster(folder: &Path, share: usize) -> (ServerProcesses, WriteTarget) {
     let ports: Vec<u16> = (0..6).map(|_| free_port()).collect();
     let peers: Vec<String> = (0..3).map(|n| format!("e{n}=http://127.0.0.1:{}", ports[n + 3])).collect();
-    let mut processes = Processes(Vec::new());
+    let mut processes = ServerProcesses(Vec::new());
     for n in 0..3 {
         let client = format!("http://127.0.0.1:{}", ports[n]);
         let peer = format!("http://127.0.0.1:{}", ports[n + 3]);
@@ -161,7 +161,7 @@ pub async fn cluster(folder: &Path, share: usize) -> (Processes, Target) {
                 for _ in 0..CONNECTIONS {
                     connections.push(Grpc::new(endpoint.connect().await.expect("connected")));
                 }
-                return (processes, Target::Etcd(connections, share));
+                return (processes, WriteTarget::Etcd(connections, share));
             }
         }
     }

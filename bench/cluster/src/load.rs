@@ -7,12 +7,12 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
-use crate::target::{Asked, Target};
+use crate::target::{PendingWrite, WriteTarget};
 use crate::{KEYS, VALUE, etcd};
 
 /// The result.
 #[derive(Debug, Default)]
-pub struct Cell {
+pub struct LoadResult {
     pub done: u64,
     pub failed: u64,
     pub rate: f64,
@@ -22,15 +22,15 @@ pub struct Cell {
     pub example: Option<String>,
 }
 
-pub async fn run(target: &Target, clients: usize, size: usize, time: Duration) -> Cell {
+pub async fn run(target: &WriteTarget, clients: usize, size: usize, time: Duration) -> LoadResult {
     match target {
-        Target::Http(url) => http(url, clients, size, time).await,
-        Target::Front(address) => {
+        WriteTarget::Http(url) => http(url, clients, size, time).await,
+        WriteTarget::Front(address) => {
             assert_eq!(size, VALUE, "what the front takes");
             let connect = |_| async { TcpStream::connect(address).await.expect("connected") };
             many(clients, time, connect, front).await
         }
-        Target::Etcd(connections, share) => {
+        WriteTarget::Etcd(connections, share) => {
             let connect = |n: usize| async move { connections[n / share % connections.len()].clone() };
             let value = bytes::Bytes::from(noise(size));
             many(clients, time, connect, move |kv, n| etcd::put(kv, n % KEYS as u64, value.clone())).await
@@ -38,7 +38,7 @@ pub async fn run(target: &Target, clients: usize, size: usize, time: Duration) -
     }
 }
 
-async fn http(url: &str, clients: usize, size: usize, time: Duration) -> Cell {
+async fn http(url: &str, clients: usize, size: usize, time: Duration) -> LoadResult {
     // Large objects are few, so that they fit into the cache many times.
     let keys = if size == VALUE { KEYS } else { 16 };
     let options = Options {
@@ -54,9 +54,9 @@ async fn http(url: &str, clients: usize, size: usize, time: Duration) -> Cell {
     cell(&outcome.put.latencies, outcome.failed(), outcome.example)
 }
 
-fn cell(latencies: &Latencies, failed: u64, example: Option<String>) -> Cell {
+fn cell(latencies: &Latencies, failed: u64, example: Option<String>) -> LoadResult {
     let at = |percent| latencies.percentile_ns(percent) as f64 / 1e6;
-    Cell { done: latencies.count(), failed, p50_ms: at(50.0), p99_ms: at(99.0), example, ..Cell::default() }
+    LoadResult { done: latencies.count(), failed, p50_ms: at(50.0), p99_ms: at(99.0), example, ..LoadResult::default() }
 }
 
 /// `clients` tasks that call `ask` again and again, each on what `connect` gives it, with a number of its own each time.
@@ -64,8 +64,8 @@ async fn many<C, F>(
     clients: usize,
     time: Duration,
     connect: impl Fn(usize) -> F,
-    ask: impl for<'a> Fn(&'a mut C, u64) -> Asked<'a> + Clone + Send + 'static,
-) -> Cell
+    ask: impl for<'a> Fn(&'a mut C, u64) -> PendingWrite<'a> + Clone + Send + 'static,
+) -> LoadResult
 where
     C: Send + 'static,
     F: Future<Output = C>,
@@ -109,7 +109,7 @@ where
     cell(&all, failures, words)
 }
 
-fn front(stream: &mut TcpStream, number: u64) -> Asked<'_> {
+fn front(stream: &mut TcpStream, number: u64) -> PendingWrite<'_> {
     Box::pin(async move {
         let mut key = format!("{:08}", number % KEYS as u64).into_bytes();
         key.resize(VALUE, b'v');

@@ -23,8 +23,8 @@ use std::path::Path;
 use std::process::Child;
 use std::time::{Duration, Instant};
 
-use load::Cell;
-use target::Target;
+use load::LoadResult;
+use target::WriteTarget;
 
 /// Bytes of a value.
 const VALUE: usize = 1024;
@@ -82,9 +82,9 @@ fn main() {
 }
 
 /// The processes of a contestant; ended when dropped.
-pub struct Processes(pub Vec<Child>);
+pub struct ServerProcesses(pub Vec<Child>);
 
-impl Drop for Processes {
+impl Drop for ServerProcesses {
     fn drop(&mut self) {
         for child in &mut self.0 {
             drop(child.kill());
@@ -93,7 +93,7 @@ impl Drop for Processes {
     }
 }
 
-impl Processes {
+impl ServerProcesses {
     /// CPU time of all of them so far, in hundredths of a second.
     fn ticks(&self) -> u64 {
         let ticks = |pid: u32| -> Option<u64> {
@@ -105,7 +105,7 @@ impl Processes {
     }
 }
 
-async fn start(name: &str, folder: &Path, options: &Options) -> (Processes, Target) {
+async fn start(name: &str, folder: &Path, options: &Options) -> (ServerProcesses, WriteTarget) {
     match name {
         "straightway PUT" => ours::cluster(folder).await,
         "straightway commit" => node::cluster(folder),
@@ -115,8 +115,8 @@ async fn start(name: &str, folder: &Path, options: &Options) -> (Processes, Targ
 }
 
 async fn compare(options: &Options) {
-    let mut writes: BTreeMap<(usize, &str), Vec<Cell>> = BTreeMap::new();
-    let mut objects: BTreeMap<(usize, &str), Vec<Cell>> = BTreeMap::new();
+    let mut writes: BTreeMap<(usize, &str), Vec<LoadResult>> = BTreeMap::new();
+    let mut objects: BTreeMap<(usize, &str), Vec<LoadResult>> = BTreeMap::new();
     for round in 0..options.rounds {
         for name in CONTESTANTS.into_iter().filter(|name| options.wants(name)) {
             let folder = bench_servers::folder(4 << 30);
@@ -140,7 +140,7 @@ async fn compare(options: &Options) {
     report(options, &writes, &objects);
 }
 
-async fn measure(processes: &Processes, target: &Target, clients: usize, size: usize, seconds: f64) -> Cell {
+async fn measure(processes: &ServerProcesses, target: &WriteTarget, clients: usize, size: usize, seconds: f64) -> LoadResult {
     let warm = Duration::from_secs_f64(seconds / 4.0);
     load::run(target, clients, size, warm).await;
     let before = processes.ticks();
@@ -152,7 +152,7 @@ async fn measure(processes: &Processes, target: &Target, clients: usize, size: u
     cell
 }
 
-fn say(round: usize, name: &str, what: &str, cell: &Cell) {
+fn say(round: usize, name: &str, what: &str, cell: &LoadResult) {
     println!(
         "round {round} {name:18} {what:11}: {:8.0} /s, p50 {:6.2} ms, p99 {:6.2} ms, {:6.0} us CPU, {} failed{}",
         cell.rate,
@@ -164,13 +164,13 @@ fn say(round: usize, name: &str, what: &str, cell: &Cell) {
     );
 }
 
-fn median(cells: &[Cell], of: impl Fn(&Cell) -> f64) -> f64 {
+fn median(cells: &[LoadResult], of: impl Fn(&LoadResult) -> f64) -> f64 {
     let mut values: Vec<f64> = cells.iter().map(of).collect();
     values.sort_by(f64::total_cmp);
     values.get(values.len() / 2).copied().unwrap_or(f64::NAN)
 }
 
-fn report(options: &Options, writes: &BTreeMap<(usize, &str), Vec<Cell>>, objects: &BTreeMap<(usize, &str), Vec<Cell>>) {
+fn report(options: &Options, writes: &BTreeMap<(usize, &str), Vec<LoadResult>>, objects: &BTreeMap<(usize, &str), Vec<LoadResult>>) {
     println!("\n| clients | contestant | writes/s | p50 ms | p99 ms | server CPU us | failed | writes/s, of etcd's |");
     println!("|---|---|---|---|---|---|---|---|");
     for clients in &options.clients {

@@ -12,8 +12,8 @@ use straightway_cluster::{Cluster, ClusterConfig, JoinRole, Start};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::target::Target;
-use crate::{Processes, VALUE};
+use crate::target::WriteTarget;
+use crate::{ServerProcesses, VALUE};
 
 /// This program as a member: `node FOLDER [TICKET]`.
 pub fn run() {
@@ -103,9 +103,9 @@ fn next(lines: &mut Lines<BufReader<ChildStdout>>, word: &str) -> String {
 }
 
 /// Three voters, the first of which leads.
-pub fn cluster(folder: &Path) -> (Processes, Target) {
+pub fn cluster(folder: &Path) -> (ServerProcesses, WriteTarget) {
     let (first, mut lines) = start(&folder.join("n0"), None);
-    let mut processes = Processes(vec![first]);
+    let mut processes = ServerProcesses(vec![first]);
     let ticket = next(&mut lines, "ticket");
     let front: SocketAddr = next(&mut lines, "front").parse().expect("an address");
     for n in 1..3 {
@@ -116,5 +116,5 @@ pub fn cluster(folder: &Path) -> (Processes, Target) {
     }
     next(&mut lines, "leads three");
     std::thread::spawn(move || lines.for_each(drop));
-    (processes, Target::Front(front))
+    (processes, WriteTarget::Front(front))
 }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use http::{HeaderMap, Method};
 use straightway::client::Client;
 
-use crate::Processes;
-use crate::target::Target;
+use crate::ServerProcesses;
+use crate::target::WriteTarget;
 
 fn serve(folder: &Path, name: &str, how: &[&str]) -> (Child, String, String) {
     let built = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/straightway");
@@ -46,15 +46,15 @@ async fn ask(admin: &str, method: Method, path: &str) -> Option<serde_json::Valu
     serde_json::from_str(&reply.text(1 << 20).await).ok()
 }
 
-pub async fn alone(folder: &Path) -> (Processes, Target) {
+pub async fn alone(folder: &Path) -> (ServerProcesses, WriteTarget) {
     let (child, data, _) = serve(folder, "alone", &[]);
-    (Processes(vec![child]), Target::Http(data))
+    (ServerProcesses(vec![child]), WriteTarget::Http(data))
 }
 
 /// Three voters. Clients send to the leader.
-pub async fn cluster(folder: &Path) -> (Processes, Target) {
+pub async fn cluster(folder: &Path) -> (ServerProcesses, WriteTarget) {
     let (first, data, admin) = serve(folder, "n0", &["--cluster", "--copies", "3"]);
-    let mut processes = Processes(vec![first]);
+    let mut processes = ServerProcesses(vec![first]);
     let mut nodes = vec![(data, admin.clone())];
     for n in 1..3 {
         let binary = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/release/straightway");
@@ -73,7 +73,7 @@ pub async fn cluster(folder: &Path) -> (Processes, Target) {
             let Some(status) = ask(admin, Method::GET, "/api/cluster").await else { continue };
             let voters = status["members"].as_array().map_or(0, |members| members.iter().filter(|member| member["role"] != "learner").count());
             if voters == 3 && status["leader"].is_u64() && status["leader"] == status["node"] {
-                return (processes, Target::Http(data.clone()));
+                return (processes, WriteTarget::Http(data.clone()));
             }
         }
         tokio::time::sleep(Duration::from_millis(100)).await;

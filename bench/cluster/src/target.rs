@@ -6,11 +6,11 @@ use tonic::client::Grpc;
 use tonic::transport::Channel;
 
 /// Where the leader takes writes.
-pub enum Target {
+pub enum WriteTarget {
     Http(String),
     Front(SocketAddr),
     Etcd(Vec<Grpc<Channel>>, usize),
 }
 
 /// A write that has not been answered yet.
-pub type Asked<'a> = BoxFuture<'a, Result<(), String>>;
+pub type PendingWrite<'a> = BoxFuture<'a, Result<(), String>>;

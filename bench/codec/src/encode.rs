@@ -7,13 +7,13 @@ use straightway_codec::{Codec, RkyvCodec, compat};
 
 use crate::instructions;
 use crate::payloads::{Bytes, Names, Numbers, Payload, SIZES, Text};
-use crate::timing::{Act, medians};
+use crate::timing::{TimedOperation, medians};
 
 /// The argument with which the program runs itself under callgrind.
 pub const COUNTED: &str = "counted-encode";
 
 /// A message, and the calls of `encode`, `compat`, rkyv and serde_json on it.
-type Visit<'a> = &'a mut dyn FnMut(&str, usize, &mut [Act<'_>; 4]);
+type Visit<'a> = &'a mut dyn FnMut(&str, usize, &mut [TimedOperation<'_>; 4]);
 
 pub fn compare() {
     let counts = instructions::of_run(COUNTED).unwrap_or_default();

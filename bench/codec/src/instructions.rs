@@ -3,7 +3,7 @@ use std::hint::black_box;
 use std::process::{self, Command};
 use std::{env, fs};
 
-use crate::timing::Act;
+use crate::timing::TimedOperation;
 
 const CALLS: u32 = 10;
 
@@ -14,7 +14,7 @@ fn end_of_part() {
 }
 
 /// Runs an operation as a part of its own, after one call that is not counted.
-pub fn count(act: &mut Act<'_>) {
+pub fn count(act: &mut TimedOperation<'_>) {
     act();
     end_of_part();
     (0..CALLS).for_each(|_| act());

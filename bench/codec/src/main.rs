@@ -20,7 +20,7 @@ use straightway_buffer::{BufferPool, PoolConfig};
 use straightway_codec::event::{ArchivedEvent, Event, Kind, Scope};
 use straightway_codec::{Codec, Encoder, OptimizerMode, RkyvCodec, SerializationOptimizer, Stamp};
 
-use self::timing::{Act, medians};
+use self::timing::{TimedOperation, medians};
 
 /// Room for the largest event.
 const BUFFER_BYTES: usize = 2 << 20;
@@ -73,7 +73,7 @@ fn event(payload: usize) -> Event {
 }
 
 /// A name, the length of its bytes, and how it encodes, reads and rebuilds.
-type Contestant<'a> = (&'static str, usize, Act<'a>, Act<'a>, Act<'a>);
+type Contestant<'a> = (&'static str, usize, TimedOperation<'a>, TimedOperation<'a>, TimedOperation<'a>);
 
 fn main() {
     if std::env::args().any(|argument| argument == encode::COUNTED) {
@@ -198,7 +198,7 @@ fn optimizer() {
         (mode, Encoder::new(Arc::new(SerializationOptimizer::new(mode)), 1 << 20).expect("an encoder"))
     });
     let value = &value;
-    let medians = medians(&mut encoders.each_ref().map(|(_, encoder)| -> Act<'_> {
+    let medians = medians(&mut encoders.each_ref().map(|(_, encoder)| -> TimedOperation<'_> {
         Box::new(move || drop(black_box(encoder.encode(Stamp::default(), black_box(value)).expect("encoded").share())))
     }));
     for ((mode, _), ns) in encoders.iter().zip(&medians) {

@@ -4,10 +4,10 @@ use std::time::Instant;
 const ROUNDS: usize = 11;
 
 /// One operation of a contestant.
-pub type Act<'a> = Box<dyn FnMut() + 'a>;
+pub type TimedOperation<'a> = Box<dyn FnMut() + 'a>;
 
 /// Nanoseconds for one call of each. They take turns, and the figures are medians.
-pub fn medians<'a>(acts: &mut [Act<'a>]) -> Vec<f64> {
+pub fn medians<'a>(acts: &mut [TimedOperation<'a>]) -> Vec<f64> {
     let mut times = vec![Vec::new(); acts.len()];
     for round in 0..ROUNDS {
         for turn in 0..acts.len() {
@@ -20,7 +20,7 @@ pub fn medians<'a>(acts: &mut [Act<'a>]) -> Vec<f64> {
 }
 
 /// Nanoseconds for one call.
-fn time(act: &mut Act<'_>) -> f64 {
+fn time(act: &mut TimedOperation<'_>) -> f64 {
     let mut count = 1_u32;
     loop {
         let started = Instant::now();

@@ -9,14 +9,14 @@ use straightway_testing::Undo;
 const TOP: &str = "/sys/fs/cgroup";
 
 /// Removed when dropped. Errors say what this machine lacks.
-pub struct Group {
+pub struct ControlGroup {
     /// One with cgroup v2, one for each controller with v1.
     folders: Vec<PathBuf>,
     /// The folders, and our limits in other groups.
     changes: Vec<Undo>,
 }
 
-impl Group {
+impl ControlGroup {
     /// Makes a group for processes that may keep `memory` bytes, page cache included.
     pub fn new(memory: u64) -> Result<Self, String> {
         let mut group = Self { folders: Vec::new(), changes: Vec::new() };

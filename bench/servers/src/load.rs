@@ -15,14 +15,14 @@ const ZIPF: f64 = 0.9;
 
 /// The names and the number of the objects.
 #[derive(Clone, Copy)]
-pub struct Objects {
+pub struct ObjectSet {
     pub hot: u64,
     pub cold: u64,
     pub cold_bytes: usize,
 }
 
 /// The latency of the hot clients, and the throughput of the cold ones.
-pub struct Seen {
+pub struct LoadResult {
     pub p50_us: f64,
     pub p99_us: f64,
     pub cold_mib_s: f64,
@@ -31,7 +31,7 @@ pub struct Seen {
 }
 
 /// Runs hot clients, with cold ones beside them if asked to.
-pub fn run(port: u16, objects: Objects, cold: bool, seconds: u64) -> Seen {
+pub fn run(port: u16, objects: ObjectSet, cold: bool, seconds: u64) -> LoadResult {
     let stop = AtomicBool::new(false);
     let cold_bytes = AtomicU64::new(0);
     let shares = zipf(objects.cold);
@@ -64,7 +64,7 @@ pub fn run(port: u16, objects: Objects, cold: bool, seconds: u64) -> Seen {
         / started.elapsed().as_secs_f64();
     let after = ticks();
     let stolen_percent = 100.0 * (after.0 - before.0) / (after.1 - before.1);
-    Seen { p50_us: at(0.5), p99_us: at(0.99), cold_mib_s, stolen_percent }
+    LoadResult { p50_us: at(0.5), p99_us: at(0.99), cold_mib_s, stolen_percent }
 }
 
 /// The stolen ticks of all processors so far, and all their ticks.

@@ -86,9 +86,9 @@ pub fn decode_shared(frame: BytesMut) -> shared::Message {
 }
 
 /// The usual replacement for a LengthDelimitedCodec that is too slow: prost writes into the buffer, behind a length.
-pub struct Direct;
+pub struct DirectCodec;
 
-impl Encoder<&shared::Message> for Direct {
+impl Encoder<&shared::Message> for DirectCodec {
     type Error = std::io::Error;
 
     fn encode(&mut self, message: &shared::Message, into: &mut BytesMut) -> std::io::Result<()> {
@@ -100,7 +100,7 @@ impl Encoder<&shared::Message> for Direct {
     }
 }
 
-impl Decoder for Direct {
+impl Decoder for DirectCodec {
     type Item = shared::Message;
     type Error = std::io::Error;
 
@@ -119,7 +119,7 @@ impl Decoder for Direct {
 
 pub async fn direct(write: impl Pipe, read: impl Pipe, message: &shared::Message, n: u32, one_by_one: bool) {
     let sender = async {
-        let mut framed = FramedWrite::new(write, Direct);
+        let mut framed = FramedWrite::new(write, DirectCodec);
         framed.set_backpressure_boundary(BATCH_BYTES);
         for _ in 0..n {
             framed.feed(message).await.expect("written");
@@ -131,7 +131,7 @@ pub async fn direct(write: impl Pipe, read: impl Pipe, message: &shared::Message
         framed
     };
     let receiver = async {
-        let mut framed = FramedRead::with_capacity(read, Direct, 64 << 10);
+        let mut framed = FramedRead::with_capacity(read, DirectCodec, 64 << 10);
         for _ in 0..n {
             std::hint::black_box(framed.next().await.expect("another").expect("sound"));
         }

@@ -19,7 +19,7 @@ use tokio::sync::oneshot;
 use tokio_util::codec::{FramedRead, FramedWrite};
 use tonic::transport::server::Connected;
 
-use crate::arms::{Direct, LIMIT};
+use crate::arms::{DirectCodec, LIMIT};
 use crate::rivals::shared;
 use crate::{append, median, of, tonics};
 
@@ -122,12 +122,12 @@ async fn ours(mut write: UnixStream, read: Watched, large: &Message, heartbeat: 
 /// A frame cannot be interrupted, so the heartbeat follows the large message.
 async fn length_prefix(write: UnixStream, read: Watched, large: &shared::Message, heartbeat: &shared::Message) {
     let sender = async {
-        let mut framed = FramedWrite::new(write, Direct);
+        let mut framed = FramedWrite::new(write, DirectCodec);
         framed.send(large).await.expect("written");
         framed.send(heartbeat).await.expect("written");
     };
     let receiver = async {
-        let mut framed = FramedRead::with_capacity(read, Direct, 64 << 10);
+        let mut framed = FramedRead::with_capacity(read, DirectCodec, 64 << 10);
         for _ in 0..2 {
             note(framed.next().await.expect("another").expect("sound").entries.is_empty());
         }

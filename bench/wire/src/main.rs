@@ -19,7 +19,7 @@ use bytes::Bytes;
 use raft::prelude::{Entry, Message, MessageType};
 
 #[global_allocator]
-static ALLOCATOR: count::Counting = count::Counting;
+static ALLOCATOR: count::CountingAllocator = count::CountingAllocator;
 
 /// The messages that are compared, and how many of each make a round of the second part.
 fn messages() -> [(&'static str, Message, u32); 4] {

@@ -120,7 +120,7 @@ async fn once<P: Pair>(arm: Arm, forms: &Forms, count: u32, one_by_one: bool) ->
     measured(count, send::<P>(arm, forms, channel.as_ref(), count, one_by_one)).await
 }
 
-async fn channel<M: tonics::Rival, P: Pair>() -> Channel {
+async fn channel<M: tonics::ProstMessage, P: Pair>() -> Channel {
     let (client, server) = P::pair();
     tonics::connect::<M>(client, server, tonics::LARGE_FRAME, |message| drop(std::hint::black_box(message))).await
 }

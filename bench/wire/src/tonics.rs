@@ -24,14 +24,14 @@ const WINDOW: u32 = 16 << 20;
 /// The size of HTTP/2 frames that gives the most throughput.
 pub const LARGE_FRAME: u32 = 1 << 20;
 
-pub trait Rival: prost::Message + Default + Send + Sync + 'static {}
-impl<T: prost::Message + Default + Send + Sync + 'static> Rival for T {}
+pub trait ProstMessage: prost::Message + Default + Send + Sync + 'static {}
+impl<T: prost::Message + Default + Send + Sync + 'static> ProstMessage for T {}
 
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 struct Prost<M>(PhantomData<M>);
 
-impl<M: Rival> Codec for Prost<M> {
+impl<M: ProstMessage> Codec for Prost<M> {
     type Encode = Arc<M>;
     type Decode = M;
     type Encoder = Self;
@@ -46,7 +46,7 @@ impl<M: Rival> Codec for Prost<M> {
     }
 }
 
-impl<M: Rival> Encoder for Prost<M> {
+impl<M: ProstMessage> Encoder for Prost<M> {
     type Item = Arc<M>;
     type Error = Status;
 
@@ -59,7 +59,7 @@ impl<M: Rival> Encoder for Prost<M> {
     }
 }
 
-impl<M: Rival> Decoder for Prost<M> {
+impl<M: ProstMessage> Decoder for Prost<M> {
     type Item = M;
     type Error = Status;
 
@@ -81,7 +81,7 @@ impl<M> NamedService for Counts<M> {
     const NAME: &'static str = "raft.Raft";
 }
 
-impl<M: Rival> StreamingService<M> for Counts<M> {
+impl<M: ProstMessage> StreamingService<M> for Counts<M> {
     type Response = Arc<M>;
     type ResponseStream = BoxStream<'static, Result<Arc<M>, Status>>;
     type Future = Boxed<Result<Response<Self::ResponseStream>, Status>>;
@@ -102,7 +102,7 @@ impl<M: Rival> StreamingService<M> for Counts<M> {
     }
 }
 
-impl<M: Rival> tower::Service<http::Request<Body>> for Counts<M> {
+impl<M: ProstMessage> tower::Service<http::Request<Body>> for Counts<M> {
     type Response = http::Response<Body>;
     type Error = Infallible;
     type Future = Boxed<Result<Self::Response, Infallible>>;
@@ -121,7 +121,7 @@ impl<M: Rival> tower::Service<http::Request<Body>> for Counts<M> {
     }
 }
 
-pub async fn connect<M: Rival>(client: impl Pipe, server: impl Pipe + Connected, frame: u32, received: fn(M)) -> Channel {
+pub async fn connect<M: ProstMessage>(client: impl Pipe, server: impl Pipe + Connected, frame: u32, received: fn(M)) -> Channel {
     tokio::spawn(
         Server::builder()
             .initial_stream_window_size(WINDOW)
@@ -142,13 +142,13 @@ pub async fn connect<M: Rival>(client: impl Pipe, server: impl Pipe + Connected,
         .expect("connected")
 }
 
-pub async fn send<M: Rival>(channel: &Channel, message: &Arc<M>, n: u32) {
+pub async fn send<M: ProstMessage>(channel: &Channel, message: &Arc<M>, n: u32) {
     let message = message.clone();
     send_all(channel, stream::iter(0..n).map(move |_| message.clone())).await;
 }
 
 /// Sends the messages in a call of their own, and waits for its answer.
-pub async fn send_all<M: Rival>(channel: &Channel, messages: impl Stream<Item = Arc<M>> + Send + 'static) {
+pub async fn send_all<M: ProstMessage>(channel: &Channel, messages: impl Stream<Item = Arc<M>> + Send + 'static) {
     let mut grpc = Grpc::new(channel.clone()).max_decoding_message_size(LIMIT).max_encoding_message_size(LIMIT);
     grpc.ready().await.expect("ready");
     let path = http::uri::PathAndQuery::from_static("/raft.Raft/Send");

@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::{Value, json};
 
 use super::files::{STAGE, VERSION, copy, copy_licenses, tar};
-use super::program::{Program, Target};
+use super::program::{DistTarget, Program};
 use super::tools::{Result, require, run};
 use crate::digest::sha256;
 
@@ -20,7 +20,7 @@ const BLOBS: &str = "blobs/sha256";
 const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 
 /// Downloads Debian's packages, and returns the path of the base layer.
-pub(super) fn make_base(target: Target) -> Result<PathBuf> {
+pub(super) fn make_base(target: DistTarget) -> Result<PathBuf> {
     for tool in ["fakeroot", "mmdebstrap"] {
         require(tool, tool)
             .map_err(|error| format!("{error}, or leave out the image with --only packages"))?;
@@ -75,7 +75,7 @@ fn container_settings() -> Value {
 }
 
 /// Writes an OCI image layout whose layers are the tar files.
-fn write_layout(layout: &Path, tar_files: &[&Path], target: Target) -> Result<()> {
+fn write_layout(layout: &Path, tar_files: &[&Path], target: DistTarget) -> Result<()> {
     fs::create_dir_all(layout.join(BLOBS))?;
     let mut diff_ids = Vec::new();
     let mut layers = Vec::new();
@@ -187,7 +187,7 @@ mod tests {
         let top = tempfile::tempdir().unwrap();
         let layer = top.path().join("layer.tar");
         fs::write(&layer, "files").unwrap();
-        write_layout(top.path(), &[&layer], Target::Arm64).unwrap();
+        write_layout(top.path(), &[&layer], DistTarget::Arm64).unwrap();
         let read = |path: &str| fs::read(top.path().join(path)).unwrap();
         let parse = |path: &str| serde_json::from_slice::<Value>(&read(path)).unwrap();
         let checked_path = |descriptor: &Value| {

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use super::program::Target;
+use super::program::DistTarget;
 use super::tools::{Result, output};
 
 /// The names of the files with notices begin with one of these.
@@ -15,7 +15,7 @@ const PREFIXES: [&str; 5] = ["LICENSE", "LICENCE", "COPYING", "COPYRIGHT", "NOTI
 type Texts = BTreeMap<String, BTreeSet<String>>;
 
 /// Lists the crates with their licences, and then the texts of their notices.
-pub(super) fn render(target: Target) -> Result<String> {
+pub(super) fn render(target: DistTarget) -> Result<String> {
     let triple = target.triple();
     let cargo = |arguments: &str| {
         output(crate::build_command("cargo").args(arguments.split(' ')).args([&triple, "--locked"]))

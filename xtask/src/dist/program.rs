@@ -12,14 +12,14 @@ use super::tools::{Result, Tools, output, require, run};
 pub(super) const OLD_GLIBC_MINOR: u32 = 17;
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
-pub(super) enum Target {
+pub(super) enum DistTarget {
     #[value(name = "x86_64-unknown-linux-gnu", aliases = ["x86_64", "amd64"])]
     Amd64,
     #[value(name = "aarch64-unknown-linux-gnu", aliases = ["aarch64", "arm64"])]
     Arm64,
 }
 
-impl Target {
+impl DistTarget {
     /// The name that Rust, QEMU and wheels use.
     pub(super) fn architecture(self) -> &'static str {
         match self {
@@ -86,7 +86,7 @@ impl Target {
 }
 
 /// Builds the program, and returns its path.
-pub(super) fn build(tools: &Tools, target: Target, profile: &str) -> Result<PathBuf> {
+pub(super) fn build(tools: &Tools, target: DistTarget, profile: &str) -> Result<PathBuf> {
     let triple = target.triple();
     let top = PathBuf::from(env::var_os("CARGO_TARGET_DIR").unwrap_or_else(|| "target".into()));
     let mut command = tools.command("cargo-zigbuild");
@@ -104,13 +104,13 @@ pub(super) fn build(tools: &Tools, target: Target, profile: &str) -> Result<Path
 /// A built program of the workspace's version.
 pub(super) struct Program {
     pub(super) path: PathBuf,
-    pub(super) target: Target,
+    pub(super) target: DistTarget,
     /// Read from the file, so that no package promises an older system than the program runs on.
     pub(super) glibc_minor: u32,
 }
 
 impl Program {
-    pub(super) fn inspect(path: &Path, target: Target) -> Result<Self> {
+    pub(super) fn inspect(path: &Path, target: DistTarget) -> Result<Self> {
         let mut readelf = Command::new("readelf");
         readelf.env("LC_ALL", "C").args(["--file-header", "--version-info"]);
         let shown = path.display();
@@ -137,7 +137,7 @@ impl Program {
 }
 
 /// The newest minor version of glibc in the output of readelf. `None` for a program of another architecture or C library.
-fn needed_glibc(readelf: &str, target: Target) -> Option<u32> {
+fn needed_glibc(readelf: &str, target: DistTarget) -> Option<u32> {
     readelf.lines().find(|line| line.contains("Machine:") && line.ends_with(target.machine()))?;
     let versions = readelf.split_whitespace().filter_map(|word| word.strip_prefix("GLIBC_2."));
     versions.filter_map(|version| version.split('.').next()?.parse().ok()).max()
@@ -152,9 +152,9 @@ mod tests {
         let head = "  Machine:   Advanced Micro Devices X86-64\n";
         let line = |name| format!("  0x0010:   Name: {name}  Flags: none  Version: 40\n");
         let needs = ["GLIBC_2.2.5", "GLIBC_2.17", "GLIBC_2.9", "GCC_4.20"].map(line).concat();
-        assert_eq!(needed_glibc(&format!("{head}{needs}"), Target::Amd64), Some(17));
-        assert_eq!(needed_glibc(&format!("{head}{needs}"), Target::Arm64), None);
-        assert_eq!(needed_glibc(head, Target::Amd64), None);
+        assert_eq!(needed_glibc(&format!("{head}{needs}"), DistTarget::Amd64), Some(17));
+        assert_eq!(needed_glibc(&format!("{head}{needs}"), DistTarget::Arm64), None);
+        assert_eq!(needed_glibc(head, DistTarget::Amd64), None);
     }
 
     #[test]

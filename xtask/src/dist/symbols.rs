@@ -2,13 +2,18 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::program::Target;
+use super::program::DistTarget;
 use super::tools::{Result, output, run};
 
 /// Copies `program` to `stripped` without its symbols, and writes those to `symbols` if it has any.
 ///
 /// The copy records the name and the checksum of that file. Rust's backtraces and gdb look for it beside the program.
-pub(super) fn split(target: Target, program: &Path, stripped: &Path, symbols: &Path) -> Result<()> {
+pub(super) fn split(
+    target: DistTarget,
+    program: &Path,
+    stripped: &Path,
+    symbols: &Path,
+) -> Result<()> {
     let mut strip = Command::new(target.objcopy());
     let sections = output(Command::new("readelf").arg("--section-headers").arg(program))?;
     if sections.contains(" .symtab") {
@@ -34,7 +39,7 @@ mod tests {
         let path = |name| top.path().join(name);
         fs::write(path("crash.rs"), "fn fail() { panic!() }\nfn main() { fail() }").unwrap();
         run(Command::new("rustc").args(["-g", "crash.rs"]).current_dir(&top)).unwrap();
-        let target = Target::from_str(env::consts::ARCH, false).unwrap();
+        let target = DistTarget::from_str(env::consts::ARCH, false).unwrap();
         split(target, &path("crash"), &path("stripped"), &path("symbols")).unwrap();
         let backtrace = || {
             let ended = Command::new(path("stripped")).env("RUST_BACKTRACE", "full").output();

@@ -10,13 +10,13 @@ const TOLERANCE_PERCENT: u64 = 3;
 
 /// The cost of one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct RequestCost {
     pub(super) instructions: u64,
     pub(super) system_calls: u64,
 }
 
 /// Counts by the name of their case.
-pub(super) type Baseline = BTreeMap<String, Counts>;
+pub(super) type Baseline = BTreeMap<String, RequestCost>;
 
 /// One line for each count that is beyond the tolerance.
 #[derive(Debug, Default)]
@@ -40,14 +40,14 @@ pub(super) fn read(path: &Path) -> io::Result<Baseline> {
     let cases: BTreeMap<String, Value> = serde_json::from_slice(&fs::read(path)?)?;
     let parsed = cases.into_iter().map(|(name, counts)| {
         let instructions = counts["instructions"].as_u64()?;
-        Some((name, Counts { instructions, system_calls: counts["system_calls"].as_u64()? }))
+        Some((name, RequestCost { instructions, system_calls: counts["system_calls"].as_u64()? }))
     });
     let parsed: Option<Baseline> = parsed.collect();
     parsed.ok_or_else(|| io::Error::other(format!("{} lacks a count", path.display())))
 }
 
 pub(super) fn write(path: &Path, baseline: &Baseline) -> io::Result<()> {
-    let cases = baseline.iter().map(|(name, Counts { instructions, system_calls })| {
+    let cases = baseline.iter().map(|(name, RequestCost { instructions, system_calls })| {
         (name.clone(), json!({ "instructions": instructions, "system_calls": system_calls }))
     });
     fs::write(path, format!("{:#}\n", Value::Object(cases.collect())))
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     fn baseline_of(name: &str, instructions: u64, system_calls: u64) -> Baseline {
-        [(name.into(), Counts { instructions, system_calls })].into()
+        [(name.into(), RequestCost { instructions, system_calls })].into()
     }
 
     #[test]

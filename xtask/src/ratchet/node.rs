@@ -30,7 +30,7 @@ pub(super) struct Sample {
 
 /// Killed when dropped.
 #[derive(Debug)]
-pub(super) struct Node {
+pub(super) struct ProfiledNode {
     pub(super) plain: SocketAddr,
     pub(super) tls: SocketAddr,
     running: straightway_testing::Node,
@@ -40,7 +40,7 @@ pub(super) struct Node {
     samples: usize,
 }
 
-impl Node {
+impl ProfiledNode {
     /// Starts a node in a new folder, with a route from `/origin/` to `origin` and a mirror of it, and waits until it is ready.
     /// It listens on `port`, and for TLS on the next one.
     pub(super) fn start(

@@ -13,7 +13,7 @@ const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
 
 /// One kind of request.
 #[derive(Debug)]
-pub(super) struct Case {
+pub(super) struct RequestCase {
     pub(super) name: &'static str,
     kind: Kind,
     body_bytes: usize,
@@ -31,25 +31,25 @@ enum Kind {
 }
 
 /// The flags of each node, and its cases. The second one has so few frames that the warm-up fills them, and each miss reuses some.
-pub(super) const NODES: &[(&[&str], &[Case])] =
+pub(super) const NODES: &[(&[&str], &[RequestCase])] =
     &[(&["--size=64MiB"], WITHOUT_FRAMES), (&["--size=256MiB", "--memory=32MiB"], WITH_FRAMES)];
 
 /// Each body fits into the buffers of the node's sockets, so the number of calls does not depend on the speed of its reader.
-const WITHOUT_FRAMES: &[Case] = &[
-    Case { name: "hit of 1 KiB", kind: Kind::Hit, body_bytes: 1 << 10 },
-    Case { name: "hit of 1 MiB", kind: Kind::Hit, body_bytes: 1 << 20 },
-    Case { name: "TLS hit of 64 KiB", kind: Kind::TlsHit, body_bytes: 64 << 10 },
-    Case { name: "miss of 1 KiB", kind: Kind::Miss, body_bytes: 1 << 10 },
-    Case { name: "PUT of 1 KiB", kind: Kind::Put, body_bytes: 1 << 10 },
-    Case { name: "mirror's hit of 1 KiB", kind: Kind::MirrorHit, body_bytes: 1 << 10 },
-    Case { name: "mirror's lookup of 1 KiB", kind: Kind::MirrorLookup, body_bytes: 1 << 10 },
-    Case { name: "miss of 1 MiB", kind: Kind::Miss, body_bytes: 1 << 20 },
+const WITHOUT_FRAMES: &[RequestCase] = &[
+    RequestCase { name: "hit of 1 KiB", kind: Kind::Hit, body_bytes: 1 << 10 },
+    RequestCase { name: "hit of 1 MiB", kind: Kind::Hit, body_bytes: 1 << 20 },
+    RequestCase { name: "TLS hit of 64 KiB", kind: Kind::TlsHit, body_bytes: 64 << 10 },
+    RequestCase { name: "miss of 1 KiB", kind: Kind::Miss, body_bytes: 1 << 10 },
+    RequestCase { name: "PUT of 1 KiB", kind: Kind::Put, body_bytes: 1 << 10 },
+    RequestCase { name: "mirror's hit of 1 KiB", kind: Kind::MirrorHit, body_bytes: 1 << 10 },
+    RequestCase { name: "mirror's lookup of 1 KiB", kind: Kind::MirrorLookup, body_bytes: 1 << 10 },
+    RequestCase { name: "miss of 1 MiB", kind: Kind::Miss, body_bytes: 1 << 20 },
 ];
 
 /// Each body fills two frames.
-const WITH_FRAMES: &[Case] = &[
-    Case { name: "hit of 4 MiB in frames", kind: Kind::Hit, body_bytes: 4 << 20 },
-    Case { name: "miss of 4 MiB in frames", kind: Kind::Miss, body_bytes: 4 << 20 },
+const WITH_FRAMES: &[RequestCase] = &[
+    RequestCase { name: "hit of 4 MiB in frames", kind: Kind::Hit, body_bytes: 4 << 20 },
+    RequestCase { name: "miss of 4 MiB in frames", kind: Kind::Miss, body_bytes: 4 << 20 },
 ];
 
 /// One plain connection, and one over TLS through `openssl s_client`.
@@ -77,7 +77,7 @@ impl Clients {
     }
 
     /// Like [`Self::ask`], after the warm-up: fails if a hit was none.
-    pub(super) fn ask_again(&mut self, case: &Case) -> io::Result<()> {
+    pub(super) fn ask_again(&mut self, case: &RequestCase) -> io::Result<()> {
         let status = self.ask(case)?;
         if status.contains("hit") == matches!(case.kind, Kind::Miss | Kind::Put) {
             return Err(io::Error::other(format!("{}: Cache-Status is `{status}`", case.name)));
@@ -86,7 +86,7 @@ impl Clients {
     }
 
     /// Sends one request and checks its answer. Returns the `Cache-Status`.
-    pub(super) fn ask(&mut self, case: &Case) -> io::Result<String> {
+    pub(super) fn ask(&mut self, case: &RequestCase) -> io::Result<String> {
         self.requests += 1;
         let number = self.requests;
         let len = case.body_bytes;

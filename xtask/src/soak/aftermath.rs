@@ -7,7 +7,7 @@ use straightway_testing::DescribedBody;
 use straightway_testing::http::Client;
 
 use super::deployment::Deployment;
-use super::node::{Node, holds_in_time};
+use super::node::{SoakNode, holds_in_time};
 use super::origin::ANY;
 use super::report::Report;
 
@@ -16,7 +16,7 @@ const OWN_BYTES: u64 = 1 << 20;
 
 pub(super) fn check(deployment: &Deployment, report: &Report) {
     deployment.site.is_calm.store(true, SeqCst);
-    let check_nodes = |kind, check: &dyn Fn(&Node) -> io::Result<()>| {
+    let check_nodes = |kind, check: &dyn Fn(&SoakNode) -> io::Result<()>| {
         for node in &deployment.nodes {
             check(node).unwrap_or_else(|error| {
                 report.violation(kind, format_args!("{}: {error}", node.name));
@@ -42,18 +42,18 @@ pub(super) fn check(deployment: &Deployment, report: &Report) {
     });
     // Gives fsck something to read.
     check_nodes("nothing is stored afterwards", &|node| stores(node, 2 << 20));
-    check_nodes("exit", &Node::terminate);
+    check_nodes("exit", &SoakNode::terminate);
     check_nodes("panic", &has_no_panic);
     check_nodes("fsck", &passes_fsck);
 }
 
-pub(super) fn has_no_panic(node: &Node) -> io::Result<()> {
+pub(super) fn has_no_panic(node: &SoakNode) -> io::Result<()> {
     let log = node.log();
     let panic: Vec<_> = log.lines().skip_while(|line| !line.contains("panicked")).take(2).collect();
     require(panic.is_empty(), &panic.join(" "))
 }
 
-pub(super) fn passes_fsck(node: &Node) -> io::Result<()> {
+pub(super) fn passes_fsck(node: &SoakNode) -> io::Result<()> {
     let output = node.fsck()?;
     require(
         output.status.success(),
@@ -62,7 +62,7 @@ pub(super) fn passes_fsck(node: &Node) -> io::Result<()> {
 }
 
 /// Checks that the node stores a response and an own object of this length, and serves them from its cache.
-fn stores(node: &Node, len: usize) -> io::Result<()> {
+fn stores(node: &SoakNode, len: usize) -> io::Result<()> {
     let proxied = format!("{ANY}{}/{len}", node.name);
     let object_path = format!("/own/{}/{len}", node.name);
     let body = DescribedBody::new(&proxied, 1).part(0, len);
@@ -78,7 +78,7 @@ fn stores(node: &Node, len: usize) -> io::Result<()> {
     require(holds_in_time(|| is_stored().unwrap_or(false)), &format!("{len} bytes"))
 }
 
-fn falls_to(limit: u64, node: &Node, statistic: &str) -> io::Result<()> {
+fn falls_to(limit: u64, node: &SoakNode, statistic: &str) -> io::Result<()> {
     let mut value = Value::Null;
     let has_fallen = holds_in_time(|| {
         let stats = node.api("GET", "/api/stats", None).unwrap_or_default();

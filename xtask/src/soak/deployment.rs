@@ -13,7 +13,7 @@ use straightway_testing::origin::Origin;
 use super::excuses::{CONTROL_REQUESTS, Excuse, REQUESTS};
 use super::hub::Hub;
 use super::kept_origin::KeptOrigin;
-use super::node::{Node, holds_in_time};
+use super::node::{SoakNode, holds_in_time};
 use super::origin;
 use super::report::Report;
 use super::site::Site;
@@ -23,7 +23,7 @@ const SETTLING: Duration = Duration::from_secs(3);
 
 #[derive(Debug)]
 pub(super) struct Deployment {
-    pub(super) nodes: Vec<Node>,
+    pub(super) nodes: Vec<SoakNode>,
     pub(super) site: Arc<Site>,
     pub(super) origin: Origin,
     pub(super) hub: Hub,
@@ -60,7 +60,7 @@ impl Deployment {
                 // Few frames, so that they turn over. The node that may be short of memory goes through the page cache.
                 flags.push("--memory=24MiB");
             }
-            let node = Node::new(name, program, &flags, limit_bytes)?;
+            let node = SoakNode::new(name, program, &flags, limit_bytes)?;
             node.write_settings(&deployment.settings(0))?;
             node.start()?;
             deployment.nodes.push(node);
@@ -98,8 +98,8 @@ impl Deployment {
         if self.is_cluster() { 0.0..1.0 } else { 0.25..0.9 }
     }
 
-    pub(super) fn pick(&self, random: &mut Random) -> &Node {
-        let nodes: Vec<&Node> = self.nodes.iter().collect();
+    pub(super) fn pick(&self, random: &mut Random) -> &SoakNode {
+        let nodes: Vec<&SoakNode> = self.nodes.iter().collect();
         random.one_of(&nodes)
     }
 
@@ -159,7 +159,7 @@ pub(super) fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }
 
-fn sees_only_voters(node: &Node) -> bool {
+fn sees_only_voters(node: &SoakNode) -> bool {
     let status = node.api("GET", "/api/cluster", None).unwrap_or_default();
     let members = status["members"].as_array();
     members.is_some_and(|members| members.iter().all(|member| member["role"] != "learner"))

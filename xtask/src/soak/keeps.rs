@@ -8,7 +8,7 @@ use straightway_testing::{DescribedBody, Random};
 
 use super::deployment::Deployment;
 use super::kept_origin::FOLDER;
-use super::node::{Node, holds_in_time};
+use super::node::{SoakNode, holds_in_time};
 use super::report::Report;
 use super::site::{MIB, SLICE};
 
@@ -46,7 +46,7 @@ pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) 
 
 impl Round<'_> {
     /// Keeps and fetches the file, as `warm` does.
-    fn store(&self, node: &Node) -> io::Result<bool> {
+    fn store(&self, node: &SoakNode) -> io::Result<bool> {
         let files = json!([{ "path": self.path, "bytes": self.body.len() }]);
         let keeps = json!({ "keeps": [{ "name": self.path, "forever": true, "files": files }] });
         node.api("POST", "/api/keeps", Some(&keeps))?;
@@ -97,7 +97,7 @@ impl Round<'_> {
                 node.api("DELETE", &release, None)
             }
         };
-        let is_unlisted = |node: &Node| {
+        let is_unlisted = |node: &SoakNode| {
             node.api("GET", "/api/keeps", None).is_ok_and(|list| list["keeps"] == json!([]))
         };
         // Each attempt ends it again, because a request for the keep that has got no answer may take effect late.
@@ -111,7 +111,7 @@ impl Round<'_> {
         }
     }
 
-    fn get(&self, node: &Node, fields: &[(&str, &str)]) -> io::Result<Answer> {
+    fn get(&self, node: &SoakNode, fields: &[(&str, &str)]) -> io::Result<Answer> {
         Client::connect(node.data)?.request("GET", &self.path, fields, None)
     }
 

@@ -22,7 +22,7 @@ pub(super) const COPYING_TIMEOUT: Duration = Duration::from_mins(3);
 
 /// Killed when dropped.
 #[derive(Debug)]
-pub(super) struct Node {
+pub(super) struct SoakNode {
     pub(super) name: String,
     pub(super) data: SocketAddr,
     pub(super) admin: SocketAddr,
@@ -39,7 +39,7 @@ pub(super) struct Node {
     troubled_until: Mutex<Option<Instant>>,
 }
 
-impl Node {
+impl SoakNode {
     /// A node with a folder beside `program`. It does not run yet. `cluster` has the flags of a member.
     pub(super) fn new(
         name: &str,

@@ -11,10 +11,10 @@ use std::path::Path;
 use std::time::Duration;
 use std::{io, thread};
 
-use members::Members;
+use members::OfflineCluster;
 use operator::{LONG_LIFE, Operator};
-use pulls::Pulls;
-use source::Source;
+use pulls::PullChecker;
+use source::BundleSource;
 use straightway_testing::Random;
 
 use super::report::Report;
@@ -28,12 +28,12 @@ pub(super) fn run(
     mut random: Random,
 ) -> io::Result<Vec<String>> {
     let models = models::all();
-    let source = Source::start(program, models.clone())?;
-    let members = Members::start(program)?;
+    let source = BundleSource::start(program, models.clone())?;
+    let members = OfflineCluster::start(program)?;
     let founder = members.serving().remove(0);
     models.iter().try_for_each(|model| source.import_next(model, &founder))?;
     let report = Report::new(duration);
-    let pulls = Pulls { members: &members, models: &models, report: &report };
+    let pulls = PullChecker { members: &members, models: &models, report: &report };
     thread::scope(|scope| {
         for _ in 0..clients {
             let random = Random::new(random.next_u64());

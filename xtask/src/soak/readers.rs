@@ -11,7 +11,7 @@ use straightway_testing::http::{Answer, Client, content_range, selected};
 use super::deployment::{Deployment, is_timeout};
 use super::excuses::{AT_RISK, Excuse, OVERTAKEN, REQUESTS};
 use super::hub;
-use super::node::Node;
+use super::node::SoakNode;
 use super::report::Report;
 use super::site::{File, MIB, SLICE};
 
@@ -43,7 +43,7 @@ pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) 
 
 /// One request, and what has arrived of its response.
 struct Download<'a> {
-    node: &'a Node,
+    node: &'a SoakNode,
     file: &'a File,
     method: &'static str,
     kind: &'static str,
@@ -76,7 +76,7 @@ impl From<io::Error> for End {
 }
 
 impl<'a> Download<'a> {
-    fn new(node: &'a Node, file: &'a File, random: &mut Random) -> Self {
+    fn new(node: &'a SoakNode, file: &'a File, random: &mut Random) -> Self {
         let len = file.shortest();
         let has_range = len > 5000 && random.one_in(if len > SLICE { 2 } else { 4 });
         Self {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use straightway_testing::Random;
 
 use super::deployment::Deployment;
-use super::node::Node;
+use super::node::SoakNode;
 use super::report::Report;
 
 #[derive(Debug, Clone, Copy)]
@@ -52,13 +52,13 @@ pub(super) fn run(deployment: &Deployment, report: &Report, mut random: Random) 
     }
 }
 
-fn kill(node: &Node) -> io::Result<()> {
+fn kill(node: &SoakNode) -> io::Result<()> {
     node.kill();
     node.start()
 }
 
 /// Stops the process, for less or more than a serve lease lasts.
-fn freeze(node: &Node, random: &mut Random) -> io::Result<()> {
+fn freeze(node: &SoakNode, random: &mut Random) -> io::Result<()> {
     node.signal("STOP")?;
     thread::sleep(Duration::from_millis(500 + random.below(4500)));
     node.signal("CONT")?;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use straightway_testing::process_status;
 
-use super::node::Node;
+use super::node::SoakNode;
 use super::report::Report;
 
 const SAMPLES: u32 = 240;
@@ -21,7 +21,7 @@ type Sample = [u64; 3];
 const NAMES: [&str; 3] = ["MiB of anonymous memory", "descriptors", "threads"];
 
 /// `long_life` is the part of the run in which the node is not restarted.
-pub(super) fn watch(node: &Node, long_life: &Range<f64>, report: &Report) {
+pub(super) fn watch(node: &SoakNode, long_life: &Range<f64>, report: &Report) {
     let mut samples = Vec::new();
     while report.pause(report.duration / SAMPLES) {
         let is_long_lived = long_life.contains(&report.progress());

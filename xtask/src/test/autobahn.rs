@@ -16,7 +16,7 @@ const CASES: &[&str] = &[
 ];
 
 /// The result of a run.
-pub(super) enum Outcome {
+pub(super) enum AutobahnOutcome {
     /// Cases by verdict, and those that failed.
     Judged(BTreeMap<String, usize>, Vec<String>),
     /// The reason for which it did not run.
@@ -26,15 +26,17 @@ pub(super) enum Outcome {
 }
 
 /// Installs the suite below `target/`, starts the echo example, and runs all cases.
-pub(super) fn run(slow: bool) -> Outcome {
+pub(super) fn run(slow: bool) -> AutobahnOutcome {
     let Some(python) = python() else {
-        return Outcome::Skipped("SKIP autobahn needs a Python 2.7, and there is none".to_owned());
+        return AutobahnOutcome::Skipped(
+            "SKIP autobahn needs a Python 2.7, and there is none".to_owned(),
+        );
     };
     if let Err(error) = install(&python) {
-        return Outcome::Skipped(format!("SKIP autobahn could not be installed: {error}"));
+        return AutobahnOutcome::Skipped(format!("SKIP autobahn could not be installed: {error}"));
     }
     let cases = if slow { &["*"] } else { CASES };
-    judge(&python, cases).unwrap_or_else(Outcome::Broken)
+    judge(&python, cases).unwrap_or_else(AutobahnOutcome::Broken)
 }
 
 fn python() -> Option<PathBuf> {
@@ -82,7 +84,7 @@ impl Drop for Echo {
     }
 }
 
-fn judge(python: &Path, cases: &[&str]) -> Result<Outcome, String> {
+fn judge(python: &Path, cases: &[&str]) -> Result<AutobahnOutcome, String> {
     if !super::build_tests() {
         return Err("the echo example does not build".to_owned());
     }
@@ -118,7 +120,7 @@ fn judge(python: &Path, cases: &[&str]) -> Result<Outcome, String> {
     verdicts(&index)
 }
 
-fn verdicts(index: &str) -> Result<Outcome, String> {
+fn verdicts(index: &str) -> Result<AutobahnOutcome, String> {
     let index: serde_json::Value =
         serde_json::from_str(index).map_err(|error| error.to_string())?;
     let cases = index["straightway"].as_object().ok_or("the report has no cases")?;
@@ -135,7 +137,7 @@ fn verdicts(index: &str) -> Result<Outcome, String> {
             failed.push(format!("{case}: {} / {}", both[0], both[1]));
         }
     }
-    Ok(Outcome::Judged(counts, failed))
+    Ok(AutobahnOutcome::Judged(counts, failed))
 }
 
 #[cfg(test)]
@@ -148,7 +150,7 @@ mod tests {
             "1.1.1": {"behavior": "OK", "behaviorClose": "OK"},
             "1.1.2": {"behavior": "NON-STRICT", "behaviorClose": "INFORMATIONAL"},
             "1.1.3": {"behavior": "OK", "behaviorClose": "UNCLEAN"}}}"#;
-        let Ok(Outcome::Judged(counts, failed)) = verdicts(index) else { panic!("judged") };
+        let Ok(AutobahnOutcome::Judged(counts, failed)) = verdicts(index) else { panic!("judged") };
         assert_eq!((counts["OK"], counts["NON-STRICT"]), (2, 1));
         assert_eq!(failed, ["1.1.3: OK / UNCLEAN"]);
         assert!(verdicts("{}").is_err());

@@ -8,7 +8,7 @@ const MAX_LINE_CHARS: usize = 400;
 
 /// The results in the output of one command.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub(super) struct RunnerResults {
     /// As the runner counts them, so with those in `skipped`.
     pub(super) passed: u64,
     pub(super) failed: u64,
@@ -41,8 +41,8 @@ struct CurrentTest {
 }
 
 /// Copies a pipe line by line until it ends. What passing tests have printed is only searched.
-pub(super) fn follow(pipe: impl Read, mut onto: impl Write) -> Seen {
-    let mut seen = Seen::default();
+pub(super) fn follow(pipe: impl Read, mut onto: impl Write) -> RunnerResults {
+    let mut seen = RunnerResults::default();
     let mut place = Place::default();
     let mut current = CurrentTest::default();
     let mut pipe = BufReader::new(pipe);
@@ -119,7 +119,7 @@ fn nextest_status(text: &str) -> Option<&str> {
     (!status.contains(' ') && seconds.parse::<f64>().is_ok()).then_some(status)
 }
 
-impl Seen {
+impl RunnerResults {
     pub(super) fn add(&mut self, other: Self) {
         self.passed += other.passed;
         self.failed += other.failed;
@@ -158,11 +158,11 @@ fn number_before(line: &str, word: &str) -> u64 {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Seen {
+    fn read(text: &str) -> RunnerResults {
         follow(text.as_bytes(), std::io::sink())
     }
 
-    fn skipped(seen: &Seen) -> Vec<String> {
+    fn skipped(seen: &RunnerResults) -> Vec<String> {
         let line = |(test, lines): (&String, &BTreeSet<String>)| {
             format!("{test}: {}", Vec::from_iter(lines.clone()).join(", "))
         };

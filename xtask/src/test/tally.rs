@@ -2,7 +2,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Stdio;
 
-use super::output::{self, Seen};
+use super::output::{self, RunnerResults};
 
 /// Tests that CI may skip: the beginning of their `SKIP` line, and the reason.
 const MAY_SKIP: &[(&str, &str)] = &[
@@ -102,7 +102,7 @@ impl Tally {
     }
 
     /// Counts the results of a command. `bare`: the command may succeed without a test.
-    fn take(&mut self, name: &'static str, seen: Seen, good: bool, bare: bool) {
+    fn take(&mut self, name: &'static str, seen: RunnerResults, good: bool, bare: bool) {
         // A runner takes a test that returns early for one that has passed.
         self.passed += seen.passed.saturating_sub(seen.skipped.len() as u64);
         self.failed += seen.failed;
@@ -182,8 +182,8 @@ mod tests {
     #[test]
     fn a_check_counts_as_one_and_tests_as_many() {
         let mut tally = Tally::default();
-        tally.take("fmt", Seen::default(), true, true);
-        let seen = Seen { passed: 7, failed: 2, ignored: 1, ..Seen::default() };
+        tally.take("fmt", RunnerResults::default(), true, true);
+        let seen = RunnerResults { passed: 7, failed: 2, ignored: 1, ..RunnerResults::default() };
         tally.take("tests", seen, false, false);
         assert_eq!(closing(tally, true), ("8 passed, 2 failed, 1 skipped".to_owned(), false));
     }
@@ -193,7 +193,12 @@ mod tests {
         let reason = || BTreeSet::from(["SKIP long test: it takes an hour".to_owned()]);
         let skipped = [("a".to_owned(), reason()), ("b".to_owned(), reason())].into();
         let mut step = Tally::default();
-        step.take("tests", Seen { passed: 7, skipped, ..Seen::default() }, true, false);
+        step.take(
+            "tests",
+            RunnerResults { passed: 7, skipped, ..RunnerResults::default() },
+            true,
+            false,
+        );
         let mut tally = Tally::default();
         tally.add(step);
         let (lines, good) = tally.close(true);
@@ -204,14 +209,14 @@ mod tests {
     #[test]
     fn what_fails_without_a_failed_test_is_a_failure() {
         let mut tally = Tally::default();
-        tally.take("tests", Seen { passed: 7, ..Seen::default() }, false, false);
+        tally.take("tests", RunnerResults { passed: 7, ..RunnerResults::default() }, false, false);
         assert_eq!(closing(tally, true), ("7 passed, 1 failed, 0 skipped".to_owned(), false));
     }
 
     #[test]
     fn tests_that_were_lost_are_a_failure() {
         let mut tally = Tally::default();
-        tally.take("loom", Seen::default(), true, false);
+        tally.take("loom", RunnerResults::default(), true, false);
         assert_eq!(closing(tally, true), ("0 passed, 1 failed, 0 skipped".to_owned(), false));
     }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use bench_servers::load::{self, Connection, Objects};
+use bench_servers::load::{self, Connection, ObjectSet};
 use bench_servers::processes::{self, median};
 use bench_servers::straightway;
 
@@ -16,7 +16,7 @@ const PORT: u16 = 18_501;
 const ADMIN: &str = "127.0.0.1:18502";
 const CACHE_BYTES: u64 = 2 << 30;
 const MODEL_BYTES: usize = 1 << 30;
-const OBJECTS: Objects = Objects { hot: 100, cold: 0, cold_bytes: 0 };
+const OBJECTS: ObjectSet = ObjectSet { hot: 100, cold: 0, cold_bytes: 0 };
 /// The length of each measurement. The first one ends before the scrubber begins.
 const SECONDS: u64 = 10;
 

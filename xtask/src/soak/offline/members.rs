@@ -10,7 +10,7 @@ use straightway_testing::origin::{Origin, Reply};
 use straightway_testing::{Random, holds_within};
 
 use crate::soak::aftermath::{has_no_panic, passes_fsck};
-use crate::soak::node::{COPYING_TIMEOUT, Node};
+use crate::soak::node::{COPYING_TIMEOUT, SoakNode};
 use crate::soak::report::{Report, lock};
 
 const VOTERS: usize = 3;
@@ -22,17 +22,17 @@ const NOTICING: Duration = Duration::from_secs(3);
 pub(super) const FAILOVER: Duration = Duration::from_secs(5);
 
 #[derive(Debug)]
-pub(super) struct Members {
+pub(super) struct OfflineCluster {
     program: PathBuf,
     /// The origin in their settings, which they must never ask.
     origin: Origin,
     /// Those that clients ask.
-    serving: Mutex<Vec<Arc<Node>>>,
+    serving: Mutex<Vec<Arc<SoakNode>>>,
     joined: AtomicUsize,
     last_departure: Mutex<Option<Instant>>,
 }
 
-impl Members {
+impl OfflineCluster {
     pub(super) fn start(program: &Path) -> io::Result<Self> {
         let origin = Origin::answering(|_| Reply::status(503));
         let (serving, joined, last_departure) = Default::default();
@@ -44,16 +44,16 @@ impl Members {
         Ok(members)
     }
 
-    pub(super) fn serving(&self) -> Vec<Arc<Node>> {
+    pub(super) fn serving(&self) -> Vec<Arc<SoakNode>> {
         lock(&self.serving).clone()
     }
 
-    pub(super) fn pick(&self, random: &mut Random) -> Arc<Node> {
+    pub(super) fn pick(&self, random: &mut Random) -> Arc<SoakNode> {
         random.one_of(&self.serving().iter().collect::<Vec<_>>()).clone()
     }
 
     /// Starts a new member with a ticket for this role. Every second one has two disks.
-    pub(super) fn join(&self, role: &str) -> io::Result<Arc<Node>> {
+    pub(super) fn join(&self, role: &str) -> io::Result<Arc<SoakNode>> {
         let how = match self.serving().first() {
             Some(member) => {
                 let ask =
@@ -68,7 +68,7 @@ impl Members {
         };
         let before = self.joined.fetch_add(1, SeqCst);
         let name = format!("member{}", before + 1);
-        let node = Node::new(&name, &self.program, &[&how, "--memory=24MiB"], None)?;
+        let node = SoakNode::new(&name, &self.program, &[&how, "--memory=24MiB"], None)?;
         let node = Arc::new(node.with_disks(1 + before % 2, CACHE_MIB));
         let origin = self.origin.url();
         node.write_settings(&format!(
@@ -79,14 +79,14 @@ impl Members {
     }
 
     /// Starts a member. Clients ask it as soon as it is ready.
-    pub(super) fn bring_up(&self, node: &Arc<Node>) -> io::Result<()> {
+    pub(super) fn bring_up(&self, node: &Arc<SoakNode>) -> io::Result<()> {
         node.start()?;
         lock(&self.serving).push(node.clone());
         Ok(())
     }
 
     /// Sends the clients to the other members, and runs `stop`.
-    pub(super) fn take_down<T>(&self, node: &Node, stop: impl FnOnce(&Node) -> T) -> T {
+    pub(super) fn take_down<T>(&self, node: &SoakNode, stop: impl FnOnce(&SoakNode) -> T) -> T {
         lock(&self.serving).retain(|other| other.name != node.name);
         *lock(&self.last_departure) = Some(Instant::now());
         let result = node.troubled(|| stop(node));
@@ -126,14 +126,14 @@ impl Members {
 }
 
 /// Checks the log and the cache files of a member that has ended.
-pub(super) fn check_remains(node: &Node, report: &Report) {
+pub(super) fn check_remains(node: &SoakNode, report: &Report) {
     for (kind, result) in [("panic", has_no_panic(node)), ("fsck", passes_fsck(node))] {
         result
             .unwrap_or_else(|error| report.violation(kind, format_args!("{}: {error}", node.name)));
     }
 }
 
-fn misses_nothing(node: &Node) -> io::Result<()> {
+fn misses_nothing(node: &SoakNode) -> io::Result<()> {
     let list = |path, field: &str| -> io::Result<Vec<Value>> {
         Ok(serde_json::from_value(node.api("GET", path, None)?[field].take())?)
     };

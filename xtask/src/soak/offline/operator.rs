@@ -7,18 +7,18 @@ use std::{io, thread};
 use straightway_testing::Random;
 use straightway_testing::http::Client;
 
-use super::members::{FAILOVER, Members, check_remains};
+use super::members::{FAILOVER, OfflineCluster, check_remains};
 use super::models::commit;
-use super::pulls::Pulls;
-use super::source::Source;
-use crate::soak::node::Node;
+use super::pulls::PullChecker;
+use super::source::BundleSource;
+use crate::soak::node::SoakNode;
 use crate::soak::report::Report;
 use crate::soak::site::MIRROR;
 
 /// The part of the run in which the first member is spared, so that a leak shows.
 pub(super) const LONG_LIFE: Range<f64> = 0.0..0.6;
 
-type Step = fn(&mut Operator<'_>, &Arc<Node>) -> io::Result<()>;
+type Step = fn(&mut Operator<'_>, &Arc<SoakNode>) -> io::Result<()>;
 
 /// Each round takes all of these, in a random order.
 const STEPS: [(&str, Step); 6] = [
@@ -32,15 +32,15 @@ const STEPS: [(&str, Step); 6] = [
 
 #[derive(Debug)]
 pub(super) struct Operator<'a> {
-    pulls: Pulls<'a>,
-    members: &'a Members,
+    pulls: PullChecker<'a>,
+    members: &'a OfflineCluster,
     report: &'a Report,
-    source: &'a Source,
+    source: &'a BundleSource,
     random: Random,
 }
 
 impl<'a> Operator<'a> {
-    pub(super) fn new(pulls: Pulls<'a>, source: &'a Source, random: Random) -> Self {
+    pub(super) fn new(pulls: PullChecker<'a>, source: &'a BundleSource, random: Random) -> Self {
         Self { pulls, members: pulls.members, report: pulls.report, source, random }
     }
 
@@ -69,7 +69,7 @@ impl<'a> Operator<'a> {
     }
 
     /// Imports a new version of a model.
-    fn update(&mut self, member: &Node) -> io::Result<()> {
+    fn update(&mut self, member: &SoakNode) -> io::Result<()> {
         let model = self.random.one_of(&self.pulls.models.iter().collect::<Vec<_>>());
         self.source.import_next(model, member)?;
         self.report.count("imports");
@@ -117,7 +117,7 @@ impl<'a> Operator<'a> {
     }
 
     /// Runs `cluster remove`, and frees the space of the member.
-    fn remove(&mut self, node: &Node, id: &str) -> io::Result<()> {
+    fn remove(&mut self, node: &SoakNode, id: &str) -> io::Result<()> {
         self.members.pick(&mut self.random).command(&["cluster", "remove", id])?;
         node.kill();
         check_remains(node, self.report);
@@ -125,27 +125,27 @@ impl<'a> Operator<'a> {
     }
 }
 
-fn restart(operator: &mut Operator<'_>, voter: &Arc<Node>) -> io::Result<()> {
-    operator.members.take_down(voter, Node::terminate)?;
+fn restart(operator: &mut Operator<'_>, voter: &Arc<SoakNode>) -> io::Result<()> {
+    operator.members.take_down(voter, SoakNode::terminate)?;
     operator.do_without_one()?;
     operator.members.bring_up(voter)
 }
 
 /// Kills it right after it has answered an import.
-fn kill(operator: &mut Operator<'_>, voter: &Arc<Node>) -> io::Result<()> {
+fn kill(operator: &mut Operator<'_>, voter: &Arc<SoakNode>) -> io::Result<()> {
     operator.update(voter)?;
-    operator.members.take_down(voter, Node::kill);
+    operator.members.take_down(voter, SoakNode::kill);
     operator.do_without_one()?;
     operator.members.bring_up(voter)
 }
 
-fn lose_disk(operator: &mut Operator<'_>, voter: &Arc<Node>) -> io::Result<()> {
-    operator.members.take_down(voter, Node::kill);
+fn lose_disk(operator: &mut Operator<'_>, voter: &Arc<SoakNode>) -> io::Result<()> {
+    operator.members.take_down(voter, SoakNode::kill);
     voter.delete_disk(operator.random.one_of(voter.disks()))?;
     operator.members.bring_up(voter)
 }
 
-fn replace_running(operator: &mut Operator<'_>, voter: &Arc<Node>) -> io::Result<()> {
+fn replace_running(operator: &mut Operator<'_>, voter: &Arc<SoakNode>) -> io::Result<()> {
     let members = operator.members;
     let id = id_of(voter)?;
     let successor = members.join("voter")?;
@@ -153,24 +153,24 @@ fn replace_running(operator: &mut Operator<'_>, voter: &Arc<Node>) -> io::Result
     members.take_down(voter, |voter| operator.remove(voter, &id))
 }
 
-fn replace_dead(operator: &mut Operator<'_>, voter: &Arc<Node>) -> io::Result<()> {
+fn replace_dead(operator: &mut Operator<'_>, voter: &Arc<SoakNode>) -> io::Result<()> {
     let id = id_of(voter)?;
-    operator.members.take_down(voter, Node::kill);
+    operator.members.take_down(voter, SoakNode::kill);
     operator.do_without_one()?;
     operator.members.join("voter")?;
     operator.remove(voter, &id)
 }
 
 /// What was imported through a learner must not go with it.
-fn switch_learner_off(operator: &mut Operator<'_>, _: &Arc<Node>) -> io::Result<()> {
+fn switch_learner_off(operator: &mut Operator<'_>, _: &Arc<SoakNode>) -> io::Result<()> {
     let learner = operator.members.join("learner")?;
     let id = id_of(&learner)?;
     operator.update(&learner)?;
-    operator.members.take_down(&learner, Node::kill);
+    operator.members.take_down(&learner, SoakNode::kill);
     operator.do_without_one()?;
     operator.remove(&learner, &id)
 }
 
-fn id_of(member: &Node) -> io::Result<String> {
+fn id_of(member: &SoakNode) -> io::Result<String> {
     Ok(member.api("GET", "/api/cluster", None)?["node"].to_string())
 }

@@ -7,10 +7,10 @@ use serde_json::Value;
 use straightway_testing::Random;
 use straightway_testing::http::{Answer, Client};
 
-use super::members::Members;
+use super::members::OfflineCluster;
 use super::models::{Model, commit};
 use crate::soak::deployment::is_timeout;
-use crate::soak::node::Node;
+use crate::soak::node::SoakNode;
 use crate::soak::report::Report;
 use crate::soak::site::MIRROR;
 
@@ -18,8 +18,8 @@ use crate::soak::site::MIRROR;
 const PAUSE_MS: u64 = 400;
 
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Pulls<'a> {
-    pub(super) members: &'a Members,
+pub(super) struct PullChecker<'a> {
+    pub(super) members: &'a OfflineCluster,
     pub(super) models: &'a [Model],
     pub(super) report: &'a Report,
 }
@@ -31,7 +31,7 @@ enum Failure {
     Wrong(String),
 }
 
-impl Pulls<'_> {
+impl PullChecker<'_> {
     /// One client.
     pub(super) fn run(self, mut random: Random) {
         let models: Vec<_> = self.models.iter().collect();
@@ -56,7 +56,7 @@ impl Pulls<'_> {
     }
 
     /// Pulls the `pinned` version by its commit, or else `main`.
-    fn pull(self, node: &Node, model: &Model, pinned: Option<u32>, began: Instant) {
+    fn pull(self, node: &SoakNode, model: &Model, pinned: Option<u32>, began: Instant) {
         let report = self.report;
         for file in [None].into_iter().chain(model.files.map(Some)) {
             report.count("requests");
@@ -108,7 +108,7 @@ impl Pulls<'_> {
 
 /// Fetches a file, or else the description of the model. Returns its version.
 fn fetch(
-    node: &Node,
+    node: &SoakNode,
     path: &str,
     model: &Model,
     file: Option<(&str, usize)>,

@@ -10,15 +10,15 @@ use straightway_testing::origin::{Asked, Origin, Reply};
 
 use super::models::{Model, commit};
 use crate::digest::sha256;
-use crate::soak::node::Node;
+use crate::soak::node::SoakNode;
 use crate::soak::report::lock;
 
 /// As seen from the folder of any node.
 const BUNDLE: &str = "../bundle.tar";
 
 #[derive(Debug)]
-pub(super) struct Source {
-    node: Node,
+pub(super) struct BundleSource {
+    node: SoakNode,
     _hub: Origin,
 }
 
@@ -28,11 +28,11 @@ struct ModelHub {
     digests: Mutex<BTreeMap<(String, String, u32), String>>,
 }
 
-impl Source {
+impl BundleSource {
     pub(super) fn start(program: &Path, models: Arc<[Model]>) -> io::Result<Self> {
         let hub = ModelHub { models, digests: Mutex::default() };
         let hub = Origin::unrecorded(move |asked| hub.reply(asked).unwrap_or(Reply::status(404)));
-        let node = Node::new("source", program, &[], None)?.with_disks(1, 256);
+        let node = SoakNode::new("source", program, &[], None)?.with_disks(1, 256);
         node.write_settings(&format!(
             "[[route]]\nmirror = \"huggingface\"\norigin = {:?}\n",
             hub.url()
@@ -42,7 +42,7 @@ impl Source {
     }
 
     /// Publishes a new version, and has `member` import and keep it.
-    pub(super) fn import_next(&self, model: &Model, member: &Node) -> io::Result<()> {
+    pub(super) fn import_next(&self, model: &Model, member: &SoakNode) -> io::Result<()> {
         let version = model.published.fetch_add(1, SeqCst) + 1;
         let name = model.artifact();
         self.node.api("POST", "/api/purge", Some(&json!({ "all": true })))?;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use syn::{Item, ItemImpl};
 
 use super::describe;
-use super::modules::{Meaning, Modules, Target, crate_of, head, is_public, is_shown};
+use super::modules::{Modules, NameBinding, PathTarget, crate_of, head, is_public, is_shown};
 use super::spell::spell;
 
 /// The lines of each crate that is not `internal`. A line begins with a path below the crate.
@@ -13,7 +13,7 @@ pub(super) fn lists(modules: &Modules, internal: &[&str]) -> BTreeMap<String, BT
     let mut crates: Vec<Exports> = (roots.filter(|name| !internal.contains(&name.as_str())))
         .map(|name| Exports::of(modules, name, internal))
         .collect();
-    let public: BTreeSet<Target> =
+    let public: BTreeSet<PathTarget> =
         crates.iter().flat_map(|exports| exports.paths.keys().cloned()).collect();
     for (path, module) in &modules.0 {
         for item in &module.items {
@@ -34,7 +34,7 @@ struct Exports<'a> {
     name: &'a str,
     internal: &'a [&'a str],
     /// The paths of each item, the shortest first.
-    paths: BTreeMap<Target, Vec<String>>,
+    paths: BTreeMap<PathTarget, Vec<String>>,
     lines: BTreeSet<String>,
 }
 
@@ -61,8 +61,8 @@ impl<'a> Exports<'a> {
         for name in modules.0[*module].names.iter().filter(|name| name.is_public) {
             let path = format!("{prefix}{}", name.text);
             let targets = match &name.meaning {
-                Meaning::Defined(target) => vec![target.clone()],
-                Meaning::Imported(source) => {
+                NameBinding::Defined(target) => vec![target.clone()],
+                NameBinding::Imported(source) => {
                     let mut targets = modules.resolve(module, source);
                     // Another crate has its own list, and a type that a derive macro makes has no source.
                     targets.retain(|target| self.lists_here(target));
@@ -79,10 +79,10 @@ impl<'a> Exports<'a> {
         }
     }
 
-    fn add(&mut self, trail: &[&str], path: &str, target: Target) {
+    fn add(&mut self, trail: &[&str], path: &str, target: PathTarget) {
         match &target {
-            Target::Module(inner) if trail.contains(&inner.as_str()) => {}
-            Target::Module(inner) => {
+            PathTarget::Module(inner) if trail.contains(&inner.as_str()) => {}
+            PathTarget::Module(inner) => {
                 let prefix = path.strip_suffix('*').map_or_else(
                     || {
                         self.lines.insert(format!("{path} mod"));
@@ -92,7 +92,7 @@ impl<'a> Exports<'a> {
                 );
                 self.walk(&[trail, &[inner.as_str()]].concat(), &prefix);
             }
-            Target::Item(..) => {
+            PathTarget::Item(..) => {
                 let head = item(self.modules, &target).and_then(head);
                 if head.is_some_and(|(attributes, shown, _)| {
                     shown.is_some_and(|shown| is_public(shown, attributes))
@@ -103,11 +103,11 @@ impl<'a> Exports<'a> {
         }
     }
 
-    fn lists_here(&self, target: &Target) -> bool {
+    fn lists_here(&self, target: &PathTarget) -> bool {
         target.crate_name() == self.name || self.internal.contains(&target.crate_name())
     }
 
-    fn add_impl(&mut self, owner: &Target, block: &ItemImpl) {
+    fn add_impl(&mut self, owner: &PathTarget, block: &ItemImpl) {
         if let Some(path) = self.paths.get(owner).and_then(|paths| paths.first()) {
             let name = item(self.modules, owner).and_then(head).and_then(|(_, _, name)| name);
             let lines = describe::implementation(block, &spell(&name));
@@ -116,8 +116,8 @@ impl<'a> Exports<'a> {
     }
 }
 
-fn item<'a>(modules: &'a Modules, target: &Target) -> Option<&'a Item> {
-    let Target::Item(module, index) = target else { return None };
+fn item<'a>(modules: &'a Modules, target: &PathTarget) -> Option<&'a Item> {
+    let PathTarget::Item(module, index) = target else { return None };
     modules.0.get(module)?.items.get(*index)
 }
 
@@ -126,16 +126,16 @@ fn owner(
     modules: &Modules,
     module: &str,
     block: &ItemImpl,
-    public: &BTreeSet<Target>,
-) -> Option<Target> {
+    public: &BTreeSet<PathTarget>,
+) -> Option<PathTarget> {
     let of_trait = block.trait_.as_ref().map(|(path, _)| spell(path)).unwrap_or_default();
     let text = format!("{} {of_trait}", spell(&block.self_ty));
     let paths = text.split(|c: char| !c.is_alphanumeric() && !"_:".contains(c));
-    let named: Vec<Target> = (paths.filter(|path| !path.is_empty()))
+    let named: Vec<PathTarget> = (paths.filter(|path| !path.is_empty()))
         .flat_map(|path| {
             modules.resolve(module, &path.split("::").map(str::to_owned).collect::<Vec<_>>())
         })
-        .filter(|target| matches!(target, Target::Item(..)))
+        .filter(|target| matches!(target, PathTarget::Item(..)))
         .collect();
     if !is_shown(&block.attrs) || !named.iter().all(|target| public.contains(target)) {
         return None;

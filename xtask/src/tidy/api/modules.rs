@@ -16,30 +16,30 @@ pub(super) struct Modules(pub(super) BTreeMap<String, Module>);
 #[derive(Default)]
 pub(super) struct Module {
     pub(super) items: Vec<Item>,
-    pub(super) names: Vec<Name>,
+    pub(super) names: Vec<ScopedName>,
 }
 
 /// A name that a module defines or imports; `*` for a glob.
-pub(super) struct Name {
+pub(super) struct ScopedName {
     pub(super) text: String,
     /// `pub`, and not `#[doc(hidden)]`.
     pub(super) is_public: bool,
-    pub(super) meaning: Meaning,
+    pub(super) meaning: NameBinding,
 }
 
-pub(super) enum Meaning {
-    Defined(Target),
+pub(super) enum NameBinding {
+    Defined(PathTarget),
     Imported(Vec<String>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Target {
+pub(super) enum PathTarget {
     Module(String),
     /// A module, and an index into its items.
     Item(String, usize),
 }
 
-impl Target {
+impl PathTarget {
     pub(super) fn crate_name(&self) -> &str {
         let (Self::Module(module) | Self::Item(module, _)) = self;
         crate_of(module)
@@ -73,50 +73,50 @@ impl Modules {
     }
 
     /// What `path` names in `module`: nothing if it lies in a foreign crate, and several items if they are of different namespaces.
-    pub(super) fn resolve(&self, module: &str, path: &[String]) -> Vec<Target> {
+    pub(super) fn resolve(&self, module: &str, path: &[String]) -> Vec<PathTarget> {
         self.resolve_within(module, path, MAX_DEPTH)
     }
 
-    fn resolve_within(&self, module: &str, path: &[String], depth: usize) -> Vec<Target> {
+    fn resolve_within(&self, module: &str, path: &[String], depth: usize) -> Vec<PathTarget> {
         let (Some((first, rest)), Some(depth)) = (path.split_first(), depth.checked_sub(1)) else {
             return Vec::new();
         };
         let start = match first.as_str() {
-            "crate" => vec![Target::Module(crate_of(module).to_owned())],
-            name if self.0.contains_key(name) => vec![Target::Module(name.to_owned())],
+            "crate" => vec![PathTarget::Module(crate_of(module).to_owned())],
+            name if self.0.contains_key(name) => vec![PathTarget::Module(name.to_owned())],
             // In `use a::{a, b}`, the import `a` is not the module `a`.
             name => match format!("{module}::{name}") {
                 child if !rest.is_empty() && self.0.contains_key(&child) => {
-                    vec![Target::Module(child)]
+                    vec![PathTarget::Module(child)]
                 }
                 _ => self.look_up(module, name, depth),
             },
         };
         rest.iter().fold(start, |targets, name| {
             let found = targets.iter().flat_map(|target| match target {
-                Target::Module(module) => self.look_up(module, name, depth),
-                Target::Item(..) => Vec::new(),
+                PathTarget::Module(module) => self.look_up(module, name, depth),
+                PathTarget::Item(..) => Vec::new(),
             });
             found.collect()
         })
     }
 
-    fn look_up(&self, module: &str, name: &str, depth: usize) -> Vec<Target> {
+    fn look_up(&self, module: &str, name: &str, depth: usize) -> Vec<PathTarget> {
         let parent = module.rsplit_once("::").map_or(module, |(parent, _)| parent);
         match name {
-            "self" => return vec![Target::Module(module.to_owned())],
-            "super" => return vec![Target::Module(parent.to_owned())],
+            "self" => return vec![PathTarget::Module(module.to_owned())],
+            "super" => return vec![PathTarget::Module(parent.to_owned())],
             _ => {}
         }
         let names = &self.0[module].names;
         let wanted = if names.iter().any(|candidate| candidate.text == name) { name } else { "*" };
         let fitting = names.iter().filter(|candidate| candidate.text == wanted);
         let targets = fitting.flat_map(|candidate| match &candidate.meaning {
-            Meaning::Defined(target) => vec![target.clone()],
-            Meaning::Imported(path) if wanted == "*" => {
+            NameBinding::Defined(target) => vec![target.clone()],
+            NameBinding::Imported(path) if wanted == "*" => {
                 self.resolve_within(module, &[path, &[name.to_owned()][..]].concat(), depth / 2)
             }
-            Meaning::Imported(path) => self.resolve_within(module, path, depth),
+            NameBinding::Imported(path) => self.resolve_within(module, path, depth),
         });
         targets.collect()
     }
@@ -170,14 +170,18 @@ impl CrateParser {
                     let items = (inline.or_else(|| self.files.remove(&format!("{folder}.rs"))))
                         .or_else(|| self.files.remove(&format!("{folder}/mod.rs")));
                     self.add_module(modules, &path, &folder, items.unwrap_or_default())?;
-                    Target::Module(path)
+                    PathTarget::Module(path)
                 }
                 item => {
                     module.items.push(item);
-                    Target::Item(path.to_owned(), module.items.len() - 1)
+                    PathTarget::Item(path.to_owned(), module.items.len() - 1)
                 }
             };
-            module.names.push(Name { text: name, is_public, meaning: Meaning::Defined(target) });
+            module.names.push(ScopedName {
+                text: name,
+                is_public,
+                meaning: NameBinding::Defined(target),
+            });
         }
         modules.0.insert(path.to_owned(), module);
         Ok(())
@@ -228,7 +232,7 @@ fn without_bodies(tokens: TokenStream) -> TokenStream {
     emptied.collect()
 }
 
-fn add_imports(names: &mut Vec<Name>, tree: &UseTree, prefix: &[String], is_public: bool) {
+fn add_imports(names: &mut Vec<ScopedName>, tree: &UseTree, prefix: &[String], is_public: bool) {
     let with = |last: &syn::Ident| [prefix, &[last.to_string()]].concat();
     let (name, path) = match tree {
         UseTree::Path(step) => {
@@ -244,7 +248,7 @@ fn add_imports(names: &mut Vec<Name>, tree: &UseTree, prefix: &[String], is_publ
         UseTree::Rename(last) => (last.rename.to_string(), with(&last.ident)),
         UseTree::Glob(_) => ("*".to_owned(), prefix.to_vec()),
     };
-    names.push(Name { text: name, is_public, meaning: Meaning::Imported(path) });
+    names.push(ScopedName { text: name, is_public, meaning: NameBinding::Imported(path) });
 }
 
 type Head<'a> = (&'a [Attribute], Option<&'a Visibility>, Option<&'a syn::Ident>);

@@ -12,9 +12,9 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use bench_servers::group::Group;
+use bench_servers::group::ControlGroup;
 use bench_servers::install;
-use bench_servers::load::{self, Objects, Seen};
+use bench_servers::load::{self, LoadResult, ObjectSet};
 use servers::{NAMES, OURS, Server, names};
 
 const HOT: u64 = 100;
@@ -60,8 +60,10 @@ fn main() {
     // The objects take four times the memory, and each server has a cache for them.
     let root = bench_servers::folder((options.memory_mib << 20) * (4 + 6 * NAMES.len() as u64));
     fs::create_dir_all(root.path().join("www")).expect("a folder");
-    let new_group =
-        || Group::new(options.memory_mib << 20)?.limit_reads(root.path(), options.disk_mib << 20);
+    let new_group = || {
+        ControlGroup::new(options.memory_mib << 20)?
+            .limit_reads(root.path(), options.disk_mib << 20)
+    };
     if let Err(reason) = new_group() {
         println!("SKIP no group with little memory and a slow disk can be made here: {reason}");
         return;
@@ -76,7 +78,7 @@ fn main() {
             .stdout(Stdio::null())
             .status(),
     );
-    let objects = Objects {
+    let objects = ObjectSet {
         hot: HOT,
         cold: (options.memory_mib << 20) * 4 / COLD_BYTES as u64,
         cold_bytes: COLD_BYTES,
@@ -86,7 +88,7 @@ fn main() {
         fs::write(root.path().join("www").join(name), body(seed as u64, len)).expect("written");
     }
     let servers: Vec<&str> = options.servers().collect();
-    let mut results: BTreeMap<&str, Vec<(Seen, Seen)>> = BTreeMap::new();
+    let mut results: BTreeMap<&str, Vec<(LoadResult, LoadResult)>> = BTreeMap::new();
     for round in 0..options.rounds {
         for name in &servers {
             drop_pages(&root.path().join("www"));
@@ -133,13 +135,13 @@ fn body(seed: u64, len: usize) -> Vec<u8> {
     bytes
 }
 
-fn report(results: &BTreeMap<&str, Vec<(Seen, Seen)>>) {
+fn report(results: &BTreeMap<&str, Vec<(LoadResult, LoadResult)>>) {
     println!(
         "| server | hot alone: p50, p99 us | beside cold reads: p50, p99 us | p99 times | cold MiB/s |"
     );
     println!("|---|---|---|---|---|");
     for (name, rounds) in results {
-        let median = |read: fn(&(Seen, Seen)) -> f64| {
+        let median = |read: fn(&(LoadResult, LoadResult)) -> f64| {
             let mut values: Vec<f64> = rounds.iter().map(read).collect();
             values.sort_by(f64::total_cmp);
             values[values.len() / 2]

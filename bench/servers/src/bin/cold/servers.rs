@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
-use bench_servers::group::Group;
-use bench_servers::load::{Connection, Objects};
+use bench_servers::group::ControlGroup;
+use bench_servers::load::{Connection, ObjectSet};
 use bench_servers::processes;
 
 pub const OURS: &str = "straightway";
@@ -25,7 +25,7 @@ pub struct Server {
 }
 
 impl Server {
-    pub fn start(name: &str, root: &Path, group: &Group, objects: Objects) -> Self {
+    pub fn start(name: &str, root: &Path, group: &ControlGroup, objects: ObjectSet) -> Self {
         let server = match name.split(' ').next() {
             Some(OURS) => Self::straightway(root, group, objects),
             Some("varnish") => Self::varnish(root, group, objects),
@@ -42,7 +42,7 @@ impl Server {
         server
     }
 
-    fn straightway(root: &Path, group: &Group, objects: Objects) -> Self {
+    fn straightway(root: &Path, group: &ControlGroup, objects: ObjectSet) -> Self {
         let binary = bench_servers::straightway();
         // Each round begins with an empty cache, as Varnish does.
         drop(fs::remove_file(root.join("bench.cache")));
@@ -69,7 +69,7 @@ impl Server {
         server
     }
 
-    fn nginx(root: &Path, group: Option<&Group>, sendfile: bool, port: u16) -> Self {
+    fn nginx(root: &Path, group: Option<&ControlGroup>, sendfile: bool, port: u16) -> Self {
         let conf = include_str!("../../../engines/nginx/cold.conf")
             .replace("SENDFILE", if sendfile { "on" } else { "off" })
             .replace("ROOT", &root.to_string_lossy())
@@ -80,7 +80,7 @@ impl Server {
         Self { children: vec![child], port }
     }
 
-    fn varnish(root: &Path, group: &Group, objects: Objects) -> Self {
+    fn varnish(root: &Path, group: &ControlGroup, objects: ObjectSet) -> Self {
         // The origin has the machine's memory: after the first round nothing is asked of it.
         let mut origin = Self::nginx(root, None, true, 18_204);
         origin.wait();
@@ -145,16 +145,16 @@ impl Drop for Server {
 }
 
 /// All objects, the hot ones last: they are in memory when it begins.
-pub fn names(objects: Objects) -> impl Iterator<Item = String> {
+pub fn names(objects: ObjectSet) -> impl Iterator<Item = String> {
     (0..objects.cold)
         .map(|n| format!("cold-{n}"))
         .chain((0..objects.hot).map(|n| format!("hot-{n}")))
 }
 
 /// A program on core 0, which joins the group before it starts.
-fn inside(group: Option<&Group>, program: &str) -> Command {
+fn inside(group: Option<&ControlGroup>, program: &str) -> Command {
     let mut command = Command::new("sh");
-    let joining = group.map(Group::joining).unwrap_or_default();
+    let joining = group.map(ControlGroup::joining).unwrap_or_default();
     command.args(["-c", &format!("{joining}exec taskset -c 0 \"$@\""), "sh", program]);
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     command

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use bench_servers::sys;
 
-use crate::head::Head;
+use crate::head::HttpHead;
 use crate::model::Model;
 
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -14,19 +14,24 @@ const READ_BYTES: usize = 256 << 10;
 
 /// What the client does with the body.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Body {
+pub enum BodyHandling {
     /// The kernel drops it without a copy, so that the client is not the limit.
     Discard,
     Compare,
 }
 
 /// Seconds from before the connection was made.
-pub struct Pulled {
+pub struct PullTimes {
     pub first_byte: f64,
     pub last_byte: f64,
 }
 
-pub fn pull(node: SocketAddr, path: &str, model: &Model, body: Body) -> io::Result<Pulled> {
+pub fn pull(
+    node: SocketAddr,
+    path: &str,
+    model: &Model,
+    body: BodyHandling,
+) -> io::Result<PullTimes> {
     let began = Instant::now();
     let socket = TcpStream::connect(node)?;
     socket.set_read_timeout(Some(PATIENCE))?;
@@ -34,7 +39,7 @@ pub fn pull(node: SocketAddr, path: &str, model: &Model, body: Body) -> io::Resu
     for method in ["HEAD", "GET"] {
         let request = format!("{method} {path} HTTP/1.1\r\nHost: {node}\r\n\r\n");
         (&socket).write_all(request.as_bytes())?;
-        let head = Head::read(&mut reader)?;
+        let head = HttpHead::read(&mut reader)?;
         let status = head.word(1);
         let len = head.field("content-length").unwrap_or("no");
         if status != "200" || len.parse() != Ok(model.len) {
@@ -46,11 +51,11 @@ pub fn pull(node: SocketAddr, path: &str, model: &Model, body: Body) -> io::Resu
     let mut received = 0;
     while received < model.len {
         sys::check_interrupt()?;
-        let len = if body == Body::Discard && reader.buffer().is_empty() {
+        let len = if body == BodyHandling::Discard && reader.buffer().is_empty() {
             sys::discard(&socket, (model.len - received).min(1 << 30) as usize)?
         } else {
             let bytes = reader.fill_buf()?;
-            if body == Body::Compare && !model.has_at(received, bytes) {
+            if body == BodyHandling::Compare && !model.has_at(received, bytes) {
                 return Err(io::Error::other(format!("{path}: wrong bytes after {received}")));
             }
             let len = bytes.len();
@@ -62,12 +67,12 @@ pub fn pull(node: SocketAddr, path: &str, model: &Model, body: Body) -> io::Resu
         }
         received += len as u64;
     }
-    Ok(Pulled { first_byte, last_byte: began.elapsed().as_secs_f64() })
+    Ok(PullTimes { first_byte, last_byte: began.elapsed().as_secs_f64() })
 }
 
 /// Sends a `HEAD`, and waits for any answer.
 pub fn ask_head(server: SocketAddr, path: &str) -> io::Result<()> {
-    Head::read(&mut send(server, "HEAD", path, "")?).map(drop)
+    HttpHead::read(&mut send(server, "HEAD", path, "")?).map(drop)
 }
 
 /// Compares the model or a range of it as it arrives, for at most `limit`. Returns the number of bytes that arrived.
@@ -82,7 +87,7 @@ pub fn pull_for(
     let field =
         range.as_ref().map(|range| format!("Range: bytes={}-{}\r\n", range.start, range.end - 1));
     let mut reader = send(server, "GET", path, &field.unwrap_or_default())?;
-    let head = Head::read(&mut reader)?;
+    let head = HttpHead::read(&mut reader)?;
     let Range { start, end } = range.unwrap_or(0..model.len);
     let status = head.word(1);
     let len = head.field("content-length").unwrap_or("no");

@@ -11,7 +11,7 @@ use crate::client;
 use crate::hub::{Hub, VERIFIED};
 use crate::model::Model;
 use crate::node::{Node, mirrored};
-use crate::rivals::Rival;
+use crate::rivals::RivalCache;
 
 const MODEL_BYTES: u64 = 256 << 20;
 const BYTES_PER_SECOND: u64 = 4 << 20;
@@ -54,10 +54,10 @@ pub fn run(options: &Options) -> io::Result<()> {
     print("Straightway", pull(node.address, &mirrored(VERIFIED))?);
     drop(node);
     // They follow no redirects, so they stand in front of the storage.
-    let nginx = Rival::nginx(hub.storage)?;
+    let nginx = RivalCache::nginx(hub.storage)?;
     print("nginx with `slice`", pull(nginx.address, "/model")?);
     drop(nginx);
-    let traffic_server = Rival::traffic_server(hub.storage)?;
+    let traffic_server = RivalCache::traffic_server(hub.storage)?;
     print("Traffic Server with prefetch", pull(traffic_server.address, "/model")?);
     Ok(())
 }

@@ -1,11 +1,11 @@
 //! The head of a request or a response.
 use std::io::{self, BufRead};
 
-pub struct Head {
+pub struct HttpHead {
     lines: Vec<String>,
 }
 
-impl Head {
+impl HttpHead {
     pub fn read(reader: &mut impl BufRead) -> io::Result<Self> {
         let mut lines = Vec::new();
         for line in reader.lines() {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::head::Head;
+use crate::head::HttpHead;
 use crate::model::Model;
 
 const COMMIT: &str = "0123456789abcdef0123456789abcdef01234567";
@@ -65,7 +65,7 @@ pub fn file_in(repository: &str) -> String {
 
 /// Answers on a free port, with a thread for each connection.
 fn serve(
-    answer: impl Fn(&Head, &TcpStream) -> io::Result<()> + Send + Sync + 'static,
+    answer: impl Fn(&HttpHead, &TcpStream) -> io::Result<()> + Send + Sync + 'static,
 ) -> io::Result<SocketAddr> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let answer = Arc::new(answer);
@@ -78,7 +78,7 @@ fn serve(
                 socket.set_nodelay(true)?;
                 let mut reader = BufReader::new(&socket);
                 loop {
-                    answer(&Head::read(&mut reader)?, &socket)?;
+                    answer(&HttpHead::read(&mut reader)?, &socket)?;
                 }
             });
         }
@@ -90,7 +90,7 @@ fn send_file(
     model: &Model,
     rate: Option<u64>,
     sent_bytes: &AtomicU64,
-    request: &Head,
+    request: &HttpHead,
     mut socket: &TcpStream,
 ) -> io::Result<()> {
     let (status, range) = match request.field("range").and_then(|range| part(range, model.len)) {

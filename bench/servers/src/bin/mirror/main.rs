@@ -17,7 +17,7 @@ use std::{io, thread};
 use bench_servers::options::Options;
 use bench_servers::processes::median;
 use bench_servers::sys;
-use client::{Body, Pulled};
+use client::{BodyHandling, PullTimes};
 use hub::{Hub, UNVERIFIED, VERIFIED};
 use model::Model;
 use node::{Node, PLAIN, mirrored};
@@ -88,7 +88,7 @@ impl Rig {
         let path = mirrored(VERIFIED);
         let mut peak_mib = 0_f64;
         let pulls = thread::scope(|scope| {
-            let pull = || client::pull(node.address, &path, &self.model, Body::Discard);
+            let pull = || client::pull(node.address, &path, &self.model, BodyHandling::Discard);
             let clients = [(); CLIENTS].map(|()| scope.spawn(pull));
             while clients.iter().any(|client| !client.is_finished()) {
                 peak_mib = peak_mib.max(node.anonymous_mib()?);
@@ -97,7 +97,7 @@ impl Rig {
             let pulls = clients.into_iter().map(|client| client.join().expect("no panic"));
             pulls.collect::<io::Result<Vec<_>>>()
         })?;
-        let slowest = |time: fn(&Pulled) -> f64| pulls.iter().map(time).fold(0.0, f64::max);
+        let slowest = |time: fn(&PullTimes) -> f64| pulls.iter().map(time).fold(0.0, f64::max);
         let transfers = self.hub.take_transfers();
         let first_byte = slowest(|times| times.first_byte);
         println!(
@@ -131,20 +131,20 @@ impl Rig {
         let paths = [&mirrored(VERIFIED), PLAIN];
         // By as many clients, because those that fall behind read the file into small pages, which later hits pay for on any route.
         thread::scope(|scope| {
-            let pull = || client::pull(node.address, PLAIN, &self.model, Body::Discard);
+            let pull = || client::pull(node.address, PLAIN, &self.model, BodyHandling::Discard);
             let clients = [(); CLIENTS].map(|()| scope.spawn(pull));
             clients.into_iter().try_for_each(|client| client.join().expect("no panic").map(drop))
         })?;
         self.hub.take_transfers();
         // The first hit reads the file from the disk, and checks its pages.
         for path in paths {
-            self.pull(node, path, Body::Compare, 0)?;
+            self.pull(node, path, BodyHandling::Compare, 0)?;
         }
         // Hits are short, so they get more rounds.
         let rounds = (0..3 * self.options.rounds).map(|round| {
             in_turn(round, |which| {
                 let before = node.processor_seconds()?;
-                let wall = self.pull(node, paths[which], Body::Discard, 0)?;
+                let wall = self.pull(node, paths[which], BodyHandling::Discard, 0)?;
                 Ok([node.processor_seconds()? - before, wall])
             })
         });
@@ -166,7 +166,7 @@ impl Rig {
         for round in 0..self.options.rounds {
             let [with, without] = in_turn(round, |which| {
                 let node = Node::start(&self.options, &self.hub, self.model.len)?;
-                self.pull(&node, &mirrored([VERIFIED, UNVERIFIED][which]), Body::Discard, 1)
+                self.pull(&node, &mirrored([VERIFIED, UNVERIFIED][which]), BodyHandling::Discard, 1)
             })?;
             let began = Instant::now();
             std::hint::black_box(self.model.sha256());
@@ -187,7 +187,7 @@ impl Rig {
     }
 
     /// The seconds of one pull. It fails unless it causes this many transfers, because another case would be measured.
-    fn pull(&self, node: &Node, path: &str, body: Body, transfers: u64) -> io::Result<f64> {
+    fn pull(&self, node: &Node, path: &str, body: BodyHandling, transfers: u64) -> io::Result<f64> {
         let pulled = client::pull(node.address, path, &self.model, body)?;
         match self.hub.take_transfers() {
             counted if counted == transfers => Ok(pulled.last_byte),

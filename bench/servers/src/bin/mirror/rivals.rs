@@ -12,13 +12,13 @@ use crate::client;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Stopped and removed when dropped.
-pub struct Rival {
+pub struct RivalCache {
     pub address: SocketAddr,
     process: Child,
     _folder: TempDir,
 }
 
-impl Rival {
+impl RivalCache {
     pub fn nginx(origin: SocketAddr) -> io::Result<Self> {
         let folder = bench_servers::folder(1 << 30);
         let address = free_address()?;
@@ -66,7 +66,7 @@ impl Rival {
     }
 }
 
-impl Drop for Rival {
+impl Drop for RivalCache {
     fn drop(&mut self) {
         processes::stop(&mut self.process);
     }

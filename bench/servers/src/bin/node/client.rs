@@ -10,9 +10,9 @@ use rustix::event::{Timespec, epoll};
 use rustix::io::Errno;
 use rustls::ClientConfig;
 
-use crate::data::Data;
+use crate::data::DataFile;
 use crate::sys;
-use crate::tls::{Record, Session};
+use crate::tls::{TlsRecord, TlsSession};
 use crate::workload::Object;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -22,13 +22,13 @@ const HEAD_BYTES: usize = 2048;
 
 /// Requests for `/PREFIX/SIZE/N`, with N below `objects` and in turn.
 #[derive(Clone, Copy)]
-pub struct Requests<'a> {
+pub struct RequestPattern<'a> {
     pub prefix: &'a str,
     pub size: u64,
     pub objects: u64,
-    pub kind: Kind,
-    pub bodies: Bodies,
-    /// A further line of a request of the kind [`Kind::Path`], or empty.
+    pub kind: RequestKind,
+    pub bodies: BodyHandling,
+    /// A further line of a request of the kind [`RequestKind::Path`], or empty.
     pub field: &'a str,
 }
 
@@ -40,7 +40,7 @@ pub struct Download {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub enum RequestKind {
     Get,
     /// `GET /PREFIX`, for an object whose path has another form.
     Path,
@@ -51,46 +51,53 @@ pub enum Kind {
 
 /// What the client does with the bodies that it receives.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Bodies {
+pub enum BodyHandling {
     /// The kernel drops them without a copy, so that the client is not the limit. Under TLS they are read, but not decrypted.
     Discard,
     Read,
     Compare,
 }
 
-impl<'a> Requests<'a> {
+impl<'a> RequestPattern<'a> {
     pub fn get(prefix: &'a str, size: u64, objects: u64) -> Self {
-        Self { prefix, size, objects, kind: Kind::Get, bodies: Bodies::Discard, field: "" }
+        Self {
+            prefix,
+            size,
+            objects,
+            kind: RequestKind::Get,
+            bodies: BodyHandling::Discard,
+            field: "",
+        }
     }
 
     pub fn compared(self) -> Self {
-        Self { bodies: Bodies::Compare, ..self }
+        Self { bodies: BodyHandling::Compare, ..self }
     }
 }
 
 /// When the client stops asking.
 #[derive(Clone, Copy)]
-pub enum Until {
+pub enum StopCondition {
     Seconds(f64),
     Count(u64),
 }
 
 /// Finished requests, and the time that they took.
 #[derive(Clone, Copy)]
-pub struct Done {
+pub struct CompletedRequests {
     pub requests: u64,
     pub seconds: f64,
 }
 
 pub struct Client<'a> {
-    data: &'a Data,
+    data: &'a DataFile,
     poller: OwnedFd,
     connections: Vec<Connection>,
 }
 
 impl<'a> Client<'a> {
     pub fn connect(
-        data: &'a Data,
+        data: &'a DataFile,
         to: SocketAddr,
         count: usize,
         tls: Option<&Arc<ClientConfig>>,
@@ -109,28 +116,36 @@ impl<'a> Client<'a> {
         Ok(Self { connections: connections.collect::<io::Result<_>>()?, data, poller })
     }
 
-    pub fn run(&mut self, requests: Requests, until: Until) -> io::Result<Done> {
+    pub fn run(
+        &mut self,
+        requests: RequestPattern,
+        until: StopCondition,
+    ) -> io::Result<CompletedRequests> {
         self.drive(until, |turn| (requests, turn % requests.objects))
     }
 
     /// Asks for the objects in their order, each on the next free connection.
-    pub fn replay(&mut self, trace: &[Download], bodies: Bodies) -> io::Result<Done> {
-        self.drive(Until::Count(trace.len() as u64), |turn| {
+    pub fn replay(
+        &mut self,
+        trace: &[Download],
+        bodies: BodyHandling,
+    ) -> io::Result<CompletedRequests> {
+        self.drive(StopCondition::Count(trace.len() as u64), |turn| {
             let Download { path, object } = &trace[turn as usize];
-            let whole = Requests::get(&path[1..], object.size, 1);
-            (Requests { kind: Kind::Path, bodies, ..whole }, object.number)
+            let whole = RequestPattern::get(&path[1..], object.size, 1);
+            (RequestPattern { kind: RequestKind::Path, bodies, ..whole }, object.number)
         })
     }
 
     /// `nth` gives the form of each request, and the number of its object.
     fn drive<'r>(
         &mut self,
-        until: Until,
-        nth: impl Fn(u64) -> (Requests<'r>, u64),
-    ) -> io::Result<Done> {
+        until: StopCondition,
+        nth: impl Fn(u64) -> (RequestPattern<'r>, u64),
+    ) -> io::Result<CompletedRequests> {
         let (max_requests, seconds) = match until {
-            Until::Seconds(seconds) => (u64::MAX, seconds),
-            Until::Count(count) => (count, f64::INFINITY),
+            StopCondition::Seconds(seconds) => (u64::MAX, seconds),
+            StopCondition::Count(count) => (count, f64::INFINITY),
         };
         let mut buffer = vec![0; READ_BYTES];
         let mut events = Vec::with_capacity(64);
@@ -162,7 +177,7 @@ impl<'a> Client<'a> {
                 }
             }
         }
-        Ok(Done { requests: finished, seconds: began.elapsed().as_secs_f64() })
+        Ok(CompletedRequests { requests: finished, seconds: began.elapsed().as_secs_f64() })
     }
 
     /// For each connection, when the head of its first response arrived.
@@ -173,7 +188,7 @@ impl<'a> Client<'a> {
 
 struct Connection {
     socket: TcpStream,
-    tls: Option<Box<Session>>,
+    tls: Option<Box<TlsSession>>,
     response: Response,
 }
 
@@ -185,31 +200,36 @@ impl Connection {
         socket.set_write_timeout(Some(PATIENCE))?;
         // Closed by a reset, because ports in TIME_WAIT would run out after a few rounds with 10,000 connections.
         rustix::net::sockopt::set_socket_linger(&socket, Some(Duration::ZERO))?;
-        let tls = tls.map(|config| Session::open(config, &mut socket)).transpose()?.map(Box::new);
+        let tls =
+            tls.map(|config| TlsSession::open(config, &mut socket)).transpose()?.map(Box::new);
         socket.set_nonblocking(true)?;
         Ok(Self { socket, tls, response: Response::default() })
     }
 
-    fn ask(&mut self, data: &Data, (requests, number): (Requests, u64)) -> io::Result<()> {
-        let Requests { prefix, size, kind, bodies, .. } = requests;
+    fn ask(
+        &mut self,
+        data: &DataFile,
+        (requests, number): (RequestPattern, u64),
+    ) -> io::Result<()> {
+        let RequestPattern { prefix, size, kind, bodies, .. } = requests;
         let (method, object, at, len, field) = match kind {
-            Kind::Get | Kind::Path => {
+            RequestKind::Get | RequestKind::Path => {
                 ("GET", number, data.start_of(size, number), size, String::new())
             }
-            Kind::Put => (
+            RequestKind::Put => (
                 "PUT",
                 number,
                 data.start_of(size, number),
                 0,
                 format!("Content-Length: {size}\r\n"),
             ),
-            Kind::Ranges(len) => {
+            RequestKind::Ranges(len) => {
                 // With gaps, so that reading ahead does not fetch the next one.
                 let at = data.start_of(len, number * 3);
                 ("GET", 0, at, len, format!("Range: bytes={at}-{}\r\n", at + len - 1))
             }
         };
-        let head = if kind == Kind::Path {
+        let head = if kind == RequestKind::Path {
             let line_end = if requests.field.is_empty() { "" } else { "\r\n" };
             format!("GET /{prefix} HTTP/1.1\r\nHost: bench\r\n{}{line_end}\r\n", requests.field)
         } else {
@@ -220,7 +240,7 @@ impl Connection {
             return session.send(&mut self.socket, head.as_bytes());
         }
         self.socket.write_all(head.as_bytes())?;
-        if kind == Kind::Put {
+        if kind == RequestKind::Put {
             self.socket.set_nonblocking(false)?;
             let mut next = at;
             while next < at + size {
@@ -233,7 +253,7 @@ impl Connection {
     }
 
     /// Takes what has arrived. Returns whether that completed the response.
-    fn advance(&mut self, data: &Data, buffer: &mut [u8]) -> io::Result<bool> {
+    fn advance(&mut self, data: &DataFile, buffer: &mut [u8]) -> io::Result<bool> {
         let was_open = self.response.state != State::Complete;
         let received =
             if self.tls.is_some() { self.receive_tls(data) } else { self.receive(data, buffer) };
@@ -243,7 +263,7 @@ impl Connection {
         }
     }
 
-    fn receive(&mut self, data: &Data, buffer: &mut [u8]) -> io::Result<()> {
+    fn receive(&mut self, data: &DataFile, buffer: &mut [u8]) -> io::Result<()> {
         let response = &mut self.response;
         if response.state != State::Body {
             let len = not_closed(self.socket.read(&mut buffer[..HEAD_BYTES])?)?;
@@ -251,7 +271,7 @@ impl Connection {
         }
         if response.state != State::Body {
             Ok(())
-        } else if response.bodies == Bodies::Discard {
+        } else if response.bodies == BodyHandling::Discard {
             response.pass(not_closed(sys::discard(&self.socket, response.left as usize)?)?)
         } else {
             let len = not_closed(self.socket.read(buffer)?)?;
@@ -259,15 +279,15 @@ impl Connection {
         }
     }
 
-    fn receive_tls(&mut self, data: &Data) -> io::Result<()> {
+    fn receive_tls(&mut self, data: &DataFile) -> io::Result<()> {
         let (Some(session), response) = (&mut self.tls, &mut self.response) else { return Ok(()) };
         not_closed(session.receive(&mut self.socket)?)?;
         loop {
-            match session
-                .next_record(response.state == State::Body && response.bodies == Bodies::Discard)?
-            {
-                Some(Record::Plain(bytes)) => response.take(data, bytes)?,
-                Some(Record::Skipped(len)) => response.pass(len)?,
+            match session.next_record(
+                response.state == State::Body && response.bodies == BodyHandling::Discard,
+            )? {
+                Some(TlsRecord::Plain(bytes)) => response.take(data, bytes)?,
+                Some(TlsRecord::Skipped(len)) => response.pass(len)?,
                 None => return Ok(()),
             }
         }
@@ -292,7 +312,7 @@ struct Response {
     /// The place of the next byte of the body in the data file.
     at: u64,
     left: u64,
-    bodies: Bodies,
+    bodies: BodyHandling,
     first_head: Option<Instant>,
 }
 
@@ -303,14 +323,14 @@ impl Default for Response {
             head: Vec::new(),
             at: 0,
             left: 0,
-            bodies: Bodies::Discard,
+            bodies: BodyHandling::Discard,
             first_head: None,
         }
     }
 }
 
 impl Response {
-    fn expect(&mut self, at: u64, len: u64, bodies: Bodies) {
+    fn expect(&mut self, at: u64, len: u64, bodies: BodyHandling) {
         self.state = State::Head;
         self.at = at;
         self.left = len;
@@ -318,7 +338,7 @@ impl Response {
         self.head.clear();
     }
 
-    fn take(&mut self, data: &Data, mut bytes: &[u8]) -> io::Result<()> {
+    fn take(&mut self, data: &DataFile, mut bytes: &[u8]) -> io::Result<()> {
         while self.state == State::Head {
             if bytes.read_until(b'\n', &mut self.head)? == 0 {
                 return Ok(());
@@ -329,7 +349,7 @@ impl Response {
         }
         let at = self.at;
         self.pass(bytes.len())?;
-        if self.bodies == Bodies::Compare && bytes != data.bytes(at, bytes.len() as u64) {
+        if self.bodies == BodyHandling::Compare && bytes != data.bytes(at, bytes.len() as u64) {
             return Err(io::Error::other("a body has wrong bytes"));
         }
         Ok(())

@@ -14,12 +14,12 @@ pub const MIB: u64 = 1 << 20;
 pub const GIB: u64 = 1 << 30;
 
 /// The file, locked in memory.
-pub struct Data {
+pub struct DataFile {
     pub file: File,
     mapping: Mapping,
 }
 
-impl Data {
+impl DataFile {
     /// Writes `len` random bytes, a multiple of 1 MiB.
     pub fn create(path: &Path, len: u64) -> io::Result<Self> {
         let mut file = File::create(path)?;

@@ -2,12 +2,12 @@
 use std::rc::Rc;
 use std::{env, fs, io};
 
-use crate::client::{Requests, Until};
+use crate::client::{RequestPattern, StopCondition};
 use crate::data::{GIB, KIB, MIB};
-use crate::network::Peer;
+use crate::network::ClientLocation;
 use crate::report::Role;
 use crate::rig::{Listener, ORIGIN_PORT, Rig};
-use crate::server::{Home, Server};
+use crate::server::{Server, ServerHome};
 use crate::services::Services;
 
 /// A server at one setting.
@@ -52,19 +52,24 @@ pub fn cache_bytes(rig: &Rig) -> u64 {
     (8 * rig.options.data_bytes).max(GIB)
 }
 
-pub fn node(rig: &Rig, home: Home, workers: usize, has_origin: bool) -> io::Result<Contestant> {
+pub fn node(
+    rig: &Rig,
+    home: ServerHome,
+    workers: usize,
+    has_origin: bool,
+) -> io::Result<Contestant> {
     let origin =
         if has_origin { format!("--origin http://127.0.0.1:{ORIGIN_PORT}") } else { String::new() };
     start_node(rig, home, workers, &origin)
 }
 
 /// With one worker, and these tables of routes.
-pub fn node_as_mirror(rig: &Rig, home: Home, routes: &str) -> io::Result<Contestant> {
+pub fn node_as_mirror(rig: &Rig, home: ServerHome, routes: &str) -> io::Result<Contestant> {
     fs::write(home.folder.path().join("routes.toml"), routes)?;
     start_node(rig, home, 1, "--config routes.toml")
 }
 
-fn start_node(rig: &Rig, home: Home, workers: usize, flags: &str) -> io::Result<Contestant> {
+fn start_node(rig: &Rig, home: ServerHome, workers: usize, flags: &str) -> io::Result<Contestant> {
     let arguments = format!(
         "serve --cache cache --size {} --workers {workers} --listen-plain 0.0.0.0:8100 --listen 0.0.0.0:8101 --admin 127.0.0.1:8102 \
          --tls-cert ../cert.pem --tls-key ../key.pem --insecure {flags}",
@@ -79,7 +84,7 @@ fn start_node(rig: &Rig, home: Home, workers: usize, flags: &str) -> io::Result<
     ))
 }
 
-pub fn nginx(home: Home, workers: usize) -> io::Result<Contestant> {
+pub fn nginx(home: ServerHome, workers: usize) -> io::Result<Contestant> {
     let folder = &home.folder;
     let settings = include_str!("../../../engines/nginx/proxy.conf");
     let settings = settings
@@ -94,7 +99,7 @@ pub fn nginx(home: Home, workers: usize) -> io::Result<Contestant> {
 }
 
 /// Follows the redirects of the services. Its variants [`nginx_corked`] and [`nginx_copying`] stand in front of the node instead.
-pub fn nginx_as_mirror(home: Home, services: &Services) -> io::Result<Contestant> {
+pub fn nginx_as_mirror(home: ServerHome, services: &Services) -> io::Result<Contestant> {
     let settings = include_str!("../../../engines/nginx/mirror.conf")
         .replace("SERVICES", &services.port().to_string())
         .replace("STORAGE", &ORIGIN_PORT.to_string());
@@ -102,7 +107,11 @@ pub fn nginx_as_mirror(home: Home, services: &Services) -> io::Result<Contestant
 }
 
 /// Sends the data file as any layer of an image, or relays the layer from `upstream`.
-pub fn nginx_with_layer(home: Home, port: u16, upstream: Option<&Server>) -> io::Result<Server> {
+pub fn nginx_with_layer(
+    home: ServerHome,
+    port: u16,
+    upstream: Option<&Server>,
+) -> io::Result<Server> {
     let source = match upstream {
         Some(upstream) => format!("proxy_pass http://127.0.0.1:{}", upstream.port),
         None => "alias ../data".into(),
@@ -112,7 +121,7 @@ pub fn nginx_with_layer(home: Home, port: u16, upstream: Option<&Server>) -> io:
     start_nginx(home, &settings, port, 1)
 }
 
-fn start_nginx(home: Home, settings: &str, port: u16, workers: usize) -> io::Result<Server> {
+fn start_nginx(home: ServerHome, settings: &str, port: u16, workers: usize) -> io::Result<Server> {
     fs::write(home.folder.path().join("nginx.conf"), settings)?;
     let prefix = home.folder.path().display().to_string();
     Server::start(home, &["nginx", "-p", &prefix, "-c", "nginx.conf"], port, workers, "")
@@ -145,7 +154,7 @@ pub fn varnish(rig: &Rig, workers: usize) -> io::Result<Contestant> {
     Ok(Contestant::new("Varnish", Role::Rival, Server::start(home, &words, 8120, workers, "")?))
 }
 
-pub fn traffic_server(rig: &Rig, home: Home, workers: usize) -> io::Result<Contestant> {
+pub fn traffic_server(rig: &Rig, home: ServerHome, workers: usize) -> io::Result<Contestant> {
     let origin = format!("http://127.0.0.1:{ORIGIN_PORT}");
     let remap = format!(
         "map http://bench/range/ {origin}/range/ @plugin=cache_range_requests.so\nmap http://bench/ {origin}/\nmap https://bench/ {origin}/\n"
@@ -156,7 +165,7 @@ pub fn traffic_server(rig: &Rig, home: Home, workers: usize) -> io::Result<Conte
 /// Follows a redirect of the services, and stores the file under the URL that the client has named.
 pub fn traffic_server_as_mirror(
     rig: &Rig,
-    home: Home,
+    home: ServerHome,
     services: &Services,
 ) -> io::Result<Contestant> {
     let remap = format!(
@@ -173,7 +182,7 @@ pub fn traffic_server_as_mirror(
 /// In a group, its own buffers are made to fit into 1 GiB.
 fn start_traffic_server(
     rig: &Rig,
-    home: Home,
+    home: ServerHome,
     workers: usize,
     remap: &str,
     more_records: &str,
@@ -209,8 +218,8 @@ fn start_traffic_server(
     let contestant = Contestant::new("Traffic Server", Role::Rival, server);
     // It listens before its cache is ready, and answers afterwards.
     let awake = contestant.server.wake();
-    rig.connect(Peer::Local, contestant.listener, 1)?
-        .run(Requests::get("ready", KIB, 1), Until::Count(1))?;
+    rig.connect(ClientLocation::Local, contestant.listener, 1)?
+        .run(RequestPattern::get("ready", KIB, 1), StopCondition::Count(1))?;
     drop(awake);
     Ok(contestant)
 }

@@ -13,14 +13,14 @@ use rustix::event::epoll::{self, EventData, EventFlags};
 use rustix::io::Errno;
 use rustix::net::{SendFlags, sockopt};
 
-use crate::data::{Data, KIB, MIB};
+use crate::data::{DataFile, KIB, MIB};
 
 /// MiB a second at which bodies below `/herd/` are sent.
 pub const HERD_PACE: u32 = 100;
 
 /// How bodies are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Way {
+pub enum SendMethod {
     /// From the mapping.
     Write,
     Sendfile,
@@ -32,7 +32,7 @@ pub enum Way {
 
 /// What has been served so far.
 #[derive(Default)]
-pub struct Served {
+pub struct ServedCounts {
     pub requests: AtomicU64,
     /// Bytes of bodies that sockets have taken, except below `/herd/`.
     pub bytes: AtomicU64,
@@ -41,13 +41,13 @@ pub struct Served {
 /// Serves as a process of its own.
 pub fn run(way: &str, port: &str, data: &Path) -> io::Result<()> {
     let way = match way {
-        "write" => Way::Write,
-        "sendfile" => Way::Sendfile,
-        "corked" => Way::Corked,
-        _ => Way::BySize,
+        "write" => SendMethod::Write,
+        "sendfile" => SendMethod::Sendfile,
+        "corked" => SendMethod::Corked,
+        _ => SendMethod::BySize,
     };
-    let data = Arc::new(Data::open(data)?);
-    serve(&listen(port.parse().map_err(io::Error::other)?)?, &data, way, &Served::default())
+    let data = Arc::new(DataFile::open(data)?);
+    serve(&listen(port.parse().map_err(io::Error::other)?)?, &data, way, &ServedCounts::default())
 }
 
 pub fn listen(port: u16) -> io::Result<TcpListener> {
@@ -59,9 +59,9 @@ pub fn listen(port: u16) -> io::Result<TcpListener> {
 /// Serves until the process ends.
 pub fn serve(
     listener: &TcpListener,
-    data: &Arc<Data>,
-    way: Way,
-    served: &Served,
+    data: &Arc<DataFile>,
+    way: SendMethod,
+    served: &ServedCounts,
 ) -> io::Result<()> {
     const LISTENER: u64 = u64::MAX;
     let poller = epoll::create(epoll::CreateFlags::CLOEXEC)?;
@@ -129,7 +129,7 @@ enum Pace {
 
 struct Connection {
     socket: TcpStream,
-    way: Way,
+    way: SendMethod,
     head: Vec<u8>,
     head_sent: usize,
     /// The unsent part of the body in the data file.
@@ -139,7 +139,7 @@ struct Connection {
 
 impl Connection {
     /// Reads a request, if there is one, and prepares its response. Requests are short and not pipelined, so one read has all of one.
-    fn read(&mut self, buffer: &mut [u8], data: &Data) -> io::Result<Option<Pace>> {
+    fn read(&mut self, buffer: &mut [u8], data: &DataFile) -> io::Result<Option<Pace>> {
         let len = match self.socket.read(buffer) {
             Err(error) if error.kind() == ErrorKind::WouldBlock => return Ok(None),
             read => read?,
@@ -166,42 +166,43 @@ impl Connection {
         self.head.extend(
             b"Cache-Control: public, max-age=86400\r\nETag: \"1\"\r\nAccept-Ranges: bytes\r\n\r\n",
         );
-        if self.way == Way::Corked {
+        if self.way == SendMethod::Corked {
             sockopt::set_tcp_cork(&self.socket, true)?;
         }
         Ok(Some(if request.starts_with("GET /herd/") { Pace::Herd } else { Pace::Full }))
     }
 
     /// Sends until the response is out or the socket is full.
-    fn send(&mut self, data: &Data, served: &Served) -> io::Result<()> {
+    fn send(&mut self, data: &DataFile, served: &ServedCounts) -> io::Result<()> {
         while self.left > 0 {
             let head = &self.head[self.head_sent..];
-            let sent =
-                if self.way == Way::Write || (self.way == Way::BySize && self.left < 16 * KIB) {
-                    // `sendmsg`, because `writev` passes through the checks of the file layer.
-                    let parts = [IoSlice::new(head), IoSlice::new(data.bytes(self.at, self.left))];
-                    rustix::net::sendmsg(
-                        &self.socket,
-                        &parts,
-                        &mut Default::default(),
-                        SendFlags::empty(),
-                    )?
-                } else if head.is_empty() {
-                    rustix::fs::sendfile(
-                        &self.socket,
-                        &data.file,
-                        Some(&mut { self.at }),
-                        self.left as usize,
-                    )?
-                } else {
-                    rustix::net::send(&self.socket, head, SendFlags::MORE)?
-                };
+            let sent = if self.way == SendMethod::Write
+                || (self.way == SendMethod::BySize && self.left < 16 * KIB)
+            {
+                // `sendmsg`, because `writev` passes through the checks of the file layer.
+                let parts = [IoSlice::new(head), IoSlice::new(data.bytes(self.at, self.left))];
+                rustix::net::sendmsg(
+                    &self.socket,
+                    &parts,
+                    &mut Default::default(),
+                    SendFlags::empty(),
+                )?
+            } else if head.is_empty() {
+                rustix::fs::sendfile(
+                    &self.socket,
+                    &data.file,
+                    Some(&mut { self.at }),
+                    self.left as usize,
+                )?
+            } else {
+                rustix::net::send(&self.socket, head, SendFlags::MORE)?
+            };
             let of_body = sent.saturating_sub(head.len()) as u64;
             served.bytes.fetch_add(of_body, Ordering::Relaxed);
             self.head_sent += sent.min(head.len());
             self.at += of_body;
             self.left -= of_body;
-            if self.way == Way::Corked && self.left == 0 {
+            if self.way == SendMethod::Corked && self.left == 0 {
                 sockopt::set_tcp_cork(&self.socket, false)?;
             }
         }
@@ -209,7 +210,7 @@ impl Connection {
     }
 
     /// Sends the response at [`HERD_PACE`], and closes the connection.
-    fn send_slowly(mut self, data: &Data) -> io::Result<()> {
+    fn send_slowly(mut self, data: &DataFile) -> io::Result<()> {
         self.socket.set_nonblocking(false)?;
         self.socket.write_all(&self.head)?;
         let began = Instant::now();

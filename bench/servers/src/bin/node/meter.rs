@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use bench_servers::processes::tree;
 
-use crate::client::Done;
+use crate::client::CompletedRequests;
 use crate::data::MIB;
 use crate::sys::{self, HugeMemory};
 
@@ -20,7 +20,7 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 /// What counts as the server's cost.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Cost {
+pub enum CostScope {
     /// All time in which core 0 is busy, interrupts included.
     Core,
     /// The time of its processes, for a server that may share a core with the client.
@@ -67,17 +67,17 @@ impl Meter {
     pub fn measure(
         &self,
         pids: &[u32],
-        cost: Cost,
-        work: impl FnOnce() -> io::Result<Done>,
+        cost: CostScope,
+        work: impl FnOnce() -> io::Result<CompletedRequests>,
     ) -> io::Result<Sample> {
-        if cost == Cost::Disk {
+        if cost == CostScope::Disk {
             self.flush()?;
             // In a virtual machine, the first use of a page costs a fault of the host. A server that has run for a while is past that.
             drop(HugeMemory::new(self.touched_bytes));
         }
         sleep(Duration::from_millis(30));
         let counted = || {
-            seconds_by_process(&if cost == Cost::Disk {
+            seconds_by_process(&if cost == CostScope::Disk {
                 [pids, &tree(KTHREADD)].concat()
             } else {
                 pids.into()
@@ -88,7 +88,7 @@ impl Meter {
         let cores = cores_now()?;
         let began = Instant::now();
         let mut done = work()?;
-        if cost == Cost::Disk {
+        if cost == CostScope::Disk {
             done.seconds += self.wait_for_writes(pids)?.as_secs_f64();
         }
         let wall = began.elapsed().as_secs_f64();
@@ -100,7 +100,7 @@ impl Meter {
         }
         let stolen = |core: usize| cores_after[core].stolen - cores[core].stolen;
         let busy = |core: usize| wall - (cores_after[core].idle - cores[core].idle) - stolen(core);
-        if cost == Cost::Core {
+        if cost == CostScope::Core {
             // The ticks are coarse, and the core cannot have been less busy than the server.
             seconds = seconds.max(busy(0));
         }

@@ -16,7 +16,7 @@ const CLIENT: Ipv4Addr = Ipv4Addr::new(10, 213, 0, 2);
 
 /// Where a client is.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Peer {
+pub enum ClientLocation {
     /// Behind the veth pair.
     Remote,
     /// On the server's loopback device.
@@ -41,13 +41,17 @@ impl Network {
                 .args(["link", "add", "wire", "type", "veth", "peer", "wire", "netns", &far_end]),
         )?;
         configure(SERVER, 0)?;
-        network.at(Peer::Remote, |_| configure(CLIENT, client_core))?;
+        network.at(ClientLocation::Remote, |_| configure(CLIENT, client_core))?;
         Ok(network)
     }
 
     /// Runs `work` at a client's place, with the servers' address as it is seen from there. Sockets stay where they were made.
-    pub fn at<T>(&self, peer: Peer, work: impl FnOnce(Ipv4Addr) -> io::Result<T>) -> io::Result<T> {
-        if peer == Peer::Local {
+    pub fn at<T>(
+        &self,
+        peer: ClientLocation,
+        work: impl FnOnce(Ipv4Addr) -> io::Result<T>,
+    ) -> io::Result<T> {
+        if peer == ClientLocation::Local {
             return work(Ipv4Addr::LOCALHOST);
         }
         move_into_link_name_space(self.clients.as_fd(), Some(LinkNameSpaceType::Network))?;

@@ -3,7 +3,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::{fs, io};
 
-use crate::client::{Kind, Requests};
+use crate::client::{RequestKind, RequestPattern};
 use crate::data::{GIB, MIB};
 use crate::engines;
 use crate::network::{SERVER, output};
@@ -35,9 +35,9 @@ impl<'a> Registry<'a> {
         })
     }
 
-    pub fn layer(&self) -> Requests<'_> {
-        let whole = Requests::get(&self.layer_path, self.rig.options.data_bytes, 1);
-        Requests { kind: Kind::Path, ..whole }
+    pub fn layer(&self) -> RequestPattern<'_> {
+        let whole = RequestPattern::get(&self.layer_path, self.rig.options.data_bytes, 1);
+        RequestPattern { kind: RequestKind::Path, ..whole }
     }
 
     /// Fails if the registry sends bytes of the layer during `work`. A mirror may still ask it who has access.

@@ -22,7 +22,7 @@ pub enum Role {
 }
 
 /// The medians of one contestant in one case.
-pub struct Figures {
+pub struct CaseMedians {
     pub name: &'static str,
     role: Role,
     pub median: Sample,
@@ -30,7 +30,7 @@ pub struct Figures {
     pub spread: f64,
 }
 
-impl Figures {
+impl CaseMedians {
     pub fn new(name: &'static str, role: Role, samples: &[Sample]) -> Self {
         let middle = |value: fn(&Sample) -> f64| median(samples.iter().map(value));
         let median = Sample {
@@ -57,15 +57,15 @@ impl Figures {
 
 struct Row {
     title: String,
-    figures: Vec<Figures>,
+    figures: Vec<CaseMedians>,
 }
 
 impl Row {
-    fn of(&self, role: Role) -> impl Iterator<Item = &Figures> {
+    fn of(&self, role: Role) -> impl Iterator<Item = &CaseMedians> {
         self.figures.iter().filter(move |figures| figures.role == role)
     }
 
-    fn cheapest(&self, role: Role) -> Option<&Figures> {
+    fn cheapest(&self, role: Role) -> Option<&CaseMedians> {
         self.of(role).min_by(|a, b| a.median.cost_us.total_cmp(&b.median.cost_us))
     }
 
@@ -143,17 +143,17 @@ impl Report {
         }
     }
 
-    pub fn add(&mut self, title: &str, figures: Vec<Figures>) {
+    pub fn add(&mut self, title: &str, figures: Vec<CaseMedians>) {
         println!(
             "\n{title}\n  {:20}{:>12}{:>8}{:>12}{:>13}",
             "", "cost us", "spread", "requests/s", "client core"
         );
-        figures.iter().for_each(Figures::print);
+        figures.iter().for_each(CaseMedians::print);
         self.rows.push(Row { title: title.into(), figures });
     }
 
     /// Adds a contestant to the last case.
-    pub fn add_to_last(&mut self, figures: Figures) {
+    pub fn add_to_last(&mut self, figures: CaseMedians) {
         figures.print();
         if let Some(row) = self.rows.last_mut() {
             row.figures.push(figures);

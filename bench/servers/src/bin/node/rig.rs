@@ -10,12 +10,12 @@ use rustls::ClientConfig;
 use tempfile::TempDir;
 
 use crate::client::Client;
-use crate::data::{Data, GIB, MIB};
-use crate::floor::{self, Served, Way};
+use crate::data::{DataFile, GIB, MIB};
+use crate::floor::{self, SendMethod, ServedCounts};
 use crate::meter::Meter;
-use crate::network::{Network, Peer, output};
+use crate::network::{ClientLocation, Network, output};
 use crate::options::Options;
-use crate::server::Home;
+use crate::server::ServerHome;
 use crate::{relay, sys, tls};
 
 pub const ORIGIN_PORT: u16 = 8000;
@@ -31,9 +31,9 @@ pub struct Rig {
     pub options: Options,
     pub network: Network,
     pub meter: Meter,
-    pub data: Arc<Data>,
+    pub data: Arc<DataFile>,
     tls: Arc<ClientConfig>,
-    origin: Arc<Served>,
+    origin: Arc<ServedCounts>,
     /// Has `data`, `cert.pem`, `key.pem`, and a folder for each server.
     folder: TempDir,
 }
@@ -54,13 +54,13 @@ impl Rig {
             -addext basicConstraints=critical,CA:FALSE -addext subjectAltName=DNS:bench";
         output(Command::new("openssl").args(certify.split(' ')).current_dir(&folder))?;
         let tls = tls::config(&folder.path().join("cert.pem"))?;
-        let data = Arc::new(Data::create(&folder.path().join("data"), options.data_bytes)?);
-        let origin = Arc::new(Served::default());
+        let data = Arc::new(DataFile::create(&folder.path().join("data"), options.data_bytes)?);
+        let origin = Arc::new(ServedCounts::default());
         let listener = floor::listen(ORIGIN_PORT)?;
         let bodies = data.clone();
         let served = origin.clone();
         std::thread::spawn(move || {
-            let ended = floor::serve(&listener, &bodies, Way::BySize, &served);
+            let ended = floor::serve(&listener, &bodies, SendMethod::BySize, &served);
             eprintln!("the origin has stopped: {ended:?}");
         });
         let meter = Meter::new(folder.path(), client_core, options.data_bytes)?;
@@ -68,23 +68,28 @@ impl Rig {
     }
 
     /// A home without limits, whose parent has the data and the certificate.
-    pub fn new_home(&self) -> io::Result<Home> {
+    pub fn new_home(&self) -> io::Result<ServerHome> {
         self.new_home_in(self.folder.path())
     }
 
     /// A home without limits in `parent`, which gets the certificate.
-    pub fn new_home_in(&self, parent: &Path) -> io::Result<Home> {
+    pub fn new_home_in(&self, parent: &Path) -> io::Result<ServerHome> {
         for name in ["cert.pem", "key.pem"].into_iter().filter(|name| !parent.join(name).exists()) {
             fs::copy(self.path(name), parent.join(name))?;
         }
-        Ok(Home { group: None, folder: TempDir::new_in(parent)? })
+        Ok(ServerHome { group: None, folder: TempDir::new_in(parent)? })
     }
 
     pub fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
 
-    pub fn connect(&self, peer: Peer, to: Listener, connections: usize) -> io::Result<Client<'_>> {
+    pub fn connect(
+        &self,
+        peer: ClientLocation,
+        to: Listener,
+        connections: usize,
+    ) -> io::Result<Client<'_>> {
         let tls = to.is_tls.then_some(&self.tls);
         self.network.at(peer, |address| {
             Client::connect(&self.data, (address, to.port).into(), connections, tls)

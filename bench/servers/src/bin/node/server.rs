@@ -8,7 +8,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use bench_servers::group::Group;
+use bench_servers::group::ControlGroup;
 use bench_servers::processes::tree;
 use rustix::fs::{Advice, fadvise};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};
@@ -19,9 +19,9 @@ use crate::sys::{self, Mapping};
 const PATIENCE: Duration = Duration::from_secs(90);
 
 /// Where a server runs.
-pub struct Home {
+pub struct ServerHome {
     /// Its limits. Dropped before the folder, because that waits for the server's last process.
-    pub group: Option<Group>,
+    pub group: Option<ControlGroup>,
     pub folder: TempDir,
 }
 
@@ -35,16 +35,16 @@ pub struct Server {
     command: RefCell<Command>,
     process: RefCell<Child>,
     held: RefCell<Vec<Mapping>>,
-    home: Home,
+    home: ServerHome,
 }
 
 /// The server runs until this is dropped.
-pub struct Awake<'a>(&'a Server);
+pub struct AwakeGuard<'a>(&'a Server);
 
 impl Server {
     /// Starts the program that `words` name in `home`, and waits until it is ready.
     pub fn start(
-        home: Home,
+        home: ServerHome,
         words: &[&str],
         port: u16,
         cores: usize,
@@ -52,7 +52,7 @@ impl Server {
     ) -> io::Result<Self> {
         let log = File::options().create(true).append(true).open(home.folder.path().join("log"))?;
         let mut command = Command::new("sh");
-        let joining = home.group.as_ref().map(Group::joining).unwrap_or_default();
+        let joining = home.group.as_ref().map(ControlGroup::joining).unwrap_or_default();
         command
             .args(["-c", &format!("{joining}exec taskset \"$@\""), "sh"])
             .args(["-c", &format!("0-{}", cores - 1)])
@@ -74,9 +74,9 @@ impl Server {
         Ok(server)
     }
 
-    pub fn wake(&self) -> Awake<'_> {
+    pub fn wake(&self) -> AwakeGuard<'_> {
         self.resume();
-        Awake(self)
+        AwakeGuard(self)
     }
 
     /// Lets it run from now on.
@@ -126,7 +126,7 @@ impl Server {
     }
 
     fn wait_until_ready(&self) -> io::Result<()> {
-        let _awake = Awake(self);
+        let _awake = AwakeGuard(self);
         self.wait("start", || {
             if self.process.borrow_mut().try_wait()?.is_some() {
                 return Err(self.failure("start"));
@@ -171,7 +171,7 @@ impl Server {
     }
 }
 
-impl Drop for Awake<'_> {
+impl Drop for AwakeGuard<'_> {
     fn drop(&mut self) {
         self.0.signal(Signal::STOP);
     }

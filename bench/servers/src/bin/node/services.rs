@@ -7,7 +7,7 @@ use data_encoding::{BASE64, HEXLOWER};
 use ring::digest::{Algorithm, SHA256, SHA512, digest};
 use straightway_testing::origin::{Asked, Origin, Reply};
 
-use crate::data::Data;
+use crate::data::DataFile;
 use crate::rig::{ORIGIN_PORT, Rig};
 use crate::sys;
 use crate::workload::Object;
@@ -37,7 +37,7 @@ enum Resource {
 }
 
 struct Catalogue {
-    data: Arc<Data>,
+    data: Arc<DataFile>,
     resources: RwLock<HashMap<String, Resource>>,
     sent_bytes: AtomicU64,
 }

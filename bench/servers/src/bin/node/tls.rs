@@ -40,13 +40,13 @@ pub fn config(certificate: &Path) -> io::Result<Arc<ClientConfig>> {
 }
 
 /// The content of a record.
-pub enum Record<'a> {
+pub enum TlsRecord<'a> {
     Plain(&'a [u8]),
     /// This many bytes, which were not decrypted.
     Skipped(usize),
 }
 
-pub struct Session {
+pub struct TlsSession {
     sending: Direction,
     receiving: Direction,
     buffer: Vec<u8>,
@@ -55,7 +55,7 @@ pub struct Session {
     end: usize,
 }
 
-impl Session {
+impl TlsSession {
     /// Makes the handshake on a blocking socket.
     pub fn open(config: &Arc<ClientConfig>, socket: &mut TcpStream) -> io::Result<Self> {
         let name = ServerName::try_from("bench").map_err(io::Error::other)?;
@@ -92,7 +92,7 @@ impl Session {
     }
 
     /// The next record, if all of it has been received. Decrypted records of other types than data, such as tickets, are empty.
-    pub fn next_record(&mut self, skips: bool) -> io::Result<Option<Record<'_>>> {
+    pub fn next_record(&mut self, skips: bool) -> io::Result<Option<TlsRecord<'_>>> {
         let Some((header, rest)) =
             self.buffer[self.start..self.end].split_first_chunk_mut::<HEADER_BYTES>()
         else {
@@ -105,7 +105,7 @@ impl Session {
         self.start += HEADER_BYTES + content.len();
         let nonce = self.receiving.next_nonce();
         if skips {
-            return Ok(Some(Record::Skipped(
+            return Ok(Some(TlsRecord::Skipped(
                 content.len().checked_sub(TRAILER_BYTES).ok_or_else(failed)?,
             )));
         }
@@ -114,7 +114,7 @@ impl Session {
             .key
             .open_in_place(nonce, Aad::from(*header), content)
             .map_err(|_| failed())?;
-        Ok(Some(Record::Plain(plain.strip_suffix(&[APPLICATION_DATA]).unwrap_or_default())))
+        Ok(Some(TlsRecord::Plain(plain.strip_suffix(&[APPLICATION_DATA]).unwrap_or_default())))
     }
 }
 

@@ -30,7 +30,7 @@ const SETTINGS: [(&str, &str); 11] = [
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Action {
+pub enum ClientAction {
     /// The streamer reads all tensors into memory.
     Stream,
     /// `hf download` without Xet, and then all tensors are read into memory.
@@ -45,13 +45,13 @@ pub enum Action {
 
 /// The seconds of one action.
 #[derive(Clone, Copy)]
-pub struct Times {
+pub struct ActionTimes {
     pub wall: f64,
     pub server_cpu: f64,
     pub client_cpu: f64,
 }
 
-impl Times {
+impl ActionTimes {
     pub fn medians(rounds: &[Self]) -> Self {
         Self {
             wall: median(rounds.iter().map(|times| times.wall)),
@@ -68,15 +68,17 @@ pub struct Client<'a> {
 
 impl Client<'_> {
     /// Fails unless the client has got the right data, by the intended protocol.
-    pub fn measure(&self, action: Action, server: &Server) -> io::Result<Times> {
+    pub fn measure(&self, action: ClientAction, server: &Server) -> io::Result<ActionTimes> {
         let (name, sha256) = match action {
-            Action::Stream => ("stream", &self.model.tensors_sha256),
-            Action::Load => ("load", &self.model.tensors_sha256),
-            Action::LoadInProcess => ("load_in_process", &self.model.tensors_sha256),
-            Action::Download | Action::DownloadByXet => ("download", &self.model.shards[0].sha256),
+            ClientAction::Stream => ("stream", &self.model.tensors_sha256),
+            ClientAction::Load => ("load", &self.model.tensors_sha256),
+            ClientAction::LoadInProcess => ("load_in_process", &self.model.tensors_sha256),
+            ClientAction::Download | ClientAction::DownloadByXet => {
+                ("download", &self.model.shards[0].sha256)
+            }
         };
         let home = bench_servers::folder(self.model.bytes());
-        let by_xet = action == Action::DownloadByXet;
+        let by_xet = action == ClientAction::DownloadByXet;
         let mut command = self.command(name, server, home.path());
         command.env("HF_HUB_DISABLE_XET", (!by_xet).to_string());
         // Earlier writes and removals must not keep the disk busy.
@@ -88,7 +90,7 @@ impl Client<'_> {
         }
         let seconds = |word: &str| word.parse().map_err(io::Error::other);
         match printed.split_whitespace().collect::<Vec<_>>()[..] {
-            [wall, server_cpu, client_cpu, digest] if digest == sha256 => Ok(Times {
+            [wall, server_cpu, client_cpu, digest] if digest == sha256 => Ok(ActionTimes {
                 wall: seconds(wall)?,
                 server_cpu: seconds(server_cpu)?,
                 client_cpu: seconds(client_cpu)?,

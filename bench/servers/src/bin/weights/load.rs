@@ -4,7 +4,7 @@ use std::path::Path;
 
 use bench_servers::options::Options;
 
-use crate::client::{Action, Client, Times};
+use crate::client::{ActionTimes, Client, ClientAction};
 use crate::hub::Hub;
 use crate::model::Model;
 use crate::servers::Server;
@@ -19,13 +19,17 @@ pub fn run(options: &Options, python: &Path, bytes: u64) -> io::Result<()> {
     let node = Server::node(&options.binary, &hub, &model)?;
     let seaweedfs = programs::weed().map(|weed| Server::seaweedfs(&weed, &model)).transpose()?;
     let mut ways = vec![
-        ("streamer, Straightway", Action::Stream, &node),
-        ("`hf download` without Xet and a load, Straightway", Action::Load, &node),
-        ("`snapshot_download` without Xet and a load, Straightway", Action::LoadInProcess, &node),
+        ("streamer, Straightway", ClientAction::Stream, &node),
+        ("`hf download` without Xet and a load, Straightway", ClientAction::Load, &node),
+        (
+            "`snapshot_download` without Xet and a load, Straightway",
+            ClientAction::LoadInProcess,
+            &node,
+        ),
     ];
     if let Some(seaweedfs) = &seaweedfs {
         client.upload(seaweedfs)?;
-        ways.push(("streamer, SeaweedFS", Action::Stream, seaweedfs));
+        ways.push(("streamer, SeaweedFS", ClientAction::Stream, seaweedfs));
     }
     // The first way fills the node's cache. The others make each server read the model into memory.
     for (_, action, server) in &ways {
@@ -38,18 +42,23 @@ pub fn run(options: &Options, python: &Path, bytes: u64) -> io::Result<()> {
         println!("{name}: {:.2} s, the server's CPU {:.3} s", times.wall, times.server_cpu);
         rounds[index].push(times);
     }
-    let medians: Vec<_> = rounds.iter().map(|times| Times::medians(times)).collect();
+    let medians: Vec<_> = rounds.iter().map(|times| ActionTimes::medians(times)).collect();
     println!("\nA model of {} MiB in {SHARDS} shards, rounds: {}\n", bytes >> 20, options.rounds);
     println!("| client, server | wall time, s | server's CPU time, s | client's CPU time, s |");
     println!("|---|---|---|---|");
-    for ((name, ..), Times { wall, server_cpu, client_cpu }) in ways.iter().zip(&medians) {
+    for ((name, ..), ActionTimes { wall, server_cpu, client_cpu }) in ways.iter().zip(&medians) {
         println!("| {name} | {wall:.2} | {server_cpu:.3} | {client_cpu:.2} |");
     }
     print_ratios(medians[0], medians[1], medians[2], medians.get(3).copied());
     Ok(())
 }
 
-fn print_ratios(node: Times, hf: Times, library: Times, seaweedfs: Option<Times>) {
+fn print_ratios(
+    node: ActionTimes,
+    hf: ActionTimes,
+    library: ActionTimes,
+    seaweedfs: Option<ActionTimes>,
+) {
     let row = |what: &str, ratio: f64, goal: f64| {
         let verdict = if ratio <= goal { "met" } else { "**missed**" };
         println!("| {what} | {ratio:.3} | at most {goal} | {verdict} |");

@@ -5,14 +5,14 @@ use std::path::Path;
 use bench_servers::options::Options;
 use straightway_testing::http::Incoming;
 
-use crate::client::{Action, Client, Times};
+use crate::client::{ActionTimes, Client, ClientAction};
 use crate::hub::Hub;
 use crate::model::{MODEL, Model};
 use crate::servers::{SECRET, Server};
 use crate::turns;
 
-const WAYS: [(&str, Action); 2] =
-    [("without Xet", Action::Download), ("with Xet", Action::DownloadByXet)];
+const WAYS: [(&str, ClientAction); 2] =
+    [("without Xet", ClientAction::Download), ("with Xet", ClientAction::DownloadByXet)];
 
 pub fn run(options: &Options, python: &Path, bytes: u64) -> io::Result<()> {
     let model = Model::new(bytes, 1);
@@ -35,7 +35,7 @@ pub fn run(options: &Options, python: &Path, bytes: u64) -> io::Result<()> {
     let ratio =
         |with: f64, without: f64| format!("{:.2} ({with:.3} s / {without:.3} s)", with / without);
     for (state, rounds) in [("cold", cold), ("stored", stored)] {
-        let [without, with] = rounds.map(|times| Times::medians(&times));
+        let [without, with] = rounds.map(|times| ActionTimes::medians(&times));
         println!(
             "| {} MiB, {state} | {} | {} | {} |",
             bytes >> 20,

@@ -5,11 +5,11 @@ use std::time::Instant;
 use bench_servers::processes::median;
 
 use super::rounds::interleave;
-use crate::client::{Requests, Until};
+use crate::client::{RequestPattern, StopCondition};
 use crate::data::{MIB, size_name};
 use crate::engines;
 use crate::floor::HERD_PACE;
-use crate::network::Peer;
+use crate::network::ClientLocation;
 use crate::report::Report;
 use crate::rig::Rig;
 
@@ -21,16 +21,16 @@ pub fn herd(rig: &Rig, report: &mut Report) -> io::Result<()> {
         engines::proxies(rig, 1)?.into_iter().chain([engines::varnish(rig, 1)?]).collect();
     let all = interleave(rig, report, "herd", &contestants, |contestant, round| {
         let _awake = contestant.server.wake();
-        let mut client = rig.connect(Peer::Remote, contestant.listener, CLIENTS)?;
+        let mut client = rig.connect(ClientLocation::Remote, contestant.listener, CLIENTS)?;
         let prefix = format!("herd/{round}");
-        let requests = Requests::get(&prefix, size, 1);
+        let requests = RequestPattern::get(&prefix, size, 1);
         let before = rig.origin_requests();
         let began = Instant::now();
-        let done = client.run(requests, Until::Count(CLIENTS as u64))?;
+        let done = client.run(requests, StopCondition::Count(CLIENTS as u64))?;
         let first_byte =
             median(client.first_heads().map(|arrived| (arrived - began).as_secs_f64()));
         let asked = rig.origin_requests() - before;
-        client.run(requests.compared(), Until::Count(1))?;
+        client.run(requests.compared(), StopCondition::Count(1))?;
         Ok([asked as f64, first_byte, done.seconds])
     })?;
     let mut table = format!(

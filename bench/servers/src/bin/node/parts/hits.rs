@@ -5,21 +5,21 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use super::rounds::{case, from_cache};
-use crate::client::{Bodies, Done, Requests, Until};
+use crate::client::{BodyHandling, CompletedRequests, RequestPattern, StopCondition};
 use crate::data::{KIB, MIB, size_name};
 use crate::engines::{self, Contestant};
-use crate::meter::{Cost, Sample};
-use crate::network::{Peer, output};
+use crate::meter::{CostScope, Sample};
+use crate::network::{ClientLocation, output};
 use crate::report::{Report, Role};
 use crate::rig::Rig;
 
 /// The load of one case.
 #[derive(Clone, Copy)]
 struct Load<'a> {
-    requests: Requests<'a>,
-    peer: Peer,
+    requests: RequestPattern<'a>,
+    peer: ClientLocation,
     connections: usize,
-    cost: Cost,
+    cost: CostScope,
 }
 
 impl Load<'_> {
@@ -32,10 +32,10 @@ impl Load<'_> {
             2
         };
         Self {
-            requests: Requests::get("hit", size, objects),
-            peer: Peer::Remote,
+            requests: RequestPattern::get("hit", size, objects),
+            peer: ClientLocation::Remote,
             connections,
-            cost: Cost::Core,
+            cost: CostScope::Core,
         }
     }
 
@@ -47,8 +47,8 @@ impl Load<'_> {
         let _awake = contestant.server.wake();
         let mut client = rig.connect(self.peer, contestant.listener, self.connections)?;
         // Each connection is accepted and has its buffers before the measurement.
-        client.run(self.requests, Until::Seconds(rig.options.seconds / 8.0))?;
-        let work = || client.run(self.requests, Until::Seconds(rig.options.seconds));
+        client.run(self.requests, StopCondition::Seconds(rig.options.seconds / 8.0))?;
+        let work = || client.run(self.requests, StopCondition::Seconds(rig.options.seconds));
         let sample =
             from_cache(rig, 0, || rig.meter.measure(&contestant.server.pids(), self.cost, work));
         // The server closes the connections before it is stopped. Otherwise they would count against its limit in the next round.
@@ -74,10 +74,10 @@ impl Load<'_> {
             contestants.iter().filter(|contestant| contestant.role != Role::Floor)
         {
             let _awake = server.wake();
-            let mut client = rig.connect(Peer::Remote, *listener, 8)?;
+            let mut client = rig.connect(ClientLocation::Remote, *listener, 8)?;
             for requests in [self.requests, self.requests.compared()] {
                 client
-                    .run(requests, Until::Count(objects))
+                    .run(requests, StopCondition::Count(objects))
                     .map_err(|error| io::Error::other(format!("{name}: {error}")))?;
                 sleep(Duration::from_millis(50));
             }
@@ -88,7 +88,11 @@ impl Load<'_> {
 }
 
 /// One round of requests for a response that the contestant has stored.
-pub fn cost_of_hits(rig: &Rig, contestant: &Contestant, requests: Requests) -> io::Result<Sample> {
+pub fn cost_of_hits(
+    rig: &Rig,
+    contestant: &Contestant,
+    requests: RequestPattern,
+) -> io::Result<Sample> {
     Load { requests, ..Load::new(requests.size, 1) }.measure(rig, contestant)
 }
 
@@ -114,11 +118,13 @@ pub fn sizes(rig: &Rig, report: &mut Report) -> io::Result<()> {
         let remote = Load::new(size, 1);
         remote.fill(rig, &all)?;
         remote.case(rig, report, &remote.title(), &all)?;
-        let local = Load { peer: Peer::Local, ..remote };
+        let local = Load { peer: ClientLocation::Local, ..remote };
         local.case(rig, report, &format!("{}, local", local.title()), &all)?;
         if [64 * KIB, MIB].contains(&size) {
-            let reading =
-                Load { requests: Requests { bodies: Bodies::Read, ..local.requests }, ..local };
+            let reading = Load {
+                requests: RequestPattern { bodies: BodyHandling::Read, ..local.requests },
+                ..local
+            };
             reading.case(rig, report, &format!("{}, local, client reads", local.title()), &all)?;
         }
     }
@@ -160,7 +166,7 @@ pub fn tls(rig: &Rig, report: &mut Report) -> io::Result<()> {
                 (1000.0 * rig.options.seconds) as u64 + 32,
             )
         };
-        from_cache(rig, 0, || rig.meter.measure(&contestant.server.pids(), Cost::Core, work))
+        from_cache(rig, 0, || rig.meter.measure(&contestant.server.pids(), CostScope::Core, work))
     })
 }
 
@@ -168,10 +174,10 @@ pub fn tls(rig: &Rig, report: &mut Report) -> io::Result<()> {
 fn h2load(
     rig: &Rig,
     port: u16,
-    Requests { prefix, size, .. }: Requests,
+    RequestPattern { prefix, size, .. }: RequestPattern,
     count: u64,
-) -> io::Result<Done> {
-    let stdout = rig.network.at(Peer::Remote, |address| {
+) -> io::Result<CompletedRequests> {
+    let stdout = rig.network.at(ClientLocation::Remote, |address| {
         let mut command = Command::new("h2load");
         command.args([
             "-c8",
@@ -190,7 +196,7 @@ fn h2load(
         .split_once(" req/s")
         .and_then(|(before, _)| before.rsplit(' ').next()?.parse::<f64>().ok());
     let rate = rate.filter(|_| expected.iter().all(|text| stdout.contains(text)));
-    rate.map(|rate| Done { requests: count, seconds: count as f64 / rate })
+    rate.map(|rate| CompletedRequests { requests: count, seconds: count as f64 / rate })
         .ok_or_else(|| io::Error::other(format!("h2load: {stdout:?}")))
 }
 
@@ -216,7 +222,7 @@ pub fn workers(rig: &Rig, report: &mut Report) -> io::Result<()> {
     for (workers, name) in [(1, "1 worker"), (2, "2 workers")] {
         let all = caches(rig, workers)?;
         for size in [KIB, MIB] {
-            let load = Load { cost: Cost::Processes, ..Load::new(size, 1) };
+            let load = Load { cost: CostScope::Processes, ..Load::new(size, 1) };
             load.fill(rig, &all)?;
             load.case(rig, report, &format!("{}, {name}", load.title()), &all)?;
         }

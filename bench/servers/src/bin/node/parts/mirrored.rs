@@ -5,8 +5,8 @@ use std::io;
 
 use bench_servers::processes::median;
 
-use super::rounds::{Rounds, interleave};
-use super::workloads::{CPU, FETCHED, MEMORY_BYTES, Replay, WALL, new_home, replay, wanted};
+use super::rounds::{RoundResults, interleave};
+use super::workloads::{CPU, FETCHED, MEMORY_BYTES, ReplayResult, WALL, new_home, replay, wanted};
 use crate::client::Download;
 use crate::data::size_name;
 use crate::engines;
@@ -81,7 +81,7 @@ fn both_passes(
     services: &Services,
     clients: usize,
     trace: &[Download],
-) -> io::Result<Vec<Replay>> {
+) -> io::Result<Vec<ReplayResult>> {
     let home = new_home(rig, None)?;
     let folder = File::open(&home.folder)?;
     let contestant = match entrant {
@@ -104,11 +104,16 @@ fn both_passes(
 }
 
 /// One row for each server in one of the [`PASSES`], in which the node has hashed for these seconds.
-fn table_rows(workload: &str, all: &[Rounds<Vec<Replay>>], pass: usize, hashing: f64) -> String {
-    let total = |rounds: &Rounds<Vec<Replay>>, column: usize| {
+fn table_rows(
+    workload: &str,
+    all: &[RoundResults<Vec<ReplayResult>>],
+    pass: usize,
+    hashing: f64,
+) -> String {
+    let total = |rounds: &RoundResults<Vec<ReplayResult>>, column: usize| {
         median(rounds.results.iter().map(|passes| passes[pass].totals[column]))
     };
-    let row = |rounds: &Rounds<Vec<Replay>>| {
+    let row = |rounds: &RoundResults<Vec<ReplayResult>>| {
         let is_node = rounds.role == Role::Node;
         let cell = |column, less: f64| {
             let seconds = total(rounds, column) - if is_node { less } else { 0.0 };

@@ -2,13 +2,13 @@
 use std::io;
 
 use super::rounds::{Entrant, from_cache, interleave, interleave_times};
-use crate::client::{Requests, Until};
+use crate::client::{RequestPattern, StopCondition};
 use crate::data::{GIB, size_name};
 use crate::engines;
-use crate::meter::{Cost, Sample};
-use crate::network::Peer;
+use crate::meter::{CostScope, Sample};
+use crate::network::ClientLocation;
 use crate::registry::{MEMBERS, Registry};
-use crate::report::{Figures, Report, Role};
+use crate::report::{CaseMedians, Report, Role};
 use crate::rig::{Listener, Rig};
 use crate::server::Server;
 
@@ -21,7 +21,7 @@ pub fn after_a_start(rig: &Rig, report: &mut Report) -> io::Result<()> {
     let node = registry.mirror(0, &[])?;
     let nginx = engines::nginx(rig.new_home()?, 1)?;
     let layer = registry.layer();
-    let plain = Requests::get("layer", rig.options.data_bytes, 1);
+    let plain = RequestPattern::get("layer", rig.options.data_bytes, 1);
     let alone = |server: &Server, requests| {
         let _awake = server.wake();
         pull(rig, server, &server.pids(), requests)
@@ -80,16 +80,22 @@ pub fn through_a_cluster(rig: &Rig, report: &mut Report) -> io::Result<()> {
 }
 
 /// Measures the processes `pids` during one request to a server that is awake.
-fn pull(rig: &Rig, from: &Server, pids: &[u32], requests: Requests) -> io::Result<Sample> {
+fn pull(rig: &Rig, from: &Server, pids: &[u32], requests: RequestPattern) -> io::Result<Sample> {
     let listener = Listener { port: from.port, is_tls: false };
     // The client outlives the wait for writes, so that no server takes its reset for a reason to give up a store.
     let mut client = None;
-    rig.meter.measure(pids, Cost::Disk, || {
-        client.insert(rig.connect(Peer::Remote, listener, 1)?).run(requests, Until::Count(1))
+    rig.meter.measure(pids, CostScope::Disk, || {
+        client
+            .insert(rig.connect(ClientLocation::Remote, listener, 1)?)
+            .run(requests, StopCondition::Count(1))
     })
 }
 
-fn table_row(kind: &str, Figures { name, median, .. }: &Figures, layer_bytes: u64) -> String {
+fn table_row(
+    kind: &str,
+    CaseMedians { name, median, .. }: &CaseMedians,
+    layer_bytes: u64,
+) -> String {
     let gib = layer_bytes as f64 / GIB as f64;
     let cpu = median.cost_us / 1e6 / gib;
     let wall = 1.0 / median.rate / gib;

@@ -3,11 +3,11 @@ use std::io;
 use std::process::Command;
 
 use super::hits::cost_of_hits;
-use super::rounds::{Rounds, interleave};
-use crate::client::{Bodies, Download, Kind, Requests};
+use super::rounds::{RoundResults, interleave};
+use crate::client::{BodyHandling, Download, RequestKind, RequestPattern};
 use crate::engines::{self, Contestant};
-use crate::meter::{Cost, Sample};
-use crate::network::{Peer, output};
+use crate::meter::{CostScope, Sample};
+use crate::network::{ClientLocation, output};
 use crate::report::{Report, Role, rounded};
 use crate::rig::Rig;
 use crate::services::{COMMIT, Services};
@@ -78,7 +78,11 @@ impl Mirrors<'_> {
         fetch(&self.node, path, field)?;
         let size = fetch(&all[1], path, field)?;
         drop(awake);
-        let requests = Requests { kind: Kind::Path, field, ..Requests::get(&path[1..], size, 1) };
+        let requests = RequestPattern {
+            kind: RequestKind::Path,
+            field,
+            ..RequestPattern::get(&path[1..], size, 1)
+        };
         let measure = |contestant: &Contestant, _| cost_of_hits(self.rig, contestant, requests);
         Ok(table_row(title, &interleave(self.rig, report, title, &all, measure)?))
     }
@@ -105,10 +109,10 @@ impl Mirrors<'_> {
         let all = [self.node.clone(), self.nginx.clone()];
         let results = interleave(self.rig, report, title, &all, |contestant, round| {
             let _awake = contestant.server.wake();
-            let mut client = self.rig.connect(Peer::Remote, contestant.listener, 1)?;
+            let mut client = self.rig.connect(ClientLocation::Remote, contestant.listener, 1)?;
             let new = &tarballs[round * MISSES as usize..][..MISSES as usize];
-            let work = || client.replay(new, Bodies::Compare);
-            self.rig.meter.measure(&contestant.server.pids(), Cost::Disk, work)
+            let work = || client.replay(new, BodyHandling::Compare);
+            self.rig.meter.measure(&contestant.server.pids(), CostScope::Disk, work)
         })?;
         Ok(table_row(title, &results))
     }
@@ -131,7 +135,7 @@ fn fetch(from: &Contestant, pattern: &str, field: &str) -> io::Result<u64> {
 }
 
 /// Empty if the node has failed.
-fn table_row(title: &str, all: &[Rounds<Sample>]) -> String {
+fn table_row(title: &str, all: &[RoundResults<Sample>]) -> String {
     let cheapest = |role| {
         let rounds = all.iter().filter(|rounds| rounds.role == role);
         let figures = rounds.map(|rounds| rounds.figures(|sample| *sample));

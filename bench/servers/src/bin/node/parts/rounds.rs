@@ -3,7 +3,7 @@ use std::io;
 
 use crate::engines::Contestant;
 use crate::meter::Sample;
-use crate::report::{Figures, Report, Role};
+use crate::report::{CaseMedians, Report, Role};
 use crate::rig::Rig;
 use crate::sys;
 
@@ -25,15 +25,15 @@ impl Entrant for (&'static str, Role) {
 }
 
 /// The results of one contestant, one for each round.
-pub struct Rounds<T> {
+pub struct RoundResults<T> {
     pub name: &'static str,
     pub role: Role,
     pub results: Vec<T>,
 }
 
-impl<T> Rounds<T> {
-    pub fn figures(&self, sample: impl Fn(&T) -> Sample) -> Figures {
-        Figures::new(self.name, self.role, &self.results.iter().map(sample).collect::<Vec<_>>())
+impl<T> RoundResults<T> {
+    pub fn figures(&self, sample: impl Fn(&T) -> Sample) -> CaseMedians {
+        CaseMedians::new(self.name, self.role, &self.results.iter().map(sample).collect::<Vec<_>>())
     }
 }
 
@@ -45,7 +45,7 @@ pub fn interleave<E: Entrant, T>(
     title: &str,
     contestants: &[E],
     measure: impl Fn(&E, usize) -> io::Result<T>,
-) -> io::Result<Vec<Rounds<T>>> {
+) -> io::Result<Vec<RoundResults<T>>> {
     interleave_times(rig, report, title, contestants, rig.options.rounds, measure)
 }
 
@@ -57,19 +57,19 @@ pub fn interleave_times<E: Entrant, T>(
     contestants: &[E],
     rounds: usize,
     measure: impl Fn(&E, usize) -> io::Result<T>,
-) -> io::Result<Vec<Rounds<T>>> {
+) -> io::Result<Vec<RoundResults<T>>> {
     let count = contestants.len();
     let mut all: Vec<_> = contestants
         .iter()
         .map(E::name_and_role)
         .map(|(name, role)| {
             let is_wanted = role != Role::Rival || rig.options.wants_rival(name);
-            is_wanted.then(|| Rounds { name, role, results: Vec::new() })
+            is_wanted.then(|| RoundResults { name, role, results: Vec::new() })
         })
         .collect();
     for round in 0..rounds {
         for index in (0..count).map(|turn| (turn + round * (count / rounds).max(1)) % count) {
-            let Some(Rounds { name, role, results }) = &mut all[index] else { continue };
+            let Some(RoundResults { name, role, results }) = &mut all[index] else { continue };
             let result = measure(&contestants[index], round);
             sys::check_interrupt()?;
             match result {

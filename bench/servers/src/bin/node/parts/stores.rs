@@ -4,37 +4,43 @@ use std::process::Command;
 use std::time::Instant;
 
 use super::rounds::{case, from_cache, interleave};
-use crate::client::{Done, Kind, Requests, Until};
+use crate::client::{CompletedRequests, RequestKind, RequestPattern, StopCondition};
 use crate::data::{KIB, MIB, size_name};
 use crate::engines::{self, Contestant};
-use crate::meter::{Cost, Sample};
-use crate::network::{Peer, output};
-use crate::report::{Figures, Report, Role};
+use crate::meter::{CostScope, Sample};
+use crate::network::{ClientLocation, output};
+use crate::report::{CaseMedians, Report, Role};
 use crate::rig::Rig;
 
 /// Asks for each object once.
 fn pass(
     rig: &Rig,
     contestant: &Contestant,
-    requests: Requests,
+    requests: RequestPattern,
     connections: usize,
 ) -> io::Result<Sample> {
     let _awake = contestant.server.wake();
     // The flush before the measurement may take longer than servers keep a silent connection. The client is dropped after the wait for
     // writes, so that no server takes its reset for a reason to give up a store.
     let mut client = None;
-    rig.meter.measure(&contestant.server.pids(), Cost::Disk, || {
+    rig.meter.measure(&contestant.server.pids(), CostScope::Disk, || {
         client
-            .insert(rig.connect(Peer::Remote, contestant.listener, connections)?)
-            .run(requests, Until::Count(requests.objects))
+            .insert(rig.connect(ClientLocation::Remote, contestant.listener, connections)?)
+            .run(requests, StopCondition::Count(requests.objects))
     })
 }
 
 /// Asks for the first `count` objects, which must be stored, and compares their bytes.
-fn check(rig: &Rig, contestant: &Contestant, requests: Requests, count: u64) -> io::Result<()> {
+fn check(
+    rig: &Rig,
+    contestant: &Contestant,
+    requests: RequestPattern,
+    count: u64,
+) -> io::Result<()> {
     let _awake = contestant.server.wake();
-    let mut client = rig.connect(Peer::Remote, contestant.listener, 2)?;
-    from_cache(rig, count, || client.run(requests.compared(), Until::Count(count))).map(drop)
+    let mut client = rig.connect(ClientLocation::Remote, contestant.listener, 2)?;
+    from_cache(rig, count, || client.run(requests.compared(), StopCondition::Count(count)))
+        .map(drop)
 }
 
 /// The proxies, and the floors for new and for stored objects.
@@ -56,12 +62,12 @@ impl Field {
         rig: &Rig,
         report: &mut Report,
         titles: &[String],
-        requests: Requests,
+        requests: RequestPattern,
         connections: usize,
     ) -> io::Result<()> {
         let all = interleave(rig, report, &titles[0], &self.contestants, |contestant, round| {
             let prefix = format!("{}/{round}", requests.prefix);
-            let requests = Requests { prefix: &prefix, ..requests };
+            let requests = RequestPattern { prefix: &prefix, ..requests };
             let mut samples = vec![pass(rig, contestant, requests, connections)?];
             let again = if contestant.role == Role::Floor { &self.hit_floor } else { contestant };
             for _ in 1..titles.len() {
@@ -91,7 +97,8 @@ pub fn misses(rig: &Rig, report: &mut Report) -> io::Result<()> {
         if [64 * KIB, MIB].contains(&size) {
             titles.push(format!("first hit {}", size_name(size)));
         }
-        let requests = Requests::get("miss", size, (rig.options.data_bytes / size).min(objects));
+        let requests =
+            RequestPattern::get("miss", size, (rig.options.data_bytes / size).min(objects));
         field.passes(rig, report, &titles, requests, connections)?;
     }
     Ok(())
@@ -100,9 +107,9 @@ pub fn misses(rig: &Rig, report: &mut Report) -> io::Result<()> {
 pub fn ranges(rig: &Rig, report: &mut Report) -> io::Result<()> {
     const RANGE_BYTES: u64 = 16 * MIB;
     let size = rig.options.data_bytes;
-    let requests = Requests {
-        kind: Kind::Ranges(RANGE_BYTES),
-        ..Requests::get("range", size, size / RANGE_BYTES / 4)
+    let requests = RequestPattern {
+        kind: RequestKind::Ranges(RANGE_BYTES),
+        ..RequestPattern::get("range", size, size / RANGE_BYTES / 4)
     };
     let titles = ["first time", "first hit", "later hit"]
         .map(|pass| format!("range {}, {pass}", size_name(RANGE_BYTES)));
@@ -110,7 +117,7 @@ pub fn ranges(rig: &Rig, report: &mut Report) -> io::Result<()> {
 }
 
 pub fn cold(rig: &Rig, report: &mut Report) -> io::Result<()> {
-    let requests = Requests::get("cold", rig.options.data_bytes, 1);
+    let requests = RequestPattern::get("cold", rig.options.data_bytes, 1);
     let all = engines::proxies(rig, 1)?;
     for contestant in &all {
         pass(rig, contestant, requests, 1)?;
@@ -136,8 +143,9 @@ pub fn put(rig: &Rig, report: &mut Report) -> io::Result<()> {
     ];
     case(rig, report, &format!("PUT {}", size_name(size)), &all, |contestant, round| {
         let prefix = format!("put/{round}");
-        let requests = Requests::get(&prefix, size, 1);
-        let sample = pass(rig, contestant, Requests { kind: Kind::Put, ..requests }, 1)?;
+        let requests = RequestPattern::get(&prefix, size, 1);
+        let sample =
+            pass(rig, contestant, RequestPattern { kind: RequestKind::Put, ..requests }, 1)?;
         if round == 0 {
             check(rig, contestant, requests, 1)?;
         }
@@ -161,17 +169,21 @@ pub fn put(rig: &Rig, report: &mut Report) -> io::Result<()> {
 }
 
 /// The floor for the disk, which has no socket: `dd` copies the data file. `prepare` runs before each round.
-fn dd(rig: &Rig, operands: &[&str], prepare: impl Fn() -> io::Result<()>) -> io::Result<Figures> {
+fn dd(
+    rig: &Rig,
+    operands: &[&str],
+    prepare: impl Fn() -> io::Result<()>,
+) -> io::Result<CaseMedians> {
     let samples = (0..rig.options.rounds).map(|_| {
         prepare()?;
-        rig.meter.measure(&[], Cost::Disk, || {
+        rig.meter.measure(&[], CostScope::Disk, || {
             let began = Instant::now();
             let input = format!("if={}", rig.path("data").display());
             output(
                 Command::new("taskset").args(["-c", "0", "dd", "bs=4M", &input]).args(operands),
             )?;
-            Ok(Done { requests: 1, seconds: began.elapsed().as_secs_f64() })
+            Ok(CompletedRequests { requests: 1, seconds: began.elapsed().as_secs_f64() })
         })
     });
-    Ok(Figures::new("floor, dd", Role::Floor, &samples.collect::<io::Result<Vec<_>>>()?))
+    Ok(CaseMedians::new("floor, dd", Role::Floor, &samples.collect::<io::Result<Vec<_>>>()?))
 }

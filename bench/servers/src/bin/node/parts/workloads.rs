@@ -4,19 +4,19 @@ use std::io;
 use std::process::Command;
 use std::time::Instant;
 
-use bench_servers::group::Group;
+use bench_servers::group::ControlGroup;
 use bench_servers::processes::median;
 
-use super::rounds::{Entrant, Rounds, interleave_times};
-use crate::client::{Bodies, Download};
+use super::rounds::{Entrant, RoundResults, interleave_times};
+use crate::client::{BodyHandling, Download};
 use crate::data::{GIB, MIB, size_name};
 use crate::engines::{self, Contestant};
 use crate::loop_disk::LoopDisk;
-use crate::meter::{self, Cost, Sample};
-use crate::network::{Peer, output};
+use crate::meter::{self, CostScope, Sample};
+use crate::network::{ClientLocation, output};
 use crate::report::{Report, Role};
 use crate::rig::Rig;
-use crate::server::Home;
+use crate::server::ServerHome;
 use crate::workload::{self, Object, Workload};
 
 /// For a server and its page cache.
@@ -31,7 +31,7 @@ const PREFIX: &str = "workload";
 struct Entry {
     name: &'static str,
     role: Role,
-    start: fn(&Rig, Home) -> io::Result<Contestant>,
+    start: fn(&Rig, ServerHome) -> io::Result<Contestant>,
 }
 
 impl Entrant for Entry {
@@ -62,13 +62,13 @@ const TRAFFIC_SERVER: Entry = Entry {
 };
 
 /// One round of one server.
-pub struct Replay {
+pub struct ReplayResult {
     pub sample: Sample,
     /// By column: seconds of CPU time and of wall time, GiB from the origin and from the disk.
     pub totals: [f64; 4],
 }
 
-impl Replay {
+impl ReplayResult {
     pub fn print(&self, name: &str) {
         let [cpu, wall, fetched, read] = self.totals;
         println!(
@@ -123,11 +123,13 @@ pub fn wanted(rig: &Rig) -> impl Iterator<Item = &'static Workload> {
 }
 
 /// A home with little memory, on the disk of the repository or on a throttled one.
-pub fn new_home(rig: &Rig, throttled: Option<&LoopDisk>) -> io::Result<Home> {
-    let group = Group::new(MEMORY_BYTES).map_err(io::Error::other)?;
-    let Some(disk) = throttled else { return Ok(Home { group: Some(group), ..rig.new_home()? }) };
+pub fn new_home(rig: &Rig, throttled: Option<&LoopDisk>) -> io::Result<ServerHome> {
+    let group = ControlGroup::new(MEMORY_BYTES).map_err(io::Error::other)?;
+    let Some(disk) = throttled else {
+        return Ok(ServerHome { group: Some(group), ..rig.new_home()? });
+    };
     let group = group.limit_private_disk(&disk.top, THROTTLED_BPS).map_err(io::Error::other)?;
-    Ok(Home { group: Some(group), ..rig.new_home_in(&disk.top)? })
+    Ok(ServerHome { group: Some(group), ..rig.new_home_in(&disk.top)? })
 }
 
 /// A disk on which the limit holds for writeback too. Otherwise it would slow the node's direct writes, and not those of nginx.
@@ -135,7 +137,7 @@ fn throttled_disk(rig: &Rig) -> io::Result<LoopDisk> {
     const PROBE_MIB: u64 = 128;
     let disk = LoopDisk::new(rig.new_home()?.folder, engines::cache_bytes(rig) * 5 / 4)?;
     let home = new_home(rig, Some(&disk))?;
-    let joining = home.group.as_ref().map(Group::joining).unwrap_or_default();
+    let joining = home.group.as_ref().map(ControlGroup::joining).unwrap_or_default();
     let probe = format!("{joining}dd if=/dev/zero of=probe bs=1M count={PROBE_MIB} && sync -f .");
     let began = Instant::now();
     output(Command::new("sh").args(["-c", &probe]).current_dir(&home.folder))?;
@@ -154,7 +156,7 @@ fn compare(
     workload: &Workload,
     entries: &[Entry],
     throttled: Option<&LoopDisk>,
-) -> io::Result<Vec<Rounds<Replay>>> {
+) -> io::Result<Vec<RoundResults<ReplayResult>>> {
     let trace = workload.trace(rig.options.data_bytes);
     println!(
         "\n{title}: {} requests for {:.1} GiB; the objects take {:.1} GiB",
@@ -187,7 +189,7 @@ pub fn replay(
     clients: usize,
     trace: &[Download],
     origin_bytes: impl Fn() -> u64,
-) -> io::Result<Replay> {
+) -> io::Result<ReplayResult> {
     let _awake = contestant.server.wake();
     let pids = contestant.server.pids();
     rustix::fs::syncfs(folder)?;
@@ -195,9 +197,10 @@ pub fn replay(
     let read = meter::read_bytes(&pids);
     // The client outlives the wait for writes, so that no server takes its reset for a reason to give up a store.
     let mut client = None;
-    let sample = rig.meter.measure(&pids, Cost::Disk, || {
-        let client = client.insert(rig.connect(Peer::Remote, contestant.listener, clients)?);
-        let mut done = client.replay(trace, Bodies::Discard)?;
+    let sample = rig.meter.measure(&pids, CostScope::Disk, || {
+        let client =
+            client.insert(rig.connect(ClientLocation::Remote, contestant.listener, clients)?);
+        let mut done = client.replay(trace, BodyHandling::Discard)?;
         let answered = Instant::now();
         rustix::fs::syncfs(folder)?;
         done.seconds += answered.elapsed().as_secs_f64();
@@ -211,8 +214,9 @@ pub fn replay(
         gib(meter::read_bytes(&pids).saturating_sub(read)),
     ];
     let compared = &trace[..trace.len().div_ceil(50)];
-    rig.connect(Peer::Remote, contestant.listener, clients)?.replay(compared, Bodies::Compare)?;
-    Ok(Replay { sample, totals })
+    rig.connect(ClientLocation::Remote, contestant.listener, clients)?
+        .replay(compared, BodyHandling::Compare)?;
+    Ok(ReplayResult { sample, totals })
 }
 
 fn table_head(disk: &str) -> String {
@@ -225,11 +229,16 @@ fn table_head(disk: &str) -> String {
 }
 
 /// One row for each server. Prints whether the node's multiple in the column `judged` is at most `goal`.
-fn table_rows(workload: &str, all: &[Rounds<Replay>], judged: usize, goal: f64) -> String {
-    let total = |rounds: &Rounds<Replay>, column: usize| {
+fn table_rows(
+    workload: &str,
+    all: &[RoundResults<ReplayResult>],
+    judged: usize,
+    goal: f64,
+) -> String {
+    let total = |rounds: &RoundResults<ReplayResult>, column: usize| {
         median(rounds.results.iter().map(|replay| replay.totals[column]))
     };
-    let row = |rounds: &Rounds<Replay>| {
+    let row = |rounds: &RoundResults<ReplayResult>| {
         let multiple = |column| {
             let rivals = all.iter().filter(|rival| rival.role == Role::Rival);
             let lowest = rivals.map(|rival| total(rival, column)).reduce(f64::min)?;
