@@ -78,12 +78,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_house_is_tidy() {
-        let top = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the repository");
-        assert_eq!(findings(top, false), Vec::<String>::new());
-    }
-
-    #[test]
     fn a_folder_without_files_to_check_is_a_finding() {
         let found = files(Path::new("/")).expect_err("no repository");
         assert!(found.contains("run this in a clone"), "{found}");

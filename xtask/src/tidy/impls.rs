@@ -1,4 +1,5 @@
 //! Inherent `impl` blocks outside the directory of their type. Calls to their methods need no import, so they would hide a circle.
+use std::collections::BTreeMap;
 use std::path::Path;
 
 /// The crates that keep the rule.
@@ -7,12 +8,14 @@ const CHECKED: &[&str] = &["crates/proxy/src/"];
 /// Checks shipped code: the path of each file, and its lines.
 pub(super) fn check(files: &[(String, String)]) -> Vec<String> {
     let files = files.iter().filter(|(path, _)| CHECKED.iter().any(|top| path.starts_with(top)));
+    let mut homes: BTreeMap<&str, Vec<&Path>> = BTreeMap::new();
+    for (path, code) in files.clone() {
+        for name in code.lines().filter_map(defined) {
+            homes.entry(name).or_default().extend(Path::new(path).parent());
+        }
+    }
     let is_at_home = |path: &str, name: &str| {
-        let mut homes =
-            files.clone().filter(|(_, code)| code.lines().any(|line| defines(line, name)));
-        homes.any(|(home, _)| {
-            Path::new(home).parent().is_some_and(|folder| Path::new(path).starts_with(folder))
-        })
+        homes.get(name).into_iter().flatten().any(|folder| Path::new(path).starts_with(folder))
     };
     let mut findings = Vec::new();
     for (path, code) in files.clone() {
@@ -23,9 +26,11 @@ pub(super) fn check(files: &[(String, String)]) -> Vec<String> {
     findings
 }
 
-fn defines(line: &str, name: &str) -> bool {
-    let words: Vec<_> = line.split(|c: char| !c.is_alphanumeric() && c != '_').collect();
-    words.windows(2).any(|pair| matches!(pair[0], "struct" | "enum") && pair[1] == name)
+/// The name of the struct or enum that this line defines.
+fn defined(line: &str) -> Option<&str> {
+    let mut words = line.split(|c: char| !c.is_alphanumeric() && c != '_');
+    words.find(|word| matches!(*word, "struct" | "enum"))?;
+    words.next()
 }
 
 /// The type of an inherent `impl` that begins with this line.

@@ -31,6 +31,8 @@ pub(super) fn without_tests(path: &str, text: &str) -> String {
 struct Source<'a> {
     path: &'a str,
     lines: Vec<&'a str>,
+    /// The lines that are not comments, each with its index and without its indentation.
+    code: Vec<(usize, &'a str)>,
     /// The index of the line with which the tests begin.
     tests_from: usize,
 }
@@ -39,13 +41,14 @@ impl<'a> Source<'a> {
     fn new(path: &'a str, text: &'a str) -> Self {
         let lines: Vec<&str> = text.lines().collect();
         let tests_from = (0..lines.len()).find(|from| opens_tests(&lines[*from..]));
-        Self { path, tests_from: tests_from.unwrap_or(lines.len()), lines }
+        let trimmed = lines.iter().map(|line| line.trim_start()).enumerate();
+        let code = trimmed.filter(|(_, line)| !line.starts_with("//")).collect();
+        Self { path, tests_from: tests_from.unwrap_or(lines.len()), lines, code }
     }
 
     /// Lines that are not comments, each with its index.
     fn code(&self) -> impl Iterator<Item = (usize, &'a str)> + '_ {
-        let code = self.lines.iter().map(|line| line.trim_start()).enumerate();
-        code.filter(|(_, line)| !line.starts_with("//"))
+        self.code.iter().copied()
     }
 
     /// The lines of code that belong to a library or a program, and not to its tests.
@@ -135,6 +138,9 @@ fn panics(source: &Source) -> Vec<String> {
 }
 
 fn sleeps(source: &Source) -> Vec<String> {
+    if !source.in_tests() {
+        return Vec::new();
+    }
     let calls = [concat!("sle", "ep("), concat!("sle", "ep_until(")];
     let hits = source.code().filter(|(_, line)| calls.iter().any(|call| line.contains(call)));
     // Other processes can only be asked again, and faults come at times of their own: the line above says so.
@@ -142,9 +148,7 @@ fn sleeps(source: &Source) -> Vec<String> {
         |index: usize| index > 0 && source.lines[index - 1].trim_start().starts_with("// Pause: ");
     let what = "sleeps; wait for the event instead, a time is either too short or too long. What asks another process \
         again, or is the fault itself, says so in the line above: // Pause: why";
-    hits.filter(|(index, _)| source.in_tests() && !argued(*index))
-        .map(|(index, _)| source.at(index, what))
-        .collect()
+    hits.filter(|(index, _)| !argued(*index)).map(|(index, _)| source.at(index, what)).collect()
 }
 
 fn hot_copies(source: &Source) -> Vec<String> {
@@ -153,11 +157,13 @@ fn hot_copies(source: &Source) -> Vec<String> {
         concat!(".to_", "vec()"),
         concat!("extend_from_", "slice"),
     ];
-    let hot = HOT.contains(&source.path);
+    if !HOT.contains(&source.path) {
+        return Vec::new();
+    }
     let hits =
         source.production().filter(|(_, line)| copies.iter().any(|copy| line.contains(copy)));
     let what = "copies on the hot path; borrow, or use straightway_buffer::copy_counted";
-    hits.filter(|_| hot).map(|(index, _)| source.at(index, what)).collect()
+    hits.map(|(index, _)| source.at(index, what)).collect()
 }
 
 /// `deny.toml` passes over an advisory about protobuf's parser for this reason: nothing from outside ever gets there.

@@ -35,9 +35,18 @@ const VAGUE: &str = "name the part that is meant: the caller, the reader, the le
 const LOCAL: &str = "name the path relative to the repository; other machines do not have it";
 
 pub(super) fn words(path: &str, text: &str) -> Vec<String> {
+    // Searching each line for each word is slow, and most files have none of the words.
+    let lowercase = text.to_lowercase();
+    let suspects: Vec<_> = BANNED
+        .iter()
+        .filter(|(word, how, _)| match how {
+            Match::AnyCase | Match::AnyCaseWord => lowercase.contains(word),
+            Match::Anywhere | Match::Word | Match::PathStart => text.contains(word),
+        })
+        .collect();
     let lines = text.lines().enumerate();
     let hits = lines.flat_map(|(index, line)| {
-        let banned = BANNED.iter().filter(move |(word, how, _)| occurs(line, word, *how));
+        let banned = suspects.iter().filter(move |(word, how, _)| occurs(line, word, *how));
         banned.map(move |(word, _, mend)| (index + 1, word, mend))
     });
     hits.map(|(number, word, mend)| {
