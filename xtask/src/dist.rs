@@ -20,7 +20,7 @@ pub(crate) use self::tools::install_from_pypi;
 use self::tools::{Result, Tools};
 use crate::digest::sha256;
 
-/// Not `target/dist`, which cargo uses for the profile of that name.
+/// The folder for the finished packages. Not `target/dist`, which cargo uses for the profile of that name.
 const OUTPUT: &str = "target/distrib";
 
 #[derive(Debug, Args)]

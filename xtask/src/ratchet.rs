@@ -18,7 +18,7 @@ use straightway_testing::quiet_port;
 const WARM_UP: usize = 8;
 const SAMPLES: usize = 9;
 
-/// What to measure, and what to do with the counts.
+/// The command line of `cargo xtask ratchet`.
 #[derive(Debug, Default, clap::Args)]
 pub(crate) struct RatchetOptions {
     /// Write the counts as the new baseline of this compiler
@@ -34,7 +34,7 @@ pub(crate) struct RatchetOptions {
 pub(crate) enum RatchetOutcome {
     Passed,
     Failed,
-    /// With the `SKIP` line.
+    /// The counts could not be compared on this machine. Holds the `SKIP` line.
     Skipped(String),
 }
 
@@ -91,7 +91,7 @@ fn judge(program: &Path, folder: &Path, accept: bool) -> io::Result<RatchetOutco
     Ok(if verdict.worse.is_empty() { RatchetOutcome::Passed } else { RatchetOutcome::Failed })
 }
 
-/// The counts of the cases on a new node. `None`: it takes other ways than those of the baselines.
+/// The counts of the cases on a new node. `None` if the node uses other kernel features than the baselines did.
 fn measure_node(
     program: &Path,
     folder: &Path,

@@ -32,7 +32,7 @@ use straightway_testing::Random;
 /// Anonymous memory and page cache of a limited node. With its cache full, the system has to drop pages of the file.
 const MEMORY_LIMIT_BYTES: u64 = 160 << 20;
 
-/// What to run, and for how long.
+/// The command line of `cargo xtask soak`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SoakOptions {
     /// Duration of the load
@@ -62,7 +62,7 @@ impl SoakOptions {
 /// How a run ended.
 #[derive(Debug)]
 pub(crate) struct SoakOutcome {
-    /// What went wrong, a line for each kind. Empty if all went well.
+    /// One line for each kind of failure. Empty if the run has passed.
     pub(crate) failures: Vec<String>,
     /// The `SKIP` line, if the nodes ran without a memory limit.
     pub(crate) skip: Option<String>,

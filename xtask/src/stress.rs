@@ -5,9 +5,9 @@ use std::process::Command;
 /// The library that delays system calls, preloaded into each test.
 const SOURCE: &str = "xtask/stress/late.c";
 const LIBRARY: &str = "target/stress/late.so";
-/// Left out: it delivers events to ten thousand subscribers, which takes too long with delayed calls.
+/// The filter that leaves out the test with ten thousand subscribers, which takes too long with delayed calls.
 const WITHOUT: &str = "not test(/^feed_many::/)";
-/// Tests in parallel. More than there are processors, because delayed threads sleep most of the time.
+/// The number of parallel tests. More than there are processors, because delayed threads sleep most of the time.
 const AT_A_TIME: &str = "6";
 
 /// Runs the tests that match `filter`, `times` times. One in `one_in` system calls is delayed by up to `most_ms` milliseconds. Returns

@@ -24,11 +24,11 @@ use crate::ratchet;
 pub(crate) enum Level {
     /// Without a flag: one build, and its tests.
     Tests,
-    /// `--ci`
+    /// With `--ci`: also formatting, lints and the public cases for HTTP caches.
     Ci,
-    /// `--all`
+    /// With `--all`: also the long checks, such as the soak, loom and fuzzing.
     All,
-    /// `--slow`
+    /// With `--slow`: also real clients, and the largest sizes of the tests.
     Slow,
 }
 
@@ -37,7 +37,7 @@ struct Step {
     name: &'static str,
     /// The lowest level that has this step. `None`: it runs only if it is named.
     level: Option<Level>,
-    /// Its deadline, which leaves time to build from nothing on two slow cores.
+    /// The step's deadline, which leaves time to build from nothing on two slow cores.
     minutes: u64,
     run: fn(&mut Tally, Level),
 }
@@ -115,7 +115,7 @@ pub(crate) fn run(level: Level, only: &[String]) -> bool {
     run_steps(STEPS.iter().copied().filter(is_wanted), level)
 }
 
-/// Runs what finds most faults soon after an edit; `true` when all went well.
+/// Runs the checks that find most faults soon after an edit; `true` when all went well.
 pub(crate) fn run_quick() -> bool {
     let checks =
         STEPS.iter().copied().filter(|step| ["fmt", "clippy", "tidy"].contains(&step.name));
@@ -322,7 +322,7 @@ fn count(tally: &mut Tally) {
     tally.tests("count", &args, &[]);
 }
 
-/// Fuzz targets, and for how many seconds each runs here. To search for longer, build them with `--release` and run them by hand.
+/// The fuzz targets, which run for [`FUZZ_SECONDS`] each. To search for longer, build them with `--release` and run them by hand.
 const FUZZ: &[&str] = &[
     "frame",
     "reassemble",
@@ -341,7 +341,7 @@ const FUZZ: &[&str] = &[
     "s3",
 ];
 const FUZZ_SECONDS: u32 = 4;
-/// Most inputs for a target, so that a faster machine does not reach inputs that no earlier run has tried.
+/// The maximum number of inputs for a target, so that a faster machine does not reach inputs that no earlier run has tried.
 const FUZZ_RUNS: u32 = 200_000;
 
 /// Fuzz targets for the node. The ordinary tests run the same checks on seeded inputs.
@@ -357,7 +357,7 @@ fn fuzz_node(tally: &mut Tally) {
     fuzz(tally, "fuzz/node/Cargo.toml", FUZZ_NODE);
 }
 
-/// The coverage of the stable compiler.
+/// The flags that make the stable compiler instrument code for coverage.
 const COVERAGE: &str = "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 \
     -Cllvm-args=-sanitizer-coverage-inline-8bit-counters -Cllvm-args=-sanitizer-coverage-pc-table \
     -Ccodegen-units=1 --cfg fuzzing";

@@ -11,7 +11,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// Checks everything; prints what it found. `true`: nothing.
+/// Checks all rules, and prints the findings. Returns `true` if there are none.
 ///
 /// With `accept_api`, additions to the public API are written into its lists.
 pub(crate) fn run(accept_api: bool) -> bool {
@@ -52,8 +52,8 @@ fn findings(top: &Path, accept_api: bool) -> Vec<String> {
     found
 }
 
-/// The tracked files, and those that would be if they were added. An empty list would make every rule content, so
-/// that it is an error.
+/// The tracked files, and those that would be if they were added. An empty list is an error, because
+/// it would pass every rule.
 fn files(top: &Path) -> Result<Vec<String>, String> {
     let mut git = Command::new("git");
     git.current_dir(top).args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);

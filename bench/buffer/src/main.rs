@@ -27,7 +27,7 @@ trait Contestant: Sync {
     type Held: Buffer;
     fn name(&self) -> String;
     fn take(&self) -> Self::Held;
-    /// Once on every thread before it is measured.
+    /// Prepares the contestant. Called once on each thread before the measurement.
     fn warm(&self) {}
 }
 
@@ -142,7 +142,7 @@ impl Contestant for Opool {
     }
 }
 
-/// One large `BytesMut` a thread, of which pieces are split off; `reserve` finds the space again once they are gone.
+/// One large `BytesMut` for each thread, from which buffers are split off. `reserve` reuses the space once they are dropped.
 struct Reserve(usize);
 thread_local! {
     static LARGE: RefCell<BytesMut> = RefCell::new(BytesMut::new());
@@ -170,7 +170,7 @@ impl Contestant for Reserve {
     }
 }
 
-/// Nanoseconds per buffer.
+/// Measures batches of `held` buffers. Returns nanoseconds per buffer.
 fn batches<C: Contestant>(contestant: &C, size: usize, held: usize, touch: bool) -> f64 {
     contestant.warm();
     let rounds = (1_000_000 / (held * if touch { size / 4096 + 1 } else { 1 })).max(20);
@@ -289,7 +289,7 @@ const PATTERNS: [(&str, Pattern); 5] = [
     ("taken here, given back there (32 at a time)", Pattern::HandedOver),
 ];
 
-/// One figure, from a process of its own.
+/// Measures one contestant at one size and pattern, in a separate process.
 fn apart(size: usize, pattern: usize, arm: usize) -> f64 {
     let program = std::env::current_exe().expect("this program");
     let arguments = [size, pattern, arm].map(|number| number.to_string());

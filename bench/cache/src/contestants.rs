@@ -9,7 +9,7 @@ use straightway_cache::RawDiskCache;
 use tokio::io::{AsyncWriteExt, Interest};
 use tokio::net::TcpStream;
 
-/// Its fastest hash. The default, SHA-256, takes most of its time.
+/// cacache's fastest hash. The default, SHA-256, takes most of its time.
 const CACACHE_HASH: cacache::Algorithm = cacache::Algorithm::Xxh3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -110,7 +110,7 @@ impl OpenCache {
         }
     }
 
-    /// The same cache with its files dropped from the page cache. Mapped pages cannot be dropped, so Straightway's is closed and opened
+    /// Returns this cache with its files dropped from the page cache. Mapped pages cannot be dropped, so Straightway's is closed and opened
     /// again, and its next reads include the first check of the checksums.
     pub async fn cooled(self, folder: &Path) -> Self {
         let contestant = match &self {

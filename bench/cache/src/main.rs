@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;
-/// Numbers of objects, with their length.
+/// The number of objects in each workload, and their length in bytes.
 const WORKLOADS: [(usize, usize); 5] = [(1000, 4 * KIB), (400, 64 * KIB), (50, MIB), (20, 2 * MIB), (5, 16 * MIB)];
 const WARM_ROUNDS: usize = 7;
 const DISK_ROUNDS: usize = 3;
@@ -158,7 +158,7 @@ async fn time(case: Case, cache: &OpenCache, objects: &Objects, round: usize) ->
     (last - first).as_secs_f64() * 1e6 / objects.len() as f64
 }
 
-/// Returns when it began and ended.
+/// Runs a case on the objects whose numbers are in `share`. Returns the start and the end of the pass.
 async fn pass(case: Case, cache: OpenCache, objects: Objects, share: Vec<usize>, mut socket: Option<TcpStream>) -> (Instant, Instant) {
     let begun = Instant::now();
     for (key, body) in share.into_iter().map(|number| &objects[number]) {
@@ -219,7 +219,7 @@ fn body(seed: usize, len: usize) -> Bytes {
     random(seed).flat_map(u64::to_le_bytes).take(len).collect()
 }
 
-/// xorshift64*.
+/// Random numbers from a seed, by xorshift64*.
 fn random(seed: usize) -> impl Iterator<Item = u64> {
     let mut state = (seed as u64 + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     std::iter::repeat_with(move || {

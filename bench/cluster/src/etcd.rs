@@ -14,7 +14,7 @@ use tonic::{Request, Status};
 use crate::ServerProcesses;
 use crate::target::{PendingWrite, WriteTarget};
 
-/// Connections at most.
+/// The maximum number of connections to etcd.
 const CONNECTIONS: usize = 64;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -127,7 +127,7 @@ pub fn install() {
     assert!(installed, "install etcd-server by hand");
 }
 
-/// Three members. Clients send to the leader.
+/// Starts three members of etcd. The returned target is the leader.
 pub async fn cluster(folder: &Path, share: usize) -> (ServerProcesses, WriteTarget) {
     let ports: Vec<u16> = (0..6).map(|_| free_port()).collect();
     let peers: Vec<String> = (0..3).map(|n| format!("e{n}=http://127.0.0.1:{}", ports[n + 3])).collect();

@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use crate::target::{PendingWrite, WriteTarget};
 use crate::{KEYS, VALUE, etcd};
 
-/// The result.
+/// The throughput, latency and CPU time of one measurement.
 #[derive(Debug, Default)]
 pub struct LoadResult {
     pub done: u64,
@@ -59,7 +59,7 @@ fn cell(latencies: &Latencies, failed: u64, example: Option<String>) -> LoadResu
     LoadResult { done: latencies.count(), failed, p50_ms: at(50.0), p99_ms: at(99.0), example, ..LoadResult::default() }
 }
 
-/// `clients` tasks that call `ask` again and again, each on what `connect` gives it, with a number of its own each time.
+/// Runs `clients` tasks. Each calls `ask` in a loop, with its connection from `connect` and a new number for each call.
 async fn many<C, F>(
     clients: usize,
     time: Duration,

@@ -26,12 +26,12 @@ use std::time::{Duration, Instant};
 use load::LoadResult;
 use target::WriteTarget;
 
-/// Bytes of a value.
+/// The length of a written value in bytes.
 const VALUE: usize = 1024;
-/// Keys that are written to.
+/// The number of distinct keys that the clients write.
 const KEYS: usize = 10_000;
 const CONTESTANTS: [&str; 3] = ["straightway PUT", "straightway commit", "etcd put"];
-/// Bytes of an object, and clients.
+/// The cases with large objects: the length in bytes, and the number of clients.
 const OBJECTS: [(usize, usize); 2] = [(1 << 20, 8), (16 << 20, 4)];
 
 struct Options {
@@ -94,7 +94,7 @@ impl Drop for ServerProcesses {
 }
 
 impl ServerProcesses {
-    /// CPU time of all of them so far, in hundredths of a second.
+    /// CPU time of all processes so far, in hundredths of a second.
     fn ticks(&self) -> u64 {
         let ticks = |pid: u32| -> Option<u64> {
             let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;

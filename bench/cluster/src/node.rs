@@ -15,7 +15,7 @@ use tokio::net::{TcpListener, TcpStream};
 use crate::target::WriteTarget;
 use crate::{ServerProcesses, VALUE};
 
-/// This program as a member: `node FOLDER [TICKET]`.
+/// Runs this program as a member: `node FOLDER [TICKET]`.
 pub fn run() {
     let mut args = std::env::args().skip(2);
     let folder = args.next().expect("a folder");
@@ -102,7 +102,7 @@ fn next(lines: &mut Lines<BufReader<ChildStdout>>, word: &str) -> String {
     }
 }
 
-/// Three voters, the first of which leads.
+/// Starts three voters, of which the first is the leader.
 pub fn cluster(folder: &Path) -> (ServerProcesses, WriteTarget) {
     let (first, mut lines) = start(&folder.join("n0"), None);
     let mut processes = ServerProcesses(vec![first]);

@@ -51,7 +51,7 @@ pub async fn alone(folder: &Path) -> (ServerProcesses, WriteTarget) {
     (ServerProcesses(vec![child]), WriteTarget::Http(data))
 }
 
-/// Three voters. Clients send to the leader.
+/// Starts three voters. The returned target is the leader.
 pub async fn cluster(folder: &Path) -> (ServerProcesses, WriteTarget) {
     let (first, data, admin) = serve(folder, "n0", &["--cluster", "--copies", "3"]);
     let mut processes = ServerProcesses(vec![first]);

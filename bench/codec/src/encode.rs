@@ -12,7 +12,7 @@ use crate::timing::{TimedOperation, medians};
 /// The argument with which the program runs itself under callgrind.
 pub const COUNTED: &str = "counted-encode";
 
-/// A message, and the calls of `encode`, `compat`, rkyv and serde_json on it.
+/// A callback that receives a message, and the calls of `encode`, `compat`, rkyv and serde_json on it.
 type Visit<'a> = &'a mut dyn FnMut(&str, usize, &mut [TimedOperation<'_>; 4]);
 
 pub fn compare() {

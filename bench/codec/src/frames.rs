@@ -12,10 +12,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::timing::medians;
 
-/// Most bytes that one read returns.
+/// The maximum number of bytes that one read returns.
 const READ_BYTES: usize = 64 << 10;
 
-/// Receives the same frames again and again, and keeps the last write. Both directions copy, as a system call does.
+/// A fake socket that receives the same frames again and again, and keeps the last write. Both directions copy, as a system call does.
 #[derive(Clone)]
 struct Socket {
     inbound: Vec<u8>,

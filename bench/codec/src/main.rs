@@ -22,7 +22,7 @@ use straightway_codec::{Codec, Encoder, OptimizerMode, RkyvCodec, SerializationO
 
 use self::timing::{TimedOperation, medians};
 
-/// Room for the largest event.
+/// The length of the reused buffer, which holds the largest event.
 const BUFFER_BYTES: usize = 2 << 20;
 
 #[derive(Clone, PartialEq, prost::Message)]
@@ -45,7 +45,7 @@ struct ProtoEvent {
     expires_ms: Option<u64>,
 }
 
-/// The same without the attributes that leave fields out of JSON: postcard cannot leave any out.
+/// The event without the attributes that omit fields from JSON, because postcard cannot omit fields.
 #[derive(Serialize, Deserialize, PartialEq, Debug)]
 struct PlainEvent {
     kind: u8,
@@ -72,7 +72,7 @@ fn event(payload: usize) -> Event {
     }
 }
 
-/// A name, the length of its bytes, and how it encodes, reads and rebuilds.
+/// A contestant's name, its encoded length in bytes, and its operations to encode, read and rebuild the event.
 type Contestant<'a> = (&'static str, usize, TimedOperation<'a>, TimedOperation<'a>, TimedOperation<'a>);
 
 fn main() {
@@ -190,7 +190,7 @@ fn compare(payload: usize) {
     }
 }
 
-/// A whole framed message, in each mode.
+/// Measures a whole framed message in each mode of the optimizer.
 fn optimizer() {
     println!("\n| optimizer | ns a message | of off |\n|---|---|---|");
     let value = event(200);

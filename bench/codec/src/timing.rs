@@ -6,7 +6,7 @@ const ROUNDS: usize = 11;
 /// One operation of a contestant.
 pub type TimedOperation<'a> = Box<dyn FnMut() + 'a>;
 
-/// Nanoseconds for one call of each. They take turns, and the figures are medians.
+/// The median nanoseconds for one call of each operation. The operations take turns.
 pub fn medians<'a>(acts: &mut [TimedOperation<'a>]) -> Vec<f64> {
     let mut times = vec![Vec::new(); acts.len()];
     for round in 0..ROUNDS {

@@ -33,7 +33,7 @@ fn now_us() -> u64 {
 
 struct Contestant {
     name: &'static str,
-    /// Bytes of a frame on the wire, once known.
+    /// Builds the command that starts the server on a port. `None` if the server needs `BENCH_JS` and that is not set.
     command: fn(u16) -> Option<Command>,
 }
 
@@ -130,7 +130,7 @@ impl Drop for Server {
 }
 
 impl Server {
-    /// Clients, RSS in KiB, user and system time in µs.
+    /// Sends a command to the server. Returns its number of clients, its RSS in KiB, and its user and system time in µs.
     fn ask(&mut self, line: &str) -> Result<[u64; 4], String> {
         let stdin = self.child.stdin.as_mut().ok_or("no input")?;
         stdin.write_all(line.as_bytes()).map_err(|e| e.to_string())?;
@@ -213,7 +213,7 @@ fn subscribe(port: u16) -> std::io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// Takes everything in; answers with the number of events and the delays at the last subscriber, in µs.
+/// Receives on all sockets. Returns the number of events and the delays at the last subscriber, in µs.
 fn drain(sockets: &mut [TcpStream], patience: Duration, wanted: usize) -> Result<(usize, Vec<u64>), String> {
     // SAFETY: plain system calls on descriptors and buffers that live here.
     unsafe {

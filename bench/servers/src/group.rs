@@ -8,11 +8,11 @@ use straightway_testing::Undo;
 
 const TOP: &str = "/sys/fs/cgroup";
 
-/// Removed when dropped. Errors say what this machine lacks.
+/// A cgroup, which is removed when dropped. Its errors name the feature that this machine lacks.
 pub struct ControlGroup {
-    /// One with cgroup v2, one for each controller with v1.
+    /// The group's folders: one with cgroup v2, one for each controller with v1.
     folders: Vec<PathBuf>,
-    /// The folders, and our limits in other groups.
+    /// Guards that remove the folders, and the limits that were set in other groups.
     changes: Vec<Undo>,
 }
 
@@ -87,7 +87,7 @@ fn is_v2() -> bool {
     fs::read_to_string(format!("{TOP}/cgroup.controllers")).is_ok_and(|all| all.contains("memory"))
 }
 
-/// The group that this program is in: what is below it keeps all limits that were set for us.
+/// The cgroup of this process. Groups below it inherit its limits.
 fn current_group(controller: &str) -> Result<PathBuf, String> {
     let groups = fs::read_to_string("/proc/self/cgroup")
         .map_err(|error| format!("no control groups: {error}"))?;

@@ -5,10 +5,10 @@ use std::process::Command;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Connections that ask for hot objects, and how often each does.
+/// The number of connections that ask for hot objects.
 const HOT_CLIENTS: u64 = 8;
 const HOT_EVERY: Duration = Duration::from_millis(2);
-/// Connections that ask for the others, one request after the other.
+/// The number of connections that ask for cold objects, without a pause.
 const COLD_CLIENTS: u64 = 16;
 /// Zipf exponent of the cold objects: the n-th is requested 1/n^this as often as the first.
 const ZIPF: f64 = 0.9;
@@ -147,7 +147,7 @@ impl Random {
     }
 }
 
-/// One kept connection.
+/// One keep-alive connection.
 pub struct Connection {
     stream: TcpStream,
     buffer: Vec<u8>,

@@ -7,7 +7,7 @@ use std::{env, fs, io};
 pub struct Options {
     /// The node's program.
     pub binary: PathBuf,
-    /// At least 1.
+    /// The number of rounds, at least 1.
     pub rounds: usize,
     sizes: Vec<u64>,
     only: Option<String>,

@@ -8,7 +8,7 @@ use rustix::io::{FdFlags, fcntl_setfd};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-/// Stays free for the rest of the machine.
+/// The disk space that stays free for the rest of the machine.
 const RESERVE_BYTES: u64 = 2 << 30;
 
 /// An empty folder with room for `bytes`. The first call clears what a killed run has left.
@@ -30,7 +30,7 @@ fn or_exit<T>(result: io::Result<T>) -> T {
 struct Scratch {
     files: PathBuf,
     _lock: File,
-    /// All processes that this run starts inherit it. The next run recognises them by that.
+    /// An open file that all processes of this run inherit, so that the next run can find those that were left behind.
     _marker: File,
 }
 

@@ -52,7 +52,7 @@ pub fn processor_seconds(pid: u32) -> Option<f64> {
     known.then(|| time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
 }
 
-/// Seconds that the children have run for which this process has waited.
+/// The CPU seconds of all child processes that have been waited for.
 pub fn seconds_of_children() -> f64 {
     // SAFETY: zeros are a valid `rusage`, and the call fills it.
     let usage = unsafe {
@@ -122,7 +122,7 @@ impl Mapping {
         Ok(mapping)
     }
 
-    /// Only for a mapping from [`Self::resident`].
+    /// The bytes of the file. Call this only on a mapping from [`Self::resident`].
     pub fn bytes(&self) -> &[u8] {
         // SAFETY: the mapping lives as long as `self`, and its file does not change.
         unsafe { slice::from_raw_parts(self.start.cast(), self.len) }
@@ -144,7 +144,7 @@ pub struct HugeMemory {
 }
 
 impl HugeMemory {
-    /// `len` is a multiple of [`HUGE_PAGE_BYTES`].
+    /// Allocates `len` bytes, which must be a multiple of [`HUGE_PAGE_BYTES`].
     pub fn new(len: usize) -> Self {
         let mut memory = vec![0_u8; len + HUGE_PAGE_BYTES];
         let skip = memory.as_ptr().align_offset(HUGE_PAGE_BYTES);

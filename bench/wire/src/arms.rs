@@ -22,7 +22,7 @@ pub const LIMIT: usize = 16 << 20;
 pub trait Pipe: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Pipe for T {}
 
-/// As in the lanes of a cluster: frames are appended to segments, which are written when there are enough or when no frame waits.
+/// Sends as a cluster does: frames are appended to segments, which are written when there are enough or when no frame waits.
 pub async fn ours(write: impl Pipe, read: impl Pipe, message: &Message, n: u32, one_by_one: bool, sums: bool) {
     let header = MessageHeader::new(MessageType::RaftMessage);
     let header = if sums { header } else { header.without_sum() };
@@ -52,7 +52,7 @@ pub async fn ours(write: impl Pipe, read: impl Pipe, message: &Message, n: u32, 
     tokio::join!(sender, receiver);
 }
 
-/// LengthDelimitedCodec around what prost has encoded.
+/// Sends `n` messages that prost encodes and LengthDelimitedCodec frames.
 pub async fn delimited<M: prost::Message + Default>(write: impl Pipe, read: impl Pipe, message: &M, n: u32, one_by_one: bool, decode: fn(BytesMut) -> M) {
     let codec = || LengthDelimitedCodec::builder().max_frame_length(LIMIT).new_codec();
     let sender = async {

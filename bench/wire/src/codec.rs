@@ -119,7 +119,7 @@ fn time(act: &mut dyn FnMut(), count: u32) -> f64 {
     (worked() - before) / f64::from(count)
 }
 
-/// As many as take five milliseconds.
+/// The number of calls of `act` that take at least five milliseconds.
 fn calibrate(act: &mut dyn FnMut()) -> u32 {
     let mut count = 16_u32;
     while time(act, count) * f64::from(count) < 5e6 && count < 1 << 24 {

@@ -41,7 +41,7 @@ pub fn allocated() -> (u64, u64) {
     (CALLS.load(Relaxed), BYTES.load(Relaxed))
 }
 
-/// Nanoseconds that the processor has worked for this process, in and out of the system.
+/// The CPU time of this process in nanoseconds, in user and kernel mode.
 pub fn worked() -> f64 {
     // SAFETY: a zeroed structure is a valid one, and the call fills it in.
     let mut usage: libc::rusage = unsafe { std::mem::zeroed() };

@@ -64,7 +64,7 @@ struct Forms {
     shared: Arc<shared::Message>,
 }
 
-/// All contestants, with the messages that have `which` in their name.
+/// Measures all contestants, with the messages that have `which` in their name.
 pub fn run(which: &str) {
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
     println!("\n| pipe | message | written | contestant | messages/s | CPU ns | of ours | allocations | bytes allocated |\n|---|---|---|---|---|---|---|---|---|");
@@ -74,7 +74,7 @@ pub fn run(which: &str) {
     }
 }
 
-/// One contestant's messages through the in-memory pipe: what a profiler looks at.
+/// Sends one contestant's messages through the in-memory pipe, for profiling.
 pub fn repeat(message: usize, arm: usize, times: usize) {
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let (_, raft, _) = messages().into_iter().nth(message).expect("a message");

@@ -86,7 +86,7 @@ impl<M: ProstMessage> StreamingService<M> for Counts<M> {
     type ResponseStream = BoxStream<'static, Result<Arc<M>, Status>>;
     type Future = Boxed<Result<Response<Self::ResponseStream>, Status>>;
 
-    /// Takes all, then answers once.
+    /// Receives all messages of the stream, and then answers once.
     fn call(&mut self, request: Request<Streaming<M>>) -> Self::Future {
         let received = self.0;
         Box::pin(async move {

@@ -21,7 +21,7 @@ thread_local! {
     static IS_WATCHED: Cell<Option<bool>> = const { Cell::new(None) };
 }
 
-/// The system's allocator, which counts. A test binary that counts declares it as its `#[global_allocator]`.
+/// The system's allocator with counters. A test binary that counts declares it as its `#[global_allocator]`.
 #[derive(Debug)]
 pub struct CountingAllocator {
     /// The name prefix of the threads that [`Self::watch`] counts.

@@ -17,7 +17,7 @@ impl DescribedBody {
         Self { name_hash: name.bytes().fold(0x811c_9dc5, fnv), version }
     }
 
-    /// `len` bytes from `offset` on.
+    /// Generates `len` bytes of the body, from `offset` on.
     pub fn part(self, offset: u64, len: usize) -> Vec<u8> {
         let skipped = within_record(offset);
         let front = u128::from(self.name_hash) << 96 | u128::from(self.version) << 64;

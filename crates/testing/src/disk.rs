@@ -12,16 +12,16 @@ use crate::Undo;
 /// A process that writes to a frozen disk cannot be killed, so every freeze ends by itself.
 const LONGEST_FREEZE: Duration = Duration::from_mins(2);
 
-/// A small disk, gone when dropped: after the nodes that live on it.
+/// A small disk that is removed when dropped. Drop the nodes that use it first.
 #[derive(Debug)]
 pub struct Disk {
-    /// Its top folder. After an unmount, the path would lead to the file system around it, but this does not.
+    /// The open root folder of the disk. Unlike its path, it never leads to the surrounding file system after an unmount.
     root: File,
     mount: Undo,
 }
 
 impl Disk {
-    /// `None`, with a visible reason, where none can be made.
+    /// Mounts a new disk of `mib` MiB. Prints a `SKIP` line and returns `None` if this machine cannot do that.
     pub fn new(test: &str, mib: u64) -> Option<Self> {
         // The loop device keeps the deleted image until the unmount.
         let make = r#"top=$(mktemp -d) || exit
@@ -39,7 +39,7 @@ impl Disk {
         Some(Self { root: File::open(mount.printed()).expect("its top folder"), mount })
     }
 
-    /// Where it is mounted.
+    /// The mount point.
     pub fn path(&self) -> PathBuf {
         self.mount.printed().into()
     }
@@ -48,7 +48,7 @@ impl Disk {
         self.path().join("filler")
     }
 
-    /// Leaves no room on it.
+    /// Uses up all free space of the disk.
     pub fn fill(&self) {
         let mut file = File::create(self.filler()).expect("a file");
         for len in [1 << 20, 4096, 1] {
@@ -64,12 +64,12 @@ impl Disk {
         file.sync_all().expect("it is there");
     }
 
-    /// Takes back [`Self::fill`].
+    /// Frees the space that [`Self::fill`] has taken.
     pub fn make_room(&self) {
         std::fs::remove_file(self.filler()).expect("removed");
     }
 
-    /// Has the writes to a file on it fail, also through open descriptors, or succeed again.
+    /// Makes writes to a file on the disk fail, also through open descriptors. With `refuses` unset, they succeed again.
     pub fn refuse_writes(&self, file: &Path, refuses: bool) {
         assert!(file.starts_with(self.path()), "the file lies on this disk");
         let changed =
@@ -117,10 +117,10 @@ mod tests {
     use super::*;
     use crate::{Process, wait_until};
 
-    /// Has the test's program play the test that is killed, with the disk at this path.
+    /// The environment variable that makes the test program act as the killed test. Its value is the path of the disk.
     const VICTIM: &str = "STRAIGHTWAY_TEST_FREEZES";
 
-    /// A frozen file system refuses a second freeze.
+    /// Whether the disk is frozen, in which case it refuses a second freeze.
     fn is_frozen(disk: &Disk) -> bool {
         freeze(&disk.root).is_err()
     }

@@ -12,13 +12,13 @@ use crate::{PATIENCE, Process, process_status};
 /// A running `straightway serve`. Killed when dropped.
 #[derive(Debug)]
 pub struct Node {
-    /// Its process.
+    /// The node's process.
     pub child: Process,
-    /// Its first data listener.
+    /// The address of the first data listener.
     pub data: SocketAddr,
-    /// Its admin listener.
+    /// The address of the admin listener.
     pub admin: SocketAddr,
-    /// The lines that it printed before READY.
+    /// The lines that the node printed before READY.
     pub lines: Vec<String>,
 }
 
@@ -100,19 +100,19 @@ impl Node {
         kib * 1024
     }
 
-    /// Its statistics, as `/api/stats` has them.
+    /// Fetches the node's statistics from `/api/stats`.
     pub fn stats(&self) -> serde_json::Value {
         let mut client = Client::connect(self.admin).expect("the node accepts");
         client.get("/api/stats").expect("an answer").json()
     }
 
-    /// A new connection to its data listener.
+    /// A new connection to the node's data listener.
     pub fn client(&self) -> Client {
         Client::connect(self.data).expect("the node accepts")
     }
 }
 
-/// The program of the running test, which lies in `deps` below it.
+/// The path of the `straightway` program that cargo has built together with the running test.
 fn program() -> PathBuf {
     let beside = || std::env::current_exe().expect("a path").with_file_name("../straightway");
     std::env::var_os("CARGO_BIN_EXE_straightway").map_or_else(beside, PathBuf::from)

@@ -45,7 +45,7 @@ pub fn flip_on_disk(path: &Path, offset: u64) -> File {
     file
 }
 
-/// Where a file has these bytes for the first time.
+/// The offset of the first occurrence of these bytes in a file.
 pub fn offset_of(path: &Path, bytes: &[u8]) -> u64 {
     let all = fs::read(path).expect("read");
     let mut starts = all.iter().enumerate().filter(|(_, byte)| **byte == bytes[0]);

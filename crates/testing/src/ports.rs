@@ -37,7 +37,7 @@ fn reserve(port: u16) -> bool {
 #[cfg(feature = "servers")]
 #[derive(Debug)]
 pub struct HeldPort {
-    /// On loopback.
+    /// The loopback address with the held port.
     pub address: std::net::SocketAddr,
     _socket: std::os::fd::OwnedFd,
 }

@@ -1,17 +1,17 @@
 //! Random numbers and bytes that follow from a seed, so that a failure can be repeated.
 
-/// xorshift64*: small, and good enough for tests.
+/// A seeded random number generator (xorshift64*), good enough for tests.
 #[derive(Debug, Clone)]
 pub struct Random(u64);
 
 impl Random {
-    /// The same seed gives the same numbers.
+    /// Creates a generator. The same seed gives the same numbers.
     pub const fn new(seed: u64) -> Self {
         // The state must not be 0, and seeds that are close to each other should not begin alike.
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
 
-    /// Any number.
+    /// The next random number.
     pub fn next_u64(&mut self) -> u64 {
         self.0 ^= self.0 >> 12;
         self.0 ^= self.0 << 25;
@@ -29,7 +29,7 @@ impl Random {
         self.below(n) == 0
     }
 
-    /// One of these, which must not be empty.
+    /// A random element of a slice, which must not be empty.
     pub fn one_of<T: Copy>(&mut self, of: &[T]) -> T {
         of[usize::try_from(self.below(of.len() as u64)).expect("an index")]
     }

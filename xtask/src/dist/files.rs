@@ -6,7 +6,7 @@ use std::process::Command;
 use super::tools::{Result, run};
 
 pub(super) const VERSION: &str = env!("CARGO_PKG_VERSION");
-/// Holds the files until they are packed.
+/// The folder that holds the files until they are packed.
 pub(super) const STAGE: &str = "target/dist-stage";
 /// Where the Debian assets in the program's manifest expect the manual pages, the completions and the notices.
 pub(super) const GENERATED: &str = "target/package";

@@ -12,7 +12,7 @@ use crate::digest::sha256;
 
 /// The release of Debian in the base layer.
 const SUITE: &str = "bookworm";
-/// The glibc of that release.
+/// The minor version of glibc in the Debian release [`SUITE`].
 const GLIBC_MINOR: u32 = 36;
 const PROGRAMS: &str = "usr/bin";
 const DOCUMENTS: &str = "usr/share/doc/straightway";
@@ -124,7 +124,7 @@ fn write_layout(layout: &Path, tar_files: &[&Path], target: DistTarget) -> Resul
 
 /// A file of the layout that is named by its digest.
 struct Blob {
-    /// Relative to the layout.
+    /// The path of the file, relative to the layout.
     path: String,
     descriptor: Value,
 }

@@ -43,7 +43,7 @@ pub(super) fn render(target: DistTarget) -> Result<String> {
     Ok(lines.join("\n"))
 }
 
-/// Also searches subdirectories, because bundled C libraries have their notices there.
+/// Adds the notices in a directory to `texts`. Also searches subdirectories, because bundled C libraries have their notices there.
 fn collect(directory: &Path, label: &str, texts: &mut Texts) -> Result<()> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;

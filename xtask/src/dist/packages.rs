@@ -12,7 +12,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("fish", "fish/vendor_completions.d/straightway.fish"),
     ("zsh", "zsh/site-functions/_straightway"),
 ];
-/// They keep their paths in the archive, so that the links between them work.
+/// The documents in the archive. They keep their paths, so that the links between them work.
 const DOCUMENTS: [&str; 9] = [
     "README.md",
     "CHANGELOG.md",
@@ -53,7 +53,7 @@ fn copy_help(share: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The archive has the layout of a prefix such as `/usr/local`, so unpacking it there installs it.
+/// Packs the archive. It has the layout of a prefix such as `/usr/local`, so unpacking it there installs it.
 fn archive(program: &Program, output: &Path) -> Result<()> {
     let name = program.target.file_stem();
     let top = Path::new(STAGE).join(&name);
@@ -67,7 +67,7 @@ fn archive(program: &Program, output: &Path) -> Result<()> {
     run(tar().arg("-czf").arg(output.join(format!("{name}.tar.gz"))).args(["-C", STAGE, &name]))
 }
 
-/// The wheel has no Python code. Installers put the files of `scripts` on the `PATH`.
+/// Packs the wheel, which has no Python code. Installers put the files of `scripts` on the `PATH`.
 fn wheel(tools: &Tools, program: &Program, output: &Path) -> Result<()> {
     let top = Path::new(STAGE).join("wheel");
     // A hyphen separates the parts of a wheel's name, so 1.0.0-rc.1 becomes 1.0.0rc.1.

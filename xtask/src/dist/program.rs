@@ -105,7 +105,7 @@ pub(super) fn build(tools: &Tools, target: DistTarget, profile: &str) -> Result<
 pub(super) struct Program {
     pub(super) path: PathBuf,
     pub(super) target: DistTarget,
-    /// Read from the file, so that no package promises an older system than the program runs on.
+    /// The minor version of glibc that the program needs. It is read from the file, so that no package promises an older system.
     pub(super) glibc_minor: u32,
 }
 

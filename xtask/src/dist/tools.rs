@@ -8,7 +8,7 @@ pub(super) type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 /// A virtual environment of Python. cargo-deb goes into its `bin` too.
 const PLACE: &str = "target/dist-tools";
-/// Exact versions, because zig compiles and links a part of the released program.
+/// The tools that pip installs. Their versions are exact, because zig compiles and links a part of the released program.
 const FROM_PYPI: [&str; 3] = ["cargo-zigbuild==0.24.0", "ziglang==0.15.2", "wheel==0.45.1"];
 
 /// The installed tools.

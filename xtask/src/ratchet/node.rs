@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_mins(2);
 const CLOCK: &str = "xtask/ratchet/clock.c";
 /// The part of that library that enlarges the node's socket buffers.
 const SOCKETS: &str = "xtask/ratchet/sockets.c";
-/// Longer than the waits that [`CLOCK`] lets time out, such as the one of a store for others that share its write.
+/// A pause that outlasts the waits that [`CLOCK`] lets time out, such as the one of a store for others that share its write.
 const SHORT_WAITS: Duration = Duration::from_millis(20);
 /// System calls that are not counted. How often threads wait for each other and wake each other depends on the scheduler.
 const UNCOUNTED: &[&str] = &["futex", "sched_yield", "epoll_pwait"];
@@ -28,7 +28,7 @@ pub(super) struct Sample {
     pub(super) calls: Vec<String>,
 }
 
-/// Killed when dropped.
+/// A node that runs under callgrind, and is killed when dropped.
 #[derive(Debug)]
 pub(super) struct ProfiledNode {
     pub(super) plain: SocketAddr,
@@ -88,7 +88,7 @@ impl ProfiledNode {
         Ok(Self { plain, tls, running, folder, trace, samples: 0 })
     }
 
-    /// Whether the node takes the ways that the baselines were counted with: `sendfile`, `vmsplice`, all its frames, and
+    /// Whether the node uses the features that the baselines were counted with: `sendfile`, `vmsplice`, all its frames, and
     /// `PAGEMAP_SCAN` of Linux 6.7.
     pub(super) fn has_usual_ways(&self) -> bool {
         let release = fs::read_to_string("/proc/sys/kernel/osrelease").unwrap_or_default();

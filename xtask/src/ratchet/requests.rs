@@ -34,7 +34,7 @@ enum Kind {
 pub(super) const NODES: &[(&[&str], &[RequestCase])] =
     &[(&["--size=64MiB"], WITHOUT_FRAMES), (&["--size=256MiB", "--memory=32MiB"], WITH_FRAMES)];
 
-/// Each body fits into the buffers of the node's sockets, so the number of calls does not depend on the speed of its reader.
+/// Cases for the node without frames. Each body fits into the socket buffers, so the reader's speed does not change the counts.
 const WITHOUT_FRAMES: &[RequestCase] = &[
     RequestCase { name: "hit of 1 KiB", kind: Kind::Hit, body_bytes: 1 << 10 },
     RequestCase { name: "hit of 1 MiB", kind: Kind::Hit, body_bytes: 1 << 20 },
@@ -46,7 +46,7 @@ const WITHOUT_FRAMES: &[RequestCase] = &[
     RequestCase { name: "miss of 1 MiB", kind: Kind::Miss, body_bytes: 1 << 20 },
 ];
 
-/// Each body fills two frames.
+/// Cases for the node with frames. Each body fills two frames.
 const WITH_FRAMES: &[RequestCase] = &[
     RequestCase { name: "hit of 4 MiB in frames", kind: Kind::Hit, body_bytes: 4 << 20 },
     RequestCase { name: "miss of 4 MiB in frames", kind: Kind::Miss, body_bytes: 4 << 20 },
@@ -57,9 +57,9 @@ const WITH_FRAMES: &[RequestCase] = &[
 pub(super) struct Clients {
     plain: BufReader<TcpStream>,
     _openssl: Process,
-    /// Its input and output. A socket, because a pipe has no timeout.
+    /// The input and output of `openssl s_client`. A socket, because a pipe has no timeout.
     tls: BufReader<UnixStream>,
-    /// Makes new keys.
+    /// A counter of requests, from which new keys are made.
     requests: u32,
 }
 
@@ -76,7 +76,7 @@ impl Clients {
         Ok(Self { plain, _openssl: openssl, tls: BufReader::new(ours), requests: 0 })
     }
 
-    /// Like [`Self::ask`], after the warm-up: fails if a hit was none.
+    /// Like [`Self::ask`], after the warm-up: fails if an expected hit is a miss.
     pub(super) fn ask_again(&mut self, case: &RequestCase) -> io::Result<()> {
         let status = self.ask(case)?;
         if status.contains("hit") == matches!(case.kind, Kind::Miss | Kind::Put) {

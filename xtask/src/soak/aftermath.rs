@@ -11,7 +11,7 @@ use super::node::{SoakNode, holds_in_time};
 use super::origin::ANY;
 use super::report::Report;
 
-/// What an empty cache may keep for itself, such as its sorted keys.
+/// The space that an empty cache may still use, such as for its sorted keys.
 const OWN_BYTES: u64 = 1 << 20;
 
 pub(super) fn check(deployment: &Deployment, report: &Report) {

@@ -6,7 +6,7 @@ use straightway_testing::Undo;
 
 const PREFIX: &str = "straightway-soak-";
 
-/// Removed when dropped, with the processes that are still in it.
+/// A cgroup with a memory limit. Dropping it kills its processes and removes it.
 #[derive(Debug)]
 pub(super) struct MemoryLimit {
     folder: PathBuf,

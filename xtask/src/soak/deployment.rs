@@ -154,7 +154,7 @@ impl Deployment {
     }
 }
 
-/// Whether a client has waited in vain for as long as its patience lasts.
+/// Whether the error is a client's timeout.
 pub(super) fn is_timeout(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut)
 }

@@ -6,7 +6,7 @@
 /// Times that any excuse may apply in addition to its share, so that one burst does not fail a short run.
 const BURST: u64 = 20;
 
-/// The counters that the limits refer to.
+/// The name of the counter of all requests. The limits refer to this counter and the following ones.
 pub(super) const REQUESTS: &str = "requests";
 pub(super) const CONTROL_REQUESTS: &str = "requests for purges and own objects";
 pub(super) const ORIGIN_FAILURES: &str = "failures of the origins";
@@ -25,7 +25,7 @@ pub(super) enum Excuse {
 }
 
 impl Excuse {
-    /// Its name in the report, the counter of its causes, and the percentage of them to which it may apply.
+    /// The excuse's name in the report, the counter of its causes, and the percentage of them to which it may apply.
     fn rule(self) -> (&'static str, &'static str, u64) {
         match self {
             // A refused connection does not count, so each trouble fails a few requests of each client, however long it lasts.
@@ -49,7 +49,7 @@ impl Excuse {
         self.rule().0
     }
 
-    /// How often it may apply in a run. `count` gives the value of a counter.
+    /// How often the excuse may apply in a run. `count` gives the value of a counter.
     pub(super) fn limit(self, count: impl Fn(&str) -> u64) -> u64 {
         let (_, causes, percent) = self.rule();
         BURST + count(causes) * percent / 100

@@ -13,7 +13,7 @@ use super::site::{File, MIRROR, Site};
 
 /// How long a signed URL holds. It counts from the first use, so that a node that was stopped in between is not refused.
 const SIGNATURE_LIFETIME: Duration = Duration::from_millis(500);
-/// Older signatures are forgotten, and so refused.
+/// The number of signatures that the hub remembers. It refuses older ones.
 const MAX_SIGNATURES: usize = 4096;
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(super) struct Hub {
 
 #[derive(Default)]
 struct State {
-    /// By their numbers.
+    /// The issued signatures, by their numbers.
     signatures: Mutex<BTreeMap<u64, Signature>>,
     /// By path: the version that was last asked for, and its SHA-256.
     digests: Mutex<BTreeMap<String, (u32, String)>>,
@@ -50,7 +50,7 @@ impl Hub {
         Self { names, storage }
     }
 
-    /// The table of the settings file for its mirror.
+    /// The route that mirrors this hub, as a table of the settings file.
     pub(super) fn route(&self) -> String {
         let origin = self.names.url();
         let storage = self.storage.address;
@@ -65,7 +65,7 @@ impl Hub {
     }
 }
 
-/// The version in the head of a model. Each has a repository of its own, whose commits are the numbers of its versions.
+/// The version of a model, from a response head. The commits of its repository are the numbers of its versions.
 pub(super) fn version_of(head: &Answer) -> Option<u32> {
     head.header("x-repo-commit")?.parse().ok()
 }

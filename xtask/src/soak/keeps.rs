@@ -15,7 +15,7 @@ use super::site::{MIB, SLICE};
 /// Pauses of about a second for which a file is not asked for. The other clients turn the cache over meanwhile.
 const IDLE_PAUSES: usize = 4;
 
-/// One kept file.
+/// The test of one kept file, from storing it to removing it.
 struct Round<'a> {
     deployment: &'a Deployment,
     report: &'a Report,

@@ -20,7 +20,7 @@ const WITH_TWO_DISKS: [&str; 2] = ["single", "member2"];
 /// How long a command or a repair may take. It may copy all kept files, with a debug program on a busy machine.
 pub(super) const COPYING_TIMEOUT: Duration = Duration::from_mins(3);
 
-/// Killed when dropped.
+/// A node that can be stopped and restarted. Its process is killed when it is dropped.
 #[derive(Debug)]
 pub(super) struct SoakNode {
     pub(super) name: String,
@@ -29,9 +29,9 @@ pub(super) struct SoakNode {
     program: PathBuf,
     folder: PathBuf,
     disk_count: usize,
-    /// Of all disks together.
+    /// The size of the cache on all disks together.
     size_mib: usize,
-    /// How it founds or joins a cluster.
+    /// The flags with which the node founds or joins a cluster.
     flags: Vec<String>,
     limit: Option<MemoryLimit>,
     process: Mutex<Option<Process>>,
@@ -205,7 +205,7 @@ impl SoakNode {
             .output()
     }
 
-    /// The output of all its processes.
+    /// The output of the node, across all its restarts.
     pub(super) fn log(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.folder.join("log")).unwrap_or_default()).into_owned()
     }

@@ -20,7 +20,7 @@ use straightway_testing::Random;
 use super::report::Report;
 use super::usage;
 
-/// Returns a line for each kind of violation.
+/// Runs the offline soak. Returns a line for each kind of violation.
 pub(super) fn run(
     program: &Path,
     duration: Duration,

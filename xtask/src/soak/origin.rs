@@ -15,7 +15,7 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(8);
 pub(super) const ANY: &str = "/site/any/";
 /// How long a failure of the origin may take to reach the clients of a node on a busy machine.
 const ECHO: Duration = Duration::from_secs(2);
-/// The same for a cut that cannot be resumed. Clients join such a body until the node has read up to the cut, and a slow disk or a slow
+/// As [`ECHO`], for a cut that cannot be resumed. Clients join such a body until the node has read up to the cut, and a slow disk or a slow
 /// client holds that back.
 const LONG_ECHO: Duration = Duration::from_secs(10);
 
@@ -41,7 +41,7 @@ pub(super) fn serve(
     })
 }
 
-/// One request.
+/// One request to the origin, while its reply is chosen.
 pub(super) struct Exchange<'a> {
     pub(super) asked: &'a Asked,
     pub(super) site: &'a Site,
@@ -64,7 +64,7 @@ impl Exchange<'_> {
         }
     }
 
-    /// The failure, if there is one.
+    /// Sometimes sleeps, and sometimes returns a failing reply. `None` if the request is to be answered normally.
     pub(super) fn delay_or_fail(&mut self, file: &File) -> Option<Reply> {
         if self.random.one_in(4) {
             thread::sleep(Duration::from_millis(self.random.below(150)));

@@ -55,7 +55,7 @@ struct Download<'a> {
     began: Instant,
     /// The oldest version that was not purged when the request began.
     floor: u32,
-    /// The origin's version at that time, or the response's if it is older.
+    /// The origin's version when the request began, or the response's if it is older.
     version: u32,
     cache_status: Option<String>,
     received: u64,

@@ -10,10 +10,10 @@ use straightway_testing::Random;
 
 use super::excuses::Excuse;
 
-/// Violations of one kind that are printed. Further ones are only counted.
+/// The number of violations of one kind that are printed. Further ones are only counted.
 const SHOWN: u64 = 10;
 
-/// Shared by all threads of a run.
+/// The clock, the counters and the violations of a run, shared by all its threads.
 #[derive(Debug)]
 pub(super) struct Report {
     began: Instant,

@@ -10,13 +10,13 @@ use super::report::lock;
 pub(super) const MIB: u64 = 1 << 20;
 /// A node fetches ranges in slices of this length.
 pub(super) const SLICE: u64 = 8 * MIB;
-/// Together about four times a node's cache.
+/// The number of files. Together they are about four times as large as a node's cache.
 const FILES: u64 = 240;
 /// One in this many files is a model behind the mirror.
 const MODELS_ONE_IN: u64 = 10;
 /// The path of the mirror at a node.
 pub(super) const MIRROR: &str = "/huggingface";
-/// The files that get half of all requests.
+/// The number of files that get half of all requests.
 const HOT: u64 = 24;
 /// The number of folders, and of tags.
 const GROUPS: u64 = 8;
@@ -62,7 +62,7 @@ impl Site {
         Self { files, is_calm: AtomicBool::new(false) }
     }
 
-    /// The requests that the origin and the hub have failed.
+    /// The number of requests that the origin and the hub have failed.
     pub(super) fn failures(&self) -> u64 {
         self.files.iter().map(|file| file.failures.load(SeqCst)).sum()
     }
@@ -119,7 +119,7 @@ impl File {
         Self { folder, path, validator: Strong, is_chunked: false, varies: false, ..file }
     }
 
-    /// Whether the hub has it, and clients get it through the mirror.
+    /// Whether the hub has the file, and clients get it through the mirror.
     pub(super) fn is_model(&self) -> bool {
         self.path.starts_with(MIRROR)
     }

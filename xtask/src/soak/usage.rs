@@ -20,7 +20,7 @@ const MAX_MIB: u64 = 150;
 type Sample = [u64; 3];
 const NAMES: [&str; 3] = ["MiB of anonymous memory", "descriptors", "threads"];
 
-/// `long_life` is the part of the run in which the node is not restarted.
+/// Samples the node, and reports growth. `long_life` is the part of the run in which the node is not restarted.
 pub(super) fn watch(node: &SoakNode, long_life: &Range<f64>, report: &Report) {
     let mut samples = Vec::new();
     while report.pause(report.duration / SAMPLES) {

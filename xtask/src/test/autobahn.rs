@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
-/// The last version, for Python 2.7.
+/// The last version of the suite, for Python 2.7.
 const SUITE: &str = "autobahntestsuite==25.10.1";
 const FOLDER: &str = "target/autobahn";
 const REPORT: &str = "target/autobahn-report";
@@ -19,9 +19,9 @@ const CASES: &[&str] = &[
 pub(super) enum AutobahnOutcome {
     /// Cases by verdict, and those that failed.
     Judged(BTreeMap<String, usize>, Vec<String>),
-    /// The reason for which it did not run.
+    /// The suite did not run, for this reason.
     Skipped(String),
-    /// It ran and failed before its report.
+    /// The suite ran and failed before its report.
     Broken(String),
 }
 

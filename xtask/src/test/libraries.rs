@@ -12,10 +12,10 @@ const SOURCE: &str = concat!("git = \"", env!("CARGO_PKG_REPOSITORY"), "\"");
 const TARGET: &str = "target/libraries";
 const PROST: &str = "crates/wire/tests/prost";
 
-/// What the guide says of one library.
+/// The guide's instructions for one library.
 #[derive(Debug, PartialEq, Eq)]
 struct Usage<'a> {
-    /// The folder of its crate.
+    /// The folder of the library's crate.
     folder: &'a str,
     /// The example that the guide runs.
     example: &'a str,

@@ -2,14 +2,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read, Write};
 
-/// How much of a panic is repeated at the end of the run: lines for each test, and characters for each line.
+/// The number of lines of each test's panic that are repeated at the end of the run.
 const MAX_PANIC_LINES: usize = 12;
 const MAX_LINE_CHARS: usize = 400;
 
 /// The results in the output of one command.
 #[derive(Debug, Default)]
 pub(super) struct RunnerResults {
-    /// As the runner counts them, so with those in `skipped`.
+    /// The number of passed tests as the runner counts them, which includes those in `skipped`.
     pub(super) passed: u64,
     pub(super) failed: u64,
     /// Tests that the runner left out. Tests that skipped themselves are in `skipped`.
@@ -23,7 +23,7 @@ pub(super) struct RunnerResults {
 /// Where a runner is in its output.
 #[derive(Default)]
 struct Place {
-    /// Behind nextest's totals, where it prints the output of the tests that have passed.
+    /// Whether nextest has printed its totals, after which it prints the output of the tests that have passed.
     is_behind_summary: bool,
     /// In the output of a failed test: the number of lines that may still be kept.
     room: Option<usize>,
@@ -34,9 +34,9 @@ struct Place {
 /// Follows whose output a runner is printing.
 #[derive(Default)]
 struct CurrentTest {
-    /// Its name, unless it has failed.
+    /// The name of the current test. `None` if it has failed.
     passed_test: Option<String>,
-    /// Behind the heading under which cargo's own runner prints the output of the tests that have passed.
+    /// Whether the output has passed the heading under which cargo's own runner prints the output of the tests that have passed.
     is_among_successes: bool,
 }
 

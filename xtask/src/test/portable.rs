@@ -9,7 +9,7 @@ use super::proxy::succeeds;
 const PLACE: &str = "target/portable";
 const MACOS: &str = "aarch64-apple-darwin";
 const WINDOWS: &str = "x86_64-pc-windows-msvc";
-/// The version that is taken from conda-forge. Its standard libraries fit only its own compiler.
+/// The version of Rust that is taken from conda-forge. Its standard libraries fit only its own compiler.
 const RUST: &str = "1.96";
 
 /// Skips the C code of mimalloc, which needs headers that only Apple's SDK has.

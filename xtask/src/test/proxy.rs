@@ -7,7 +7,7 @@ use super::Tally;
 
 /// Where the tests' own build puts the node.
 pub(super) const NODE: &str = "target/debug/straightway";
-/// The public cases of the kind "optimal" that the node passes. The others ask for what it leaves out on purpose.
+/// The number of public cases of the kind "optimal" that the node passes. The others ask for what it leaves out on purpose.
 const OPTIMAL: u64 = 58;
 
 /// Runs the public cases for HTTP caches. They are not part of the project: `HTTP_CACHE_CASES` names the program that has them.

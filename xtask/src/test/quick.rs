@@ -62,7 +62,7 @@ fn binaries(krate: &str) -> Vec<String> {
     names.collect()
 }
 
-/// `binaries`: the test binaries of a crate. `has_tests`: whether a file contains tests.
+/// Selects the tests for the changed files. `binaries` lists a crate's test binaries, and `has_tests` says whether a file has tests.
 fn select(
     changed: &[String],
     binaries: &dyn Fn(&str) -> Vec<String>,

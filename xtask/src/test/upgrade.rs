@@ -7,7 +7,7 @@ use super::{Tally, WHICH};
 
 /// The commit of the release whose members must work beside today's.
 const PREVIOUS_RELEASE: &str = "54d15f4a";
-/// Names its program for the tests.
+/// The environment variable that gives the tests the path of the previous release's program.
 pub(super) const VARIABLE: &str = "STRAIGHTWAY_OLD_BINARY";
 
 /// Runs only the tests with members of both releases.

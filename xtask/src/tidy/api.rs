@@ -17,7 +17,7 @@ use std::path::Path;
 use modules::Modules;
 
 const LISTS: &str = "xtask/api";
-/// Only the items that another crate re-exports from these are promised.
+/// The internal crates. Only the items that another crate re-exports from them are promised.
 const INTERNAL: &[&str] = &[
     "straightway_artifacts",
     "straightway_ledger",

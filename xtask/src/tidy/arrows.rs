@@ -4,7 +4,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// Helpers for tests: every other crate may depend on it, and it on none of them.
+/// The crate with the helpers for tests. Every other crate may depend on it, and it on none of them.
 const TESTING: &str = "straightway-testing";
 /// The workspace crates that each crate may depend on, including dev and build dependencies.
 const ARROWS: &[(&str, &[&str])] = &[

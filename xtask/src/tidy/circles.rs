@@ -86,7 +86,7 @@ fn groups<'a>(arrows: &'a Arrows<'a>) -> impl Iterator<Item = Vec<String>> {
     arrows.keys().map(group).filter(|group| group.len() > 1)
 }
 
-/// `a/mod.rs` and `a.rs` are the module `a`.
+/// The module of a file. Both `a/mod.rs` and `a.rs` are the module `a`.
 fn module(path: &str) -> Module<'_> {
     let path = path.trim_end_matches(".rs");
     let path = path.strip_suffix("/mod").unwrap_or(path);
@@ -144,7 +144,7 @@ fn imports<'a>(module: &Module<'a>, code: &'a str) -> Imports<'a> {
     imports
 }
 
-/// Words, `::`, and single characters.
+/// Splits code into words, `::`, and single characters.
 fn tokens(code: &str) -> Vec<&str> {
     let is_word = |c: char| c.is_alphanumeric() || c == '_';
     let mut tokens = Vec::new();

@@ -2,10 +2,10 @@
 use std::path::Path;
 
 const MANUAL: &str = "docs/";
-/// Other paths below `docs/` are not the manual's, such as the keys of objects in tests.
+/// The extensions of the manual's files. Other paths below `docs/` are ignored, such as the keys of objects in tests.
 const ENDINGS: &[&str] = &[".md", ".yml", ".json", ".png", ".svg"];
 
-/// `read` gets a path from the top of the repository. It returns `None` if nothing is there, and an empty text for a folder.
+/// Finds broken links. `read` gets a path from the top of the repository, and returns `None` for a missing file and "" for a folder.
 pub(super) fn check(path: &str, text: &str, read: impl Fn(&Path) -> Option<String>) -> Vec<String> {
     let mut targets: Vec<_> = mentions(text).map(|target| (Path::new(""), target)).collect();
     if Path::new(path).extension().is_some_and(|ending| ending == "md") {
@@ -69,7 +69,7 @@ fn prose(page: &str) -> impl Iterator<Item = &str> {
 mod tests {
     use super::*;
 
-    /// `@` stands for the manual's folder, so that this file does not find itself.
+    /// Counts the findings. `@` stands for the manual's folder, so that this file does not find itself.
     fn found(path: &str, text: &str) -> usize {
         let page = "## The `--size` flag, again\n```sh\n# comment\n```\n";
         let read = |path: &Path| (path == Path::new(MANUAL).join("b.md")).then(|| page.to_owned());

@@ -1,7 +1,7 @@
 //! Rules about one Rust file.
 
 const MAX_LINES: usize = 600;
-/// How far above an unsafe line its argument may stand.
+/// The maximum number of lines between a `SAFETY` comment and its unsafe code.
 const ARGUED_WITHIN: usize = 6;
 const UNSAFE_HOMES: &[&str] =
     &["crates/buffer/src/raw/", "crates/cache/src/sys/", "crates/packet/src/sys/"];
@@ -100,7 +100,7 @@ fn length(source: &Source) -> Vec<String> {
 // The words are split here and below so that this file does not find itself.
 const UNSAFE_BLOCK: &str = concat!("unsa", "fe {");
 const UNSAFE_IMPL: &str = concat!("unsa", "fe impl");
-/// With the space before a name, because the type of a function pointer runs no code.
+/// The start of an unsafe function. It ends with a space, because the type of a function pointer runs no code.
 const UNSAFE_FN: &str = concat!("unsa", "fe fn ");
 
 fn is_unsafe(line: &str) -> bool {
@@ -166,7 +166,7 @@ fn hot_copies(source: &Source) -> Vec<String> {
     hits.map(|(index, _)| source.at(index, what)).collect()
 }
 
-/// `deny.toml` passes over an advisory about protobuf's parser for this reason: nothing from outside ever gets there.
+/// Finds calls of protobuf's parser. `deny.toml` ignores an advisory about that parser only because no input reaches it.
 fn protobuf(source: &Source) -> Vec<String> {
     let calls = [
         concat!("merge_", "from"),
@@ -188,7 +188,7 @@ mod tests {
     const SYS: &str = "crates/cache/src/sys/b.rs";
     const TEST: &str = "crates/a/tests/b.rs";
 
-    /// The rule finds one thing in the bad sample and nothing in the good one.
+    /// Asserts that the rule finds one thing in the bad sample and nothing in the good one.
     fn tells_apart(rule: fn(&Source) -> Vec<String>, bad: (&str, &str), good: (&str, &str)) {
         let found = rule(&Source::new(bad.0, bad.1));
         assert_eq!(found.len(), 1, "{bad:?}: {found:?}");

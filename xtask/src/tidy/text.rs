@@ -3,19 +3,19 @@
 /// How a word is looked for.
 #[derive(Debug, Clone, Copy)]
 enum Match {
-    /// As it is, inside other words too.
+    /// Matches with exact case, also inside other words.
     Anywhere,
-    /// In capital or small letters.
+    /// Matches in any case, also inside other words.
     AnyCase,
-    /// Not as a part of another word.
+    /// Matches a whole word with exact case.
     Word,
-    /// The same, in capital or small letters.
+    /// Matches a whole word in any case.
     AnyCaseWord,
-    /// As the beginning of an absolute path, not in the middle of a path.
+    /// Matches at the beginning of an absolute path, not in the middle of a path.
     PathStart,
 }
 
-/// Split here so that this file does not find itself.
+/// The banned words, each with its kind of match and the advice to print. They are split so that this file does not find itself.
 const BANNED: &[(&str, Match, &str)] = &[
     (concat!("TO", "DO"), Match::Anywhere, UNFINISHED),
     (concat!("FIX", "ME"), Match::Anywhere, UNFINISHED),

@@ -19,12 +19,12 @@ const BATCH: u32 = 64;
 
 type Arm<'a> = (&'a str, Box<dyn FnMut() + 'a>);
 
-/// Median nanoseconds of each arm.
+/// Prints the median nanoseconds of each contestant.
 fn compare(title: &str, arms: Vec<Arm<'_>>) {
     compare_batches(title, 1, arms);
 }
 
-/// Median nanoseconds of each arm for one operation, of which a turn does `batch`.
+/// Prints each contestant's median nanoseconds for one operation. One turn does `batch` operations.
 fn compare_batches(title: &str, batch: u32, mut arms: Vec<Arm<'_>>) {
     let times = 200_000 / batch;
     let mut seen = vec![Vec::new(); arms.len()];
@@ -104,7 +104,7 @@ fn frames(payload: usize) {
 /// The fields read from a frame: ports and length of the payload.
 type Read = (u16, u16, usize);
 
-/// A turn: each frame of a batch, in a loop into which the compiler puts the parser.
+/// One timed turn, which parses each frame of a batch. A macro, so that the parser is inlined into the loop.
 macro_rules! turn {
     ($frames:ident, $expected:ident, $parse:ident) => {{
         assert!($frames.iter().all(|frame| $parse(frame) == $expected));

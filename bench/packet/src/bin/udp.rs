@@ -52,7 +52,7 @@ fn cpu() -> f64 {
 #[derive(Clone, Copy)]
 enum Contestant {
     Ours(Offload),
-    /// At its best: the datagrams lie in one buffer already, as many as the kernel takes in one message.
+    /// quinn-udp at its best: the datagrams lie in one buffer already, as many as the kernel takes in one message.
     Quinn,
 }
 
@@ -114,7 +114,7 @@ impl Contestant {
     }
 }
 
-/// Packets for a CPU second of the sender, as counted by `arrived`.
+/// Packets per CPU second of the sender, as counted by `arrived`.
 fn measure(contestant: Contestant, bind: &str, to: &str, len: usize, arrived: &dyn Fn() -> u64) -> f64 {
     let before = arrived();
     let cpu_before = cpu();
@@ -225,7 +225,7 @@ fn cable() {
     sh(&format!("ip netns del {a}; ip netns del {b}"));
 }
 
-/// Packets for a CPU second of iperf3's sender.
+/// Packets per CPU second of iperf3's sender.
 fn iperf3(a: &str, b: &str, len: usize) -> Option<f64> {
     let mut server = Command::new("ip").args(["netns", "exec", b, "taskset", "-c", "0", "iperf3", "-s", "-1"]).stdout(Stdio::null()).spawn().ok()?;
     let mut report = figure_of(&String::new());
@@ -242,7 +242,7 @@ fn iperf3(a: &str, b: &str, len: usize) -> Option<f64> {
     report
 }
 
-/// Packets over CPU share and seconds, out of iperf3's JSON.
+/// Computes the packets per CPU second from iperf3's JSON.
 fn figure_of(text: &str) -> Option<f64> {
     let number = |after: &str| -> Option<f64> {
         let rest = text.rsplit_once(after)?.1;

@@ -130,7 +130,7 @@ fn remove_and_start(in_a_bundle: usize) {
     );
 }
 
-/// Each package has one version with a tiny tarball.
+/// The registry's reply to a request. Each package has one version with a tiny tarball.
 fn package(asked: &Asked) -> Reply {
     let name = asked.target.trim_start_matches('/');
     if name.contains("/-/") {

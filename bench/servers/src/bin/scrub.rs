@@ -69,7 +69,7 @@ fn fill(folder: &Path) {
     }
 }
 
-/// The columns of the table.
+/// Measures hits without the scrubber and then beside it. Returns the columns of the table.
 fn round(folder: &Path) -> [f64; 4] {
     drop(fs::remove_file(folder.join("data/checks")));
     let _node = Node::start(folder);

@@ -1,4 +1,4 @@
-//! The client for tasks, over any stream.
+//! An asynchronous HTTP/1.1 client, over any stream.
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::message::{Answer, Framing};
@@ -19,7 +19,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncClient<T> {
         Self { stream, pending: Vec::new() }
     }
 
-    /// For tests that read bytes themselves.
+    /// The connection, for tests that read bytes themselves.
     pub fn stream(&mut self) -> &mut T {
         &mut self.stream
     }
@@ -64,7 +64,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncClient<T> {
         self.read_reply(false).await.unwrap()
     }
 
-    /// The next answer, or how far it got before the connection broke off.
+    /// Reads the next answer. If the connection breaks off, the error has the partial head or body.
     pub async fn read_reply(&mut self, head_only: bool) -> Result<Answer, Vec<u8>> {
         let end = loop {
             if let Some(at) = self.pending.windows(4).position(|window| window == b"\r\n\r\n") {
@@ -91,7 +91,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin> AsyncClient<T> {
         Ok(reply)
     }
 
-    /// Everything up to the end of the connection.
+    /// Reads all bytes until the connection ends.
     pub async fn rest(&mut self) -> Vec<u8> {
         while self.fill().await {}
         std::mem::take(&mut self.pending)

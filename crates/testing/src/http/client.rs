@@ -1,4 +1,4 @@
-//! The client for threads.
+//! A blocking HTTP/1.1 client.
 use std::io::{self, BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
@@ -9,7 +9,7 @@ use crate::PATIENCE;
 /// One keep-alive connection.
 #[derive(Debug)]
 pub struct Client {
-    /// For tests that send or read bytes themselves.
+    /// The connection, for tests that send or read bytes themselves.
     pub stream: BufReader<TcpStream>,
 }
 
@@ -19,7 +19,7 @@ impl Client {
         Self::connect_within(to, PATIENCE)
     }
 
-    /// One that waits for answers no longer than this.
+    /// Connects, and waits for answers at most as long as `patience`.
     pub fn connect_within(to: SocketAddr, patience: Duration) -> io::Result<Self> {
         let stream = TcpStream::connect_timeout(&to, patience)?;
         stream.set_nodelay(true)?;
@@ -101,7 +101,7 @@ impl Client {
 pub struct Incoming {
     /// The head. Its body stays empty.
     pub head: Answer,
-    /// Heads with a status of 1xx that came before it.
+    /// Heads with a status of 1xx that came before the final head.
     pub interim: Vec<Answer>,
     body: Body<BufReader<TcpStream>>,
 }
@@ -114,7 +114,7 @@ impl Incoming {
         Self::after(Client::connect(node)?, (lines.join("\r\n") + "\r\n\r\n").as_bytes())
     }
 
-    /// As [`Self::open`], for any bytes.
+    /// As [`Self::open`], but sends the raw bytes of `request` on an existing connection.
     pub fn after(mut client: Client, request: &[u8]) -> io::Result<Self> {
         client.stream.get_mut().write_all(request)?;
         let mut head = client.head()?;

@@ -9,7 +9,7 @@ pub struct Answer {
     pub status: u16,
     /// Names and values, in the order of the head.
     pub headers: Vec<(String, String)>,
-    /// Empty if only the head was read.
+    /// The body. Empty if only the head was read.
     pub body: Vec<u8>,
     /// Whether [`Self::header`] panics at a field that is repeated.
     pub(super) refuses_repeats: bool,
@@ -48,7 +48,7 @@ impl Answer {
         serde_json::from_slice(&self.body).expect("JSON")
     }
 
-    /// Checks that this is a problem document of its own status.
+    /// Asserts that the answer has this status, and a problem document that states the same status.
     #[cfg(feature = "servers")]
     #[track_caller]
     pub fn assert_problem(&self, status: u16) {
@@ -70,9 +70,9 @@ impl Answer {
 /// Where a body ends.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Framing {
-    /// With the unread bytes of the body.
+    /// A body of known length, with the number of its unread bytes.
     Length(u64),
-    /// With the unread bytes of the current chunk.
+    /// A chunked body, with the number of unread bytes in the current chunk.
     Chunked(u64),
     UntilClosed,
 }

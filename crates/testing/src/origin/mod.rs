@@ -16,9 +16,9 @@ use crate::{EVENT_TIMEOUT, HeldPort};
 
 /// A server that answers by a script. It keeps connections open, as real servers do, and has a thread for each.
 pub struct Origin {
-    /// On loopback.
+    /// The loopback address at which the origin listens.
     pub address: SocketAddr,
-    /// While the origin is stopped, no other server is given its port.
+    /// Reserves the port, so that no other server gets it while the origin is stopped.
     _port: HeldPort,
     shared: Arc<Shared>,
     accepting: Option<thread::JoinHandle<()>>,
@@ -37,7 +37,7 @@ struct State {
     scripts: HashMap<String, Script>,
     otherwise: Option<Script>,
     asked: Vec<Asked>,
-    /// By the port at the other end.
+    /// The open connections, by the client's port.
     connections: HashMap<u16, TcpStream>,
     stopped: bool,
     is_unrecorded: bool,
@@ -67,12 +67,12 @@ impl Origin {
         origin
     }
 
-    /// Without a slash at its end.
+    /// The origin's URL, without a trailing slash.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// The origin as a route names it.
+    /// The origin's URL, parsed into the type that a route's setting needs.
     pub fn as_setting<T: FromStr<Err: fmt::Debug>>(&self) -> T {
         self.url().parse().unwrap()
     }
@@ -111,7 +111,7 @@ impl Origin {
         self.state().asked.iter().map(|a| format!("{} {}", a.method, a.target)).collect()
     }
 
-    /// Waits until the requests for this target are as `test` wants them.
+    /// Waits until the requests for this target satisfy `test`.
     pub fn wait_for(&self, target: &str, test: impl Fn(&[Asked]) -> bool) {
         let all = |state: &mut State| {
             let asked: Vec<_> =
@@ -198,7 +198,7 @@ fn serve(stream: &TcpStream, shared: &Shared) -> io::Result<()> {
     }
 }
 
-/// Returns the place of the request in the record, and its script.
+/// Records a request. Returns its index in the record, and the script that answers it.
 fn record(shared: &Shared, asked: &Asked) -> (usize, Option<Script>) {
     let mut state = shared.state.lock().unwrap();
     let script = state.scripts.get(&asked.target).or(state.otherwise.as_ref()).cloned();

@@ -25,7 +25,7 @@ pub struct Reply {
     interim: Vec<String>,
     body: Bytes,
     framing: Framing,
-    /// In the order of their offsets in the body; `None`: before the head.
+    /// The scripted events, ordered by their offsets in the body. An offset of `None` means before the head.
     events: Vec<(Option<usize>, Event)>,
 }
 
@@ -67,7 +67,7 @@ impl Reply {
         Self { body: body.into(), ..Self::status(200) }
     }
 
-    /// A 206 with these bytes; `with` says which they are.
+    /// A 206 with this body. Add its `Content-Range` by [`Self::with`].
     pub fn part(body: impl Into<Bytes>) -> Self {
         Self { body: body.into(), ..Self::status(206) }
     }
@@ -139,18 +139,18 @@ impl Reply {
         self
     }
 
-    /// The body is said to have this length, whatever it has.
+    /// Declares this `Content-Length`, whatever the real length of the body is.
     pub fn claims(mut self, length: usize) -> Self {
         self.framing = Framing::Length(Some(length));
         self
     }
 
-    /// Waits before the head.
+    /// Pauses the response before its head, until the returned [`Hold`] is released.
     pub fn held(self) -> (Self, Hold) {
         self.wait(None)
     }
 
-    /// Waits after this many bytes of the body.
+    /// Pauses the response after `offset` bytes of the body, until the returned [`Hold`] is released.
     pub fn held_at(self, offset: usize) -> (Self, Hold) {
         self.wait(Some(offset))
     }
@@ -265,7 +265,7 @@ impl Reply {
 }
 
 impl Event {
-    /// Whether the response goes on after it.
+    /// Carries out the event. Returns whether the response continues.
     fn happen(&self, writer: &mut BufWriter<&TcpStream>) -> io::Result<bool> {
         writer.flush()?;
         match self {

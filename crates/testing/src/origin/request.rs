@@ -7,15 +7,15 @@ use crate::http::{Body, Framing, read_head};
 /// A request that reached the origin.
 #[derive(Debug, Clone)]
 pub struct Asked {
-    /// In upper case.
+    /// The method, in upper case.
     pub method: String,
-    /// As it stood in the request line.
+    /// The target, exactly as in the request line.
     pub target: String,
-    /// Such as `HTTP/1.1`.
+    /// The protocol version, such as `HTTP/1.1`.
     pub version: String,
-    /// Names in lower case.
+    /// The header fields, with their names in lower case.
     pub fields: Vec<(String, String)>,
-    /// Without its framing.
+    /// The body, without its framing.
     pub body: Vec<u8>,
     /// Whether the body came to its end.
     pub complete: bool,

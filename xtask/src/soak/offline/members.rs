@@ -14,7 +14,7 @@ use crate::soak::node::{COPYING_TIMEOUT, SoakNode};
 use crate::soak::report::{Report, lock};
 
 const VOTERS: usize = 3;
-/// Each voter has room for all models, even on one of two disks.
+/// The cache size of a member. It holds all models, even on one of two disks.
 const CACHE_MIB: usize = 384;
 /// How long the members may take to notice that a replica is missing.
 const NOTICING: Duration = Duration::from_secs(3);
@@ -24,9 +24,9 @@ pub(super) const FAILOVER: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct OfflineCluster {
     program: PathBuf,
-    /// The origin in their settings, which they must never ask.
+    /// The origin in the members' settings, which they must never ask.
     origin: Origin,
-    /// Those that clients ask.
+    /// The members to which clients send requests.
     serving: Mutex<Vec<Arc<SoakNode>>>,
     joined: AtomicUsize,
     last_departure: Mutex<Option<Instant>>,

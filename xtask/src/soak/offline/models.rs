@@ -4,14 +4,14 @@ use std::sync::atomic::AtomicU32;
 
 use straightway_testing::DescribedBody;
 
-/// The same in all versions of a model, so that the removal of one must leave it.
+/// A file that all versions of a model share, so the removal of one version must leave it.
 const SHARED_FILE: &str = "tokenizer.bin";
 
-/// Its versions count from 1.
+/// A model whose versions are numbered from 1.
 #[derive(Debug)]
 pub(super) struct Model {
     pub(super) name: String,
-    /// Their names and lengths.
+    /// The name of each file, and its length in bytes.
     pub(super) files: [(&'static str, usize); 3],
     /// The version of `main` at the hub.
     pub(super) published: AtomicU32,
@@ -37,7 +37,7 @@ pub(super) fn commit(version: u32) -> String {
 }
 
 impl Model {
-    /// Its name in commands.
+    /// The model's name in commands.
     pub(super) fn artifact(&self) -> String {
         format!("huggingface:{}", self.name)
     }

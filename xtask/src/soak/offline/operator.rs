@@ -20,7 +20,7 @@ pub(super) const LONG_LIFE: Range<f64> = 0.0..0.6;
 
 type Step = fn(&mut Operator<'_>, &Arc<SoakNode>) -> io::Result<()>;
 
-/// Each round takes all of these, in a random order.
+/// The operator's actions, with their names. Each round takes all of them in a random order.
 const STEPS: [(&str, Step); 6] = [
     ("restarts", restart),
     ("kills", kill),
@@ -98,7 +98,7 @@ impl<'a> Operator<'a> {
         self.update(&member)
     }
 
-    /// No replica may bring a removed version back.
+    /// Checks that no replica has brought a removed version back.
     fn check_removed(&self) {
         for node in self.members.serving() {
             for model in self.pulls.models {
@@ -131,7 +131,7 @@ fn restart(operator: &mut Operator<'_>, voter: &Arc<SoakNode>) -> io::Result<()>
     operator.members.bring_up(voter)
 }
 
-/// Kills it right after it has answered an import.
+/// Kills the voter right after it has answered an import.
 fn kill(operator: &mut Operator<'_>, voter: &Arc<SoakNode>) -> io::Result<()> {
     operator.update(voter)?;
     operator.members.take_down(voter, SoakNode::kill);
@@ -161,7 +161,7 @@ fn replace_dead(operator: &mut Operator<'_>, voter: &Arc<SoakNode>) -> io::Resul
     operator.remove(voter, &id)
 }
 
-/// What was imported through a learner must not go with it.
+/// Switches a learner off, to check that a version imported through it remains available.
 fn switch_learner_off(operator: &mut Operator<'_>, _: &Arc<SoakNode>) -> io::Result<()> {
     let learner = operator.members.join("learner")?;
     let id = id_of(&learner)?;

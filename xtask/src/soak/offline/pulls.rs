@@ -27,12 +27,12 @@ pub(super) struct PullChecker<'a> {
 enum Failure {
     Broken(io::Error),
     Refused(Answer),
-    /// No trouble excuses it.
+    /// A wrong response, which is a violation even while a member is down.
     Wrong(String),
 }
 
 impl PullChecker<'_> {
-    /// One client.
+    /// Runs one client until the soak ends.
     pub(super) fn run(self, mut random: Random) {
         let models: Vec<_> = self.models.iter().collect();
         while self.report.pause_about(PAUSE_MS, &mut random) {

@@ -13,7 +13,7 @@ use crate::digest::sha256;
 use crate::soak::node::SoakNode;
 use crate::soak::report::lock;
 
-/// As seen from the folder of any node.
+/// The path of the bundle, relative to the folder of any node.
 const BUNDLE: &str = "../bundle.tar";
 
 #[derive(Debug)]
@@ -24,7 +24,7 @@ pub(super) struct BundleSource {
 
 struct ModelHub {
     models: Arc<[Model]>,
-    /// By model, file and version.
+    /// The digests of the files, by model, file and version.
     digests: Mutex<BTreeMap<(String, String, u32), String>>,
 }
 
@@ -55,7 +55,7 @@ impl BundleSource {
 }
 
 impl ModelHub {
-    /// It has only the latest version of each model.
+    /// The hub's reply to a request. The hub has only the latest version of each model.
     fn reply(&self, asked: &Asked) -> Option<Reply> {
         let path = asked.target.split('?').next()?;
         let model = self.models.iter().find(|model| path.contains(&model.name))?;

@@ -137,7 +137,7 @@ fn definition(item: &ItemTrait) -> Vec<String> {
     lines
 }
 
-/// Without the names of parameters, which callers do not see.
+/// A function's signature without the names of parameters, which callers do not see.
 fn signature(function: &Signature) -> String {
     let inputs = function.inputs.iter().map(|input| match input {
         FnArg::Receiver(receiver) => spell(receiver).trim_start_matches("mut ").to_owned(),
@@ -149,7 +149,7 @@ fn signature(function: &Signature) -> String {
     format!("{head}({inputs}){}{}", spell(output), conditions(generics))
 }
 
-/// A derived trait gets the line of one that is written by hand.
+/// The lines for derived traits, which equal those of handwritten implementations.
 fn derives(attributes: &[Attribute]) -> Vec<String> {
     let lists = attributes.iter().filter(|attribute| attribute.path().is_ident("derive"));
     let paths = lists
@@ -180,7 +180,7 @@ fn bounds(bounds: &Punctuated<syn::TypeParamBound, Token![+]>) -> String {
     if bounds.is_empty() { String::new() } else { format!(": {}", spell(bounds)) }
 }
 
-/// `None`: there may be more than callers can name.
+/// Lists the names of fields or variants in braces. `None` means that the item is not exhaustive.
 fn braces(names: Option<Vec<String>>) -> String {
     let Some(mut names) = names else { return "{..}".to_owned() };
     names.sort();

@@ -131,7 +131,7 @@ fn fragment(kind: &str, input: ParseStream) -> syn::Result<TokenStream> {
     })
 }
 
-/// `rounds` has the index in each repetition around `body`.
+/// Writes a rule's body with its variables replaced. `rounds` has the index in each repetition around `body`.
 fn transcribe(body: &[Part], bindings: &Bindings, rounds: &[usize]) -> TokenStream {
     let value = |name: &str| {
         rounds.iter().try_fold(bindings.get(name)?, |binding, round| match binding {

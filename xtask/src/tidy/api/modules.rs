@@ -10,7 +10,7 @@ use super::spell::spell;
 /// Imports of imports are followed this far, because globs may form circles.
 const MAX_DEPTH: usize = 12;
 
-/// By their paths, such as `straightway_cache::config`.
+/// The modules of all crates by their paths, such as `straightway_cache::config`.
 pub(super) struct Modules(pub(super) BTreeMap<String, Module>);
 
 #[derive(Default)]
@@ -22,7 +22,7 @@ pub(super) struct Module {
 /// A name that a module defines or imports; `*` for a glob.
 pub(super) struct ScopedName {
     pub(super) text: String,
-    /// `pub`, and not `#[doc(hidden)]`.
+    /// Whether the name is `pub`, and not `#[doc(hidden)]`.
     pub(super) is_public: bool,
     pub(super) meaning: NameBinding,
 }
@@ -72,7 +72,7 @@ impl Modules {
         Ok(modules)
     }
 
-    /// What `path` names in `module`: nothing if it lies in a foreign crate, and several items if they are of different namespaces.
+    /// Resolves `path` in `module`: nothing if it lies in a foreign crate, and several items if they are of different namespaces.
     pub(super) fn resolve(&self, module: &str, path: &[String]) -> Vec<PathTarget> {
         self.resolve_within(module, path, MAX_DEPTH)
     }
@@ -138,7 +138,7 @@ impl CrateParser {
         self.files.insert(path.to_owned(), items);
     }
 
-    /// `folder` is where the files of its submodules lie.
+    /// Adds a module with its submodules. `folder` is where the files of its submodules lie.
     fn add_module(
         &mut self,
         modules: &mut Modules,

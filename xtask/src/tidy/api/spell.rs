@@ -62,7 +62,7 @@ fn separate(text: &mut String) {
     }
 }
 
-/// rustfmt adds a trailing comma when it breaks a list into lines.
+/// Removes a trailing comma, which rustfmt adds when it breaks a list into lines.
 fn drop_comma(text: &mut String) {
     if text.ends_with(", ") {
         text.truncate(text.len() - 2);

@@ -19,7 +19,7 @@ pub const NAMES: [&str; 4] = [
 
 /// A running server; stopped when dropped.
 pub struct Server {
-    /// In the order in which they are stopped.
+    /// The server's processes, in the order in which they are stopped.
     children: Vec<Child>,
     pub port: u16,
 }
@@ -114,7 +114,7 @@ impl Server {
         Self { children, port: 18_203 }
     }
 
-    /// Waits until it accepts; at most 20 seconds.
+    /// Waits at most 20 seconds until the server accepts connections.
     fn wait(&self) {
         let started = Instant::now();
         while TcpStream::connect(("127.0.0.1", self.port)).is_err() {
@@ -144,7 +144,7 @@ impl Drop for Server {
     }
 }
 
-/// All objects, the hot ones last: they are in memory when it begins.
+/// The names of all objects. The hot ones come last, so that they are in memory when the measurement begins.
 pub fn names(objects: ObjectSet) -> impl Iterator<Item = String> {
     (0..objects.cold)
         .map(|n| format!("cold-{n}"))

@@ -12,15 +12,15 @@ use crate::model::Model;
 const PATIENCE: Duration = Duration::from_secs(60);
 const READ_BYTES: usize = 256 << 10;
 
-/// What the client does with the body.
+/// How the client treats a response body.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum BodyHandling {
-    /// The kernel drops it without a copy, so that the client is not the limit.
+    /// The kernel drops the body without a copy, so that the client is not the limit.
     Discard,
     Compare,
 }
 
-/// Seconds from before the connection was made.
+/// The times of one pull, in seconds since the client began to connect.
 pub struct PullTimes {
     pub first_byte: f64,
     pub last_byte: f64,

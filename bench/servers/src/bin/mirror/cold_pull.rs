@@ -16,7 +16,7 @@ use crate::rivals::RivalCache;
 const MODEL_BYTES: u64 = 256 << 20;
 const BYTES_PER_SECOND: u64 = 4 << 20;
 const RANGES: u64 = 16;
-/// A longer pull is given up, and its time is estimated from the bytes so far.
+/// The time limit of a pull. A longer pull is stopped, and its time is estimated from the bytes so far.
 const SAMPLE: Duration = Duration::from_secs(12);
 
 /// The bytes that a client has received, and the time that they took.

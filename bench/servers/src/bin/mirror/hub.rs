@@ -15,7 +15,7 @@ pub const VERIFIED: &str = "verified";
 /// A repository with the same file, and no digest.
 pub const UNVERIFIED: &str = "unverified";
 
-/// Serves until the program ends.
+/// The servers of the hub and its storage, which run until the program ends.
 pub struct Hub {
     pub address: SocketAddr,
     pub storage: SocketAddr,
@@ -24,7 +24,7 @@ pub struct Hub {
 }
 
 impl Hub {
-    /// `rate` is the most bytes a second that the storage gives one connection.
+    /// Starts both servers. `rate` limits each connection to the storage, in bytes per second.
     pub fn start(model: &Arc<Model>, rate: Option<u64>) -> io::Result<Self> {
         let sent_bytes = Arc::<AtomicU64>::default();
         let stored_model = model.clone();
@@ -126,7 +126,7 @@ fn send_file(
     Ok(())
 }
 
-/// The bytes of `bytes=FIRST-[LAST]`.
+/// Parses `bytes=FIRST-[LAST]` for a body of `len` bytes.
 fn part(range: &str, len: u64) -> Option<Range<u64>> {
     let (first, last) = range.strip_prefix("bytes=")?.split_once('-')?;
     let end = if last.is_empty() { len } else { last.parse::<u64>().ok()?.min(len - 1) + 1 };

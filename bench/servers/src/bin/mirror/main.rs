@@ -126,7 +126,7 @@ impl Rig {
         ])
     }
 
-    /// The node has the model behind its mirror already.
+    /// Measures hits. The node must already have stored the model through its mirror.
     fn second_pull(&self, node: &Node) -> io::Result<[Row; 2]> {
         let paths = [&mirrored(VERIFIED), PLAIN];
         // By as many clients, because those that fall behind read the file into small pages, which later hits pay for on any route.

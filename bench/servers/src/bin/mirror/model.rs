@@ -7,13 +7,13 @@ use std::ops::Range;
 use ring::digest::{Context, SHA256};
 use rustix::fs::{MemfdFlags, memfd_create, sendfile};
 
-/// Odd, so that a part or slice in the wrong place has other bytes.
+/// The length of the repeated block. It is odd, so that a part or slice in the wrong place has other bytes.
 const BLOCK_BYTES: u64 = (1 << 20) + 4099;
 
 pub struct Model {
     pub len: u64,
     block: Vec<u8>,
-    /// The block again, for `sendfile`.
+    /// A file with a copy of the block, for `sendfile`.
     file: File,
 }
 
@@ -28,7 +28,7 @@ impl Model {
         Ok(Self { len, block, file })
     }
 
-    /// Hashes all bytes, and returns the digits.
+    /// Computes the SHA-256 of the model, in hexadecimal digits.
     pub fn sha256(&self) -> String {
         let mut hasher = Context::new(&SHA256);
         in_block(0..self.len).for_each(|run| hasher.update(&self.block[run]));

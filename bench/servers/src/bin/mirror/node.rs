@@ -10,10 +10,10 @@ use tempfile::TempDir;
 
 use crate::hub::{self, Hub};
 
-/// The model behind the plain route.
+/// The path of the model behind the plain route.
 pub const PLAIN: &str = "/plain/model";
 
-/// Stopped and removed when dropped.
+/// A running node. Dropping it stops the process and removes its files.
 pub struct Node {
     pub address: SocketAddr,
     process: Child,
@@ -58,7 +58,7 @@ impl Drop for Node {
     }
 }
 
-/// The model of a repository behind the mirror.
+/// The path of a repository's model behind the mirror.
 pub fn mirrored(repository: &str) -> String {
     format!("/huggingface{}", hub::file_in(repository))
 }

@@ -11,7 +11,7 @@ use crate::client;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Stopped and removed when dropped.
+/// A running cache of another project. Dropping it stops the process and removes its files.
 pub struct RivalCache {
     pub address: SocketAddr,
     process: Child,
@@ -50,7 +50,7 @@ impl RivalCache {
         Self::start(command, address, folder)
     }
 
-    /// Waits for a first answer, because Traffic Server listens before its cache is ready.
+    /// Starts the cache and waits for a first answer, because Traffic Server listens before its cache is ready.
     fn start(mut command: Command, address: SocketAddr, folder: TempDir) -> io::Result<Self> {
         let process = command.stdout(Stdio::null()).spawn()?;
         let mut rival = Self { address, process, _folder: folder };

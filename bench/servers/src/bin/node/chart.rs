@@ -1,17 +1,17 @@
 //! The chart for the manual: one bar for each case, as SVG.
 
 const WIDTH: f64 = 760.0;
-/// Where the bars begin, and their greatest length.
+/// The x coordinate at which the bars begin.
 const LEFT: f64 = 230.0;
 const PLOT: f64 = 480.0;
 const TOP: f64 = 76.0;
 const ROW: f64 = 19.0;
-/// Longer bars are cut, so that the others stay readable.
+/// The largest ratio that is drawn. Longer bars are cut, so that the others stay readable.
 const LONGEST: f64 = 3.0;
 const CHEAPER: &str = "#2f7fc1";
 const DEARER: &str = "#e08a2e";
 
-/// Costs as multiples of the cheapest rival's.
+/// The costs of one case, as multiples of the cheapest rival's cost.
 pub struct Bar<'a> {
     pub title: &'a str,
     pub node: f64,

@@ -17,7 +17,7 @@ use crate::workload::Object;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 const READ_BYTES: usize = 256 << 10;
-/// The first read of a response. It takes little of a body that is to be discarded.
+/// The size of the first read of a response. It is small, so that little of a discarded body is copied.
 const HEAD_BYTES: usize = 2048;
 
 /// Requests for `/PREFIX/SIZE/N`, with N below `objects` and in turn.
@@ -28,7 +28,7 @@ pub struct RequestPattern<'a> {
     pub objects: u64,
     pub kind: RequestKind,
     pub bodies: BodyHandling,
-    /// A further line of a request of the kind [`RequestKind::Path`], or empty.
+    /// An additional header line for requests of the kind [`RequestKind::Path`], or empty.
     pub field: &'a str,
 }
 
@@ -49,10 +49,10 @@ pub enum RequestKind {
     Put,
 }
 
-/// What the client does with the bodies that it receives.
+/// How the client treats response bodies.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum BodyHandling {
-    /// The kernel drops them without a copy, so that the client is not the limit. Under TLS they are read, but not decrypted.
+    /// The kernel drops the bodies without a copy, so that the client is not the limit. Under TLS they are read, but not decrypted.
     Discard,
     Read,
     Compare,
@@ -137,7 +137,7 @@ impl<'a> Client<'a> {
         })
     }
 
-    /// `nth` gives the form of each request, and the number of its object.
+    /// Sends requests on all connections. `nth` gives the pattern of each request, and the number of its object.
     fn drive<'r>(
         &mut self,
         until: StopCondition,
@@ -252,7 +252,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Takes what has arrived. Returns whether that completed the response.
+    /// Reads the available bytes. Returns whether that completed the response.
     fn advance(&mut self, data: &DataFile, buffer: &mut [u8]) -> io::Result<bool> {
         let was_open = self.response.state != State::Complete;
         let received =
@@ -309,7 +309,7 @@ enum State {
 struct Response {
     state: State,
     head: Vec<u8>,
-    /// The place of the next byte of the body in the data file.
+    /// The offset of the next byte of the body in the data file.
     at: u64,
     left: u64,
     bodies: BodyHandling,

@@ -13,7 +13,7 @@ pub const KIB: u64 = 1 << 10;
 pub const MIB: u64 = 1 << 20;
 pub const GIB: u64 = 1 << 30;
 
-/// The file, locked in memory.
+/// The file from which all bodies are taken, locked in memory.
 pub struct DataFile {
     pub file: File,
     mapping: Mapping,
@@ -56,7 +56,7 @@ impl DataFile {
     }
 }
 
-/// Such as `64 KiB`.
+/// Formats a size, such as `64 KiB`.
 pub fn size_name(bytes: u64) -> String {
     let (unit, name) = [(GIB, "GiB"), (MIB, "MiB")]
         .into_iter()

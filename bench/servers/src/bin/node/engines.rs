@@ -39,7 +39,7 @@ impl Contestant {
     }
 }
 
-/// The node, nginx with sendfile, and Traffic Server.
+/// Starts the node, nginx with sendfile, and Traffic Server.
 pub fn proxies(rig: &Rig, workers: usize) -> io::Result<[Contestant; 3]> {
     Ok([
         node(rig, rig.new_home()?, workers, true)?,
@@ -63,7 +63,7 @@ pub fn node(
     start_node(rig, home, workers, &origin)
 }
 
-/// With one worker, and these tables of routes.
+/// Starts the node with one worker. `routes` has the route tables of its settings file.
 pub fn node_as_mirror(rig: &Rig, home: ServerHome, routes: &str) -> io::Result<Contestant> {
     fs::write(home.folder.path().join("routes.toml"), routes)?;
     start_node(rig, home, 1, "--config routes.toml")
@@ -98,7 +98,7 @@ pub fn nginx(home: ServerHome, workers: usize) -> io::Result<Contestant> {
     Ok(Contestant::new("nginx, sendfile", Role::Rival, server))
 }
 
-/// Follows the redirects of the services. Its variants [`nginx_corked`] and [`nginx_copying`] stand in front of the node instead.
+/// Starts an nginx that follows the services' redirects. Its variants [`nginx_corked`] and [`nginx_copying`] stand in front of the node instead.
 pub fn nginx_as_mirror(home: ServerHome, services: &Services) -> io::Result<Contestant> {
     let settings = include_str!("../../../engines/nginx/mirror.conf")
         .replace("SERVICES", &services.port().to_string())
@@ -106,7 +106,7 @@ pub fn nginx_as_mirror(home: ServerHome, services: &Services) -> io::Result<Cont
     Ok(Contestant::new("nginx", Role::Rival, start_nginx(home, &settings, 8110, 1)?))
 }
 
-/// Sends the data file as any layer of an image, or relays the layer from `upstream`.
+/// Starts an nginx that sends the data file as any layer of an image, or relays the layer from `upstream`.
 pub fn nginx_with_layer(
     home: ServerHome,
     port: u16,
@@ -131,17 +131,17 @@ pub fn nginx_corked(nginx: &Contestant) -> Contestant {
     nginx.variant("nginx, tcp_nopush", 8112)
 }
 
-/// With `tcp_nopush`, and threads that wait for the disk in place of the worker.
+/// The variant of nginx with `tcp_nopush`, and threads that wait for the disk in place of the worker.
 pub fn nginx_threaded(nginx: &Contestant) -> Contestant {
     nginx.variant("nginx, aio threads", 8116)
 }
 
-/// Without sendfile, and with large buffers for TLS.
+/// The variant of nginx without sendfile, and with large buffers for TLS.
 pub fn nginx_copying(nginx: &Contestant) -> Contestant {
     nginx.variant("nginx, copying", 8114)
 }
 
-/// It stores in memory, and leaves TLS to other programs.
+/// Starts Varnish, which stores in memory and has no TLS.
 pub fn varnish(rig: &Rig, workers: usize) -> io::Result<Contestant> {
     let home = rig.new_home()?;
     let state = home.folder.path().display().to_string();
@@ -162,7 +162,7 @@ pub fn traffic_server(rig: &Rig, home: ServerHome, workers: usize) -> io::Result
     start_traffic_server(rig, home, workers, &remap, "")
 }
 
-/// Follows a redirect of the services, and stores the file under the URL that the client has named.
+/// Starts a Traffic Server that follows a redirect of the services, and stores the file under the URL that the client has named.
 pub fn traffic_server_as_mirror(
     rig: &Rig,
     home: ServerHome,
@@ -179,7 +179,7 @@ pub fn traffic_server_as_mirror(
     start_traffic_server(rig, home, 1, &remap, records)
 }
 
-/// In a group, its own buffers are made to fit into 1 GiB.
+/// Starts Traffic Server. In a control group, its buffers are sized to fit into 1 GiB.
 fn start_traffic_server(
     rig: &Rig,
     home: ServerHome,
@@ -224,12 +224,12 @@ fn start_traffic_server(
     Ok(contestant)
 }
 
-/// The floor for hits. `way` is one of those that `floor::run` knows.
+/// Starts the minimal server whose cost is the lower bound for hits. `way` names a send method that `floor::run` knows.
 pub fn floor(rig: &Rig, name: &'static str, way: &str, port: u16) -> io::Result<Contestant> {
     this_program(rig, name, ["--floor", way, &port.to_string(), "../data"], port)
 }
 
-/// The floor for misses.
+/// Starts the minimal relay whose cost is the lower bound for misses.
 pub fn relay(rig: &Rig) -> io::Result<Contestant> {
     this_program(rig, "floor", ["--relay", "8160", &ORIGIN_PORT.to_string(), "file"], 8160)
 }

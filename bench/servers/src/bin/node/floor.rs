@@ -21,7 +21,7 @@ pub const HERD_PACE: u32 = 100;
 /// How bodies are sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum SendMethod {
-    /// From the mapping.
+    /// Writes from the mapped data file.
     Write,
     Sendfile,
     /// `sendfile` with `TCP_CORK` around each response.
@@ -30,7 +30,7 @@ pub enum SendMethod {
     BySize,
 }
 
-/// What has been served so far.
+/// Counters of the traffic that the server has served.
 #[derive(Default)]
 pub struct ServedCounts {
     pub requests: AtomicU64,
@@ -38,7 +38,7 @@ pub struct ServedCounts {
     pub bytes: AtomicU64,
 }
 
-/// Serves as a process of its own.
+/// Runs the server as the only job of this process.
 pub fn run(way: &str, port: &str, data: &Path) -> io::Result<()> {
     let way = match way {
         "write" => SendMethod::Write,
@@ -132,7 +132,7 @@ struct Connection {
     way: SendMethod,
     head: Vec<u8>,
     head_sent: usize,
-    /// The unsent part of the body in the data file.
+    /// The offset of the body's first unsent byte in the data file.
     at: u64,
     left: u64,
 }
@@ -224,7 +224,7 @@ impl Connection {
     }
 }
 
-/// The first and the last byte.
+/// The offsets of the first and the last byte of a range.
 type ByteRange = (u64, u64);
 
 /// The size and number of the object, and the requested range.

@@ -8,9 +8,9 @@ use rustix::fs::{FallocateFlags, fallocate};
 use straightway_testing::Undo;
 use tempfile::TempDir;
 
-/// Unmounted and removed when dropped.
+/// A mounted loop device, which is unmounted and removed when dropped.
 pub struct LoopDisk {
-    /// Where it is mounted.
+    /// The mount point.
     pub top: PathBuf,
     _mount: Undo,
     _device: Undo,

@@ -18,21 +18,21 @@ const KTHREADD: u32 = 2;
 /// The unit of `/proc/stat`.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// What counts as the server's cost.
+/// The CPU time that counts as the server's cost.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum CostScope {
     /// All time in which core 0 is busy, interrupts included.
     Core,
-    /// The time of its processes, for a server that may share a core with the client.
+    /// The time of the server's processes, for a server that may share a core with the client.
     Processes,
-    /// The time of its processes and of all threads of the kernel, until everything is written. The wait counts for the rate too.
+    /// The time of the server's processes and of all threads of the kernel, until everything is written. The wait counts for the rate too.
     Disk,
 }
 
-/// One round of one contestant.
+/// The measurements of one contestant in one round.
 #[derive(Clone, Copy)]
 pub struct Sample {
-    /// Microseconds for each request.
+    /// CPU time per request, in microseconds.
     pub cost_us: f64,
     /// Requests a second.
     pub rate: f64,
@@ -41,7 +41,7 @@ pub struct Sample {
 }
 
 pub struct Meter {
-    /// On the file system of the caches.
+    /// An open folder on the file system of the caches.
     folder: File,
     client_core: usize,
     /// How much free memory is touched before a measurement with the disk.
@@ -162,7 +162,7 @@ fn disk_bytes(pids: &[u32], counter: &str) -> u64 {
     pids.iter().filter_map(of_process).sum()
 }
 
-/// Seconds since the start of the machine.
+/// The idle and stolen seconds of one core since the machine started.
 struct CoreTimes {
     idle: f64,
     stolen: f64,

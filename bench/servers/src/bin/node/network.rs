@@ -29,7 +29,7 @@ pub struct Network {
 }
 
 impl Network {
-    /// Leaves this thread, and all that it starts, in the servers' namespace.
+    /// Creates both namespaces. Leaves this thread, and all that it starts, in the servers' namespace.
     pub fn new(client_core: usize) -> io::Result<Self> {
         let clients = sys::new_network_namespace().map_err(|error| {
             io::Error::other(format!("no network namespace ({error}); run this as root"))
@@ -78,7 +78,7 @@ fn configure(address: Ipv4Addr, core: usize) -> io::Result<()> {
     output(Command::new("unshare").args(["--mount", "sh", "-ec", &script])).map(drop)
 }
 
-/// What a command prints, if it succeeds.
+/// Runs a command, and returns its standard output. Fails unless the command succeeds.
 pub fn output(command: &mut Command) -> io::Result<String> {
     let output = command.output()?;
     if !output.status.success() {

@@ -19,10 +19,10 @@ pub struct Options {
     pub data_bytes: u64,
     /// Whether the table and the chart go into the manual.
     pub writes_docs: bool,
-    /// Empty for all, like the next two.
+    /// The parts to run. An empty list selects all, as it does for `workloads` and `rivals`.
     parts: Vec<String>,
     workloads: Vec<String>,
-    /// Parts of names.
+    /// Substrings that select rivals by their names.
     rivals: Vec<String>,
 }
 

@@ -13,12 +13,12 @@ use crate::server::Server;
 pub const MEMBERS: u16 = 3;
 
 pub struct Registry<'a> {
-    /// It must be awake while a mirror is used.
+    /// The registry's server, which must not be suspended while a mirror is used.
     pub server: Server,
     rig: &'a Rig,
-    /// Without its first slash.
+    /// The path of the layer, without its leading slash.
     layer_path: String,
-    /// Has the length of each body that the registry has sent.
+    /// The log with the length of each body that the registry has sent.
     log: PathBuf,
 }
 
@@ -91,7 +91,7 @@ impl<'a> Registry<'a> {
         Ok(members)
     }
 
-    /// Stores the layer through a mirror that is awake.
+    /// Stores the layer through a mirror that is not suspended.
     pub fn warm(&self, mirror: &Server, flags: &[&str]) -> io::Result<()> {
         let path = format!("/{}", self.layer_path);
         self.command(mirror, &[&["warm", &path], flags].concat()).map(drop)

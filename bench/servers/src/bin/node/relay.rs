@@ -77,7 +77,7 @@ pub fn run(port: &str, origin: &str, file: &Path) -> io::Result<()> {
     }
 }
 
-/// A file that is written round and round, by a thread of its own.
+/// A file that a separate thread overwrites as a ring.
 struct Store {
     buffer: HugeMemory,
     filled: usize,

@@ -113,7 +113,7 @@ pub struct Report {
 }
 
 impl Report {
-    /// To be called before this thread is pinned to a core.
+    /// Starts a report. Call this before the thread is pinned to a core.
     pub fn new(options: &Options) -> Self {
         let read = |path| fs::read_to_string(path).unwrap_or_default();
         let processors = read("/proc/cpuinfo");
@@ -175,7 +175,7 @@ impl Report {
         self.mirror_tables.push(table);
     }
 
-    /// Adds what a reader must know about missing figures.
+    /// Adds a note that explains missing figures.
     pub fn note(&mut self, note: String) {
         eprintln!("{note}");
         self.notes.push(note);
@@ -252,7 +252,7 @@ fn replace_results(page: &str, command: &str, results: &str) -> io::Result<Strin
     Ok(format!("{before}{begin}\n{results}\n{end}{after}"))
 }
 
-/// Three digits that count, with commas between thousands.
+/// Formats a value with three significant digits, and commas between thousands.
 pub fn rounded(value: f64) -> String {
     if value < 100.0 {
         return format!("{value:.*}", if value < 10.0 { 2 } else { 1 });

@@ -1,4 +1,4 @@
-//! What all parts run on: the network, the data, the origin and the meter.
+//! The setup that all parts share: the network, the data, the origin and the meter.
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -34,12 +34,12 @@ pub struct Rig {
     pub data: Arc<DataFile>,
     tls: Arc<ClientConfig>,
     origin: Arc<ServedCounts>,
-    /// Has `data`, `cert.pem`, `key.pem`, and a folder for each server.
+    /// The folder with `data`, `cert.pem`, `key.pem`, and a folder for each server.
     folder: TempDir,
 }
 
 impl Rig {
-    /// Moves this thread to the client's core, which the origin shares: core 2, or core 1 if there are only two.
+    /// Builds the setup. Moves this thread to the client's core, which the origin shares: core 2, or core 1 if there are only two.
     pub fn new(options: Options) -> io::Result<Self> {
         let client_core = match std::thread::available_parallelism()?.get() {
             1 => return Err(io::Error::other("the benchmark needs two cores")),
@@ -67,12 +67,12 @@ impl Rig {
         Ok(Self { options, network, meter, data, tls, origin, folder })
     }
 
-    /// A home without limits, whose parent has the data and the certificate.
+    /// Makes a server's folder, beside the data and the certificate. The server gets no resource limits.
     pub fn new_home(&self) -> io::Result<ServerHome> {
         self.new_home_in(self.folder.path())
     }
 
-    /// A home without limits in `parent`, which gets the certificate.
+    /// Makes a server's folder in `parent`, which gets the certificate. The server gets no resource limits.
     pub fn new_home_in(&self, parent: &Path) -> io::Result<ServerHome> {
         for name in ["cert.pem", "key.pem"].into_iter().filter(|name| !parent.join(name).exists()) {
             fs::copy(self.path(name), parent.join(name))?;

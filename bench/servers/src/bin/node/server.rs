@@ -18,19 +18,19 @@ use crate::sys::{self, Mapping};
 
 const PATIENCE: Duration = Duration::from_secs(90);
 
-/// Where a server runs.
+/// The folder and the resource limits of a server.
 pub struct ServerHome {
-    /// Its limits. Dropped before the folder, because that waits for the server's last process.
+    /// The server's limits. Dropped before the folder, because that waits for the server's last process.
     pub group: Option<ControlGroup>,
     pub folder: TempDir,
 }
 
-/// Killed and removed when dropped.
+/// A started server. Dropping it kills its processes and removes its folder.
 pub struct Server {
     pub port: u16,
-    /// It runs on this many cores, from core 0 on.
+    /// The number of cores on which the server runs, from core 0 on.
     cores: usize,
-    /// The line that it prints when it is ready, if listening does not mean that.
+    /// The line that the server prints when it is ready, for servers that listen earlier.
     ready: &'static str,
     command: RefCell<Command>,
     process: RefCell<Child>,
@@ -38,7 +38,7 @@ pub struct Server {
     home: ServerHome,
 }
 
-/// The server runs until this is dropped.
+/// A guard that suspends the server again when it is dropped.
 pub struct AwakeGuard<'a>(&'a Server);
 
 impl Server {
@@ -79,7 +79,7 @@ impl Server {
         AwakeGuard(self)
     }
 
-    /// Lets it run from now on.
+    /// Lets the suspended server run from now on.
     pub fn resume(&self) {
         self.signal(Signal::CONT);
         // Traffic Server sets the affinity of its threads itself.
@@ -99,7 +99,7 @@ impl Server {
         tree(self.process.borrow().id())
     }
 
-    /// Keeps those pages of its cache in memory that are there now. Some machines drop idle pages although memory is free.
+    /// Locks the resident pages of the server's cache in memory. Some machines drop idle pages although memory is free.
     pub fn hold_cache(&self) -> io::Result<()> {
         let held = files(&self.home.folder.path().join("cache"))
             .into_iter()

@@ -17,7 +17,7 @@ const MANIFEST_TYPE: &str = "application/vnd.oci.image.manifest.v1+json";
 /// Stands for the services' address in a document.
 const OWN_HOST: &str = "SERVICES";
 
-/// What a path answers.
+/// The response that the services give for a path.
 enum Resource {
     /// A redirect to the storage, with the hub's fields.
     ModelFile {
@@ -42,7 +42,7 @@ struct Catalogue {
     sent_bytes: AtomicU64,
 }
 
-/// Large files lie in the storage, which is the rig's origin. Each method that publishes returns the path of its file.
+/// The stand-in services. Large files lie at the rig's origin. Each method that publishes returns the path of its file.
 pub struct Services {
     server: Origin,
     catalogue: Arc<Catalogue>,
@@ -71,7 +71,7 @@ impl Services {
         self.catalogue.sent_bytes.load(Ordering::Relaxed)
     }
 
-    /// The routes of a node that mirrors all four. `keys` are further lines for each.
+    /// The routes of a node that mirrors all four services. `keys` are further lines for each.
     pub fn routes(&self, keys: &str) -> String {
         let url = self.server.url();
         let route = |(kind, path)| {
@@ -85,7 +85,7 @@ impl Services {
             .concat()
     }
 
-    /// A model with one file, on its branch `main`. It can also be asked for by [`COMMIT`].
+    /// Publishes a model with one file, on its branch `main`. It can also be asked for by [`COMMIT`].
     pub fn publish_model(&mut self, object: Object) -> String {
         let sha256 = HEXLOWER.encode(&self.hash(&SHA256, object));
         let path =
@@ -100,7 +100,7 @@ impl Services {
         self.add(path, Resource::Layer { object, sha256 })
     }
 
-    /// The manifest of an image whose blobs are not published.
+    /// Publishes the manifest of an image whose blobs are not published.
     pub fn publish_manifest(&self) -> String {
         let blob = |kind: &str| {
             format!(
@@ -116,7 +116,7 @@ impl Services {
         self.add("/v2/team/app/manifests/1".to_owned(), manifest)
     }
 
-    /// An npm package with a version `1.N.0` for each object. Returns the path of the first tarball.
+    /// Publishes an npm package with a version `1.N.0` for each object. Returns the path of the first tarball.
     pub fn publish_npm(&mut self, name: &str, objects: &[Object]) -> String {
         let path = |minor: usize| format!("/npm/{name}/-/{name}-1.{minor}.0.tgz");
         let mut versions = Vec::new();
@@ -140,7 +140,7 @@ impl Services {
         path(0)
     }
 
-    /// A Python package with a version `1.N` for each object. Returns the path of the first wheel.
+    /// Publishes a Python package with a version `1.N` for each object. Returns the path of the first wheel.
     pub fn publish_python(&mut self, name: &str, objects: &[Object]) -> String {
         let file = |minor: usize| format!("{name}-1.{minor}-py3-none-any.whl");
         let mut text = String::from("<html><body>\n");

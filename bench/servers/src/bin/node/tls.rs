@@ -14,7 +14,7 @@ use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, ConnectionTrafficSecrets, RootCertStore};
 
 const HEADER_BYTES: usize = 5;
-/// The content type and the tag. None of the servers pads its records.
+/// The length of a record's content type and tag. None of the servers pads its records.
 const TRAILER_BYTES: usize = 17;
 const APPLICATION_DATA: u8 = 23;
 const BUFFER_BYTES: usize = 256 << 10;
@@ -42,7 +42,7 @@ pub fn config(certificate: &Path) -> io::Result<Arc<ClientConfig>> {
 /// The content of a record.
 pub enum TlsRecord<'a> {
     Plain(&'a [u8]),
-    /// This many bytes, which were not decrypted.
+    /// The length in bytes of content that was not decrypted.
     Skipped(usize),
 }
 
@@ -50,7 +50,7 @@ pub struct TlsSession {
     sending: Direction,
     receiving: Direction,
     buffer: Vec<u8>,
-    /// The received bytes in `buffer` that are not taken yet.
+    /// The offset of the first unconsumed byte in `buffer`.
     start: usize,
     end: usize,
 }

@@ -96,7 +96,7 @@ pub fn footprint(trace: &[Object]) -> u64 {
 struct SplitMix(u64);
 
 impl SplitMix {
-    /// At least 0, and below 1.
+    /// A uniform random number, at least 0 and below 1.
     fn fraction(&mut self) -> f64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -104,7 +104,7 @@ impl SplitMix {
         ((mixed ^ mixed >> 31) >> 11) as f64 / (1_u64 << 53) as f64
     }
 
-    /// By the Box-Muller transform.
+    /// A normally distributed number, by the Box-Muller transform.
     fn normal(&mut self) -> f64 {
         (-2.0 * (1.0 - self.fraction()).ln()).sqrt() * (TAU * self.fraction()).cos()
     }

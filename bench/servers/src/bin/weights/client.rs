@@ -14,7 +14,7 @@ use crate::servers::{KEY_ID, SECRET, Server};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/bin/weights/client.py");
 const TIMEOUT: Duration = Duration::from_mins(10);
-/// With these and the endpoints, a client asks no host but the server.
+/// Environment variables that, together with the endpoints, keep a client from asking any host but the server.
 const SETTINGS: [(&str, &str); 11] = [
     ("AWS_ACCESS_KEY_ID", KEY_ID),
     ("AWS_SECRET_ACCESS_KEY", SECRET),
@@ -35,11 +35,11 @@ pub enum ClientAction {
     Stream,
     /// `hf download` without Xet, and then all tensors are read into memory.
     Load,
-    /// The same by the hub's library. As for the streamer, the time leaves out Python's start.
+    /// As [`Self::Load`], by the hub's library. As for the streamer, the time leaves out Python's start.
     LoadInProcess,
     /// `hf download` of a model with one shard, without Xet.
     Download,
-    /// The same by Xet.
+    /// As [`Self::Download`], with Xet.
     DownloadByXet,
 }
 
@@ -67,7 +67,7 @@ pub struct Client<'a> {
 }
 
 impl Client<'_> {
-    /// Fails unless the client has got the right data, by the intended protocol.
+    /// Times an action. Fails unless the client has got the right data, by the intended protocol.
     pub fn measure(&self, action: ClientAction, server: &Server) -> io::Result<ActionTimes> {
         let (name, sha256) = match action {
             ClientAction::Stream => ("stream", &self.model.tensors_sha256),

@@ -19,7 +19,7 @@ pub struct Shard {
 
 pub struct Model {
     pub shards: Vec<Shard>,
-    /// Covers the name and the bytes of each tensor, in the order of the names.
+    /// The digest of the name and the bytes of each tensor, in the order of the names.
     pub tensors_sha256: String,
 }
 

@@ -17,7 +17,7 @@ pub const SECRET: &str = "the-secret-of-the-benchmark-client";
 /// The distance from each port of SeaweedFS to its port for gRPC.
 const GRPC_OFFSET: u16 = 10_000;
 
-/// Killed and removed when dropped.
+/// A running server. Dropping it kills the process and removes its files.
 pub struct Server {
     pub s3: SocketAddr,
     /// The node's data listener, or the filer of SeaweedFS.
@@ -29,7 +29,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// A private mirror with an empty cache. It offers all files by Xet, so the client chooses the protocol.
+    /// Starts a private mirror with an empty cache. It offers all files by Xet, so the client chooses the protocol.
     pub fn node(binary: &Path, hub: &Hub, model: &Model) -> io::Result<Self> {
         let cache_mib = ((3 * model.bytes()) >> 20).max(1024);
         let folder = bench_servers::folder(cache_mib << 20);
@@ -55,7 +55,7 @@ impl Server {
             .checked()
     }
 
-    /// Master, volume server, filer and S3 gateway in one process, without a bucket.
+    /// Starts master, volume server, filer and S3 gateway in one process, without a bucket.
     pub fn seaweedfs(weed: &Path, model: &Model) -> io::Result<Self> {
         let folder = bench_servers::folder(model.bytes());
         let key = json!({"accessKey": KEY_ID, "secretKey": SECRET});

@@ -103,7 +103,7 @@ fn both_passes(
     Ok(passes)
 }
 
-/// One row for each server in one of the [`PASSES`], in which the node has hashed for these seconds.
+/// One row for each server in one of the [`PASSES`], in which the node has hashed for `hashing` seconds.
 fn table_rows(
     workload: &str,
     all: &[RoundResults<Vec<ReplayResult>>],

@@ -14,7 +14,7 @@ use crate::server::Server;
 
 const NODE: (&str, Role) = ("Straightway", Role::Node);
 
-/// The first pull after a start, beside a caching nginx whose pages were dropped.
+/// Measures the first pull after a start, beside a caching nginx whose pages were dropped.
 pub fn after_a_start(rig: &Rig, report: &mut Report) -> io::Result<()> {
     let registry = Registry::start(rig)?;
     let _awake = registry.server.wake();

@@ -15,7 +15,7 @@ use crate::workload::Object;
 
 const PACKAGE_BYTES: u64 = 40_000;
 const VERSIONS: u64 = 50;
-/// Those of one round.
+/// The number of misses in one round.
 const MISSES: u64 = 500;
 const LOGIN: &str = "Authorization: Bearer 0123456789abcdef0123456789abcdef";
 
@@ -66,7 +66,7 @@ pub fn requests(rig: &Rig, report: &mut Report) -> io::Result<()> {
 }
 
 impl Mirrors<'_> {
-    /// The row for a path. `field` is a further line of the request, or empty.
+    /// Measures hits of a path, and returns their row of the table. `field` is an additional header line, or empty.
     fn hit(&self, report: &mut Report, title: &str, path: &str, field: &str) -> io::Result<String> {
         let all = [
             self.node.clone(),
@@ -94,7 +94,7 @@ impl Mirrors<'_> {
         output(command.args(places).args(["warm", "--keep", "forever", name])).map(drop)
     }
 
-    /// The row for new tarballs whose documents are stored, one after the other.
+    /// Measures sequential misses of tarballs whose package documents are stored. Returns their row of the table.
     fn miss(&self, report: &mut Report, services: &mut Services) -> io::Result<String> {
         let title = "miss of a tarball of 40 KB";
         let count = self.rig.options.rounds as u64 * MISSES;
@@ -134,7 +134,7 @@ fn fetch(from: &Contestant, pattern: &str, field: &str) -> io::Result<u64> {
     stdout.lines().last().unwrap_or_default().parse().map_err(io::Error::other)
 }
 
-/// Empty if the node has failed.
+/// Formats the results of a case as a row of the table. Empty if the node has failed.
 fn table_row(title: &str, all: &[RoundResults<Sample>]) -> String {
     let cheapest = |role| {
         let rounds = all.iter().filter(|rounds| rounds.role == role);

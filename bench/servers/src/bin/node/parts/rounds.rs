@@ -37,7 +37,7 @@ impl<T> RoundResults<T> {
     }
 }
 
-/// Calls `one` for each contestant in each round. Each round begins with another contestant. A rival that fails is left out with a note.
+/// Calls `measure` for each contestant in each round. Each round begins with another contestant. A rival that fails is left out with a note.
 /// If the node fails, there are no results.
 pub fn interleave<E: Entrant, T>(
     rig: &Rig,

@@ -43,7 +43,7 @@ fn check(
         .map(drop)
 }
 
-/// The proxies, and the floors for new and for stored objects.
+/// The contestants: the proxies, and the minimal servers that give the lower bounds for new and for stored objects.
 struct Field {
     contestants: Vec<Contestant>,
     hit_floor: Contestant,

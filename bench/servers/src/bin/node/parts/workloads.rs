@@ -19,7 +19,7 @@ use crate::rig::Rig;
 use crate::server::ServerHome;
 use crate::workload::{self, Object, Workload};
 
-/// For a server and its page cache.
+/// The memory limit of a server, including its page cache.
 pub const MEMORY_BYTES: u64 = GIB;
 /// Bytes a second that the throttled disk reads, and as many that it writes.
 const THROTTLED_BPS: u64 = 250 * MIB;
@@ -61,7 +61,7 @@ const TRAFFIC_SERVER: Entry = Entry {
     start: |rig, home| engines::traffic_server(rig, home, 1),
 };
 
-/// One round of one server.
+/// The result of replaying a workload once against one server.
 pub struct ReplayResult {
     pub sample: Sample,
     /// By column: seconds of CPU time and of wall time, GiB from the origin and from the disk.
@@ -122,7 +122,7 @@ pub fn wanted(rig: &Rig) -> impl Iterator<Item = &'static Workload> {
     workload::ALL.iter().filter(|workload| rig.options.wants_workload(workload.name))
 }
 
-/// A home with little memory, on the disk of the repository or on a throttled one.
+/// Makes a server's folder and memory limit, on the disk of the repository or on a throttled one.
 pub fn new_home(rig: &Rig, throttled: Option<&LoopDisk>) -> io::Result<ServerHome> {
     let group = ControlGroup::new(MEMORY_BYTES).map_err(io::Error::other)?;
     let Some(disk) = throttled else {
