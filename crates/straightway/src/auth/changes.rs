@@ -18,7 +18,7 @@ pub(crate) struct TokenChange {
 }
 
 impl TokenChange {
-    /// The changes by name. Fails if a token was cut short, as in a file that is still being written.
+    /// The changes by name. Fails if a token was replaced by a slip.
     pub(crate) fn between(
         before: &[TokenSettings],
         after: &[TokenSettings],
@@ -31,11 +31,11 @@ impl TokenChange {
             let new = secrets(after, &name);
             let added = &new - &old;
             let withdrawn = &old - &new;
-            let mut random = withdrawn.iter().filter(|whole| whole.len() >= RANDOM_BYTES);
-            if random.any(|whole| added.iter().any(|part| whole.starts_with(*part))) {
-                return Err(format!(
-                    "the file of the token {name} has only the beginning of its former token; complete it, or write a new one"
-                ));
+            if added.len() == 1
+                && let Some(token) = added.first()
+                && let Some(why) = withdrawn.iter().find_map(|former| slip(former, token))
+            {
+                return Err(format!("the file of the token {name} {why}"));
             }
             if old != new {
                 changes.push(Self {
@@ -47,6 +47,17 @@ impl TokenChange {
             }
         }
         Ok(changes)
+    }
+}
+
+/// Recognizes a file that is still being written, and `>>` onto a file without a final line break.
+fn slip(former: &str, token: &str) -> Option<&'static str> {
+    if former.len() >= RANDOM_BYTES && token.len() < RANDOM_BYTES && former.starts_with(token) {
+        Some("has only the beginning of its former token; complete it, or write a new one")
+    } else if token.strip_prefix(former).is_some_and(|rest| rest.len() >= RANDOM_BYTES) {
+        Some("has its former token and a new one on the same line; put a line break between them")
+    } else {
+        None
     }
 }
 
@@ -71,6 +82,15 @@ impl fmt::Display for TokenChange {
 mod tests {
     use super::*;
     use crate::config::settings::{Secret, TokenAccess};
+
+    #[test]
+    fn a_token_that_is_appended_to_the_line_of_the_old_one_replaces_none() {
+        let tokens = |text: &str| [TokenSettings::new(Secret::new(text), TokenAccess::Read)];
+        let new = "b".repeat(RANDOM_BYTES);
+        let joined = tokens(&format!("old{new}"));
+        assert!(TokenChange::between(&tokens("old"), &joined).is_err());
+        assert!(TokenChange::between(&joined, &tokens(&format!("old\n{new}"))).is_ok());
+    }
 
     #[test]
     fn a_token_that_was_cut_short_replaces_none() {

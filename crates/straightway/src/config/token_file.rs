@@ -23,10 +23,10 @@ pub(crate) fn tokens(secret: &Secret) -> impl Iterator<Item = &str> {
 }
 
 /// The token that a lower tier sends during a rotation. `None`: the lines may be something else, such as a user and a password.
-pub(super) fn newest(path: &Path) -> Option<Secret> {
+pub(super) fn first_of_several(path: &Path) -> Option<Secret> {
     let secret = path.is_file().then(|| read(path))?.ok()?;
     let are_random = tokens(&secret).all(|token| token.len() >= RANDOM_BYTES);
-    tokens(&secret).last().filter(|_| are_random).map(Secret::new)
+    tokens(&secret).next().filter(|_| are_random).map(Secret::new)
 }
 
 /// The lines that are not blank. `cat` leaves the byte order mark of a second file at the start of one.
@@ -68,6 +68,15 @@ mod tests {
 
     proptest! {
         #[test]
+        fn any_single_line_is_a_token(
+            line in "[!-~ä]([ -~ä]{0,40}[!-~])?",
+            space in "[ \t\r\n\x0c\u{85}\u{a0}]{0,4}",
+        ) {
+            let text = format!("{space}{line}{space}");
+            prop_assert_eq!(parse(&text), Ok(vec![line.as_str()]));
+        }
+
+        #[test]
         fn line_ends_and_blank_lines_change_no_token(
             written in proptest::collection::vec("[a-f0-9]{40}", 1..=MAX_TOKENS),
             between in "( ?\r?\n){1,3}\u{feff}?",
@@ -89,12 +98,12 @@ mod tests {
     }
 
     #[test]
-    fn a_lower_tier_sends_the_last_token_but_no_password() {
+    fn a_lower_tier_sends_the_first_token_but_no_password() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        let new = "b".repeat(RANDOM_BYTES);
-        std::fs::write(&file, format!("a{new}\n{new}\n")).unwrap();
-        assert_eq!(newest(file.path()).unwrap().expose(), new);
-        std::fs::write(&file, format!("user\n{new}\n")).unwrap();
-        assert_eq!(newest(file.path()), None);
+        let token = "b".repeat(RANDOM_BYTES);
+        std::fs::write(&file, format!("{token}\na{token}\n")).unwrap();
+        assert_eq!(first_of_several(file.path()).unwrap().expose(), token);
+        std::fs::write(&file, format!("user\n{token}\n")).unwrap();
+        assert_eq!(first_of_several(file.path()), None);
     }
 }

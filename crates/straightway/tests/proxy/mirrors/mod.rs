@@ -27,6 +27,7 @@ mod protocols;
 mod public;
 mod repeats;
 mod rights;
+mod rotation;
 mod s3;
 mod signed_links;
 mod site;

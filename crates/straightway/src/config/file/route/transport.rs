@@ -18,7 +18,8 @@ const TLS_KEYS: [&str; 4] = ["ca_file", "client_cert", "client_key", "tls_name"]
 
 /// Reads the file of `credentials_file` into the value of `Authorization`.
 pub(super) fn credentials(file: &str) -> Result<Option<HeaderValue>, String> {
-    let secret = token(&path(file)).or_else(|why| token_file::newest(&path(file)).ok_or(why))?;
+    let secret =
+        token(&path(file)).or_else(|why| token_file::first_of_several(&path(file)).ok_or(why))?;
     let read = Credentials::read(secret.expose()).map_err(|why| format!("{file} {why}"))?;
     let mut value = HeaderValue::try_from(read.to_header())
         .map_err(|_| format!("{file} holds characters that no header has; put a token in it"))?;
