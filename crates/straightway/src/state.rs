@@ -1,4 +1,5 @@
 //! The shared state of a running node: the cache, the limits, the counters.
+pub(crate) mod addresses;
 mod client_lists;
 mod protocols;
 mod recent;
@@ -40,6 +41,7 @@ pub struct NodeState {
     pub(crate) storage: Storage,
     /// The URL of the data listener.
     pub(crate) url: String,
+    pub(crate) addresses: addresses::NodeAddresses,
     /// `None`: the node has no TLS.
     pub(crate) certificate: Option<ServedCertificate>,
     cluster: Option<Cluster>,
@@ -88,6 +90,7 @@ pub struct NodeState {
 pub(crate) struct Parts {
     pub(crate) storage: Storage,
     pub(crate) url: String,
+    pub(crate) addresses: addresses::NodeAddresses,
     pub(crate) certificate: Option<ServedCertificate>,
     pub(crate) cluster: Option<Cluster>,
     pub(crate) feed: Feed,
@@ -101,14 +104,25 @@ pub(crate) struct Parts {
 impl NodeState {
     /// State for a node of `workers` network threads.
     pub(crate) fn new(parts: Parts, settings: Settings, workers: usize) -> Self {
-        let Parts { storage, url, certificate, cluster, feed, access, tls, reloads, artifacts } =
-            parts;
+        let Parts {
+            storage,
+            url,
+            addresses,
+            certificate,
+            cluster,
+            feed,
+            access,
+            tls,
+            reloads,
+            artifacts,
+        } = parts;
         let Settings { listeners, requests, storage: files, live, .. } = settings;
         let default_ttl = (!files.ttl.is_zero()).then_some(files.ttl);
         let objects = Objects::new(&storage, cluster.as_ref(), default_ttl);
         let node = Self {
             storage,
             url,
+            addresses,
             certificate,
             cluster,
             lacks_share: AtomicBool::new(false),

@@ -60,6 +60,7 @@ straightway admin listener
 /api/explain          why a request would be a hit or not, and the setting that would change it: ?url=, ?header=, ?host=
 /events               the live feed: WebSocket (straightway.v1.json, straightway.v1.rkyv) or server-sent events
 /api/cluster          the cluster's members: GET; POST to .../ticket, .../add, .../remove, .../transfer
+/api/listeners        the addresses of the data listeners
 /api/config           settings that can change at run time: GET, PATCH; POST has the node read all settings again
 ";
 
@@ -151,9 +152,11 @@ async fn route(
         path if path.starts_with("/api/cluster") => cluster::answer(node, request).await,
         "/api/config" if request.method() == Method::PATCH => settings::change(node, request).await,
         "/api/config" if request.method() == Method::POST => settings::reload(node, request).await,
+        "/api/listeners" if reads => json(&node.addresses),
         "/api/config" if !reads => Err(Problem::method("GET, HEAD, PATCH, POST")),
-        "/api" | "/api/regions" | "/metrics" | "/health/live" | "/health/ready" | "/api/stats"
-        | "/api/objects" | "/api/history" | "/api/resolve" | "/api/top" | "/api/explain"
+        "/api" | "/api/listeners" | "/api/regions" | "/metrics" | "/health/live"
+        | "/health/ready" | "/api/stats" | "/api/objects" | "/api/history" | "/api/resolve"
+        | "/api/top" | "/api/explain"
             if !reads =>
         {
             Err(Problem::method("GET, HEAD"))

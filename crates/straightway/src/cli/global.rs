@@ -1,13 +1,10 @@
 //! Options for all commands: which node to talk to, and how to print.
-use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
-use clap::parser::ValueSource;
-use clap::{ArgMatches, Args};
+use clap::Args;
 
 use super::local_node::LocalNode;
 use super::typed_path::typed_path;
-use crate::client::address_of;
 
 /// Options of every command that talks to a node.
 #[derive(Debug, Clone, Args)]
@@ -36,29 +33,4 @@ pub(super) struct Global {
     /// The node of the configuration file, or why that file is not used.
     #[arg(skip)]
     pub(super) local: Option<Result<LocalNode, String>>,
-}
-
-impl Global {
-    /// Takes the addresses that no flag or variable gives from the configuration file, unless the given ones are of another node.
-    pub(super) fn with_local_node(mut self, matches: &ArgMatches) -> Self {
-        self.local = LocalNode::find();
-        let Some(Ok(node)) = &self.local else { return self };
-        let has_url = matches.value_source("url") != Some(ValueSource::DefaultValue);
-        let given: Vec<_> = self.admin_url.iter().chain(has_url.then_some(&self.url)).collect();
-        if !given.is_empty() && !given.iter().any(|url| node.listens_at(url)) {
-            let file = node.file.display();
-            self.local = Some(Err(format!("{file} is not used, because it has other addresses")));
-            return self;
-        }
-        // A flag of the node may have put its admin listener at the next port. On loopback, commands try that and then the default.
-        let tries_both =
-            has_url && address_of(&self.url).is_some_and(|at| at.ip() == Ipv4Addr::LOCALHOST);
-        if self.admin_url.is_none() && (node.has_admin || !tries_both) {
-            self.admin_url = node.admin_url();
-        }
-        if let Some(url) = node.url().filter(|_| !has_url) {
-            self.url = url;
-        }
-        self
-    }
 }

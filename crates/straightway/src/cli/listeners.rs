@@ -69,9 +69,16 @@ fn client(global: &Global, url: &str, mut token: Option<Secret>) -> Result<Clien
         };
         token = read.ok();
     }
+    if let Some(file) = node.certificate.as_ref().filter(|_| url.starts_with("https:")) {
+        let file = file.display();
+        note = if ca_file.is_some() {
+            format!("{note}; without --ca-file, the command trusts {file} under any name")
+        } else {
+            format!("{note}; if {file} is new, run straightway reload")
+        };
+    }
     // No authority can vouch for the listener's address if the certificate has only the public name.
-    let may_pin = ca_file.is_none() || node.url().as_deref() == Some(url);
-    let certificate = node.certificate.as_ref().filter(|_| may_pin);
+    let certificate = node.certificate.as_ref().filter(|_| ca_file.is_none());
     let client = match certificate.map(|file| Client::pinning(url, token.clone(), file)) {
         Some(Ok(client)) => client,
         _ => Client::new(url, token, ca_file)?,

@@ -10,6 +10,7 @@ use crate::config::options::{DEFAULT_FILE, read_token};
 use crate::config::outline::{self, Outline, check_regular};
 use crate::config::settings::{NodeSettings, Secret};
 use crate::config::values::path;
+use crate::state::addresses::NodeAddresses;
 
 const CONFIG_VARIABLE: &str = "STRAIGHTWAY_CONFIG";
 
@@ -24,6 +25,8 @@ pub(super) struct LocalNode {
     admin: SocketAddr,
     /// Whether `admin` is set, and not the default.
     pub(super) has_admin: bool,
+    /// Whether its first cache file exists, so that it has run on this machine.
+    pub(super) has_cache: bool,
     pub(super) certificate: Option<PathBuf>,
     /// That of the token with the most rights.
     pub(super) token_file: Option<PathBuf>,
@@ -47,7 +50,7 @@ impl LocalNode {
         Some(node.map_err(|why| format!("{} is not used: {why}", file.display())))
     }
 
-    fn read(
+    pub(super) fn read(
         file: &Path,
         is_named: bool,
         variable: impl Fn(&str) -> Option<String>,
@@ -72,7 +75,7 @@ impl LocalNode {
         let mut data: Vec<_> = first.into_iter().map(|address| (scheme, address)).collect();
         data.extend(plain.into_iter().map(|address| ("http", address)));
         data.retain(|(_, address)| address.port() != 0);
-        data.sort_by_key(|(scheme, address)| (*scheme == "https", !address.ip().is_loopback()));
+        data.sort_by_key(rank);
         let named_admin = listeners("admin")?.and_then(|all| all.first().copied());
         let admin = named_admin.unwrap_or(defaults.admin);
         let mut addresses = data.iter().map(|(_, address)| *address).chain([admin]);
@@ -87,15 +90,49 @@ impl LocalNode {
             .or_else(|| of_table("write"))
             .or_else(|| file_of("read_token_file"))
             .or_else(|| of_table("read"));
+        let cache =
+            text("cache").as_deref().and_then(outline::first_disk).unwrap_or(defaults.cache);
         Ok(Self {
             file: file.to_owned(),
             is_named,
             data,
             admin,
+            has_cache: locate(cache).exists(),
             has_admin: named_admin.is_some(),
             certificate: certificate.filter(|file| check_regular(file).is_ok()),
             token_file: token_file.map(locate),
         })
+    }
+
+    /// Takes the addresses at which the node really listens.
+    pub(super) fn move_to(&mut self, running: &NodeAddresses, admin: SocketAddr) {
+        self.admin = admin;
+        let mut data: Vec<_> = running.http.iter().map(|address| ("http", *address)).collect();
+        data.extend(running.https.iter().map(|address| ("https", *address)));
+        data.retain(|(_, address)| is_of_this_machine(reachable(*address)));
+        data.sort_by_key(rank);
+        if !data.is_empty() {
+            self.data = data;
+        }
+    }
+
+    /// Whether a running node has the data listener that commands would take.
+    pub(super) fn is_among(&self, running: &NodeAddresses) -> bool {
+        let Some(&(scheme, wanted)) = self.data.first() else { return false };
+        let listeners = if scheme == "https" { &running.https } else { &running.http };
+        listeners.iter().any(|listener| {
+            *listener == reachable(wanted)
+                || (listener.ip().is_unspecified() && listener.port() == wanted.port())
+        })
+    }
+
+    /// The address of [`Self::url`].
+    pub(super) fn data(&self) -> Option<SocketAddr> {
+        self.data.first().map(|(_, address)| reachable(*address))
+    }
+
+    pub(super) fn admin(&self) -> SocketAddr {
+        reachable(self.admin)
     }
 
     /// `None`: the system chooses the port.
@@ -136,8 +173,14 @@ impl LocalNode {
     }
 }
 
+/// Commands prefer a listener without TLS, then the one that they take without a file, and then one on loopback.
+fn rank((scheme, address): &(&'static str, SocketAddr)) -> [bool; 3] {
+    let is_default = NodeSettings::default().listen.contains(&reachable(*address));
+    [*scheme == "https", !is_default, !address.ip().is_loopback()]
+}
+
 /// Loopback for a listener on all addresses.
-fn reachable(listener: SocketAddr) -> SocketAddr {
+pub(super) fn reachable(listener: SocketAddr) -> SocketAddr {
     if listener.ip().is_unspecified() {
         (Ipv4Addr::LOCALHOST, listener.port()).into()
     } else {

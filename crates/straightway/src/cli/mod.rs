@@ -24,6 +24,7 @@ mod many;
 mod mirrors;
 mod missing;
 mod names;
+mod node_choice;
 mod objects;
 mod output;
 mod own_keys;
@@ -146,9 +147,11 @@ impl Command {
 pub fn main() -> ExitCode {
     let arguments: Vec<_> = std::env::args_os().collect();
     let matches = parse(&arguments).unwrap_or_else(|error| error.exit());
-    let Cli { global, command } = Cli::from_arg_matches(&matches)
+    let Cli { mut global, command } = Cli::from_arg_matches(&matches)
         .unwrap_or_else(|error| error.format(&mut self::command()).exit());
-    let global = global.with_local_node(&matches);
+    if let Err(why) = node_choice::settle(&mut global, &matches) {
+        return exit_code(Err(Failure::Error(why.into())), &global);
+    }
     let warnings = variables::warnings(&self::command());
     if !global.quiet && !global.json && !matches!(command, Command::Serve(_)) {
         for warning in &warnings {

@@ -244,7 +244,7 @@ impl Client {
         Self::trusting(url, token, || trust(ca_file))
     }
 
-    /// A client that, for `https`, trusts only the node with the certificate in `file`.
+    /// A client that, for `https`, also trusts the node with the certificate in `file`.
     pub(crate) fn pinning(
         url: &str,
         token: Option<Secret>,

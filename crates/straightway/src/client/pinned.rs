@@ -1,4 +1,4 @@
-//! Trust in exactly the certificate that a node's settings name, whatever its hosts and its issuer.
+//! Trust in the certificate that a node's settings name, whatever its hosts and its issuer.
 use std::path::Path;
 use std::sync::Arc;
 
@@ -6,10 +6,11 @@ use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, Server
 use rustls::crypto::{self, WebPkiSupportedAlgorithms, ring};
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls_platform_verifier::Verifier;
 
 use crate::config::pem;
 
-/// Trusts only a server that has the key of a certificate in this file.
+/// Trusts a server that has the key of a certificate in this file, and those that the system trusts.
 pub(super) fn pinned(file: &Path) -> Result<ClientConfig, String> {
     let chain = pem::chain(file).map_err(|error| format!("{}: {error}", file.display()))?;
     let provider = Arc::new(ring::default_provider());
@@ -32,16 +33,18 @@ impl ServerCertVerifier for Pinned {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        _now: UnixTime,
+        intermediates: &[CertificateDer<'_>],
+        server_name: &ServerName<'_>,
+        ocsp_response: &[u8],
+        now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         if self.chain.iter().any(|listed| listed[..] == end_entity[..]) {
-            Ok(ServerCertVerified::assertion())
-        } else {
-            Err(CertificateError::UnknownIssuer.into())
+            return Ok(ServerCertVerified::assertion());
         }
+        // The file was renewed a moment ago, or a flag of the node names another one.
+        let system = Verifier::new(Arc::new(ring::default_provider()))
+            .map_err(|_| CertificateError::UnknownIssuer)?;
+        system.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
     }
 
     fn verify_tls12_signature(

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use toml::de::DeTable;
 
+use super::disks::disks;
 use super::values::{listener, path, text_of};
 
 /// Of a configuration file, a token file or a certificate chain.
@@ -51,6 +52,12 @@ impl Outline {
 /// Reads the value of a setting such as `listen`.
 pub(crate) fn listeners(text: &str) -> Result<Vec<SocketAddr>, String> {
     text.split(',').map(listener).collect()
+}
+
+/// Reads the first path in the value of `cache`.
+pub(crate) fn first_disk(text: &str) -> Option<PathBuf> {
+    let first = disks(text.split(',').next()?).ok()?.into_iter().next()?;
+    Some(first.path)
 }
 
 /// Refuses pipes, devices and huge files, because reading them may never end.

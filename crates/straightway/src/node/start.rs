@@ -11,6 +11,7 @@ use straightway_cache::{CacheError, CacheInfo, MemoryStats, Observer};
 use straightway_cluster::Cluster;
 use straightway_proxy::PublicUrl;
 use straightway_proxy::tls_config;
+use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use super::checks::check_exposure;
@@ -33,6 +34,7 @@ use crate::server::DataServer;
 use crate::server::inherited::Inherited;
 use crate::server::listen::Listener;
 use crate::server::tls::{Certificate, Renewed};
+use crate::state::addresses::NodeAddresses;
 use crate::state::reload::Reloads;
 use crate::state::{NodeState, Parts};
 use crate::storage::Storage;
@@ -151,31 +153,35 @@ impl Node {
         };
         let (runtime, joined) = joined.unzip();
         let (cluster, membership) = joined.unzip();
-        let workers = match listeners.workers {
-            0 => available_parallelism().map_or(1, usize::from),
-            workers => workers,
-        };
-        let access = AccessLogger::default();
-        access
-            .set_format(live.access_log)
-            .map_err(|source| NodeError::System { what: "a thread for the access log", source })?;
-        let (reloads, requests) = Reloads::new(sources.clone().map(|(sources, _)| sources));
+        let workers = network_threads(listeners.workers);
+        let access = access_logger(&settings)?;
+        let typed = sources.as_ref().map(|(sources, _)| sources);
+        let (reloads, requests) = Reloads::new(typed.cloned());
         let (data_now, plain_now) = (data_addresses.clone(), plain_addresses.clone());
         let bound = Listeners { data: data_now, plain: plain_now, ..listeners.clone() };
+        let addresses = NodeAddresses::new(typed, &bound, is_encrypted);
         let reloader = Reloader::new(sources, renewable, bound, &settings);
         let url = url(&data_addresses, is_encrypted);
         let share = FirstShare::due(&settings, &storage);
         let artifacts = open_artifacts(&settings, &storage, ledger, cluster.as_ref()).await?;
         observer.member.use_artifacts(&artifacts);
-        let parts =
-            Parts { storage, url, certificate, cluster, feed, access, tls, reloads, artifacts };
+        let parts = Parts {
+            storage,
+            url,
+            addresses,
+            certificate,
+            cluster,
+            feed,
+            access,
+            tls,
+            reloads,
+            artifacts,
+        };
         let (admin_listener, monitor) = early.end().await?;
         let data_dir = settings.storage.data_dir.clone();
         let state = Arc::new(NodeState::new(parts, settings, workers));
-        let mut pulls = None;
-        if let Some(origins) = state.proxied() {
-            pulls = Some(SavedTables::open(origins.clone(), &data_dir).await);
-        }
+        let pulls = state.proxied().map(|origins| SavedTables::open(origins.clone(), &data_dir));
+        let pulls = OptionFuture::from(pulls).await;
         let ready = Ready {
             public_url: public_url(&state, data_addresses.first().or(plain_addresses.first())),
             data: data_addresses,
@@ -190,11 +196,7 @@ impl Node {
             memory: state.storage.memory_stats(),
             cluster: membership,
         };
-        let data = data.into_iter().map(|socket| Listener { socket, is_encrypted, is_s3: false });
-        let plain =
-            plain.into_iter().map(|socket| Listener { socket, is_encrypted: false, is_s3: false });
-        let s3 = s3.map(|socket| Listener { socket, is_encrypted, is_s3: true });
-        let listeners = data.chain(plain).chain(s3).collect();
+        let listeners = data_listeners(data, plain, s3, is_encrypted);
         let data = DataServer::start(&state, listeners, acceptor.as_ref(), workers)
             .map_err(|source| NodeError::System { what: "a network thread", source })?;
         let share = OptionFuture::from(share.map(|share| share.copy(state.clone())));
@@ -264,6 +266,31 @@ async fn open_ledger(settings: &Settings, storage: &Storage) -> Result<Arc<SiteL
         .as_ref()
         .map(|_| MemberFolder { path: files.data_dir.clone(), is_cache_given_up: files.format });
     Box::pin(SiteLedger::open(storage.for_keeps(), folder.as_ref())).await.map_err(ledger_failure)
+}
+
+fn network_threads(wanted: usize) -> usize {
+    if wanted == 0 { available_parallelism().map_or(1, usize::from) } else { wanted }
+}
+
+fn access_logger(settings: &Settings) -> Result<AccessLogger, NodeError> {
+    let logger = AccessLogger::default();
+    logger
+        .set_format(settings.live.access_log)
+        .map_err(|source| NodeError::System { what: "a thread for the access log", source })?;
+    Ok(logger)
+}
+
+fn data_listeners(
+    data: Vec<TcpListener>,
+    plain: Vec<TcpListener>,
+    s3: Option<TcpListener>,
+    is_encrypted: bool,
+) -> Vec<Listener> {
+    let data = data.into_iter().map(|socket| Listener { socket, is_encrypted, is_s3: false });
+    let plain =
+        plain.into_iter().map(|socket| Listener { socket, is_encrypted: false, is_s3: false });
+    let s3 = s3.map(|socket| Listener { socket, is_encrypted, is_s3: true });
+    data.chain(plain).chain(s3).collect()
 }
 
 fn ledger_failure(error: KeepError) -> NodeError {

@@ -4,6 +4,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
+use crate::origins::Origin;
 use crate::process::{Client, Node};
 
 fn write(dir: &Path, name: &str, text: &str) {
@@ -68,6 +69,9 @@ fn the_token_and_certificate_of_the_settings_are_only_for_their_node() {
     write(dir, "key", include_str!("../fixtures/tls-key.pem"));
     let node = start(dir, "tls_cert = 'cert'\ntls_key = 'key'\n");
     run(dir, "put cert").unwrap();
+    write(dir, "ca", include_str!("../fixtures/tls-nameless.pem"));
+    let refused = run(dir, "put cert --ca-file ca").unwrap_err();
+    assert!(refused.contains("TLS"), "{refused}");
 
     let elsewhere = tempfile::tempdir().unwrap();
     let other = start(elsewhere.path(), "");
@@ -78,11 +82,27 @@ fn the_token_and_certificate_of_the_settings_are_only_for_their_node() {
 
     write(elsewhere.path(), "cert", include_str!("../fixtures/tls-renewed-cert.pem"));
     fs::copy(dir.join("straightway.toml"), elsewhere.path().join("straightway.toml")).unwrap();
-    let refused = run(elsewhere.path(), "put cert").unwrap_err();
+    let refused =
+        run(elsewhere.path(), &format!("put cert --admin-url {}", node.admin)).unwrap_err();
     assert!(refused.contains("TLS") && refused.contains("straightway.toml"), "{refused}");
 
     fs::remove_file(dir.join("admin.token")).unwrap();
     assert_eq!(run(dir, "ls cert").unwrap(), "cert\n");
+}
+
+#[test]
+fn commands_reach_a_node_whose_flags_override_its_settings() {
+    let folder = tempfile::tempdir().unwrap();
+    let dir = folder.path();
+    let node = start(dir, "");
+    let unused = Origin::start();
+    let listen = unused.url().replace("http://", "");
+    let settings =
+        format!("listen = '{listen}'\nadmin = '{}'\ntoken_file = 'admin.token'", node.admin);
+    write(dir, "straightway.toml", &settings);
+    run(dir, "put straightway.toml").unwrap();
+    assert_eq!(node.client().get("/straightway.toml").unwrap().status, 200);
+    run(dir, "rm straightway.toml").unwrap();
 }
 
 #[test]

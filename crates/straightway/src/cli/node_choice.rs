@@ -1,0 +1,243 @@
+//! Chooses between the node of the configuration file and the one at the default addresses.
+//!
+//! Flags may have overridden the file, it may have been edited since the start, or its node may be stopped. So the nodes are asked.
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+use clap::ArgMatches;
+use clap::parser::ValueSource;
+use http::{HeaderMap, Method};
+
+use super::global::Global;
+use super::local_node::{LocalNode, reachable};
+use super::output::harmless;
+use crate::client::{Client, address_of};
+use crate::config::settings::NodeSettings;
+use crate::state::addresses::{NodeAddresses, config_id};
+
+/// For an answer of a listener on this machine.
+const PATIENCE: Duration = Duration::from_secs(10);
+
+/// The worst that a command can do to the content of a wrong node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Harm {
+    Nothing,
+    Replaces,
+    Removes,
+}
+
+impl Harm {
+    /// `None`: the command talks to no node.
+    fn of(matches: &ArgMatches) -> Option<Self> {
+        let (name, arguments) = matches.subcommand()?;
+        Some(match name {
+            "serve" | "check" | "fsck" | "probe" | "completions" | "man" => return None,
+            "get" | "ls" | "du" | "stat" | "explain" | "watch" | "top" | "history" => Self::Nothing,
+            "cluster" if arguments.subcommand_name() == Some("status") => Self::Nothing,
+            "cluster" if arguments.subcommand_name() != Some("remove") => Self::Replaces,
+            "sync" if !arguments.get_flag("delete") => Self::Replaces,
+            "put" | "warm" | "import" | "export" | "verify" | "reload" | "bench" => Self::Replaces,
+            _ => Self::Removes,
+        })
+    }
+}
+
+/// The listeners of this machine. They get no token.
+trait Machine {
+    fn accepts(&self, listener: SocketAddr) -> bool;
+    /// `None`: there is no node, or it is starting, or it is of an earlier release.
+    fn ask(&self, admin: SocketAddr) -> Option<NodeAddresses>;
+}
+
+struct ThisMachine;
+
+impl Machine for ThisMachine {
+    fn accepts(&self, listener: SocketAddr) -> bool {
+        TcpStream::connect_timeout(&listener, PATIENCE).is_ok()
+    }
+
+    fn ask(&self, admin: SocketAddr) -> Option<NodeAddresses> {
+        let client = Client::new(&format!("http://{admin}"), None, None).ok()?;
+        let asking = Box::pin(async {
+            let reply =
+                client.send(Method::GET, "/api/listeners", HeaderMap::new(), None).await.ok()?;
+            serde_json::from_str::<NodeAddresses>(&reply.text(64 * 1024).await).ok()
+        });
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().ok()?;
+        runtime.block_on(async { tokio::time::timeout(PATIENCE, asking).await }).ok().flatten()
+    }
+}
+
+/// Fills in the addresses that no flag or variable gives. Fails if the command might harm a node that the user does not mean.
+pub(super) fn settle(global: &mut Global, matches: &ArgMatches) -> Result<(), String> {
+    let Some(harm) = Harm::of(matches) else { return Ok(()) };
+    let has_url = matches.value_source("url") != Some(ValueSource::DefaultValue);
+    global.local = LocalNode::find();
+    choose(global, has_url, harm, &ThisMachine)
+}
+
+fn choose(
+    global: &mut Global,
+    has_url: bool,
+    harm: Harm,
+    machine: &impl Machine,
+) -> Result<(), String> {
+    let Some(Ok(mut node)) = global.local.clone() else { return Ok(()) };
+    let file = node.file.display().to_string();
+    let given: Vec<_> = global.admin_url.iter().chain(has_url.then_some(&global.url)).collect();
+    if !given.is_empty() && !given.iter().any(|url| node.listens_at(url)) {
+        global.local = Some(Err(format!("{file} is not used, because it has other addresses")));
+        return Ok(());
+    }
+    let Some(data) = address_of(&global.url).map(reachable) else { return Ok(()) };
+    if has_url {
+        if global.admin_url.is_none() && knows_admin_of(&node, data, machine) {
+            global.admin_url = node.admin_url();
+        }
+        return Ok(());
+    }
+    let given_admin = global.admin_url.as_deref().and_then(address_of).map(reachable);
+    let admin = given_admin.unwrap_or_else(|| NodeSettings::default().admin);
+    let has_defaults = node.url().as_ref() == Some(&global.url) && node.admin() == admin;
+    if has_defaults
+        || locate(&mut node, admin, machine)
+        || !(machine.accepts(admin) || machine.accepts(data))
+    {
+        global.admin_url = global.admin_url.take().or_else(|| node.admin_url());
+        if let Some(url) = node.url() {
+            global.url = url;
+        }
+        global.local = Some(Ok(node));
+        return Ok(());
+    }
+    let why = format!("the node of {file} does not answer at the addresses in that file");
+    // With a cache, the file is that of a stopped node, and not an example or a draft.
+    let is_risky = harm == Harm::Removes || (harm == Harm::Replaces && node.has_cache);
+    let is_named = given_admin.is_some() && machine.accepts(admin);
+    if is_risky && !is_named {
+        return Err(format!(
+            "{why}; start it, or add --url {data} if you mean the node at that address"
+        ));
+    }
+    if !global.quiet && !global.json {
+        eprintln!("warning: {}, so this command goes to {data}", harmless(&why));
+    }
+    global.local = Some(Err(why));
+    Ok(())
+}
+
+/// Whether the file's node runs. If a node says that it was started with the file, its addresses replace those of the file.
+fn locate(node: &mut LocalNode, usual_admin: SocketAddr, machine: &impl Machine) -> bool {
+    let id = config_id(&node.file);
+    let mut admins = vec![node.admin(), usual_admin];
+    admins.dedup();
+    for admin in admins {
+        let Some(running) = machine.ask(admin) else { continue };
+        if id.is_some() && running.config_id == id {
+            node.move_to(&running, admin);
+            return true;
+        }
+        // All files without `admin` lead here, so this may be any node.
+        if node.admin() == usual_admin && !node.is_among(&running) {
+            return false;
+        }
+    }
+    // The node is in a container or of an earlier release, or the file is a copy.
+    machine.accepts(node.admin()) && node.data().is_some_and(|data| machine.accepts(data))
+}
+
+/// Whether the file has the admin listener that belongs to `data`. A flag of the node may have moved it.
+fn knows_admin_of(node: &LocalNode, data: SocketAddr, machine: &impl Machine) -> bool {
+    // For this address, commands try the next port and then the default anyway.
+    if !node.has_admin && data.ip() == std::net::Ipv4Addr::LOCALHOST {
+        return false;
+    }
+    match machine.ask(node.admin()) {
+        Some(running) => node.is_among(&running),
+        None => machine.accepts(node.admin()) || !machine.accepts(data),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::FromArgMatches as _;
+
+    use super::*;
+
+    const MOVED: &str = "listen = ':90'\nadmin = ':95'";
+
+    /// The data port and the admin port of a running node, and whether it was started with the file.
+    type Running = (u16, u16, bool);
+
+    struct Simulated<'a> {
+        nodes: &'a [Running],
+        id: Option<String>,
+    }
+
+    impl Machine for Simulated<'_> {
+        fn accepts(&self, listener: SocketAddr) -> bool {
+            self.nodes.iter().any(|node| node.0 == listener.port() || node.1 == listener.port())
+        }
+
+        fn ask(&self, admin: SocketAddr) -> Option<NodeAddresses> {
+            let (data, _, has_file) = *self.nodes.iter().find(|node| node.1 == admin.port())?;
+            Some(NodeAddresses {
+                config_id: self.id.clone().filter(|_| has_file),
+                http: vec![SocketAddr::from(([127, 0, 0, 1], data))],
+                https: Vec::new(),
+            })
+        }
+    }
+
+    /// The ports that a command takes, with `usual` for an admin listener that is chosen as without a file.
+    fn chosen(settings: &str, nodes: &[Running], line: &str) -> String {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("straightway.toml");
+        std::fs::write(&file, settings).unwrap();
+        std::fs::write(dir.path().join("used.cache"), "").unwrap();
+        let words = std::iter::once("straightway").chain(line.split(' '));
+        let matches = super::super::command().try_get_matches_from(words).unwrap();
+        let mut global = Global::from_arg_matches(&matches).unwrap();
+        global.local = Some(LocalNode::read(&file, false, |_| None, |_| true));
+        let machine = Simulated { nodes, id: config_id(&file) };
+        if choose(&mut global, line.contains("--url"), Harm::of(&matches).unwrap(), &machine)
+            .is_err()
+        {
+            return "refused".to_owned();
+        }
+        let admin = global.admin_url.as_deref().unwrap_or("usual");
+        format!("{} {admin}", global.url).replace("http://127.0.0.1", "")
+    }
+
+    #[test]
+    fn the_node_of_a_file_is_found_where_its_flags_have_put_it() {
+        for (nodes, expected) in [
+            (&[(8080, 8081, true)][..], ":8080 :8081"),
+            (&[(70, 95, true), (8080, 8081, false)], ":70 :95"),
+            (&[(90, 95, false), (8080, 8081, true)], ":8080 :8081"),
+            (&[(90, 95, false), (8080, 8081, false)], ":90 :95"),
+            (&[], ":90 :95"),
+        ] {
+            assert_eq!(chosen(MOVED, nodes, "rm a"), expected, "{nodes:?}");
+        }
+        assert_eq!(chosen(MOVED, &[(90, 95, true)], "rm a --url :90"), ":90 :95");
+        assert_eq!(chosen(MOVED, &[(90, 91, true)], "rm a --url :90"), ":90 usual");
+    }
+
+    #[test]
+    fn another_node_at_the_default_addresses_is_used_but_not_harmed() {
+        let other = [(8080, 8081, false)];
+        for settings in [MOVED, "listen = ':90'", "admin = ':95'", "tls_cert = 'c'"] {
+            for line in ["ls", "put a", "sync a b/", "cluster status", "rm a --url :8080"] {
+                assert_eq!(chosen(settings, &other, line), ":8080 usual", "{settings}: {line}");
+            }
+            for line in ["rm a", "purge --all", "sync a b/ --delete", "cluster remove 1"] {
+                assert_eq!(chosen(settings, &other, line), "refused", "{settings}: {line}");
+            }
+            let stopped = format!("{settings}\ncache = 'used.cache'");
+            assert_eq!(chosen(&stopped, &other, "put a"), "refused", "{settings}");
+        }
+        assert_eq!(chosen("", &other, "rm a"), ":8080 :8081");
+        assert_eq!(chosen("listen = ':90'", &[(90, 91, true), other[0]], "purge --all"), "refused");
+    }
+}

@@ -1,0 +1,43 @@
+//! [`NodeAddresses`]: the answer of `/api/listeners`, by which commands recognize the node of their configuration file.
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::Path;
+
+use data_encoding::HEXLOWER;
+use serde::{Deserialize, Serialize};
+use sha2::{Digest as _, Sha256};
+
+use crate::config::groups::Listeners;
+use crate::config::options::DEFAULT_FILE;
+use crate::config::sources::Sources;
+
+/// The data listeners of a running node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NodeAddresses {
+    /// The [`config_id`] of the file with which the node was started.
+    pub(crate) config_id: Option<String>,
+    pub(crate) http: Vec<SocketAddr>,
+    pub(crate) https: Vec<SocketAddr>,
+}
+
+impl NodeAddresses {
+    pub(crate) fn new(sources: Option<&Sources>, bound: &Listeners, is_encrypted: bool) -> Self {
+        let file =
+            sources.map(|sources| sources.file.as_deref().unwrap_or(Path::new(DEFAULT_FILE)));
+        let config_id = file.and_then(config_id);
+        if is_encrypted {
+            Self { config_id, http: bound.plain.clone(), https: bound.data.clone() }
+        } else {
+            let http = bound.data.iter().chain(&bound.plain).copied().collect();
+            Self { config_id, http, https: Vec::new() }
+        }
+    }
+}
+
+/// Identifies a file, also after an editor has replaced it. Its path is not enough, because a container may have the same one.
+pub(crate) fn config_id(file: &Path) -> Option<String> {
+    let real = file.canonicalize().ok()?;
+    let folder = real.parent()?.metadata().ok()?;
+    let place = format!("{} {} {}", folder.dev(), folder.ino(), real.display());
+    Some(HEXLOWER.encode(&Sha256::digest(place)))
+}
