@@ -1,7 +1,7 @@
 //! Text for people: counts, and untrusted text, such as a key, in a form that is safe to show.
 use std::fmt::Write as _;
 
-use reqsign_core::time::Timestamp;
+use jiff::Timestamp;
 use straightway_proxy::redacted;
 
 /// Whether a character controls a terminal, ends a line, or changes the direction of the text around it.
@@ -23,10 +23,10 @@ pub(crate) fn counted(count: impl std::fmt::Display, noun: &str) -> String {
 
 /// A time in milliseconds since the Unix epoch, such as `2026-12-03 14:20:51`.
 pub(crate) fn utc_time(time_ms: u64) -> String {
-    let Ok(time) = Timestamp::from_second((time_ms / 1000).cast_signed()) else {
+    let Ok(time) = Timestamp::from_millisecond(time_ms.cast_signed()) else {
         return "-".to_owned();
     };
-    time.format_rfc3339_zulu().trim_end_matches('Z').replace('T', " ")
+    time.strftime("%F %T").to_string()
 }
 
 /// Escapes control and direction characters.
