@@ -2,13 +2,13 @@
 use std::sync::Arc;
 
 use straightway_cache::{Purge, Purged};
-use straightway_ledger::{self as ledger, Action, Change, Command, Stamp};
+use straightway_ledger::{self as ledger, Action, Change, Command, Note, Stamp};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::may_cover_responses;
 
 use super::kept_names::KeptNames;
 use crate::error::KeepError;
-use crate::ledger::{Requester, ledger_purge, purge_note};
+use crate::ledger::{Requester, ledger_purge, may_concern_mirror, purge_note};
 use crate::service::Artifacts;
 
 impl Artifacts {
@@ -75,9 +75,19 @@ impl Artifacts {
     ) -> Result<Purged, KeepError> {
         let ledger = &self.keeps.ledger;
         let purges: Vec<_> = forms.iter().filter_map(ledger_purge).collect();
-        let stamp = requester.stamp(now_ms()).with_note(purge_note(what));
+        if purges.is_empty() {
+            return self.purge_each(&forms).await;
+        }
+        let is_for_history = may_concern_mirror(what, &self.keeps.routes())
+            || self.touches_ledger(&purges, &tagged_keys);
+        let note = if is_for_history { purge_note(what) } else { Note::default() };
+        let stamp = requester.stamp(now_ms()).with_note(note);
         if self.keeps.cluster().is_none() {
-            return self.purge_alone(forms, purges, tagged_keys, stamp).await;
+            let artifacts = self.clone();
+            let purging = ledger.runtime.spawn(async move {
+                Box::pin(artifacts.purge_alone(forms, purges, tagged_keys, stamp)).await
+            });
+            return purging.await.map_err(|_| KeepError::STOPPING)?;
         }
         // With the ledger, a member whose cache is restored notices the purges that it has missed. A plain proxy does without that cost.
         let is_unused = || {
@@ -85,9 +95,6 @@ impl Artifacts {
                 && !ledger.copy.protects_any()
                 && !self.keeps.routes().has_mirror()
         };
-        if purges.is_empty() {
-            return self.purge_each(&forms).await;
-        }
         let has_switched = ledger.has_switched().await;
         if is_unused() {
             return self.purge_each(&forms).await;
@@ -112,24 +119,30 @@ impl Artifacts {
         })
     }
 
-    /// No command leases a file between the change of the ledger and the purge of the cache.
+    fn touches_ledger(&self, purges: &[ledger::Purge], tagged_keys: &[String]) -> bool {
+        let ledger = self.keeps.ledger.copy.read();
+        !tagged_keys.is_empty() || purges.iter().any(|purge| ledger.is_touched_by(purge))
+    }
+
+    /// No command leases a file between the change of the ledger and the purge of the cache. The future must not be dropped.
     async fn purge_alone(
-        self: &Arc<Self>,
+        &self,
         forms: Vec<Purge>,
         purges: Vec<ledger::Purge>,
         tagged_keys: Vec<String>,
         stamp: Stamp,
     ) -> Result<Purged, KeepError> {
         let copy = &self.keeps.ledger.copy;
-        if purges.is_empty() {
-            return self.purge_each(&forms).await;
-        }
         let frozen = copy.freeze().await;
-        if tagged_keys.is_empty() && !purges.iter().any(|purge| copy.read().is_touched_by(purge)) {
+        if !self.touches_ledger(&purges, &tagged_keys) {
             let purged = self.purge_each(&forms).await?;
             drop(frozen);
-            if (purged.objects > 0 || !purged.complete) && self.keeps.routes().has_mirror() {
-                Box::pin(self.add_to_history(stamp)).await;
+            let is_for_history = stamp.note.as_ref().is_some_and(|note| note.target.is_some());
+            if is_for_history && (purged.objects > 0 || !purged.complete) {
+                // The purge is in force already, so it does not fail with this.
+                Box::pin(copy.record_purge(stamp)).await.unwrap_or_else(|error| {
+                    tracing::warn!(%error, "purges are missing from the history; check the cache's disk");
+                });
             }
             return Ok(purged);
         }
@@ -138,29 +151,16 @@ impl Artifacts {
             purges,
             tagged_keys: tagged_keys.into_iter().map(Into::into).collect(),
         };
-        let change = Change { stamp, action: Action::Commit(None, command) };
-        let artifacts = self.clone();
-        let purging = self.keeps.ledger.runtime.spawn(async move {
-            let mut turn = artifacts.keeps.ledger.copy.turn().await;
-            // An error does not keep the responses from being hidden.
-            let written = turn.write(change).await;
-            let purged = artifacts.purge_each(&forms).await;
-            match &written {
-                Ok(_) if purged.is_ok() => turn.note_finished().await,
-                Ok(effects) => turn.finish(&effects.discards).await,
-                Err(_) => {}
-            }
-            purged.and_then(|purged| written.map(|_| purged))
-        });
-        purging.await.map_err(|_| KeepError::STOPPING)?
-    }
-
-    /// For a purge that has taken nothing of the ledger. It is in force already, so it does not fail with this.
-    async fn add_to_history(&self, stamp: Stamp) {
-        let command = Command::Purge { purges: Vec::new(), tagged_keys: Vec::new() };
-        if let Err(error) = self.keeps.ledger.commit(stamp, Action::Commit(None, command)).await {
-            tracing::warn!(%error, "a purge is missing from the history; check the cache's disk");
+        let mut turn = copy.turn().await;
+        // An error does not keep the responses from being hidden.
+        let written = turn.write(Change { stamp, action: Action::Commit(None, command) }).await;
+        let purged = self.purge_each(&forms).await;
+        match &written {
+            Ok(_) if purged.is_ok() => turn.note_finished().await,
+            Ok(effects) => turn.finish(&effects.discards).await,
+            Err(_) => {}
         }
+        purged.and_then(|purged| written.map(|_| purged))
     }
 
     /// Leaves the ledger as it is.

@@ -35,29 +35,45 @@ impl Filter {
         };
         let is_known = |name: &ArtifactName| {
             entries.iter().flat_map(|entry| &entry.items).any(|item| selects(name, item))
+                || entries.iter().filter_map(purged_text).any(|key| is_within(key, name, routes))
         };
         let whole = short.parse::<ArtifactName>().ok().filter(|_| !typed.ends_with(['/', '-']));
         Ok(Self::Name(whole.filter(|name| is_exact || is_known(name)).unwrap_or(beginning)))
     }
 
-    /// The entry with only the selected items. `None`: it is about something else.
-    pub(super) fn narrow(&self, mut entry: HistoryEntry, routes: &Routes) -> Option<HistoryEntry> {
+    /// Leaves only the selected items in an entry. Returns whether it is about the selection.
+    pub(super) fn narrow(&self, entry: &mut HistoryEntry, routes: &Routes) -> bool {
         let has_all_items = !entry.items.is_empty() && entry.omitted_items == 0;
         entry.items.retain(|item| match self {
             Self::Name(name) => selects(name, item),
             Self::Text(text, _) => item.name.to_lowercase().contains(text.as_str()),
         });
-        let is_covered = |target: &HistoryTarget| match (self, target) {
+        let purged = purged_text(entry);
+        let is_named = |target: &HistoryTarget| match (self, target) {
             (Self::Name(name), HistoryTarget::Name(removed)) => {
                 !has_all_items && overlaps(name, removed)
             }
-            (Self::Name(name), HistoryTarget::Purge(purge)) => covers_name(purge, name, routes),
+            (Self::Name(name), _) => purged.is_some_and(|key| is_within(key, name, routes)),
             (Self::Text(text, key), _) => {
                 target.text().to_lowercase().contains(text.as_str())
-                    || key.as_deref().is_some_and(|key| covers_key(target, key))
+                    || purged
+                        .zip(key.as_deref())
+                        .is_some_and(|(purged, key)| purged.starts_with(key))
             }
         };
-        (!entry.items.is_empty() || entry.target.as_ref().is_some_and(is_covered)).then_some(entry)
+        !entry.items.is_empty() || entry.target.as_ref().is_some_and(is_named)
+    }
+
+    /// Whether an entry is a purge of a prefix that all of the selection begins with.
+    pub(super) fn is_covered_by(&self, entry: &HistoryEntry, routes: &Routes) -> bool {
+        let Some(HistoryTarget::Purge(Purge::Prefix(prefix))) = &entry.target else { return false };
+        match self {
+            Self::Name(name) => {
+                let prefix = prefix.to_lowercase();
+                folders_of(name, routes).iter().any(|folder| folder.starts_with(&prefix))
+            }
+            Self::Text(_, key) => key.as_deref().unwrap_or_default().starts_with(&**prefix),
+        }
     }
 }
 
@@ -94,35 +110,34 @@ fn overlaps(name: &ArtifactName, removed: &str) -> bool {
     })
 }
 
-fn covers_key(target: &HistoryTarget, key: &str) -> bool {
-    match target {
-        HistoryTarget::Purge(Purge::Key(purged)) => **purged == *key,
-        HistoryTarget::Purge(Purge::Prefix(prefix)) => key.starts_with(&**prefix),
-        _ => false,
+/// The key or the prefix of a purge.
+fn purged_text(entry: &HistoryEntry) -> Option<&str> {
+    match entry.target.as_ref()? {
+        HistoryTarget::Purge(Purge::Key(text) | Purge::Prefix(text)) => Some(text),
+        _ => None,
     }
 }
 
-/// The ledger does not know the artifacts that clients have merely pulled, so the key of a purge has to tell.
-fn covers_name(purge: &Purge, name: &ArtifactName, routes: &Routes) -> bool {
-    match purge {
-        Purge::Key(key) => is_key_of(key, name, routes),
-        Purge::Prefix(prefix) => {
-            covers_folder(prefix, name, routes) || is_key_of(prefix, name, routes)
-        }
-        Purge::Tag(_) => false,
-    }
+/// The ledger does not know the artifacts that clients have merely pulled, so the key or the prefix of a purge has to tell.
+fn is_within(purged: &str, name: &ArtifactName, routes: &Routes) -> bool {
+    let path = format!("{purged}/").to_lowercase();
+    is_key_of(purged, name, routes)
+        || name.version.is_none()
+            && folders_of(name, routes).iter().any(|folder| path.starts_with(folder))
 }
 
-fn covers_folder(prefix: &str, name: &ArtifactName, routes: &Routes) -> bool {
-    let prefix = prefix.to_lowercase();
+/// How the keys of a name may begin, in lower case.
+fn folders_of(name: &ArtifactName, routes: &Routes) -> Vec<String> {
     let long_name = name.kind.long_name(&name.repository);
+    let end = if name.is_beginning { "" } else { "/" };
     let mirrors = routes.iter().filter(|route| route.preset() == Some(name.kind));
-    mirrors.filter_map(|route| route.root()).any(|root| {
-        long_name.iter().chain([&name.repository]).any(|repository| {
-            let folder = format!("{root}{repository}/").to_lowercase();
-            folder.starts_with(&prefix) || name.version.is_none() && prefix.starts_with(&folder)
-        })
-    })
+    let mut folders = Vec::new();
+    for root in mirrors.filter_map(|route| route.root()) {
+        for repository in long_name.iter().chain([&name.repository]) {
+            folders.push(format!("{root}{repository}{end}").to_lowercase());
+        }
+    }
+    folders
 }
 
 fn is_key_of(key: &str, name: &ArtifactName, routes: &Routes) -> bool {

@@ -2,13 +2,17 @@
 mod filter;
 
 use serde::{Deserialize, Serialize};
-use straightway_ledger::HistoryEntry;
 pub use straightway_ledger::{HistoryAction, HistoryItem, HoldLength};
+use straightway_ledger::{HistoryEntry, HistoryTarget, Purge};
+use straightway_mirrors::{ArtifactName, NameError};
 use straightway_proxy::Routes;
 
 use self::filter::Filter;
 use crate::error::KeepError;
 use crate::service::Artifacts;
+
+/// Stands for the key, prefix or tag of a purge.
+const WITHHELD: &str = "(withheld)";
 
 /// Which entries are wanted.
 #[derive(Debug, Clone, Default)]
@@ -19,7 +23,7 @@ pub struct HistoryRequest {
     pub is_exact: bool,
     /// Most entries of the answer.
     pub limit: usize,
-    /// Whether the answer has tokens and addresses.
+    /// Whether the answer has tokens, addresses, kept paths, and the keys of purges.
     pub shows_clients: bool,
 }
 
@@ -30,6 +34,8 @@ pub struct ChangeList {
     pub changes: Vec<ListedChange>,
     /// Their number without the limit.
     pub total: usize,
+    /// The latest purge that covers the name and is not among them. Nothing tells whether it has taken pulled files of that name.
+    pub wider_purge: Option<ListedChange>,
     /// The time of the latest entry that the history has dropped.
     pub dropped_until_ms: Option<u64>,
     /// As in the request.
@@ -71,9 +77,10 @@ impl Artifacts {
         let listing = self.keeps.ledger.runtime.spawn_blocking(move || {
             let entries = ledger.copy.read().history().entries();
             let dropped_until_ms = ledger.copy.read().history().dropped_until_ms();
-            select(entries, &request, &routes).map(|changes| ChangeList {
+            select(entries, &request, &routes).map(|(changes, wider_purge)| ChangeList {
                 total: changes.len(),
                 changes: changes.into_iter().rev().take(request.limit).collect(),
+                wider_purge,
                 dropped_until_ms,
                 shows_clients: request.shows_clients,
                 is_current,
@@ -83,23 +90,118 @@ impl Artifacts {
     }
 }
 
+/// The matching changes, the oldest first, and [`ChangeList::wider_purge`].
 fn select(
     entries: Vec<HistoryEntry>,
     request: &HistoryRequest,
     routes: &Routes,
-) -> Result<Vec<ListedChange>, KeepError> {
+) -> Result<(Vec<ListedChange>, Option<ListedChange>), KeepError> {
+    // This comes first, because a search would give away what it matches.
+    let entries =
+        if request.shows_clients { entries } else { entries.into_iter().map(public).collect() };
     let filter = Filter::read(&request.name, request.is_exact, &entries, routes)
         .map_err(|error| KeepError::Invalid(error.to_string()))?;
-    let shown = |text: Option<&str>| text.filter(|_| request.shows_clients).map(str::to_owned);
-    let listed = |entry: HistoryEntry| ListedChange {
+    let mut changes = Vec::new();
+    let mut wider_purge = None;
+    for mut entry in entries {
+        if filter.narrow(&mut entry, routes) {
+            changes.push(listed(entry));
+        } else if filter.is_covered_by(&entry, routes) {
+            wider_purge = Some(entry);
+        }
+    }
+    Ok((changes, wider_purge.map(listed)))
+}
+
+/// The part of an entry that needs no token. A URL may have been purged to make it unknown.
+fn public(mut entry: HistoryEntry) -> HistoryEntry {
+    entry.token = None;
+    entry.client = None;
+    entry
+        .items
+        .retain(|item| !matches!(ArtifactName::beginning(&item.name), Err(NameError::NoKind)));
+    if let Some(HistoryTarget::Purge(Purge::Key(text) | Purge::Prefix(text) | Purge::Tag(text))) =
+        &mut entry.target
+        && !text.is_empty()
+    {
+        *text = WITHHELD.into();
+    }
+    entry
+}
+
+fn listed(entry: HistoryEntry) -> ListedChange {
+    ListedChange {
         number: entry.number(),
         time_ms: entry.time_ms,
         action: entry.action,
-        token: shown(entry.token.as_deref()),
-        client: shown(entry.client.as_deref()),
+        token: entry.token.as_deref().map(str::to_owned),
+        client: entry.client.as_deref().map(str::to_owned),
         target: entry.target.as_ref().map(ToString::to_string),
         more_artifacts: entry.omitted_items,
         artifacts: entry.items,
-    };
-    Ok(entries.into_iter().filter_map(|entry| filter.narrow(entry, routes)).map(listed).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use straightway_ledger::{Action, Change, Command, Ledger, LedgerId, Note, Stamp};
+    use straightway_proxy::route::RouteSettings;
+
+    use super::*;
+    use crate::ledger::may_concern_mirror;
+
+    fn routes() -> Routes {
+        let origins = |url: &str| vec![url.parse().expect("an origin")];
+        let hub = straightway_mirrors::named("huggingface").expect("a preset");
+        let mirror = RouteSettings::for_mirror(hub, origins("http://hub.test")).expect("a mirror");
+        Routes::new(vec![mirror, RouteSettings::new(origins("http://site.test"))])
+    }
+
+    /// What `history NAME` shows of the purge of a prefix that has taken one item.
+    fn shown(prefix: &str, item: &str, name: &str, shows_clients: bool) -> Vec<ListedChange> {
+        let stamp = Stamp::default().with_note(Note {
+            target: Some(HistoryTarget::Purge(Purge::Prefix(prefix.into()))),
+            items: vec![HistoryItem { name: item.into(), ..HistoryItem::default() }],
+        });
+        let command = Command::Purge { purges: Vec::new(), tagged_keys: Vec::new() };
+        let mut ledger = Ledger::new(LedgerId(1));
+        ledger.apply(Change { stamp, action: Action::Commit(None, command) }).expect("a change");
+        let request =
+            HistoryRequest { name: name.to_owned(), shows_clients, ..HistoryRequest::default() };
+        select(ledger.history().entries(), &request, &routes()).expect("a name").0
+    }
+
+    #[test]
+    fn only_an_admin_sees_or_finds_a_purged_path() {
+        for is_admin in [true, false] {
+            let found = |name| shown("http://site.test/secret", "/secret", name, is_admin);
+            assert_eq!(format!("{:?}", found("")).contains("secret"), is_admin);
+            assert_eq!(found("sec").len(), usize::from(is_admin));
+        }
+    }
+
+    #[test]
+    fn a_purge_is_a_change_of_the_names_that_it_lists_or_aims_at() {
+        for (prefix, name, count) in [
+            ("", "huggingface:kept/model", 1),
+            ("", "huggingface:org/model", 0),
+            ("http://hub.test/org/", "huggingface:org/model", 0),
+            ("http://hub.test/org/model/", "huggingface:org/model", 1),
+            ("http://hub.test/org/model/", "huggingface:org/", 1),
+            ("http://hub.test/org/model/", "huggingface:org/other", 0),
+        ] {
+            let changes = shown(prefix, "huggingface:kept/model@1", name, true);
+            assert_eq!(changes.len(), count, "{prefix} {name}");
+        }
+    }
+
+    #[test]
+    fn a_purge_of_a_plain_route_beside_a_mirror_is_not_recorded() {
+        for (prefix, is_recorded) in
+            [("http://site.test/a", false), ("http://hub.test/a", true), ("http://", true)]
+        {
+            let what = straightway_cache::Purge::Prefix(prefix.to_owned());
+            assert_eq!(may_concern_mirror(&what, &routes()), is_recorded, "{prefix}");
+        }
+    }
 }

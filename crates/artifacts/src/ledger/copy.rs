@@ -43,6 +43,8 @@ pub(crate) struct LedgerCopy {
     ledger: RwLock<Ledger>,
     /// As [`Self::take_edited`].
     edited: Mutex<ItemSelection>,
+    /// One for each call of [`Self::record_purge`] that waits for its turn.
+    unrecorded_purges: Mutex<Vec<Change>>,
     /// Held from the check of a change until the cache has followed it.
     writer: tokio::sync::RwLock<Writer>,
     summary: Summary,
@@ -107,6 +109,7 @@ impl LedgerCopy {
             member: OnceLock::new(),
             ledger: RwLock::new(ledger),
             edited: Mutex::default(),
+            unrecorded_purges: Mutex::default(),
             writer: tokio::sync::RwLock::new(writer),
             summary: Summary::default(),
         };
@@ -175,6 +178,21 @@ impl LedgerCopy {
         while !self.protects_any() {
             drop(changed.changed().await);
         }
+    }
+
+    /// Adds a purge that has touched no item to the history of a single node. Those that wait together share one write.
+    pub(crate) async fn record_purge(&self, stamp: Stamp) -> Result<(), KeepError> {
+        let command = Command::Purge { purges: Vec::new(), tagged_keys: Vec::new() };
+        self.unrecorded_purges.lock().push(Change { stamp, action: Action::Commit(None, command) });
+        let mut turn = self.turn().await;
+        let changes = std::mem::take(&mut *self.unrecorded_purges.lock());
+        if changes.is_empty() {
+            return Ok(());
+        }
+        turn.branch().await?;
+        let lines: Vec<u8> = changes.iter().flat_map(json_line).collect();
+        turn.writer.store.append(&lines, None, true).await?;
+        changes.into_iter().try_for_each(|change| turn.apply(change).map(drop))
     }
 
     /// Replaces the stored changes by a snapshot if that saves enough. Changes go on while it is written.

@@ -1,11 +1,25 @@
 //! What commands tell the ledger's history, and what the node's log repeats of it.
 use straightway_ledger::{HistoryAction, HistoryEntry, HistoryTarget, Note, Purge, Text};
-use straightway_proxy::redacted;
+use straightway_proxy::key::ResponseKey;
+use straightway_proxy::route::Owners;
+use straightway_proxy::{Routes, redacted};
 
 use super::discards::ledger_purge;
 
 /// Most names in a line of the log.
 const MAX_LOGGED_NAMES: usize = 10;
+
+/// Whether a purge may take responses of a mirror. Those of a plain route are not worth a write of the ledger.
+pub(crate) fn may_concern_mirror(what: &straightway_cache::Purge, routes: &Routes) -> bool {
+    if !routes.has_mirror() {
+        return false;
+    }
+    let Some(Purge::Key(text) | Purge::Prefix(text)) = ledger_purge(what) else { return true };
+    let mirrors = routes.iter().filter(|route| route.preset().is_some());
+    let owner = Owners::new(routes).of(&ResponseKey::parse(&text));
+    owner.is_none_or(|owner| owner.route.preset().is_some())
+        || mirrors.filter_map(|route| route.root()).any(|root| root.starts_with(&*text))
+}
 
 /// The note of a purge, without the secrets that a URL may have.
 pub(crate) fn purge_note(what: &straightway_cache::Purge) -> Note {
@@ -22,8 +36,8 @@ pub(super) fn log_entry(entry: &HistoryEntry) {
     if entry.items.is_empty() || entry.action == HistoryAction::Expired {
         return;
     }
-    let names: Vec<&str> =
-        entry.items.iter().take(MAX_LOGGED_NAMES).map(|item| &*item.name).collect();
+    let names: Vec<_> =
+        entry.items.iter().take(MAX_LOGGED_NAMES).map(|item| redacted(&item.name)).collect();
     tracing::info!(
         action = %entry.action,
         token = entry.token.as_deref(),

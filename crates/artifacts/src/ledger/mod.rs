@@ -41,7 +41,7 @@ pub use age::MemberFolder;
 pub(crate) use discards::{cache_purges, ledger_purge};
 pub(crate) use files::{role_of, tag_owner};
 pub use found::DAMAGED_LEDGER;
-pub(crate) use history::purge_note;
+pub(crate) use history::{may_concern_mirror, purge_note};
 pub(crate) use mirrors::{address_changes, address_of, has_own_names_of, mirror_keys, mirror_of};
 pub(crate) use selection::ItemSelection;
 pub(crate) use service::detached;

@@ -49,7 +49,7 @@ pub(super) struct Head {
     /// Of two copies, the one with the higher number counts.
     sequence: u64,
     runs: Vec<Run>,
-    /// The bytes of the snapshot for each unit of [`Ledger::size`](straightway_ledger::Ledger::size).
+    /// The bytes of the snapshot for each unit of [`Ledger::stored_size`](straightway_ledger::Ledger::stored_size).
     unit_bytes: u64,
     /// The size of the ledger at the snapshot.
     snapshot_size: usize,

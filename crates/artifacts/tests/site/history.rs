@@ -1,4 +1,5 @@
 //! What `history NAME` finds after the name is gone.
+use futures_util::future::join_all;
 use straightway_artifacts::history::HistoryAction::{self, Imported, Purged, Removed};
 
 use crate::scenario::{Command, Setup};
@@ -35,6 +36,32 @@ fn the_history_tells_who_took_pulled_and_kept_versions_also_after_a_kill() {
         for name in [Repository::Image.name(), version.name()] {
             assert_eq!(actions(&site, last, name), [Removed, Purged, Imported, Purged]);
         }
-        assert_eq!(actions(&site, last, "docker:other/image".to_owned()), [Purged]);
+        assert_eq!(actions(&site, last, "docker:other/image".to_owned()), []);
+        let reading = site.machines[last]
+            .spawn(|node| async move { node.history("docker:other/image".to_owned()).await });
+        let wider_purge = site.finish(reading).expect("an end").wider_purge;
+        assert_eq!(wider_purge.and_then(|purge| purge.target).as_deref(), Some("all"));
     }
+}
+
+#[test]
+fn each_of_several_purges_at_a_time_has_its_entry_after_a_kill() {
+    let _alone = ONE_TEST.lock();
+    let mut site = Site::start(Setup { is_offline: false, ..offline_site(1) }).expect("a site");
+    for version in Repository::Image.versions() {
+        site.download(0, version).expect("a pull");
+    }
+    site.timeline.rest();
+    let purging = site.machines[0].spawn(|node| async move {
+        let mut purges = Vec::new();
+        for version in Repository::Image.versions() {
+            let purge = node.purge(node.prefix_of(version));
+            purges.push(async move { purge.await.expect("a purge") });
+        }
+        join_all(purges).await.len()
+    });
+    let count = site.finish(purging).expect("an end");
+    site.kill(0);
+    site.start_machine(0).expect("a start");
+    assert_eq!(actions(&site, 0, String::new()), vec![Purged; count]);
 }

@@ -126,8 +126,7 @@ impl Run {
             self.site.timeline.rest();
             self.site.service.state().own_name_requests = 0;
         }
-        self.check(matches!(step, Step::Return(_)), matches!(step, Step::Run(..)))?;
-        self.check_history()
+        self.check(matches!(step, Step::Return(_)), matches!(step, Step::Run(..)))
     }
 
     /// A hold may end between the answers of two members.
@@ -266,6 +265,7 @@ impl Run {
         }
         self.site.setup.network = None;
         self.await_one_body_per_head()?;
+        self.check_history()?;
         let repositories: BTreeSet<_> =
             self.versions.iter().map(|version| version.repository).collect();
         for repository in repositories {

@@ -65,7 +65,7 @@ pub(super) async fn answer(
     match &what {
         Purge::Key(key) => tracing::info!(key = &*redacted(key), soft, token, client, "purge"),
         Purge::Prefix(prefix) => {
-            tracing::info!(prefix = &*redacted(prefix), soft, token, client, "purge")
+            tracing::info!(prefix = &*redacted(prefix), soft, token, client, "purge");
         }
         _ => tracing::info!(?what, soft, token, client, "purge"),
     }

@@ -129,8 +129,18 @@ fn notes(list: &ChangeList, name: &str) -> Vec<String> {
     if total == 0 {
         let of_name = if name.is_empty() { String::new() } else { format!(" of {name}") };
         notes.push(format!("no change{of_name} is recorded; stat NAME shows the pulls"));
-    } else if !list.shows_clients {
-        notes.push("to see tokens and clients, give the admin token with --token-file".to_owned());
+    }
+    if let Some(purge) = &list.wider_purge {
+        let target = purge.target.as_deref().unwrap_or_default();
+        let who = purge.token.as_ref().or(purge.client.as_ref());
+        let by = who.map(|who| format!(" by {who}")).unwrap_or_default();
+        let time = utc_time(purge.time_ms);
+        notes.push(format!(
+            "the purge of {target}{by} at {time} UTC may have taken files of {name}"
+        ));
+    }
+    if !list.shows_clients {
+        notes.push("to see tokens, clients, and kept or purged paths, give the admin token with --token-file".to_owned());
     }
     if total > list.changes.len() {
         notes.push(format!("there are older changes; --limit {total} shows all"));

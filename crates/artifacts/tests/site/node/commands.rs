@@ -239,7 +239,7 @@ impl Node {
         self.proxy.note_purge(index, &Purge::Key("http://other/file".to_owned()));
     }
 
-    fn prefix_of(&self, version: Version) -> Purge {
+    pub(crate) fn prefix_of(&self, version: Version) -> Purge {
         let path = version.repository.at_node(&version.files()[0].path);
         let (parts, ()) = Request::get(path).body(()).expect("a request").into_parts();
         let uri = parts.uri.clone();
