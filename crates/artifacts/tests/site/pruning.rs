@@ -43,6 +43,22 @@ fn prune_leaves_what_a_lock_holds() {
 }
 
 #[test]
+fn prune_takes_what_no_member_has_served_lately() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let site = Site::start(offline_site(3)).expect("a site");
+    let versions = [0, 1, 2].map(|number| Repository::Model.version(number));
+    for version in versions {
+        site.import(version);
+    }
+    site.timeline.pass(Duration::from_secs(200));
+    assert_eq!(site.download(1, versions[0]), Ok(()));
+    let found = reasons(&site, None, Some(100_000));
+    let served = versions.map(|version| site.download(0, version).is_ok());
+    assert_eq!(served, [true, false, true], "{found:?}");
+}
+
+#[test]
 fn prune_does_not_take_unknown_pulls_for_none() {
     let _alone = ONE_TEST.lock();
     bundles::prepare();
@@ -50,7 +66,7 @@ fn prune_does_not_take_unknown_pulls_for_none() {
     let old = Repository::Model.version(0);
     site.import(old);
     site.import(Repository::Model.version(1));
-    assert!(reasons(&site, None, Some(86_400_000)).contains(&PruneReason::UnknownPulls));
+    assert!(reasons(&site, None, Some(86_400_000)).contains(&PruneReason::Arrived));
     site.timeline.pass(Duration::from_secs(5));
     site.kill(2);
     site.timeline.pass(Duration::from_secs(5));

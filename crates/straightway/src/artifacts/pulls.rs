@@ -25,13 +25,15 @@ pub(crate) struct SavedTables {
 
 impl SavedTables {
     /// Reads the files, and begins to write the counts.
-    pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path) -> Self {
+    pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path, is_cache_empty: bool) -> Self {
         let (reader, path) = (proxy.clone(), data_dir.join(FILE_NAME));
         let ((stop, stopped), own_path) = (oneshot::channel(), path.clone());
-        if let Ok(Err(error)) = spawn_blocking(move || reader.pulls().load(&own_path)).await
-            && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
-        {
-            tracing::warn!(path = %path.display(), %error, "the counts of pulls cannot be read, so they begin anew");
+        if let Ok(Err(error)) = spawn_blocking(move || reader.pulls().load(&own_path)).await {
+            if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) {
+                tracing::warn!(path = %path.display(), %error, "the counts of pulls cannot be read, so they begin anew");
+            } else if is_cache_empty {
+                proxy.pulls().note_first_run();
+            }
         }
         let reader = proxy.clone();
         let folder = data_dir.to_owned();
@@ -56,7 +58,8 @@ enum WriteCause {
 
 async fn write(proxy: Arc<Proxy>, path: PathBuf, mut stopped: oneshot::Receiver<()>) {
     let mut has_failed = false;
-    let mut period_end = Instant::now() + PERIOD;
+    // Even after an early kill, the file must tell since when the node has counted.
+    let mut period_end = Instant::now();
     loop {
         let cause = tokio::select! {
             biased;

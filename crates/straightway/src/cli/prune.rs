@@ -62,7 +62,7 @@ impl Prune {
         }
         if has(PruneReason::UnknownPulls) {
             eprintln!(
-                "warning: the counts of pulls do not reach back that far; give a shorter time, or only --keep-last"
+                "warning: pulls were not counted for all of that time, as after an upgrade or a long stop; give a shorter time, or only --keep-last"
             );
         }
         if report.removed && has(PruneReason::MemberAway) {
@@ -125,6 +125,7 @@ impl Prune {
         let age = human_duration(self.unused_for.unwrap_or_default());
         match version.reason {
             PruneReason::Old if self.unused_for.is_some() => format!("unused for {age}"),
+            PruneReason::Old if count == 0 => "no tag or lock needs it".to_owned(),
             PruneReason::Old => format!("not among the newest {count}"),
             PruneReason::Tag => format!("tagged {}", version.tags.join(", ")),
             PruneReason::Lock => "a lock file holds it".to_owned(),

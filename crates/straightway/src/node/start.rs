@@ -1,5 +1,6 @@
 //! The composition root: builds a node from checked settings, and takes it down again.
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::Arc;
 use std::thread::available_parallelism;
 use std::time::{Duration, Instant};
@@ -180,8 +181,7 @@ impl Node {
         let (admin_listener, monitor) = early.end().await?;
         let data_dir = settings.storage.data_dir.clone();
         let state = Arc::new(NodeState::new(parts, settings, workers));
-        let pulls = state.proxied().map(|origins| SavedTables::open(origins.clone(), &data_dir));
-        let pulls = OptionFuture::from(pulls).await;
+        let pulls = open_tables(&state, &data_dir).await;
         let ready = Ready {
             public_url: public_url(&state, data_addresses.first().or(plain_addresses.first())),
             data: data_addresses,
@@ -328,4 +328,9 @@ fn allow_many_sockets() {
     if let Err(error) = crate::sys::raise_open_files() {
         tracing::debug!(%error, "the limit of open files could not be raised");
     }
+}
+
+async fn open_tables(state: &NodeState, data_dir: &Path) -> Option<SavedTables> {
+    let is_cache_empty = state.storage.info().recovered_objects == 0;
+    Some(SavedTables::open(state.proxied()?.clone(), data_dir, is_cache_empty).await)
 }

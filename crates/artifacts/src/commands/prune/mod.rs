@@ -153,6 +153,7 @@ impl Pruning {
             if names.is_empty() {
                 continue;
             }
+            let recent_ms = now_ms().saturating_sub(self.request.unused_for_ms.unwrap_or_default());
             let (last_pulls, coverages) = inventory.last_pulls(kind)?;
             let cutoff_ms = self.request.unused_for_ms.map(|length_ms| {
                 if inventory.lacks_member() {
@@ -162,7 +163,7 @@ impl Pruning {
                 // `None` is the least, so one member that cannot tell decides.
                 coverages.iter().map(cutoff).min().flatten().ok_or(PruneReason::UnknownPulls)
             });
-            let rules = PruneRules { keep_last: self.request.keep_last, cutoff_ms };
+            let rules = PruneRules { keep_last: self.request.keep_last, cutoff_ms, recent_ms };
             let survey =
                 Survey { inventory, ledger: &self.ledger, as_of: &self.as_of, last_pulls, rules };
             plan = inventory.plan_pruning(plan, &names, |artifacts| {

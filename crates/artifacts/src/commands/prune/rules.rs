@@ -6,6 +6,8 @@ pub(super) struct PruneRules {
     pub(super) keep_last: Option<usize>,
     /// A version is unused if all its times are before this one. The error says why the site cannot tell.
     pub(super) cutoff_ms: Option<Result<u64, PruneReason>>,
+    /// The beginning of the same span by the clock alone. It only ever spares a version.
+    pub(super) recent_ms: u64,
 }
 
 /// How firmly a site has a version. A lesser one never pushes a greater one out of the count.
@@ -83,15 +85,15 @@ impl PruneRules {
     }
 
     fn spared_by_time(self, version: &VersionFacts) -> Option<PruneReason> {
-        match (self.cutoff_ms?, version.time_ms) {
-            (Err(reason), _) => Some(reason),
-            (Ok(cutoff_ms), _) if version.last_pulled_ms >= Some(cutoff_ms) => {
-                Some(PruneReason::Pulled)
+        match self.cutoff_ms? {
+            _ if version.last_pulled_ms >= Some(self.recent_ms) => Some(PruneReason::Pulled),
+            _ if version.time_ms >= Some(self.recent_ms) => Some(PruneReason::Arrived),
+            Err(reason) => Some(reason),
+            Ok(cutoff_ms) => {
+                let is_old = version.time_ms.is_some()
+                    && version.time_ms.max(version.last_pulled_ms) < Some(cutoff_ms);
+                (!is_old).then_some(PruneReason::UnknownPulls)
             }
-            (Ok(cutoff_ms), Some(time_ms)) => {
-                (time_ms >= cutoff_ms).then_some(PruneReason::Arrived)
-            }
-            (Ok(_), None) => Some(PruneReason::UnknownPulls),
         }
     }
 }
@@ -131,9 +133,9 @@ mod tests {
     #[test]
     fn a_version_goes_only_if_nothing_spares_it() {
         type Edit = fn(&mut [VersionFacts; 3]);
-        let last = |count| PruneRules { keep_last: Some(count), cutoff_ms: None };
-        let since = |cutoff| PruneRules { keep_last: None, cutoff_ms: Some(cutoff) };
-        let both = PruneRules { keep_last: Some(1), cutoff_ms: Some(Ok(15)) };
+        let last = |count| PruneRules { keep_last: Some(count), cutoff_ms: None, recent_ms: 0 };
+        let since = |cutoff| PruneRules { keep_last: None, cutoff_ms: Some(cutoff), recent_ms: 25 };
+        let both = PruneRules { keep_last: Some(1), cutoff_ms: Some(Ok(15)), recent_ms: 15 };
         let table: &[(PruneRules, Edit, [PruneReason; 3])] = &[
             (last(2), |_| {}, [Old, Newest, Newest]),
             (last(9), |_| {}, [Newest; 3]),
@@ -148,8 +150,9 @@ mod tests {
             (last(1), |all| all[1].firmness = Firmness::Pulled, [Old, Old, Newest]),
             (since(Ok(25)), |all| all[0].last_pulled_ms = Some(25), [Pulled, Old, Arrived]),
             (since(Ok(25)), |all| all[0].last_pulled_ms = Some(24), [Old, Old, Arrived]),
-            (since(Ok(99)), |all| all[0].time_ms = None, [UnknownPulls, Old, Old]),
-            (since(Err(UnknownPulls)), |_| {}, [UnknownPulls; 3]),
+            (since(Ok(25)), |all| all[0].time_ms = None, [UnknownPulls, Old, Arrived]),
+            (since(Ok(15)), |_| {}, [Old, UnknownPulls, Arrived]),
+            (since(Err(MemberAway)), |_| {}, [MemberAway, MemberAway, Arrived]),
             (both, |_| {}, [Old, Arrived, Newest]),
         ];
         for (row, (rules, edit, expected)) in table.iter().enumerate() {

@@ -9,6 +9,8 @@ const MAX_RUNS: usize = 512;
 const MAX_FORMER_MEMBERS: usize = 256;
 /// A clock that differs from the running time by more than this has been set.
 const STEP_MS: u64 = 2000;
+/// Longest time between the last record of a run and a start that continues it. An idle node writes only once an hour.
+const MAX_RESTART_MS: u64 = 2 * 3_600_000;
 
 /// When a node has counted pulls. All times are those of its clock, in milliseconds since 1970. The default covers nothing.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +18,8 @@ const STEP_MS: u64 = 2000;
 pub struct PullCoverage {
     /// The beginning and the end of each time in which it has run with a steady clock, the last one at the back.
     runs: VecDeque<(u64, u64)>,
+    /// Whether the first of these began with a new node, through which nothing was pulled before.
+    pub(super) has_first_run: bool,
     /// The latest pull that has made room for others.
     forgotten_ms: Option<u64>,
     /// The members that it has known, and when each has left with its counts. `None`: it was there at the last look.
@@ -43,12 +47,22 @@ impl PullCoverage {
             length_ms -= run_ms;
             earliest_ms = earliest_ms.min(from_ms);
         }
-        None
+        self.has_first_run.then(|| earliest_ms.saturating_sub(length_ms))
+    }
+
+    /// The node has started again.
+    pub(super) fn resume(&mut self, time_ms: u64) {
+        let recent = time_ms.saturating_sub(MAX_RESTART_MS)..=time_ms;
+        match self.runs.back_mut() {
+            Some((_, to_ms)) if recent.contains(&*to_ms) => *to_ms = time_ms,
+            _ => self.begin_run(time_ms),
+        }
     }
 
     pub(super) fn begin_run(&mut self, time_ms: u64) {
         if self.runs.len() >= MAX_RUNS {
             self.runs.pop_front();
+            self.has_first_run = false;
         }
         self.runs.push_back((time_ms, time_ms));
     }
@@ -103,7 +117,7 @@ mod tests {
             ("too short a run", |_| {}, 101, None),
             ("a jump ahead", |it| it.advance(900 * DAY, DAY), 30, Some(171)),
             ("a jump back", |it| it.advance(5 * DAY, DAY), 30, Some(5)),
-            ("a late start", |it| it.begin_run(900 * DAY), 30, Some(170)),
+            ("a late start", |it| it.resume(900 * DAY), 30, Some(170)),
             ("an early overflow", |it| it.forget_until(Some(169 * DAY)), 30, Some(170)),
             ("a late overflow", |it| it.forget_until(Some(171 * DAY)), 30, None),
             ("a member has just left", |it| _ = it.note_members(&[1, 3], 199 * DAY), 30, None),
@@ -119,5 +133,15 @@ mod tests {
             assert_eq!(coverage.cutoff_ms(days * DAY, &[1]), cutoff.map(|day| day * DAY), "{what}");
         }
         assert_eq!(PullCoverage::default().cutoff_ms(0, &[]), None);
+    }
+
+    #[test]
+    fn neither_a_restart_nor_a_new_member_leaves_a_gap() {
+        let mut coverage = PullCoverage::default();
+        coverage.begin_run(100 * DAY);
+        coverage.resume(100 * DAY + 3000);
+        assert_eq!(coverage.cutoff_ms(2000, &[]), Some(100 * DAY + 1000));
+        coverage.has_first_run = true;
+        assert_eq!(coverage.cutoff_ms(90 * DAY, &[]), Some(10 * DAY + 3000));
     }
 }

@@ -1,19 +1,21 @@
 //! [`PullTable`]: the pulls through this node, and their file.
 //!
 //! The file has a line of JSON with all counts, and one with the coverage. Until it is replaced, a line is appended for the first pull of
-//! each version, and for each client that lengthens its list. So a kill loses counts, but not that a version is in use.
+//! each version, for each client that lengthens its list, and while the file is short for the first pull in each second. So a kill loses
+//! counts, but not that a version is in use.
 use std::collections::HashMap;
 use std::fs::File;
 use std::io::{self, Write as _};
 use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use quick_cache::DefaultHashBuilder;
 use straightway_mirrors::ArtifactName;
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::{Pull, PullCount, PullCoverage, VersionKey};
 use crate::clock::now_ms;
@@ -21,6 +23,8 @@ use crate::store::replace::replace_file;
 
 /// Most versions whose pulls are remembered.
 const MAX_VERSIONS: usize = 32 * 1024;
+/// After this many appended versions, a repeated pull waits until the file is replaced.
+const MAX_APPENDED: usize = 1024;
 /// How often a node without pulls writes that it has been counting.
 const IDLE_PERIOD: Duration = Duration::from_hours(1);
 
@@ -38,6 +42,8 @@ struct TableState {
     versions: HashMap<Arc<VersionKey>, CountedVersion, DefaultHashBuilder>,
     /// The versions that wait to be appended, each once.
     news: Vec<Arc<VersionKey>>,
+    /// The number of versions that were appended since the file was replaced.
+    appended: usize,
     coverage: PullCoverage,
     covered_until: Instant,
     /// `None`: this run has not written the file, or has failed to.
@@ -67,6 +73,7 @@ impl Default for PullTable {
         let state = TableState {
             versions: HashMap::default(),
             news: Vec::new(),
+            appended: 0,
             coverage,
             covered_until: Instant::now(),
             saved_at: None,
@@ -82,9 +89,10 @@ impl PullTable {
         let mut guard = self.state.lock();
         let state = &mut *guard;
         state.is_changed = true;
+        let has_room = state.appended < MAX_APPENDED;
         let is_news = match state.versions.get_mut(&pull.version) {
-            Some(version) => version.note(pull, address, time_ms),
-            None => state.entry(pull.version.clone()).note(pull, address, time_ms),
+            Some(version) => version.note(pull, address, time_ms, has_room),
+            None => state.entry(pull.version.clone()).note(pull, address, time_ms, has_room),
         };
         if is_news && let Some((key, _)) = state.versions.get_key_value(&pull.version) {
             state.news.push(Arc::clone(key));
@@ -117,6 +125,11 @@ impl PullTable {
         state.is_changed |= is_changed;
     }
 
+    /// Notes that the node has never run before, so it lacks no earlier pulls.
+    pub fn note_first_run(&self) {
+        self.state.lock().coverage.has_first_run = true;
+    }
+
     /// Waits until there may be something to [append](Self::append). It is cancel safe.
     pub async fn await_news(&self) {
         self.has_news.notified().await;
@@ -135,7 +148,7 @@ impl PullTable {
         }
         let mut state = self.state.lock();
         state.coverage = coverage.unwrap_or_default();
-        state.coverage.begin_run(now_ms());
+        state.coverage.resume(now_ms());
         state.covered_until = Instant::now();
         for (key, mut pulls) in saved {
             if pulls.clients.is_empty() {
@@ -143,8 +156,6 @@ impl PullTable {
             }
             state.entry(key).pulls = pulls;
         }
-        // The next lines must not follow half of one.
-        state.saved_at = bytes.ends_with(b"\n").then(Instant::now);
         Ok(())
     }
 
@@ -165,6 +176,7 @@ impl PullTable {
             all.push((VersionKey::clone(key), version.pulls.clone()));
         }
         state.news.clear();
+        state.appended = 0;
         state.is_changed = false;
         state.saved_at = Some(Instant::now());
         drop(state);
@@ -223,18 +235,20 @@ impl TableState {
                 news.push((VersionKey::clone(&key), version.pulls.clone()));
             }
         }
+        self.appended += news.len();
         Some(news)
     }
 }
 
 impl CountedVersion {
     /// Returns whether it has to join the news.
-    fn note(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64) -> bool {
+    fn note(&mut self, pull: &Pull, address: Option<IpAddr>, time_ms: u64, has_room: bool) -> bool {
+        let is_later = self.pulls.last_ms.is_none_or(|last_ms| last_ms / 1000 != time_ms / 1000);
         let has_more_clients = self.pulls.note(pull, address, time_ms);
         let is_news = match self.save_state {
             SaveState::NoPull => true,
             SaveState::Waiting => false,
-            SaveState::Appended => has_more_clients,
+            SaveState::Appended => has_more_clients || is_later && has_room,
         };
         if is_news {
             self.save_state = SaveState::Waiting;
@@ -274,6 +288,33 @@ mod tests {
         }
         File::options().append(true).open(&path).unwrap().write_all(b"[[[").unwrap();
         assert_eq!(versions_in(&path), ["1", "2", "3"]);
+    }
+
+    #[test]
+    fn a_repeated_pull_is_appended_once_a_second_while_the_file_is_short() {
+        let mut version = CountedVersion::default();
+        let pulls = [(1000, false), (1999, true), (2000, true), (3000, false)];
+        let are_news = pulls.map(|(time_ms, has_room)| {
+            let is_news = version.note(&pull("1"), None, time_ms, has_room);
+            version.save_state = SaveState::Appended;
+            is_news
+        });
+        assert_eq!(are_news, [true, false, true, false]);
+    }
+
+    #[test]
+    fn a_failed_write_leaves_no_file_that_lacks_a_pull() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("pulls");
+        let table = PullTable::default();
+        table.save(&path).unwrap();
+        table.count(&pull("1"), None);
+        std::fs::create_dir(path.with_extension("new")).unwrap();
+        table.save(&path).unwrap_err();
+        assert!(!path.exists() && table.is_due());
+        std::fs::remove_dir(path.with_extension("new")).unwrap();
+        table.append(&path).unwrap();
+        assert_eq!(versions_in(&path), ["1"]);
     }
 
     #[test]

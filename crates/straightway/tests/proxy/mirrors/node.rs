@@ -148,6 +148,15 @@ impl Mirror {
         });
     }
 
+    /// Waits until the only version of a name is listed with a counted download.
+    pub(super) fn wait_for_pull(&self, name: &str) {
+        let target = format!("/api/artifacts?name={name}");
+        wait_until("a pull", || {
+            let listed = Client::connect(self.node.admin).unwrap().get(&target).unwrap().json();
+            listed["artifacts"][0]["pulls"].as_u64() > Some(0)
+        });
+    }
+
     pub(super) fn log(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("log")).unwrap()
     }

@@ -416,3 +416,11 @@ fn curl_signs_its_headers_with_version_4_over_tls() {
         assert!(read("wrong").contains("SignatureDoesNotMatch"), "{version}");
     }
 }
+
+#[test]
+fn a_read_by_s3_is_a_pull() {
+    let hub = hub_with(&["org/m"]);
+    let mirror = Mirror::start(&settings(&hub), &["--size", "64MiB"]);
+    assert_eq!(S3Client::anonymous(&mirror.node).read("org/m/a"), "old");
+    mirror.wait_for_pull("huggingface:org/m");
+}

@@ -237,3 +237,11 @@ fn the_links_of_a_download_have_the_public_prefix() {
     }
     check(&mirror, &terms);
 }
+
+#[test]
+fn a_download_by_xet_is_a_pull() {
+    let hub = Hub::start();
+    let mirror = Mirror::start(&hub.route(), &SIZE);
+    check(&mirror, &terms(&mirror, READER));
+    mirror.wait_for_pull("huggingface:org/m");
+}
