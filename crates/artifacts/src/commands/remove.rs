@@ -103,7 +103,7 @@ impl Artifacts {
         } else if has_ledger && !is_soft {
             may_leave_parts = !has_items && !plan.resolves(name);
             let members = missing_members.drain(..).map(|member| member.id).collect();
-            removal.discards.push(self.named_discard(name, &plan, members));
+            removal.discards.push(self.named_discard(name, &plan.references, members));
         }
         let mut purged = plan.objects;
         let mut is_leased = false;
@@ -142,18 +142,23 @@ impl Artifacts {
     }
 
     /// Has `members` remove the responses of which only they know.
-    fn named_discard(&self, name: &ArtifactName, plan: &RemovalPlan, members: Vec<u64>) -> Discard {
+    pub(super) fn named_discard(
+        &self,
+        name: &ArtifactName,
+        references: &BTreeSet<String>,
+        members: Vec<u64>,
+    ) -> Discard {
         let routes = self.keeps.routes();
         let roots = routes
             .iter()
             .filter_map(|route| Some((route.root()?, route.preset() == Some(name.kind))));
-        let references = |version| plan.references.iter().cloned().chain([version]).collect();
+        let with_references = |version| references.iter().cloned().chain([version]).collect();
         Discard::Named(Box::new(NamedDiscard {
             members,
             kind: name.kind.about().name.to_owned(),
             repository: name.repository.clone(),
             is_beginning: name.is_beginning,
-            references: name.version.clone().map(references),
+            references: name.version.clone().map(with_references),
             roots: roots.collect(),
         }))
     }

@@ -34,6 +34,8 @@ pub struct RemovalPlan {
     pub(crate) spared_stems: HashSet<String>,
     /// If the name has a version: the revisions, tags and digests that go, by which a member that is away finds its responses.
     pub(crate) references: BTreeSet<String>,
+    /// The same for each model or image that `prune` takes versions from, with the name of one of those.
+    pub(crate) pruned_references: Vec<(ArtifactName, BTreeSet<String>)>,
     /// What goes from the ledger.
     pub records: Vec<RecordRemoval>,
 }
@@ -294,11 +296,17 @@ impl RemovalPlanner<'_> {
             self.purges_for(repository, key, is_whole)
                 .extend([Purge::Key(key.key.clone()), Purge::Prefix(format!("{}#", key.key))]);
         }
-        if is_selected && version.is_some() {
+        let pruned =
+            going.first().filter(|_| self.chosen.is_some() && repository.preset.has_blobs());
+        if is_selected && version.is_some() || pruned.is_some() {
             let needed: HashSet<_> = staying.iter().flat_map(references_of).collect();
             let references =
                 going.iter().flat_map(references_of).filter(|text| !needed.contains(text));
-            self.plan.references.extend(references.map(str::to_owned));
+            let references = references.map(str::to_owned);
+            match pruned.map(Artifact::versioned_name) {
+                Some(name) => self.plan.pruned_references.push((name, references.collect())),
+                None => self.plan.references.extend(references),
+            }
         }
         // A branch that has moved leaves blobs behind, to which only the list of their commit leads.
         let freed = going

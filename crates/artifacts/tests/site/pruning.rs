@@ -76,6 +76,25 @@ fn prune_does_not_take_unknown_pulls_for_none() {
 }
 
 #[test]
+fn a_connected_site_prunes_by_count_while_a_member_is_away() {
+    let _alone = ONE_TEST.lock();
+    bundles::prepare();
+    let mut site = Site::start(Setup { is_offline: false, ..offline_site(3) }).expect("a site");
+    site.service.state().is_down = true;
+    let versions = [0, 1].map(|number| Repository::Model.version(number));
+    for version in versions {
+        site.import(version);
+    }
+    site.timeline.pass(Duration::from_secs(5));
+    site.kill(2);
+    site.timeline.pass(Duration::from_secs(5));
+    site.succeeds(0, Command::Prune(Repository::Model));
+    site.start_machine(2).expect("a start");
+    site.timeline.pass(Duration::from_secs(5));
+    assert_eq!(versions.map(|version| site.download(2, version).is_ok()), [false, true]);
+}
+
+#[test]
 fn a_rollback_or_a_kill_during_a_prune_breaks_no_invariant() {
     let import =
         |number| Command::Import(Repository::Model.version(number), Some(HoldTime::Forever));

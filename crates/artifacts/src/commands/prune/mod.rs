@@ -131,7 +131,11 @@ impl Artifacts {
             };
             let as_of = pruning.as_of.clone();
             let removal = Removal { items, as_of, is_pruning: true, ..Removal::default() };
-            let removal = with_discards(removal, &ledger.copy.read(), &plan);
+            let mut removal = with_discards(removal, &ledger.copy.read(), &plan);
+            let absent: Vec<_> = missing_members.iter().map(|member| member.id).collect();
+            for (name, references) in plan.pruned_references.iter().filter(|_| !absent.is_empty()) {
+                removal.discards.push(self.named_discard(name, references, absent.clone()));
+            }
             let stamp = requester.stamp(now_ms()).with_note(note_of(None, &plan));
             ledger.commit(stamp, Action::Commit(None, Command::Remove(removal))).await?;
             ledger.copy.unnamed_blobs.add(unnamed_blobs);

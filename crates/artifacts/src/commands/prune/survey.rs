@@ -139,12 +139,12 @@ impl Survey<'_> {
         let is_held_as_paths =
             firmness != Firmness::Kept && artifact.files.iter().any(|file| file.is_kept);
         let is_own_model = item.is_some_and(Item::is_own);
-        // Without a service, the ledger has all tags.
-        let needs_no_member = is_own_model || item.is_some() && artifact.route.settings.offline;
+        // The tags of keeps and imports are in the ledger. Those of other versions are only in the caches.
         let doubt = if may_be_locked || is_held_as_paths {
             Some(PruneReason::UnknownHold)
         } else {
-            (self.inventory.lacks_member() && !needs_no_member).then_some(PruneReason::MemberAway)
+            (self.inventory.lacks_member() && firmness < Firmness::Imported)
+                .then_some(PruneReason::MemberAway)
         };
         let (moment, place) = recency.unwrap_or_default();
         VersionFacts {
