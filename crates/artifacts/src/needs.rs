@@ -1,4 +1,4 @@
-//! Which other repositories a model needs: the base of an adapter, and remote code. It decides for `warm` and `export`, and does no I/O.
+//! Which other repositories a model needs: the base of an adapter, and remote code. It decides for `warm`, `export` and `prune`, and does no I/O.
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
@@ -55,6 +55,11 @@ pub(crate) fn is_configuration(artifact: &ArtifactName, file: &str) -> bool {
         && (matches!(name, "config.json" | "modules.json") || name.ends_with("_config.json"))
 }
 
+/// Whether a configuration is that of an adapter. No other one can name a revision.
+pub(crate) fn names_base(file: &str) -> bool {
+    file_name(file) == "adapter_config.json"
+}
+
 /// The needs of one model. Each appears once, although all its checkpoints may name it.
 pub(crate) struct ModelNeeds<'a> {
     model: &'a ArtifactName,
@@ -74,7 +79,7 @@ impl<'a> ModelNeeds<'a> {
             return self.add_code(file, modules.iter().map(|module| &*module.class).collect());
         }
         let found: Configuration = serde_json::from_str(&json).unwrap_or_default();
-        if file_name(file) == "adapter_config.json"
+        if names_base(file)
             && let Some(base) = text_in(&found.base_model_name_or_path)
         {
             self.add(file, base, text_in(&found.revision), "as its base");

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use http::header::CONTENT_LENGTH;
 use http::request::Parts;
-use http::{Request, Response, StatusCode};
+use http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
 use serde::Serialize;
@@ -222,7 +222,12 @@ fn admit<'a>(
     let proxy = node.proxied().ok_or_else(|| Problem::new(StatusCode::CONFLICT, detail))?;
     let busy = |_| Problem::busy("too many imports and exports are running; try again later");
     let permit = TRANSFERS.try_acquire().map_err(busy)?;
-    let token = member_token(node, &head.headers);
+    Ok((proxy, operator_of(node, &head.headers), permit))
+}
+
+/// The operator in whose name a command reads stored files.
+pub(super) fn operator_of(node: &NodeState, headers: &HeaderMap) -> BundleOperator {
+    let token = member_token(node, headers);
     let host = node.url.split_once("://").map_or("", |(_, host)| host).to_owned();
-    Ok((proxy, BundleOperator { host, route: None, token }, permit))
+    BundleOperator { host, route: None, token }
 }

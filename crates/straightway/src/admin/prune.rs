@@ -3,6 +3,7 @@ use http::{Request, Response};
 use hyper::body::Incoming;
 use straightway_artifacts::Requester;
 
+use super::bundles::operator_of;
 use super::messages::{Answer, json, read_json};
 use super::pulse::with_pulse;
 use crate::auth::Act;
@@ -17,8 +18,11 @@ pub(super) async fn answer(
 ) -> Result<Response<Answer>, Problem> {
     authorize(node, request.headers(), Act::Purge)?;
     let extensions = request.extensions().clone();
+    let operator = operator_of(node, request.headers());
     let wanted = read_json(request).await?;
-    let report = with_pulse(&extensions, Box::pin(node.artifacts.prune(wanted, requester))).await?;
+    let report =
+        with_pulse(&extensions, Box::pin(node.artifacts.prune(wanted, &operator, requester)))
+            .await?;
     if report.removed {
         let versions = report.versions.iter().filter(|version| version.remove).count();
         let token = requester.token.as_deref();

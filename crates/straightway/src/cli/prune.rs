@@ -123,12 +123,17 @@ impl Prune {
     fn reason(&self, version: &PruneRow) -> String {
         let count = self.keep_last.unwrap_or_default();
         let age = human_duration(self.unused_for.unwrap_or_default());
+        let adapter = version.needed_by.as_deref().unwrap_or_default();
         match version.reason {
             PruneReason::Old if self.unused_for.is_some() => format!("unused for {age}"),
             PruneReason::Old if count == 0 => "no tag or lock needs it".to_owned(),
             PruneReason::Old => format!("not among the newest {count}"),
             PruneReason::Tag => format!("tagged {}", version.tags.join(", ")),
             PruneReason::Lock => "a lock file holds it".to_owned(),
+            PruneReason::Needed => format!("the base of {adapter}"),
+            PruneReason::UnknownNeeds => {
+                format!("the base of {adapter} is not known; verify or rm that adapter")
+            }
             PruneReason::UnknownHold => "its keep may be that of a lock; rm removes it".to_owned(),
             PruneReason::Command => "another command uses it".to_owned(),
             PruneReason::Newest => format!("among the newest {count}"),

@@ -38,6 +38,25 @@ fn prune_shows_its_plan_and_acts_only_when_told_to() {
 }
 
 #[test]
+fn a_base_stays_for_as_long_as_an_adapter_names_its_commit() {
+    let hub = Publisher::start();
+    let setup = Setup::start(&hub.routes(), &[]);
+    let keep = |name: &str, file: &str, text: &str| {
+        let commit = hub.push_model(name, &[(file, text.as_bytes())]);
+        assert_eq!(said(&setup, &format!("warm huggingface:{name}@{commit} --keep forever")).0, 0);
+        commit
+    };
+    let [pinned, _] = ["one", "two"].map(|text| keep("org/base", "weights", text));
+    let configuration = json!({ "base_model_name_or_path": "org/base", "revision": pinned });
+    keep("org/adapter", "adapter_config.json", &configuration.to_string());
+    let (_, text) = said(&setup, "prune huggingface:org/base --unused-for 0s --yes");
+    assert!(text.contains("the base of huggingface:org/adapter@"), "{text}");
+    assert_eq!(rows(&setup, "huggingface:org/base", "revision complete"), json!([[pinned, true]]));
+    let (_, text) = said(&setup, "prune --keep-last 0 --yes");
+    assert!(text.contains("removed 2 versions"), "{text}");
+}
+
+#[test]
 fn rm_takes_the_short_digest_of_an_image() {
     let hub = Publisher::start();
     let (digest, _) = hub.push_image("team/app", "v1", &[b"layer"]);

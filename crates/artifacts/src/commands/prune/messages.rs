@@ -41,6 +41,8 @@ pub struct PruneRow {
     pub reason: PruneReason,
     /// The branches and tags that lead to it.
     pub tags: Vec<String>,
+    /// The adapter for which it stays.
+    pub needed_by: Option<String>,
     /// Whether it has a hold.
     pub kept: bool,
     /// Its stored bytes, with those that it shares.
@@ -61,6 +63,10 @@ pub enum PruneReason {
     Tag,
     /// A lock file holds it.
     Lock,
+    /// An adapter that stays names it as its base.
+    Needed,
+    /// The configuration of an adapter that stays cannot be read.
+    UnknownNeeds,
     /// The node cannot tell for whom it is held.
     UnknownHold,
     /// Another command works on it.

@@ -3,6 +3,7 @@
 //! ```text
 //! survey (the facts) --> rules (a pure decision) --> the plan of a removal --> one change, which the ledger checks again
 //! ```
+mod bases;
 mod messages;
 mod rules;
 mod survey;
@@ -10,13 +11,15 @@ mod survey;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
+use bases::{Adapter, NeededBases, needed_among};
 pub use messages::{PruneReason, PruneReport, PruneRequest, PruneRow};
 use rules::PruneRules;
 use straightway_ledger::{Action, Command, ItemId, Ledger, LedgerError, Position, Removal};
-use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::RecordKind;
+use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::probe::{InventoryError, PullCoverage};
+use straightway_proxy::transfer::BundleOperator;
 use survey::Survey;
 
 use super::names::no_match_text;
@@ -37,7 +40,11 @@ struct Pruning {
     /// It stays the same in a retry, so the command that has overtaken this one wins.
     as_of: Position,
     members: Vec<u64>,
+    adapters: Vec<Adapter>,
 }
+
+/// A removal, and the rows of all versions that were judged for it.
+type PrunePlan = (RemovalPlan, Vec<PruneRow>);
 
 impl Artifacts {
     /// Plans the removal of old versions, and carries it out in one change if the request says so.
@@ -51,6 +58,7 @@ impl Artifacts {
     pub async fn prune(
         &self,
         request: PruneRequest,
+        operator: &BundleOperator,
         requester: &Requester,
     ) -> Result<PruneReport, KeepError> {
         if request.keep_last.is_none() && request.unused_for_ms.is_none() {
@@ -75,7 +83,10 @@ impl Artifacts {
         }
         names.retain(|name| RecordKind::of(name.kind.about().name).is_some());
         let members = self.keeps.cluster().map(|cluster| cluster.members()).unwrap_or_default();
-        let pruning = Arc::new(Pruning { request, names, ledger, as_of, members });
+        let has_models = names.iter().any(|name| name.kind.is_hub());
+        let adapters =
+            if has_models { Box::pin(self.adapters(operator)).await? } else { Vec::new() };
+        let pruning = Arc::new(Pruning { request, names, ledger, as_of, members, adapters });
         for _ in 0..RETRIES {
             match self.prune_once(&pruning, requester).await {
                 Err(KeepError::Ledger(LedgerError::Overtaken(_))) => {}
@@ -145,13 +156,30 @@ impl Artifacts {
 }
 
 impl Pruning {
-    fn plan(
+    fn plan(&self, inventory: Inventory<'_>) -> Result<PrunePlan, InventoryError> {
+        let (hubs, others): (Vec<_>, Vec<_>) =
+            inventory.kinds().into_iter().partition(|kind| kind.is_hub());
+        let mut needed = NeededBases::new();
+        // A base that stays may be an adapter itself. Each round spares more versions, so they end.
+        loop {
+            let (plan, rows) = self.add_kinds(PrunePlan::default(), inventory, &hubs, &needed)?;
+            let known = needed.len();
+            needed.extend(needed_among(&plan.artifacts, &self.adapters));
+            if needed.len() == known {
+                return self.add_kinds((plan, rows), inventory, &others, &needed);
+            }
+        }
+    }
+
+    fn add_kinds(
         &self,
+        earlier: PrunePlan,
         inventory: Inventory<'_>,
-    ) -> Result<(RemovalPlan, Vec<PruneRow>), InventoryError> {
-        let mut plan = RemovalPlan::default();
-        let mut rows = Vec::new();
-        for kind in inventory.kinds() {
+        kinds: &[&'static dyn Preset],
+        needed: &NeededBases,
+    ) -> Result<PrunePlan, InventoryError> {
+        let (mut plan, mut rows) = earlier;
+        for &kind in kinds {
             let names: Vec<_> =
                 self.names.iter().filter(|name| name.kind == kind).cloned().collect();
             if names.is_empty() {
@@ -168,8 +196,14 @@ impl Pruning {
                 coverages.iter().map(cutoff).min().flatten().ok_or(PruneReason::UnknownPulls)
             });
             let rules = PruneRules { keep_last: self.request.keep_last, cutoff_ms, recent_ms };
-            let survey =
-                Survey { inventory, ledger: &self.ledger, as_of: &self.as_of, last_pulls, rules };
+            let survey = Survey {
+                inventory,
+                ledger: &self.ledger,
+                as_of: &self.as_of,
+                needed,
+                last_pulls,
+                rules,
+            };
             plan = inventory.plan_pruning(plan, &names, |artifacts| {
                 let mut going = HashSet::new();
                 for (revision, row) in survey.judge(artifacts) {

@@ -9,6 +9,7 @@ use straightway_ledger::{
 use straightway_mirrors::record::RecordReason;
 use straightway_mirrors::record::image::subject_of_tag;
 
+use super::bases::NeededBases;
 use super::messages::{PruneReason, PruneRow};
 use super::rules::{Firmness, PruneRules, VersionFacts};
 use crate::inventory::{Artifact, Inventory, LastPulls};
@@ -20,6 +21,7 @@ pub(super) struct Survey<'a> {
     pub(super) ledger: &'a SiteLedger,
     /// The position of the ledger when the command began.
     pub(super) as_of: &'a Position,
+    pub(super) needed: &'a NeededBases,
     pub(super) last_pulls: LastPulls,
     pub(super) rules: PruneRules,
 }
@@ -91,6 +93,7 @@ impl Survey<'_> {
                 facts.place = place;
                 facts.is_highest = place + 1 == versions.len();
             }
+            facts.obstacle = facts.obstacle.or(self.needed.get(id).map(|(reason, _)| *reason));
             facts.doubt = facts.doubt.or(doubt);
             all.push(facts);
         }
@@ -104,6 +107,7 @@ impl Survey<'_> {
                 remove: reason == PruneReason::Old,
                 reason,
                 tags: tags.remove(revision_of(artifact)).into_iter().flatten().collect(),
+                needed_by: self.needed.get(id).map(|(_, adapter)| adapter.clone()),
                 kept: facts.firmness == Firmness::Kept,
                 bytes: artifact.stored_bytes(),
                 arrived_ms: arrival.map(|moment| moment.time_ms).or(artifact.stored_ms),

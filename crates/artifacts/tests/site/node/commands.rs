@@ -114,7 +114,7 @@ impl Node {
     }
 
     pub(crate) async fn prune(&self, request: PruneRequest) -> CommandResult<PruneReport> {
-        Ok(Box::pin(self.artifacts.prune(request, &REQUESTER)).await?)
+        Ok(Box::pin(self.artifacts.prune(request, &operator(), &REQUESTER)).await?)
     }
 
     /// The first half of `cluster remove`.

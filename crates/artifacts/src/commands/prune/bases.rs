@@ -1,0 +1,94 @@
+//! Finds the versions that adapters name as their base. No tag may lead to such a commit. Remote code always follows `main`.
+use std::collections::{BTreeMap, BTreeSet};
+
+use straightway_ledger::ItemId;
+use straightway_mirrors::ArtifactName;
+use straightway_proxy::transfer::BundleOperator;
+
+use super::messages::PruneReason;
+use crate::bundle::ArtifactReader;
+use crate::error::KeepError;
+use crate::inventory::{Artifact, Inventory, MissingReason};
+use crate::needs::{MAX_CONFIGURATION_BYTES, ModelNeeds, is_configuration, names_base};
+use crate::service::Artifacts;
+
+/// For each version that has to stay, the reason and the name of an adapter.
+pub(super) type NeededBases = BTreeMap<ItemId, (PruneReason, String)>;
+
+/// One stored version of an adapter.
+pub(super) struct Adapter {
+    id: Option<ItemId>,
+    name: ArtifactName,
+    /// `None`: a configuration cannot be read.
+    bases: Option<Vec<ArtifactName>>,
+}
+
+impl Artifacts {
+    /// All adapters, whichever names are pruned.
+    pub(super) async fn adapters(
+        &self,
+        operator: &BundleOperator,
+    ) -> Result<Vec<Adapter>, KeepError> {
+        let Some(proxy) = self.keeps.proxy() else { return Ok(Vec::new()) };
+        let listing = self.with_inventory(|inventory: Inventory<'_>| {
+            let mut models = Vec::new();
+            for kind in inventory.kinds().into_iter().filter(|kind| kind.is_hub()) {
+                inventory
+                    .each(&ArtifactName::all(kind), |model| models.extend(as_adapter(model)))?;
+            }
+            Ok(models)
+        });
+        let (models, _) = listing.await?;
+        let reader = ArtifactReader::new(proxy, operator);
+        let mut adapters = Vec::new();
+        for model in models {
+            let bases = bases_of(&reader, &model).await;
+            adapters.push(Adapter { id: model.item_id(), name: model.versioned_name(), bases });
+        }
+        Ok(adapters)
+    }
+}
+
+/// The model with only its stored or kept files that name a base, if it has any.
+fn as_adapter(mut model: Artifact) -> Option<Artifact> {
+    model.files.retain(|file| {
+        names_base(&file.name)
+            && is_configuration(&model.name, &file.name)
+            && matches!(file.missing, None | Some(MissingReason::Lost))
+    });
+    (!model.files.is_empty()).then_some(model)
+}
+
+async fn bases_of(reader: &ArtifactReader, model: &Artifact) -> Option<Vec<ArtifactName>> {
+    let mut needs = ModelNeeds::new(&model.name);
+    for file in &model.files {
+        let bytes = reader.read_file(model, file, MAX_CONFIGURATION_BYTES).await?;
+        needs.read(&file.name, &bytes);
+    }
+    Some(needs.finish().into_iter().filter_map(|need| need.name).collect())
+}
+
+/// Those of the going models that an adapter needs which is not among them.
+pub(super) fn needed_among(going: &[Artifact], adapters: &[Adapter]) -> NeededBases {
+    let ids: BTreeSet<_> = going.iter().map(Artifact::item_id).collect();
+    let staying: Vec<_> = adapters.iter().filter(|adapter| !ids.contains(&adapter.id)).collect();
+    let needed = going.iter().filter_map(|model| {
+        let cause = staying
+            .iter()
+            .find_map(|adapter| Some((adapter.reason_for(model)?, adapter.name.to_string())))?;
+        Some((model.item_id()?, cause))
+    });
+    needed.collect()
+}
+
+impl Adapter {
+    fn reason_for(&self, model: &Artifact) -> Option<PruneReason> {
+        let Some(bases) = &self.bases else { return Some(PruneReason::UnknownNeeds) };
+        let is_model = |base: &ArtifactName| {
+            let aliases = model.records.iter().flat_map(|record| &record.aliases);
+            model.has_version(base.version.as_deref())
+                && aliases.chain([&model.name.repository]).any(|name| base.selects(name))
+        };
+        bases.iter().any(is_model).then_some(PruneReason::Needed)
+    }
+}
