@@ -338,6 +338,11 @@ impl Run {
                 .models
                 .iter()
                 .all(|model| model.is_safe(version, now_ms(), &self.site.absent())),
+            Command::Prune(repository) => repository.versions().any(|version| {
+                self.models
+                    .iter()
+                    .all(|model| model.is_safe(version, now_ms(), &self.site.absent()))
+            }),
             Command::RemoveAll(_) => !self.site.absent().is_empty(),
             _ => false,
         };

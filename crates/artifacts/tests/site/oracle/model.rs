@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::bundles;
 use crate::node::commands::Outcome;
 use crate::scenario::{Command, HoldTime, Target};
-use crate::world::catalog::{Repository, Version};
+use crate::world::catalog::{Repository, VERSIONS, Version};
 
 /// How long after its end a hold may still count. A hundredth of its length is allowed, and the node has to notice it.
 const GRACE_MS: u64 = 15_000;
@@ -122,6 +122,11 @@ impl Model {
 
     /// Each version stays whole or goes wholly. Those of the tag and of a lock stay.
     fn after_pruning(&self, repository: Repository) -> Vec<Self> {
+        // `warm` may have moved the tag to the service's version, and that of a package may have risen.
+        let tagged = self.tags.get(&repository).filter(|tagged| match repository {
+            Repository::Package => tagged.number + 1 == VERSIONS,
+            _ => !self.fetched_by_tag.contains(&repository),
+        });
         let mut models = vec![self.clone()];
         for version in repository.versions() {
             let is_locked = self.holds.iter().any(|((held, owner), end)| {
@@ -129,7 +134,7 @@ impl Model {
                     && matches!(owner, Owner::Typed(Target::Lock(_)))
                     && end.earliest_ms == u64::MAX
             });
-            if !is_locked && self.tags.get(&repository) != Some(&version) {
+            if !is_locked && tagged != Some(&version) {
                 for mut model in models.clone() {
                     model.remove(version);
                     models.push(model);

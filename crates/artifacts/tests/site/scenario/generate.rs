@@ -14,6 +14,7 @@ use crate::world::service::LateAnswer;
 const YEAR_SECONDS: i64 = 365 * 24 * 3600;
 /// Few are large, because a step takes about the square of the size.
 const CLUSTER_SIZES: [usize; 12] = [2, 2, 3, 3, 3, 3, 3, 3, 3, 3, 4, 5];
+const PRUNING_STREAM: u64 = 0x5eed << 40;
 
 struct Generator {
     random: Random,
@@ -34,6 +35,9 @@ pub(crate) fn generate(seed: u64) -> Scenario {
         generator.stored.extend(commands.flat_map(Command::stores));
         scenario.steps.extend(steps);
     }
+    // A separate stream, so that neither part of a scenario changes with the other one.
+    generator.random = Random::new(seed ^ PRUNING_STREAM);
+    scenario.steps.extend(generator.pruning());
     scenario
 }
 
@@ -98,6 +102,24 @@ impl Generator {
         let [first, second] = self.random.one_of(&[[removal, keeping], [keeping, removal]]);
         let events = self.events(if first == removal { 10 } else { 30 });
         vec![Step::Interrupt(pick, first, events, Interruption::Run(self.pick(), second))]
+    }
+
+    /// Sometimes a further version and a `prune`, in whatever state the other steps have left the site.
+    fn pruning(&mut self) -> Vec<Step> {
+        let Version { repository, number } = self.stored_version();
+        // The large file is slow, and a command that stores it decides which members may leave.
+        if repository == Repository::Large || !self.random.one_in(4) {
+            return Vec::new();
+        }
+        let next = repository.version((number + 1) % VERSIONS);
+        let keep = Step::Run(self.pick(), self.keeping_of(next, HoldTime::Forever));
+        let prune = Command::Prune(repository);
+        let pick = self.pick();
+        match self.random.below(3) {
+            0 => vec![keep, Step::Run(pick, prune)],
+            1 => vec![keep, Step::Kill(self.pick()), Step::Run(pick, prune)],
+            _ => vec![keep, Step::Interrupt(pick, prune, self.events(60), self.interruption())],
+        }
     }
 
     /// Two owners hold one version, and the second one for less long.
