@@ -92,7 +92,7 @@ impl Artifacts {
         let needs = Box::pin(needed::follow(self, &reader, &request, &mut choice)).await?;
         let ExportChoice { mut sources, left_out, missing_members, warnings } = choice;
         kept::add_locks(&self.keeps.ledger.copy.read(), &mut sources);
-        let since = without_locks(request.since, &request.locked);
+        let since = require_named(request.since, &request.locked, request.kept);
         let sources = self.with_aliases(sources).await;
         let bundle = bundle::prepare(proxy, operator, sources, since).await?;
         let gaps = locked::verify(&request.locked, &left_out, bundle.records())?;
@@ -101,11 +101,18 @@ impl Artifacts {
     }
 }
 
-/// An import needs all packages of a lock that the earlier bundles did not have. A lock that the request names counts as such a one.
-fn without_locks(since: BTreeSet<EarlierFile>, locked: &[LockedPackage]) -> BTreeSet<EarlierFile> {
+/// Takes out the marks by which an import would skip a lock that the request names, or a model that was not chosen for its keep.
+fn require_named(
+    since: BTreeSet<EarlierFile>,
+    locked: &[LockedPackage],
+    is_for_keeps: bool,
+) -> BTreeSet<EarlierFile> {
     let named: BTreeSet<_> = locked.iter().map(|package| &package.lock).collect();
     let files = since.into_iter().map(|mut file| {
         file.locks.retain(|lock| !named.contains(lock));
+        if !is_for_keeps && file.kind.shape() == ArtifactShape::Model {
+            file.bundle = None;
+        }
         file
     });
     files.collect()
