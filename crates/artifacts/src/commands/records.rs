@@ -75,8 +75,8 @@ impl Artifacts {
         Ok(())
     }
 
-    /// The records of these versions, as far as they are stored. The files of a model that are neither stored nor kept nor `wanted`
-    /// count as left out by choice.
+    /// The records of these versions, as far as they are stored. The files of a model that are neither kept nor `wanted` count as
+    /// left out by choice. If none is `wanted`, the stored ones count as chosen.
     pub(crate) async fn describe(
         &self,
         operator: &BundleOperator,
@@ -103,8 +103,12 @@ impl Artifacts {
                 }
             }
             match reader.records(&stored).await {
-                Ok(described) => records
-                    .extend(described.into_iter().map(|record| (stored.route.clone(), record))),
+                Ok(described) => {
+                    for mut record in described {
+                        omit_pulled_files(&mut record, &stored, is_wanted);
+                        records.push((stored.route.clone(), record));
+                    }
+                }
                 Err(error) => {
                     tracing::info!(name = %stored.versioned_name(), %error, "it gets no record, so only its stored lists describe it");
                 }
@@ -213,6 +217,27 @@ impl Additions {
             as_of: self.as_of.unwrap_or_default(),
             addresses: self.addresses.into_iter().collect(),
         }
+    }
+}
+
+/// Clients may have pulled files of a model besides the wanted ones. Their eviction must not make the keep incomplete.
+fn omit_pulled_files(
+    record: &mut ArtifactRecord,
+    stored: &Artifact,
+    is_wanted: impl Fn(&str) -> bool,
+) {
+    if !stored.name.kind.is_hub() {
+        return;
+    }
+    let wanted = record.files.iter().filter(|file| is_wanted(&record.path_of(file)));
+    let mut chosen: BTreeSet<_> = wanted.map(|file| file.name.clone()).collect();
+    if chosen.is_empty() {
+        return;
+    }
+    let kept = stored.files.iter().filter(|file| file.is_kept || is_wanted(&file.path));
+    chosen.extend(kept.map(|file| file.name.clone()));
+    for file in &mut record.files {
+        file.is_omitted |= !chosen.contains(&file.name);
     }
 }
 

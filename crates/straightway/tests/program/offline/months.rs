@@ -196,3 +196,18 @@ fn an_export_of_keeps_has_nothing_that_clients_have_only_pulled() {
         assert_ne!(second.get(path).status, 200, "{path}");
     }
 }
+
+#[test]
+fn an_export_of_keeps_needs_only_the_chosen_files() {
+    let (services, site) = start();
+    let [part, whole] = ["part", "whole"].map(|name| services.publish(Hub, name));
+    site.client().found(&part.path).unwrap();
+    site.warm(&part.artifact(), &["--include", "*.json", "--keep", "forever"]);
+    site.warm(&whole.artifact(), KEEP);
+    // Whether the branch has a name for the file does not matter.
+    site.try_run(&["purge", "/huggingface/org/whole/resolve/main/weights"]);
+    site.run(&["purge", &part.path]);
+    site.run(&["purge", &whole.path]);
+    site.export(&["--kept", &part.artifact()]);
+    assert_refused(&site, &["export", "--kept", "-o", "none"], "lacks weights");
+}
