@@ -47,7 +47,7 @@ pub struct ImportReport {
     pub reused_files: usize,
     /// Their bytes.
     pub reused_bytes: u64,
-    /// For an update: the old versions that it only lists, and that the node does not have.
+    /// For an update: the versions that need earlier bundles, and that the node does not have.
     pub skipped: BTreeSet<String>,
 }
 
@@ -120,6 +120,7 @@ impl<'a> OpenBundle<'a> {
         keeps: &Arc<Keeps>,
         operator: &BundleOperator,
         mode: ImportMode,
+        skips_missing: bool,
         stream: TransferStream<'a>,
     ) -> Result<Self, TransferError> {
         let mut input = BundleInput { stream, held: Bytes::new() };
@@ -142,7 +143,8 @@ impl<'a> OpenBundle<'a> {
         let skipped = if reused.is_empty() || mode == ImportMode::Blobs {
             BTreeSet::new()
         } else {
-            skip_removed(&keeps.ledger.copy.read(), &digest, &mut artifacts, &reused, &sources)
+            let ledger = keeps.ledger.copy.read();
+            skip_removed(&ledger, &digest, &mut artifacts, &reused, &sources, skips_missing)
         };
         let reused = needed_sources(&artifacts, reused, sources)?;
         Ok(Self {

@@ -22,13 +22,15 @@ struct EarlierListing<'a> {
 
 /// Takes out the versions that this site has removed, and the locks that it has released. Returns the names of those versions.
 ///
-/// `digest` is that of the update, and `sources` has the reused blobs that are stored.
+/// `digest` is that of the update, and `sources` has the reused blobs that are stored. With `skips_missing`, the operator vouches for the
+/// earlier bundles, and each version that lacks one of their files is taken out.
 pub(super) fn skip_removed(
     ledger: &Ledger,
     digest: &str,
     artifacts: &mut Vec<SitedRecord>,
     reused: &[ReusedBlob],
     sources: &ReuseSources,
+    skips_missing: bool,
 ) -> BTreeSet<String> {
     let listings = earlier_listings(ledger, digest, reused);
     let left_out: BTreeSet<_> = reused.iter().map(|reused| &reused.blob.hex).collect();
@@ -36,18 +38,27 @@ pub(super) fn skip_removed(
     for (site, record) in artifacts.iter().filter(|(_, record)| is_tagged(record)) {
         tagged.entry(repository_of(site, record)).or_default().insert(record.version.clone());
     }
+    let is_known = has_new_versions(ledger, artifacts, &listings);
     let mut skipped = BTreeSet::new();
     artifacts.retain_mut(|(site, record)| {
+        let lacks_file =
+            blobs_of(record).any(|hex| left_out.contains(hex) && !sources.contains_key(hex));
+        if lacks_file && skips_missing {
+            skipped.insert(record.name());
+            return false;
+        }
         let Some(earlier) = listings.get(record.name().as_str()) else { return true };
+        let has_arrived = earlier.has_arrived || is_known || skips_missing;
         let repository = repository_of(site, record);
         let mut with_tags = tagged.get(&repository).into_iter().flatten();
         let has_successor = with_tags.any(|version| *version != record.version);
         let item = ledger.item(&repository.version(record.version.as_str()));
         let is_only_listed = blobs_of(record).all(|hex| left_out.contains(hex))
             && record.locks.iter().all(|lock| earlier.locks.contains(lock));
-        let is_gone = item.is_none() || blobs_of(record).any(|hex| !sources.contains_key(hex));
+        let is_gone = item.is_none() || lacks_file;
+        let is_held = item.is_some_and(Item::is_held);
         // A version that is still held was lost, and not removed.
-        let was_given_up = earlier.has_arrived && !item.is_some_and(Item::is_held);
+        let was_given_up = has_arrived && !is_held;
         let is_old = if is_tagged(record) {
             has_successor && was_given_up && are_tags_removed(ledger, &repository, record)
         } else {
@@ -57,12 +68,32 @@ pub(super) fn skip_removed(
             skipped.insert(record.name());
             return false;
         }
-        if earlier.has_arrived {
+        if has_arrived && is_held {
             record.locks.retain(|lock| !earlier.locks.contains(lock) || is_held_by(item, lock));
         }
         true
     });
     skipped
+}
+
+/// Whether the site has all versions that the update adds, so that the import is a rollback or a repetition.
+///
+/// No hold shows that after a restore, or after an import by an earlier release or without `--keep`.
+fn has_new_versions(
+    ledger: &Ledger,
+    artifacts: &[SitedRecord],
+    listings: &BTreeMap<&str, EarlierListing<'_>>,
+) -> bool {
+    let mut added = artifacts
+        .iter()
+        .filter(|(_, record)| {
+            blobs_of(record).next().is_some() && !listings.contains_key(record.name().as_str())
+        })
+        .peekable();
+    added.peek().is_some()
+        && added.all(|(site, record)| {
+            ledger.item(&repository_of(site, record).version(record.version.as_str())).is_some()
+        })
 }
 
 /// By the names of the versions.

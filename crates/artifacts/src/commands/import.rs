@@ -32,6 +32,8 @@ pub struct ImportRequest<'a> {
     pub mode: ImportMode,
     /// `None`: its files may be evicted, and have one copy.
     pub keep: Option<KeepTime>,
+    /// Whether an update goes without the versions for which the node lacks files of earlier bundles.
+    pub skips_missing: bool,
 }
 
 impl Artifacts {
@@ -53,8 +55,9 @@ impl Artifacts {
         if request.mode == ImportMode::Artifacts {
             self.keeps.ledger.require_current().await?;
         }
+        let ImportRequest { operator, mode, skips_missing, .. } = request;
         let mut bundle =
-            Box::pin(OpenBundle::read(proxy, &self.keeps, request.operator, request.mode, stream))
+            Box::pin(OpenBundle::read(proxy, &self.keeps, operator, mode, skips_missing, stream))
                 .await?;
         if request.mode == ImportMode::Blobs {
             return Ok((

@@ -133,14 +133,17 @@ async fn store(
 ) -> Result<Response<Answer>, Problem> {
     let (proxy, mut operator, _permit) = admit(node, head)?;
     let (mut mode, mut keep) = (ImportMode::Artifacts, None);
+    let mut skips_missing = false;
     for parameter in parameters(head.uri.query().unwrap_or_default()) {
         match parameter? {
             ("host", value) => operator.host = value,
             ("route", value) => operator.route = Some(value),
             ("blobs", value) if value == "true" => mode = ImportMode::Blobs,
             ("blobs", _) => return Err(bad("blobs takes only true")),
+            ("skip_missing", value) if value == "true" => skips_missing = true,
+            ("skip_missing", _) => return Err(bad("skip_missing takes only true")),
             ("keep", value) => keep = Some(keep_time(&value).map_err(bad)?),
-            (name, _) => return Err(unknown(name, "host, route, keep and blobs")),
+            (name, _) => return Err(unknown(name, "host, route, keep, skip_missing and blobs")),
         }
     }
     if keep == Some(KeepTime::Release) || keep.is_some() && mode == ImportMode::Blobs {
@@ -157,7 +160,7 @@ async fn store(
     });
     let is_offline = proxy.routes.load().iter().any(|route| route.settings.offline);
     let before = if is_offline { OfflineStock::take(node).await } else { None };
-    let request = ImportRequest { operator: &operator, requester, mode, keep };
+    let request = ImportRequest { operator: &operator, requester, mode, keep, skips_missing };
     let stored = node.artifacts.import(proxy, request, bundle.boxed()).await;
     match &stored {
         Ok((report, _)) => {
@@ -199,7 +202,7 @@ fn skip_warning(skipped: &BTreeSet<String>) -> Option<String> {
     let advice = "if you need one, import a bundle that has its files";
     let names = listed(skipped)?;
     Some(format!(
-        "skipped old versions that the update only lists and the node does not have: {names}; {advice}"
+        "skipped versions that the node does not have and the update does not bring: {names}; {advice}"
     ))
 }
 

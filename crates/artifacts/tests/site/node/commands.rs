@@ -142,6 +142,7 @@ impl Node {
             requester: &REQUESTER,
             mode: ImportMode::Artifacts,
             keep: time.map(keep_time),
+            skips_missing: false,
         };
         let (_, kept) = self.artifacts.import(&self.proxy, request, arriving.boxed()).await?;
         Ok(kept.keeps)

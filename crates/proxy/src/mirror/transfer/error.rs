@@ -59,7 +59,7 @@ pub enum TransferError {
     Lost(String),
     /// The node lacks files of these artifacts, which an update has left out.
     #[error(
-        "the bundle was made with --since, and needs files of {0}, which the node lacks; import the earlier bundles first, or export again without --since"
+        "the bundle was made with --since, and needs files of {0}, which the node lacks; import the earlier bundles first, or export again without --since. If you have removed them on purpose, import the rest with --skip-missing"
     )]
     NoEarlierFiles(String),
     /// A response cannot be exported.

@@ -58,6 +58,9 @@ pub(super) struct Import {
     /// Also protect the artifacts from eviction, for a time such as 30d or forever
     #[arg(long, value_name = "TIME|forever", value_parser = keep_time)]
     keep: Option<String>,
+    /// Import an update without the versions for which the node lacks files of earlier bundles
+    #[arg(long)]
+    skip_missing: bool,
     /// The only mirror to store it for, as `ls` names its route [default: the one at the same path as at the other site, or the first of its kind]
     #[arg(long, value_name = "ROUTE")]
     route: Option<String>,
@@ -159,6 +162,7 @@ impl Import {
             ("host", authority_of(&global.url)),
             ("route", self.route.clone()),
             ("keep", self.keep.clone()),
+            ("skip_missing", self.skip_missing.then(|| "true".to_owned())),
             ("blobs", (mode == ImportMode::Blobs).then(|| "true".to_owned())),
         ];
         let parameter = |(name, value): (&str, Option<String>)| {

@@ -167,6 +167,31 @@ fn an_update_skips_a_removed_tag_of_an_image_unless_it_is_the_default_one() {
     assert_eq!(sites.import(1).len(), 1);
     sites.offline.run(&["rm", &new.artifact()]);
     assert_refused(&sites.offline, &["import", &sites.path(1, "tar")], "docker:org/demo");
+    let printed = sites.offline.run(&["import", &sites.path(1, "tar"), "--skip-missing"]);
+    assert!(printed.contains("acme/m") && !printed.contains("docker:"), "{printed}");
+}
+
+#[test]
+fn a_restored_site_rolls_back_and_goes_on_without_the_packages_that_it_has_removed() {
+    let mut sites = Sites::start();
+    let wheels = [(); 5].map(|()| sites.services.publish(PyPi, "demo"));
+    for (month, wheel) in wheels.iter().enumerate() {
+        sites.keep_lock(month, &[wheel]);
+        sites.export(month);
+    }
+    for month in 0..3 {
+        sites.import(month);
+    }
+    let removed = [wheels[0].versioned()];
+    sites.offline.run(&["rm", &removed[0]]);
+    sites.offline = second_site(&sites.services, &sites.offline.export(&["--kept"]), KEEP);
+    assert_eq!(sites.import(1), removed);
+
+    let update = sites.path(3, "tar");
+    assert_refused(&sites.offline, &["import", &update], "--skip-missing");
+    sites.offline.run(&["import", &update, "--keep", "forever", "--skip-missing"]);
+    assert_eq!(sites.import(4), removed);
+    sites.offline.serves(&wheels[3]);
 }
 
 #[test]
