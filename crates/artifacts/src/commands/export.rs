@@ -92,7 +92,10 @@ impl Artifacts {
         let needs = Box::pin(needed::follow(self, &reader, &request, &mut choice)).await?;
         let ExportChoice { mut sources, left_out, missing_members, warnings } = choice;
         kept::add_locks(&self.keeps.ledger.copy.read(), &mut sources);
-        let since = require_named(request.since, &request.locked, request.kept);
+        // An import skips the old commits of a branch anyway, and needs the other models that were named.
+        let names_bundles =
+            request.kept || sources.iter().any(|artifact| !artifact.name.kind.is_hub());
+        let since = require_named(request.since, &request.locked, names_bundles);
         let sources = self.with_aliases(sources).await;
         let bundle = bundle::prepare(proxy, operator, sources, since).await?;
         let gaps = locked::verify(&request.locked, &left_out, bundle.records())?;
@@ -101,16 +104,16 @@ impl Artifacts {
     }
 }
 
-/// Takes out the marks by which an import would skip a lock that the request names, or a model that was not chosen for its keep.
+/// Takes out the marks by which an import would skip the packages of a lock that the request names, or any removed version.
 fn require_named(
     since: BTreeSet<EarlierFile>,
     locked: &[LockedPackage],
-    is_for_keeps: bool,
+    names_bundles: bool,
 ) -> BTreeSet<EarlierFile> {
     let named: BTreeSet<_> = locked.iter().map(|package| &package.lock).collect();
     let files = since.into_iter().map(|mut file| {
         file.locks.retain(|lock| !named.contains(lock));
-        if !is_for_keeps && file.kind.shape() == ArtifactShape::Model {
+        if !names_bundles {
             file.bundle = None;
         }
         file
