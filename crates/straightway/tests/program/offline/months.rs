@@ -229,8 +229,7 @@ fn an_export_of_keeps_needs_only_the_chosen_files() {
     site.client().found(&part.path).unwrap();
     site.warm(&part.artifact(), &["--include", "*.json", "--keep", "forever"]);
     site.warm(&whole.artifact(), KEEP);
-    // Whether the branch has a name for the file does not matter.
-    site.try_run(&["purge", "/huggingface/org/whole/resolve/main/weights"]);
+    site.run(&["purge", "/huggingface/org/whole/resolve/main/weights"]);
     site.run(&["purge", &part.path]);
     site.run(&["purge", &whole.path]);
     site.export(&["--kept", &part.artifact()]);
