@@ -227,13 +227,17 @@ impl Rm {
         let client = listeners::data(global, self.token_file.as_ref())?;
         self.keys.iter().map(String::as_str).try_for_each(names::refuse_redacted)?;
         let mut remover = Remover::new(&client, NAME);
-        if !self.yes && question::can_ask() {
-            let mut kept = KeptNames::default();
-            // A name says by itself which artifact goes.
-            for key in self.keys.iter().filter(|key| !has_kind(key)) {
-                kept.merge(remover.preview(key).await?);
-            }
-            question::confirm_taking(&kept)?;
+        if !self.yes && question::can_ask(global) {
+            let mut preview = async || {
+                let mut kept = KeptNames::default();
+                // A name says by itself which artifact goes.
+                for key in self.keys.iter().filter(|key| !has_kind(key)) {
+                    kept.merge(remover.preview(key).await?);
+                }
+                Ok::<_, Failure>(kept)
+            };
+            let kept = preview().await?;
+            Box::pin(question::confirm_taking(kept, preview)).await?;
         }
         let mut missing = false;
         for key in &self.keys {

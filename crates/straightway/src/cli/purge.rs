@@ -78,8 +78,8 @@ impl Purge {
             (.., Some(tag)) => vec![json!({ "tag": tag })],
             _ => vec![json!({ "all": true })],
         };
-        if !self.soft && !self.yes && question::can_ask() {
-            ask(preview(&client, name, &wanted).await)?;
+        if !self.soft && !self.yes && question::can_ask(global) {
+            Box::pin(ask(&client, name, &wanted)).await?;
         }
         let mut purged = 0;
         let mut kept = KeptNames::default();
@@ -157,8 +157,13 @@ async fn preview(
 }
 
 /// Asks the user, unless the preview shows that no kept artifact would be taken.
-fn ask(preview: Result<KeptNames, Failure>) -> Result<(), Failure> {
-    if let Err(Failure::Error(error)) = &preview
+async fn ask(
+    client: &Client,
+    name: Option<&ArtifactName>,
+    wanted: &[Value],
+) -> Result<(), Failure> {
+    let kept = preview(client, name, wanted).await;
+    if let Err(Failure::Error(error)) = &kept
         && let Some(ClientError::Refused { status: StatusCode::BAD_REQUEST, .. }) =
             error.downcast_ref::<ClientError>()
     {
@@ -166,7 +171,7 @@ fn ask(preview: Result<KeptNames, Failure>) -> Result<(), Failure> {
             "This older node cannot tell whether that removes kept artifacts. Continue?",
         );
     }
-    question::confirm_taking(&preview?)
+    question::confirm_taking(kept?, async || preview(client, name, wanted).await).await
 }
 
 /// Sends one purge to the admin listener, and returns the answer.

@@ -1,9 +1,12 @@
 //! Asks before a command takes kept artifacts, and names them afterwards. Both go to standard error, because scripts parse the other.
 use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
 
+use rustix::process::getpgrp;
+use rustix::termios::tcgetpgrp;
 use straightway_artifacts::commands::KeptNames;
 
 use super::failure::Failure;
+use super::global::Global;
 use super::output::harmless;
 use crate::shown::{counted, redacted_key};
 
@@ -12,9 +15,13 @@ pub(super) const MAX_ANSWER_BYTES: usize = 4 << 20;
 /// Longest reply of a user.
 const MAX_REPLY_BYTES: u64 = 4096;
 
-/// Whether a user would see a question, and could reply.
-pub(super) fn can_ask() -> bool {
-    io::stdin().is_terminal() && io::stderr().is_terminal()
+/// Whether a user would see a question, and nothing suggests a script.
+pub(super) fn can_ask(global: &Global) -> bool {
+    let is_terminal =
+        io::stdin().is_terminal() && io::stdout().is_terminal() && io::stderr().is_terminal();
+    // The system stops a job that reads from its terminal in the background.
+    let is_in_background = tcgetpgrp(io::stdin()).is_ok_and(|group| group != getpgrp());
+    is_terminal && !is_in_background && !global.json && !global.quiet
 }
 
 /// Fails unless the user replies with yes.
@@ -32,13 +39,23 @@ pub(super) fn confirm(question: &str) -> Result<(), Failure> {
     Err(Failure::Printed)
 }
 
-/// Lists the kept artifacts that would be taken, if there are any, and then fails unless the user agrees.
-pub(super) fn confirm_taking(kept: &KeptNames) -> Result<(), Failure> {
-    if kept.is_empty() {
-        return Ok(());
+/// Fails unless the user agrees to lose the artifacts in `kept`. More can be kept while the question waits, so `preview` names them
+/// again after each yes.
+pub(super) async fn confirm_taking(
+    mut kept: KeptNames,
+    mut preview: impl AsyncFnMut() -> Result<KeptNames, Failure>,
+) -> Result<(), Failure> {
+    let mut agreed = KeptNames::default();
+    while kept.total > agreed.total || !kept.names.is_subset(&agreed.names) {
+        if !agreed.is_empty() {
+            eprintln!("The kept artifacts have changed in the meantime.");
+        }
+        list("This would remove", &kept);
+        confirm("Continue?")?;
+        agreed = kept;
+        kept = preview().await?;
     }
-    list("This would remove", kept);
-    confirm("Continue?")
+    Ok(())
 }
 
 /// Lists the kept artifacts that were taken, if there are any.

@@ -1,12 +1,12 @@
 //! A slip on the command line destroys no kept artifact, and gets advice.
-use std::io::Write as _;
-use std::process::{Command, Stdio};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::process::{Child, Command, Stdio};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::behind_routes::run;
-use crate::origins::Origin;
+use crate::origins::{Origin, Reply};
 use crate::process::Node;
 
 const QUESTION: &str = "[y/N]";
@@ -48,18 +48,27 @@ impl Site {
     /// Runs a command on a pseudo-terminal, and returns all that it shows.
     #[track_caller]
     fn on_terminal(&self, words: &str, reply: &str, code: i32) -> String {
-        let Node { data, admin, .. } = &self.node;
-        let line = format!("exec \"$PROGRAM\" --url {data} --admin-url {admin} {words}");
-        let mut command = Command::new("script");
-        command.args(["-q", "-e", "-c", &line, "/dev/null"]);
-        command.env("SHELL", "/bin/sh").env("PROGRAM", env!("CARGO_BIN_EXE_straightway"));
-        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
-        child.stdin.take().unwrap().write_all(reply.as_bytes()).unwrap();
-        let output = child.wait_with_output().unwrap();
-        let shown = String::from_utf8(output.stdout).unwrap();
-        assert_eq!(output.status.code(), Some(code), "{words}: {shown}");
-        shown
+        finish(spawn_on_terminal(&self.node, &format!("straightway {words}")), reply, code)
     }
+}
+
+/// Runs a line of shell on a pseudo-terminal.
+fn spawn_on_terminal(node: &Node, line: &str) -> Child {
+    let Node { data, admin, .. } = node;
+    let program = format!("\"$PROGRAM\" --url {data} --admin-url {admin}");
+    let mut command = Command::new("script");
+    command.args(["-q", "-e", "-c", &line.replace("straightway", &program), "/dev/null"]);
+    command.env("SHELL", "/bin/sh").env("PROGRAM", env!("CARGO_BIN_EXE_straightway"));
+    command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap()
+}
+
+#[track_caller]
+fn finish(mut child: Child, reply: &str, code: i32) -> String {
+    child.stdin.take().unwrap().write_all(reply.as_bytes()).unwrap();
+    let output = child.wait_with_output().unwrap();
+    let shown = String::from_utf8(output.stdout).unwrap();
+    assert_eq!(output.status.code(), Some(code), "{shown}");
+    shown
 }
 
 fn json(node: &Node, words: &[&str]) -> Value {
@@ -86,7 +95,7 @@ fn a_terminal_is_asked_before_kept_artifacts_are_taken() {
         ("purge --all", "\n"),
         ("purge --prefix /huggingface/org/", "n\n"),
         ("purge --prefix huggingface:", "yesterday\n"),
-        ("purge huggingface:org/m --quiet", "\n"),
+        ("purge huggingface:org/m", "\n"),
         (format!("purge {file}").as_str(), "\n"),
         (format!("rm {file}").as_str(), "\n"),
     ] {
@@ -101,6 +110,45 @@ fn a_terminal_is_asked_before_kept_artifacts_are_taken() {
     }
     assert!(site.on_terminal("purge --all", "y\n", 0).contains(QUESTION));
     assert!(run(&site.node, &["ls"]).stdout.is_empty());
+}
+
+#[test]
+fn a_purge_by_tag_asks_again_if_more_is_kept_before_the_reply() {
+    if !has_script() {
+        return;
+    }
+    let origin = Origin::answering(|_| {
+        Reply::ok("body").with("cache-control: max-age=3600").with("cache-tag: red")
+    });
+    let dir = tempfile::tempdir().unwrap();
+    let node =
+        Node::start(&dir.path().join("cache"), &["--size", "64MiB", "--origin", &origin.url()]);
+    assert!(run(&node, &["warm", "/early", "--keep", "forever"]).status.success());
+    finish(spawn_on_terminal(&node, "straightway purge --tag blue"), "", 0);
+
+    let mut purge = spawn_on_terminal(&node, "straightway purge --tag red");
+    let mut lines = BufReader::new(purge.stdout.as_mut().unwrap()).lines();
+    assert!(lines.any(|line| line.unwrap().contains("/early")));
+    assert!(run(&node, &["warm", "/late", "--keep", "forever"]).status.success());
+    assert!(finish(purge, "y\nn\n", 1).contains("/late"));
+    assert_eq!(json(&node, &["purge", "--tag", "red"])["kept_total"], 2);
+}
+
+#[test]
+fn a_script_that_has_a_terminal_is_not_asked() {
+    if !has_script() {
+        return;
+    }
+    let site = Site::start();
+    for line in [
+        format!("output=$(straightway purge {})", site.path("a.txt")),
+        format!("straightway rm --json {}", site.path("b.txt")),
+        format!("straightway purge --quiet {}", site.path("c.txt")),
+        "set -m; straightway purge --all & wait $!".to_owned(),
+    ] {
+        let shown = finish(spawn_on_terminal(&site.node, &line), "", 0);
+        assert!(!shown.contains(QUESTION), "{line}: {shown}");
+    }
 }
 
 #[test]
