@@ -139,7 +139,7 @@ async fn respond(
         (None, &Method::GET | &Method::HEAD) => {
             let answer = get::answer(exchange, parts).await;
             get::count_url(exchange, &parts.uri, &answer);
-            answer
+            answer.map_err(|problem| welcome::with_hub_setting(exchange, parts, problem))
         }
         _ => change(exchange, take_head(parts), take(body)).await,
     }

@@ -1,8 +1,9 @@
-//! `GET /` on a node that has only mirrors: the settings that its clients need.
+//! Tells clients the settings that they need: at `GET /` on a node that has only mirrors, and when they miss the path of a hub.
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_TYPE, HOST, X_CONTENT_TYPE_OPTIONS};
 use http::request::Parts;
 use http::{HeaderValue, Method, Response, StatusCode, Uri};
+use straightway_mirrors::Preset;
 use straightway_proxy::PublicUrl;
 
 use super::body::Body;
@@ -58,6 +59,33 @@ pub(super) fn answer(
         .headers_mut()
         .extend(fields.map(|(name, text)| (name, HeaderValue::from_static(text))));
     (!is_empty).then_some(response)
+}
+
+/// Adds the right setting to the 404 of a request that is meant for a hub, but lacks the path of its mirror.
+#[cold]
+pub(super) fn with_hub_setting(exchange: &Exchange, parts: &Parts, problem: Problem) -> Problem {
+    let marks = ["/resolve/", "/api/models", "/api/datasets", "/api/spaces", "/api/whoami-v2"];
+    if problem.status() == StatusCode::NOT_FOUND
+        && exchange.node().proxied().is_some()
+        && marks.into_iter().any(|mark| parts.uri.path().contains(mark))
+        && let Some(mirror) = readable_hub(exchange, parts)
+    {
+        let advice = format!("no mirror has this path; for hf, set {}", mirror.setting);
+        return problem.besides(&advice).with_message_field();
+    }
+    problem
+}
+
+/// The first mirror of a hub that this client may read.
+fn readable_hub(exchange: &Exchange, parts: &Parts) -> Option<ListedMirror> {
+    let node = exchange.node();
+    let routes = node.proxied()?.routes.load();
+    let host = proxied::host_of(&parts.uri, &parts.headers);
+    let named = PublicUrl::of_host(exchange.is_https(), host)?;
+    let url = public::noted(parts).unwrap_or(&named);
+    let hubs = routes.iter().filter(|route| route.preset().is_some_and(Preset::is_hub));
+    hubs.filter_map(|route| ListedMirror::of(&route.settings, &node.tokens, url))
+        .find(|mirror| may_read(exchange, parts, mirror) == Some(true))
 }
 
 /// Whether the client would be admitted to the path of a mirror.

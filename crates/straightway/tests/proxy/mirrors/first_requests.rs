@@ -193,6 +193,22 @@ fn a_narrow_token_logs_in_and_errors_of_the_node_reach_the_clients_of_a_hub() {
 }
 
 #[test]
+fn a_reader_whose_endpoint_lacks_the_path_of_the_hub_is_told_the_right_one() {
+    let origin = Origin::answering(|_| Reply::status(503));
+    let dir = tempfile::tempdir().unwrap();
+    let settings = private_settings(&origin, dir.path(), "/huggingface/");
+    let mirror = Mirror::start(&settings, &["--size", "16MiB"]);
+    for path in ["/org/m/resolve/main/f", "/api/models/org/m/revision/main", "/hf/api/whoami-v2"] {
+        let answer = mirror.request("HEAD", path, &[TEAM]);
+        assert_eq!(answer.status, 404);
+        let message = answer.header("x-error-message").unwrap();
+        assert!(message.contains("HF_ENDPOINT=") && message.ends_with("/huggingface"), "{message}");
+        assert!(mirror.get(path, &[]).header("x-error-message").is_none());
+    }
+    assert!(mirror.get("/other", &[TEAM]).header("x-error-message").is_none());
+}
+
+#[test]
 fn the_hub_judges_other_tokens_while_it_answers_and_raw_is_as_private_as_its_file() {
     let origin = Origin::answering(services);
     let dir = tempfile::tempdir().unwrap();
