@@ -1,5 +1,6 @@
 //! The shared state of a running node: the cache, the limits, the counters.
 pub(crate) mod addresses;
+pub(crate) mod catalogue;
 mod client_lists;
 mod protocols;
 mod recent;
@@ -79,6 +80,7 @@ pub struct NodeState {
     reuse_grace: OnceLock<Duration>,
     pub(crate) deliveries: Deliveries,
     pub(crate) troubles: RecentTroubles,
+    pub(crate) catalogue: catalogue::SharedRows,
     pub(crate) warm_jobs: warm_jobs::WarmJobs,
     /// The event loop of the first network thread, for the node's own requests. Its tasks end with that thread.
     pub(crate) first_thread: OnceLock<tokio::runtime::Handle>,
@@ -147,6 +149,7 @@ impl NodeState {
             reuse_grace: OnceLock::new(),
             deliveries: Deliveries::new(),
             troubles: RecentTroubles::default(),
+            catalogue: catalogue::SharedRows::default(),
             warm_jobs: warm_jobs::WarmJobs::default(),
             first_thread: OnceLock::new(),
             started: Instant::now(),

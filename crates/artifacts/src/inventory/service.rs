@@ -221,7 +221,7 @@ impl<'a> Inventory<'a> {
     }
 
     /// Whether a member has left a question unanswered so far.
-    pub(crate) fn lacks_member(&self) -> bool {
+    pub fn lacks_member(&self) -> bool {
         !self.caches.missing().is_empty()
     }
 

@@ -39,6 +39,11 @@ impl KeptVersions {
         Self { ledger, named_paths, shortages }
     }
 
+    /// The number of the ledger's last change.
+    pub fn last_change(&self) -> u64 {
+        self.ledger.copy.read().number()
+    }
+
     /// The end of its longest hold, in milliseconds since the Unix epoch. `u64::MAX`: it has none.
     pub fn until_ms(&self, artifact: &Artifact) -> Option<u64> {
         self.of(&self.ledger.copy.read(), artifact)

@@ -106,7 +106,7 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     Ok(ArtifactList { missing_members, ..list })
 }
 
-pub(super) fn is_found_by(artifact: &Artifact, search: &str) -> bool {
+fn is_found_by(artifact: &Artifact, search: &str) -> bool {
     artifact.name.to_string().to_lowercase().contains(search)
         || artifact.versioned_name().to_string().to_lowercase() == search
 }

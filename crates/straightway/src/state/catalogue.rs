@@ -1,0 +1,178 @@
+//! The rows of the catalogue, with one for all versions of a name. Visitors share those that take long to make.
+use std::cmp::Reverse;
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::Serialize;
+use straightway_artifacts::inventory::{Artifact, Inventory};
+use straightway_artifacts::keep::KeptVersions;
+use straightway_mirrors::{ArtifactName, Preset};
+use straightway_proxy::probe::InventoryError;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+/// Most versions that a row names.
+const MAX_LABELS: usize = 3;
+const COMMIT_DIGITS: usize = 40;
+/// A kind with fewer versions is listed anew for each request.
+const MIN_SHARED_VERSIONS: usize = 2000;
+/// Longest time for which rows are shared. Pulls and evictions do not change the ledger, so they show only afterwards.
+const SHARED_FOR: Duration = Duration::from_mins(1);
+
+/// The rows of each large kind, with the number of the ledger's last change before they were made.
+type RowsByKind = HashMap<&'static str, (u64, Arc<[NameRow]>)>;
+
+/// The rows that the visitors of a node share.
+#[derive(Debug, Default)]
+pub(crate) struct SharedRows(Arc<Mutex<RowsByKind>>);
+
+/// The right to list. One request has it at a time, so that the catalogue leaves a run of the inventory to commands.
+pub(crate) struct ListingTurn(OwnedMutexGuard<RowsByKind>);
+
+/// All versions of one name, at all mirrors.
+#[derive(Debug, Clone, Default, Serialize)]
+pub(crate) struct NameRow {
+    name: String,
+    /// The tags or revisions of some versions. The default one comes first.
+    labels: Vec<String>,
+    pub(crate) versions: usize,
+    kept: usize,
+    pub(crate) incomplete: usize,
+    pub(crate) lost: usize,
+    short_of_replicas: usize,
+    /// A file that versions share counts once.
+    pub(crate) stored_bytes: u64,
+    pub(crate) last_pulled_ms: Option<u64>,
+    /// The name and the versioned name of each version, in lower case.
+    #[serde(skip)]
+    spellings: Vec<(String, String)>,
+}
+
+impl SharedRows {
+    /// Waits for the earlier requests.
+    pub(crate) async fn turn(&self) -> ListingTurn {
+        ListingTurn(self.0.clone().lock_owned().await)
+    }
+}
+
+impl ListingTurn {
+    /// The rows of a kind, in the order of their names.
+    pub(crate) fn rows(
+        &mut self,
+        inventory: Inventory<'_>,
+        kind: &'static dyn Preset,
+        kept: &KeptVersions,
+    ) -> Result<Arc<[NameRow]>, InventoryError> {
+        let change = kept.last_change();
+        if let Some(rows) = self.shared(kind.about().name, change) {
+            return Ok(rows);
+        }
+        let rows: Arc<[NameRow]> = rows_of(inventory, kind, kept)?.into();
+        if !inventory.lacks_member() {
+            self.share(kind.about().name, change, &rows);
+        }
+        Ok(rows)
+    }
+
+    fn shared(&self, kind: &str, change: u64) -> Option<Arc<[NameRow]>> {
+        let (made_at, rows) = self.0.get(kind)?;
+        (*made_at == change).then(|| rows.clone())
+    }
+
+    fn share(&mut self, kind: &'static str, change: u64, rows: &Arc<[NameRow]>) {
+        let is_large = rows.iter().map(|row| row.versions).sum::<usize>() >= MIN_SHARED_VERSIONS;
+        // Rows that replace others end with their timer.
+        if is_large && self.0.insert(kind, (change, rows.clone())).is_none() {
+            let by_kind = OwnedMutexGuard::mutex(&self.0).clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(SHARED_FOR).await;
+                by_kind.lock().await.remove(kind);
+            });
+        }
+    }
+}
+
+fn rows_of(
+    inventory: Inventory<'_>,
+    kind: &'static dyn Preset,
+    kept: &KeptVersions,
+) -> Result<Vec<NameRow>, InventoryError> {
+    let mut rows: Vec<NameRow> = Vec::new();
+    let mut current: Option<ArtifactName> = None;
+    let mut counted = HashSet::new();
+    inventory.each(&ArtifactName::all(kind), |artifact| {
+        let repository = &artifact.name.repository;
+        // The length tells `library/alpine` from `alpine`, which selects it too.
+        let is_same = current.as_ref().is_some_and(|name| {
+            name.repository.len() == repository.len() && name.selects(repository)
+        });
+        if !is_same {
+            let name = ArtifactName { version: None, ..artifact.name.clone() };
+            rows.push(NameRow { name: name.to_string(), ..NameRow::default() });
+            current = Some(name);
+            counted.clear();
+        }
+        if let Some(row) = rows.last_mut() {
+            row.add(&artifact, kept, &mut counted);
+        }
+    })?;
+    Ok(rows)
+}
+
+impl NameRow {
+    /// Whether a text in lower case finds one of its versions.
+    pub(crate) fn is_found_by(&self, search: &str) -> bool {
+        self.spellings.iter().any(|(name, versioned)| name.contains(search) || versioned == search)
+    }
+
+    /// `counted` has the keys of the files of its other versions.
+    fn add(&mut self, artifact: &Artifact, kept: &KeptVersions, counted: &mut HashSet<String>) {
+        let versioned = artifact.versioned_name().to_string().to_lowercase();
+        self.spellings.push((artifact.name.to_string().to_lowercase(), versioned));
+        self.versions += 1;
+        self.kept += usize::from(kept.until_ms(artifact).is_some());
+        self.incomplete += usize::from(!artifact.is_complete());
+        self.lost += usize::from(artifact.has_lost_lists || artifact.lost_files() > 0);
+        self.short_of_replicas += usize::from(kept.shortage(artifact).is_some());
+        self.last_pulled_ms = self.last_pulled_ms.max(artifact.pulls.last_ms);
+        for (key, bytes) in artifact.objects() {
+            if bytes > 0 && counted.insert(key.to_owned()) {
+                self.stored_bytes = self.stored_bytes.saturating_add(bytes);
+            }
+        }
+        let default = artifact.name.kind.default_version();
+        let names = artifact.pointers.iter().chain(&artifact.revision);
+        self.labels.extend(names.max_by_key(|label| rank(label, default)).cloned());
+        self.labels.sort_by_key(|label| Reverse(rank(label, default)));
+        self.labels.truncate(MAX_LABELS);
+    }
+}
+
+/// The default tag ranks highest, and commits and digests lowest. The others go by their numbers.
+fn rank(label: &str, default: Option<&str>) -> (bool, bool, Vec<u64>) {
+    let digits = label.split(|char: char| !char.is_ascii_digit());
+    let numbers = digits.filter_map(|digits| digits.parse().ok()).collect();
+    (Some(label) == default, label.len() < COMMIT_DIGITS, numbers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn only_large_kinds_are_shared_until_a_change_or_the_end_of_their_time() {
+        let catalogue = SharedRows::default();
+        let mut turn = catalogue.turn().await;
+        for (kind, versions) in [("docker", MIN_SHARED_VERSIONS - 1), ("npm", MIN_SHARED_VERSIONS)]
+        {
+            let rows: Arc<[NameRow]> = vec![NameRow { versions, ..NameRow::default() }].into();
+            turn.share(kind, 7, &rows);
+        }
+        assert!(turn.shared("docker", 7).is_none());
+        assert!(turn.shared("npm", 7).is_some());
+        assert!(turn.shared("npm", 8).is_none());
+        drop(turn);
+        tokio::time::sleep(SHARED_FOR * 2).await;
+        assert!(catalogue.turn().await.shared("npm", 7).is_none());
+    }
+}
