@@ -33,9 +33,10 @@ function changed({ name, tags = [], from, keep }) {
   return [version, tags.length ? ` (${tags.join(", ")})` : "", time];
 }
 
-function change({ action, artifacts, more_artifacts: unnamed = 0, target, time_ms: time, token, client }) {
+// `more_artifacts` is left out, because it also counts the versions of other names.
+function change({ action, artifacts, target, time_ms: time, token, client }) {
   const named = artifacts.slice(0, MOST_NAMED).flatMap((one, at) => [at ? ", " : "", ...changed(one)]);
-  const more = Math.max(0, artifacts.length - MOST_NAMED) + unnamed;
+  const more = Math.max(0, artifacts.length - MOST_NAMED);
   const what = named.length ? [...named, more ? ` and ${number(more)} more` : ""] : [shortened(target ?? "")];
   const notes = [date(time), who(token, client)];
   return item([element("b", "", action), " ", ...what], notes.filter(Boolean).join(" · "));

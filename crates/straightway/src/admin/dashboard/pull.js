@@ -56,10 +56,13 @@ const COMMANDS = {
   go: ({ repository, version, url }) => shell`GOPROXY=${url} go mod download ${`${repository}@${version}`}`,
 };
 
+// In fish, a backslash escapes a quote even between quotes.
+const isAmbiguous = (command) => /[\n\\]/.test(command.replaceAll("'\\''", ""));
+
 // `one` has its files. Null: it has no version, or a name that a program or a terminal would misread.
 export function pullCommand(one, { url, path }) {
   const { kind, repository, version } = partsOf(nameOf(one));
   if (!version || /(^|\/)-/.test(repository)) return null;
   const command = (COMMANDS[kind] ?? download)({ one, repository, version, url, path, host: url.split("/")[2], isPlain: url.startsWith("http:") });
-  return command && command === harmless(command) && !command.includes("\n") ? command : null;
+  return command && command === harmless(command) && !isAmbiguous(command) ? command : null;
 }

@@ -12,10 +12,12 @@ export function onPurged(callback) {
   listener = callback;
 }
 
+const preview = (wanted) => keptWarning(wanted.map((what) => ask("/api/purge", { method: "POST", body: { ...what, dry_run: true } })));
+
 // Asks, and then purges each of `names`. `scope` is "key", "prefix", "tag" or "all".
 export async function confirmPurge(scope, names = []) {
   const wanted = scope === "all" ? [{ all: true }] : names.map((name) => ({ [scope]: name }));
-  const warning = await keptWarning(wanted.map((what) => ask("/api/purge", { method: "POST", body: { ...what, dry_run: true } })));
+  const warning = await preview(wanted);
   // A slow lookup must not change what an open dialog asks.
   if ($("confirm").open) return;
   const where = document.body.classList.contains("clustered") ? " in the whole cluster" : "";
@@ -32,11 +34,22 @@ export async function confirmPurge(scope, names = []) {
   $("confirm").showModal();
 }
 
+// Throws if other artifacts are at stake than the dialog has named, because it may have been open for long.
+async function lookAgain(wanted) {
+  const asked = $("confirm-form").onsubmit;
+  const agreed = $("confirm-kept").textContent;
+  const warning = element("div", "", ...(await preview(wanted)));
+  if (!warning.querySelector("li") || warning.textContent === agreed) return;
+  if ($("confirm-form").onsubmit === asked) $("confirm-kept").replaceChildren(...warning.children);
+  throw new Error("nothing was purged, because the kept artifacts have changed; check them and purge again");
+}
+
 async function purge(wanted, soft) {
   $("confirm-yes").disabled = true;
   let [purged, isComplete] = [0, true];
   let kept = 0;
   try {
+    if (!soft) await lookAgain(wanted);
     for (const what of wanted) {
       const answer = await ask("/api/purge", { method: "POST", body: soft ? { ...what, soft } : what });
       purged += answer.purged;

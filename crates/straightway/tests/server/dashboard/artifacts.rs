@@ -69,6 +69,11 @@ async fn an_operator_warms_finds_keeps_and_removes_an_image() {
     browser.click("header a", "Objects").await;
     browser.click("#purge-prefix", "Purge all").await;
     browser.see("#confirm-kept li", "docker:team/app").await;
+    // As if the dialog had opened before the keep.
+    browser.run("document.getElementById('confirm-kept').replaceChildren()").await;
+    browser.click("#confirm button", "Purge").await;
+    browser.see("#confirm-said", "have changed").await;
+    browser.see("#confirm-kept li", "docker:team/app").await;
     browser.click("#confirm button", "Cancel").await;
 
     browser.open(&format!("http://{}/#/artifacts?name=docker:team/app:3", node.admin())).await;
@@ -241,6 +246,7 @@ async fn check_pull_commands(browser: &Browser) {
         ("conda:c/a@1", "conda install --override-channels -c http://n/m/c a==1"),
         ("crates:a@1", "curl -fgL -o a.crate http://n/m/download"),
         ("npm:--global@1", ""),
+        (r"npm:a@1\';c", ""),
     ] {
         let files = json!([{ "name": "a.crate", "path": "/m/download" }]);
         let row = json!({ "name": name, "versioned_name": name, "revision": "1", "pointers": [], "files": files });
