@@ -42,12 +42,13 @@ function change({ action, artifacts, target, time_ms: time, token, client }) {
   return item([element("b", "", action), " ", ...what], notes.filter(Boolean).join(" · "));
 }
 
-export function showHistory({ changes, total, dropped_until_ms: dropped, shows_clients: showsClients, is_current: isCurrent }) {
+export function showHistory({ changes, total, wider_purge: purge, dropped_until_ms: dropped, shows_clients: showsClients, is_current: isCurrent }) {
   const items = changes.map(change);
   if (!isCurrent) items.unshift(plain("This member may lack the latest changes of its cluster."));
   if (total > changes.length) items.push(plain(code("straightway history"), ` has all ${number(total)} changes.`));
   else if (dropped) items.push(plain(`Changes before ${date(dropped)} may be forgotten.`));
   else if (!total) items.push(plain("No keep, import or removal is recorded."));
+  if (purge) items.push(plain(`A purge${purge.token ? ` by ${purge.token}` : ""} on ${date(purge.time_ms)} may have taken files of this name.`));
   if (total && !showsClients) items.push(plain(tokenHint("an admin token", "to see who made the changes")));
   update($("artifact-history"), items);
 }
