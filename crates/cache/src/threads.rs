@@ -63,11 +63,11 @@ impl CacheThreads {
                     commit::run(durable, &commits);
                 })?,
                 packer: spawn("sw-pack", &engine.writes, move |writes| {
-                    pack::run(writes, &needles)
+                    pack::run(writes, &needles);
                 })?,
                 reclaimer: spawn("sw-reclaim", &engine.eviction, reclaim::run)?,
                 checkpointer: spawn("sw-checkpoint", &engine.durable, |durable| {
-                    checkpoint::run(durable)
+                    checkpoint::run(durable);
                 })?,
                 scrubber: spawn("sw-scrub", &engine.reads, move |reads| {
                     scrub::run(reads, &scrubbing, scrub_rate);

@@ -105,7 +105,7 @@ impl DurableState {
         match why {
             RemovalCause::Swept => {}
             RemovalCause::Discarded | RemovalCause::Overdue => {
-                self.catalog.counters.removes.add(u64::from(found))
+                self.catalog.counters.removes.add(u64::from(found));
             }
             RemovalCause::Removed { key, live } => {
                 if live && found {

@@ -38,11 +38,7 @@ fn image(recovered: Recovered) -> Recovered {
 }
 
 fn entry(index: u64, term: u64, data: impl Into<Bytes>) -> Entry {
-    let mut entry = Entry::default();
-    entry.index = index;
-    entry.term = term;
-    entry.data = data.into();
-    entry
+    Entry { index, term, data: data.into(), ..Entry::default() }
 }
 
 /// Entries with these indices. Their bytes are derived from index and term.
@@ -61,11 +57,7 @@ fn full(index: u64) -> Entry {
 }
 
 fn hard_state(term: u64, vote: u64, commit: u64) -> HardState {
-    let mut state = HardState::default();
-    state.term = term;
-    state.vote = vote;
-    state.commit = commit;
-    state
+    HardState { term, vote, commit, ..HardState::default() }
 }
 
 fn mark(index: u64, term: u64) -> LogMark {

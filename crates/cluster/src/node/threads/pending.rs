@@ -67,7 +67,7 @@ impl PendingCommands {
     pub(crate) fn settle(&self, mut request: RequestId, index: u64, outcome: Outcome) {
         if request.boot == SOFT_BOOT {
             request.boot = self.boot;
-            request.serial = request.serial ^ self.boot.reverse_bits();
+            request.serial ^= self.boot.reverse_bits();
         }
         if request.node != self.node || request.boot != self.boot {
             return;
