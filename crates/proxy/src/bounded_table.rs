@@ -25,8 +25,8 @@ impl<V, const MAX: usize> Default for BoundedTable<V, MAX> {
         let entries = options.hot_allocation(0.5).ghost_allocation(0.0).build().map_or_else(
             |_| Cache::new(MAX),
             |options| {
-                let (hasher, lifecycle) =
-                    (DefaultHashBuilder::default(), DefaultLifecycle::default());
+                let hasher = DefaultHashBuilder::default();
+                let lifecycle = DefaultLifecycle::default();
                 Cache::with_options(options, UnitWeighter, hasher, lifecycle)
             },
         );
@@ -42,7 +42,8 @@ impl<V: Clone, const MAX: usize> BoundedTable<V, MAX> {
     }
 
     pub(crate) fn insert(&self, key: impl Hash, value: V) {
-        let (hash, mut entries) = (self.hasher.hash_one(key), self.entries.lock());
+        let hash = self.hasher.hash_one(key);
+        let mut entries = self.entries.lock();
         entries.insert(hash, (value, Instant::now()));
         self.is_empty.store(false, Ordering::Relaxed);
     }
@@ -58,7 +59,8 @@ impl<V: Clone, const MAX: usize> BoundedTable<V, MAX> {
     }
 
     pub(crate) fn remove(&self, key: impl Hash) -> Option<V> {
-        let (hash, mut entries) = (self.hash_unless_empty(key)?, self.entries.lock());
+        let hash = self.hash_unless_empty(key)?;
+        let mut entries = self.entries.lock();
         let (_, (value, _)) = entries.remove(&hash)?;
         self.is_empty.store(entries.is_empty(), Ordering::Relaxed);
         Some(value)

@@ -68,7 +68,8 @@ impl RightSums {
     pub(crate) fn parse(value: &HeaderValue) -> Option<Self> {
         let mut words = value.to_str().ok()?.strip_prefix("crc32c ")?.split(' ');
         let mut number = || u64::from_str_radix(words.next()?, 16).ok();
-        let (bytes, slice_len) = (number()?..number()?, number()?);
+        let bytes = number()?..number()?;
+        let slice_len = number()?;
         let group_len = slice_len.checked_mul(number()?).filter(|len| *len > 0)?;
         let sums: Arc<[u32]> =
             words.map(|word| u32::from_str_radix(word, 16).ok()).collect::<Option<_>>()?;

@@ -45,7 +45,8 @@ pub(crate) fn settle(
     if !matches!(head.status.as_u16(), 200 | 203 | 206) {
         return Ok(None);
     }
-    let (fields, says_part) = (&mut head.headers, head.status == StatusCode::PARTIAL_CONTENT);
+    let fields = &mut head.headers;
+    let says_part = head.status == StatusCode::PARTIAL_CONTENT;
     let has_range = asked.get(RANGE).is_some_and(|own| after(own.as_bytes(), "bytes").is_some());
     let may_be_part = has_range || says_part && takes_any_part;
     let Some(stated) = StatedRange::of(fields, has_range) else {
@@ -56,7 +57,8 @@ pub(crate) fn settle(
         }
         return if says_part && !may_be_part { Err(UnaskedPart) } else { Ok(None) };
     };
-    let (len, stated_len) = (length(fields), stated.bytes.end - stated.bytes.start);
+    let len = length(fields);
+    let stated_len = stated.bytes.end - stated.bytes.start;
     let is_as_long = len.is_none_or(|len| len == stated_len);
     let is_from_start = !has_range && !says_part && stated.bytes.start == 0;
     let is_whole = stated.is_whole(len) || is_from_start && stated.total.is_none();
@@ -89,7 +91,8 @@ pub(crate) fn part_of(status: StatusCode, fields: &HeaderMap) -> Option<ContentR
 pub(crate) fn may_be_range(asked: &HeaderValue, status: StatusCode, fields: &HeaderMap) -> bool {
     let fits = || {
         let ranges = after(asked.as_bytes(), "bytes=")?;
-        let ((first, last), len) = (ranges.split(',').next()?.split_once('-')?, length(fields)?);
+        let (first, last) = ranges.split(',').next()?.split_once('-')?;
+        let len = length(fields)?;
         Some(match (number(first), number(last)) {
             (None, suffix) => suffix == Some(len),
             (Some(0), last) => last?.checked_add(1)? == len,
@@ -108,7 +111,8 @@ impl StatedRange {
             .or_else(|| value.to_str().ok().filter(|_| implies_bytes))?;
         let text = text.trim_start_matches([' ', '=', ':']);
         let (range, total) = text.split_once('/').unwrap_or((text, "*"));
-        let ((first, last), total) = (range.split_once('-')?, number(total));
+        let (first, last) = range.split_once('-')?;
+        let total = number(total);
         // Some servers repeat the end of the request's range, which may be open or beyond the file.
         let end = number(last).map(|last| last.saturating_add(1)).into_iter().chain(total).min()?;
         Some(Self { bytes: number(first)?..end, total }).filter(|own| !own.bytes.is_empty())

@@ -112,7 +112,8 @@ impl KeepablePath {
         let (Some(located), Some(mirror)) = (&self.located, &self.route.settings.mirror) else {
             return Vec::new();
         };
-        let (preset, place) = (mirror.preset, &located.place);
+        let preset = mirror.preset;
+        let place = &located.place;
         let lookups = preset.lookups(&place.path, &spelling::path(self.uri.path()));
         let indexes = lookups.into_iter().map(|lookup| lookup.path);
         let digest = content.digest.as_ref().and_then(|digest| digest.parse::<Digest>().ok());

@@ -295,12 +295,14 @@ impl Proxy {
         request: &ProxyRequest,
         next: Option<&str>,
     ) -> Result<BucketPage, ProxyError> {
-        let (route, folder) = (&request.route, &request.uri);
+        let route = &request.route;
+        let folder = &request.uri;
         let query = route.folder_query(folder, next);
         let query = query.map_err(|why| OriginError::Bucket(why.to_string()))?;
         let client = self.bodies().origins.client_for(request);
         let mut page = client.list_bucket(route, folder, query).await?;
-        let (routes, (host, _)) = (self.routes.load(), request.client_url());
+        let routes = self.routes.load();
+        let (host, _) = request.client_url();
         // Another route may have other rights. A reload may have replaced this one by its like.
         let is_own = |other: &Arc<Route>| other.name() == route.name();
         page.objects.retain(|object| {
@@ -459,7 +461,8 @@ impl Proxy {
 }
 
 fn warn_of_limits(routes: &Routes, store: &ResponseStore) {
-    let (wanted, possible) = (routes.largest_max_object(), store.largest_possible());
+    let wanted = routes.largest_max_object();
+    let possible = store.largest_possible();
     if wanted > possible {
         tracing::warn!(
             "max_object of a route is {} MiB, but the cache can hold objects of at most {} MiB; lower it, or raise --size",

@@ -118,7 +118,8 @@ impl Fallback {
         if attempts >= MAX_ATTEMPTS {
             return Err(OriginError::Broken("it breaks off at the same place each time".into()));
         }
-        let (is_signed, has_range) = (self.request.is_signed, self.request.range().is_some());
+        let is_signed = self.request.is_signed;
+        let has_range = self.request.range().is_some();
         let has_ranges = self.head.status() == StatusCode::OK && self.head.has_safe_validator();
         let ways = [
             (Way::Rest, has_ranges && !is_signed),
@@ -257,7 +258,8 @@ impl Fallback {
         new: &HeaderMap,
         own_len: Option<u64>,
     ) -> Option<Range<u64>> {
-        let (own, is_part) = (self.head.headers(), status == StatusCode::PARTIAL_CONTENT);
+        let own = self.head.headers();
+        let is_part = status == StatusCode::PARTIAL_CONTENT;
         let (bytes, len) = if is_part && self.head.status() == StatusCode::OK {
             part_of(status, new).map(|part| (part.bytes(), Some(part.complete_len())))?
         } else {
@@ -313,7 +315,8 @@ impl Fallback {
 
     /// Whether a response seems to be the same file from another server. The next request may reach the first server again.
     fn differs_only_in_tag(&self, response: &OriginResponse) -> bool {
-        let (own, new) = (self.head.headers(), &response.head.headers);
+        let own = self.head.headers();
+        let new = &response.head.headers;
         own.get(ETAG) != new.get(ETAG)
             && own.get(LAST_MODIFIED).is_some_and(|date| Some(date) == new.get(LAST_MODIFIED))
     }

@@ -89,7 +89,8 @@ impl OriginStream {
 
     /// A whole body for the store.
     pub(crate) fn whole(fallback: Fallback, mut response: OriginResponse) -> Self {
-        let (hasher, end) = (fallback.hasher(), fallback.complete_len().unwrap_or(u64::MAX));
+        let hasher = fallback.hasher();
+        let end = fallback.complete_len().unwrap_or(u64::MAX);
         response.sums.take_if(|sums| sums.bytes != (0..end));
         let stream = Self::slices(fallback, response, 0..end);
         if stream.sums.is_some() {
@@ -120,7 +121,8 @@ impl OriginStream {
         owner: Option<u64>,
         sums: Option<Box<RightSums>>,
     ) -> Self {
-        let (fields, own_len) = (&head.headers, body.size_hint().exact());
+        let fields = &head.headers;
+        let own_len = body.size_hint().exact();
         let part = part_of(head.status, fields);
         let start = part.map_or(0, |part| part.bytes().start);
         let end =
@@ -209,7 +211,8 @@ impl OriginStream {
         buffer: &mut BodyBuffer,
         room: usize,
     ) -> Result<usize, OriginError> {
-        let (from, room) = (buffer.len(), &mut buffer.unfilled()[..room]);
+        let from = buffer.len();
+        let room = &mut buffer.unfilled()[..room];
         let read = self.pull(|body, cx, most| {
             let most = usize::try_from(most).map_or(room.len(), |most| most.min(room.len()));
             body.poll_read(cx, &mut room[..most]).map_ok(|read| (read > 0).then_some(read))
@@ -298,7 +301,8 @@ impl OriginStream {
     }
 
     async fn recover(&mut self, error: OriginError) -> Result<(), OriginError> {
-        let (key, at) = (self.request.key(), self.progress.rest.start);
+        let key = self.request.key();
+        let at = self.progress.rest.start;
         tracing::debug!(key, %error, at, "a response broke off");
         if error.is_final() || self.request.needs_verified {
             return Err(error);

@@ -162,7 +162,8 @@ impl BodyService {
     /// Lets a body pass that lacks the checksum which its publisher has uploaded. Either may be wrong, so the body is only stored once
     /// the same bytes arrive again.
     fn tolerate(&self, request: &ProxyRequest, hasher: &Hasher) {
-        let (key, actual) = (request.key().to_owned(), hasher.actual().hex());
+        let key = request.key().to_owned();
+        let actual = hasher.actual().hex();
         let is_repeated = self.tolerated.get((&key, &actual)).is_some();
         tracing::warn!(
             url = &*request.logged_url(),

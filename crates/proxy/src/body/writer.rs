@@ -92,7 +92,8 @@ impl BodyWriter {
         let in_cache = writer.follow();
         let following = in_cache.following.clone();
         publisher.read_along(Some(Arc::new(in_cache)));
-        let (arrival, store) = (publisher.arrival().clone(), fallback.bodies.store.clone());
+        let arrival = publisher.arrival().clone();
+        let store = fallback.bodies.store.clone();
         let shared = Arc::new(SharedBody::new(
             fallback.head.clone(),
             len,
@@ -145,7 +146,8 @@ impl BodyWriter {
     async fn run(self, mut upstream: Transfer, left: u64, is_for_client: bool) {
         let Self { shared, publisher, following, writer, guard, fallback, mut memory, seen } = self;
         let Fallback { bodies, request, .. } = &fallback;
-        let (len, is_whole) = (shared.len, upstream.rest.is_none());
+        let len = shared.len;
+        let is_whole = upstream.rest.is_none();
         let is_summed = (!is_whole || len.is_none_or(|len| len > MAX_UNSUMMED_BYTES))
             && fallback.digest().is_some();
         let sink = Storing {
@@ -195,7 +197,8 @@ impl BodyWriter {
                     );
                 }
                 if is_whole {
-                    let (status, fields) = (shared.head.status(), shared.head.headers());
+                    let status = shared.head.status();
+                    let fields = shared.head.headers();
                     let len = len
                         .or(matches!(error, NotStored::TooLong).then_some(left.saturating_add(1)));
                     bodies.refusals.note(request, error.reason(), status, fields, len);
@@ -279,7 +282,8 @@ struct Transfer {
 
 impl Transfer {
     fn new(stream: OriginStream, body: &BodyWriter) -> Self {
-        let (left, buffers) = (body.shared.len, body.writer.buffers());
+        let left = body.shared.len;
+        let buffers = body.writer.buffers();
         Self { stream: Some(stream), left, read: 0, buffer: None, buffers, rest: None }
     }
 

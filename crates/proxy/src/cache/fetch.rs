@@ -213,7 +213,8 @@ impl OriginFetch {
 
     /// Decides what a response means for the stale one.
     async fn examine(&mut self, response: OriginResponse) -> FetchStep {
-        let (request, status) = (self.request.clone(), response.head.status);
+        let request = self.request.clone();
+        let status = response.head.status;
         if let Some(step) = self.serve_stale(None) {
             return step;
         }
@@ -310,7 +311,8 @@ impl OriginFetch {
         if let Some(stripes) = response.stripes {
             return Box::pin(self.adopt(response, stripes)).await;
         }
-        let (request, status) = (self.request.clone(), response.head.status);
+        let request = self.request.clone();
+        let status = response.head.status;
         // The rules must see whether the range was asked for with `If-Range`.
         let sliced: Option<HeaderMap> = self.plan.slices().then(|| {
             let mut sent = request.sent().clone();
@@ -420,11 +422,11 @@ impl OriginFetch {
         let Some(writer) = self.begin_body(head, len, excess.is_none()).await else {
             return Err(Box::new(response));
         };
-        let (shared, fields) =
-            (writer.shared().clone(), std::mem::take(&mut response.head.headers));
+        let shared = writer.shared().clone();
+        let fields = std::mem::take(&mut response.head.headers);
         let first_bytes = FirstBytes::Whole(shared.reader(0, None));
-        let (status, last) =
-            (self.status(response.head.status), self.cache.bodies.refusals.forget(&self.request));
+        let status = self.status(response.head.status);
+        let last = self.cache.bodies.refusals.forget(&self.request);
         let bodies = &self.cache.bodies;
         let mut limit = bodies.max_object(&self.request, len);
         let result = if let Some(reason) = excess {
@@ -495,7 +497,8 @@ impl OriginFetch {
 
     /// Gives a response to this client alone, or repeats the request if the client would have got another one.
     fn pass(&mut self, response: OriginResponse, obstacle: StoreObstacle) -> FetchStep {
-        let (status, reason) = (response.head.status, self.refuse(&response, obstacle));
+        let status = response.head.status;
+        let reason = self.refuse(&response, obstacle);
         let is_about_request = matches!(status.as_u16(), 206 | 304 | 412 | 416);
         let is_outdated = self.guard.as_ref().is_some_and(LeaderGuard::is_outdated);
         self.publish(if is_about_request || is_outdated {
@@ -538,7 +541,8 @@ impl OriginFetch {
     /// Lets the stale response stand in for an origin that has failed, if that is allowed.
     fn serve_stale(&self, error: Option<&Arc<OriginError>>) -> Option<FetchStep> {
         let AnswerVerdict::Outage(how) = self.verdict else { return None };
-        let (stale, request) = (self.stale.as_ref()?, &self.request);
+        let stale = self.stale.as_ref()?;
+        let request = &self.request;
         let grant = self.cache.grant_in_outage(request, stale, how)?;
         self.note_outage(how, error.map(Arc::as_ref));
         self.publish(FetchState::Failed(how, error.cloned()));

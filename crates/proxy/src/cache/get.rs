@@ -108,7 +108,9 @@ impl HttpCache {
         // A request that has come back through a loop of origins would wait for itself.
         let is_alone = !request.client.is_member
             && self.bodies.origins.client_for(request).is_loop(&request.headers);
-        let (cache, request, deadline) = (self.clone(), request.clone(), Instant::now() + max_wait);
+        let cache = self.clone();
+        let request = request.clone();
+        let deadline = Instant::now() + max_wait;
         let miss = Miss {
             cache,
             request,
@@ -206,7 +208,8 @@ impl Miss {
         stale: Option<CachedResponse>,
         why: Forward,
     ) -> Option<Answer> {
-        let (cache, request) = (self.cache.clone(), self.request.clone());
+        let cache = self.cache.clone();
+        let request = self.request.clone();
         // After a wait in vain there may be further followers, to whom a 304 for this client's condition would be of no use.
         // A mirror needs the body for the next outage.
         let for_others = self.waits > 0 && !self.is_alone || request.is_step();

@@ -113,7 +113,8 @@ impl HttpCache {
     /// mirror's shared body stays fresh: its name is revalidated in its place.
     fn outdate(&self, request: &ProxyRequest, found: &mut Option<CachedResponse>) {
         let Some(response) = found else { return };
-        let (purges, head) = (&self.bodies.store.soft_purges, &response.head);
+        let purges = &self.bodies.store.soft_purges;
+        let head = &response.head;
         let stale = match request.standing_of(head) {
             Some(IndexStanding::Replaced) => return *found = None,
             Some(IndexStanding::Doubted(since_ms)) => {

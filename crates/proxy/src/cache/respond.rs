@@ -43,8 +43,10 @@ pub(crate) async fn respond(
     grant: &Grant,
     result: CacheResult,
 ) -> Result<ProxyResponse, UnusableResponse> {
-    let (head, now) = (grant.head(), now());
-    let (len, stripes) = (grant.body().len(), stripes_of(cache, request, grant, result));
+    let head = grant.head();
+    let now = now();
+    let len = grant.body().len();
+    let stripes = stripes_of(cache, request, grant, result);
     // The origin has judged the conditions of a POST, which must not be sent again.
     let is_read = matches!(request.method, Method::GET | Method::HEAD);
     let answer = if is_read {
@@ -140,7 +142,8 @@ impl Responder<'_> {
         if let (CachedBody::Stored(entry), Some(end)) = (self.grant.body(), end)
             && entry.slices.is_none()
         {
-            let (bodies, request) = (self.cache.bodies.clone(), self.request.clone());
+            let bodies = self.cache.bodies.clone();
+            let request = self.request.clone();
             return Ok(ProxyBody::Stored(StoredBody {
                 object: entry.object.clone(),
                 range: start..end,
@@ -190,7 +193,8 @@ impl Responder<'_> {
         );
         self.fields.remove(CONTENT_LENGTH);
         self.fields.insert(CONTENT_TYPE, MultipartFraming::content_type(&boundary));
-        let (mut parts, end) = (Vec::with_capacity(ranges.len()), framing.end());
+        let mut parts = Vec::with_capacity(ranges.len());
+        let end = framing.end();
         let mut total = end.len() as u64;
         for range in ranges {
             let before = framing.before(&range);

@@ -90,8 +90,10 @@ pub(crate) async fn check(
     mirrors: &Arc<MirrorService>,
     request: &Arc<ProxyRequest>,
 ) -> CheckReport {
-    let (bodies, began) = (&mirrors.cache.bodies, Instant::now());
-    let (stores_end, (others, is_kept)) = (began + STORE_TIMEOUT, Default::default());
+    let bodies = &mirrors.cache.bodies;
+    let began = Instant::now();
+    let stores_end = began + STORE_TIMEOUT;
+    let (others, is_kept) = Default::default();
     let visit = Arc::new(StoredVisit { mirrors: mirrors.clone(), stores_end, others, is_kept });
     let checking = async {
         let found = match request.preset() {
@@ -106,7 +108,8 @@ pub(crate) async fn check(
     };
     let stored = timeout_at(began + CHECK_TIMEOUT, checking).await.ok().flatten();
     let mut caches = std::mem::take(&mut *visit.others.lock());
-    let (bytes, kept_bytes) = (bodies.store.largest_possible(), bodies.store.kept_bytes());
+    let bytes = bodies.store.largest_possible();
+    let kept_bytes = bodies.store.kept_bytes();
     caches.push(CacheRoom { member: None, bytes, kept_bytes });
     let sizes = match &bodies.origins.members {
         Some(members) if request.headers.contains_key(WITH_SIZES) && !request.client.is_member => {
@@ -176,7 +179,8 @@ impl StoredVisit {
     }
 
     async fn find_here(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
-        let (cache, bodies) = (&self.mirrors.cache, &self.mirrors.cache.bodies);
+        let cache = &self.mirrors.cache;
+        let bodies = &self.mirrors.cache.bodies;
         let store = bodies.store.uncounted();
         loop {
             // Read before the lookup, because a store that ends in between would be in neither place.

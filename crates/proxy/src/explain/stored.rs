@@ -21,8 +21,10 @@ pub(super) fn facts(
     response: &CachedResponse,
     now: Timestamp,
 ) -> StoredFacts {
-    let (head, entry) = (&*response.head, response.entry());
-    let (fields, freshness) = (head.headers(), head.freshness());
+    let head = &*response.head;
+    let entry = response.entry();
+    let fields = head.headers();
+    let freshness = head.freshness();
     let stated = request.mirrored.as_ref().and_then(|_| parsed(fields, &LENGTH));
     // A soft purge raises the age, but not that of the head in the cache.
     let unpurged = entry.map_or(freshness, |entry| entry.head.freshness());
@@ -72,15 +74,18 @@ pub(super) fn slices(
 
 /// Whether the route would give the response another lifetime than the one that it was stored with.
 pub(super) fn is_of_earlier_settings(request: &ProxyRequest, head: &Stored) -> bool {
-    let (fields, selecting) = (head.headers().clone(), head.selecting());
+    let fields = head.headers().clone();
+    let selecting = head.selecting();
     let anew = Stored::restore(request.policy(), head.status(), fields, &selecting, head.times());
     anew.freshness().lifetime() != head.freshness().lifetime()
 }
 
 /// The node writes the lifetimes of some settings into the fields, so these are looked at first.
 fn lifetime_source(request: &ProxyRequest, head: &Stored) -> &'static str {
-    let (settings, policy) = (&request.route.settings, request.policy());
-    let (lifetime, fields) = (head.freshness().lifetime(), head.headers());
+    let settings = &request.route.settings;
+    let policy = request.policy();
+    let lifetime = head.freshness().lifetime();
+    let fields = head.headers();
     let (key, chosen) = match head.status().as_u16() {
         404 | 410 => ("not_found_ttl", policy.not_found_lifetime),
         _ => ("ttl", policy.default_lifetime),

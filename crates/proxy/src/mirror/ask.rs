@@ -49,7 +49,8 @@ impl Origin for MirrorService {
                 return Err(OriginError::OwnModel);
             }
             let ask = Ask { mirrors: &self, request, mirrored, preset };
-            let (store, sent) = (&self.cache.bodies.store, Instant::now());
+            let store = &self.cache.bodies.store;
+            let sent = Instant::now();
             let mut answer = match Box::pin(ask.run_for_version(method, headers)).await {
                 Ok(response) => Ok(response),
                 Err(Unread::Status(status)) => Ok(bare(status)),
@@ -131,7 +132,8 @@ impl Ask<'_> {
         method: Method,
         mut sent: HeaderMap,
     ) -> Result<Response<OriginBody>, Unread> {
-        let (step, resource) = (&self.mirrored.step, &self.mirrored.located.resource);
+        let step = &self.mirrored.step;
+        let resource = &self.mirrored.located.resource;
         let asked_tag = sent.get(IF_NONE_MATCH).cloned();
         if matches!(step, MirrorStep::Body(name) if asked_tag.as_ref() == Some(&name.etag)) {
             let mut response = bare(StatusCode::NOT_MODIFIED);
@@ -249,7 +251,8 @@ impl Ask<'_> {
         destination: &Destination,
         sent: &HeaderMap,
     ) -> Result<Followed, OriginError> {
-        let (located, digest) = (&*self.mirrored.located, self.mirrored.step.digest());
+        let located = &*self.mirrored.located;
+        let digest = self.mirrored.step.digest();
         let lasting =
             digest.and_then(|digest| self.preset.lasting_path(&located.place.path, digest));
         let lasting = lasting.filter(|path| *path != located.place.path);
@@ -309,8 +312,8 @@ impl Ask<'_> {
         (stated, relayed): (Option<Digest>, Option<Digest>),
         kept: &mut HeaderMap,
     ) -> Result<(), Unread> {
-        let (message, in_path) =
-            (followed.response.headers(), &self.mirrored.located.resource.digest);
+        let message = followed.response.headers();
+        let in_path = &self.mirrored.located.resource.digest;
         let is_name = matches!(self.mirrored.step, MirrorStep::Name);
         let promised = in_path.clone().or_else(|| stated.clone()).or(relayed);
         if let MirrorStep::Body(name) = &self.mirrored.step {

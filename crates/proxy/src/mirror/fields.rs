@@ -49,7 +49,8 @@ pub(super) fn kept(
     mirrored: &Mirrored,
     followed: &Followed,
 ) -> HeaderMap {
-    let (status, last) = (followed.response.status(), followed.response.headers());
+    let status = followed.response.status();
+    let last = followed.response.headers();
     let is_shared = matches!(mirrored.step, MirrorStep::Body(_)) && status.as_u16() < 400;
     let mut fields = only(last, if is_shared { &OF_SHARED_BODY } else { &OF_CONTENT });
     if is_multipart(status, last) {
@@ -124,8 +125,10 @@ fn lifetime(
     mirrored: &Mirrored,
     followed: &Followed,
 ) -> Option<(Duration, Option<u64>)> {
-    let (response, is_body) = (&followed.response, matches!(mirrored.step, MirrorStep::Body(_)));
-    let (status, resource) = (response.status(), &mirrored.located.resource);
+    let response = &followed.response;
+    let is_body = matches!(mirrored.step, MirrorStep::Body(_));
+    let status = response.status();
+    let resource = &mirrored.located.resource;
     // A 304 does not say what it confirms, and an earlier version may have stored a login page.
     let may_be_page = status == StatusCode::NOT_MODIFIED && !followed.redirects.is_empty();
     let is_linked = mirrored.located.listing.as_ref().is_some_and(|own| own.link_id.is_some());

@@ -31,7 +31,8 @@ pub(super) async fn carry(
     let has_body = |name: BodyName| async {
         let body = Mirrored { step: MirrorStep::Body(name), ..mirrored.clone() };
         let fields = [(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))];
-        let (at, fields) = (request.original.path_and_query.clone(), fields.into_iter().collect());
+        let at = request.original.path_and_query.clone();
+        let fields = fields.into_iter().collect();
         let request = Arc::new(keys::request(mirrors, request, at, body, Method::HEAD, fields));
         let answer = mirrors.cache.get(&request, Extensions::new).await;
         answer.is_ok_and(|body| body.head.status() == StatusCode::OK)

@@ -64,7 +64,8 @@ pub(super) async fn entry<'a>(
         let is_doubted =
             mirrors.cache.bodies.hints.has(&mirrored.located.target.key, UrlHint::WrongDigest);
         let listed = Box::pin(mirrors.current_entry(request, mirrored, is_doubted)).await;
-        let (mut entry, mut refusal) = (listed.unwrap_or_default(), None);
+        let mut entry = listed.unwrap_or_default();
+        let mut refusal = None;
         if entry.link.is_some() {
             return Ok(entry);
         }
@@ -133,7 +134,8 @@ async fn search(
     } else {
         mirrors.cache.get(&request, Extensions::new).await?
     };
-    let (status, served) = (response.head.status(), response.result.served);
+    let status = response.head.status();
+    let served = response.result.served;
     match StatusClass::of(status) {
         StatusClass::Outage => {
             return Err(Unread::Outage(status, advice_in(response.head.headers())));

@@ -66,8 +66,8 @@ impl MirrorService {
         if let Some(hub) =
             hub.as_ref().filter(|_| HubRequest::is_withdrawn(status, fields, has_login))
         {
-            let (reader, spares_kept) =
-                (reader(self, request, mirrored), is_withdrawal(request, status));
+            let reader = reader(self, request, mirrored);
+            let spares_kept = is_withdrawal(request, status);
             return Box::pin(reader.forget(&hub.repository, spares_kept)).await;
         }
         let is_name = matches!(mirrored.step, MirrorStep::Name) && status == StatusCode::OK;
@@ -76,10 +76,13 @@ impl MirrorService {
         if !may_teach || ResponseDirectives::of(fields, &[]).no_store {
             return;
         }
-        let (path, step) = (path_of(request, mirrored), mirrored.step.clone());
+        let path = path_of(request, mirrored);
+        let step = mirrored.step.clone();
         let request =
             reader(self, request, mirrored).request(&path, step, Method::GET, HeaderMap::new());
-        let (mirrors, mirrored, fields) = (self.clone(), mirrored.clone(), fields.clone());
+        let mirrors = self.clone();
+        let mirrored = mirrored.clone();
+        let fields = fields.clone();
         let awaited =
             request.is_warming().then(|| self.lessons.announce(&mirrored.located.target.key));
         let lesson = Lesson { mirrors, preset, request, mirrored, hub, status, fields };
@@ -125,7 +128,8 @@ impl MirrorService {
 
 impl Lesson {
     async fn run(self) {
-        let (own, has_login) = (self.reader(), self.mirrored.credentials.is_some());
+        let own = self.reader();
+        let has_login = self.mirrored.credentials.is_some();
         let is_name =
             matches!(self.mirrored.step, MirrorStep::Name) && self.status == StatusCode::OK;
         if is_name {
@@ -161,7 +165,8 @@ impl Lesson {
         let plain = reader.request(&path, MirrorStep::Name, Method::GET, HeaderMap::new());
         let mirrored = Mirrored { located: path.located, ..self.mirrored.clone() };
         let step = (mirrored, Arc::new(SameName(fields)) as _);
-        let (target, fields) = (plain.target.clone(), plain.headers.clone());
+        let target = plain.target.clone();
+        let fields = plain.headers.clone();
         reader.send(plain.for_mirror(path.at, target, step, Method::GET, fields)).await;
     }
 
@@ -238,8 +243,8 @@ fn reader<'a>(
     client: &'a ProxyRequest,
     mirrored: &'a Mirrored,
 ) -> OwnReader<'a> {
-    let (host, credentials) =
-        (mirrored.located.place.host.as_deref(), mirrored.credentials.as_ref());
+    let host = mirrored.located.place.host.as_deref();
+    let credentials = mirrored.credentials.as_ref();
     OwnReader { mirrors, client, host, credentials, source: &StepSource::Cache }
 }
 

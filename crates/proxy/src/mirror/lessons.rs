@@ -59,7 +59,8 @@ impl Lessons {
 
     /// Has the checks of a URL wait until the result is dropped.
     pub(super) fn announce(&self, url: &str) -> Arc<str> {
-        let (url, mut awaited) = (Arc::from(url), self.awaited.lock());
+        let url = Arc::from(url);
+        let mut awaited = self.awaited.lock();
         awaited.retain(|own| own.strong_count() > 0);
         awaited.push(Arc::downgrade(&url));
         url

@@ -68,7 +68,8 @@ pub(crate) async fn answer_batch(
         let why = "the token allows only downloads; use one that may write";
         return if may_write { Err(whole(body)) } else { Ok(refusal(StatusCode::FORBIDDEN, why)) };
     };
-    let (route, own) = (&request.route, request.headers.get(AUTHORIZATION));
+    let route = &request.route;
+    let own = request.headers.get(AUTHORIZATION);
     let login = own.or(request.client.token.as_ref()).and_then(|login| login.to_str().ok());
     let url = format!("{}{}{repository}", request.public_url(), route.settings.path);
     if batch.count() * (url.len() + login.map_or(0, str::len)) > MAX_REPEATED_BYTES {
@@ -146,7 +147,8 @@ pub(super) async fn locate(
     (repository, object): (&str, LfsObject),
     sent: &HeaderMap,
 ) -> Result<Response<OriginBody>, OriginError> {
-    let (oid, batch) = (object.oid.clone(), LfsBatch::of_object(object));
+    let oid = object.oid.clone();
+    let batch = LfsBatch::of_object(object);
     let fields = only(sent, &["authorization", "user-agent", "via"]);
     let (mut head, links) =
         ask(mirrors, client, route, repository, &batch, fields).await?.into_parts();

@@ -44,7 +44,8 @@ impl RecentLinks {
         object: &LfsObject,
         renews_access: bool,
     ) -> Option<Arc<str>> {
-        let ((link, age), settings) = (self.0.get(scope.key(object))?, &scope.route.settings);
+        let (link, age) = self.0.get(scope.key(object))?;
+        let settings = &scope.route.settings;
         let ttl = settings.policy.default_lifetime.unwrap_or_default();
         if age >= LIFETIME || renews_access && age >= ttl || settings.offline {
             // It must not outlast a refusal that the service may give now.

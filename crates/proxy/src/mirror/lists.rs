@@ -194,7 +194,8 @@ impl OwnReader<'_> {
     pub(super) async fn forget(self, repository: &HubRepository, spares_kept: bool) {
         let Some(path) = self.locate(&repository.api_path()) else { return };
         let ends = self.key_ends(&path, MirrorStep::Whole);
-        let (prefix, store) = (&path.located.target.key, &self.mirrors.cache.bodies.store);
+        let prefix = &path.located.target.key;
+        let store = &self.mirrors.cache.bodies.store;
         for key in self.keys(prefix).await {
             let rest = key.strip_prefix(prefix).unwrap_or_default();
             if rest.starts_with(['/', '?', '#'])

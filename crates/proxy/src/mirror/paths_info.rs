@@ -45,11 +45,12 @@ impl MirrorService {
         {
             return Ok(answer);
         }
-        let (mut fields, uri) =
-            (request.headers.clone(), request.original.path_and_query.clone().into());
+        let mut fields = request.headers.clone();
+        let uri = request.original.path_and_query.clone().into();
         fields.remove(AUTHORIZATION);
-        let (route, host, client) =
-            (request.route.clone(), request.client_url().0, request.client.clone());
+        let route = request.route.clone();
+        let host = request.client_url().0;
+        let client = request.client.clone();
         let anonymous =
             Arc::new(ProxyRequest::new(route, host, request.method.clone(), uri, fields, client));
         let public = self.query_in_time(&anonymous, &body).await.ok();

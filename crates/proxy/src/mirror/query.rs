@@ -45,8 +45,8 @@ impl MirrorService {
         if let Some(credentials) = &request.route.settings.credentials {
             fields.entry(AUTHORIZATION).or_insert_with(|| credentials.clone());
         }
-        let (bodies, outgoing) =
-            (&self.cache.bodies, request.to_origin(Method::POST, fields, body));
+        let bodies = &self.cache.bodies;
+        let outgoing = request.to_origin(Method::POST, fields, body);
         let mut response = bodies.origins.send(request, outgoing, Via::Origin).await?;
         response.head.extensions.insert(HadBody);
         let fields = &mut response.head.headers;

@@ -76,7 +76,8 @@ impl OwnReader<'_> {
         method: Method,
         fields: HeaderMap,
     ) -> ProxyRequest {
-        let (located, credentials) = (path.located.clone(), self.credentials.cloned());
+        let located = path.located.clone();
+        let credentials = self.credentials.cloned();
         let mirrored = Mirrored { located, step, credentials, listed: Arc::default() };
         let mut request =
             keys::request(self.mirrors, self.client, path.at.clone(), mirrored, method, fields);
@@ -123,7 +124,8 @@ impl OwnReader<'_> {
 
     /// What follows the URL in the keys of this reader's responses of the same kind, from the `#` on.
     pub(super) fn key_ends(self, path: &NodePath, step: MirrorStep) -> Vec<String> {
-        let (located, credentials) = (path.located.clone(), self.credentials.cloned());
+        let located = path.located.clone();
+        let credentials = self.credentials.cloned();
         keys::ends(
             self.mirrors,
             self.client,

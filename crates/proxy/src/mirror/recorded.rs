@@ -34,9 +34,12 @@ pub(super) struct RecordReader<'a> {
 impl<'a> RecordReader<'a> {
     /// For the repository that a request is about, which may have no records.
     pub(super) async fn of(reader: OwnReader<'a>, place: &Place) -> Option<Self> {
-        let (preset, source) = (reader.client.preset()?, reader.mirrors.cache.record_source()?);
-        let (kind, subject) = (RecordKind::of(preset.about().name)?, preset.subject(place)?);
-        let (repository, version) = (subject.repository, subject.version);
+        let preset = reader.client.preset()?;
+        let source = reader.mirrors.cache.record_source()?;
+        let kind = RecordKind::of(preset.about().name)?;
+        let subject = preset.subject(place)?;
+        let repository = subject.repository;
+        let version = subject.version;
         let name = ArtifactName { kind: preset, repository, version, is_beginning: false };
         // A member that has just returned may not know yet that an import has moved a branch.
         if let Some(members) = &reader.mirrors.cache.bodies.origins.members
@@ -173,7 +176,8 @@ impl<'a> RecordReader<'a> {
         let spelled: Vec<_> = self.all().into_iter().map(|own| &own.artifact.repository).collect();
         let mut prefixes = BTreeSet::new();
         for name in spelled.into_iter().chain([&self.name.repository]).collect::<BTreeSet<_>>() {
-            let (model, root) = (HubRepository::named(name), &self.root);
+            let model = HubRepository::named(name);
+            let root = &self.root;
             if self.name.kind.is_hub() {
                 prefixes.extend(
                     [model.api_path(), model.files_path()].map(|path| format!("{root}{path}")),

@@ -43,13 +43,17 @@ impl DeniedLogins {
         answer: &mut Response<OriginBody>,
     ) {
         let Some((preset, own)) = request.preset().zip(request.mirrored.as_deref()) else { return };
-        let (status, fields, located) = (answer.status(), answer.headers(), &own.located);
+        let status = answer.status();
+        let fields = answer.headers();
+        let located = &own.located;
         if answer.extensions().get::<FromBackup>().is_some()
             || HubRequest::is_absent(status, fields)
         {
             return;
         }
-        let (route, login, key) = (&request.route.settings.path, &own.credentials, request.key());
+        let route = &request.route.settings.path;
+        let login = &own.credentials;
+        let key = request.key();
         let store = &cache.bodies.store;
         let url = store.is_kept_anywhere(key).then_some((
             route,
@@ -61,7 +65,8 @@ impl DeniedLogins {
         let form = (url, matches!(own.step, MirrorStep::Name));
         if StatusClass::of(status) == StatusClass::Missing {
             let repository = repository.filter(|_| HubRequest::is_withdrawn(status, fields, true));
-            let (now, mut is_revoked) = (Instant::now(), false);
+            let now = Instant::now();
+            let mut is_revoked = false;
             for scope in url.into_iter().chain(repository) {
                 match self.denied.get((scope, login)) {
                     Some((first, _)) => {

@@ -47,7 +47,8 @@ impl<'a> ServiceCall<'a> {
         request: &'a ProxyRequest,
         mirrored: &'a Mirrored,
     ) -> Self {
-        let (route, located) = (&*request.route, &*mirrored.located);
+        let route = &*request.route;
+        let located = &*mirrored.located;
         let client = mirrors.cache.bodies.origins.client_for(request);
         let credentials = mirrored.credentials.as_ref().or(route.settings.credentials.as_ref());
         let scope = located.resource.scope.as_deref();
@@ -66,7 +67,8 @@ impl<'a> ServiceCall<'a> {
         destination: &Destination,
         sent: &HeaderMap,
     ) -> Result<Followed, OriginError> {
-        let (request, ask) = (self.request, self.send(destination, &Method::GET, sent.clone()));
+        let request = self.request;
+        let ask = self.send(destination, &Method::GET, sent.clone());
         let shared = self.mirrors.redirects.of_body(request, self.mirrored);
         let redirect = shared.as_deref().unwrap_or(&request.redirect);
         redirect.send(self.client, &request.route, (&Method::GET, sent), ask).await
@@ -78,7 +80,8 @@ impl<'a> ServiceCall<'a> {
         destination: &Destination,
         sent: HeaderMap,
     ) -> Result<Followed, OriginError> {
-        let (hints, url) = (&self.mirrors.cache.bodies.hints, &self.mirrored.located.target.key);
+        let hints = &self.mirrors.cache.bodies.hints;
+        let url = &self.mirrored.located.target.key;
         let mut is_head_refused = false;
         if !hints.has(url, UrlHint::NoHead) {
             match self.send(destination, &Method::HEAD, sent.clone()).await {
@@ -107,7 +110,8 @@ impl<'a> ServiceCall<'a> {
 
     /// Whether the answer to a `HEAD` may be about the method.
     fn may_refuse_head(&self, followed: &Followed) -> bool {
-        let (response, status) = (&followed.response, followed.response.status());
+        let response = &followed.response;
+        let status = followed.response.status();
         // An error in the service's own terms, such as the hub's `X-Error-Code`, comes from code that has looked for the file.
         let of_preset = self.request.preset().map_or(&[][..], |own| own.about().kept_headers);
         StatusClass::of(status) != StatusClass::Found
@@ -125,7 +129,8 @@ impl<'a> ServiceCall<'a> {
         method: &Method,
         sent: HeaderMap,
     ) -> Result<Followed, OriginError> {
-        let (route, links) = (&*self.request.route, &self.mirrors.lfs_links);
+        let route = &*self.request.route;
+        let links = &self.mirrors.lfs_links;
         if let Some((repository, object)) = route.lfs_object(&self.mirrored.located.place.path)
             && let scope =
                 (LinkScope { route, repository, login: self.mirrored.credentials.as_ref() })

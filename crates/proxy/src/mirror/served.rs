@@ -128,7 +128,8 @@ impl IndexNote {
         page: IndexPage,
         response: &ProxyResponse,
     ) -> Self {
-        let (fields, served) = (response.head.headers(), response.result.served);
+        let fields = response.head.headers();
+        let served = response.result.served;
         let (route, login) = reader(client);
         let [login, validator, date] = [login, validator(fields), fields.get(DATE)]
             .map(|value| value.map(|own| own.as_bytes().to_vec()));
@@ -218,7 +219,8 @@ impl VersionTables {
     fn apply(&self, note: &IndexNote) -> Option<(u64, NotedIndex)> {
         let page = Some(&note.page).filter(|page| page.target.len() <= MAX_TARGET_BYTES)?;
         let login = note.login.as_deref().map(HeaderValue::from_bytes).transpose().ok()?;
-        let (reader, validator) = ((&*note.route, login.as_ref()), note.validator.as_deref());
+        let reader = (&*note.route, login.as_ref());
+        let validator = note.validator.as_deref();
         let tag = self.hasher.hash_one(validator.or(note.date.as_deref()));
         let key = (reader, &page.path, &page.accept);
         let _changing = self.changing.lock();
@@ -233,7 +235,8 @@ impl VersionTables {
         if known.is_none() {
             self.tags.insert(key, (tag, since_ms));
         }
-        let (id, is_stale) = (self.hasher.hash_one((key, tag, since_ms)), note.is_stale);
+        let id = self.hasher.hash_one((key, tag, since_ms));
+        let is_stale = note.is_stale;
         let first_of =
             |family: &String| self.families.get((reader, family.as_str()))?.0.into_iter().next();
         // The same one stays, so that it changes nothing for those who remember its files.

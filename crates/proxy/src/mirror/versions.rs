@@ -111,7 +111,8 @@ impl MirrorService {
         mirrored: &Mirrored,
         is_doubted: bool,
     ) -> Option<Entry> {
-        let (located, wanted) = (&mirrored.located, request.original.path_and_query.path());
+        let located = &mirrored.located;
+        let wanted = request.original.path_and_query.path();
         let listing = located.listing.as_ref()?;
         let digest = listing.digest.as_ref().and_then(|digest| digest.parse().ok());
         let link = listing.link_id.as_ref().map(|_| wanted.to_owned());
@@ -121,7 +122,8 @@ impl MirrorService {
         };
         let wanted = &*spelling::path(wanted);
         let search = || request.preset()?.search_in(&page.path, &located.place.path, wanted);
-        let (credentials, mut rule) = (mirrored.credentials.as_ref(), LifetimeRule::Fresh);
+        let credentials = mirrored.credentials.as_ref();
+        let mut rule = LifetimeRule::Fresh;
         if is_doubted || located.resource.class == Class::Revalidate {
             let began_ms = now_ms();
             let confirmed =
@@ -170,7 +172,8 @@ impl MirrorService {
         located: &Located,
         index: &ServedIndex,
     ) -> bool {
-        let (page, wanted) = (&index.page, &*spelling::path(client.original.path_and_query.path()));
+        let page = &index.page;
+        let wanted = &*spelling::path(client.original.path_and_query.path());
         let lifetime = client.policy().default_lifetime.unwrap_or_default();
         let key = (reader(client), &page.path, wanted);
         if index.age() < lifetime
@@ -179,7 +182,8 @@ impl MirrorService {
             return true;
         }
         let asking = async {
-            let (preset, source) = (client.preset()?, StepSource::Origin);
+            let preset = client.preset()?;
+            let source = StepSource::Origin;
             let (request, at) = page_request(client, reader(client).1, page)?;
             let (visit, _) = Visit::new(self, &request, preset, *at, source.clone());
             // Past the cache, because other clients hold the links of the stored page.
@@ -259,7 +263,8 @@ impl MirrorService {
             }
             self.versions.links.get(key)?;
             // A link that one login is shown proves nothing about that of another, which the index may not even check.
-            let (digits, login) = (digest.as_deref().unwrap_or_default(), reader(client).1);
+            let digits = digest.as_deref().unwrap_or_default();
+            let login = reader(client).1;
             let login = login.map(HeaderValue::as_bytes).unwrap_or_default();
             let secret = self.cache.bodies.store.original_secret();
             Some(keys::hash(secret, &[index.page.path.as_bytes(), digits.as_bytes(), login]))
@@ -325,7 +330,8 @@ impl MirrorService {
         ties: &PathTies,
         duty: NodeDuty,
     ) -> Option<ProxyResponse> {
-        let (credentials, needs_token) = (reader(client).1, client.client.token.is_some());
+        let credentials = reader(client).1;
+        let needs_token = client.client.token.is_some();
         let (page, rule) = match duty {
             NodeDuty::ComputeChecksum => {
                 let indexes = self.versions.of(client, ties.belongs_to.first()?);
@@ -368,7 +374,8 @@ impl MirrorService {
         preset: &'static dyn Preset,
         page: IndexPage,
     ) {
-        let (mirrors, client) = (self.clone(), client.clone());
+        let mirrors = self.clone();
+        let client = client.clone();
         let (running, ended) = tokio::sync::oneshot::channel::<()>();
         self.cache.bodies.background.spawn(async move {
             let paths = mirrors.outdated_members(&client, preset, &page).await;
@@ -494,7 +501,9 @@ fn own_request(
     fields.extend(credentials.map(|own| (AUTHORIZATION, own.clone())));
     // This thread reads the bytes, and must not touch the mapping.
     let info = ClientInfo { takes_mapped: false, is_member: false, ..client.client.clone() };
-    let (route, host, uri) = (client.route.clone(), client.client_url().0, target.parse().ok()?);
+    let route = client.route.clone();
+    let host = client.client_url().0;
+    let uri = target.parse().ok()?;
     Some(Arc::new(ProxyRequest::new(route, host, Method::GET, uri, fields, info)))
 }
 
@@ -514,7 +523,8 @@ async fn find(
 }
 
 async fn collect(body: ProxyBody) -> Option<Vec<u8>> {
-    let (mut body, mut all) = (body.into_delivery()?, Vec::new());
+    let mut body = body.into_delivery()?;
+    let mut all = Vec::new();
     while let Some(bytes) = body.next().await {
         let bytes = bytes.ok().filter(|bytes| all.len() + bytes.len() <= MAX_INDEX_BYTES)?;
         all.extend_from_slice(&bytes);

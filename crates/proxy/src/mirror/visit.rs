@@ -380,7 +380,8 @@ impl<'a> Visit<'a> {
 
     /// The name with these fields may have answered a `HEAD`, so its version counts after the branch has moved.
     fn request_for_body(&self, mut name: BodyName, named: &HeaderMap) -> Arc<ProxyRequest> {
-        let (located, preset) = (&self.own.located, self.client.preset());
+        let located = &self.own.located;
+        let preset = self.client.preset();
         name.versioned_path = preset
             .filter(|_| located.elsewhere.is_none())
             .and_then(|preset| preset.versioned_path(&located.place.path, named));
@@ -389,7 +390,8 @@ impl<'a> Visit<'a> {
 
     /// Redirects a client whose `HEAD` has named another version than this name does.
     fn to_bound_version(&self, named: &ProxyResponse) -> Option<ProxyResponse> {
-        let (preset, client) = (self.client.preset()?, as_client(self.client, ""));
+        let preset = self.client.preset()?;
+        let client = as_client(self.client, "");
         let current = || preset.versioned_path(client.path, named.head.headers());
         let bound = preset.bound_path(&client).filter(|bound| current().as_ref() != Some(bound))?;
         let location = format!("{}{bound}", self.client.route.settings.path).try_into().ok()?;
@@ -515,7 +517,8 @@ impl<'a> Visit<'a> {
 
     /// The client's range and conditions, as far as they apply to a step.
     pub(super) fn selection(&self, step: &MirrorStep) -> HeaderMap {
-        let (located, sent) = (&self.own.located, &self.client.headers);
+        let located = &self.own.located;
+        let sent = &self.client.headers;
         let mut fields = match step {
             MirrorStep::Name => return HeaderMap::new(),
             MirrorStep::Body(_) => only(sent, &BY_TAG),

@@ -70,9 +70,9 @@ mod tests {
             ("https://files:443", true, 0, Some(false)),
             ("https://files:443", true, 9999, None),
         ] {
-            let (fault, age) = (OriginFault::Unreachable, Duration::from_secs(age_s));
+            let age = Duration::from_secs(age_s);
             let outage =
-                Some(Outage { fault, requests: 1, age, stops_route: false, is_mirrored: false });
+                Some(Outage { fault: OriginFault::Unreachable, requests: 1, age, stops_route: false, is_mirrored: false });
             let origin = origin.to_owned();
             let mut servers = [OriginStats { origin, outage, is_linked, ..OriginStats::default() }];
             judge(&routes, &mut servers);

@@ -328,7 +328,8 @@ impl Peers {
             );
             return;
         };
-        let (cluster, key) = (self.cluster.clone(), key.to_owned());
+        let cluster = self.cluster.clone();
+        let key = key.to_owned();
         let removal = tokio::spawn(async move {
             remove(&*cluster, scope, &key).await;
             drop(place);

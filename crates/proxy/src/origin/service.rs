@@ -97,7 +97,8 @@ impl OriginService {
         request: &ProxyRequest,
         outgoing: Request<RequestBody>,
     ) -> Result<http::Response<OriginBody>, OriginError> {
-        let (client, route) = (self.client_for(request), &*request.route);
+        let client = self.client_for(request);
+        let route = &*request.route;
         if !fields::only_reads(outgoing.method(), outgoing.headers())
             || !outgoing.body().is_end_stream()
         {
@@ -111,7 +112,8 @@ impl OriginService {
         } else {
             client.send(route, outgoing).await?
         };
-        let (status, headers) = (response.status(), response.headers_mut());
+        let status = response.status();
+        let headers = response.headers_mut();
         if route.settings.immutable {
             make_immutable(request.policy(), &request.as_get(), status, headers, now());
         }
@@ -134,7 +136,8 @@ impl OriginService {
             .members_for(request)
             .map(|members| (members, to_member(request, outgoing, takes_head)));
         async move {
-            let ((members, outgoing), requested) = (asked?, now());
+            let (members, outgoing) = asked?;
+            let requested = now();
             let (response, owner) =
                 ask_owner(members, self.client_for(request), request, outgoing).await?;
             Some(OriginResponse::new(request, response, requested, Some(owner)))
@@ -190,10 +193,12 @@ impl OriginService {
         asked: Vec<((u64, Route), Request<RequestBody>)>,
         directive: HeaderValue,
     ) -> Option<OriginResponse> {
-        let (members, client) = (self.members.as_ref()?, self.client_for(request));
+        let members = self.members.as_ref()?;
+        let client = self.client_for(request);
         for (member, mut outgoing) in asked {
             outgoing.headers_mut().insert(CACHE_CONTROL, directive.clone());
-            let (requested, answer) = (now(), ask_stored(members, client, &member, outgoing));
+            let requested = now();
+            let answer = ask_stored(members, client, &member, outgoing);
             if let Ok(Some(response)) = timeout(STORED_TIMEOUT, answer).await {
                 let response = OriginResponse::new(request, response, requested, Some(member.0));
                 // The transfer must not end because that member is not the owner.

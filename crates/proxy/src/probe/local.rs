@@ -47,7 +47,8 @@ impl LocalCache {
                 is_for_unkept_names,
             } => {
                 let unknown = || InventoryError::Refused(format!("it has no mirror for {kind}"));
-                let (kind, repository) = (named(kind).ok_or_else(unknown)?, repository.clone());
+                let kind = named(kind).ok_or_else(unknown)?;
+                let repository = repository.clone();
                 let name =
                     ArtifactName { kind, repository, version: None, is_beginning: *is_beginning };
                 CacheAnswer::Keys {
@@ -80,7 +81,8 @@ impl LocalCache {
         prefixes: &[String],
         is_for_unkept_names: bool,
     ) -> Result<Vec<HeldKeys>, InventoryError> {
-        let (mut owners, mut count) = (Owners::new(&self.routes), 0);
+        let mut owners = Owners::new(&self.routes);
+        let mut count = 0;
         let mut found: HashMap<(usize, String), Vec<StoredKey>> = HashMap::new();
         let word = word_of(name);
         let starts =
@@ -133,7 +135,8 @@ impl LocalCache {
     }
 
     fn probe_all(&self, probes: &[Probe]) -> Vec<Probed> {
-        let (store, mut bytes) = (self.store(), 0);
+        let store = self.store();
+        let mut bytes = 0;
         let is_full = store.has_been_full();
         let keys = probes.iter().map(|probe| match probe {
             Probe::Body { stem, etag: Some(etag), .. } => {
@@ -182,8 +185,8 @@ impl LocalCache {
             let was_evicted = store.was_evicted(key) || is_orphan && !store.may_hold(key);
             return Probed { was_evicted, ..Probed::default() };
         };
-        let (fields, (stored_bytes, lacks_evicted)) =
-            (entry.head.headers(), store.stored_bytes(&entry));
+        let fields = entry.head.headers();
+        let (stored_bytes, lacks_evicted) = store.stored_bytes(&entry);
         let head = (!matches!(probe, Probe::Body { .. })).then(|| {
             let age = entry.head.freshness().age(now()).as_millis().try_into().unwrap_or(u64::MAX);
             Box::new(ProbedHead {

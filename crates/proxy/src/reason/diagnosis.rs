@@ -50,7 +50,8 @@ impl Reason {
         rule: NotStored,
         response: &ResponseHead<'_>,
     ) -> Self {
-        let (settings, is_success) = (&request.route.settings, response.status.is_success());
+        let settings = &request.route.settings;
+        let is_success = response.status.is_success();
         // The node itself writes these directives, in a mirror and for what may be about a signature.
         let is_own_word = match rule {
             NotStored::NoStore => {

@@ -122,7 +122,8 @@ mod tests {
     fn the_newest_refusals_are_kept_within_bounds() {
         let route = Arc::new(Route::new(RouteSettings::new(vec!["http://app".parse().unwrap()])));
         let request = |number: usize| {
-            let (uri, client) = (format!("/{number}").parse().unwrap(), ClientInfo::default());
+            let uri = format!("/{number}").parse().unwrap();
+            let client = ClientInfo::default();
             ProxyRequest::new(route.clone(), "a", Method::GET, uri, HeaderMap::new(), client)
         };
         let long = "no-store, ".repeat(100).parse().unwrap();

@@ -37,7 +37,8 @@ impl ProxyRequest {
             }
             _ => {}
         }
-        let (fields, since_ms) = (head.headers(), listing.since_ms);
+        let fields = head.headers();
+        let since_ms = listing.since_ms;
         let digests =
             listing.digest.as_deref().zip(fields.get(DIGEST).and_then(|own| own.to_str().ok()));
         match digests.filter(|(a, b)| a.split(':').next() == b.split(':').next()) {

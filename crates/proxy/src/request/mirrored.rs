@@ -98,7 +98,8 @@ impl BodyName {
 
     fn with(etag: &HeaderValue, fields: &HeaderMap) -> Option<Self> {
         let etag = HeaderValue::from_bytes(etag.as_bytes()).ok()?;
-        let (digest, len) = (parsed(fields, &DIGEST), parsed(fields, &LENGTH));
+        let digest = parsed(fields, &DIGEST);
+        let len = parsed(fields, &LENGTH);
         Some(Self { etag, digest, len, versioned_path: None })
     }
 

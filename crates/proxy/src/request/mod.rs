@@ -567,8 +567,8 @@ mod tests {
     fn an_origin_learns_the_host_if_the_response_is_not_stored_for_others() {
         let route = Arc::new(Route::new(RouteSettings::new(vec!["http://app".parse().unwrap()])));
         for (method, told) in [(Method::GET, false), (Method::POST, true)] {
-            let (uri, client) =
-                (Uri::from_static("/"), ClientInfo { is_https: true, ..ClientInfo::default() });
+            let uri = Uri::from_static("/");
+            let client = ClientInfo { is_https: true, ..ClientInfo::default() };
             let request = ProxyRequest::new(
                 route.clone(),
                 "any.example",

@@ -16,7 +16,8 @@ pub(crate) struct OwnFields(Mutex<Vec<(HeaderName, HeaderValue)>>);
 impl OwnFields {
     /// Keeps the cookies of a response that the client has caused.
     pub(crate) fn note_cookies(&self, response: &HeaderMap) {
-        let (mut kept, new) = (self.0.lock(), response.get_all(SET_COOKIE));
+        let mut kept = self.0.lock();
+        let new = response.get_all(SET_COOKIE);
         kept.retain(|(field, old)| {
             field != SET_COOKIE || new.iter().all(|new| name(new) != name(old))
         });

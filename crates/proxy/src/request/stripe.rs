@@ -105,7 +105,8 @@ impl StripeRole {
 impl Stripes {
     pub(crate) fn parse(value: &HeaderValue) -> Option<Self> {
         let mut words = value.to_str().ok()?.split(' ');
-        let (len, slice_len) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+        let len = words.next()?.parse().ok()?;
+        let slice_len = words.next()?.parse().ok()?;
         (slice_len > 0).then(|| Self { len, slice_len, is_new: words.next() == Some("new") })
     }
 

@@ -12,7 +12,8 @@ impl Route {
         else {
             return self.aliases_as_forwarded(uri);
         };
-        let (preset, path) = (mirror.preset, located.place.path.as_str());
+        let preset = mirror.preset;
+        let path = located.place.path.as_str();
         let mut names = match &located.elsewhere {
             None => self.aliases_at_origin(path),
             Some(url) => match self.below_origin(url) {
@@ -43,7 +44,8 @@ impl Route {
     /// The names of a path below the origins, without the route's path.
     fn aliases_at_origin(&self, path: &str) -> Vec<String> {
         let Some(mirror) = &self.settings.mirror else { return Vec::new() };
-        let (preset, mut names) = (mirror.preset, vec![path.to_owned()]);
+        let preset = mirror.preset;
+        let mut names = vec![path.to_owned()];
         names.extend(preset.described_path(path));
         // Presets add or rename a first folder (`library/`, `simple/`), and know the default registry by name.
         if let Some((_, rest)) = path.split_once('/') {

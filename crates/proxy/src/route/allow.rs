@@ -23,7 +23,8 @@ pub(crate) enum Reach {
 impl RouteSettings {
     /// Whether the route may ask the server of a URL that its origin has named.
     pub(crate) fn reach(&self, url: &Uri) -> Option<Reach> {
-        let (scheme, authority) = (url.scheme()?, url.authority()?);
+        let scheme = url.scheme()?;
+        let authority = url.authority()?;
         if authority.as_str().contains('@') {
             return None;
         }

@@ -76,7 +76,8 @@ impl Route {
         target: &PathAndQuery,
     ) -> Result<PathAndQuery, NoObject> {
         self.below(index, target.path()).filter(|name| is_name(name)).ok_or(NoObject::Path)?;
-        let (mut sent, mut separator) = (respelled(target.path(), IN_PATH), "?");
+        let mut sent = respelled(target.path(), IN_PATH);
+        let mut separator = "?";
         // An empty parameter counts too, because it would give the object a further key.
         for parameter in target.query().into_iter().flat_map(|query| query.split('&')) {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
@@ -94,7 +95,9 @@ impl Route {
     /// As [`Self::object_at`], for the URL that a redirect leads to.
     pub(crate) fn object_of_url(&self, url: &Uri) -> Option<PathAndQuery> {
         self.settings.bucket.as_ref()?;
-        let (scheme, authority, target) = (url.scheme()?, url.authority()?, url.path_and_query()?);
+        let scheme = url.scheme()?;
+        let authority = url.authority()?;
+        let target = url.path_and_query()?;
         let origins = self.settings.origins.iter().enumerate();
         let mut named = origins.filter(|(_, origin)| origin.is_at(scheme, authority));
         named.find_map(|(index, _)| self.object_at(index, target).ok())
@@ -116,7 +119,8 @@ impl Route {
         let next = next.map(|next| {
             format!("continuation-token={}&", percent_encode(next.as_bytes(), IN_QUERY))
         });
-        let (bucket, next) = (respelled(bucket, IN_PATH), next.unwrap_or_default());
+        let bucket = respelled(bucket, IN_PATH);
+        let next = next.unwrap_or_default();
         let target = format!("/{bucket}?{next}list-type=2&prefix={}", respelled(prefix, IN_QUERY));
         let prefix = percent_decode_str(prefix).decode_utf8_lossy().into_owned();
         Ok(FolderQuery { target: target.parse().map_err(|_| NoObject::Query)?, prefix })

@@ -16,7 +16,8 @@ impl Route {
             && matches!(self.settings.reach(url), None | Some(Reach::Public))
         {
             let host = authority.as_str().rsplit('@').next().unwrap_or_default();
-            let (server, mut named) = (format!("{scheme}://{host}"), self.bypassed.lock());
+            let server = format!("{scheme}://{host}");
+            let mut named = self.bypassed.lock();
             if named.len() < MAX_WARNINGS && !named.contains(&server) {
                 tracing::warn!(
                     route = &**self.name(),

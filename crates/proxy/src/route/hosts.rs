@@ -74,7 +74,8 @@ impl HostPattern {
         match self {
             Self::Exact(name) => name.eq_ignore_ascii_case(host),
             Self::Below(end) => {
-                let (host, end) = (host.as_bytes(), end.as_bytes());
+                let host = host.as_bytes();
+                let end = end.as_bytes();
                 host.len() > end.len() && host[host.len() - end.len()..].eq_ignore_ascii_case(end)
             }
         }

@@ -8,8 +8,8 @@ impl Routes {
     pub fn identities(&self, typed: &str) -> Vec<String> {
         let (url, query) = typed.split_once('?').unwrap_or((typed, ""));
         let query = spelling::query(query).map(|query| format!("?{query}"));
-        let (query, mut found) =
-            (query.unwrap_or_else(|| typed[url.len()..].to_owned()), Vec::new());
+        let query = query.unwrap_or_else(|| typed[url.len()..].to_owned());
+        let mut found = Vec::new();
         for route in self.all.iter().filter(|_| !typed.contains('#')) {
             let inherited = route.inherited_key(url);
             found.extend(

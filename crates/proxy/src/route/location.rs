@@ -23,7 +23,8 @@ impl Route {
             return format!("{}{fragment}", self.path_for_client(&url)?).try_into().ok();
         }
         let url: Uri = url.parse().ok()?;
-        let (scheme, named) = (url.scheme()?, url.authority()?);
+        let scheme = url.scheme()?;
+        let named = url.authority()?;
         let names = |host: &[u8]| is_same_host(named, host, scheme);
         let (_, place) = self.settings.origins.iter().zip(&self.places).find(|(origin, _)| {
             let OriginAddress::Server { scheme: own, authority, .. } = origin else { return false };
@@ -80,8 +81,8 @@ mod tests {
         let mut settings = RouteSettings::new(vec!["http://app".parse().unwrap()]);
         settings.query = crate::route::QueryRule::Ignore;
         let route = Route::new(settings);
-        let (client, sent) =
-            (HeaderValue::from_static("node"), route.target("node", &Uri::from_static("/a")));
+        let client = HeaderValue::from_static("node");
+        let sent = route.target("node", &Uri::from_static("/a"));
         for (location, is_mapped) in
             [("https://app/a", false), ("https://app/a/", true), ("http://app/a?sig=1", false)]
         {

@@ -125,7 +125,8 @@ impl RouteSettings {
         preset: &'static dyn Preset,
         mut origins: Vec<OriginAddress>,
     ) -> Result<Self, String> {
-        let (about, is_public) = (preset.about(), origins.is_empty());
+        let about = preset.about();
+        let is_public = origins.is_empty();
         match about.service {
             Service::Public { origin, .. } if is_public => origins.push(origin.parse()?),
             Service::Given { .. } if is_public => origins.push(Self::nowhere(preset)?),
@@ -190,7 +191,8 @@ impl Route {
         };
         let typed = uri.path().strip_prefix(&self.settings.path).unwrap_or_default();
         let origin = Origin { host: authority.as_str(), path: &mirror.origin_path };
-        let (preset, target) = (mirror.preset, (typed, uri.query()));
+        let preset = mirror.preset;
+        let target = (typed, uri.query());
         let routed = self.locate_by(mirror, target, accept, |path, query| {
             Some(preset.locate(path, query, origin))
         });
@@ -212,7 +214,8 @@ impl Route {
         accept: &str,
         read: impl Fn(&str, Option<&str>) -> Option<Place>,
     ) -> Option<Routed> {
-        let (preset, is_simple) = (mirror.preset, spelling::is_simple(typed));
+        let preset = mirror.preset;
+        let is_simple = spelling::is_simple(typed);
         let path = if is_simple { typed.into() } else { spelling::path(typed) };
         let query = typed_query.and_then(spelling::query);
         let mut place = read(&path, query.as_deref())?;
@@ -281,7 +284,8 @@ impl Route {
 
     /// The resource as the service's own clients spell it. `None`: this client does so too, or that may mean another file.
     pub(crate) fn in_usual_spelling(&self, located: &Located) -> Option<Located> {
-        let (preset, path) = (self.settings.mirror.as_ref()?.preset, &located.place.path);
+        let preset = self.settings.mirror.as_ref()?.preset;
+        let path = &located.place.path;
         let usual = preset.usual_spelling(path).unwrap_or_else(|| path.clone());
         let is_other = !usual.eq_ignore_ascii_case(located.spelled_path())
             && preset.is_unambiguous(&usual)
@@ -330,7 +334,8 @@ impl Route {
             return None;
         }
         shorten(&mut key);
-        let (path_and_query, host) = (url.path_and_query()?.clone(), host.try_into().ok()?);
+        let path_and_query = url.path_and_query()?.clone();
+        let host = host.try_into().ok()?;
         let target = Target { path_and_query, host, key };
         Some(Located {
             resource,
@@ -354,7 +359,8 @@ impl Route {
             // Two slashes would begin a host.
             return Some(format!("{own}{rest}")).filter(|path| !path.starts_with("//"));
         }
-        let (scheme, authority) = (url.scheme()?, url.authority()?);
+        let scheme = url.scheme()?;
+        let authority = url.authority()?;
         let rest = url.path_and_query()?.as_str().strip_prefix(preset.base_of_others())?;
         let host = without_default_port(authority.as_str(), scheme.as_str()).to_ascii_lowercase();
         let path = format!("{own}{}", preset.path_on(&host, rest));
@@ -366,7 +372,8 @@ impl Route {
 
     /// What follows the path of an origin in a URL. The scheme does not count, because a server behind a proxy may not know its own.
     pub(super) fn below_origin<'a>(&self, url: &'a Uri) -> Option<&'a str> {
-        let (scheme, target) = (url.scheme()?, url.path_and_query()?.as_str());
+        let scheme = url.scheme()?;
+        let target = url.path_and_query()?.as_str();
         let named = without_default_port(url.authority()?.as_str(), scheme.as_str());
         let is_named = |host: &HeaderValue| host.as_bytes().eq_ignore_ascii_case(named.as_bytes());
         let is_sent =

@@ -267,11 +267,11 @@ impl Route {
             (None, _) => String::new(),
         };
         let readings = reading::all(&settings.path).map(|read| read.path).collect();
-        let (name, id) = (name_of(&settings).into(), RouteId::OTHER);
+        let name = name_of(&settings).into();
         Self {
             settings,
             name,
-            id,
+            id: RouteId::OTHER,
             routes: 0,
             readings,
             places,

@@ -39,7 +39,8 @@ impl NamePattern {
         origin: Origin<'_>,
         typed: &str,
     ) -> Result<Self, String> {
-        let (kind, typed) = (preset.about().name, typed.trim());
+        let kind = preset.about().name;
+        let typed = typed.trim();
         let refused = || {
             format!(
                 "{typed:?} is no name of a {kind} mirror; write one without a version, with * for any text, or a list of such names"
@@ -80,7 +81,8 @@ impl NameRules {
         let mut names = subjects.map(|own| own.repository).chain(preset.other_repositories(place));
         names.find_map(|name| {
             let rule = self.deny.iter().find(|rule| rule.fits(preset, place, &name))?;
-            let (name, rule) = (shown(&name), shown(&rule.typed));
+            let name = shown(&name);
+            let rule = shown(&rule.typed);
             Some(format!("this mirror does not serve {name}, because its rule deny has {rule}"))
         })
     }

@@ -151,7 +151,8 @@ impl Route {
 
     /// The path below a mirror's own for the beginning of a URL on another server.
     pub(crate) fn path_elsewhere(&self, url: &str) -> Option<String> {
-        let (preset, server) = (self.settings.mirror.as_ref()?.preset, server_of(url)?);
+        let preset = self.settings.mirror.as_ref()?.preset;
+        let server = server_of(url)?;
         let rest = url[server.len()..].strip_prefix(preset.base_of_others())?;
         Some(preset.path_on(server.split_once("://")?.1, rest))
     }

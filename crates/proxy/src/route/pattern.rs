@@ -69,8 +69,12 @@ impl PathPattern {
 
     fn new(text: String) -> Result<Self, String> {
         let mut literals = Box::new([0; 256]);
-        let (mut stars, mut double_stars, mut optional) = (0, 0, 0);
-        let (bytes, mut at, mut steps) = (text.as_bytes(), 0, 0);
+        let mut stars = 0;
+        let mut double_stars = 0;
+        let mut optional = 0;
+        let bytes = text.as_bytes();
+        let mut at = 0;
+        let mut steps = 0;
         while let Some(&byte) = bytes.get(at) {
             if steps == MAX_STEPS {
                 return Err(format!(

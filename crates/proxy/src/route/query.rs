@@ -91,7 +91,8 @@ mod tests {
             (QueryRule::All, "*", "a=1&b", "?a=1&b", ""),
             (QueryRule::Only(vec!["v".into()]), "sig", "a=1&sig=2&v=3", "?sig=2&v=3", "?v=3"),
         ] {
-            let (mut out, unkeyed) = (String::new(), [name.to_owned()]);
+            let mut out = String::new();
+            let unkeyed = [name.to_owned()];
             push(&mut out, Some(query), &rule, &unkeyed);
             assert_eq!(out, sent);
             remove_unkeyed(&mut out, 0, &unkeyed);

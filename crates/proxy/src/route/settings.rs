@@ -513,7 +513,8 @@ mod tests {
             (("*.a.example", ""), ("*.example", ""), false),
             (("a.example", ""), ("*.a.example", ""), false),
         ] {
-            let (earlier, later) = (route(earlier.0, earlier.1), route(later.0, later.1));
+            let earlier = route(earlier.0, earlier.1);
+            let later = route(later.0, later.1);
             assert_eq!(earlier.takes_all_of(&later), expected, "{earlier:?} {later:?}");
         }
     }

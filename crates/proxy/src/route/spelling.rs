@@ -37,7 +37,8 @@ pub(super) fn is_resolved(path: &str) -> bool {
 
 /// Whether a path has no escape and no segment that begins with a dot, as most have.
 pub(super) fn is_simple(path: &str) -> bool {
-    let (mut rest, mut before) = (path.as_bytes(), b'/');
+    let mut rest = path.as_bytes();
+    let mut before = b'/';
     while let [byte, after @ ..] = rest {
         match *byte {
             b'.' if before == b'/' => return false,
@@ -68,7 +69,8 @@ fn is_plain_in_path(byte: u8) -> bool {
 
 /// Escapes exactly the bytes that are not plain, with capital digits. `delimiters` keep the form that they have.
 fn respelled(text: &str, is_plain: impl Fn(u8) -> bool, delimiters: &[u8]) -> String {
-    let (mut out, mut rest) = (String::with_capacity(text.len()), text.as_bytes());
+    let mut out = String::with_capacity(text.len());
+    let mut rest = text.as_bytes();
     let digit = |byte: &u8| char::from(*byte).to_digit(16).and_then(|own| u8::try_from(own).ok());
     while let [first, after @ ..] = rest {
         let escaped = match after {

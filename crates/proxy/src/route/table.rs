@@ -75,7 +75,8 @@ impl Route {
             HostHeader::Fixed(host) => format!("host_header = \"{}\"\n", host.to_str().ok()?),
         };
         let host = self.settings.host.as_ref().map(|host| format!("host = \"{host}\"\n"));
-        let (host, origin) = (host.unwrap_or_default(), origin_line(urls)?);
+        let host = host.unwrap_or_default();
+        let origin = origin_line(urls)?;
         Some(format!("[[route]]\n{host}path = \"{folder}{name}*\"\n{origin}{host_header}"))
     }
 }

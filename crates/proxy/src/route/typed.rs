@@ -100,7 +100,8 @@ impl Routes {
         if route.settings.origins.is_empty() || !counts(route) {
             return None;
         }
-        let (key, spelled_key) = (route.key(host, &uri), route.spelled_key(host, &uri));
+        let key = route.key(host, &uri);
+        let spelled_key = route.spelled_key(host, &uri);
         Some(Resolved { key, spelled_key, host: host.to_owned(), target })
     }
 }

@@ -44,7 +44,8 @@ impl KeyCache {
     where
         F: Future<Output = Result<Credential, String>> + Send + 'static,
     {
-        let (now, mut changes) = (Instant::now(), self.0.subscribe());
+        let now = Instant::now();
+        let mut changes = self.0.subscribe();
         let begins = self.0.send_if_modified(|state| {
             let is_due = state.due.is_none_or(|due| due <= now);
             if is_due {
@@ -54,7 +55,8 @@ impl KeyCache {
         });
         if begins {
             // In a task, because the request that began it may be dropped while others wait.
-            let (state, loading) = (self.0.clone(), timeout(LOAD_TIMEOUT, load()));
+            let state = self.0.clone();
+            let loading = timeout(LOAD_TIMEOUT, load());
             tokio::spawn(async move {
                 let late = |_| format!("no key has come within {} s", LOAD_TIMEOUT.as_secs());
                 let loaded = loading.await.map_err(late).flatten();
@@ -159,7 +161,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_key_stays_in_use_until_its_renewal_has_succeeded() {
-        let (cache, hour) = (KeyCache::default(), Some(Duration::from_hours(1)));
+        let cache = KeyCache::default();
+        let hour = Some(Duration::from_hours(1));
         assert_eq!(id(cache.current(|| key("a", hour)).await), "a");
         advance(Duration::from_mins(20)).await;
         assert_eq!(id(cache.current(not_due).await), "a");

@@ -82,7 +82,8 @@ struct Files;
 impl FileRead for Files {
     async fn file_read(&self, path: &str) -> Result<Vec<u8>, Error> {
         let failed = |error: std::io::Error| Error::config_invalid(format!("{path}: {error}"));
-        let (file, mut bytes) = (tokio::fs::File::open(path).await.map_err(failed)?, Vec::new());
+        let file = tokio::fs::File::open(path).await.map_err(failed)?;
+        let mut bytes = Vec::new();
         file.take(MAX_FILE_BYTES).read_to_end(&mut bytes).await.map_err(failed)?;
         // The library reads only UTF-8 without a mark. It reports other bytes, but would take an error here for a missing file.
         let decoded = encoding::text(&bytes).map(|text| text.replace("\r\n", "\n").into_bytes());

@@ -64,7 +64,8 @@ pub fn is_response(attributes: &[u8]) -> bool {
 
 /// Reads the attributes of an object. `None`: it is no response of an origin.
 pub(crate) fn describe(object: &Object) -> Option<DecodedAttributes> {
-    let (version, attributes) = (object.version(), object.attributes());
+    let version = object.version();
+    let attributes = object.attributes();
     let mut hasher = std::hash::DefaultHasher::new();
     version.hash(&mut hasher);
     let slot = usize::try_from(hasher.finish() % SLOTS as u64).unwrap_or_default();
@@ -86,7 +87,8 @@ pub(crate) fn decode(mut bytes: Bytes) -> Option<DecodedAttributes> {
     Some(match bytes.try_get_u8().ok()? {
         RESPONSE => DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), None),
         kind @ (SLICES | STRIPES) => {
-            let (number, len) = (bytes.try_get_u64_le().ok()?, bytes.try_get_u64_le().ok()?);
+            let number = bytes.try_get_u64_le().ok()?;
+            let len = bytes.try_get_u64_le().ok()?;
             let slices = Some(Slices { number, len, is_striped: kind == STRIPES })
                 .filter(|slices| slices.len > 0);
             DecodedAttributes::Response(Arc::new(Stored::from_bytes(bytes)?), Some(slices?))

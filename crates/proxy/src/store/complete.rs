@@ -49,7 +49,8 @@ impl<'a> ResponseUpload<'a> {
     ) -> Result<Self, CacheError> {
         let head = Arc::new(head);
         let (sliced, writer) = if len > 2 * store.slice_len() && head.has_safe_validator() {
-            let (head_key, slices) = (request.key().into(), store.new_slices(false));
+            let head_key = request.key().into();
+            let slices = store.new_slices(false);
             let slices = slices.ok_or(CacheError::Closed)?;
             (Some(SlicedBody { head_key, head: head.clone(), slices, len }), None)
         } else {
@@ -130,7 +131,8 @@ impl<'a> ResponseUpload<'a> {
             }
             (self.written, bytes) = (self.written + own.len() as u64, rest);
             if let Some(mut writer) = self.writer.take_if(|_| self.written == slice.end) {
-                let (policy, sum) = (self.request.policy(), self.sum.take());
+                let policy = self.request.policy();
+                let sum = self.sum.take();
                 SummedObject::Slice.store_sum(&mut writer, policy, &self.head, sum);
                 writer.finish(None).await?;
             }
@@ -144,7 +146,8 @@ impl<'a> ResponseUpload<'a> {
         let Some(body) = &self.sliced else {
             let mut writer = self.writer.take().ok_or(CacheError::Closed)?;
             if self.request.is_for_shared_body() {
-                let (policy, sum) = (self.request.policy(), self.sum.take());
+                let policy = self.request.policy();
+                let sum = self.sum.take();
                 SummedObject::Whole.store_sum(&mut writer, policy, &self.head, sum);
             }
             return self.store.finish_successor(writer, self.request.key(), None).await;
@@ -177,7 +180,8 @@ impl Drop for ResponseUpload<'_> {
         if let Some(body) = self.sliced.take()
             && let Ok(runtime) = tokio::runtime::Handle::try_current()
         {
-            let (store, begun) = (self.store.clone(), body.indices(&(0..self.written)));
+            let store = self.store.clone();
+            let begun = body.indices(&(0..self.written));
             runtime.spawn(async move { store.discard_slices(&body, begun).await });
         }
     }

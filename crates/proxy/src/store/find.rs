@@ -58,7 +58,8 @@ impl ResponseStore {
         request: &ProxyRequest,
         variants: &VariantList,
     ) -> Result<Option<StoredResponse>, CacheError> {
-        let (key, sent) = (request.key(), request.sent());
+        let key = request.key();
+        let sent = request.sent();
         // Another client may have got the language that this one prefers.
         let by_language = with_preferred_language(sent).filter(|_| request.policy().match_language);
         let mut confirmable = None;
@@ -89,14 +90,17 @@ impl ResponseStore {
         request: &ProxyRequest,
         variants: &VariantList,
     ) -> Result<Option<StoredResponse>, CacheError> {
-        let (key, policy, mut plain) = (request.key(), request.policy(), request.sent().clone());
+        let key = request.key();
+        let policy = request.policy();
+        let mut plain = request.sent().clone();
         plain.remove(ACCEPT_ENCODING);
         for set in &variants.sets {
             if let Some(own_key) = variants.key(key, &plain, set)
                 && let Some(entry) = self.open_variant(key, &own_key).await?
                 && policy.select(&plain, &[&*entry.head]).is_some()
             {
-                let (old, mut fields) = (&entry.head, entry.head.headers().clone());
+                let old = &entry.head;
+                let mut fields = entry.head.headers().clone();
                 fields.remove(VARY);
                 let head = Stored::restore(policy, old.status(), fields, &plain, old.times());
                 let head =

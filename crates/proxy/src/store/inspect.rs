@@ -45,7 +45,8 @@ impl ResponseStore {
     pub(crate) fn stored_bytes(&self, entry: &StoredResponse) -> (u64, bool) {
         let Some(body) = entry.sliced() else { return (entry.len(), false) };
         (0..body.count().min(MAX_SLICES)).fold((0, false), |(stored, was_evicted), index| {
-            let (key, bytes) = (body.key(index), body.bytes(index));
+            let key = body.key(index);
+            let bytes = body.bytes(index);
             match self.cache.untimed().disk_of(&key).longest_body(&key) {
                 Some(_) => (stored + bytes.end - bytes.start, was_evicted),
                 None => (stored, was_evicted || self.was_evicted(&key)),

@@ -81,7 +81,8 @@ impl StemContent {
     /// Both together.
     #[must_use]
     pub fn merged(self, other: Self) -> Self {
-        let (part, bytes) = (self.part.max(other.part), self.bytes.max(other.bytes));
+        let part = self.part.max(other.part);
+        let bytes = self.bytes.max(other.bytes);
         let is_striped = self.is_striped || other.is_striped;
         let is_unknown = self.is_unknown || other.is_unknown;
         let is_indivisible = self.is_indivisible || other.is_indivisible;

@@ -7,7 +7,8 @@ use std::path::Path;
 pub(crate) fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
-    let (new, mut options) = (path.with_extension("new"), File::options());
+    let new = path.with_extension("new");
+    let mut options = File::options();
     // Keys may hold signatures.
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     let mut file = options.write(true).create(true).truncate(true).open(&new)?;

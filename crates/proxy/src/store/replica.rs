@@ -92,7 +92,8 @@ impl ResponseStore {
     /// The responses under each stem, without errors. Reads only heads. `None`: the cache cannot tell now.
     pub async fn replicas(&self, stems: &[String]) -> Option<Vec<Vec<Replica>>> {
         (!self.is_stalled()).then_some(())?;
-        let (store, stems) = (self.clone(), stems.to_vec());
+        let store = self.clone();
+        let stems = stems.to_vec();
         let listing = tokio::task::spawn_blocking(move || {
             stems.into_iter().map(|stem| store.replicas_under(stem)).collect()
         });
@@ -101,7 +102,8 @@ impl ResponseStore {
 
     /// Blocks.
     fn replicas_under(&self, stem: String) -> Option<Vec<Replica>> {
-        let (prefix, mut keys) = (format!("{stem}#"), BTreeSet::from([stem]));
+        let prefix = format!("{stem}#");
+        let mut keys = BTreeSet::from([stem]);
         let add = |key: &str| {
             keys.extend(
                 (!ResponseKey::parse(key).is_slice() && keys.len() < MAX_RESPONSES)
@@ -193,7 +195,8 @@ impl ResponseStore {
 
 /// `None`: it is an error that a replica may replace. That a file has left its branch is no such error.
 pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
-    let (status, fields) = (entry.head.status(), entry.head.headers());
+    let status = entry.head.status();
+    let fields = entry.head.headers();
     (status.as_u16() < 400 || HubRequest::is_absent(status, fields)).then_some(())?;
     let validator =
         [DIGEST, ETAG, LAST_MODIFIED, LOCATION].iter().find_map(|name| fields.get(name));

@@ -209,8 +209,10 @@ impl ReplicaCopy<'_> {
     }
 
     async fn store_head(&self, slices: Option<Slices>) -> Result<(), ReplicaError> {
-        let (store, (header, bytes)) = (&self.store, self.pull(None).await?);
-        let (key, head) = (self.key_for(&header).await?, header.head()?);
+        let store = &self.store;
+        let (header, bytes) = self.pull(None).await?;
+        let key = self.key_for(&header).await?;
+        let head = header.head()?;
         let mut writer = store.cache.writer(&key, Some(header.len), options(&head)).await?;
         // The cache itself applies the purges that begin after the writer.
         if header.applied < self.members.last_purge() || store.doubt().is_some() {
@@ -245,7 +247,8 @@ async fn receive(
     header: &ReplicaHeader,
     mut bytes: BoxStream<'_, Bytes>,
 ) -> Result<(TimedWriter, u32), ReplicaError> {
-    let (mut writer, mut sum) = (writer.with_timeout(SLOW_DISK_TIMEOUT), SliceSum::new());
+    let mut writer = writer.with_timeout(SLOW_DISK_TIMEOUT);
+    let mut sum = SliceSum::new();
     while let Some(chunk) = bytes.next().await {
         sum.update(&chunk);
         writer.write(&chunk).await?;

@@ -73,7 +73,6 @@ impl ResponseStore {
     /// The responses in `cache`. All users of one cache share one store, by cloning it.
     pub fn new(cache: impl Into<Disks>) -> Self {
         let cache = TimedCache::new(cache.into());
-        let (soft_purges, oversized) = (Arc::default(), Arc::default());
         Self {
             cache,
             marker: None,
@@ -81,8 +80,8 @@ impl ResponseStore {
             secrets: Arc::default(),
             xet_ledgers: None,
             centres: Arc::default(),
-            soft_purges,
-            oversized,
+            soft_purges: Arc::default(),
+            oversized: Arc::default(),
             refusal_times: Arc::default(),
             last_flush: Arc::default(),
             limit: None,
@@ -307,7 +306,8 @@ impl ResponseStore {
         let meta = entry.object.meta();
         let is_spare = meta.expires_ms == Some(meta.stored_ms);
         if is_spare || self.cache.untimed().lacks_spare(&meta.key) {
-            let (store, object) = (self.clone(), entry.object.clone());
+            let store = self.clone();
+            let object = entry.object.clone();
             tokio::spawn(async move {
                 // Read again, because the head of `entry` may have been widened for its request.
                 match StoredResponse::of(object) {
@@ -341,14 +341,15 @@ impl ResponseStore {
 
     /// Opens a slice. A cache that fails has none.
     pub(crate) async fn open_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
-        let (object, bytes) =
-            (self.cache.open_expired(&body.key(index)).await.ok()??, body.bytes(index));
+        let object = self.cache.open_expired(&body.key(index)).await.ok()??;
+        let bytes = body.bytes(index);
         (object.len() == bytes.end - bytes.start).then_some(object)
     }
 
     /// As [`Self::open_slice`], long before the slice is read. Its turn begins with [`Self::is_sound`].
     pub(crate) async fn pin_slice(&self, body: &SlicedBody, index: u64) -> Option<Object> {
-        let (key, bytes) = (body.key(index), body.bytes(index));
+        let key = body.key(index);
+        let bytes = body.bytes(index);
         let object = self.cache.open_slice(&key, body.len).await.ok()??;
         (object.len() == bytes.end - bytes.start).then_some(object)
     }
@@ -434,7 +435,8 @@ impl ResponseStore {
     /// Gives a stored response a newer head and its tags. Its body stays as it is. If that fails, the response is revalidated again next
     /// time.
     pub(crate) async fn renew(&self, entry: &StoredResponse, head: &Stored) {
-        let (object, attributes) = (&entry.object, attributes::of_response(head, entry.slices));
+        let object = &entry.object;
+        let attributes = attributes::of_response(head, entry.slices);
         let tags = tags(head).map(str::to_owned).collect();
         let key = &object.meta().key;
         let renewed = self.cache.renew(object, attributes, Some(ttl(head)), tags).await;

@@ -30,7 +30,8 @@ impl ResponseStore {
 
     /// Adds the secret of this cache to the shared ones.
     pub async fn share_own_secret(&self) {
-        let (known, bytes) = (self.shared_secrets(), self.cache.secret());
+        let known = self.shared_secrets();
+        let bytes = self.cache.secret();
         if known.iter().all(|own| own.bytes != bytes) {
             let since_ms =
                 known.last().map_or(0, |own| own.since_ms.saturating_add(1)).max(now_ms());
@@ -40,7 +41,8 @@ impl ResponseStore {
 
     /// Adds those that another member or a keep knows.
     pub async fn add_secrets(&self, mut all: Vec<KeySecret>) {
-        let (file, known) = (self.secrets.file.lock().await, self.shared_secrets());
+        let file = self.secrets.file.lock().await;
+        let known = self.shared_secrets();
         all.extend(&known);
         all.sort_unstable();
         all.dedup();
@@ -60,7 +62,8 @@ impl ResponseStore {
 
     /// The oldest shared secret, unless this member has brought responses with its own into the cluster.
     pub(crate) fn original_secret(&self) -> [u8; 16] {
-        let (own, all) = (self.cache.secret(), self.secrets.all.load());
+        let own = self.cache.secret();
+        let all = self.secrets.all.load();
         all.iter().find(|it| it.bytes == own).or(all.first()).map_or(own, |it| it.bytes)
     }
 

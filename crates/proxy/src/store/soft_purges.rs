@@ -110,7 +110,9 @@ impl SoftPurges {
         if *written >= wanted {
             return Ok(());
         }
-        let (count, rules, path) = (self.count(), self.rules.load_full(), self.path.clone());
+        let count = self.count();
+        let rules = self.rules.load_full();
+        let path = self.path.clone();
         let work = move || {
             // A request after the answer must have a later time than the rules, or its response would be stale too.
             std::thread::sleep(Duration::from_millis(1));

@@ -104,7 +104,8 @@ impl SoftRules {
     }
 
     pub(super) fn newest_by_prefix(&self, key: &str) -> u64 {
-        let (mut newest, mut end) = (0, Included(key));
+        let mut newest = 0;
+        let mut end = Included(key);
         while let Some((prefix, time)) = self.prefixes.range::<str, _>((Unbounded, end)).next_back()
         {
             let same = prefix.bytes().zip(key.bytes()).take_while(|(a, b)| a == b).count();
@@ -160,7 +161,8 @@ mod tests {
     #[test]
     fn the_oldest_rules_are_folded_and_none_is_lost() {
         for (len, kept) in [(8, MAX_RULES), (2048, MAX_BYTES / 2048)] {
-            let (mut rules, last) = (SoftRules::default(), kept as u64 + 5);
+            let mut rules = SoftRules::default();
+            let last = kept as u64 + 5;
             let key = |time: u64| format!("{time:0len$}");
             for time in 1..=last {
                 rules.add(&Purge::Key(key(time)), time);

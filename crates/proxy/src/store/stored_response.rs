@@ -69,7 +69,8 @@ impl StoredResponse {
 
     /// The body, if it lies in slices.
     pub(crate) fn sliced(&self) -> Option<SlicedBody> {
-        let (slices, head) = (self.slices?, self.head.clone());
+        let slices = self.slices?;
+        let head = self.head.clone();
         Some(SlicedBody {
             head_key: self.object.meta().key.as_str().into(),
             head,

@@ -41,7 +41,8 @@ fn fitting(head: &Stored) -> (Vec<&str>, bool) {
     let mut seen = BTreeSet::new();
     let mut tags: Vec<&str> =
         words(head, CACHE_TAG, b",").filter(|tag| seen.insert(*tag)).collect();
-    let (mut used, mut is_cut) = (None, false);
+    let mut used = None;
+    let mut is_cut = false;
     let others = words(head, SURROGATE_KEY, b" \t").chain(words(head, XKEY, b", \t"));
     for tag in others.filter(|tag| seen.insert(*tag)) {
         let used: &mut usize = used.get_or_insert_with(|| {
@@ -114,7 +115,8 @@ mod tests {
 
     #[test]
     fn a_period_names_a_limited_number_of_urls_once_each() {
-        let (oversized, now) = (OversizeWarnings::default(), Instant::now());
+        let oversized = OversizeWarnings::default();
+        let now = Instant::now();
         for now in [now, now + PERIOD] {
             let admitted = (0..100).filter(|turn| oversized.admits(&(turn / 2).to_string(), now));
             assert!(admitted.eq((0..2 * MAX_WARNINGS).step_by(2)));

@@ -103,7 +103,8 @@ impl TimedCache {
         const TOGETHER: usize = 64;
         let begin = || async { Ok(self.cache.walk_prefix(prefix, 0).await) };
         let mut walk = self.watch.limit(DISK_TIMEOUT, begin).await?;
-        let (mut keys, mut removed) = (Vec::new(), 0);
+        let mut keys = Vec::new();
+        let mut removed = 0;
         while let Some(meta) =
             self.watch.limit(DISK_TIMEOUT, || async { walk.next().await.transpose() }).await?
         {

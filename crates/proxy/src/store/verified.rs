@@ -89,7 +89,8 @@ impl ResponseStore {
 
     /// The [`RightSums`] for another member, if a range consists of whole slices that are verified.
     pub(crate) async fn vouch(&self, body: &SlicedBody, range: Range<u64>) -> Option<HeaderValue> {
-        let (indices, mut sums) = (body.indices(&range), Vec::new());
+        let indices = body.indices(&range);
+        let mut sums = Vec::new();
         (range == (body.bytes(indices.start).start..body.bytes(indices.end).start)).then_some(())?;
         for index in indices {
             sums.push(self.right_sum(body, index).await?);
@@ -100,7 +101,8 @@ impl ResponseStore {
     /// The time of storing and the index of each slice that the verdict does not cover, the oldest first. `None`: one cannot be read.
     pub(crate) async fn unverified_slices(&self, body: &SlicedBody) -> Option<Vec<(u64, u64)>> {
         (!self.is_stalled()).then_some(())?;
-        let (store, body) = (self.clone(), body.clone());
+        let store = self.clone();
+        let body = body.clone();
         let listing = tokio::task::spawn_blocking(move || {
             let mut found = Vec::new();
             for index in (0..body.count().min(MAX_SLICES)).filter(|at| store.has_slice(&body, *at))

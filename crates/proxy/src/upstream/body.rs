@@ -113,7 +113,8 @@ impl OriginBody {
         }
         let (socket, buffered) = connection.into_socket();
         read.push_back(buffered);
-        let (stall, counter) = (StallTimer::new(body.stall.limit), self.counter.clone());
+        let stall = StallTimer::new(body.stall.limit);
+        let counter = self.counter.clone();
         Some(UnframedBody { read, len, socket, lease: body.lease.take()?, stall, counter })
     }
 }

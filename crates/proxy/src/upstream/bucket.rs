@@ -158,7 +158,8 @@ impl OriginClient {
         headers.extend([(HOST, route.target("", folder).host), (USER_AGENT, OWN_AGENT)]);
         fields::change_request(&Method::GET, headers, settings);
         let server = self.pool.server(scheme, authority, settings, Reach::Origin);
-        let (mut outgoing, began) = (Outgoing::new(request), Instant::now());
+        let mut outgoing = Outgoing::new(request);
+        let began = Instant::now();
         let response = self.ask_signed(&mut outgoing, query.target, &server, route).await;
         let (head, body) = response.map_err(|failure| failure.error)?.into_parts();
         server.counter.answered(head.status, began.elapsed());

@@ -57,7 +57,8 @@ impl BucketAnswer {
     /// `fields` have the code of an error in [`ERROR_CODE`]. `own_region` is the one that the signature names.
     pub(super) fn of(status: StatusCode, fields: &HeaderMap, own_region: &str) -> Self {
         let text = |name: HeaderName| fields.get(name).and_then(|value| value.to_str().ok());
-        let (number, code) = (status.as_u16(), text(ERROR_CODE));
+        let number = status.as_u16();
+        let code = text(ERROR_CODE);
         let region = text(REGION).filter(|own| own.len() <= MAX_REGION_BYTES);
         // Clients would take a redirect without a target for the object.
         let leads_nowhere =

@@ -174,7 +174,8 @@ impl FailureStreak {
     pub(super) fn outage(&self) -> Option<Outage> {
         let failures = self.failures.lock();
         let (fault, stage, at) = failures.last.filter(|last| last.1 != FailureStage::Throttled)?;
-        let (requests, age) = (failures.count, at.elapsed());
+        let requests = failures.count;
+        let age = at.elapsed();
         let outage = Outage { fault, requests, age, stops_route: false, is_mirrored: false };
         (stage == FailureStage::Silent || requests >= BAD_RESPONSES).then_some(outage)
     }
@@ -186,7 +187,8 @@ mod tests {
 
     #[test]
     fn an_origin_that_comes_and_goes_is_logged_a_few_times_in_each_period() {
-        let (mut failures, start) = (Failures::default(), Instant::now());
+        let mut failures = Failures::default();
+        let start = Instant::now();
         for now in [start, start + LOG_PERIOD] {
             for outage in 0..2 * MAX_LOGGED {
                 assert_eq!(failures.is_news(now), outage < MAX_LOGGED);

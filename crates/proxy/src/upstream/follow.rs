@@ -113,8 +113,10 @@ impl std::fmt::Debug for RedirectTarget {
 impl RedirectTarget {
     /// A further response of the target, as if the same redirects had led to it.
     pub(super) fn followed(&self, response: Response<OriginBody>) -> Followed {
-        let (url, redirects) = (without_query(&self.url), self.redirects.clone());
-        let (later_redirects, has_left) = (self.later_redirects.clone(), self.has_left);
+        let url = without_query(&self.url);
+        let redirects = self.redirects.clone();
+        let later_redirects = self.later_redirects.clone();
+        let has_left = self.has_left;
         Followed { response, url, redirects, later_redirects, has_left, target: None }
     }
 }
@@ -165,7 +167,8 @@ impl OriginClient {
             return Err(OriginError::Offline);
         }
         fields::add_via(&mut headers, &self.pool.via)?;
-        let (mut host, mut object) = (None, None);
+        let mut host = None;
+        let mut object = None;
         if is_for_origin && reach == Reach::Origin {
             host = sent_host(settings, &headers).cloned();
             fields::change_request(&method, &mut headers, settings);
@@ -178,8 +181,8 @@ impl OriginClient {
         (*request.method_mut(), *request.uri_mut()) = (method, target.clone().into());
         *request.headers_mut() = headers;
         let authority = as_in_settings(settings, url).unwrap_or(authority);
-        let (server, began) =
-            (self.pool.server(scheme, authority, settings, reach), Instant::now());
+        let server = self.pool.server(scheme, authority, settings, reach);
+        let began = Instant::now();
         let mut outgoing = Outgoing::new(request);
         let answer = match object {
             Some(object) => Box::pin(self.ask_signed(&mut outgoing, object, &server, route)).await,
@@ -216,7 +219,9 @@ impl OriginClient {
     ) -> Result<Followed, OriginError> {
         let mut url =
             response.extensions_mut().remove().map(|AskedUrl(url)| url).unwrap_or_default();
-        let (mut redirects, mut later_redirects, mut has_left) = (Vec::new(), Vec::new(), false);
+        let mut redirects = Vec::new();
+        let mut later_redirects = Vec::new();
+        let mut has_left = false;
         let from_backup = response.extensions().get::<FromBackup>().copied();
         for followed in 0.. {
             let Some(mut next) = redirect(&url, &response)? else {
@@ -405,7 +410,8 @@ fn sent_host<'a>(settings: &'a RouteSettings, headers: &'a HeaderMap) -> Option<
 
 /// The authority of the origin that a URL names. The pool knows an origin by this spelling alone.
 fn as_in_settings<'a>(settings: &'a RouteSettings, url: &Uri) -> Option<&'a Authority> {
-    let (scheme, named) = (url.scheme()?, url.authority()?);
+    let scheme = url.scheme()?;
+    let named = url.authority()?;
     match settings.origins.iter().find(|origin| origin.is_at(scheme, named))? {
         OriginAddress::Server { authority, .. } => Some(authority),
         OriginAddress::Folder(_) => None,
@@ -414,7 +420,8 @@ fn as_in_settings<'a>(settings: &'a RouteSettings, url: &Uri) -> Option<&'a Auth
 
 /// The URL at the origin that was asked for `url`, if its redirect names the `Host` that it was sent.
 fn at_origin(settings: &RouteSettings, headers: &HeaderMap, url: &Uri, next: &Uri) -> Option<Uri> {
-    let (host, scheme) = (sent_host(settings, headers)?.to_str().ok()?, next.scheme_str()?);
+    let host = sent_host(settings, headers)?.to_str().ok()?;
+    let scheme = next.scheme_str()?;
     let authority = as_in_settings(settings, url)?;
     // Applications take the scheme from `X-Forwarded-Proto`.
     let is_told = headers.get(fields::X_FORWARDED_PROTO).is_some_and(|told| told == scheme);

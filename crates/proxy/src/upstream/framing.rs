@@ -20,7 +20,9 @@ pub(super) enum ChunkedCoding {
 /// Reads the transfer codings of a response with a body. One that changes the bytes is an error, an unknown one is removed. So is a
 /// length beside them, which does not count.
 pub(super) fn chunks(headers: &mut HeaderMap) -> Result<ChunkedCoding, OriginError> {
-    let (mut chunked, mut others, mut ends_chunked) = (0, 0, false);
+    let mut chunked = 0;
+    let mut others = 0;
+    let mut ends_chunked = false;
     let lines = headers.get_all(TRANSFER_ENCODING).iter();
     for coding in lines.flat_map(|line| members(line.as_bytes())) {
         let is = |name: &str| coding.eq_ignore_ascii_case(name.as_bytes());

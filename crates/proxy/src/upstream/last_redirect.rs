@@ -84,7 +84,8 @@ impl OriginClient {
         had_credentials: bool,
         now: Timestamp,
     ) -> Result<Response<OriginBody>, OriginError> {
-        let (method, headers) = (request.method().clone(), request.headers().clone());
+        let method = request.method().clone();
+        let headers = request.headers().clone();
         let ask = async {
             let first = self.ask_origins(route, request, &FieldChanges::default()).await?;
             let signed_in = first.extensions().get::<SignedIn>().copied();
@@ -98,7 +99,8 @@ impl OriginClient {
         };
         let Followed { mut response, redirects, has_left, .. } =
             last.send(self, route, (&method, &headers), ask).await?;
-        let (status, settings) = (response.status(), &route.settings);
+        let status = response.status();
+        let settings = &route.settings;
         if !redirects.is_empty() {
             // Otherwise `Connection` could name the fields that carry the limits.
             straightway_caching::remove_hop_by_hop(response.headers_mut());

@@ -38,7 +38,9 @@ impl Redirects<'_> {
         if self.has_left {
             fields.remove(SET_COOKIE);
         }
-        let (mut cap, mut is_private, mut must_revalidate) = (Duration::MAX, false, false);
+        let mut cap = Duration::MAX;
+        let mut is_private = false;
+        let mut must_revalidate = false;
         for redirect in self.fields {
             for name in [SET_COOKIE, VARY] {
                 for value in redirect.get_all(&name) {
@@ -301,7 +303,9 @@ mod tests {
                 "public, no-cache|etag: \"1\"",
             ),
         ] {
-            let (uri, asked, mut result) = ("/a".parse().unwrap(), fields(asked), fields(said));
+            let uri = "/a".parse().unwrap();
+            let asked = fields(asked);
+            let mut result = fields(said);
             let request = RequestHead::new(&http::Method::GET, &uri, &asked);
             let status = StatusCode::from_u16(status).unwrap();
             make_immutable(&Policy::default(), &request, status, &mut result, NOW);

@@ -158,7 +158,8 @@ impl OriginClient {
         let first = (outgoing.head.uri.path_and_query().cloned(), outgoing.host().cloned());
         let origins = &route.settings.origins;
         // The origins that were asked, and those that have failed or are skipped.
-        let (mut tried, mut failed) = (Vec::new(), Vec::new());
+        let mut tried = Vec::new();
+        let mut failed = Vec::new();
         let mut last = OriginError::Unreachable("the route has no origin".into());
         let mut passed_over: Option<Box<Response<OriginBody>>> = None;
         for skips in [true, false] {

@@ -493,7 +493,8 @@ mod tests {
         }
         assert_eq!(pool.others.lock().len(), MAX_OTHERS);
         assert!(Arc::ptr_eq(&busy, &server("a.example", Reach::Public)));
-        let (one, other) = (server("b.example", Reach::Origin), server("c.example", Reach::Origin));
+        let one = server("b.example", Reach::Origin);
+        let other = server("c.example", Reach::Origin);
         assert!(!Arc::ptr_eq(&one.counter, &other.counter), "origins keep their own counters");
     }
 }

@@ -168,8 +168,8 @@ impl BodyReader {
 
 impl Direct {
     fn poll_chunk(&mut self, cx: &mut Context<'_>, most: u64) -> Poll<Result<Bytes, OriginError>> {
-        let (wanted, mut chunks) =
-            (at_most(CHUNK_BYTES, most.min(self.left)), take(&mut self.chunks));
+        let wanted = at_most(CHUNK_BYTES, most.min(self.left));
+        let mut chunks = take(&mut self.chunks);
         // Short chunks that are still in use share a buffer, rather than hold one each.
         if !chunks.try_reclaim(wanted) && chunks.capacity() <= wanted / 4 {
             chunks = BytesMut::with_capacity(wanted);

@@ -184,7 +184,8 @@ async fn ask(
     let first = client.send_to(route, url, Method::GET, fields.clone(), false).await?;
     let response =
         client.follow(route, &Method::GET, fields, first, RedirectRights::Given).await?.response;
-    let (status, class) = (response.status(), StatusClass::of(response.status()));
+    let status = response.status();
+    let class = StatusClass::of(response.status());
     if class != StatusClass::Found {
         let is_kept = class == StatusClass::Outage || status == StatusCode::FORBIDDEN;
         let mut refusal = Response::new(());

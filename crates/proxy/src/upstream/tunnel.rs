@@ -22,7 +22,8 @@ pub(super) async fn open(
     request.extend(b"\r\n");
     stream.write_all(&request).await.map_err(OriginError::unreachable)?;
     // In TLS the client speaks first, so no byte of the server can follow the head.
-    let (mut head, mut len) = (vec![0; MAX_HEAD_BYTES], 0);
+    let mut head = vec![0; MAX_HEAD_BYTES];
+    let mut len = 0;
     loop {
         let read = stream.read(&mut head[len..]).await.map_err(OriginError::unreachable)?;
         len += read;

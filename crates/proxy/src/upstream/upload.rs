@@ -101,7 +101,8 @@ mod tests {
 
     #[test]
     fn the_time_limit_begins_with_the_last_piece() {
-        let (start, limit) = (Instant::now(), Duration::from_secs(10));
+        let start = Instant::now();
+        let limit = Duration::from_secs(10);
         let at = |second| start + Duration::from_secs(second);
         let pace = Pace::begun(start);
         for (taken, sent, now, left) in [

@@ -96,7 +96,8 @@ impl<'a> UsageCounter<'a> {
             }
             return;
         };
-        let (group, mirror) = (ROUTES + owner.place, owner.route.settings.mirror.as_ref());
+        let group = ROUTES + owner.place;
+        let mirror = owner.route.settings.mirror.as_ref();
         let matched = matched.or_else(|| self.matched_elsewhere(owner, url));
         if let Some(digits) = key[url.len()..].strip_prefix(BLOB_START).filter(|_| mirror.is_some())
         {
@@ -195,7 +196,8 @@ impl<'a> UsageCounter<'a> {
 
     /// The place of a label. `None`: there is no room for it.
     fn label(&mut self, group: usize, prefix: &str) -> Option<usize> {
-        let (label, next) = ((group, prefix.to_owned()), self.labels.len());
+        let label = (group, prefix.to_owned());
+        let next = self.labels.len();
         if let Some(place) = self.labels.get(&label) {
             return Some(*place);
         }

@@ -94,7 +94,8 @@ impl Node {
         (parts.method, parts.uri) = (method, uri);
         parts.headers = headers(&self.resource, number, &client);
         let hit = self.proxy.find_hot(&parts, is_https);
-        let (route, proxy) = (self.route.clone(), self.proxy.clone());
+        let route = self.route.clone();
+        let proxy = self.proxy.clone();
         let request =
             Arc::new(ProxyRequest::new(route, HOST, parts.method, parts.uri, parts.headers, info));
         let Some((HotHit { status, fields, body, .. }, of_mirror)) = hit else {
@@ -148,7 +149,8 @@ impl Node {
         let delivery = body.into_delivery().filter(|_| client.wants != Wants::Head);
         let Some(delivery) = delivery else { return Ok(State::Complete) };
         let mut delivery = std::pin::pin!(delivery);
-        let (mut pace, mut len) = (client.pace, 0);
+        let mut pace = client.pace;
+        let mut len = 0;
         loop {
             match pace {
                 Pace::LeavesAt(at) if len >= at => return Ok(State::Left),

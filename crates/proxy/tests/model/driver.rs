@@ -54,7 +54,8 @@ impl Driver {
         origin: Arc<Origin>,
         slices: Arc<StoredSlices>,
     ) -> Self {
-        let (node, recorder) = (members[0].clone(), origin.recorder.clone());
+        let node = members[0].clone();
+        let recorder = origin.recorder.clone();
         Self {
             node,
             members,
@@ -123,9 +124,11 @@ impl Driver {
     /// Ends the clients and the responses where they are.
     async fn stop(&self) {
         self.settle().await;
-        let (proxy, stopped) = (self.node.proxy.clone(), self.recorder.tick());
+        let proxy = self.node.proxy.clone();
+        let stopped = self.recorder.tick();
         let stores = tokio::spawn(async move { proxy.stores_finished().await });
-        let (mut step, began) = (MAX_STEP, Instant::now());
+        let mut step = MAX_STEP;
+        let began = Instant::now();
         self.quiet().await;
         while !stores.is_finished() {
             assert!(began.elapsed() < PATIENCE, "the stores before a restart do not end");
@@ -145,7 +148,8 @@ impl Driver {
 
     /// Records the end of all that is under way. The responses that ended before `stopped` have had the time to be stored.
     fn end_life(&self, stopped: Tick) {
-        let (now, history) = (self.recorder.tick(), &mut *self.recorder.history.lock());
+        let now = self.recorder.tick();
+        let history = &mut *self.recorder.history.lock();
         history.restarts.push(now);
         for exchange in &mut history.exchanges {
             exchange.is_sent &= exchange.ended < stopped;
@@ -231,7 +235,8 @@ impl Driver {
             Scope::OtherTag => Purge::Tag("other".to_owned()),
         };
         let purges = &mut self.recorder.history.lock().purges;
-        let (node, number) = (self.node.clone(), purges.len());
+        let node = self.node.clone();
+        let number = purges.len();
         purges.push(PurgeCall {
             scope,
             version,
@@ -300,7 +305,8 @@ impl Driver {
     /// Moves the clock, but not far while another thread has work. Otherwise a thread that waits for a processor for some milliseconds
     /// would let timeouts of minutes expire.
     async fn advance(&self, step: Duration) {
-        let (now, Check { at, tick, interval }) = (tokio::time::Instant::now(), self.checked.get());
+        let now = tokio::time::Instant::now();
+        let Check { at, tick, interval } = self.checked.get();
         // Nearly all work begins with an event, so a long wait for a timeout needs few looks.
         let interval = if tick == self.recorder.now() { interval } else { MAX_UNCHECKED };
         if now + step > at + interval {
@@ -318,7 +324,8 @@ impl Driver {
 
     /// Waits for a state of the history. The longer nothing happens, the faster the clock moves.
     async fn until(&self, what: &'static str, holds: impl Fn(&History) -> bool) {
-        let (mut since, mut idle) = (Instant::now(), 0_u32);
+        let mut since = Instant::now();
+        let mut idle = 0_u32;
         loop {
             let (has_failed, is_faultless, is_sending) = {
                 let history = self.recorder.history.lock();

@@ -93,8 +93,8 @@ fn kept_models_reach_exactly_their_readers_and_are_fetched_once() {
     let folder = tempfile::tempdir().expect("a folder");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.expect("a runtime").block_on(async {
-        let (first, count) =
-            (variable("MODEL_SEED", 0), variable("MODEL_SCENARIOS", MODELS).min(200));
+        let first = variable("MODEL_SEED", 0);
+        let count = variable("MODEL_SCENARIOS", MODELS).min(200);
         let mut randoms: Vec<_> = (first..first + count).map(Random::new).collect();
         let mut mirror = Mirror::start(&folder.path().join("cache")).await;
         for (seed, random) in (first..).zip(&mut randoms) {
@@ -241,8 +241,8 @@ impl Mirror {
         let route =
             self.proxy.routes.load().choose(HOST, path).ok().flatten().expect("a route").clone();
         let login = (user > 0).then(|| (AUTHORIZATION, USERS[user].try_into().expect("a login")));
-        let (method, fields) =
-            (if is_head { Method::HEAD } else { Method::GET }, HeaderMap::from_iter(login));
+        let method = if is_head { Method::HEAD } else { Method::GET };
+        let fields = HeaderMap::from_iter(login);
         let uri = path.parse().expect("a path");
         let request =
             Arc::new(ProxyRequest::new(route, HOST, method, uri, fields, ClientInfo::default()));
@@ -263,7 +263,8 @@ impl Mirror {
     }
 
     async fn flood(&self, turn: usize) {
-        let (before, body) = (self.cache.stats().evictions, bytes::Bytes::from(vec![0; 1 << 20]));
+        let before = self.cache.stats().evictions;
+        let body = bytes::Bytes::from(vec![0; 1 << 20]);
         for number in 0..(2 * CACHE_BYTES) >> 20 {
             drop(self.cache.store(&format!("{turn}-{number}"), body.clone()).await);
         }
@@ -304,7 +305,8 @@ impl Model {
         let error = |status, code| Reply::status(status).with(format!("x-error-code: {code}"));
         let target = &asked.target;
         let version = if target.contains(&format!("{:040}", 0)) { 0 } else { self.version };
-        let (commit, bytes) = (format!("{version:040}"), bytes(self.seed, version));
+        let commit = format!("{version:040}");
+        let bytes = bytes(self.seed, version);
         match self.state_for(user) {
             HubState::Deleted => error(if user == 0 { 401 } else { 404 }, "RepoNotFound"),
             HubState::Gone => Reply::status(410),
@@ -336,7 +338,8 @@ impl Model {
         status: u16,
         body: Option<&[u8]>,
     ) -> Result<(), &'static str> {
-        let (is_served, is_public) = (status == 200, self.readers.is_none());
+        let is_served = status == 200;
+        let is_public = self.readers.is_none();
         let newest = if by_branch { self.version } else { 0 };
         if is_served
             && body

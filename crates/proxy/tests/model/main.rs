@@ -70,8 +70,10 @@ fn every_member_gives_its_clients_what_the_origin_would() {
 }
 
 fn run_series(generate: fn(u64) -> Scenario, count: u64) -> Tally {
-    let (first, count) = (variable("MODEL_SEED", 0), variable("MODEL_SCENARIOS", count));
-    let (mut bench, mut tally) = (Bench::new(), Tally::default());
+    let first = variable("MODEL_SEED", 0);
+    let count = variable("MODEL_SCENARIOS", count);
+    let mut bench = Bench::new();
+    let mut tally = Tally::default();
     let mut failed = Vec::new();
     let repeats = variable("MODEL_REPEATS", 1);
     for seed in (0..count * repeats).map(|run| first + run / repeats) {

@@ -302,7 +302,8 @@ impl Response {
 
     /// Evaluates conditions and ranges, as RFC 9110 §13.2.2 says.
     fn select(&mut self, resource: &Resource, request: &Request, content: Content, number: usize) {
-        let (tag, date) = (content.tag(resource, number), content.date(resource));
+        let tag = content.tag(resource, number);
+        let date = content.date(resource);
         let is_date = |value: &str| Some(value) == date.as_deref();
         let is_tag = |value: &str| Some(value.trim()) == tag.as_deref();
         let is_strong = |value: &str| is_tag(value) && !value.starts_with("W/");
@@ -346,7 +347,8 @@ impl Response {
             Some(ranges) => {
                 self.add("content-type", format!("multipart/byteranges; boundary={BOUNDARY}"));
                 for range in ranges {
-                    let (first, last) = (range.start, range.end - 1);
+                    let first = range.start;
+                    let last = range.end - 1;
                     let head = format!(
                         "\r\n--{BOUNDARY}\r\ncontent-range: bytes {first}-{last}/{len}\r\n\r\n"
                     );

@@ -134,8 +134,8 @@ async fn ask(proxy: &Proxy, path: &str, fields: &[(&str, &str)]) -> Option<Vec<u
     let field = |(name, value): &(&str, &str)| {
         (name.parse().expect("a name"), value.parse().expect("a value"))
     };
-    let (fields, uri) =
-        (fields.iter().map(field).collect::<HeaderMap>(), path.parse().expect("a path"));
+    let fields = fields.iter().map(field).collect::<HeaderMap>();
+    let uri = path.parse().expect("a path");
     let request =
         Arc::new(ProxyRequest::new(route, HOST, Method::GET, uri, fields, ClientInfo::default()));
     let body = async {

@@ -9,9 +9,11 @@ use crate::scenario::{
 type Verdict = Result<(), &'static str>;
 
 pub(crate) fn of_route(scenario: &Scenario, history: &History, number: usize) -> Verdict {
-    let (visit, resource) = (&history.visits[number], &scenario.resource);
+    let visit = &history.visits[number];
+    let resource = &scenario.resource;
     let Some(reason) = stated(visit)? else { return Ok(()) };
-    let (client, exchanges) = (&visit.client, || history.exchanges.iter());
+    let client = &visit.client;
+    let exchanges = || history.exchanges.iter();
     let said = |all: &[Caching]| exchanges().any(|exchange| all.contains(&exchange.caching));
     let has_refused = exchanges().any(|exchange| !exchange.is_answer());
     let is_possible = match reason {

@@ -198,7 +198,8 @@ impl Bench {
         stage: &Stage,
         stores: &[(RawDiskCache, ResponseStore)],
     ) -> Vec<Arc<Node>> {
-        let (scenario, mut route) = (&origin.scenario, stage.route.clone());
+        let scenario = &origin.scenario;
+        let mut route = stage.route.clone();
         route.max_object = (scenario.store == Store::LimitedByRoute).then_some(1000);
         // Longer than all waits of a scenario together, so that a held response does not time out.
         (route.response_timeout, route.stall_timeout) =
@@ -208,8 +209,8 @@ impl Bench {
         let log = scenario.is_cluster.then(|| Arc::new(Log::new(listeners.iter().map(address))));
         let path = format!("{}file", stage.folder);
         let node = |(number, (cache, store)): (usize, (RawDiskCache, ResponseStore))| {
-            let (routes, clients) =
-                (Routes::new(vec![route.clone()]), vec![OriginClient::new(self.tls.clone())]);
+            let routes = Routes::new(vec![route.clone()]);
+            let clients = vec![OriginClient::new(self.tls.clone())];
             let membership = log.as_ref().map(|log| log.membership(number));
             let proxy = Arc::new(Proxy::new(routes, store.clone(), clients, membership));
             let route =

@@ -316,7 +316,8 @@ impl Client {
 
     pub(crate) fn generate(random: &mut Random, len: usize, mix: Mix) -> Self {
         let mut client = Self { is_abroad: random.one_in(3), ..Self::PLAIN };
-        let (one, other) = (offset(random, len), offset(random, len));
+        let one = offset(random, len);
+        let other = offset(random, len);
         if mix.has_users {
             client.user = sometimes(random, 2, &User::ALL, User::CookieA);
             client.user = sometimes(random, 3, &[User::Anonymous], client.user);
@@ -431,7 +432,8 @@ impl Scenario {
             has_ranges: is_sliced || random.one_in(2),
             has_conditions: random.one_in(3),
         };
-        let (has_faults, has_events) = (random.one_in(3), random.one_in(2));
+        let has_faults = random.one_in(3);
+        let has_events = random.one_in(2);
         let troubles =
             [Store::Small, Store::Small, Store::LimitedByRoute, Store::Full, Store::Failing];
         let store = sometimes(random, 2, &troubles, Store::Roomy);
@@ -441,7 +443,9 @@ impl Scenario {
         let steps = (0..2 + below(random, MAX_STEPS - 1)).map(|index| {
             let start = Step::Start(Client::generate(random, resource.len, mix));
             let scope = random.one_of(&[Scope::Key, Scope::Prefix, Scope::Tag, Scope::OtherTag]);
-            let (purge, soft, change) = (Step::Purge(scope), Step::SoftPurge(scope), Step::Change);
+            let purge = Step::Purge(scope);
+            let soft = Step::SoftPurge(scope);
+            let change = Step::Change;
             let events = [purge, purge, purge, soft, soft, change, change, Step::Leave, Step::Wait];
             let step = sometimes(random, 5, &[Step::Release, Step::Release, Step::Resume], start);
             let step = if has_events { sometimes(random, 3, &events, step) } else { step };

@@ -6,7 +6,8 @@ use crate::variable;
 
 pub(crate) fn shrink(mut scenario: Scenario, mut fails: impl FnMut(&Scenario) -> bool) -> Scenario {
     // A stuck run takes many seconds.
-    let (began, most) = (Instant::now(), Duration::from_secs(variable("MODEL_SHRINK", 60)));
+    let began = Instant::now();
+    let most = Duration::from_secs(variable("MODEL_SHRINK", 60));
     loop {
         let mut candidates = simpler(&scenario).into_iter().take_while(|_| began.elapsed() < most);
         match candidates.find(&mut fails) {

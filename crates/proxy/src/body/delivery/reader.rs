@@ -203,7 +203,8 @@ impl DeliveryReader {
         }
         // The object is unpinned and the shared transfer goes on, however long the origin takes.
         (self.source, self.cached, self.slices) = (Source::None, None, None);
-        let (key, at) = (self.fallback.request.key(), self.progress.rest.start);
+        let key = self.fallback.request.key();
+        let at = self.progress.rest.start;
         tracing::debug!(key, at, "a response goes on from the origin");
         self.resume(OnOutage::Wait).await
     }
@@ -228,7 +229,8 @@ impl DeliveryReader {
     /// Reads the bytes that the client has from the cache again, for their checksum. `None`: they cannot be read either.
     async fn checksum_of_stored(&self) -> Option<Box<Digest>> {
         let Source::Object { object, .. } = &self.source else { return None };
-        let (mut checksum, mut at) = (Box::new(new_checksum()), self.progress.start);
+        let mut checksum = Box::new(new_checksum());
+        let mut at = self.progress.start;
         while at < self.progress.rest.start {
             let read = || BodyWay::Copied.read(object, at..self.progress.rest.start);
             let bytes =
@@ -244,7 +246,8 @@ impl DeliveryReader {
         if self.fallback.request.needs_verified || self.is_vouched && !self.has_digest {
             return Err(OriginError::Replaced);
         }
-        let (fallback, progress) = (self.fallback.clone(), self.progress.clone());
+        let fallback = self.fallback.clone();
+        let progress = self.progress.clone();
         let hasher = fallback.hasher().filter(|_| self.has_digest);
         let stream = OriginStream::taking_over(fallback, progress, hasher, on_outage).await?;
         (self.source, self.cached, self.slices) = (Source::Origin(Box::new(stream)), None, None);

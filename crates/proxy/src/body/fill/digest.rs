@@ -38,7 +38,8 @@ pub(super) fn is_due(
     fill: &SliceFill,
     state: &FillState,
 ) -> bool {
-    let (body, schedule) = (&fill.body, &state.schedule);
+    let body = &fill.body;
+    let schedule = &state.schedule;
     let is_there = |index| match schedule.known(index) {
         Some(state) => !matches!(state, SliceState::Missing | SliceState::Failed),
         None => bodies.store.may_hold(&body.key(index)),
@@ -78,10 +79,13 @@ async fn hash(
     request: &ProxyRequest,
     fill: &SliceFill,
 ) -> Option<(Sums, Option<u64>)> {
-    let (body, store) = (&fill.body, bodies.store.uncounted());
+    let body = &fill.body;
+    let store = bodies.store.uncounted();
     let mut unused = Some(request.hasher(body.head.headers(), Some(body.len))?);
     let is_copy = bodies.origins.has_other_owner(request);
-    let (mut sums, mut newest_ms, mut index) = (hashing(unused.take_if(|_| !is_copy)), Some(0), 0);
+    let mut sums = hashing(unused.take_if(|_| !is_copy));
+    let mut newest_ms = Some(0);
+    let mut index = 0;
     while index < body.count() {
         let (kept, object) = hold(bodies, &store, fill, index).await?;
         if unused.is_some() && !object.as_ref().is_some_and(|slice| covers(body, slice)) {
@@ -158,7 +162,8 @@ fn arrived(
 
 /// Adds a slice that is in memory, or was written and not stored.
 async fn add_arrived(sums: &mut Hashing<Sums>, slice: &SharedBody) -> Option<()> {
-    let (mut reader, mut stays) = (slice.reader(0, slice.len), false);
+    let mut reader = slice.reader(0, slice.len);
+    let mut stays = false;
     loop {
         match poll_fn(|cx| reader.poll_next(cx)).await {
             Next::Bytes(bytes) => sums.push(bytes),
@@ -171,7 +176,8 @@ async fn add_arrived(sums: &mut Hashing<Sums>, slice: &SharedBody) -> Option<()>
 }
 
 async fn add_stored(bodies: &BodyService, sums: &mut Hashing<Sums>, slice: &Object) -> Option<()> {
-    let (mut at, mut ahead) = (0, 0);
+    let mut at = 0;
+    let mut ahead = 0;
     while at < slice.len() {
         let read = || slice.read(at..slice.len().min(at + STEP_BYTES), Reason::SmallRead);
         let bytes = match slice.peek_bytes(&(at..slice.len())) {

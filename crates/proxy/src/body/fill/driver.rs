@@ -60,7 +60,8 @@ pub(super) async fn drive(
 impl Driver {
     /// Returns the slices that were released.
     fn step(&mut self, state: &mut FillState) -> BTreeSet<u64> {
-        let (now, body) = (Instant::now(), &self.fill.body);
+        let now = Instant::now();
+        let body = &self.fill.body;
         state.schedule.survey(|index| self.bodies.store.may_hold(&body.key(index)));
         state.requesters.retain(|reader, _| state.schedule.interests.contains_key(reader));
         self.has_fetched |= !state.fetched.is_empty();
@@ -99,7 +100,8 @@ impl Driver {
     /// Adapts the number of connections, and has stragglers repeated.
     fn watch_speed(&self, state: &mut FillState, now: Instant) {
         let FillState { schedule, fetched, received, .. } = state;
-        let (mut received, mut responses) = (*received, 0);
+        let mut received = *received;
+        let mut responses = 0;
         for slice in fetched.values_mut() {
             let Some(began) = slice.began else { continue };
             let arrived = slice.body.arrived();
@@ -117,7 +119,8 @@ impl Driver {
     /// Gives up the memory and the pins of the slices that no reader is about to read.
     fn release(&self, state: &mut FillState) -> BTreeSet<u64> {
         let FillState { schedule, fetched, check, .. } = state;
-        let (body, reach) = (&self.fill.body, self.fill.reach);
+        let body = &self.fill.body;
+        let reach = self.fill.reach;
         let clients = schedule.interests.values().filter(|own| !own.is_background);
         let mut places: Vec<_> = clients.map(|own| own.slices.clone()).collect();
         if let DigestCheck::At(index) = *check {

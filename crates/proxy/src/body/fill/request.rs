@@ -121,14 +121,16 @@ impl SliceJob {
 
     /// The origin's response, if it begins with the slice and may be stored for all clients.
     async fn ask(&self, index: u64) -> Result<OriginResponse, SliceFailure> {
-        let (body, fallback) = (&self.fill.body, self.fallback());
+        let body = &self.fill.body;
+        let fallback = self.fallback();
         let wanted = body.bytes(index);
         if let Some(response) = Box::pin(fallback.take_over(&wanted)).await {
             return Ok(response);
         }
         let response =
             fallback.ask_for(&wanted, Via::Owner).await.map_err(|_| SliceFailure::Unavailable)?;
-        let (status, bytes) = (response.head.status, fallback.bytes_in(&response));
+        let status = response.head.status;
+        let bytes = fallback.bytes_in(&response);
         if status == StatusCode::PARTIAL_CONTENT
             && bytes.as_ref().is_some_and(|bytes| bytes.start == wanted.start)
         {
@@ -191,7 +193,8 @@ impl SliceJob {
             self.fill.change(|state| state.schedule.set(index, SliceState::Failed));
             return None;
         };
-        let (body, repeat) = (writer.shared().clone(), Arc::new(Notify::new()));
+        let body = writer.shared().clone();
+        let repeat = Arc::new(Notify::new());
         stream.repeat_on(repeat.clone());
         let len = body.len.unwrap_or_default();
         self.fill.change(|state| {
@@ -240,7 +243,8 @@ impl SliceJob {
     /// Waits until a slice that has arrived is stored, and pins it.
     async fn settle(self, index: u64, body: Arc<SharedBody>, written: impl Future) {
         written.await;
-        let (store, sliced) = (&self.bodies.store, &self.fill.body);
+        let store = &self.bodies.store;
+        let sliced = &self.fill.body;
         let object = store.uncounted().open_slice(sliced, index).await;
         // A head is older than its slices, and would be evicted before them unless it is used.
         let is_of_use = store.has_head_of(sliced).await && object.is_some();
@@ -265,7 +269,8 @@ impl SliceJob {
 
     async fn writer(&self, index: u64, memory: Option<OwnedSemaphorePermit>) -> Option<BodyWriter> {
         let body = &self.fill.body;
-        let (key, bytes) = (body.key(index), body.bytes(index));
+        let key = body.key(index);
+        let bytes = body.bytes(index);
         let len = bytes.end - bytes.start;
         // A client that has begun to read a response may finish, so purges before this moment do not count.
         let CollapseRole::Leader(guard) =

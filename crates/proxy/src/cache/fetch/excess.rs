@@ -12,7 +12,8 @@ impl OriginFetch {
         may_store: bool,
         is_left_to_owner: bool,
     ) -> Option<Reason> {
-        let (bodies, request) = (&self.cache.bodies, &self.request);
+        let bodies = &self.cache.bodies;
+        let request = &self.request;
         let limit = bodies.max_object(request, len);
         if len.map_or(limit == 0, |len| len > limit) {
             // The owner may be larger, and warns by itself if it is not.

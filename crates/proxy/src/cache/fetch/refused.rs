@@ -28,7 +28,8 @@ pub(super) enum StoreObstacle {
 impl OriginFetch {
     /// Why a response is not stored.
     pub(super) fn refuse(&mut self, response: &OriginResponse, obstacle: StoreObstacle) -> Reason {
-        let (request, head) = (&*self.request, &response.head);
+        let request = &*self.request;
+        let head = &response.head;
         let reason = match obstacle {
             StoreObstacle::Rule(rule) => Reason::of_refusal(request, rule, &head.into()),
             StoreObstacle::Unrelated => Reason::of_message(request, head.status),
@@ -67,7 +68,8 @@ impl OriginFetch {
 
     /// Notes the failure of the origin for which a stale response stands in.
     pub(super) fn note_outage(&self, how: Failure, error: Option<&OriginError>) {
-        let (refusals, request) = (&self.cache.bodies.refusals, &*self.request);
+        let refusals = &self.cache.bodies.refusals;
+        let request = &*self.request;
         if let Some(error) = error {
             refusals.note_failure(request, error);
         } else if let Failure::Status(status) = how {

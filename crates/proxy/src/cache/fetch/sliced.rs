@@ -28,7 +28,8 @@ impl OriginFetch {
         response: &OriginResponse,
         is_too_long: bool,
     ) -> bool {
-        let (request, store) = (&self.request, &self.cache.bodies.store);
+        let request = &self.request;
+        let store = &self.cache.bodies.store;
         let (part, Some(len)) = response.extent() else { return false };
         // A slice that is fetched later could be of another version.
         if !head.has_safe_validator() {
@@ -86,7 +87,8 @@ impl OriginFetch {
         let Some((body, entry)) = stored.and_then(|entry| Some((entry.sliced()?, entry))) else {
             return Err(Box::new(response));
         };
-        let (request, fields) = (&self.request, response.head.headers.clone());
+        let request = &self.request;
+        let fields = response.head.headers.clone();
         if request.is_warming() {
             cache.bodies.store.favor(&body.head_key);
         }

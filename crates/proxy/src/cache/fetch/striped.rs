@@ -123,7 +123,8 @@ impl OriginFetch {
         stripes: Stripes,
         (status, fields): (StatusCode, http::HeaderMap),
     ) -> Option<FetchStep> {
-        let (bodies, request) = (self.cache.bodies.clone(), self.request.clone());
+        let bodies = self.cache.bodies.clone();
+        let request = self.request.clone();
         let peers = bodies.origins.members.as_ref()?;
         let (members, room) = peers.room(stripes.slice_len).await?;
         let share = stripes.len.div_ceil(members);
@@ -138,8 +139,8 @@ impl OriginFetch {
             return None;
         }
         let entry = self.store_striped_head(&fallback.head, stripes).await?;
-        let (status, reason) =
-            (self.status(status), Reason::of_fetched(&request, self.why, &entry.head));
+        let status = self.status(status);
+        let reason = Reason::of_fetched(&request, self.why, &entry.head);
         self.publish(FetchState::Stored(entry.clone().into(), status));
         let result = CacheResult::new(status.stored(), Served::Miss, reason);
         Some(FetchStep::cached(Grant::caused(entry.into(), fields), result, None))
@@ -147,8 +148,10 @@ impl OriginFetch {
 
     /// Takes the head that another member has sent in place of a striped body.
     pub(super) async fn adopt(&mut self, response: OriginResponse, stripes: Stripes) -> FetchStep {
-        let (request, times) = (self.request.clone(), response.times);
-        let (policy, status) = (request.policy(), self.status(response.head.status));
+        let request = self.request.clone();
+        let times = response.times;
+        let policy = request.policy();
+        let status = self.status(response.head.status);
         let storable = policy.store(
             &request.as_get(),
             &(&response.head).into(),

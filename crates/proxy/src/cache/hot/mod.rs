@@ -127,11 +127,13 @@ impl HttpCache {
         is_https: bool,
     ) -> Option<HotHit> {
         let Parts { method, uri, headers, .. } = request;
-        let (host, target) = (headers.get(HOST)?, uri.path_and_query()?.as_str());
+        let host = headers.get(HOST)?;
+        let target = uri.path_and_query()?.as_str();
         HOT.with_borrow_mut(|table| {
             // Before all other checks, because every request for an object of the node comes this far.
             let fits = |hot: &Hot| hot.is_for(host, target, headers, is_https);
-            let (table, hash) = (table.as_mut()?, url_hash(host.as_bytes(), target));
+            let table = table.as_mut()?;
+            let hash = url_hash(host.as_bytes(), target);
             let hot = table.find(hash, fits)?;
             let kind = RequestKind::of(method, uri, headers)?;
             // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
@@ -168,7 +170,8 @@ pub(crate) fn note(
         return;
     }
     let head = grant.head();
-    let (host, target) = (&request.original.host, request.original.path_and_query.as_str());
+    let host = &request.original.host;
+    let target = request.original.path_and_query.as_str();
     let varied = if head.varies() { varied(head, &request.headers) } else { Box::default() };
     // With several `Vary` fields, a newer variant may fit another request better.
     let is_the_only_fit = variants.is_none_or(|(variants, _)| variants.sets.len() == 1);

@@ -112,7 +112,8 @@ mod tests {
 
     /// Whether the table has the number. If not, it is offered.
     fn ask(table: &mut HotTable<u64>, number: u64) -> bool {
-        let (hash, fits) = (number.wrapping_mul(0x9e37_79b9_7f4a_7c15), |own: &u64| *own == number);
+        let hash = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let fits = |own: &u64| *own == number;
         let is_found = table.find(hash, fits).is_some();
         if !is_found {
             table.replace(hash, fits, BYTES, || number);

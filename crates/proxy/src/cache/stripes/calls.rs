@@ -113,7 +113,8 @@ impl HttpCache {
         fields.insert(RANGE, range_field(&(0..1)));
         let mut call = request.derived(Method::GET, fields);
         call.stripe = role;
-        let (call, origins) = (&call, &self.bodies.origins);
+        let call = &call;
+        let origins = &self.bodies.origins;
         let Some(members) = &origins.members else { return Vec::new() };
         // Connections live on the event loop that has opened them, and this may be no network thread.
         let client = &origins.client_for(call).another();
@@ -153,7 +154,8 @@ impl HttpCache {
     }
 
     async fn carry_out(&self, call: &ProxyRequest) -> Option<CallAnswer> {
-        let (bodies, store) = (&self.bodies, self.bodies.store.uncounted());
+        let bodies = &self.bodies;
+        let store = self.bodies.store.uncounted();
         match call.stripe {
             StripeRole::WrongDigest | StripeRole::Damaged => bodies.note_wrong_bytes(call),
             StripeRole::Outdated => bodies.hints.note(call.key(), UrlHint::NoStripes),
@@ -170,7 +172,8 @@ impl HttpCache {
         match call.stripe {
             StripeRole::Survey | StripeRole::Checksums => return self.report(call, body).await,
             StripeRole::RightSums => {
-                let (held, right_sums) = (store.held_slices(&body), store.right_sums(&body).await);
+                let held = store.held_slices(&body);
+                let right_sums = store.right_sums(&body).await;
                 return Some(CallAnswer {
                     held,
                     unverified: None,
@@ -231,7 +234,8 @@ impl HttpCache {
     async fn checksums(&self, body: &SlicedBody, until_ms: u64) -> Option<UnverifiedSlices> {
         // A slice gets its time before it is committed, so an older one may still appear.
         timeout(STORE_TIMEOUT, self.wait_for_slices(body, false)).await.ok()?;
-        let (store, mut sums) = (self.bodies.store.uncounted(), Vec::new());
+        let store = self.bodies.store.uncounted();
+        let mut sums = Vec::new();
         let slices = store.unverified_slices(body).await?;
         let count = slices.partition_point(|(stored_ms, _)| *stored_ms <= until_ms);
         for &(_, index) in &slices[..count] {
@@ -248,7 +252,8 @@ impl HttpCache {
 
     /// The checksum of a slice that was stored without one.
     async fn read_sum(&self, slice: StoredResponse) -> Option<u32> {
-        let (mut sum, mut rest) = (SliceSum::new(), 0..slice.len());
+        let mut sum = SliceSum::new();
+        let mut rest = 0..slice.len();
         let mut pieces = pin!(self.bodies.store.uncounted().bytes_of(slice));
         while !rest.is_empty() {
             let bytes = pieces.next().await?;

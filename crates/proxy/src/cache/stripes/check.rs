@@ -110,7 +110,8 @@ impl ReaderCheck {
             self.has_hashed = true;
             return sums.judge(&self.source, &self.progress).await;
         }
-        let (mut progress, failures) = (self.progress.subscribe(), self.failures);
+        let mut progress = self.progress.subscribe();
+        let failures = self.failures;
         let may_complete =
             self.source.has_fetched.load(Relaxed) || progress.borrow().expects_verdict();
         // The missing slice may have arrived since the last survey.
@@ -128,7 +129,9 @@ impl ReaderCheck {
 
 impl Drop for ReaderCheck {
     fn drop(&mut self) {
-        let (source, is_whole, mut begins) = (&self.source, self.sums.is_some(), false);
+        let source = &self.source;
+        let is_whole = self.sums.is_some();
+        let mut begins = false;
         self.progress.send_modify(|own| {
             own.whole_readers -= usize::from(is_whole);
             own.has_new_slice |=
@@ -197,7 +200,8 @@ impl BodySums {
 
 impl CheckTask {
     fn new(reader: &StripeSource, progress: watch::Sender<CheckProgress>) -> Self {
-        let (mut fallback, request) = (reader.fallback.clone(), &reader.fallback.request);
+        let mut fallback = reader.fallback.clone();
+        let request = &reader.fallback.request;
         let mut fields = request.headers.clone();
         fields.remove(WARMING);
         fallback.request = Arc::new(request.derived(Method::GET, fields));
@@ -214,10 +218,12 @@ impl CheckTask {
     }
 
     async fn run(mut self) {
-        let (source, mut changes) = (self.source.clone(), self.progress.subscribe());
+        let source = self.source.clone();
+        let mut changes = self.progress.subscribe();
         let Fallback { request, head, .. } = &source.fallback;
         // Set while a new slice has not been checked.
-        let (mut pauses, mut asked) = (None, 0);
+        let mut pauses = None;
+        let mut asked = 0;
         while self.is_running {
             self.progress.send_modify(|own| {
                 asked = own.asked;
@@ -328,7 +334,8 @@ impl CheckTask {
     /// Reads the whole body from the members, and hashes it off the network thread.
     async fn hash(&self) -> Option<()> {
         let mut sums = BodySums::hashing(&self.source)?.in_long_batches();
-        let (stripes, mut at) = (self.source.stripes, 0);
+        let stripes = self.source.stripes;
+        let mut at = 0;
         while at < stripes.len {
             let end = stripes.len.min(at.saturating_add(stripes.slice_len));
             let mut slice = Box::pin(self.source.open(&(at..end), false)).await.ok()?;

@@ -65,7 +65,8 @@ impl HttpCache {
     ) -> BoxFuture<'static, Option<Delivery>> {
         let mut reader = Box::new(StripeReader::new(self, request, (head, stripes), range));
         Box::pin(async move {
-            let (source, mut indices) = (reader.source.clone(), reader.indices());
+            let source = reader.source.clone();
+            let mut indices = reader.indices();
             // The caller of a request for verified slices has another source for the rest.
             if !reader.may_ask_origin
                 && !source.fallback.request.needs_verified
@@ -126,7 +127,8 @@ impl StripeReader {
     }
 
     pub(in crate::cache) fn into_delivery(self: Box<Self>) -> Delivery {
-        let (len, stripes) = (self.rest.end - self.rest.start, self.source.stripes);
+        let len = self.rest.end - self.rest.start;
+        let stripes = self.source.stripes;
         let completes = stripes.is_new && len == stripes.len;
         let (own, completing) = if completes { (None, Some(self)) } else { (Some(self), None) };
         let state = (own, CompletingReader(completing));
@@ -201,13 +203,15 @@ impl StripeReader {
         // The members may send the next slice again, unless the version is gone or this request fetches none.
         let is_final = refusal == SliceRefusal::Outdated || self.source.is_read_only;
         let bytes = if is_final { self.rest.clone() } else { self.in_slice() };
-        let (fallback, progress) = (self.source.fallback.clone(), BodyProgress::new(bytes));
+        let fallback = self.source.fallback.clone();
+        let progress = BodyProgress::new(bytes);
         let stream = OriginStream::taking_over(fallback, progress, None, OnOutage::Wait).await?;
         Ok(Delivery::passing(stream, None))
     }
 
     async fn open_slice(&mut self) -> Result<Delivery, SliceRefusal> {
-        let (index, mut is_use) = (self.indices().start, true);
+        let index = self.indices().start;
+        let mut is_use = true;
         if let Some((_, task)) = self.ahead.pop_front_if(|(ahead, _)| *ahead == index) {
             match task.await {
                 Ok(Ok(was_stored)) => is_use = was_stored,

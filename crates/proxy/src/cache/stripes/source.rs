@@ -137,7 +137,9 @@ impl StripeSource {
         {
             return false;
         }
-        let (heat, key, len) = (&self.cache.heat, request.owner_key(), bytes.end - bytes.start);
+        let heat = &self.cache.heat;
+        let key = request.owner_key();
+        let len = bytes.end - bytes.start;
         let is_hot = heat.note_request(&key, false);
         heat.note_response(&key, len, Some(self.stripes.slice_len));
         is_hot
@@ -207,7 +209,9 @@ impl StripeSource {
         bytes: &Range<u64>,
     ) -> Result<Delivery, SliceRefusal> {
         let ProxyResponse { head, body, .. } = response.ok_or(SliceRefusal::Unavailable)?;
-        let (status, fields, body) = (head.status(), head.headers(), body.into_delivery());
+        let status = head.status();
+        let fields = head.headers();
+        let body = body.into_delivery();
         self.fallback.request.own_fields.note_cookies(fields);
         let len = body.as_ref().and_then(Delivery::content_length);
         match self.fallback.bytes_in_message(status, fields, len) {

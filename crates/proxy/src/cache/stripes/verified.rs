@@ -26,7 +26,8 @@ pub(super) struct VerifiedRead {
 impl VerifiedRead {
     /// Asks all members. `None`: a slice is missing or unverified, or only on a member of an earlier version.
     pub(super) async fn begin(source: &StripeSource) -> Option<Self> {
-        let (Fallback { request, head, .. }, stripes) = (&source.fallback, source.stripes);
+        let Fallback { request, head, .. } = &source.fallback;
+        let stripes = source.stripes;
         let mut answers = source.cache.call(request, head, StripeRole::RightSums, |_| true).await;
         let version = HeldSlices::none(head, stripes);
         answers.retain(|answer| answer.held.is_version_of(&version));
@@ -35,7 +36,8 @@ impl VerifiedRead {
         let count = usize::try_from(stripes.len.div_ceil(stripes.slice_len))
             .ok()
             .filter(|count| *count <= named)?;
-        let (mut sums, mut is_here) = (vec![None; count], vec![false; count]);
+        let mut sums = vec![None; count];
+        let mut is_here = vec![false; count];
         for answer in answers {
             for (index, sum) in answer.right_sums {
                 (*sums.get_mut(index)?.get_or_insert(sum) == sum).then_some(())?;

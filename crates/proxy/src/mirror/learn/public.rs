@@ -20,9 +20,10 @@ impl Lesson {
     /// Has the response stored for everybody, if it is public. The first request of a lifetime decides whether the other paths of the
     /// repository are tried, so a private one costs one refusal.
     pub(super) async fn is_public(&self) -> bool {
-        let (lessons, form) = (&self.mirrors.lessons, self.mirrored.located.resource.form);
-        let (closed, path) =
-            (("closed", self.repository()), path_of(&self.request, &self.mirrored));
+        let lessons = &self.mirrors.lessons;
+        let form = self.mirrored.located.resource.form;
+        let closed = ("closed", self.repository());
+        let path = path_of(&self.request, &self.mirrored);
         // The list of a hub says which files are absent, and no client of a registry expects a 404.
         let is_useless = form == Form::Blob && self.status.is_client_error()
             || parsed(&self.fields, &CONTENT_LENGTH) > Some(MAX_OWN_BODY_BYTES);
@@ -61,7 +62,8 @@ impl Lesson {
 
     /// Returns whether the service gives the same kind of answer.
     async fn ask_without_login(&self, path: &NodePath) -> bool {
-        let (everybody, step) = (self.reader().anonymous(), &self.mirrored.step);
+        let everybody = self.reader().anonymous();
+        let step = &self.mirrored.step;
         let was_stored = everybody.stored(path, step.clone()).await.is_some();
         let Some(response) = everybody.fetch(path, step.clone()).await else { return false };
         let fields = response.head.headers();
@@ -104,7 +106,8 @@ impl Lesson {
 /// Reads a body to its end.
 async fn digest_of(response: ProxyResponse) -> Option<[u8; 32]> {
     let mut hasher = Hashing::new(Sha256::new(), |own, bytes| own.update(bytes));
-    let (mut body, mut left) = (response.body.into_delivery(), MAX_OWN_BODY_BYTES);
+    let mut body = response.body.into_delivery();
+    let mut left = MAX_OWN_BODY_BYTES;
     (parsed(response.head.headers(), &CONTENT_LENGTH) <= Some(left)).then_some(())?;
     while let Some(body) = &mut body
         && let Some(bytes) = body.next().await.transpose().ok()?

@@ -325,7 +325,8 @@ fn step_of_member(
     mirrors: &Arc<MirrorService>,
     member: &ProxyRequest,
 ) -> Option<(ProxyRequest, HolderCall)> {
-    let (sent, at) = (&member.headers, member.original.path_and_query.clone());
+    let sent = &member.headers;
+    let at = member.original.path_and_query.clone();
     let call = sent.get(BUNDLE_CALL).filter(|_| member.client.is_member)?;
     let accept = sent.get(ACCEPT)?.to_str().ok()?;
     let Routed::Cached(mut located) = member.route.locate(&at.clone().into(), accept) else {
@@ -345,7 +346,8 @@ async fn run(
     call: &HolderCall,
     body: TransferStream<'_>,
 ) -> Result<Option<FoundBody>, TransferError> {
-    let (counted, done) = (&mirrors.cache.bodies.store, || (0, stream::empty().boxed()));
+    let counted = &mirrors.cache.bodies.store;
+    let done = || (0, stream::empty().boxed());
     let store = counted.uncounted();
     let found = match call {
         HolderCall::Store { fields, len, digests } => {
@@ -511,7 +513,8 @@ fn head_of(
     if request.is_for_shared_body() {
         fields.insert(IMPORTED, HeaderValue::from_static("1"));
     }
-    let (policy, status) = (request.policy(), StatusCode::OK);
+    let policy = request.policy();
+    let status = StatusCode::OK;
     let is_final =
         request.is_for_shared_body() || mirrored.located.resource.class == Class::Immutable;
     let lifetime = if is_final { FOREVER } else { policy.default_lifetime.unwrap_or_default() };
@@ -532,7 +535,8 @@ fn check_room(
     longest: u64,
 ) -> Result<(), TransferError> {
     let bodies = &mirrors.cache.bodies;
-    let (kept, limit) = (bodies.store.kept_bytes(), bodies.max_object(request, Some(longest)));
+    let kept = bodies.store.kept_bytes();
+    let limit = bodies.max_object(request, Some(longest));
     let room = bodies.store.unkept_capacity();
     let mib = |bytes: u64| bytes.div_ceil(1 << 20);
     let why = if bytes > room {

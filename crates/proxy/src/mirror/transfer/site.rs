@@ -63,7 +63,8 @@ impl MirrorSite {
         let is_of_kind =
             |route: &&Arc<Route>| route.preset().is_some_and(|own| own.about().name == kind.name());
         let reaches = |route: &Arc<Route>, host| takes(routes, route, host, &route.settings.path);
-        let (mut of_kind, mut host) = (routes.iter().filter(is_of_kind), operator.host.as_str());
+        let mut of_kind = routes.iter().filter(is_of_kind);
+        let mut host = operator.host.as_str();
         let route = if let Some(name) = &operator.route {
             // No other route may stand in, because other clients can read it.
             let route = of_kind.find(|route| **route.name() == **name);
@@ -84,7 +85,8 @@ impl MirrorSite {
                 .ok_or(TransferError::NoMirror(kind.name()))?
         };
         let info = ClientInfo { token: operator.token.clone(), ..ClientInfo::default() };
-        let (uri, fields) = (route.settings.path.parse().unwrap_or_default(), HeaderMap::new());
+        let uri = route.settings.path.parse().unwrap_or_default();
+        let fields = HeaderMap::new();
         let client = ProxyRequest::new(route.clone(), host, Method::GET, uri, fields, info);
         Ok(Self { mirrors: mirrors.clone(), routes: routes.clone(), client })
     }
@@ -162,7 +164,8 @@ impl MirrorSite {
     }
 
     fn try_request(&self, path: &str, form: &ResponseForm, accept: &str) -> Option<ProxyRequest> {
-        let (route, (host, _)) = (&self.client.route, self.client.client_url());
+        let route = &self.client.route;
+        let (host, _) = self.client.client_url();
         let (path, query) = path.split_at(path.find('?').unwrap_or(path.len()));
         let at = format!("{}{}{query}", route.settings.path, spelling::path(path));
         let at: PathAndQuery = at.parse().ok()?;
@@ -174,7 +177,8 @@ impl MirrorSite {
             (ResponseForm::Any, _) | (ResponseForm::Bytes(..), Form::File) => MirrorStep::Whole,
             (ResponseForm::Name, Form::Blob) => MirrorStep::Name,
             (ResponseForm::Bytes(digest, len), Form::Blob) => {
-                let (etag, digest) = (tag_of(digest)?, Some(digest.clone()));
+                let etag = tag_of(digest)?;
+                let digest = Some(digest.clone());
                 MirrorStep::Body(BodyName { etag, digest, len: Some(*len), versioned_path: None })
             }
             _ => return None,

@@ -89,10 +89,12 @@ impl ResponseHolders {
             slices: (slices.number, slices.len),
             index,
         };
-        let (mut hasher, mut held) = (BodyHasher::new(digests, len), Bytes::new());
+        let mut hasher = BodyHasher::new(digests, len);
+        let mut held = Bytes::new();
         let mut holders = BTreeSet::from([self.owner_of(request)]);
         for index in 0..len.div_ceil(slices.len) {
-            let (mut rest, mut pieces) = (slices.range(index, len), Vec::new());
+            let mut rest = slices.range(index, len);
+            let mut pieces = Vec::new();
             while !rest.is_empty() {
                 if held.is_empty() {
                     held = body.try_next().await?.ok_or(BundleError::Cut)?;

@@ -44,7 +44,8 @@ impl Visit<'_> {
     }
 
     fn rewritten(&self, mut response: ProxyResponse) -> ProxyResponse {
-        let (located, is_found) = (&self.own.located, response.head.status() == StatusCode::OK);
+        let located = &self.own.located;
+        let is_found = response.head.status() == StatusCode::OK;
         let body = std::mem::replace(&mut response.body, ProxyBody::Empty).into_delivery();
         for name in [CONTENT_LENGTH, ETAG, LAST_MODIFIED] {
             response.head.headers_mut().remove(name);
@@ -65,7 +66,8 @@ impl Visit<'_> {
 
 /// The step for the unchanged text of a document, in the short form that serves every installation. `None`: it has no such form.
 pub(super) fn unchanged(request: &ProxyRequest, mirrored: &Mirrored) -> Option<Mirrored> {
-    let (preset, located) = (request.preset()?, &*mirrored.located);
+    let preset = request.preset()?;
+    let located = &*mirrored.located;
     located.resource.rewrite().filter(|rewrite| rewrite.names_node())?;
     let accept = preset.other_form(preset.classify(&located.place.path, "")?.accept)?;
     let resource = Resource { accept, form: Form::Document(None), ..located.resource.clone() };

@@ -40,7 +40,8 @@ impl Visit<'_> {
 
     /// As [`Self::known`], in the recorded commit that the revision stands for. `last` has the fields of the service's last answer.
     pub(super) async fn recorded_model(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
-        let (hub, reader) = (self.hub_request()?, self.reader());
+        let hub = self.hub_request()?;
+        let reader = self.reader();
         let pointer = match hub.commit() {
             Some(commit) => Some(commit.to_owned()),
             None => reader.pointer(&hub).await.map(|(_, commit)| commit),
@@ -68,7 +69,8 @@ impl Visit<'_> {
     /// The file in the commit that its branch has moved to since the stale response with these fields. Otherwise the client would mix
     /// the files of two commits.
     pub(super) async fn newer_than(&self, stale: &HeaderMap) -> Option<ProxyResponse> {
-        let (hub, former) = (self.hub_request()?, HubRequest::commit_of(stale)?);
+        let hub = self.hub_request()?;
+        let former = HubRequest::commit_of(stale)?;
         let (age, commit) = self.reader().pointer(&hub).await?;
         if commit == former || Some(age) >= parsed(stale, &AGE) {
             return None;
@@ -77,8 +79,8 @@ impl Visit<'_> {
         if Box::pin(self.reader().recorded_commit(&hub, Some(&commit))).await.is_some() {
             return None;
         }
-        let (stored, pinned) =
-            (self.stored_files(&hub).await, HubRequest { revision: commit, ..hub });
+        let stored = self.stored_files(&hub).await;
+        let pinned = HubRequest { revision: commit, ..hub };
         let named = self.name_in_commit(&pinned, &stored).await.ok()?;
         let paths = self.in_revisions(&pinned, pinned.commit(), &stored);
         // Also for `HEAD`, because the stale file is better than a name without bytes.
@@ -95,8 +97,8 @@ impl Visit<'_> {
     }
 
     pub(super) fn reader(&self) -> OwnReader<'_> {
-        let (host, credentials) =
-            (self.own.located.place.host.as_deref(), self.own.credentials.as_ref());
+        let host = self.own.located.place.host.as_deref();
+        let credentials = self.own.credentials.as_ref();
         OwnReader {
             mirrors: self.mirrors,
             client: self.client,
@@ -107,7 +109,8 @@ impl Visit<'_> {
     }
 
     pub(super) fn node_path(&self) -> NodePath {
-        let (at, located) = (self.client.original.path_and_query.clone(), self.own.located.clone());
+        let at = self.client.original.path_and_query.clone();
+        let located = self.own.located.clone();
         NodePath { at, located }
     }
 
@@ -126,7 +129,8 @@ impl Visit<'_> {
 
     /// With the commit that a `HEAD` has bound the download to.
     pub(super) fn hub_request(&self) -> Option<HubRequest> {
-        let (preset, place) = (self.client.preset()?, &self.own.located.place);
+        let preset = self.client.preset()?;
+        let place = &self.own.located.place;
         let bound = preset.bound_path(&as_client(self.client, ""));
         let bound = bound.map(|path| Place { path, ..place.clone() });
         bound
@@ -198,7 +202,8 @@ impl Visit<'_> {
         if self.client.method != Method::HEAD {
             return None;
         }
-        let (reader, files) = (self.reader(), pinned.repository.files_path());
+        let reader = self.reader();
+        let files = pinned.repository.files_path();
         for file in stored.iter().take(MAX_TRIES) {
             let Some(path) = reader.locate(&format!("{files}{file}")) else { continue };
             if reader.known(&path, MirrorStep::Name).await.is_some() {

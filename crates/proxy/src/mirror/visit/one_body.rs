@@ -36,7 +36,8 @@ impl Visit<'_> {
     /// Whether any version lies under the URL. It has to be renewed then, because the node reads it as the index that clients have got.
     async fn has_whole(&self) -> bool {
         let located = Arc::new(Located { listing: None, ..(*self.own.located).clone() });
-        let (reader, path) = (self.reader(), NodePath { located, ..self.node_path() });
+        let reader = self.reader();
+        let path = NodePath { located, ..self.node_path() };
         let request = reader.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());
         reader.stored_for(request).await.is_some()
     }
@@ -47,7 +48,8 @@ impl Visit<'_> {
         let Some(name) = BodyName::of(named.headers()).filter(|_| is_found) else {
             return false;
         };
-        let (reader, step) = (self.reader(), MirrorStep::Body(name));
+        let reader = self.reader();
+        let step = MirrorStep::Body(name);
         let request = reader.request(&self.node_path(), step, Method::HEAD, HeaderMap::new());
         let len = parsed::<u64>(named.headers(), &LENGTH);
         if let Some(body) = self.mirrors.cache.bodies.in_flight.arriving(request.key(), |_| true) {
@@ -65,7 +67,8 @@ impl Visit<'_> {
     ) -> Option<ProxyResponse> {
         let step = &request.mirrored.as_ref()?.step;
         let MirrorStep::Body(name) = step else { return None };
-        let (everybody, path) = (self.reader().anonymous(), self.node_path());
+        let everybody = self.reader().anonymous();
+        let path = self.node_path();
         let head = everybody.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());
         if !may_be_equal(parsed(named, &LENGTH), length(&everybody.stored_for(head).await?)) {
             return None;

@@ -49,7 +49,8 @@ struct AddedRecords {
 impl Visit<'_> {
     /// The page without the service. `None`: its last one will do, or nothing is known.
     pub(super) async fn recorded_page(&self, records: &RecordReader<'_>) -> Option<ProxyResponse> {
-        let (client, located) = (self.client, &self.own.located);
+        let client = self.client;
+        let located = &self.own.located;
         let page = records.kind.rules().page(&records.name.repository, &located.place.path)?;
         let making = Box::pin(self.make_page(page, records).map(Some));
         // While the service is asked, a login may lose its access at any time.
@@ -117,8 +118,8 @@ impl Visit<'_> {
         mut page: Page,
         records: &RecordReader<'_>,
     ) -> Option<Response<Bytes>> {
-        let (is_offline, imported) =
-            (self.client.route.settings.offline, self.imported_document().await);
+        let is_offline = self.client.route.settings.offline;
+        let imported = self.imported_document().await;
         let mut is_changed = imported.is_some();
         if !is_offline && !is_changed && records.all().is_empty() {
             return None;
@@ -165,7 +166,8 @@ impl Visit<'_> {
 
     /// The document with relative links in which versions without records have stored their imports of an npm package.
     async fn imported_document(&self) -> Option<Vec<u8>> {
-        let (reader, located) = (self.reader().anonymous(), &self.own.located);
+        let reader = self.reader().anonymous();
+        let located = &self.own.located;
         located.resource.rewrite().filter(|own| own.names_node())?;
         let full = reader.locate(&located.place.path)?;
         let resource = Resource { form: Form::Document(None), ..full.located.resource.clone() };
@@ -183,7 +185,9 @@ impl Visit<'_> {
         edit: PageEdit,
     ) -> AddedRecords {
         added.retain(|own| page.lists(&own.artifact));
-        let (base, mut candidates, mut links) = (self.link_base(), Vec::new(), Vec::new());
+        let base = self.link_base();
+        let mut candidates = Vec::new();
+        let mut links = Vec::new();
         for record in added {
             for file in &record.artifact.files {
                 for path in record.artifact.places_of(file) {
@@ -192,7 +196,8 @@ impl Visit<'_> {
                 }
             }
         }
-        let (stored, mut is_changed) = (self.are_stored(records, links).await, false);
+        let stored = self.are_stored(records, links).await;
+        let mut is_changed = false;
         let name_of = |record: &StoredRecord, file: &RecordedFile| {
             (record.artifact.version.clone(), file.name.clone())
         };
@@ -229,8 +234,10 @@ impl Visit<'_> {
         records: &RecordReader<'_>,
         links: Vec<String>,
     ) -> HashMap<String, bool> {
-        let (route, node) = (&self.client.route, self.client.node_url());
-        let (mut own, mut urls) = (Vec::new(), Vec::new());
+        let route = &self.client.route;
+        let node = self.client.node_url();
+        let mut own = Vec::new();
+        let mut urls = Vec::new();
         for link in links {
             let path = link.strip_prefix(&node).unwrap_or(&link);
             if path.starts_with(&route.settings.path)

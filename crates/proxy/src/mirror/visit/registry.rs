@@ -39,8 +39,8 @@ impl Visit<'_> {
         }
         let query = place.query.as_deref().unwrap_or_default();
         let list = if let Some(name) = place.path.strip_suffix("/tags/list") {
-            let (tags, path) =
-                (self.stored_tags(records).await?, self.client.original.path_and_query.path());
+            let tags = self.stored_tags(records).await?;
+            let path = self.client.original.path_and_query.path();
             tag_list(name, &tags, path, query)
         } else {
             let (_, digest) = place.path.rsplit_once("/referrers/")?;
@@ -87,7 +87,8 @@ impl Visit<'_> {
 
     /// The registry's answer to the same request without its query.
     async fn last_list(&self) -> Option<Vec<u8>> {
-        let (reader, path) = (self.reader(), &self.own.located.place.path);
+        let reader = self.reader();
+        let path = &self.own.located.place.path;
         bytes_of(reader.known(&reader.locate(path)?, MirrorStep::Whole).await?, MAX_LIST_BYTES)
             .await
             .ok()
@@ -99,7 +100,8 @@ fn manifest_path(records: &RecordReader<'_>, reference: &str) -> String {
 }
 
 async fn manifest(records: &RecordReader<'_>, reference: &str) -> Option<Vec<u8>> {
-    let (reader, path) = (records.reader, records.locate(&manifest_path(records, reference))?);
+    let reader = records.reader;
+    let path = records.locate(&manifest_path(records, reference))?;
     let named = reader.known(&path, MirrorStep::Name).await?.head;
     let step = MirrorStep::Body(BodyName::of(named.headers())?);
     let body = reader.stored(&path, step).await.filter(|own| opens(&named, &own.head))?;

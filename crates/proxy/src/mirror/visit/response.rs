@@ -89,7 +89,8 @@ pub(super) fn finish(
     mut response: ProxyResponse,
 ) -> ProxyResponse {
     restore_status(&mut response.head);
-    let (fields, node) = (response.head.headers_mut(), request.node_url());
+    let fields = response.head.headers_mut();
+    let node = request.node_url();
     for name in [DIGEST, FORMER, IMPORTED, LENGTH, VERIFIED, WITNESS] {
         fields.remove(name);
     }

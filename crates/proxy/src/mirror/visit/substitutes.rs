@@ -145,7 +145,8 @@ impl Visit<'_> {
         let Ok(response) = answer else {
             return vec![if is_refusal(answer) { Shortfall::Refused } else { Shortfall::Outage }];
         };
-        let (status, fields) = (response.head.status(), response.head.headers());
+        let status = response.head.status();
+        let fields = response.head.headers();
         let is_offline = self.client.route.settings.offline;
         let plain = match () {
             // The node itself refuses, and would refuse a substitute after the same wait.
@@ -267,9 +268,11 @@ impl Visit<'_> {
 
     /// Outside `--offline`, such a 404 would send the client on to its next index.
     async fn absent(&self, why: &str) -> Option<ProxyResponse> {
-        let (located, preset) = (&self.own.located, self.client.preset()?);
+        let located = &self.own.located;
+        let preset = self.client.preset()?;
         let records = RecordReader::of(self.reader(), &located.place).await?;
-        let (name, bodies) = (&records.name.repository, &self.mirrors.cache.bodies);
+        let name = &records.name.repository;
+        let bodies = &self.mirrors.cache.bodies;
         let members = bodies.origins.members.as_ref();
         let is_probe = if let Some(image) = records.name.version.as_deref().and_then(subject_of_tag)
         {
@@ -293,7 +296,8 @@ impl Visit<'_> {
     async fn unsigned(&self) -> Option<ProxyResponse> {
         self.mirrors.cache.bodies.origins.members.as_ref()?;
         let records = RecordReader::of(self.reader(), &self.own.located.place).await?;
-        let (tag, all) = (records.name.version.as_ref()?, records.all());
+        let tag = records.name.version.as_ref()?;
+        let all = records.all();
         let manifest = format!("manifests/{}", subject_of_tag(tag)?);
         let is_recorded =
             all.iter().flat_map(|own| &own.artifact.files).any(|file| file.name == manifest);
@@ -341,8 +345,8 @@ impl Visit<'_> {
 
     /// Otherwise nothing would ever be learned from a service that is always slow.
     fn go_on_without_client(&self) {
-        let (cache, request) =
-            (self.mirrors.cache.clone(), self.request(self.first_steps().0, None));
+        let cache = self.mirrors.cache.clone();
+        let request = self.request(self.first_steps().0, None);
         let getting = self.source.clone().get(cache, request);
         self.mirrors.cache.bodies.background.spawn(async move { drop(getting.await) });
     }
@@ -351,7 +355,8 @@ impl Visit<'_> {
 /// Whether a response without credentials also holds for a client that has some. A 404 may hide a private package, and the client would
 /// go on to a public one of that name. A response that must not be stored may be a login page.
 pub(super) fn is_for_everybody(response: &ProxyResponse) -> bool {
-    let (status, fields) = (response.head.status(), response.head.headers());
+    let status = response.head.status();
+    let fields = response.head.headers();
     let is_about_content = matches!(status.as_u16(), ..400 | 412 | 416);
     is_about_content && !ResponseDirectives::of(fields, &[]).no_store
         || HubRequest::is_absent(status, fields)

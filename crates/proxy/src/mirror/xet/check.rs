@@ -359,13 +359,15 @@ impl ReadingTask {
     }
 
     async fn read(&self, mut body: Delivery) -> Result<(), ProxyError> {
-        let (layout, mut unread) = (self.check.layout, Bytes::new());
+        let layout = self.check.layout;
+        let mut unread = Bytes::new();
         for term in 0..layout.count() {
             if !self.wait(IDLE_TIMEOUT, |own| term.saturating_sub(TERMS_AHEAD) <= own.wanted).await
             {
                 return Ok(());
             }
-            let (mut sum, mut rest) = (new_checksum(), layout.bytes(term));
+            let mut sum = new_checksum();
+            let mut rest = layout.bytes(term);
             while !rest.is_empty() {
                 let bytes = take(&mut body, &mut unread, rest.end - rest.start).await?;
                 sum.update(&bytes);

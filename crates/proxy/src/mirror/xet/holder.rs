@@ -124,7 +124,8 @@ impl TicketHolder<'_> {
         target: &str,
         mut fields: HeaderMap,
     ) -> Result<ProxyResponse, XetRefusal> {
-        let (route, (host, _)) = (&self.request.route, self.request.client_url());
+        let route = &self.request.route;
+        let (host, _) = self.request.client_url();
         let secret = |text: &Option<String>| {
             let mut value = HeaderValue::try_from(text.as_ref()?).ok()?;
             value.set_sensitive(true);
@@ -139,10 +140,14 @@ impl TicketHolder<'_> {
             takes_mapped: false,
             ..self.request.client.clone()
         };
-        let (method, fields, client) = (&method, &fields, &client);
+        let method = &method;
+        let fields = &fields;
+        let client = &client;
         let get = move |uri: Option<Uri>| async move {
             let (uri, preset) = uri.zip(self.request.preset()).ok_or(XetRefusal::UNKNOWN_FILE)?;
-            let (method, fields, client) = (method.clone(), fields.clone(), client.clone());
+            let method = method.clone();
+            let fields = fields.clone();
+            let client = client.clone();
             let request = ProxyRequest::new(route.clone(), host, method, uri, fields, client);
             Ok::<_, XetRefusal>(
                 self.mirrors.get(&Arc::new(request), preset, StepSource::Cache).await?,

@@ -150,13 +150,15 @@ impl TermLedger {
 
     /// The page for a member that has sent `last`. Without one, it is taken to lack at most the newest checksum.
     pub(super) fn page(&self, last: Option<&LedgerPage>) -> LedgerPage {
-        let (Self { round, wanted, claim, .. }, known) = (self, self.chain.len());
+        let Self { round, wanted, claim, .. } = self;
+        let known = self.chain.len();
         let common = match last {
             Some(last) if last.round == *round => last.known.min(known),
             Some(_) => 0,
             None => known.saturating_sub(1),
         };
-        let (from, numbers) = (common.saturating_sub(1), self.numbers.clone());
+        let from = common.saturating_sub(1);
+        let numbers = self.numbers.clone();
         let chain = self.chain.iter().skip(from).take(PAGE_SUMS).copied().collect();
         LedgerPage {
             round: *round,
@@ -249,7 +251,8 @@ mod tests {
             (0, 5000, 3),
             (5000, 0, 4),
         ] {
-            let (mut own, mut other) = (ledger(1, 7, here), ledger(2, 7, there));
+            let mut own = ledger(1, 7, here);
+            let mut other = ledger(2, 7, there);
             assert_eq!(exchange(&mut own, &mut other), calls, "{here} {there}");
             for merged in [own, other] {
                 assert_eq!(merged.chain, ledger(0, 7, here.max(there)).chain);
@@ -261,7 +264,8 @@ mod tests {
     #[test]
     fn other_bytes_end_the_numbers_for_good() {
         for (here, there) in [(1, 1), (9, 9), (9, 8), (1, 5000), (5000, 1)] {
-            let (mut own, mut other) = (ledger(1, 7, here), ledger(2, 8, there));
+            let mut own = ledger(1, 7, here);
+            let mut other = ledger(2, 8, there);
             exchange(&mut own, &mut other);
             let mut returned = ledger(1, 7, 0);
             exchange(&mut returned, &mut own);
@@ -271,7 +275,8 @@ mod tests {
 
     #[test]
     fn a_number_is_not_learned_without_all_its_checksums() {
-        let (mut own, other) = (TermLedger::default(), ledger(1, 7, 5000));
+        let mut own = TermLedger::default();
+        let other = ledger(1, 7, 5000);
         for last in [None, Some(own.page(None))] {
             own.merge(&other.page(last.as_ref()));
             assert!(own.numbers.is_empty());

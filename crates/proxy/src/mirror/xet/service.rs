@@ -151,7 +151,8 @@ impl XetService {
     }
 
     fn token(&self, request: &ProxyRequest, ticket: &XetTicket) -> Answer {
-        let (token, expires) = (self.seal(&request.route, ticket)?, ticket.expires);
+        let token = self.seal(&request.route, ticket)?;
+        let expires = ticket.expires;
         let url = format!("{}{XET_FOLDER}", mirror_url(request));
         let text = json!({ "casUrl": url, "accessToken": token, "exp": expires }).to_string();
         let mut response = document(request, Delivery::of(text.into()));
@@ -233,8 +234,11 @@ impl XetService {
         // The range first: the whole file would come in one response, which the requests for other terms overtake.
         let part = holder.read(&ticket.target, tag, Some(&layout.bytes(term))).await?;
         let whole = {
-            let (mirrors, request, tag) = (self.mirrors.clone(), request.clone(), tag.clone());
-            let (target, login) = (ticket.target, holder.login);
+            let mirrors = self.mirrors.clone();
+            let request = request.clone();
+            let tag = tag.clone();
+            let target = ticket.target;
+            let login = holder.login;
             async move {
                 let holder = TicketHolder { mirrors: &mirrors, request: &request, login };
                 holder.read(&target, &tag, None).await.ok().map(|part| part.body)
@@ -244,7 +248,8 @@ impl XetService {
         if term + 1 == layout.count() && check.sum(*number, term).await.is_none() {
             return Err(if check.has(*number) { INTERRUPTED } else { UNVERIFIED });
         }
-        let (result, len) = (part.result, layout.framed_bytes(term));
+        let result = part.result;
+        let len = layout.framed_bytes(term);
         let body = framed(part, layout, term, check, *number);
         let mut response = respond(request, "application/octet-stream", body, result);
         // Clients ask for all of a term, so other ranges are ignored.
@@ -256,7 +261,8 @@ impl XetService {
     }
 
     fn check(&self, name: String, layout: TermLayout) -> Arc<FileCheck> {
-        let (key, checks) = ((name, layout.file_bytes()), self.checks.lock());
+        let key = (name, layout.file_bytes());
+        let checks = self.checks.lock();
         if let Some((check, _)) = checks.get(&key) {
             return check;
         }
@@ -306,7 +312,8 @@ impl XetService {
 
     /// The first one is of the cluster's oldest secret. The others open the tickets from before the members had agreed on that.
     fn keys(&self, route: &Route) -> impl Iterator<Item = TicketKey> {
-        let (secrets, route) = (self.mirrors.cache.bodies.store.all_secrets(), route_name(route));
+        let secrets = self.mirrors.cache.bodies.store.all_secrets();
+        let route = route_name(route);
         secrets.into_iter().filter_map(move |secret| TicketKey::new(secret, &route))
     }
 }
@@ -328,7 +335,8 @@ fn mirror_url(request: &ProxyRequest) -> String {
 
 fn login_of(request: &ProxyRequest) -> TicketLogin {
     let text = |value: Option<&HeaderValue>| Some(value?.to_str().ok()?.to_owned());
-    let (at_hub, at_node) = (request.headers.get(AUTHORIZATION), request.client.token.as_ref());
+    let at_hub = request.headers.get(AUTHORIZATION);
+    let at_node = request.client.token.as_ref();
     TicketLogin { at_hub: text(at_hub), at_node: text(at_node) }
 }
 

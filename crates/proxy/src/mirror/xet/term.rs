@@ -35,8 +35,9 @@ pub(super) fn framed(
     check: Arc<FileCheck>,
     number: u64,
 ) -> Delivery {
-    let (rest, unread, sum) = (layout.bytes(term), Bytes::new(), new_checksum());
-    let reader = TermReader { part, unread, chunk_end: rest.start, rest, sum, check, number, term };
+    let rest = layout.bytes(term);
+    let sum = new_checksum();
+    let reader = TermReader { part, unread: Bytes::new(), chunk_end: rest.start, rest, sum, check, number, term };
     let pieces = stream::try_unfold(Box::new(reader), |mut reader| async move {
         Ok(reader.next().await?.map(|bytes| (bytes, reader)))
     });

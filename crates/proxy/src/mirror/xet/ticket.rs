@@ -72,7 +72,8 @@ impl TicketKey {
 
     /// `None`: the ticket is too long.
     pub(super) fn seal(&self, ticket: &XetTicket) -> Option<String> {
-        let (mut nonce, mut bytes) = ([0; NONCE_LEN], serde_json::to_vec(ticket).ok()?);
+        let mut nonce = [0; NONCE_LEN];
+        let mut bytes = serde_json::to_vec(ticket).ok()?;
         getrandom::fill(&mut nonce).ok()?;
         let unique = Nonce::assume_unique_for_key(nonce);
         self.0.seal_in_place_append_tag(unique, Aad::empty(), &mut bytes).ok()?;
@@ -111,7 +112,8 @@ mod tests {
             let text = key(1, "/a/").seal(&ticket).expect("a text");
             prop_assert!(key(1, "/a/").open(&text) == Some(ticket));
             prop_assert!(key(2, "/a/").open(&text).is_none() && key(1, "/b/").open(&text).is_none());
-            let (mut changed, at) = (text.clone(), at.index(text.len()));
+            let mut changed = text.clone();
+            let at = at.index(text.len());
             changed.replace_range(at..=at, &other);
             for wrong in [&*changed, &text[..at], &*target] {
                 prop_assert!(wrong == text || key(1, "/a/").open(wrong).is_none());

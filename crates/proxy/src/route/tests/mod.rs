@@ -213,7 +213,8 @@ fn a_long_key_ends_with_a_digest() {
     };
     let longest = MAX_KEY_BYTES - "http://a/".len();
     assert!(!target(longest - 1, "").contains('#'));
-    let (one, other) = (target(9_000, "?1"), target(9_000, "?2"));
+    let one = target(9_000, "?1");
+    let other = target(9_000, "?2");
     assert!(one.len() <= MAX_KEY_BYTES && one != other && one[..1801] == other[..1801], "{one}");
 }
 
@@ -238,7 +239,8 @@ fn an_invalid_host_does_not_reach_the_key() {
 /// As RFC 3986 §5.2.4 has it, after one decoding: written down independently of what is tested.
 fn resolved(path: &str) -> String {
     let decoded = percent_encoding::percent_decode_str(path).decode_utf8_lossy().into_owned();
-    let (mut input, mut output) = (decoded.as_str(), String::new());
+    let mut input = decoded.as_str();
+    let mut output = String::new();
     while !input.is_empty() {
         if let Some(rest) = input.strip_prefix("/./") {
             input = &input[input.len() - rest.len() - 1..];

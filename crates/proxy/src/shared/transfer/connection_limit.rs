@@ -106,7 +106,9 @@ mod tests {
 
     /// The limits that follow each other in ten seconds, if `speed` gives the MiB a second for a number of connections.
     fn limits(mut limit: ConnectionLimit, len: u64, speed: impl Fn(usize) -> usize) -> Vec<usize> {
-        let (start, mut received, mut seen) = (Instant::now(), 0, vec![limit.current()]);
+        let start = Instant::now();
+        let mut received = 0;
+        let mut seen = vec![limit.current()];
         for tick in 0..200 {
             let responses = limit.current();
             let progress = FillProgress { received, left: len.saturating_sub(received), responses };

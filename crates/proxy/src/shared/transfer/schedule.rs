@@ -174,7 +174,8 @@ impl SliceSchedule {
             (own.states.len(), own.interests.values().map(|own| own.slices.start + 1).sum::<u64>())
         };
         let before = places(self);
-        let (states, window) = (&mut self.states, self.window);
+        let states = &mut self.states;
+        let window = self.window;
         let mut state = |index| {
             let first =
                 || if is_stored(index) { SliceState::Complete } else { SliceState::Missing };

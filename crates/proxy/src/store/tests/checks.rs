@@ -51,7 +51,8 @@ pub(crate) fn attributes(bytes: &[u8]) -> bool {
 }
 
 fn serve(head: &Stored) {
-    let (policy, target) = (Policy::default(), Uri::from_static("/"));
+    let policy = Policy::default();
+    let target = Uri::from_static("/");
     for fields in requests() {
         let request = RequestHead::new(&Method::GET, &target, &fields);
         for now in [0, 1_700_000_000_000].map(Timestamp::from_unix_ms) {

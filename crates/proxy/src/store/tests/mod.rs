@@ -15,7 +15,8 @@ fn damaged_attributes_are_refused_or_usable() {
         let sound = std::fs::read(file.expect("an entry").path()).expect("read");
         assert!(checks::attributes(&sound), "{sound:?}");
         for seed in 0..1000 {
-            let (mut bytes, mut random) = (sound.clone(), Random::new(seed));
+            let mut bytes = sound.clone();
+            let mut random = Random::new(seed);
             for _ in 0..=random.below(3) {
                 let at = usize::try_from(random.below(bytes.len() as u64)).expect("an index");
                 match random.below(8) {

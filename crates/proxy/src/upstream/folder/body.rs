@@ -75,7 +75,8 @@ impl Body for FileBody {
         let piece = match (this.next.take(), &this.source) {
             (Some(piece), _) => Ok(piece),
             (None, Some(source)) if this.left > 0 => {
-                let (source, left) = (source.clone(), this.left);
+                let source = source.clone();
+                let left = this.left;
                 let reading = this
                     .reading
                     .get_or_insert_with(|| tokio::task::spawn_blocking(move || source.read(left)));

@@ -30,8 +30,10 @@ pub(super) async fn answer(
     head: &request::Parts,
     may_change: bool,
 ) -> Result<Response<FileBody>, OriginError> {
-    let (folder, path) = (folder.to_owned(), head.uri.path().to_owned());
-    let (method, mut headers) = (head.method.clone(), head.headers.clone());
+    let folder = folder.to_owned();
+    let path = head.uri.path().to_owned();
+    let method = head.method.clone();
+    let mut headers = head.headers.clone();
     // Only the first line of these fields counts.
     for name in [RANGE, IF_RANGE] {
         if let Some(first) = headers.remove(&name) {

@@ -27,7 +27,8 @@ async fn a_connection_is_used_again_after_each_kind_of_end() -> Result {
     ];
     let requests = script.len();
     let mut origin = Mock::start(vec![script]).await?;
-    let (client, route) = (client()?, route(vec![origin.address()]));
+    let client = client()?;
+    let route = route(vec![origin.address()]);
     for _ in 0..requests {
         fetch(&client, &route).await?;
         assert_eq!(origin.next().await?.0, 0);
@@ -39,7 +40,8 @@ async fn a_connection_is_used_again_after_each_kind_of_end() -> Result {
 async fn a_body_that_is_given_up_closes_its_connection() -> Result {
     let endless = answer("HTTP/1.1 200 OK\r\nContent-Length: 1000000\r\n\r\nbody");
     let origin = Mock::start(vec![vec![endless, ok("")], vec![ok("next")]]).await?;
-    let (client, route) = (client()?, route(vec![origin.address()]));
+    let client = client()?;
+    let route = route(vec![origin.address()]);
     let mut body = client.send(&route, get()?).await?.into_body();
     body.frame().await.ok_or("no frame")??;
     drop(body);
@@ -51,7 +53,8 @@ async fn a_body_that_is_given_up_closes_its_connection() -> Result {
 async fn requests_beyond_the_limit_wait_for_a_connection() -> Result {
     let most = crate::upstream::pool::MAX_CONNECTIONS;
     let mut origin = Mock::start(vec![vec![ok("x"); 2]; most]).await?;
-    let (client, route) = (client()?, route(vec![origin.address()]));
+    let client = client()?;
+    let route = route(vec![origin.address()]);
     let mut bodies = Vec::new();
     for _ in 0..most {
         bodies.push(client.send(&route, get()?).await?.into_body());
@@ -90,7 +93,8 @@ async fn a_connection_that_was_signed_in_serves_no_other_request() -> Result {
         // The socket of a long body is taken from hyper, and returns to the pool in another way.
         for len in [0, 5, 300_000] {
             let mut origin = Mock::start(vec![vec![ok(&text(len)); 2]; 2]).await?;
-            let (client, route) = (client()?, route(vec![origin.address()]));
+            let client = client()?;
+            let route = route(vec![origin.address()]);
             let is_marked =
                 sign_in((&client, &route), credentials, &LoginHandshake::default()).await?;
             assert_eq!(is_marked, signs_in, "{credentials}");
@@ -107,8 +111,10 @@ async fn only_the_challenged_client_continues_on_its_connection() -> Result {
     let challenge = answer("HTTP/1.1 401 Unauthorized\r\nContent-Length: 2\r\n\r\nno");
     let scripts = vec![vec![challenge, ok("own"), ok("")], vec![ok(""); 2], vec![ok("")]];
     let mut origin = Mock::start(scripts).await?;
-    let (client, route) = (client()?, route(vec![origin.address()]));
-    let (own, other) = (LoginHandshake::default(), LoginHandshake::default());
+    let client = client()?;
+    let route = route(vec![origin.address()]);
+    let own = LoginHandshake::default();
+    let other = LoginHandshake::default();
     for (handshake, connection) in [(&own, 0), (&other, 1), (&own, 0), (&own, 2)] {
         assert!(sign_in((&client, &route), "NTLM a", handshake).await?);
         assert_eq!(origin.next().await?.0, connection);
@@ -124,8 +130,10 @@ async fn streams_and_long_polls_leave_room_for_other_requests() -> Result {
     scripts.extend(vec![vec![Act::Hang]; most]);
     scripts.push(vec![ok("page")]);
     let mut origin = Mock::start(scripts).await?;
-    let (client, route) = (client()?, route(vec![origin.address()]));
-    let (mut streams, mut polls) = (Vec::new(), Vec::new());
+    let client = client()?;
+    let route = route(vec![origin.address()]);
+    let mut streams = Vec::new();
+    let mut polls = Vec::new();
     for _ in 0..most {
         streams.push(client.send(&route, get()?).await?);
         polls.push(client.send(&route, get()?));

@@ -12,7 +12,8 @@ async fn a_closed_connection_costs_a_get_nothing() -> Result {
     // The first connection takes the second request and closes without an answer.
     let scripts = vec![vec![ok("one"), answer("")], vec![ok("two")]];
     let mut origin = Mock::start(scripts).await?;
-    let (client, route) = (client()?, route(vec![origin.address()]));
+    let client = client()?;
+    let route = route(vec![origin.address()]);
     assert_eq!(fetch(&client, &route).await?, "one");
     assert_eq!(fetch(&client, &route).await?, "two");
     let mut connections = Vec::new();
@@ -29,7 +30,8 @@ async fn a_request_that_changes_something_is_sent_once() -> Result {
         // Both connections close without an answer to the request, whichever it takes.
         let mut first = Mock::start(vec![vec![ok(""), answer("")], vec![answer("")]]).await?;
         let mut second = Mock::start(vec![vec![ok("elsewhere")]]).await?;
-        let (client, route) = (client()?, route(vec![first.address(), second.address()]));
+        let client = client()?;
+        let route = route(vec![first.address(), second.address()]);
         fetch(&client, &route).await?;
         let result = client.send(&route, request(method.clone(), body)?).await;
         assert!(matches!(result, Err(OriginError::Unreachable(_))), "{method} {body}: {result:?}");
@@ -42,7 +44,8 @@ async fn a_request_that_changes_something_is_sent_once() -> Result {
 async fn the_first_origin_that_can_be_reached_answers() -> Result {
     let dead = server(closed_port().await?);
     let mut alive = Mock::start(vec![vec![ok("a"), ok("b")]]).await?;
-    let (client, route) = (client()?, route(vec![dead, alive.address()]));
+    let client = client()?;
+    let route = route(vec![dead, alive.address()]);
     // A body that was not begun may go to the next origin.
     let response = client.send(&route, request(Method::PUT, "body")?).await?;
     assert_eq!(response.into_body().collect().await?.to_bytes(), "a");
@@ -64,7 +67,8 @@ async fn an_origin_that_closes_at_once_is_passed_over() -> Result {
 #[tokio::test]
 async fn origins_that_were_unreachable_are_tried_when_there_is_no_other() -> Result {
     let port = closed_port().await?;
-    let (client, route) = (client()?, route(vec![server(port)]));
+    let client = client()?;
+    let route = route(vec![server(port)]);
     let result = client.send(&route, get()?).await;
     assert!(matches!(result, Err(OriginError::Unreachable(_))), "{result:?}");
     let listener = tokio::net::TcpListener::bind(("127.0.0.1", port)).await?;
@@ -83,8 +87,8 @@ async fn an_origin_that_answers_on_a_kept_connection_is_not_skipped() -> Result 
     let first = Mock::start(vec![vec![ok("a"), ok("b"), ok("c")]]).await?;
     let second = Mock::start(vec![vec![ok("elsewhere"); 2]]).await?;
     let client = client()?;
-    let (alone, both) =
-        (route(vec![first.address()]), route(vec![first.address(), second.address()]));
+    let alone = route(vec![first.address()]);
+    let both = route(vec![first.address(), second.address()]);
     let busy = client.send(&alone, get()?).await?;
     assert_eq!(fetch(&client, &both).await?, "elsewhere");
     busy.into_body().collect().await?;

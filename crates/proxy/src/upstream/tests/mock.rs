@@ -139,7 +139,8 @@ pub(super) async fn open(client: &OriginClient, route: &Route) -> Result<BodyRea
 
 /// Reads a body in steps that fit no size of hyper's, and returns its bytes up to the end or to an error.
 pub(super) async fn read(mut reader: BodyReader) -> (String, Option<OriginError>) {
-    let (mut all, mut room) = (String::new(), [0; 5000]);
+    let mut all = String::new();
+    let mut room = [0; 5000];
     loop {
         match poll_fn(|cx| reader.poll_read(cx, &mut room)).await {
             Ok(0) => return (all, None),

@@ -30,7 +30,8 @@ async fn bodies_of_every_kind_arrive_whole_over_one_connection() -> Result {
     // It enlarges hyper's buffer, so that hyper may read all of the next body together with its head.
     script[4] = chunked(&bodies[4]);
     let mut origin = Mock::start(vec![script]).await?;
-    let (client, route) = (client()?, route(vec![origin.address()]));
+    let client = client()?;
+    let route = route(vec![origin.address()]);
     for body in &bodies {
         let (found, error) = read(open(&client, &route).await?).await;
         assert!(found == *body && error.is_none(), "{} bytes: {error:?}", body.len());
@@ -44,7 +45,8 @@ async fn a_long_body_that_breaks_off_or_stalls_ends_with_an_error() -> Result {
     let body = text(200_000);
     let short = announcing("1.1", "", body.len() + 1, &body);
     let origin = Mock::start(vec![vec![short.clone()], vec![short, Act::Hang]]).await?;
-    let (client, mut route) = (client()?, route(vec![origin.address()]));
+    let client = client()?;
+    let mut route = route(vec![origin.address()]);
     let (found, error) = read(open(&client, &route).await?).await;
     assert!(found == body && matches!(error, Some(OriginError::Broken(_))), "{error:?}");
     route.settings.stall_timeout = Duration::from_millis(50);
@@ -59,7 +61,8 @@ async fn a_connection_that_the_server_will_close_is_not_used_again() -> Result {
     for (version, fields) in [("1.1", "Connection: close\r\n"), ("1.0", "")] {
         let first = vec![announcing(version, fields, body.len(), &body), ok("used again")];
         let origin = Mock::start(vec![first, vec![ok("next")]]).await?;
-        let (client, route) = (client()?, route(vec![origin.address()]));
+        let client = client()?;
+        let route = route(vec![origin.address()]);
         assert!(read(open(&client, &route).await?).await.0 == body);
         assert_eq!(fetch(&client, &route).await?, "next", "{version} {fields}");
     }
@@ -74,7 +77,8 @@ async fn bytes_beyond_a_long_body_are_not_the_next_response() -> Result {
     for earlier in [ok(""), chunked(&text(1_000_000))] {
         let first = vec![earlier, announcing("1.1", "", body.len(), &forged), Act::Hang];
         let origin = Mock::start(vec![first, vec![ok("next")]]).await?;
-        let (client, route) = (client()?, route(vec![origin.address()]));
+        let client = client()?;
+        let route = route(vec![origin.address()]);
         fetch(&client, &route).await?;
         assert!(read(open(&client, &route).await?).await.0 == body);
         assert_eq!(fetch(&client, &route).await?, "next");

@@ -30,7 +30,8 @@ async fn requests_go_out_as_they_are() -> Result {
 #[tokio::test]
 async fn a_request_that_comes_back_from_the_origin_is_refused() -> Result {
     let mut origin = Mock::start(vec![vec![ok("")]]).await?;
-    let (client, route) = (client()?, route(vec![origin.address()]));
+    let client = client()?;
+    let route = route(vec![origin.address()]);
     client.send(&route, get()?).await?;
     let (_, head) = origin.next().await?;
     let via = head.lines().find_map(|line| line.strip_prefix("via: ")).ok_or("no Via")?;
@@ -137,7 +138,8 @@ async fn requests_bytes_and_errors_are_counted_by_origin() -> Result {
     let unavailable = answer("HTTP/1.1 503 No\r\nContent-Length: 2\r\n\r\nno");
     let cut_off = answer("HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nbody");
     let origin = Mock::start(vec![vec![ok("body"), unavailable, cut_off]]).await?;
-    let (client, closed) = (client()?, server(closed_port().await?));
+    let client = client()?;
+    let closed = server(closed_port().await?);
     let route = route(vec![closed, origin.address()]);
     for _ in 0..2 {
         fetch(&client, &route).await?;

@@ -87,8 +87,10 @@ async fn the_end_of_an_encrypted_connection_ends_a_body() -> Result {
 
 #[tokio::test]
 async fn long_bodies_share_one_encrypted_connection() -> Result {
-    let (acceptor, listener) = (acceptor()?, TcpListener::bind("127.0.0.1:0").await?);
-    let (client, route) = (trusting()?, https(listener.local_addr()?.port())?);
+    let acceptor = acceptor()?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let client = trusting()?;
+    let route = https(listener.local_addr()?.port())?;
     let bodies = [200_000, 300_001, 10].map(text);
     let script = bodies.iter().map(|body| ok(body)).collect();
     tokio::spawn(async move {
@@ -122,8 +124,10 @@ async fn a_handshake_has_a_time_limit() -> Result {
 
 #[tokio::test]
 async fn new_authorities_hold_for_a_server_that_was_asked_before() -> Result {
-    let (acceptor, listener) = (acceptor()?, TcpListener::bind("127.0.0.1:0").await?);
-    let (client, route) = (trusting()?, https(listener.local_addr()?.port())?);
+    let acceptor = acceptor()?;
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
+    let client = trusting()?;
+    let route = https(listener.local_addr()?.port())?;
     tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
             if let Ok(stream) = acceptor.accept(stream).await {
@@ -180,7 +184,9 @@ async fn showing(certificate: &[u8]) -> Result<Route> {
 
 #[tokio::test]
 async fn a_member_must_prove_the_certificate_that_it_sends_or_a_trusted_one() -> Result {
-    let (own, other, silent) = (CERTIFICATE, OTHER_CERTIFICATE, &b""[..]);
+    let own = CERTIFICATE;
+    let other = OTHER_CERTIFICATE;
+    let silent = &b""[..];
     for (what, client, shown, answers, is_accepted) in [
         ("its own", client()?, own, vec![own], true),
         ("renewed meanwhile", client()?, own, vec![other, own], true),
@@ -200,7 +206,8 @@ async fn a_member_must_prove_the_certificate_that_it_sends_or_a_trusted_one() ->
 
 #[tokio::test]
 async fn a_pin_is_reused_for_its_member_only() -> Result {
-    let (client, route) = (client()?, showing(CERTIFICATE).await?);
+    let client = client()?;
+    let route = showing(CERTIFICATE).await?;
     let first = member(1, vec![CERTIFICATE; 2]);
     let to_first = client.to_member(first.clone());
     let (one, two) = tokio::join!(fetch(&to_first, &route), fetch(&to_first, &route));

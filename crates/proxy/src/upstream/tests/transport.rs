@@ -26,7 +26,8 @@ fn identity() -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)> 
 /// Starts an https server that answers with the name that it was asked for, and whether the client has a certificate. With `is_proxy`,
 /// each connection begins with `CONNECT`, whose head is added to the answer.
 async fn telling(is_proxy: bool) -> Result<u16> {
-    let ((chain, key), mut roots) = (identity()?, RootCertStore::empty());
+    let (chain, key) = identity()?;
+    let mut roots = RootCertStore::empty();
     roots.add(chain[0].clone())?;
     let provider = Arc::new(ring::default_provider());
     let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());
@@ -34,8 +35,8 @@ async fn telling(is_proxy: bool) -> Result<u16> {
         .with_safe_default_protocol_versions()?
         .with_client_cert_verifier(clients.allow_unauthenticated().build()?)
         .with_single_cert(chain, key)?;
-    let (acceptor, listener) =
-        (TlsAcceptor::from(Arc::new(config)), TcpListener::bind("127.0.0.1:0").await?);
+    let acceptor = TlsAcceptor::from(Arc::new(config));
+    let listener = TcpListener::bind("127.0.0.1:0").await?;
     let port = listener.local_addr()?.port();
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
@@ -67,7 +68,8 @@ fn trusting(origin: &str, has_identity: bool, name: Option<&'static str>) -> Res
 
 #[tokio::test]
 async fn routes_with_other_tls_settings_share_no_connection() -> Result {
-    let (client, origin) = (client()?, format!("https://127.0.0.1:{}", telling(false).await?));
+    let client = client()?;
+    let origin = format!("https://127.0.0.1:{}", telling(false).await?);
     assert_eq!(fetch(&client, &trusting(&origin, true, None)?).await?, "none true");
     assert_eq!(fetch(&client, &trusting(&origin, false, None)?).await?, "none false");
     let named = trusting(&origin, false, Some("localhost"))?;
@@ -81,7 +83,8 @@ async fn routes_with_other_tls_settings_share_no_connection() -> Result {
 
 #[tokio::test]
 async fn other_hosts_get_no_client_certificate_and_lend_no_connection() -> Result {
-    let (client, other) = (client()?, format!("https://localhost:{}", telling(false).await?));
+    let client = client()?;
+    let other = format!("https://localhost:{}", telling(false).await?);
     let mut route = trusting("https://origin.example", true, Some("a.example"))?;
     route.settings.allow_hosts.push(other.parse()?);
     let url: Uri = format!("{other}/a").parse()?;
@@ -115,7 +118,8 @@ async fn a_busy_connection_is_replaced_when_it_is_old() -> Result {
     // Long enough for the socket to be taken from hyper and given back.
     let body = text(200_000);
     let mut origin = Mock::start(vec![vec![ok(&body); 9]; 2]).await?;
-    let (client, route) = (client()?, route(vec![origin.address()]));
+    let client = client()?;
+    let route = route(vec![origin.address()]);
     let mut connections = Vec::new();
     for _ in 0..8 {
         assert!(read(open(&client, &route).await?).await.0 == body);

@@ -43,8 +43,8 @@ fn keys_count_for_their_route_and_next_segment() {
         RouteSettings { host: "h.example".parse().ok(), ..route("", "http://h") },
         route("", "http://o"),
     ]);
-    let (variant, slice) =
-        (format!("http://o/base/x/1{VARIANT}"), format!("http://o/base/x/2{SLICE}"));
+    let variant = format!("http://o/base/x/1{VARIANT}");
+    let slice = format!("http://o/base/x/2{SLICE}");
     let keys = [
         "file:///srv/files/g",
         "http://app@site/app/i",
@@ -91,7 +91,8 @@ fn a_mirror_has_its_blobs_and_its_files_from_other_servers() {
         "https://other.example/v2/org/app/manifests/1#name-0123",
         "https://registry/v2/org/base/tags/list",
     ];
-    let (image, digests) = ("docker /v2/other.example/org/app/ 10 1", &blob[..blob.len() - 64]);
+    let image = "docker /v2/other.example/org/app/ 10 1";
+    let digests = &blob[..blob.len() - 64];
     let all = [&*format!("docker {digests} 20 1"), image, "docker /v2/org/base/ 10 1"];
     for typed in ["", "/", "/v2", "/v2/"] {
         assert_eq!(rows(&routes, typed, &keys), all, "{typed}");
@@ -103,7 +104,8 @@ fn a_mirror_has_its_blobs_and_its_files_from_other_servers() {
 fn the_largest_of_many_rows_are_kept_and_the_sums_stay() {
     let routes = Routes::default();
     let mut counting = UsageCounter::new(&routes, "", "");
-    let (count, long) = (12_000, "x".repeat(2000));
+    let count = 12_000;
+    let long = "x".repeat(2000);
     for number in 0..count {
         counting.add(&format!("{number}{long}"), if number % 5000 == 7 { 1000 } else { 1 }, &[]);
     }

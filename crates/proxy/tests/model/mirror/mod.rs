@@ -48,9 +48,12 @@ fn every_member_keeps_the_promises() {
 }
 
 fn run_series(generate: fn(u64) -> (Mirror, Scenario), count: u64) -> Tally {
-    let (first, count) = (variable("MODEL_SEED", 0), variable("MODEL_SCENARIOS", count));
+    let first = variable("MODEL_SEED", 0);
+    let count = variable("MODEL_SCENARIOS", count);
     let repeats = variable("MODEL_REPEATS", 1);
-    let (mut bench, mut failed, mut tally) = (Bench::new(), Vec::new(), Tally::default());
+    let mut bench = Bench::new();
+    let mut failed = Vec::new();
+    let mut tally = Tally::default();
     for seed in (0..count * repeats).map(|run| first + run / repeats) {
         let (mirror, scenario) = generate(seed);
         let Some(mut failure) = run(&mut bench, mirror, &scenario, &mut tally) else { continue };

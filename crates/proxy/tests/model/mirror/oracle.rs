@@ -116,7 +116,8 @@ impl Case<'_> {
     }
 
     fn may_go_without(&self) -> bool {
-        let (visit, history) = (self.visit, self.history);
+        let visit = self.visit;
+        let history = self.history;
         let is_throttled = visit.status == 429
             && history.visits.len() > 1
             && history
@@ -150,7 +151,8 @@ impl Case<'_> {
     /// After a purge of its path, a client gets nothing before the service has answered for that path again. The bytes may be those of
     /// a blob that has stayed. After a soft purge, it is enough that the service has failed or was slow.
     fn obeys(&self, purge: &PurgeCall) -> bool {
-        let (visit, history) = (self.visit, self.history);
+        let visit = self.visit;
+        let history = self.history;
         let version = (!visit.client.is_abroad).then_some(visit.version);
         let is_covered = match purge.scope {
             Scope::Key => version == Some(purge.version),
@@ -176,7 +178,8 @@ impl Case<'_> {
 
     /// Whether the node had to ask the origin for this client, which the origin refuses by now.
     fn has_lost_access(&self) -> bool {
-        let (visit, history) = (self.visit, self.history);
+        let visit = self.visit;
+        let history = self.history;
         let may_be_joined = |other: &Visit| {
             other.version < visit.version
                 && (other.state != State::Complete || other.ended > visit.began)
@@ -190,7 +193,8 @@ impl Case<'_> {
 
     /// Whether the response is a right one for this version.
     fn is_of(&self, version: usize) -> bool {
-        let (visit, resource) = (self.visit, &self.scenario.resource);
+        let visit = self.visit;
+        let resource = &self.scenario.resource;
         let whole = if self.mirror.wants_index(&visit.client) {
             Cow::Owned(index(resource, "/pypi/", version).into_bytes())
         } else {
@@ -228,7 +232,8 @@ impl Case<'_> {
 
     /// Whether the client has these bytes, or their beginning if it has not come to the end.
     fn has(&self, expected: &[u8], is_whole: bool) -> bool {
-        let (body, is_complete) = (&self.visit.body, self.visit.state == State::Complete);
+        let body = &self.visit.body;
+        let is_complete = self.visit.state == State::Complete;
         // Only an index that can be read promises a digest.
         let index = self.mirror.kind.path(None);
         let is_refused =

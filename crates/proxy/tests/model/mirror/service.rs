@@ -58,7 +58,8 @@ impl Service {
         if self.mirror.always_asks {
             route.policy.default_lifetime = Some(Duration::ZERO);
         }
-        let (service, folder) = (self.clone(), route.path.clone());
+        let service = self.clone();
+        let folder = route.path.clone();
         let script = move |request: &Request, version: usize| {
             let target = request.line.split(' ').nth(1).unwrap_or_default();
             if request.port == files.port() {
@@ -81,7 +82,8 @@ impl Service {
         newest: usize,
         (root, files): (&str, SocketAddr),
     ) -> Scripted {
-        let (kind, user) = (self.mirror.kind, request.user());
+        let kind = self.mirror.kind;
+        let user = request.user();
         if !self.mirror.lets_read(user, newest) {
             return bare(if user == User::Signed { 403 } else { 401 }, String::new());
         }
@@ -183,7 +185,8 @@ pub(super) fn bytes(resource: &Resource, version: usize) -> &'static [u8] {
 pub(super) fn index(resource: &Resource, root: &str, newest: usize) -> String {
     let mut page = String::new();
     for version in 0..=newest {
-        let (path, digest) = (Kind::PyPi.path(Some(version)), digest(resource, version));
+        let path = Kind::PyPi.path(Some(version));
+        let digest = digest(resource, version);
         let _ = writeln!(page, "<a href=\"{root}{path}#sha256={digest}\">demo</a>");
     }
     page

@@ -48,7 +48,8 @@ fn the_stream_gives_way_only_to_a_range_that_has_arrived() {
 
 #[test]
 fn a_stream_in_reserve_takes_over_from_a_range_of_another_version() {
-    let (mut schedule, now) = (reading(&[0..9, 0..9], Some(true)), Instant::now());
+    let mut schedule = reading(&[0..9, 0..9], Some(true));
+    let now = Instant::now();
     schedule.claim(1);
     assert_eq!(schedule.stream_turn(), StreamTurn::Wait);
     schedule.begin_request(2);
@@ -60,7 +61,8 @@ fn a_stream_in_reserve_takes_over_from_a_range_of_another_version() {
 
 #[test]
 fn a_refusal_pauses_the_requests_and_lowers_their_number() {
-    let (mut schedule, now) = (reading(&[0..9, 20..29, 40..49], None), Instant::now());
+    let mut schedule = reading(&[0..9, 20..29, 40..49], None);
+    let now = Instant::now();
     let pause = Duration::from_secs(1);
     assert_eq!(requested(&mut schedule, now), [0, 20, 40]);
     schedule.end_request();
@@ -72,7 +74,8 @@ fn a_refusal_pauses_the_requests_and_lowers_their_number() {
 
 #[test]
 fn a_long_pause_is_bridged_by_the_stream_or_else_waited_out() {
-    let (pause, now) = (Duration::from_secs(30), Instant::now());
+    let pause = Duration::from_secs(30);
+    let now = Instant::now();
     for stream in [Some(true), None] {
         let mut schedule = reading(&[0..9, 0..9], stream);
         for index in 0..2 {
@@ -99,7 +102,8 @@ fn a_pause_is_waited_out_if_the_stream_would_need_longer_to_catch_up() {
 
 #[test]
 fn only_a_503_that_comes_again_lowers_the_number_of_requests() {
-    let (mut schedule, mut now) = (reading(&[0..9, 20..29, 40..49], None), Instant::now());
+    let mut schedule = reading(&[0..9, 20..29, 40..49], None);
+    let mut now = Instant::now();
     let pause = Duration::from_secs(1);
     for accepted in [None, Some(1)] {
         assert_eq!(requested(&mut schedule, now), [0, 20, 40]);
@@ -122,7 +126,8 @@ fn a_stream_that_waits_for_its_client_takes_no_place_from_other_fills() {
 
 #[test]
 fn a_failed_request_is_repeated_a_few_times() {
-    let (mut schedule, mut now) = (reading(&[0..2, 0..2], None), Instant::now());
+    let mut schedule = reading(&[0..2, 0..2], None);
+    let mut now = Instant::now();
     schedule.claim(0);
     for _ in 0..=MAX_RETRIES {
         assert_eq!(requested(&mut schedule, now), [1]);
@@ -149,7 +154,8 @@ fn the_background_passes_stored_slices_and_ends_at_a_failure() {
 
 #[test]
 fn only_a_slice_far_behind_the_usual_speed_is_a_straggler() {
-    let (mut schedule, seconds) = (SliceSchedule::new(4, 8), Duration::from_secs);
+    let mut schedule = SliceSchedule::new(4, 8);
+    let seconds = Duration::from_secs;
     assert!(!schedule.is_straggler(seconds(100), 0.0));
     schedule.note_time(seconds(2));
     assert!(!schedule.is_straggler(seconds(2), 0.0));
