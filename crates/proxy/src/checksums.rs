@@ -94,10 +94,10 @@ impl SumCheck {
         while !bytes.is_empty() {
             let room = usize::try_from(slice_len - self.at % slice_len).unwrap_or(usize::MAX);
             let index = usize::try_from(self.at / group_len).unwrap_or(usize::MAX);
-            let (own, rest) = bytes.split_at(bytes.len().min(room));
-            self.slice.update(own);
-            (self.at, bytes) = (self.at + own.len() as u64, rest);
-            if own.len() == room || self.left() == 0 {
+            let (in_slice, rest) = bytes.split_at(bytes.len().min(room));
+            self.slice.update(in_slice);
+            (self.at, bytes) = (self.at + in_slice.len() as u64, rest);
+            if in_slice.len() == room || self.left() == 0 {
                 self.group = fold(self.group, self.slice.take());
             }
             if self.is_settled()

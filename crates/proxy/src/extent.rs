@@ -47,11 +47,12 @@ pub(crate) fn settle(
     }
     let fields = &mut head.headers;
     let says_part = head.status == StatusCode::PARTIAL_CONTENT;
-    let has_range = asked.get(RANGE).is_some_and(|own| after(own.as_bytes(), "bytes").is_some());
+    let has_range =
+        asked.get(RANGE).is_some_and(|value| after(value.as_bytes(), "bytes").is_some());
     let may_be_part = has_range || says_part && takes_any_part;
     let Some(stated) = StatedRange::of(fields, has_range) else {
         let is_multipart =
-            |own: &HeaderValue| after(own.as_bytes(), "multipart/byteranges").is_some();
+            |value: &HeaderValue| after(value.as_bytes(), "multipart/byteranges").is_some();
         if has_range && fields.get(CONTENT_TYPE).is_some_and(is_multipart) {
             head.status = StatusCode::PARTIAL_CONTENT;
         }
@@ -115,7 +116,7 @@ impl StatedRange {
         let total = number(total);
         // Some servers repeat the end of the request's range, which may be open or beyond the file.
         let end = number(last).map(|last| last.saturating_add(1)).into_iter().chain(total).min()?;
-        Some(Self { bytes: number(first)?..end, total }).filter(|own| !own.bytes.is_empty())
+        Some(Self { bytes: number(first)?..end, total }).filter(|range| !range.bytes.is_empty())
     }
 
     /// Whether the range or the length of the body is that of the file.
@@ -126,8 +127,8 @@ impl StatedRange {
 
 /// The text behind a prefix, whose case does not matter.
 fn after<'a>(text: &'a [u8], prefix: &str) -> Option<&'a str> {
-    let (own, rest) = text.split_at_checked(prefix.len())?;
-    std::str::from_utf8(rest).ok().filter(|_| own.eq_ignore_ascii_case(prefix.as_bytes()))
+    let (start, rest) = text.split_at_checked(prefix.len())?;
+    std::str::from_utf8(rest).ok().filter(|_| start.eq_ignore_ascii_case(prefix.as_bytes()))
 }
 
 fn length(fields: &HeaderMap) -> Option<u64> {

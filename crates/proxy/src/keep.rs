@@ -86,14 +86,17 @@ impl KeepablePath {
 
     /// The key of its body, if that lies under its digest. `digest` is needed unless the path has it.
     pub fn blob(&self, digest: Option<&str>) -> Option<String> {
-        let located = self.located.as_ref().filter(|own| own.resource.form == Form::Blob)?;
+        let located =
+            self.located.as_ref().filter(|located| located.resource.form == Form::Blob)?;
         let digest = located.resource.digest.clone().or_else(|| digest?.parse().ok())?;
         (digest.algorithm() == Algorithm::Sha256).then(|| format!("{}#{digest}", located.root))
     }
 
     /// Whether it describes files, as an index or a list does.
     pub fn is_document(&self) -> bool {
-        self.located.as_ref().is_some_and(|own| matches!(own.resource.form, Form::Document(_)))
+        self.located
+            .as_ref()
+            .is_some_and(|located| matches!(located.resource.form, Form::Document(_)))
     }
 
     /// Whether its route never asks the origin.
@@ -103,8 +106,10 @@ impl KeepablePath {
 
     /// Whether it names a file by a branch or a tag.
     pub fn is_pointer(&self) -> bool {
-        let resource = self.located.as_ref().map(|own| &own.resource);
-        resource.is_some_and(|own| own.form == Form::Blob && own.class == Class::Revalidate)
+        let resource = self.located.as_ref().map(|located| &located.resource);
+        resource.is_some_and(|resource| {
+            resource.form == Form::Blob && resource.class == Class::Revalidate
+        })
     }
 
     /// The paths that the node stores by itself beside this one, and that clients need once the service is gone.
@@ -118,7 +123,7 @@ impl KeepablePath {
         let indexes = lookups.into_iter().map(|lookup| lookup.path);
         let digest = content.digest.as_ref().and_then(|digest| digest.parse::<Digest>().ok());
         let mut paths =
-            Vec::from_iter(digest.and_then(|own| preset.lasting_path(&place.path, &own)));
+            Vec::from_iter(digest.and_then(|digest| preset.lasting_path(&place.path, &digest)));
         if let Some(hub) = HubRequest::of(preset, place) {
             paths.extend(hub.repository.pointer_paths(&hub.revision));
             let commit = hub.commit().or(content.commit.as_deref());

@@ -137,7 +137,7 @@ mod tests {
         #[test]
         fn a_prefix_needs_no_escapes_and_names_no_host(prefix in "(/?[a.]{0,2}[ -~]?){0,3}") {
             if let Some(url) = parse("http://a").unwrap().with_prefix(&prefix) {
-                let has_syntax = url.prefix().chars().any(|one| "\"'<>\\&%?#,;$ ".contains(one));
+                let has_syntax = url.prefix().chars().any(|character| "\"'<>\\&%?#,;$ ".contains(character));
                 prop_assert!(!has_syntax && !url.prefix().contains("//"));
                 let again = parse(&url.to_string());
                 prop_assert_eq!(again, Some(url));

@@ -258,14 +258,14 @@ impl Fallback {
         new: &HeaderMap,
         own_len: Option<u64>,
     ) -> Option<Range<u64>> {
-        let own = self.head.headers();
+        let known = self.head.headers();
         let is_part = status == StatusCode::PARTIAL_CONTENT;
         let (bytes, len) = if is_part && self.head.status() == StatusCode::OK {
             part_of(status, new).map(|part| (part.bytes(), Some(part.complete_len())))?
         } else {
             (status == self.head.status()).then_some((0..u64::MAX, own_len))?
         };
-        let is_equal = |name| own.get(&name) == new.get(&name);
+        let is_equal = |name| known.get(&name) == new.get(&name);
         // The response to `If-Range` may leave out fields that the client has already (RFC 9110 §15.3.7).
         // Only the length then tells it from a range of another coding with the same tag.
         let is_left_out = is_part
@@ -274,10 +274,10 @@ impl Fallback {
             && !new.contains_key(CONTENT_ENCODING);
         // Without a validator, equal first bytes say nothing about the length.
         let is_as_long = match (self.len, len) {
-            (Some(own), Some(new)) => own == new,
+            (Some(known), Some(new)) => known == new,
             // A mirror's filter hides the length of a document, and makes its tag weak.
             (Some(_), None) => {
-                self.head.has_safe_validator() || self.request.is_step() && own.contains_key(ETAG)
+                self.head.has_safe_validator() || self.request.is_step() && known.contains_key(ETAG)
             }
             (None, _) => true,
         };
@@ -305,20 +305,21 @@ impl Fallback {
 
     /// For a response that has passed [`Self::bytes_in`], which compares the validators.
     fn has_same_head(&self, new: &HeaderMap) -> bool {
-        let own = self.head.headers();
-        let mut shared =
-            own.keys().filter(|name| new.contains_key(*name) && !VOLATILE.contains(&name.as_str()));
-        own.contains_key(ETAG)
-            || own.contains_key(LAST_MODIFIED)
-            || shared.all(|name| own.get_all(name) == new.get_all(name))
+        let known = self.head.headers();
+        let mut shared = known
+            .keys()
+            .filter(|name| new.contains_key(*name) && !VOLATILE.contains(&name.as_str()));
+        known.contains_key(ETAG)
+            || known.contains_key(LAST_MODIFIED)
+            || shared.all(|name| known.get_all(name) == new.get_all(name))
     }
 
     /// Whether a response seems to be the same file from another server. The next request may reach the first server again.
     fn differs_only_in_tag(&self, response: &OriginResponse) -> bool {
-        let own = self.head.headers();
+        let known = self.head.headers();
         let new = &response.head.headers;
-        own.get(ETAG) != new.get(ETAG)
-            && own.get(LAST_MODIFIED).is_some_and(|date| Some(date) == new.get(LAST_MODIFIED))
+        known.get(ETAG) != new.get(ETAG)
+            && known.get(LAST_MODIFIED).is_some_and(|date| Some(date) == new.get(LAST_MODIFIED))
     }
 
     /// The digest against which the body is checked.
@@ -326,7 +327,7 @@ impl Fallback {
         self.head
             .headers()
             .get(DIGEST)
-            .filter(|_| self.hasher().is_some_and(|own| own.is_binding()))
+            .filter(|_| self.hasher().is_some_and(|hasher| hasher.is_binding()))
     }
 
     fn has_strong_tag(&self) -> bool {

@@ -105,8 +105,8 @@ impl OriginStream {
         let from = (fallback.bodies.clone(), fallback.request.clone());
         let sums = response
             .sums
-            .filter(|own| own.bytes.start == bytes.start && own.bytes.end >= bytes.end);
-        let sums = sums.map(|own| Box::new(own.check()));
+            .filter(|sums| sums.bytes.start == bytes.start && sums.bytes.end >= bytes.end);
+        let sums = sums.map(|sums| Box::new(sums.check()));
         let stream = Self::new(from, BodyReader::new(response.body), BodyProgress::new(bytes));
         Self { fallback: Some(fallback), is_shared: true, owner: response.owner, sums, ..stream }
     }
@@ -132,7 +132,7 @@ impl OriginStream {
         let body = if owner.is_some() { BodyReader::new(body) } else { BodyReader::framed(body) };
         let mut stream = Self { owner, ..Self::new(from, body, progress) };
         if matches!(head.status.as_u16(), 200 | 206) && !is_part(head.status, fields) {
-            match sums.filter(|own| own.bytes == stream.progress.rest) {
+            match sums.filter(|sums| sums.bytes == stream.progress.rest) {
                 Some(sums) => stream.sums = Some(Box::new(sums.check())),
                 None => stream.hasher = request.hasher(fields, end).as_deref().map(hashing),
             }
@@ -213,9 +213,10 @@ impl OriginStream {
     ) -> Result<usize, OriginError> {
         let from = buffer.len();
         let room = &mut buffer.unfilled()[..room];
-        let read = self.pull(|body, cx, most| {
-            let most = usize::try_from(most).map_or(room.len(), |most| most.min(room.len()));
-            body.poll_read(cx, &mut room[..most]).map_ok(|read| (read > 0).then_some(read))
+        let read = self.pull(|body, cx, max_len| {
+            let max_len =
+                usize::try_from(max_len).map_or(room.len(), |max_len| max_len.min(room.len()));
+            body.poll_read(cx, &mut room[..max_len]).map_ok(|read| (read > 0).then_some(read))
         });
         let read = read.await?.unwrap_or(0);
         self.count(&room[..read])?;
@@ -350,7 +351,7 @@ impl OriginStream {
             }
             // Without a checksum, the client's bytes came from a body that was verified.
             if from < rest.start
-                && checksum.as_ref().is_some_and(|own| own.finalize() != repeated.finalize())
+                && checksum.as_ref().is_some_and(|sum| sum.finalize() != repeated.finalize())
             {
                 if hasher.is_some() {
                     self.bodies.note_wrong_bytes(&self.request);
@@ -384,16 +385,16 @@ impl OriginStream {
 /// What a body has next. `None`: it has ended.
 type Polled<T> = Poll<Result<Option<T>, OriginError>>;
 
-/// Shows the next `len` bytes of a body to `each` and `hasher`. Returns whether it had as many.
+/// Shows the next `len` bytes of a body to `on_chunk` and `hasher`. Returns whether it had as many.
 async fn consume(
     body: &mut BodyReader,
     mut len: u64,
-    mut each: impl FnMut(&[u8]),
+    mut on_chunk: impl FnMut(&[u8]),
     mut hasher: Option<&mut Hashing<Hasher>>,
 ) -> bool {
     while len > 0 {
         let Ok(Some(bytes)) = poll_fn(|cx| body.poll_chunk(cx, len)).await else { return false };
-        each(&bytes);
+        on_chunk(&bytes);
         len -= bytes.len() as u64;
         if let Some(hasher) = &mut hasher
             && hasher.update(bytes).await.is_err()

@@ -88,7 +88,7 @@ impl BodyService {
     /// As [`Self::max_object`], for any request behind a route.
     pub(crate) fn max_object_of(&self, route: &Route, len: Option<u64>) -> u64 {
         match route.settings.max_object {
-            Some(own) => own.min(self.store.largest_possible()),
+            Some(limit) => limit.min(self.store.largest_possible()),
             None if len.is_some() && self.store.has_default_limit() => {
                 self.store.largest_possible()
             }
@@ -104,7 +104,9 @@ impl BodyService {
 
     /// Warns of a response of at least `len` bytes, if it is the size of the cache that keeps it from being stored.
     pub(crate) fn note_too_large(&self, request: &ProxyRequest, len: u64, limit: u64) {
-        if len > limit && request.route.settings.max_object.is_none_or(|own| len <= own) {
+        if len > limit
+            && request.route.settings.max_object.is_none_or(|route_limit| len <= route_limit)
+        {
             self.too_large.note(&request.logged_url(), len, limit, self.store.capacity());
         }
     }

@@ -302,9 +302,9 @@ impl Transfer {
             }
         };
         let from = buffer.len();
-        let most = usize::try_from(self.left.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
-        let most = most.min(buffer.unfilled().len());
-        let read = stream.read(buffer, most).await?;
+        let max_len = usize::try_from(self.left.unwrap_or(u64::MAX)).unwrap_or(usize::MAX);
+        let max_len = max_len.min(buffer.unfilled().len());
+        let read = stream.read(buffer, max_len).await?;
         let is_vouched = stream.is_vouched();
         let is_full = buffer.unfilled().is_empty();
         let received =

@@ -142,7 +142,8 @@ impl OriginFetch {
                 Some(answer) => *answer,
                 None => self.send().await,
             };
-            let head = answer.as_ref().map(|own| (own.head.status, &own.head.extensions));
+            let head =
+                answer.as_ref().map(|response| (response.head.status, &response.head.extensions));
             self.verdict = AnswerVerdict::of(&self.request, head);
             if self.may_be_overtaken()
                 && let Some(obtained) = Box::pin(self.catch_up()).await
@@ -171,7 +172,7 @@ impl OriginFetch {
 
     /// Whether a refusal removes the stored response. A stored refusal opens nothing, and that of a public file may be about the range.
     fn ends_access(&self) -> bool {
-        self.stale.as_ref().is_none_or(|own| own.head.status() != StatusCode::FORBIDDEN)
+        self.stale.as_ref().is_none_or(|stale| stale.head.status() != StatusCode::FORBIDDEN)
             && (self.request.is_personal() || !self.plan.changes_range(&self.request))
     }
 
@@ -508,7 +509,7 @@ impl OriginFetch {
         });
         self.guard = None;
         if self.plan == FetchPlan::AS_SENT || self.plan.suits(&self.request, status) {
-            return FetchStep::own(response, reason);
+            return FetchStep::unshared(response, reason);
         }
         let has = |hint| self.cache.bodies.hints.has(self.request.key(), hint);
         if !is_outdated

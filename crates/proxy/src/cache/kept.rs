@@ -94,9 +94,13 @@ impl HttpCache {
     /// Logs a withdrawal once for each model or image, and else once for each URL.
     pub(crate) fn note_withdrawn(&self, request: &ProxyRequest, status: StatusCode) {
         let url = request.logged_url();
-        let subject = request.preset().zip(request.mirrored.as_ref()).and_then(|(preset, own)| {
-            Some((&request.route.settings.path, preset.subject(&own.located.place)?.repository))
-        });
+        let subject =
+            request.preset().zip(request.mirrored.as_ref()).and_then(|(preset, mirrored)| {
+                Some((
+                    &request.route.settings.path,
+                    preset.subject(&mirrored.located.place)?.repository,
+                ))
+            });
         let key = subject.ok_or(&url);
         let table = self.withdrawn.lock();
         if table.get(&key).is_none() {

@@ -197,7 +197,7 @@ fn predates_ttl(request: &ProxyRequest, head: &Stored) -> bool {
     matches!(settings.origins[..], [OriginAddress::Folder(_)])
         && settings.policy.default_lifetime.is_some()
         && settings.response_headers.set.iter().all(|(name, _)| name != CACHE_CONTROL)
-        && head.headers().get(CACHE_CONTROL).is_some_and(|said| said == "no-cache")
+        && head.headers().get(CACHE_CONTROL).is_some_and(|value| value == "no-cache")
 }
 
 /// The range that fetches the slice of `len` bytes in which a client's first range begins. `None`: the field names no bytes.

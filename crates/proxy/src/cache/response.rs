@@ -138,9 +138,9 @@ impl ProxyResponse {
     pub(crate) fn restate(&mut self, served: Served, reason: Reason) {
         self.result = CacheResult::new(self.result.status, served, reason);
         if let Entry::Occupied(mut lines) = self.head.headers_mut().entry(CACHE_STATUS)
-            && let Some(own) = lines.iter_mut().last()
+            && let Some(last_line) = lines.iter_mut().last()
         {
-            *own = self.result.status.to_value(CACHE_NAME);
+            *last_line = self.result.status.to_value(CACHE_NAME);
         }
     }
 

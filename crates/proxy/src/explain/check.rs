@@ -146,7 +146,7 @@ impl StoredVisit {
             return None;
         }
         // The list of a model may be kept without this file.
-        let form = request.mirrored.as_ref().map(|own| own.located.resource.form);
+        let form = request.mirrored.as_ref().map(|mirrored| mirrored.located.resource.form);
         let is_file = !matches!(form, Some(Form::Document(_)));
         let is_kept = is_file && self.mirrors.cache.bodies.store.is_kept_anywhere(request.key());
         self.is_kept.fetch_or(is_kept, Relaxed);
@@ -167,14 +167,14 @@ impl StoredVisit {
         let origins = &self.mirrors.cache.bodies.origins;
         let members = origins.members_for(request)?;
         let member = Some(members.owner_name(request.placement())?);
-        let told = owner::ask(origins, members, request, (CHECK, CHECK_TIMEOUT)).await?;
+        let report = owner::ask(origins, members, request, (CHECK, CHECK_TIMEOUT)).await?;
         // A member of an earlier version cannot tell, and its own `Cache-Status` has to do.
-        let Some(CheckReport { stored, caches, is_kept, .. }) = told else {
+        let Some(CheckReport { stored, caches, is_kept, .. }) = report else {
             return Some(CheckedResponse::default());
         };
         self.is_kept.fetch_or(is_kept, Relaxed);
-        let own = caches.into_iter().find(|cache| cache.member.is_none());
-        self.others.lock().extend(own.map(|own| CacheRoom { member, ..own }));
+        let owner_room = caches.into_iter().find(|cache| cache.member.is_none());
+        self.others.lock().extend(owner_room.map(|owner_room| CacheRoom { member, ..owner_room }));
         stored
     }
 
@@ -200,8 +200,9 @@ impl StoredVisit {
                     // It may hold the list of variants.
                     store.favor(request.key());
                     let etag = parsed(entry.head.headers(), &ETAG);
-                    let needs_origin =
-                        found.as_ref().is_some_and(|own| Grant::kept(own, request).is_none());
+                    let needs_origin = found
+                        .as_ref()
+                        .is_some_and(|response| Grant::kept(response, request).is_none());
                     return Some(CheckedResponse { len: Some(entry.len()), etag, needs_origin });
                 }
             }
@@ -235,9 +236,9 @@ impl DryRun for StoredVisit {
         Box::pin(async move {
             self.find(request).await.ok_or(ProxyError::NotStored)?;
             // The visit may have to read a list to answer.
-            let is_read = request.mirrored.as_ref().is_some_and(|own| {
-                matches!(own.step, MirrorStep::Name)
-                    || matches!(own.located.resource.form, Form::Document(_))
+            let is_read = request.mirrored.as_ref().is_some_and(|mirrored| {
+                matches!(mirrored.step, MirrorStep::Name)
+                    || matches!(mirrored.located.resource.form, Form::Document(_))
             });
             let mut fields = request.headers.clone();
             if !request.directives().only_if_cached {

@@ -51,28 +51,28 @@ impl<'a> RequestExplainer<'a> {
 
     /// One request of the cache. A member without a copy relays it, so the owner's finding counts.
     async fn explain_step(&self, request: &ProxyRequest) -> RequestFinding {
-        let own = self.explain_here(request).await;
+        let local = self.explain_here(request).await;
         let Some((members, name)) = self
             .bodies
             .origins
             .members_for(request)
             .and_then(|members| Some((members, members.owner_name(request.placement())?)))
         else {
-            return own;
+            return local;
         };
-        let told: Option<RequestFinding> = match own.stored {
+        let remote: Option<RequestFinding> = match local.stored {
             Some(_) => None,
             None => owner::ask(&self.bodies.origins, members, request, owner::EXPLAIN).await,
         };
-        let owner = Some(OwnerFacts { name, has_answered: told.is_some() });
-        match told {
-            Some(told) if told.served == Served::Hit => RequestFinding {
+        let owner = Some(OwnerFacts { name, has_answered: remote.is_some() });
+        match remote {
+            Some(remote) if remote.served == Served::Hit => RequestFinding {
                 served: Served::Miss,
                 reason: Some(Reason::OtherMember),
                 owner,
-                ..told
+                ..remote
             },
-            told => RequestFinding { owner, ..told.unwrap_or(own) },
+            remote => RequestFinding { owner, ..remote.unwrap_or(local) },
         }
     }
 
@@ -110,15 +110,19 @@ impl<'a> RequestExplainer<'a> {
         let entry = found.response.as_ref().and_then(CachedResponse::entry);
         if let Some(body) = entry.and_then(|entry| self.mirrors.cache.striped_body(entry)) {
             let held = self.mirrors.cache.survey(request, &body.head, body.stripes()).await;
-            if let Some(slices) = finding.stored.as_mut().and_then(|own| own.slices.as_mut()) {
+            if let Some(slices) = finding.stored.as_mut().and_then(|stored| stored.slices.as_mut())
+            {
                 slices.stored = held.count();
             }
             if held.is_whole() && finding.reason == Some(Reason::MissingSlice) {
                 finding.reason = Some(Reason::OtherMember);
             }
         }
-        finding.fields =
-            found.response.as_ref().map(|own| own.head.headers().clone()).unwrap_or_default();
+        finding.fields = found
+            .response
+            .as_ref()
+            .map(|response| response.head.headers().clone())
+            .unwrap_or_default();
         finding.varies_by = varies_by(&found);
         finding.was_evicted =
             stored::was_evicted(&self.bodies.store, request, found.response.as_ref());

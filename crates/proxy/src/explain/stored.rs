@@ -50,8 +50,10 @@ pub(super) fn was_evicted(
     request: &ProxyRequest,
     response: Option<&CachedResponse>,
 ) -> bool {
-    let is_named =
-        request.mirrored.as_ref().is_some_and(|own| matches!(own.step, MirrorStep::Body(_)));
+    let is_named = request
+        .mirrored
+        .as_ref()
+        .is_some_and(|mirrored| matches!(mirrored.step, MirrorStep::Body(_)));
     let is_remembered = match response.and_then(CachedResponse::entry) {
         Some(entry) => store.stored_bytes(entry).1,
         None => store.was_evicted(request.key()),

@@ -67,9 +67,9 @@ impl DryRun for DryVisit {
             }
             // A substitute reads the lists and names that it asks for.
             let is_read = request.directives().max_stale.is_some()
-                && request.mirrored.as_ref().is_some_and(|own| {
-                    matches!(own.step, MirrorStep::Name)
-                        || matches!(own.located.resource.form, Form::Document(_))
+                && request.mirrored.as_ref().is_some_and(|mirrored| {
+                    matches!(mirrored.step, MirrorStep::Name)
+                        || matches!(mirrored.located.resource.form, Form::Document(_))
                 });
             let mut response = self.respond(request, finding)?;
             if is_read && !request.client.is_member {
@@ -105,7 +105,7 @@ impl DryVisit {
             return Err(ProxyError::NotStored);
         }
         let mut head = expected_head(&finding);
-        let finding = match request.mirrored.as_ref().map(|own| &own.step) {
+        let finding = match request.mirrored.as_ref().map(|mirrored| &mirrored.step) {
             Some(MirrorStep::Name) if finding.stored.is_some() => {
                 self.name.lock().insert(finding).clone()
             }

@@ -67,7 +67,7 @@ impl Origin for MirrorService {
             {
                 Box::pin(self.denials.judge(&self.cache, request, sent, response)).await;
             }
-            let head = answer.as_ref().map(|own| (own.status(), own.extensions()));
+            let head = answer.as_ref().map(|response| (response.status(), response.extensions()));
             if AnswerVerdict::of(request, head) == AnswerVerdict::Refusal {
                 let is_withdrawn = head.is_ok_and(|(status, _)| is_withdrawal(request, status));
                 if !(is_withdrawn && store.is_kept_anywhere(request.key())) {
@@ -277,7 +277,7 @@ impl Ask<'_> {
     /// Decides what a successful response says about a file, and keeps a page from taking its place.
     async fn examine_file(&self, followed: &Followed, kept: &mut HeaderMap) -> Result<(), Unread> {
         let Mirrored { located, step, credentials, .. } = self.mirrored;
-        let stated = followed.own_fields().find_map(|own| self.preset.promised_digest(own));
+        let stated = followed.own_fields().find_map(|fields| self.preset.promised_digest(fields));
         let relayed = fields::relayed_digest(self.preset, followed);
         // The digest of an object of Git LFS only repeats the one that the client has named.
         let is_repeated = self.request.route.lfs_object(&located.place.path).is_some();

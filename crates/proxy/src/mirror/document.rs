@@ -25,7 +25,8 @@ pub(super) fn prepare(fields: &mut HeaderMap) {
     // A transfer that resumes counts the bytes after the filter, which the origin does not know.
     fields.remove(RANGE);
     fields.remove(IF_RANGE);
-    if let Some(tag) = fields.remove(IF_NONE_MATCH).and_then(|own| origins_tag(&own)) {
+    if let Some(tag) = fields.remove(IF_NONE_MATCH).and_then(|client_tag| origins_tag(&client_tag))
+    {
         fields.insert(IF_NONE_MATCH, tag);
     }
 }
@@ -104,7 +105,7 @@ fn own_tag(of_origin: &HeaderValue) -> Option<HeaderValue> {
     format!("W/\"{}\"", percent_encode(of_origin.as_bytes(), IN_TAG)).try_into().ok()
 }
 
-fn origins_tag(own: &HeaderValue) -> Option<HeaderValue> {
-    let encoded = own.as_bytes().strip_prefix(b"W/\"")?.strip_suffix(b"\"")?;
+fn origins_tag(client_tag: &HeaderValue) -> Option<HeaderValue> {
+    let encoded = client_tag.as_bytes().strip_prefix(b"W/\"")?.strip_suffix(b"\"")?;
     HeaderValue::from_bytes(&percent_decode(encoded).collect::<Vec<_>>()).ok()
 }

@@ -66,13 +66,13 @@ pub(super) fn kept(
             fields.extend(only(message, &TAGS));
         }
     } else {
-        let own: Vec<_> = followed.own_fields().collect();
+        let messages: Vec<_> = followed.own_fields().collect();
         let of_preset = preset.about().kept_headers;
         // The first message has the last word.
         for message in followed.other_fields().collect::<Vec<_>>().into_iter().rev() {
             fields.extend(only(message, of_preset));
         }
-        for message in own.into_iter().rev() {
+        for message in messages.into_iter().rev() {
             fields.extend(only(message, &[&OF_ORIGIN[..], &TAGS, of_preset].concat()));
         }
         map_links(&mut fields, |link| {
@@ -131,11 +131,13 @@ fn lifetime(
     let resource = &mirrored.located.resource;
     // A 304 does not say what it confirms, and an earlier version may have stored a login page.
     let may_be_page = status == StatusCode::NOT_MODIFIED && !followed.redirects.is_empty();
-    let is_linked = mirrored.located.listing.as_ref().is_some_and(|own| own.link_id.is_some());
+    let is_linked =
+        mirrored.located.listing.as_ref().is_some_and(|listing| listing.link_id.is_some());
     let stated = || {
         let first = followed.own_fields().next()?;
         let directives = ResponseDirectives::of(first, &[]);
-        let stated = directives.s_maxage.or(directives.max_age).filter(|own| !own.is_zero())?;
+        let stated =
+            directives.s_maxage.or(directives.max_age).filter(|lifetime| !lifetime.is_zero())?;
         Some((stated, parsed(first, &AGE)))
     };
     let chosen = match (status.as_u16(), resource.class) {
@@ -172,15 +174,15 @@ pub(super) fn is_signed(located: &Located) -> bool {
 pub(super) fn relayed_digest(preset: &dyn Preset, followed: &Followed) -> Option<Digest> {
     let of_preset = preset.about().kept_headers;
     let is_of_service =
-        |message: &&HeaderMap| of_preset.iter().any(|own| message.contains_key(*own));
+        |message: &&HeaderMap| of_preset.iter().any(|name| message.contains_key(*name));
     preset.promised_digest(followed.other_fields().find(is_of_service)?)
 }
 
 /// Whether the response for a file is a page, as a login in front of the service sends it for any path.
 pub(super) fn is_page(located: &Located, followed: &Followed) -> bool {
     let fields = followed.response.headers();
-    let content_type = fields.get(CONTENT_TYPE).and_then(|own| own.to_str().ok());
-    let media_type = content_type.and_then(|own| own.split(';').next()).unwrap_or_default();
+    let content_type = fields.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    let media_type = content_type.and_then(|value| value.split(';').next()).unwrap_or_default();
     match &*media_type.trim().to_ascii_lowercase() {
         "text/html" | "application/xhtml+xml" => return true,
         "application/json" | "application/problem+json" | "application/xml" => {}
@@ -195,8 +197,8 @@ pub(super) fn is_page(located: &Located, followed: &Followed) -> bool {
     }
     // Some servers call every unknown file text, so one sign is not enough.
     let wanted = ending(&located.place.path);
-    let is_archive =
-        located.resource.form == Form::Blob || wanted.is_some_and(|own| ARCHIVES.contains(&own));
+    let is_archive = located.resource.form == Form::Blob
+        || wanted.is_some_and(|wanted| ARCHIVES.contains(&wanted));
     let is_diverted = !followed.redirects.is_empty() && ending(followed.url.path()) != wanted;
     let is_generated = !fields.contains_key(LAST_MODIFIED);
     [is_archive, is_diverted, is_generated].into_iter().filter(|sign| *sign).count() >= 2

@@ -60,7 +60,7 @@ pub(super) async fn confirmed(
     request: &ProxyRequest,
     redirect: &HeaderMap,
 ) -> Option<HeaderMap> {
-    let stated = request.preset().filter(|own| own.is_hub())?.promised_digest(redirect)?;
+    let stated = request.preset().filter(|preset| preset.is_hub())?.promised_digest(redirect)?;
     let store = mirrors.cache.bodies.store.uncounted();
     let stored = mirrors.cache.look_up_in(&store, request, false).await.response?;
     let old = stored.head.headers();
@@ -78,8 +78,9 @@ pub(super) async fn confirmed(
 /// The fields of a name's response, with the former name in its place.
 pub(super) fn restored(fields: &HeaderMap) -> Option<HeaderMap> {
     fields.get(FORMER)?;
-    let own = fields.iter().filter(|(field, _)| OF_RESPONSE.contains(field));
-    let mut former: HeaderMap = own.map(|(field, value)| (field.clone(), value.clone())).collect();
+    let retained = fields.iter().filter(|(field, _)| OF_RESPONSE.contains(field));
+    let mut former: HeaderMap =
+        retained.map(|(field, value)| (field.clone(), value.clone())).collect();
     for line in fields.get_all(FORMER) {
         let mut parts = line.as_bytes().splitn(2, |byte| *byte == b':');
         let field = HeaderName::from_bytes(parts.next()?).ok()?;

@@ -29,8 +29,8 @@ pub(super) enum Unread {
 
 impl From<ProxyError> for Unread {
     fn from(error: ProxyError) -> Self {
-        if let ProxyError::Origin(own) | ProxyError::Unconfirmed(own) = &error {
-            match &**own {
+        if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error {
+            match &**cause {
                 OriginError::Forbidden(server) => {
                     return Self::Error(OriginError::Forbidden(server.clone()));
                 }

@@ -43,14 +43,14 @@ pub(super) fn only(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
 
 /// The key of a step. Earlier versions stored it in the client's spelling, and such a response stays in use until it is removed.
 pub(super) fn key(mirrors: &MirrorService, client: &ProxyRequest, mirrored: &Mirrored) -> String {
-    let own = key_at(mirrors, client, mirrored, &mirrored.located.target.key, None);
+    let current = key_at(mirrors, client, mirrored, &mirrored.located.target.key, None);
     let store = &mirrors.cache.bodies.store;
     match &mirrored.located.spelled {
-        Some(spelled) if !store.may_hold(&own) => {
+        Some(spelled) if !store.may_hold(&current) => {
             let former = key_at(mirrors, client, mirrored, &spelled.key, None);
-            if store.may_hold(&former) { former } else { own }
+            if store.may_hold(&former) { former } else { current }
         }
-        _ => own,
+        _ => current,
     }
 }
 
@@ -62,7 +62,7 @@ pub(super) fn ends(
 ) -> Vec<String> {
     let secrets = mirrors.cache.bodies.store.all_secrets().into_iter();
     secrets
-        .map(|own| key_at(mirrors, client, mirrored, "", Some(own)))
+        .map(|secret| key_at(mirrors, client, mirrored, "", Some(secret)))
         .filter(|end| !end.is_empty())
         .collect()
 }
@@ -116,7 +116,7 @@ fn reader(client: &ProxyRequest, mirrored: &Mirrored) -> Option<Vec<u8>> {
     let route_counts = mirrored.located.elsewhere.is_some() || settings.has_own_keys();
     let route = route_counts.then(|| client.route.key_path().into_bytes());
     match &mirrored.credentials {
-        Some(own) => Some([&route.unwrap_or_default(), own.as_bytes()].join(&b'\n')),
+        Some(login) => Some([&route.unwrap_or_default(), login.as_bytes()].join(&b'\n')),
         None => route,
     }
 }
@@ -126,7 +126,7 @@ fn links(client: &ProxyRequest, rewrite: Rewrite) -> String {
     let settings = &client.route.settings;
     let node = if rewrite.names_node() { client.node_url() } else { String::new() };
     let hosts = settings.allow_hosts.iter().map(ToString::to_string);
-    let xet_from = settings.mirror.as_ref().and_then(|own| Some(own.xet_from?.to_string()));
+    let xet_from = settings.mirror.as_ref().and_then(|mirror| Some(mirror.xet_from?.to_string()));
     let former_path = client
         .client
         .former_links

@@ -94,7 +94,7 @@ impl MirrorService {
 
     /// Whether the node is still storing what `warm` has taught it about the URL of a step.
     pub(crate) fn is_learning_for_warm(&self, request: &ProxyRequest) -> bool {
-        let url = request.mirrored.as_ref().map(|own| &own.located.target.key);
+        let url = request.mirrored.as_ref().map(|mirrored| &mirrored.located.target.key);
         url.is_some_and(|url| self.lessons.is_announced(url))
     }
 
@@ -128,7 +128,7 @@ impl MirrorService {
 
 impl Lesson {
     async fn run(self) {
-        let own = self.reader();
+        let reader = self.reader();
         let has_login = self.mirrored.credentials.is_some();
         let is_name =
             matches!(self.mirrored.step, MirrorStep::Name) && self.status == StatusCode::OK;
@@ -137,8 +137,8 @@ impl Lesson {
         }
         let is_public = has_login && Box::pin(self.is_public()).await;
         // One list serves all readers of a public repository.
-        if is_name && !(is_public && Box::pin(self.list_commit(own.anonymous())).await) {
-            Box::pin(self.list_commit(own)).await;
+        if is_name && !(is_public && Box::pin(self.list_commit(reader.anonymous())).await) {
+            Box::pin(self.list_commit(reader)).await;
         }
     }
 

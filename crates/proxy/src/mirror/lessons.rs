@@ -45,9 +45,10 @@ impl Lessons {
     ) -> bool {
         let current = {
             let attempts = self.attempts.lock();
-            let holds =
-                |(own, age): &(Attempt, Duration)| own.get().is_none_or(|(_, end)| age < end);
-            let current = attempts.get(&key).filter(holds).map(|(own, _)| own);
+            let holds = |(attempt, age): &(Attempt, Duration)| {
+                attempt.get().is_none_or(|(_, end)| age < end)
+            };
+            let current = attempts.get(&key).filter(holds).map(|(attempt, _)| attempt);
             current.unwrap_or_else(|| {
                 let new = Attempt::default();
                 attempts.insert(&key, new.clone());
@@ -61,13 +62,13 @@ impl Lessons {
     pub(super) fn announce(&self, url: &str) -> Arc<str> {
         let url = Arc::from(url);
         let mut awaited = self.awaited.lock();
-        awaited.retain(|own| own.strong_count() > 0);
+        awaited.retain(|awaited_url| awaited_url.strong_count() > 0);
         awaited.push(Arc::downgrade(&url));
         url
     }
 
     pub(super) fn is_announced(&self, url: &str) -> bool {
-        self.awaited.lock().iter().filter_map(Weak::upgrade).any(|own| *own == *url)
+        self.awaited.lock().iter().filter_map(Weak::upgrade).any(|awaited_url| *awaited_url == *url)
     }
 
     /// Notes a failure, which holds for this time.
@@ -77,8 +78,8 @@ impl Lessons {
 
     pub(super) fn has_failed(&self, key: impl Hash) -> bool {
         let found = self.attempts.lock().get(key);
-        found.is_some_and(|(own, age)| {
-            own.get().is_some_and(|(is_good, end)| !is_good && age < *end)
+        found.is_some_and(|(attempt, age)| {
+            attempt.get().is_some_and(|(is_good, end)| !is_good && age < *end)
         })
     }
 }

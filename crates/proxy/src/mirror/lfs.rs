@@ -69,16 +69,17 @@ pub(crate) async fn answer_batch(
         return if may_write { Err(whole(body)) } else { Ok(refusal(StatusCode::FORBIDDEN, why)) };
     };
     let route = &request.route;
-    let own = request.headers.get(AUTHORIZATION);
-    let login = own.or(request.client.token.as_ref()).and_then(|login| login.to_str().ok());
+    let authorization = request.headers.get(AUTHORIZATION);
+    let login =
+        authorization.or(request.client.token.as_ref()).and_then(|login| login.to_str().ok());
     let url = format!("{}{}{repository}", request.public_url(), route.settings.path);
     if batch.count() * (url.len() + login.map_or(0, str::len)) > MAX_REPEATED_BYTES {
         return Ok(too_long());
     }
-    let scope = LinkScope { route, repository, login: own };
+    let scope = LinkScope { route, repository, login: authorization };
     // The node asks for each file without the login too, to learn whether it is public.
     let for_all = async {
-        if own.is_some() {
+        if authorization.is_some() {
             ask_and_note(mirrors, request, LinkScope { login: None, ..scope }, &batch).await;
         }
     };
@@ -98,7 +99,7 @@ pub(crate) async fn answer_batch(
         // Each link is judged when it is asked for, so the stored objects can still be had.
         None => None,
     };
-    let text = batch.answer(links.as_ref(), scope.credentials() == own, (&url, login));
+    let text = batch.answer(links.as_ref(), scope.credentials() == authorization, (&url, login));
     Ok(respond(request, StatusCode::OK, text))
 }
 
@@ -177,8 +178,8 @@ async fn ask(
 ) -> Result<Response<Option<LfsLinks>>, OriginError> {
     let path = format!("{}{}", route.settings.path, LfsBatch::path(repository)).parse();
     let target = route.target("", &path.map_err(|error| OriginError::Refused(Box::new(error)))?);
-    let own = [(ACCEPT, LFS_JSON), (CONTENT_TYPE, LFS_JSON), (ACCEPT_ENCODING, "identity")];
-    fields.extend(own.map(|(name, text)| (name, HeaderValue::from_static(text))));
+    let lfs_fields = [(ACCEPT, LFS_JSON), (CONTENT_TYPE, LFS_JSON), (ACCEPT_ENCODING, "identity")];
+    fields.extend(lfs_fields.map(|(name, text)| (name, HeaderValue::from_static(text))));
     let text = batch.to_json();
     fields.extend([(HOST, target.host), (CONTENT_LENGTH, text.len().into())]);
     let mut request = Request::new(whole(text.into()));

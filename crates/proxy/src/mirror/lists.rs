@@ -50,7 +50,7 @@ impl OwnReader<'_> {
         }
         let last = self.pointer(request).await.map(|(_, commit)| commit);
         let pinned = Box::pin(self.recorded_commit(request, last.as_deref())).await;
-        pinned.map(|own| own.revision).or(last)
+        pinned.map(|pinned| pinned.revision).or(last)
     }
 
     /// The same request for the commit that stands in without the service, in the spelling of its record. `last` is the service's last word on its branch.

@@ -57,7 +57,7 @@ impl OwnReader<'_> {
     pub(super) fn locate(self, path: &str) -> Option<NodePath> {
         let preset = self.client.preset()?;
         let path = self.host.map_or_else(|| path.to_owned(), |host| preset.path_on(host, path));
-        self.locate_anywhere(&path).filter(|own| own.located.place.host.as_deref() == self.host)
+        self.locate_anywhere(&path).filter(|found| found.located.place.host.as_deref() == self.host)
     }
 
     /// As [`Self::locate`], for a path that names its host itself.

@@ -75,7 +75,7 @@ impl<'a> RecordReader<'a> {
 
     /// The record of a version, if the client may see it.
     pub(super) async fn version(&self, version: &str) -> Option<&StoredRecord> {
-        let record = self.all().into_iter().find(|own| own.artifact.version == version)?;
+        let record = self.all().into_iter().find(|record| record.artifact.version == version)?;
         let mut files: Vec<_> = record.artifact.chosen_files().collect();
         // A gated model gives everybody its README, and hides the digests of the rest.
         files.sort_by_key(|file| std::cmp::Reverse(file.size));
@@ -122,7 +122,7 @@ impl<'a> RecordReader<'a> {
         let path = self.all().into_iter().find_map(|StoredRecord { artifact, .. }| {
             let mut files = artifact.files.iter();
             let file = files
-                .find(|own| own.path.as_deref().map(spelling::path).as_ref() == Some(&asked))?;
+                .find(|file| file.path.as_deref().map(spelling::path).as_ref() == Some(&asked))?;
             self.locate(&artifact.path_of(file))
         })?;
         self.public_file(&path, self.reader.client.method.clone(), selection).await
@@ -173,7 +173,8 @@ impl<'a> RecordReader<'a> {
 
     /// As [`RecordSource::tags`].
     pub(super) async fn tags(&self) -> Option<Arc<BTreeMap<String, String>>> {
-        let spelled: Vec<_> = self.all().into_iter().map(|own| &own.artifact.repository).collect();
+        let spelled: Vec<_> =
+            self.all().into_iter().map(|record| &record.artifact.repository).collect();
         let mut prefixes = BTreeSet::new();
         for name in spelled.into_iter().chain([&self.name.repository]).collect::<BTreeSet<_>>() {
             let model = HubRepository::named(name);

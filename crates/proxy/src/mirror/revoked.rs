@@ -42,17 +42,19 @@ impl DeniedLogins {
         sent: Instant,
         answer: &mut Response<OriginBody>,
     ) {
-        let Some((preset, own)) = request.preset().zip(request.mirrored.as_deref()) else { return };
+        let Some((preset, mirrored)) = request.preset().zip(request.mirrored.as_deref()) else {
+            return;
+        };
         let status = answer.status();
         let fields = answer.headers();
-        let located = &own.located;
+        let located = &mirrored.located;
         if answer.extensions().get::<FromBackup>().is_some()
             || HubRequest::is_absent(status, fields)
         {
             return;
         }
         let route = &request.route.settings.path;
-        let login = &own.credentials;
+        let login = &mirrored.credentials;
         let key = request.key();
         let store = &cache.bodies.store;
         let url = store.is_kept_anywhere(key).then_some((
@@ -62,7 +64,7 @@ impl DeniedLogins {
         ));
         let hub = HubRequest::of(preset, &located.place).map(|hub| hub.repository.api_path());
         let repository = hub.as_deref().map(|path| (route, &*located.root, path));
-        let form = (url, matches!(own.step, MirrorStep::Name));
+        let form = (url, matches!(mirrored.step, MirrorStep::Name));
         if StatusClass::of(status) == StatusClass::Missing {
             let repository = repository.filter(|_| HubRequest::is_withdrawn(status, fields, true));
             let now = Instant::now();

@@ -38,7 +38,7 @@ async fn imported_len(
     let digest = request
         .preset()?
         .promised_digest(redirect)
-        .filter(|own| own.algorithm() == Algorithm::Sha256)?;
+        .filter(|digest| digest.algorithm() == Algorithm::Sha256)?;
     let etag = format!("\"{}\"", digest.hex()).try_into().ok()?;
     let name = BodyName { etag, digest: Some(digest), len: None, versioned_path: None };
     let body = Mirrored { step: MirrorStep::Body(name), ..mirrored.clone() };

@@ -113,7 +113,7 @@ impl<'a> ServiceCall<'a> {
         let response = &followed.response;
         let status = followed.response.status();
         // An error in the service's own terms, such as the hub's `X-Error-Code`, comes from code that has looked for the file.
-        let of_preset = self.request.preset().map_or(&[][..], |own| own.about().kept_headers);
+        let of_preset = self.request.preset().map_or(&[][..], |preset| preset.about().kept_headers);
         StatusClass::of(status) != StatusClass::Found
             && !matches!(status.as_u16(), 408 | 412 | 429 | 503 | 504)
             // Other servers are sent a `GET` anyway.

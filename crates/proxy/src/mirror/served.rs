@@ -57,7 +57,7 @@ pub(crate) struct VersionTables {
     /// The hash of each index's validator, with its `since_ms`.
     tags: BoundedTable<(u64, u64), MAX_VERSIONS>,
     /// The versions that this member itself has served, each since its last note to the others.
-    told: BoundedTable<(), MAX_VERSIONS>,
+    reported: BoundedTable<(), MAX_VERSIONS>,
     hasher: RandomState,
     changing: Mutex<()>,
 }
@@ -132,7 +132,7 @@ impl IndexNote {
         let served = response.result.served;
         let (route, login) = reader(client);
         let [login, validator, date] = [login, validator(fields), fields.get(DATE)]
-            .map(|value| value.map(|own| own.as_bytes().to_vec()));
+            .map(|value| value.map(|value| value.as_bytes().to_vec()));
         Self {
             route: route.to_owned(),
             login,
@@ -178,16 +178,16 @@ impl VersionTables {
     ) -> Option<NotedIndex> {
         let (id, mut noted) = self.apply(&note)?;
         let Some(members) = members else { return Some(noted) };
-        let told = self.told.get((id, note.is_stale));
-        let left = told.and_then(|((), age)| NOTE_INTERVAL.checked_sub(age));
+        let reported = self.reported.get((id, note.is_stale));
+        let left = reported.and_then(|((), age)| NOTE_INTERVAL.checked_sub(age));
         (noted.is_new, noted.next_note) = (false, left.or(Some(NOTE_INTERVAL)));
         if left.is_none_or(|left| left.is_zero()) {
             let call = ProxyCall::Index(json!(note));
             let all = members.other_ids().into_iter().map(|id| members.ask(id, call.clone()));
             drop(timeout(NOTE_TIMEOUT, join_all(all)).await);
             // Only now, so that no other client gets the index before the members know of it.
-            noted.is_new = self.told.get((id, note.is_stale)).is_none();
-            self.told.insert((id, note.is_stale), ());
+            noted.is_new = self.reported.get((id, note.is_stale)).is_none();
+            self.reported.insert((id, note.is_stale), ());
         }
         Some(noted)
     }
@@ -307,7 +307,8 @@ impl VersionTables {
     ) -> Vec<Arc<ServedIndex>> {
         let mut indexes =
             self.families.get((reader, family)).map(|(all, _)| all).unwrap_or_default();
-        indexes.retain(|own| (&own.page.path, &own.page.accept) != (&page.path, &page.accept));
+        indexes
+            .retain(|known| (&known.page.path, &known.page.accept) != (&page.path, &page.accept));
         indexes
     }
 }

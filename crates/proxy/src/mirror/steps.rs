@@ -33,8 +33,12 @@ pub(crate) trait DryRun: Send + Sync {
 impl StepSource {
     /// Answers one step.
     pub(super) async fn get(self, cache: Arc<HttpCache>, request: Arc<ProxyRequest>) -> Answer {
-        let is_name =
-            || request.mirrored.as_ref().is_some_and(|own| matches!(own.step, MirrorStep::Name));
+        let is_name = || {
+            request
+                .mirrored
+                .as_ref()
+                .is_some_and(|mirrored| matches!(mirrored.step, MirrorStep::Name))
+        };
         if !matches!(self, Self::DryRun(_))
             && let Some(checked) = cache.get_checked(&request, matches!(self, Self::Cache))
         {

@@ -230,7 +230,7 @@ impl MirrorService {
                     }
                     Some(IndexFinding::Unsearchable) if may_doubt(client, &index) => {
                         newest =
-                            newest.filter(|own| own.since_ms >= index.since_ms).or(Some(index));
+                            newest.filter(|known| known.since_ms >= index.since_ms).or(Some(index));
                     }
                     Some(_) => {}
                     None => self.versions.forget(client, family, &index.page),
@@ -254,7 +254,7 @@ impl MirrorService {
         query: Option<[u8; 16]>,
     ) -> FileListing {
         let target = &client.original.path_and_query;
-        let signature = target.query().filter(|own| digest.is_some() || looks_signed(own));
+        let signature = target.query().filter(|query| digest.is_some() || looks_signed(query));
         let link_id = signature.and_then(|signature| {
             // The index may have been signed anew since this client has got it.
             let key = (reader(client), target.as_str(), &index.page.path, &digest);
@@ -437,8 +437,8 @@ impl MirrorService {
         let uri = format!("{}{path}", client.route.settings.path).parse().unwrap_or_default();
         let Routed::Cached(located) = client.route.locate(&uri, "") else { return false };
         let located = Arc::from(located);
-        let own = reader(client).1.map(|own| (MirrorStep::Name, Some(own.clone())));
-        [(MirrorStep::Whole, None)].into_iter().chain(own).any(|(step, credentials)| {
+        let personal = reader(client).1.map(|login| (MirrorStep::Name, Some(login.clone())));
+        [(MirrorStep::Whole, None)].into_iter().chain(personal).any(|(step, credentials)| {
             let located = Arc::clone(&located);
             let mirrored = Mirrored { located, step, credentials, listed: Arc::default() };
             self.cache.bodies.store.may_hold(&keys::key(self, client, &mirrored))
@@ -498,7 +498,7 @@ fn own_request(
     accept: &str,
 ) -> Option<Arc<ProxyRequest>> {
     let mut fields = HeaderMap::from_iter([(ACCEPT, accept.try_into().ok()?)]);
-    fields.extend(credentials.map(|own| (AUTHORIZATION, own.clone())));
+    fields.extend(credentials.map(|login| (AUTHORIZATION, login.clone())));
     // This thread reads the bytes, and must not touch the mapping.
     let info = ClientInfo { takes_mapped: false, is_member: false, ..client.client.clone() };
     let route = client.route.clone();

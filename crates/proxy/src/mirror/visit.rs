@@ -56,7 +56,7 @@ pub(super) struct Visit<'a> {
     mirrors: &'a Arc<MirrorService>,
     client: &'a ProxyRequest,
     /// With the client's credentials, and any step.
-    own: Mirrored,
+    mirrored: Mirrored,
     source: StepSource,
 }
 
@@ -92,7 +92,7 @@ impl MirrorService {
         }
         let (step, has_login) = hit.step.clone()?;
         let (mut visit, _) = Visit::new(self, client, preset, *located, StepSource::Cache);
-        visit.own.credentials.take_if(|_| !has_login);
+        visit.mirrored.credentials.take_if(|_| !has_login);
         Some(visit.request(step, None))
     }
 
@@ -178,7 +178,7 @@ impl MirrorService {
             return Ok(finish(request, preset, Box::pin(visit.fetch_for_any_host()).await?));
         }
         let mut response = finish(request, preset, visit.answer().await?);
-        let pull = Pull::of(request, preset, &visit.own.located.place, &response.head);
+        let pull = Pull::of(request, preset, &visit.mirrored.located.place, &response.head);
         visit.count(pull.as_ref());
         if request.route.settings.offline {
             AnswerBasis::derive(&mut response);
@@ -229,13 +229,13 @@ impl<'a> Visit<'a> {
         if let Some(credentials) = &mut credentials {
             credentials.set_sensitive(true);
         }
-        let own = Mirrored {
+        let mirrored = Mirrored {
             located: Arc::new(located),
             step: MirrorStep::Whole,
             credentials,
             listed: Arc::default(),
         };
-        (Self { mirrors, client, own, source }, of_member.flatten())
+        (Self { mirrors, client, mirrored, source }, of_member.flatten())
     }
 
     fn count(&self, pull: Option<&Pull>) {
@@ -246,7 +246,7 @@ impl<'a> Visit<'a> {
     async fn for_member(&self, step: MirrorStep) -> Answer {
         let mut fields = self.selection(&step);
         fields.extend(only(&self.client.headers, &["cache-control"]));
-        let mirrored = Mirrored { step, ..self.own.clone() };
+        let mirrored = Mirrored { step, ..self.mirrored.clone() };
         let mut request = self.step_request(mirrored, fields);
         request.stripe = self.client.stripe;
         request.needs_verified = self.client.headers.contains_key(ONLY_VERIFIED);
@@ -260,19 +260,19 @@ impl<'a> Visit<'a> {
             _ => first,
         };
         // A newer file for everybody would take the place of its name, without any change of that.
-        let resource = &self.own.located.resource;
+        let resource = &self.mirrored.located.resource;
         if matches!((step, resource.form), (MirrorStep::Name, Form::File))
             && resource.class == Class::Revalidate
-            && self.own.credentials.is_none()
+            && self.mirrored.credentials.is_none()
         {
             AnswerBasis::forget(&mut response);
         }
         let fields = response.head.headers_mut();
-        if matches!(self.own.located.resource.form, Form::Document(_)) {
+        if matches!(self.mirrored.located.resource.form, Form::Document(_)) {
             fields.append(VARY, HeaderValue::from_static("accept, authorization"));
         }
         // For the caches between the node and the client.
-        if self.own.credentials.is_some() {
+        if self.mirrored.credentials.is_some() {
             fields.append(CACHE_CONTROL, HeaderValue::from_static("private"));
         }
         Ok(response)
@@ -280,38 +280,42 @@ impl<'a> Visit<'a> {
 
     /// The first step, and the one without credentials whose stored response may take its place.
     pub(super) fn first_steps(&self) -> (MirrorStep, Option<Mirrored>) {
-        let is_personal = self.own.credentials.is_some();
-        let (own, for_all) = match self.own.located.resource.form {
+        let is_personal = self.mirrored.credentials.is_some();
+        let (first_step, for_all) = match self.mirrored.located.resource.form {
             Form::Blob => (MirrorStep::Name, is_personal.then_some(MirrorStep::Name)),
             Form::File if is_personal || self.client.method == Method::HEAD => {
                 (MirrorStep::Name, Some(MirrorStep::Whole))
             }
             _ => (MirrorStep::Whole, is_personal.then_some(MirrorStep::Whole)),
         };
-        (own, for_all.map(|step| Mirrored { step, credentials: None, ..self.own.clone() }))
+        (
+            first_step,
+            for_all.map(|step| Mirrored { step, credentials: None, ..self.mirrored.clone() }),
+        )
     }
 
     /// Whether a fresh response that was fetched without credentials spares the first step.
     pub(super) fn prefers_anonymous(&self) -> bool {
-        self.own.credentials.is_none() || self.own.located.resource.class == Class::Immutable
+        self.mirrored.credentials.is_none()
+            || self.mirrored.located.resource.class == Class::Immutable
     }
 
     /// The response to the first step. What was fetched without credentials serves everybody, if it cannot change or the origin fails.
     async fn first(&self) -> Result<(MirrorStep, ProxyResponse), ProxyError> {
-        let (own, anonymous) = self.first_steps();
+        let (first_step, anonymous) = self.first_steps();
         if let Some(anonymous) = anonymous.as_ref().filter(|_| self.prefers_anonymous())
             && let Some(response) = self.stored(anonymous.clone(), false).await
             && is_found(&response)
         {
             return Ok((anonymous.step.clone(), response));
         }
-        if matches!(own, MirrorStep::Whole)
-            && matches!(self.own.located.resource.form, Form::File)
+        if matches!(first_step, MirrorStep::Whole)
+            && matches!(self.mirrored.located.resource.form, Form::File)
             && let Some(named) = Box::pin(self.public_name()).await
         {
             return Ok((MirrorStep::Name, named));
         }
-        self.get_in_time(own, anonymous).await
+        self.get_in_time(first_step, anonymous).await
     }
 
     /// Gets the body that a name stands for.
@@ -348,7 +352,7 @@ impl<'a> Visit<'a> {
                 return Ok(named);
             }
             let request = self.request_for_body(name, named.head.headers());
-            if matches!(self.own.located.resource.form, Form::File)
+            if matches!(self.mirrored.located.resource.form, Form::File)
                 && !self.mirrors.cache.bodies.store.may_hold(request.key())
                 && let Some(whole) =
                     Box::pin(self.public_body(&request, named.head.headers())).await
@@ -380,7 +384,7 @@ impl<'a> Visit<'a> {
 
     /// The name with these fields may have answered a `HEAD`, so its version counts after the branch has moved.
     fn request_for_body(&self, mut name: BodyName, named: &HeaderMap) -> Arc<ProxyRequest> {
-        let located = &self.own.located;
+        let located = &self.mirrored.located;
         let preset = self.client.preset();
         name.versioned_path = preset
             .filter(|_| located.elsewhere.is_none())
@@ -442,24 +446,24 @@ impl<'a> Visit<'a> {
     /// The stored response that stands in for the origin, with its step.
     async fn last_good(
         &self,
-        own: Option<&MirrorStep>,
+        client_step: Option<&MirrorStep>,
         anonymous: Option<&Mirrored>,
     ) -> Option<(MirrorStep, ProxyResponse)> {
-        if let Some(step) = own
+        if let Some(step) = client_step
             && let Some(response) =
-                self.stored(Mirrored { step: step.clone(), ..self.own.clone() }, true).await
+                self.stored(Mirrored { step: step.clone(), ..self.mirrored.clone() }, true).await
         {
             return Some((step.clone(), response));
         }
         let response = self.stored(anonymous?.clone(), true).await?;
-        let holds = self.own.credentials.is_none() || substitutes::is_for_everybody(&response);
+        let holds = self.mirrored.credentials.is_none() || substitutes::is_for_everybody(&response);
         holds.then_some((anonymous?.step.clone(), response))
     }
 
     /// The stored body that a name with these fields opens.
     async fn stored_body_of(&self, named: &HeaderMap) -> Option<ProxyResponse> {
         let step = MirrorStep::Body(BodyName::of(named)?);
-        let body = self.stored(Mirrored { step, ..self.own.clone() }, false).await?;
+        let body = self.stored(Mirrored { step, ..self.mirrored.clone() }, false).await?;
         name_opens(named, body.head.headers()).then_some(body)
     }
 
@@ -500,7 +504,7 @@ impl<'a> Visit<'a> {
         fields.extend(
             directive.map(|directive| (CACHE_CONTROL, HeaderValue::from_static(directive))),
         );
-        self.request_with(Mirrored { step, ..self.own.clone() }, fields)
+        self.request_with(Mirrored { step, ..self.mirrored.clone() }, fields)
     }
 
     pub(super) fn request_with(&self, mirrored: Mirrored, fields: HeaderMap) -> Arc<ProxyRequest> {
@@ -517,7 +521,7 @@ impl<'a> Visit<'a> {
 
     /// The client's range and conditions, as far as they apply to a step.
     pub(super) fn selection(&self, step: &MirrorStep) -> HeaderMap {
-        let located = &self.own.located;
+        let located = &self.mirrored.located;
         let sent = &self.client.headers;
         let mut fields = match step {
             MirrorStep::Name => return HeaderMap::new(),

@@ -38,7 +38,8 @@ pub(crate) fn judge(routes: &Routes, servers: &mut [OriginStats]) {
 
 /// Whether all origins of a route are failing.
 pub(crate) fn are_all_failing(route: &RouteSettings, servers: &[OriginStats]) -> bool {
-    names(route).all(|name| servers.iter().any(|own| own.origin == name && own.outage.is_some()))
+    names(route)
+        .all(|name| servers.iter().any(|server| server.origin == name && server.outage.is_some()))
 }
 
 fn names(route: &RouteSettings) -> impl Iterator<Item = String> {
@@ -53,7 +54,7 @@ mod tests {
     #[test]
     fn an_outage_counts_while_a_route_may_ask_the_server() {
         let route = |origins: &[&str]| {
-            RouteSettings::new(origins.iter().map(|one| one.parse().expect("good")).collect())
+            RouteSettings::new(origins.iter().map(|origin| origin.parse().expect("good")).collect())
         };
         let routes = Routes::new(vec![
             route(&["https://alone/a/"]),
@@ -71,8 +72,13 @@ mod tests {
             ("https://files:443", true, 9999, None),
         ] {
             let age = Duration::from_secs(age_s);
-            let outage =
-                Some(Outage { fault: OriginFault::Unreachable, requests: 1, age, stops_route: false, is_mirrored: false });
+            let outage = Some(Outage {
+                fault: OriginFault::Unreachable,
+                requests: 1,
+                age,
+                stops_route: false,
+                is_mirrored: false,
+            });
             let origin = origin.to_owned();
             let mut servers = [OriginStats { origin, outage, is_linked, ..OriginStats::default() }];
             judge(&routes, &mut servers);

@@ -187,9 +187,11 @@ impl Peers {
     /// Makes a call of the other members that may hold replicas, and waits a moment for them.
     pub(crate) async fn tell_holders(&self, call: ProxyCall) {
         let mut others = self.cluster.others();
-        others.retain(|own| self.cluster.is_lasting(own.id));
-        join_all(others.iter().map(|own| self.cluster.ask(own.id, call.clone(), REMOVAL_TIMEOUT)))
-            .await;
+        others.retain(|member| self.cluster.is_lasting(member.id));
+        join_all(
+            others.iter().map(|member| self.cluster.ask(member.id, call.clone(), REMOVAL_TIMEOUT)),
+        )
+        .await;
     }
 
     /// Notes that a former owner has had a response, so that it is asked for further ones.

@@ -176,7 +176,7 @@ impl OriginService {
                 && !members.has_other_owner(&request.owner_key())
         });
         let former =
-            members.map(|own| own.former_owners(&request.owner_key(), &request.route.settings));
+            members.map(|peers| peers.former_owners(&request.owner_key(), &request.route.settings));
         let asked = |member| (member, to_member(request, &outgoing(), takes_head));
         let asked = former.into_iter().flatten().map(asked).collect();
         async move {
@@ -215,7 +215,7 @@ impl OriginService {
 
     /// Whether this request would go to another member first.
     pub(crate) fn has_other_owner(&self, request: &ProxyRequest) -> bool {
-        self.members_for(request).is_some_and(|own| own.has_other_owner(&request.owner_key()))
+        self.members_for(request).is_some_and(|peers| peers.has_other_owner(&request.owner_key()))
     }
 
     /// The number of network threads.

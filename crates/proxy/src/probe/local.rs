@@ -107,8 +107,8 @@ impl LocalCache {
             let subject = owner
                 .route
                 .preset()
-                .filter(|own| *own == name.kind)
-                .and_then(|own| own.subject(&place));
+                .filter(|preset| *preset == name.kind)
+                .and_then(|preset| preset.subject(&place));
             if let Some(subject) = subject.filter(|subject| name.selects(&subject.repository)) {
                 let key = StoredKey {
                     key: key.to_owned(),

@@ -165,7 +165,9 @@ impl Probed {
     /// The better of two findings for one file, with the slices of both.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
-        let rank = |one: &Self| (one.is_whole(), one.is_found, one.stored_bytes, one.stored_ms());
+        let rank = |probed: &Self| {
+            (probed.is_whole(), probed.is_found, probed.stored_bytes, probed.stored_ms())
+        };
         let was_evicted = self.was_evicted || other.was_evicted;
         // A newer version of a striped body may have few slices on each member.
         let is_better = if self.slices.is_some()
@@ -177,9 +179,9 @@ impl Probed {
             rank(&other) > rank(&self)
         };
         let (mut best, rest) = if is_better { (other, self) } else { (self, other) };
-        if let Some((own, further)) = best.slices.as_mut().zip(rest.slices) {
-            own.add(&further);
-            best.stored_bytes = own.bytes();
+        if let Some((held, further)) = best.slices.as_mut().zip(rest.slices) {
+            held.add(&further);
+            best.stored_bytes = held.bytes();
         }
         Self { was_evicted, ..best }
     }

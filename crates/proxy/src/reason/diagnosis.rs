@@ -95,11 +95,11 @@ impl Reason {
     /// For a response that must be revalidated before its first use.
     fn of_never_fresh(request: &ProxyRequest, response: &ResponseHead<'_>) -> Self {
         let policy = request.policy();
-        let said = ResponseDirectives::of(response.headers, &policy.targeted);
+        let directives = ResponseDirectives::of(response.headers, &policy.targeted);
         // The `no-cache` of a folder stands for the missing `ttl`.
         let is_folder = policy.default_lifetime.is_none()
             && matches!(request.route.settings.origins.first(), Some(OriginAddress::Folder(_)));
-        if said.no_cache == DirectiveScope::Everything && !is_folder {
+        if directives.no_cache == DirectiveScope::Everything && !is_folder {
             return Self::NoCache;
         }
         match policy.lifetime_source(response.status, response.headers) {

@@ -39,10 +39,12 @@ impl ProxyRequest {
         }
         let fields = head.headers();
         let since_ms = listing.since_ms;
-        let digests =
-            listing.digest.as_deref().zip(fields.get(DIGEST).and_then(|own| own.to_str().ok()));
+        let digests = listing
+            .digest
+            .as_deref()
+            .zip(fields.get(DIGEST).and_then(|stored| stored.to_str().ok()));
         match digests.filter(|(a, b)| a.split(':').next() == b.split(':').next()) {
-            Some((listed, own)) if listed == own => {
+            Some((listed, stored)) if listed == stored => {
                 (listing.rule == LifetimeRule::Listed).then_some(IndexStanding::Bound)
             }
             // An index that is older than a file says nothing about it.

@@ -158,7 +158,7 @@ impl MirrorStep {
     /// What another member has asked for. It may want a document without its rewriting.
     pub(crate) fn of_member(fields: &HeaderMap, located: &mut Located) -> Option<Self> {
         if let Some(Ok(listing)) =
-            fields.get(LISTING).map(|own| serde_json::from_slice(own.as_bytes()))
+            fields.get(LISTING).map(|value| serde_json::from_slice(value.as_bytes()))
         {
             located.set_listing(listing);
         }

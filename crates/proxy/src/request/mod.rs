@@ -230,8 +230,9 @@ impl ProxyRequest {
 
     /// Whether the origin would get both requests for the same URL, and with the same credentials.
     pub(crate) fn asks_like(&self, other: &Self) -> bool {
-        let credentials =
-            |request: &Self| request.mirrored.as_ref().and_then(|own| own.credentials.clone());
+        let credentials = |request: &Self| {
+            request.mirrored.as_ref().and_then(|mirrored| mirrored.credentials.clone())
+        };
         self.target.path_and_query == other.target.path_and_query
             && credentials(self) == credentials(other)
             && self.stripe == other.stripe
@@ -267,10 +268,10 @@ impl ProxyRequest {
 
     /// The URL and the digest by which clients may know the body of a step.
     pub(crate) fn names_of_body(&self) -> impl Iterator<Item = String> {
-        self.mirrored.iter().flat_map(|own| {
-            [own.located.target.key.clone()]
+        self.mirrored.iter().flat_map(|mirrored| {
+            [mirrored.located.target.key.clone()]
                 .into_iter()
-                .chain(own.step.digest().map(ToString::to_string))
+                .chain(mirrored.step.digest().map(ToString::to_string))
         })
     }
 
@@ -281,18 +282,20 @@ impl ProxyRequest {
 
     /// Whether a mirror asks for a body that several names may share.
     pub fn is_for_shared_body(&self) -> bool {
-        self.mirrored.as_ref().is_some_and(|own| matches!(own.step, MirrorStep::Body(_)))
+        self.mirrored.as_ref().is_some_and(|mirrored| matches!(mirrored.step, MirrorStep::Body(_)))
     }
 
     /// Whether a mirror asks for a response that is for one client's credentials alone.
     pub(crate) fn is_personal(&self) -> bool {
-        self.mirrored.as_ref().is_some_and(|own| own.is_personal())
+        self.mirrored.as_ref().is_some_and(|mirrored| mirrored.is_personal())
     }
 
     /// The key by which a member of a cluster owns the response. All forms of a mirror's URL have one owner.
     pub(crate) fn placement(&self) -> &str {
         match &self.mirrored {
-            Some(own) if self.key().starts_with(&own.located.target.key) => &own.located.target.key,
+            Some(mirrored) if self.key().starts_with(&mirrored.located.target.key) => {
+                &mirrored.located.target.key
+            }
             _ => self.key(),
         }
     }
@@ -307,7 +310,8 @@ impl ProxyRequest {
 
     /// The URL for the log: without the query, which may hold a signature.
     pub(crate) fn logged_url(&self) -> Cow<'_, str> {
-        let url = self.mirrored.as_ref().map_or(self.key(), |own| &own.located.target.key);
+        let url =
+            self.mirrored.as_ref().map_or(self.key(), |mirrored| &mirrored.located.target.key);
         redacted(url.split('?').next().unwrap_or(url))
     }
 
@@ -323,7 +327,7 @@ impl ProxyRequest {
     /// Begins to check the whole body of a response with these fields. `None`: no mirror has been promised a digest for it.
     pub(crate) fn hasher(&self, fields: &HeaderMap, len: Option<u64>) -> Option<Box<Hasher>> {
         // The digest in a name is that of another response's body.
-        self.mirrored.as_ref().filter(|own| !matches!(own.step, MirrorStep::Name))?;
+        self.mirrored.as_ref().filter(|mirrored| !matches!(mirrored.step, MirrorStep::Name))?;
         mirrored::hasher(fields, len)
     }
 
@@ -524,15 +528,17 @@ impl ProxyRequest {
 
 /// Whether the signature in a query covers other fields than `Host`. If not, it holds for every range and condition.
 fn signs_fields(query: &str) -> bool {
-    query.split('&').filter_map(|one| one.split_once('=')).any(|(name, fields)| {
+    query.split('&').filter_map(|parameter| parameter.split_once('=')).any(|(name, fields)| {
         name.to_ascii_lowercase().ends_with("-signedheaders") && fields != "host"
     })
 }
 
 /// Whether a query has a parameter such as those with which CDNs and object stores limit the life of a URL.
 pub(crate) fn looks_signed(query: &str) -> bool {
-    let mut names =
-        query.split('&').filter_map(|one| one.split('=').next()).map(str::to_ascii_lowercase);
+    let mut names = query
+        .split('&')
+        .filter_map(|parameter| parameter.split('=').next())
+        .map(str::to_ascii_lowercase);
     names.any(|name| {
         ["sig", "token", "expire", "hmac", "auth"].iter().any(|word| name.contains(word))
     })
@@ -554,8 +560,9 @@ fn is_signed(headers: &HeaderMap, query: Option<&str>) -> bool {
         _ => false,
     };
     headers.keys().any(signs)
-        || query
-            .is_some_and(|query| query.split('&').any(|one| begins(one.as_bytes(), &PARAMETERS)))
+        || query.is_some_and(|query| {
+            query.split('&').any(|parameter| begins(parameter.as_bytes(), &PARAMETERS))
+        })
 }
 
 #[cfg(test)]
@@ -566,7 +573,7 @@ mod tests {
     #[test]
     fn an_origin_learns_the_host_if_the_response_is_not_stored_for_others() {
         let route = Arc::new(Route::new(RouteSettings::new(vec!["http://app".parse().unwrap()])));
-        for (method, told) in [(Method::GET, false), (Method::POST, true)] {
+        for (method, is_forwarded) in [(Method::GET, false), (Method::POST, true)] {
             let uri = Uri::from_static("/");
             let client = ClientInfo { is_https: true, ..ClientInfo::default() };
             let request = ProxyRequest::new(
@@ -578,7 +585,7 @@ mod tests {
                 client,
             );
             assert_eq!(request.sent()["x-forwarded-proto"], "https");
-            assert_eq!(request.sent().contains_key("x-forwarded-host"), told);
+            assert_eq!(request.sent().contains_key("x-forwarded-host"), is_forwarded);
         }
     }
 }

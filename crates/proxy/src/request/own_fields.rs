@@ -36,9 +36,9 @@ impl OwnFields {
 
     /// Appends the lines that the client's response lacks.
     pub(crate) fn add_to(&self, response: &mut HeaderMap) {
-        for (field, own) in self.0.lock().iter() {
-            if !response.get_all(field).iter().any(|line| line == own) {
-                response.append(field, own.clone());
+        for (field, value) in self.0.lock().iter() {
+            if !response.get_all(field).iter().any(|line| line == value) {
+                response.append(field, value.clone());
             }
         }
     }

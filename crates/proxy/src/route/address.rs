@@ -124,9 +124,9 @@ fn normal_authority(scheme: &Scheme, text: &str) -> Result<Authority, String> {
         "" => None,
         port => Some(port[1..].parse::<u16>().ok().filter(|port| *port > 0).ok_or_else(refused)?),
     };
-    let own = if *scheme == Scheme::HTTPS { 443 } else { 80 };
+    let default_port = if *scheme == Scheme::HTTPS { 443 } else { 80 };
     let normal = match port {
-        Some(port) if port != own => format!("{host}:{port}"),
+        Some(port) if port != default_port => format!("{host}:{port}"),
         _ => host.clone(),
     };
     normal

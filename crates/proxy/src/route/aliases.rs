@@ -25,20 +25,20 @@ impl Route {
         if located.needs_link {
             names.push(path.to_owned());
         }
-        let own = &self.settings.path;
-        let typed = uri.path().strip_prefix(own).unwrap_or_default();
+        let route_path = &self.settings.path;
+        let typed = uri.path().strip_prefix(route_path).unwrap_or_default();
         // Unless the query has chosen the host.
         if self.place_of(typed) == Some((located.place.host.clone(), path.to_owned())) {
             names.push(typed.to_owned());
         }
-        names.iter().map(|name| format!("{own}{name}")).collect()
+        names.iter().map(|name| format!("{route_path}{name}")).collect()
     }
 
     /// Likewise for a request that is forwarded, such as an upload: the origin is sent its path as it is.
     pub fn aliases_as_forwarded(&self, uri: &Uri) -> Vec<String> {
-        let own = &self.settings.path;
-        let names = self.aliases_at_origin(uri.path().strip_prefix(own).unwrap_or_default());
-        names.iter().map(|name| format!("{own}{name}")).collect()
+        let route_path = &self.settings.path;
+        let names = self.aliases_at_origin(uri.path().strip_prefix(route_path).unwrap_or_default());
+        names.iter().map(|name| format!("{route_path}{name}")).collect()
     }
 
     /// The names of a path below the origins, without the route's path.

@@ -41,7 +41,7 @@ impl RouteSettings {
     /// The scheme with which `allow_hosts` names a host.
     pub(super) fn allowed_scheme(&self, authority: &Authority) -> Option<Scheme> {
         let is_allowed = |scheme: &Scheme| {
-            self.allow_hosts.iter().any(|one| self.allows(one, scheme, authority))
+            self.allow_hosts.iter().any(|allowed| self.allows(allowed, scheme, authority))
         };
         [Scheme::HTTPS, Scheme::HTTP].into_iter().find(is_allowed)
     }
@@ -69,8 +69,8 @@ impl OriginAddress {
     /// Whether it is the server with this scheme, host and port.
     pub(crate) fn is_at(&self, scheme: &Scheme, named: &Authority) -> bool {
         let named = without_default_port(named.as_str(), scheme.as_str());
-        matches!(self, Self::Server { scheme: own, authority, .. }
-            if own == scheme && authority.as_str().eq_ignore_ascii_case(named))
+        matches!(self, Self::Server { scheme: origin_scheme, authority, .. }
+            if origin_scheme == scheme && authority.as_str().eq_ignore_ascii_case(named))
     }
 }
 

@@ -81,7 +81,7 @@ impl Route {
         // An empty parameter counts too, because it would give the object a further key.
         for parameter in target.query().into_iter().flat_map(|query| query.split('&')) {
             let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            let is_named = |own: &String| percent_decode_str(name).eq(own.bytes());
+            let is_named = |listed: &String| percent_decode_str(name).eq(listed.bytes());
             if !matches!(&self.settings.query, QueryRule::Only(names) if names.iter().any(is_named))
             {
                 return Err(NoObject::Query);
@@ -138,7 +138,7 @@ impl Route {
             (_, Some(OriginAddress::Server { authority, .. })) => authority.host(),
             _ => "",
         };
-        let stated = self.settings.bucket.as_ref().and_then(|own| own.is_virtual_host);
+        let stated = self.settings.bucket.as_ref().and_then(|bucket| bucket.is_virtual_host);
         stated.unwrap_or_else(|| is_bucket_of_aws(host))
     }
 }

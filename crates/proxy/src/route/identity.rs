@@ -16,7 +16,7 @@ impl Routes {
                 route.respelled(inherited.as_deref().unwrap_or(url)).map(|url| url + &query),
             );
         }
-        found.retain(|own| own != typed);
+        found.retain(|spelling| spelling != typed);
         found.sort();
         found.dedup();
         found

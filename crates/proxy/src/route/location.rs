@@ -27,10 +27,12 @@ impl Route {
         let named = url.authority()?;
         let names = |host: &[u8]| is_same_host(named, host, scheme);
         let (_, place) = self.settings.origins.iter().zip(&self.places).find(|(origin, _)| {
-            let OriginAddress::Server { scheme: own, authority, .. } = origin else { return false };
+            let OriginAddress::Server { scheme: origin_scheme, authority, .. } = origin else {
+                return false;
+            };
             // Applications take the scheme from `X-Forwarded-Proto`. Any other one, or the same URL with another scheme, is a redirect to
             // that scheme, which the node would not follow.
-            (scheme == own
+            (scheme == origin_scheme
                 || scheme == client_scheme && url.path_and_query() != Some(&sent.path_and_query))
                 && (names(authority.as_str().as_bytes()) || names(sent.host.as_bytes()))
         })?;

@@ -89,8 +89,11 @@ impl RouteSettings {
 
     /// Gives a further mirror without a URL an origin of its own, or it would share the content of the usual one.
     pub(super) fn set_apart(&mut self) {
-        let Some(about) =
-            self.mirror.as_ref().filter(|own| own.is_public).map(|own| own.preset.about())
+        let Some(about) = self
+            .mirror
+            .as_ref()
+            .filter(|mirror| mirror.is_public)
+            .map(|mirror| mirror.preset.about())
         else {
             return;
         };
@@ -99,8 +102,8 @@ impl RouteSettings {
             && let [OriginAddress::Server { authority, .. }] = &mut self.origins[..]
         {
             let label = data_encoding::HEXLOWER.encode(&Sha256::digest(&self.path)[..4]);
-            if let Ok(own) = format!("{label}.{}.invalid", about.name).parse() {
-                *authority = own;
+            if let Ok(placeholder) = format!("{label}.{}.invalid", about.name).parse() {
+                *authority = placeholder;
             }
         }
     }
@@ -109,7 +112,7 @@ impl RouteSettings {
     #[doc(hidden)]
     pub fn missing_url(&self) -> Option<String> {
         let about =
-            self.mirror.as_ref().filter(|own| own.is_public && !self.offline)?.preset.about();
+            self.mirror.as_ref().filter(|mirror| mirror.is_public && !self.offline)?.preset.about();
         let (name, Service::Given { found_by }) = (about.name, &about.service) else { return None };
         Some(format!(
             "the mirror {name} has no built-in address; give the URL that your clients use today, as in --mirror {name}=URL or origin = \"URL\": {found_by}"
@@ -228,8 +231,10 @@ impl Route {
             None
         } else {
             // Unless a spelling hides from the preset what it would change, such as a host.
-            read(typed, typed_query).filter(|own| {
-                *own != place && own.host == place.host && spelling::path(&own.path) == place.path
+            read(typed, typed_query).filter(|as_typed| {
+                *as_typed != place
+                    && as_typed.host == place.host
+                    && spelling::path(&as_typed.path) == place.path
             })
         };
         if let Some(usual) = preset.identity(&place.path).filter(|_| place.host.is_none()) {
@@ -242,16 +247,19 @@ impl Route {
                 && (!resource.is_guessed || place.host.is_none() && self.opens_all_pages(mirror))
         });
         let host = place.host.clone();
-        let Some(mut located) = resource.and_then(|own| self.located(mirror, place, own)) else {
+        let Some(mut located) = resource.and_then(|resource| self.located(mirror, place, resource))
+        else {
             return Some(host.map_or(Routed::Passed, Routed::Refused));
         };
-        if let Some(own) =
-            spelled.and_then(|own| self.located(mirror, own, located.resource.clone()))
+        if let Some(as_typed) =
+            spelled.and_then(|as_typed| self.located(mirror, as_typed, located.resource.clone()))
         {
-            located.target.path_and_query = own.target.path_and_query;
-            located.elsewhere = own.elsewhere;
-            located.spelled =
-                Some(Box::new(ClientSpelling { path: own.place.path, key: own.target.key }));
+            located.target.path_and_query = as_typed.target.path_and_query;
+            located.elsewhere = as_typed.elsewhere;
+            located.spelled = Some(Box::new(ClientSpelling {
+                path: as_typed.place.path,
+                key: as_typed.target.key,
+            }));
         }
         located.is_ambiguous = !preset.is_unambiguous(located.spelled_path());
         Some(Routed::Cached(Box::new(located)))
@@ -353,17 +361,17 @@ impl Route {
     /// The path and query at this node for a URL that the origin has named. `None`: the mirror would not serve it.
     pub(crate) fn path_for(&self, url: &Uri) -> Option<String> {
         let preset = self.settings.mirror.as_ref()?.preset;
-        let own = &self.settings.path;
+        let route_path = &self.settings.path;
         let url = &self.with_configured_address(url.clone());
         if let Some(rest) = self.below_origin(url) {
             // Two slashes would begin a host.
-            return Some(format!("{own}{rest}")).filter(|path| !path.starts_with("//"));
+            return Some(format!("{route_path}{rest}")).filter(|path| !path.starts_with("//"));
         }
         let scheme = url.scheme()?;
         let authority = url.authority()?;
         let rest = url.path_and_query()?.as_str().strip_prefix(preset.base_of_others())?;
         let host = without_default_port(authority.as_str(), scheme.as_str()).to_ascii_lowercase();
-        let path = format!("{own}{}", preset.path_on(&host, rest));
+        let path = format!("{route_path}{}", preset.path_on(&host, rest));
         let Routed::Cached(located) = self.locate(&path.parse().ok()?, "") else { return None };
         let is_same =
             self.origin_scheme(authority).is_some() || located.elsewhere?.scheme() == Some(scheme);
@@ -388,8 +396,9 @@ impl Route {
     }
 
     fn origin_scheme(&self, authority: &Authority) -> Option<Scheme> {
-        let is_at =
-            |scheme: &Scheme| self.settings.origins.iter().any(|one| one.is_at(scheme, authority));
+        let is_at = |scheme: &Scheme| {
+            self.settings.origins.iter().any(|origin| origin.is_at(scheme, authority))
+        };
         [Scheme::HTTPS, Scheme::HTTP].into_iter().find(is_at)
     }
 

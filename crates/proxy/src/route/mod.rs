@@ -246,7 +246,7 @@ impl Route {
     pub fn new(mut settings: RouteSettings) -> Self {
         settings.set_apart();
         let places: Vec<Place> =
-            settings.origins.iter().map(|one| Place::new(one, &settings.path)).collect();
+            settings.origins.iter().map(|origin| Place::new(origin, &settings.path)).collect();
         let key_start = match (settings.origins.first(), &settings.host_header) {
             (Some(OriginAddress::Folder(folder)), _) => {
                 let folder = folder.to_string_lossy();
@@ -295,8 +295,9 @@ impl Route {
 
     /// The target of the request to the first origin. `host` is the one that the client named, with its port.
     pub fn target(&self, host: &str, uri: &Uri) -> Target {
-        let own = uri.path_and_query();
-        let (path, query) = own.map_or(("/", None), |own| (own.path(), own.query()));
+        let requested = uri.path_and_query();
+        let (path, query) =
+            requested.map_or(("/", None), |requested| (requested.path(), requested.query()));
         let client_host = self.client_host(host);
         let base = self.places.first().map_or("", |place| place.base.as_str());
         let mut key = String::with_capacity(
@@ -318,8 +319,8 @@ impl Route {
             bucket::respell_from(&mut key, start + base.len());
         }
         query::push(&mut key, query, &self.settings.query, &self.settings.unkeyed_query);
-        let path_and_query = match own {
-            Some(own) if own.as_str() == &key[start..] => own.clone(),
+        let path_and_query = match requested {
+            Some(requested) if requested.as_str() == &key[start..] => requested.clone(),
             // A path of nearly 64 KiB may become too long for the type. No origin takes it, and no object has such a key.
             _ => key[start..]
                 .parse()
@@ -374,13 +375,13 @@ impl Route {
     /// stand in a URL, gets what the origin has under its own name.
     fn client_host<'a>(&'a self, host: &'a str) -> &'a str {
         let scheme = self.key_start.split(':').next().unwrap_or_default();
-        let own =
+        let origin_host =
             || self.places.first().and_then(|place| place.host.to_str().ok()).unwrap_or_default();
         match &self.settings.host_header {
             HostHeader::Client if !host.is_empty() && has_host_characters(host) => {
                 without_default_port(host, scheme)
             }
-            HostHeader::Client => own(),
+            HostHeader::Client => origin_host(),
             _ => "",
         }
     }
@@ -392,8 +393,8 @@ impl Route {
 
     /// What follows the route's path, with the slash that ends it.
     fn rest<'a>(&self, path: &'a str) -> &'a str {
-        let own = &self.settings.path;
-        path.get(own.strip_suffix('/').unwrap_or(own).len()..).unwrap_or_default()
+        let route_path = &self.settings.path;
+        path.get(route_path.strip_suffix('/').unwrap_or(route_path).len()..).unwrap_or_default()
     }
 
     /// Whether the path continues the last segment of the route's path, although an origin has a folder in its place. `/filesa` would

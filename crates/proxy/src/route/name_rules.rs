@@ -54,7 +54,8 @@ impl NamePattern {
             name => format!("{kind}:{name}"),
         };
         let name = whole.parse::<ArtifactName>().ok().filter(|name| {
-            name.version.is_none() && !name.repository.contains(|own| "[]{}^$|,;%<>".contains(own))
+            name.version.is_none()
+                && !name.repository.contains(|character| "[]{}^$|,;%<>".contains(character))
         });
         let name = name.ok_or_else(refused)?.repository.to_lowercase();
         let parts: Vec<_> = name.split(STAR).collect();
@@ -77,8 +78,10 @@ impl NameRules {
     /// Why `deny` refuses a place.
     pub(super) fn denial(&self, preset: &dyn Preset, place: &Place) -> Option<String> {
         let bare = without_slash(place);
-        let subjects = std::iter::once(place).chain(&bare).filter_map(|own| preset.subject(own));
-        let mut names = subjects.map(|own| own.repository).chain(preset.other_repositories(place));
+        let subjects =
+            std::iter::once(place).chain(&bare).filter_map(|place| preset.subject(place));
+        let mut names =
+            subjects.map(|subject| subject.repository).chain(preset.other_repositories(place));
         names.find_map(|name| {
             let rule = self.deny.iter().find(|rule| rule.fits(preset, place, &name))?;
             let name = shown(&name);
@@ -93,8 +96,10 @@ impl NameRules {
             return Some(why);
         }
         // A server may drop these characters, or all from them on.
-        let is_odd = |own: char| own.is_control() || own.is_whitespace() || "?#%".contains(own);
-        let name = preset.subject(place).map(|own| own.repository);
+        let is_odd = |character: char| {
+            character.is_control() || character.is_whitespace() || "?#%".contains(character)
+        };
+        let name = preset.subject(place).map(|subject| subject.repository);
         let name = name.filter(|name| !name.contains(is_odd));
         let may_end_early = ["%3F", "%23", "%00"].iter().any(|mark| place.path.contains(mark));
         if name.is_none() && (may_end_early || !preset.is_of_service(&place.path)) {
@@ -104,7 +109,7 @@ impl NameRules {
         }
         let allow = self.allow.as_ref()?;
         let bare = without_slash(place).and_then(|bare| preset.subject(&bare));
-        let mut names = name.into_iter().chain(bare.map(|own| own.repository));
+        let mut names = name.into_iter().chain(bare.map(|subject| subject.repository));
         let name = names.find(|name| !allow.iter().any(|rule| rule.fits(preset, place, name)))?;
         Some(format!(
             "this mirror does not serve {}, because it is not in its rule allow",

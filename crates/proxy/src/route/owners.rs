@@ -62,7 +62,9 @@ impl<'a> Owners<'a> {
             self.path.push_str(&route.settings.path);
             self.path.push_str(rest.split('?').next().unwrap_or(rest));
             let host = host.map_or(own_host.as_str(), bare_host);
-            if all.iter().position(|one| one.settings.takes(host, &self.path)) == Some(*place) {
+            if all.iter().position(|candidate| candidate.settings.takes(host, &self.path))
+                == Some(*place)
+            {
                 let base = url.len() - rest.len();
                 return Some(Owner { place: *place, route, base, is_elsewhere: false });
             }
@@ -99,21 +101,25 @@ impl<'a> Owners<'a> {
 }
 
 impl Routes {
-    /// Another route that serves what `own` has stored for a URL of its origin.
-    pub(crate) fn sharing(&self, own: &Route, url: &str) -> Option<&Route> {
+    /// Another route that serves what `route` has stored for a URL of its origin.
+    pub(crate) fn sharing(&self, route: &Route, url: &str) -> Option<&Route> {
         let serves = |other: &&Route| {
             let Some((host, rest)) = other.split_key(url) else { return false };
             let settings = &other.settings;
             let path = format!("{}{}", settings.path, rest.split('?').next().unwrap_or(rest));
             let pattern = settings.host.as_ref().map(ToString::to_string).unwrap_or_default();
             let host = host.filter(|_| settings.mirror.is_none()).map_or(&*pattern, bare_host);
-            let first = self.all.iter().find(|one| one.settings.takes(host, &path));
+            let first = self.all.iter().find(|candidate| candidate.settings.takes(host, &path));
             settings.cache
                 && !settings.has_own_keys()
                 && first.is_some_and(|first| std::ptr::eq(first.as_ref(), *other))
         };
-        let mut others = self.all.iter().map(|one| &**one).filter(|one| !std::ptr::eq(*one, own));
-        others.find(serves).filter(|_| !own.settings.has_own_keys())
+        let mut others = self
+            .all
+            .iter()
+            .map(|candidate| &**candidate)
+            .filter(|candidate| !std::ptr::eq(*candidate, route));
+        others.find(serves).filter(|_| !route.settings.has_own_keys())
     }
 }
 
@@ -142,7 +148,7 @@ impl Route {
             Some((host, rest)) => (host, rest.to_owned()),
             None => (None, self.path_elsewhere(prefix)?),
         };
-        let pattern = self.settings.host.as_ref().filter(|own| !own.fits(bare_host(node)));
+        let pattern = self.settings.host.as_ref().filter(|pattern| !pattern.fits(bare_host(node)));
         let host = host.map(str::to_owned).or_else(|| pattern.map(ToString::to_string));
         let host = host.filter(|host| !host.eq_ignore_ascii_case(node));
         let start = host.map(|host| format!("http://{host}")).unwrap_or_default();

@@ -17,14 +17,17 @@ pub(super) fn push(out: &mut String, query: Option<&str>, rule: &QueryRule, unke
         out.push_str(query);
         return;
     }
-    join(out, query.split('&').filter(|one| is_kept(one) || is_unkeyed(one, unkeyed)));
+    join(
+        out,
+        query.split('&').filter(|parameter| is_kept(parameter) || is_unkeyed(parameter, unkeyed)),
+    );
 }
 
 /// Takes parameters out of a key whose path begins at `start`.
 pub(super) fn remove_unkeyed(key: &mut String, start: usize, unkeyed: &[String]) {
     let Some(mark) = key[start..].find('?') else { return };
     let query = key.split_off(start + mark);
-    join(key, query[1..].split('&').filter(|one| !is_unkeyed(one, unkeyed)));
+    join(key, query[1..].split('&').filter(|parameter| !is_unkeyed(parameter, unkeyed)));
 }
 
 fn join<'a>(out: &mut String, parameters: impl Iterator<Item = &'a str>) {

@@ -16,7 +16,7 @@ impl RouteSettings {
     #[doc(hidden)]
     pub fn name_pattern(&self, typed: &str) -> Result<NamePattern, String> {
         let of_mirror =
-            self.mirror.as_ref().and_then(|own| Some((own.preset, origin_of(self, own)?)));
+            self.mirror.as_ref().and_then(|mirror| Some((mirror.preset, origin_of(self, mirror)?)));
         let (preset, origin) = of_mirror.ok_or("the route is no mirror; leave this out")?;
         NamePattern::new(preset, origin, typed)
     }
@@ -30,8 +30,9 @@ impl Route {
         let origin = origin_of(&self.settings, mirror)?;
         // Only this parameter chooses a repository.
         let query = target.query().and_then(spelling::query);
-        let query =
-            query.as_deref().and_then(|all| all.split('&').find(|one| one.starts_with("ns=")));
+        let query = query
+            .as_deref()
+            .and_then(|all| all.split('&').find(|parameter| parameter.starts_with("ns=")));
         let below = target.path().strip_prefix(&self.settings.path).unwrap_or(target.path());
         readings(mirror.preset, below).into_iter().find_map(|path| {
             let mut place = if is_forwarded {

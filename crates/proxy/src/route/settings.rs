@@ -255,13 +255,13 @@ enum KeyHosts {
 }
 
 /// Whether a host fits both patterns.
-fn meet(one: Option<&HostPattern>, other: Option<&HostPattern>) -> bool {
-    match (one, other) {
+fn meet(network: Option<&HostPattern>, other: Option<&HostPattern>) -> bool {
+    match (network, other) {
         (None, _) | (_, None) => true,
         (Some(pattern), Some(HostPattern::Exact(host)))
         | (Some(HostPattern::Exact(host)), Some(pattern)) => pattern.fits(host),
-        (Some(HostPattern::Below(one)), Some(HostPattern::Below(other))) => {
-            one.ends_with(other.as_str()) || other.ends_with(one.as_str())
+        (Some(HostPattern::Below(network)), Some(HostPattern::Below(other))) => {
+            network.ends_with(other.as_str()) || other.ends_with(network.as_str())
         }
     }
 }
@@ -284,7 +284,9 @@ impl RouteSettings {
     #[doc(hidden)]
     pub fn lists_client(&self, client: Option<IpAddr>) -> Option<bool> {
         let networks = self.allow_clients.as_ref()?;
-        Some(client.is_some_and(|own| networks.iter().any(|one| one.contains(&own.to_canonical()))))
+        Some(client.is_some_and(|address| {
+            networks.iter().any(|network| network.contains(&address.to_canonical()))
+        }))
     }
 
     /// Whether the route is for requests to this host, written as for [`HostPattern::fits`].
@@ -321,7 +323,8 @@ impl RouteSettings {
 
     /// The proxy through which a host is reached.
     pub(crate) fn proxy_for(&self, authority: &Authority) -> Option<&Arc<OutgoingProxy>> {
-        let is_direct = || self.no_proxy.iter().flatten().any(|one| one.fits(authority.host()));
+        let is_direct =
+            || self.no_proxy.iter().flatten().any(|pattern| pattern.fits(authority.host()));
         self.proxy.as_ref().filter(|_| !is_direct())
     }
 
@@ -329,15 +332,17 @@ impl RouteSettings {
     pub fn takes_all_of(&self, other: &Self) -> bool {
         let has_hosts = match (&self.host, &other.host) {
             (None, _) => true,
-            (Some(own), Some(HostPattern::Exact(host))) => own.fits(host),
-            (Some(HostPattern::Below(own)), Some(HostPattern::Below(end))) => end.ends_with(own),
+            (Some(pattern), Some(HostPattern::Exact(host))) => pattern.fits(host),
+            (Some(HostPattern::Below(pattern)), Some(HostPattern::Below(end))) => {
+                end.ends_with(pattern)
+            }
             (Some(_), _) => false,
         };
         let is_at_top = other.pattern.is_some() && other.path.is_empty();
         let others = if is_at_top { "/" } else { &other.path };
-        let has_pattern = self.pattern.as_ref().is_none_or(|own| {
+        let has_pattern = self.pattern.as_ref().is_none_or(|pattern| {
             let is_deeper = others.len() > self.path.len().max(1);
-            other.pattern.as_ref().is_some_and(|other| own.covers(other, is_deeper))
+            other.pattern.as_ref().is_some_and(|other| pattern.covers(other, is_deeper))
         });
         has_hosts && others.starts_with(&self.path) && has_pattern
     }
@@ -491,8 +496,11 @@ mod tests {
             assert_eq!(first.mixes_with(&other), expected, "{other:?}");
             assert_eq!(other.mixes_with(&first), expected, "{other:?}");
         }
-        let own = named("a.example", "/a/", "http://backend", "a");
-        assert!(!own.mixes_with(&named("", "", "http://backend", "b")), "they keep their paths");
+        let with_host = named("a.example", "/a/", "http://backend", "a");
+        assert!(
+            !with_host.mixes_with(&named("", "", "http://backend", "b")),
+            "they keep their paths"
+        );
     }
 
     #[test]

@@ -22,8 +22,9 @@ pub fn path(typed: &str) -> Cow<'_, str> {
 /// The query with its parameters in the order of their names. `None`: it has none.
 pub(super) fn query(typed: &str) -> Option<String> {
     let is_plain = |byte: u8| is_unreserved(byte) || b":@/,".contains(&byte);
-    let parameters = typed.split('&').filter(|one| !one.is_empty());
-    let mut parameters: Vec<_> = parameters.map(|one| respelled(one, is_plain, b"=+;")).collect();
+    let parameters = typed.split('&').filter(|parameter| !parameter.is_empty());
+    let mut parameters: Vec<_> =
+        parameters.map(|parameter| respelled(parameter, is_plain, b"=+;")).collect();
     // Stable, because the values of one name are a list.
     parameters.sort_by(|a, b| a.split('=').next().cmp(&b.split('=').next()));
     (!parameters.is_empty()).then(|| parameters.join("&"))
@@ -71,7 +72,8 @@ fn is_plain_in_path(byte: u8) -> bool {
 fn respelled(text: &str, is_plain: impl Fn(u8) -> bool, delimiters: &[u8]) -> String {
     let mut out = String::with_capacity(text.len());
     let mut rest = text.as_bytes();
-    let digit = |byte: &u8| char::from(*byte).to_digit(16).and_then(|own| u8::try_from(own).ok());
+    let digit =
+        |byte: &u8| char::from(*byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     while let [first, after @ ..] = rest {
         let escaped = match after {
             [high, low, ..] if *first == b'%' => digit(high).zip(digit(low)),
@@ -114,10 +116,10 @@ mod tests {
         for number in 0..parts.len().pow(4) {
             let part = |place: u32| parts[number / parts.len().pow(place) % parts.len()];
             let typed: String = (0..4).map(part).collect();
-            let own = path(&typed);
-            assert!(percent_decode_str(&own).eq(percent_decode_str(&typed)), "{typed}");
-            assert_eq!(own.matches('/').count(), typed.matches('/').count(), "{typed}");
-            assert_eq!(path(&own), own);
+            let canonical = path(&typed);
+            assert!(percent_decode_str(&canonical).eq(percent_decode_str(&typed)), "{typed}");
+            assert_eq!(canonical.matches('/').count(), typed.matches('/').count(), "{typed}");
+            assert_eq!(path(&canonical), canonical);
         }
     }
 }

@@ -42,10 +42,10 @@ impl Routes {
         let covers_routes = covers_routes(typed);
         let mut prefixes = Vec::new();
         for route in self.all.iter().filter(|route| route.settings.is_for(bare_host(host))) {
-            let own = &route.settings.path;
-            let is_inside = target.starts_with(own);
-            let start = if is_inside { &target } else { own };
-            if (is_inside || (covers_routes && own.starts_with(&target)))
+            let route_path = &route.settings.path;
+            let is_inside = target.starts_with(route_path);
+            let start = if is_inside { &target } else { route_path };
+            if (is_inside || (covers_routes && route_path.starts_with(&target)))
                 && !route.settings.origins.is_empty()
                 && route.is_named_by(host, node)
                 && let Ok(uri) = start.parse::<Uri>()
@@ -69,11 +69,11 @@ impl Routes {
     pub(crate) fn below_mirrors(&self, typed: &str, node: &str) -> Vec<Option<String>> {
         let (host, target) = split(typed, node);
         let below = |route: &Route| {
-            let own = &route.settings;
-            let is_covered = covers_routes(typed) && own.path.starts_with(&target);
-            let rest = target.strip_prefix(&own.path).or(is_covered.then_some(""))?;
-            let is_meant = own.is_for(bare_host(host)) && route.is_named_by(host, node);
-            (own.mirror.is_some() && is_meant).then(|| rest.to_owned())
+            let settings = &route.settings;
+            let is_covered = covers_routes(typed) && settings.path.starts_with(&target);
+            let rest = target.strip_prefix(&settings.path).or(is_covered.then_some(""))?;
+            let is_meant = settings.is_for(bare_host(host)) && route.is_named_by(host, node);
+            (settings.mirror.is_some() && is_meant).then(|| rest.to_owned())
         };
         self.all.iter().map(|route| below(route)).collect()
     }

@@ -85,7 +85,7 @@ impl CachedResponse {
 pub(crate) struct Grant {
     response: CachedResponse,
     /// For the request that caused the response: the fields of the origin's message, of which some are for no other client.
-    own: Option<HeaderMap>,
+    client_fields: Option<HeaderMap>,
 }
 
 impl Grant {
@@ -102,7 +102,7 @@ impl Grant {
             occasion,
             now,
         );
-        may_share.then(|| Self { response: response.clone(), own: None })
+        may_share.then(|| Self { response: response.clone(), client_fields: None })
     }
 
     /// A stale response in place of an origin that has failed, if its age and the rules of sharing allow that.
@@ -131,7 +131,7 @@ impl Grant {
 
     /// A response for the request to which the origin has sent or confirmed it, in a message with these fields.
     pub(crate) fn caused(response: CachedResponse, message: HeaderMap) -> Self {
-        Self { response, own: Some(message) }
+        Self { response, client_fields: Some(message) }
     }
 
     pub(crate) fn head(&self) -> &Arc<Stored> {
@@ -148,9 +148,9 @@ impl Grant {
         if !request.policy().keep_set_cookie && fields.keys().any(|name| name == SET_COOKIE) {
             fields.remove(SET_COOKIE);
         }
-        let Some(own) = &self.own else { return };
+        let Some(client_fields) = &self.client_fields else { return };
         let stored = self.head().headers();
-        for (name, value) in own {
+        for (name, value) in client_fields {
             let is_withheld = if name == SET_COOKIE {
                 !request.policy().keep_set_cookie || !stored.contains_key(name)
             } else {
@@ -161,7 +161,7 @@ impl Grant {
             }
         }
         // `Age` would say that the origin did not make the response for this request (RFC 9111 §5.1).
-        if is_new && !own.contains_key(AGE) {
+        if is_new && !client_fields.contains_key(AGE) {
             fields.remove(AGE);
         }
     }

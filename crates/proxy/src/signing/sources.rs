@@ -35,9 +35,13 @@ async fn first_key(region: String, sts: impl HttpSend) -> Result<Credential, Str
         .with_region(set_or("AWS_REGION", region))
         .with_role_session_name(set_or("AWS_ROLE_SESSION_NAME", "straightway".to_owned()));
     // A source that fails ends the search, because the next one may have the key of another account.
-    let both_or_neither = |one: &str, other: &str| {
-        let is_whole = context.env_var(one).is_some() == context.env_var(other).is_some();
-        if is_whole { Ok(()) } else { Err(format!("{one} and {other} need each other; set both")) }
+    let both_or_neither = |first: &str, other: &str| {
+        let is_whole = context.env_var(first).is_some() == context.env_var(other).is_some();
+        if is_whole {
+            Ok(())
+        } else {
+            Err(format!("{first} and {other} need each other; set both"))
+        }
     };
     both_or_neither("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")?;
     let key = EnvCredentialProvider::new().provide_credential(&context).await;
@@ -69,11 +73,12 @@ fn variables() -> StaticEnv {
 
 /// Of the causes, only those of [`Files`] and of the sender are named. That of a parser may quote a secret.
 fn failure(source_gives: &str, error: &Error) -> String {
-    let mut causes = std::iter::successors(std::error::Error::source(error), |one| one.source());
-    let cause = causes.find_map(|one| one.downcast_ref::<Error>());
+    let mut causes =
+        std::iter::successors(std::error::Error::source(error), |cause| cause.source());
+    let cause = causes.find_map(|cause| cause.downcast_ref::<Error>());
     let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
-    let said = format!("{error}{cause}").replace(char::is_control, " ");
-    format!("{source_gives} no key: {said:.MAX_MESSAGE_CHARS$}")
+    let message = format!("{error}{cause}").replace(char::is_control, " ");
+    format!("{source_gives} no key: {message:.MAX_MESSAGE_CHARS$}")
 }
 
 #[derive(Debug)]

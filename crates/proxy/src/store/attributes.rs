@@ -102,7 +102,7 @@ pub(crate) fn decode(mut bytes: Bytes) -> Option<DecodedAttributes> {
 pub(crate) fn of_response(head: &Stored, slices: Option<Slices>) -> Bytes {
     let head = head.to_bytes();
     let mut bytes = Vec::with_capacity(1 + slices.map_or(0, |_| 16) + head.len());
-    bytes.push(slices.map_or(RESPONSE, |own| if own.is_striped { STRIPES } else { SLICES }));
+    bytes.push(slices.map_or(RESPONSE, |slices| if slices.is_striped { STRIPES } else { SLICES }));
     if let Some(Slices { number, len, .. }) = slices {
         bytes.put_u64_le(number);
         bytes.put_u64_le(len);

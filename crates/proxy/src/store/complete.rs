@@ -124,12 +124,12 @@ impl<'a> ResponseUpload<'a> {
                 }
             }
             let room = usize::try_from(slice.end - self.written).unwrap_or(usize::MAX);
-            let (own, rest) = bytes.split_at(room.min(bytes.len()));
+            let (in_slice, rest) = bytes.split_at(room.min(bytes.len()));
             if let Some(writer) = &mut self.writer {
-                writer.write(own).await?;
-                self.sum.update(own);
+                writer.write(in_slice).await?;
+                self.sum.update(in_slice);
             }
-            (self.written, bytes) = (self.written + own.len() as u64, rest);
+            (self.written, bytes) = (self.written + in_slice.len() as u64, rest);
             if let Some(mut writer) = self.writer.take_if(|_| self.written == slice.end) {
                 let policy = self.request.policy();
                 let sum = self.sum.take();

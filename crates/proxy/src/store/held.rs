@@ -31,7 +31,7 @@ impl HeldSlices {
     pub(crate) fn add(&mut self, other: &Self) {
         if self.is_version_of(other) {
             self.bits.resize(self.bits.len().max(other.bits.len()), 0);
-            self.bits.iter_mut().zip(&other.bits).for_each(|(own, other)| *own |= other);
+            self.bits.iter_mut().zip(&other.bits).for_each(|(bits, other)| *bits |= other);
         }
     }
 

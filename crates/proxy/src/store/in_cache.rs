@@ -13,10 +13,10 @@ pub struct InCache {
 }
 
 impl Written for InCache {
-    fn copy(&self, at: u64, most: usize) -> Copying {
+    fn copy(&self, at: u64, max_len: usize) -> Copying {
         let Self { following, watch, timeout } = self.clone();
         Box::pin(async move {
-            watch.limit(timeout, || following.copy(at, most)).await.unwrap_or_else(|error| {
+            watch.limit(timeout, || following.copy(at, max_len)).await.unwrap_or_else(|error| {
                 tracing::debug!(%error, at, "an object cannot be read while it is being stored");
                 None
             })

@@ -199,7 +199,7 @@ impl ResponseStore {
 
     /// Attempts all of them, because only then does each hide its responses.
     async fn start_purges(&self, purges: Vec<Purge>) -> Result<(), CacheError> {
-        let results = join_all(purges.into_iter().map(|one| self.cache.start_purge(one))).await;
+        let results = join_all(purges.into_iter().map(|purge| self.cache.start_purge(purge))).await;
         // No response has such a key or tag.
         results
             .into_iter()

@@ -66,12 +66,15 @@ impl Replica {
 
     /// The indices of all parts, also of missing ones.
     pub fn parts(&self) -> Range<u64> {
-        0..self.slices.as_ref().map_or(1, |own| self.len.div_ceil(own.len.max(1)).min(MAX_SLICES))
+        0..self
+            .slices
+            .as_ref()
+            .map_or(1, |slices| self.len.div_ceil(slices.len.max(1)).min(MAX_SLICES))
     }
 
     /// Whether a part is there.
     pub fn has(&self, part: u64) -> bool {
-        self.slices.as_ref().is_none_or(|own| own.held.has(part))
+        self.slices.as_ref().is_none_or(|slices| slices.held.has(part))
     }
 
     /// The offset that decides which members get a part.
@@ -79,12 +82,12 @@ impl Replica {
         self.slices
             .as_ref()
             .filter(|_| self.is_divisible)
-            .map_or(0, |own| own.len.saturating_mul(part))
+            .map_or(0, |slices| slices.len.saturating_mul(part))
     }
 
     /// The bytes of the parts that are there.
     pub fn stored_bytes(&self) -> u64 {
-        self.slices.as_ref().map_or(self.len, |own| own.held.bytes())
+        self.slices.as_ref().map_or(self.len, |slices| slices.held.bytes())
     }
 }
 
@@ -201,8 +204,12 @@ pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
     let validator =
         [DIGEST, ETAG, LAST_MODIFIED, LOCATION].iter().find_map(|name| fields.get(name));
     let requested_ms = if validator.is_some() { 0 } else { entry.head.times().requested.unix_ms() };
-    let numbers =
-        [status.as_u16().into(), entry.len(), entry.slices.map_or(0, |own| own.len), requested_ms];
+    let numbers = [
+        status.as_u16().into(),
+        entry.len(),
+        entry.slices.map_or(0, |slices| slices.len),
+        requested_ms,
+    ];
     let mut hasher = Sha256::new_with_prefix(numbers.map(u64::to_le_bytes).as_flattened());
     hasher.update(HubRequest::commit_of(fields).unwrap_or_default());
     hasher.update(validator.map(http::HeaderValue::as_bytes).unwrap_or_default());

@@ -99,7 +99,7 @@ impl ResponseStore {
             .reopen(&wanted.key)
             .await
             .ok()?
-            .filter(|own| version_of(own) == Some(wanted.version))?;
+            .filter(|entry| version_of(entry) == Some(wanted.version))?;
         // A new member knows no earlier soft purges.
         let marked = self.soft_purges.marked(&wanted.key, &entry.head, || None);
         let head = marked.as_ref().unwrap_or(&entry.head).to_bytes();
@@ -118,7 +118,7 @@ impl ResponseStore {
         Some((header, store.bytes_of(StoredResponse { slices: None, ..entry }).boxed()))
     }
 
-    /// Stores these parts of the one version that `sources` have, and then its head. `own` is what this member has under that name, and is
+    /// Stores these parts of the one version that `sources` have, and then its head. `local` is what this member has under that name, and is
     /// served until then.
     ///
     /// # Cancel safety
@@ -127,14 +127,14 @@ impl ResponseStore {
         &self,
         members: &dyn ReplicaSource,
         sources: &[(u64, &Replica)],
-        own: Option<&Replica>,
+        local: Option<&Replica>,
         parts: &[u64],
     ) -> Result<(), ReplicaError> {
-        let copy = ReplicaCopy { store: self.uncounted(), members, sources, own };
+        let copy = ReplicaCopy { store: self.uncounted(), members, sources, local };
         let (_, model) = *sources.first().ok_or(ReplicaError::NotSent)?;
         let Some(slices) = &model.slices else { return copy.store_head(None).await };
-        if let Some(own) = own.filter(|own| own.version == model.version) {
-            let body = copy.store.open_replica(own).await.and_then(|entry| entry.sliced());
+        if let Some(local) = local.filter(|local| local.version == model.version) {
+            let body = copy.store.open_replica(local).await.and_then(|entry| entry.sliced());
             return copy.store_slices(&body.ok_or(ReplicaError::Outdated)?, parts).await;
         }
         let (header, end) = copy.pull(None).await?;
@@ -156,14 +156,14 @@ struct ReplicaCopy<'a> {
     store: ResponseStore,
     members: &'a dyn ReplicaSource,
     sources: &'a [(u64, &'a Replica)],
-    own: Option<&'a Replica>,
+    local: Option<&'a Replica>,
 }
 
 impl ReplicaCopy<'_> {
     /// The holders of a slice take turns.
     async fn pull(&self, slice: Option<u64>) -> Result<ReplicaStream, ReplicaError> {
         let mut holders = self.sources.to_vec();
-        holders.retain(|(_, own)| slice.is_none_or(|index| own.has(index)));
+        holders.retain(|(_, replica)| slice.is_none_or(|index| replica.has(index)));
         let first = usize::try_from(slice.unwrap_or(0)).unwrap_or(0) % holders.len().max(1);
         holders.rotate_left(first);
         for (member, Replica { key, version, .. }) in holders {
@@ -185,7 +185,7 @@ impl ReplicaCopy<'_> {
         let list = header
             .variants
             .as_ref()
-            .and_then(|own| VariantList::from_bytes(Bytes::copy_from_slice(own.get(1..)?)));
+            .and_then(|bytes| VariantList::from_bytes(Bytes::copy_from_slice(bytes.get(1..)?)));
         let mut number = 0;
         for vary in list.ok_or(ReplicaError::NotSent)?.sets.iter().rev() {
             number = self.store.list(key, vary).await?.number;
@@ -224,7 +224,7 @@ impl ReplicaCopy<'_> {
         let request_key = as_variant(&key).map_or(&*key, |(list, ..)| list);
         let _turn = store.turn_at(request_key).await;
         let former = store.reopen_lasting(&key).await?;
-        if former.as_ref().and_then(version_of) != self.own.map(|own| own.version) {
+        if former.as_ref().and_then(version_of) != self.local.map(|local| local.version) {
             return Err(ReplicaError::Outdated);
         }
         store.finish_successor(writer, &key, slices).await?;

@@ -32,9 +32,9 @@ impl ResponseStore {
     pub async fn share_own_secret(&self) {
         let known = self.shared_secrets();
         let bytes = self.cache.secret();
-        if known.iter().all(|own| own.bytes != bytes) {
+        if known.iter().all(|secret| secret.bytes != bytes) {
             let since_ms =
-                known.last().map_or(0, |own| own.since_ms.saturating_add(1)).max(now_ms());
+                known.last().map_or(0, |secret| secret.since_ms.saturating_add(1)).max(now_ms());
             self.add_secrets(vec![KeySecret { since_ms, bytes }]).await;
         }
     }
@@ -62,21 +62,24 @@ impl ResponseStore {
 
     /// The oldest shared secret, unless this member has brought responses with its own into the cluster.
     pub(crate) fn original_secret(&self) -> [u8; 16] {
-        let own = self.cache.secret();
+        let local = self.cache.secret();
         let all = self.secrets.all.load();
-        all.iter().find(|it| it.bytes == own).or(all.first()).map_or(own, |it| it.bytes)
+        all.iter()
+            .find(|secret| secret.bytes == local)
+            .or(all.first())
+            .map_or(local, |secret| secret.bytes)
     }
 
     /// All with which stored keys may have been made, the oldest shared one first.
     pub(crate) fn all_secrets(&self) -> Vec<[u8; 16]> {
-        let mut all: Vec<_> = self.secrets.all.load().iter().map(|own| own.bytes).collect();
-        all.extend(Some(self.cache.secret()).filter(|own| !all.contains(own)));
+        let mut all: Vec<_> = self.secrets.all.load().iter().map(|secret| secret.bytes).collect();
+        all.extend(Some(self.cache.secret()).filter(|secret| !all.contains(secret)));
         all
     }
 
     /// The key that `make` gives for the first secret with which it is stored, or else for the oldest.
     pub(crate) fn hashed_key(&self, make: impl Fn([u8; 16]) -> String) -> String {
-        let Some(usual) = self.secrets.all.load().first().map(|own| make(own.bytes)) else {
+        let Some(usual) = self.secrets.all.load().first().map(|secret| make(secret.bytes)) else {
             return make(self.cache.secret());
         };
         if self.may_hold(&usual) {

@@ -41,10 +41,10 @@ impl SoftRules {
     /// Adds the rules of `other`. Of two for the same responses, the later one stays.
     pub(super) fn merge(&mut self, other: Self) {
         self.all = self.all.max(other.all);
-        let own = [&mut self.keys, &mut self.prefixes, &mut self.tags];
-        for (own, other) in own.into_iter().zip([other.keys, other.prefixes, other.tags]) {
+        let rules = [&mut self.keys, &mut self.prefixes, &mut self.tags];
+        for (rules, other) in rules.into_iter().zip([other.keys, other.prefixes, other.tags]) {
             for (text, time) in other {
-                let known = own.entry(text).or_default();
+                let known = rules.entry(text).or_default();
                 *known = time.max(*known);
             }
         }

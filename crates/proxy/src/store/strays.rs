@@ -29,8 +29,9 @@ impl ResponseStore {
     /// Those under a stem. Empty if the cache cannot tell now.
     pub async fn stray_slices(&self, stem: &str) -> Vec<StraySlices> {
         let store = self.uncounted();
-        let most = usize::try_from(MAX_SLICES).unwrap_or(usize::MAX);
-        let keys = store.cache.try_sorted_keys(&format!("{stem}#"), most).await.unwrap_or_default();
+        let max_keys = usize::try_from(MAX_SLICES).unwrap_or(usize::MAX);
+        let keys =
+            store.cache.try_sorted_keys(&format!("{stem}#"), max_keys).await.unwrap_or_default();
         let mut strays = Vec::new();
         for slices in by_body(keys) {
             if let Ok(head) = store.reopen(&slices.head_key).await

@@ -46,8 +46,8 @@ fn fitting(head: &Stored) -> (Vec<&str>, bool) {
     let others = words(head, SURROGATE_KEY, b" \t").chain(words(head, XKEY, b", \t"));
     for tag in others.filter(|tag| seen.insert(*tag)) {
         let used: &mut usize = used.get_or_insert_with(|| {
-            let own: usize = tags.iter().copied().map(str::len).sum();
-            BEFORE_HEAD_BYTES + head.to_bytes().len() + own
+            let tag_bytes: usize = tags.iter().copied().map(str::len).sum();
+            BEFORE_HEAD_BYTES + head.to_bytes().len() + tag_bytes
         });
         if tags.len() < MAX_TAGS && tag.len() <= MAX_TAG_BYTES && *used + tag.len() <= MAX_BYTES {
             *used += tag.len();

@@ -44,7 +44,7 @@ impl SummedObject {
     ) {
         let len = writer.written();
         let field = match self {
-            Self::Whole => RightSums::format(&(0..len), len, &[sum]).map(|own| (VERIFIED, own)),
+            Self::Whole => RightSums::format(&(0..len), len, &[sum]).map(|sums| (VERIFIED, sums)),
             Self::Slice => Some((CHECKSUM, sum.into())),
             Self::RightSlice => Some((RIGHT_CHECKSUM, sum.into())),
         };

@@ -160,7 +160,7 @@ impl ServerBody {
                 let short = || OriginError::Broken("it is shorter than its Content-Range".into());
                 return Poll::Ready(Some(last.ok_or_else(short)));
             };
-            let Some(bytes) = frame.into_data().ok().filter(|own| !own.is_empty()) else {
+            let Some(bytes) = frame.into_data().ok().filter(|data| !data.is_empty()) else {
                 continue;
             };
             let long = || OriginError::Refused("it is longer than its Content-Range".into());

@@ -165,7 +165,7 @@ impl OriginClient {
         server.counter.answered(head.status, began.elapsed());
         if StatusClass::of(head.status) == StatusClass::Outage {
             let pause =
-                head.headers.get(RETRY_AFTER).and_then(|own| own.to_str().ok()?.parse().ok());
+                head.headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.parse().ok());
             return Err(OriginError::BucketBusy {
                 status: head.status,
                 pause_s: pause.unwrap_or(1),
@@ -317,7 +317,7 @@ mod tests {
             <Contents><Key>other</Key><Size>1</Size></Contents></ListBucketResult>";
         let read = |xml: &str| page(xml.as_bytes(), "p/", "/m/");
         let BucketPage { objects, next } = read(xml).expect("a page");
-        let objects: Vec<_> = objects.iter().map(|one| (&*one.path, one.bytes)).collect();
+        let objects: Vec<_> = objects.iter().map(|object| (&*object.path, object.bytes)).collect();
         assert_eq!(
             (objects, next.as_deref()),
             (vec![("/m/a%20%26%20%C3%B6%2B%20", 7)], Some("n+1"))

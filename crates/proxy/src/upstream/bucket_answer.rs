@@ -59,15 +59,15 @@ impl BucketAnswer {
         let text = |name: HeaderName| fields.get(name).and_then(|value| value.to_str().ok());
         let number = status.as_u16();
         let code = text(ERROR_CODE);
-        let region = text(REGION).filter(|own| own.len() <= MAX_REGION_BYTES);
+        let region = text(REGION).filter(|region| region.len() <= MAX_REGION_BYTES);
         // Clients would take a redirect without a target for the object.
         let leads_nowhere =
             status.is_redirection() && number != 304 && !fields.contains_key(LOCATION);
         if leads_nowhere
-            || matches!(number, 301 | 400) && region.is_some_and(|own| own != own_region)
+            || matches!(number, 301 | 400) && region.is_some_and(|region| region != own_region)
         {
-            let place =
-                region.map_or("at another endpoint".into(), |own| format!("in the region {own}"));
+            let place = region
+                .map_or("at another endpoint".into(), |region| format!("in the region {region}"));
             return Self::Outage(BucketOutage::Endpoint(format!(
                 "the bucket answers {number} because it is {place}; correct origin and s3_region"
             )));
@@ -114,7 +114,7 @@ pub(super) fn fit_for_all_clients(status: StatusCode, fields: &mut HeaderMap) {
 /// The members of a field, sorted and in lower case.
 fn listed(fields: &HeaderMap, name: &HeaderName) -> Vec<String> {
     let all = fields.get_all(name).iter().flat_map(|line| members(line.as_bytes()));
-    let mut all: Vec<_> = all.map(|one| String::from_utf8_lossy(one).to_lowercase()).collect();
+    let mut all: Vec<_> = all.map(|name| String::from_utf8_lossy(name).to_lowercase()).collect();
     all.sort_unstable();
     all
 }

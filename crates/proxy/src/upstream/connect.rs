@@ -55,8 +55,10 @@ impl ServerAddress {
     ) -> Self {
         let is_encrypted = *scheme == Scheme::HTTPS;
         let (tls, tls_name) = match &settings.tls {
-            Some(own) if reach == Reach::Origin => (&own.for_origins, own.name.clone()),
-            Some(own) => (&own.for_others, None),
+            Some(route_tls) if reach == Reach::Origin => {
+                (&route_tls.for_origins, route_tls.name.clone())
+            }
+            Some(route_tls) => (&route_tls.for_others, None),
             None => (tls, None),
         };
         Self {
@@ -136,7 +138,7 @@ impl ServerAddress {
         tls: &Arc<ClientConfig>,
     ) -> Result<TlsStream<TcpStream>, OriginError> {
         let trusting = |certificate: Option<Bytes>| {
-            certificate.map_or_else(|| tls.clone(), |own| pinned(tls, own))
+            certificate.map_or_else(|| tls.clone(), |certificate| pinned(tls, certificate))
         };
         // tokio-rustls reports the errors of TLS itself as this kind.
         let is_refused = |error: &io::Error| error.kind() == io::ErrorKind::InvalidData;

@@ -72,13 +72,13 @@ impl OriginCounters {
         counter
     }
 
-    fn among(&self, most: usize, origin: &str) -> Arc<OriginCounter> {
+    fn among(&self, max_origins: usize, origin: &str) -> Arc<OriginCounter> {
         let mut known = self.known.lock();
         let find = |origin: &str| known.iter().find(|counter| counter.origin == origin).cloned();
         if let Some(counter) = find(origin) {
             return counter;
         }
-        let is_full = known.len() >= most;
+        let is_full = known.len() >= max_origins;
         if let Some(counter) = find(OTHERS).filter(|_| is_full) {
             return counter;
         }

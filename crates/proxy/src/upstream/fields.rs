@@ -122,9 +122,10 @@ pub(crate) fn change_response(status: StatusCode, headers: &mut HeaderMap, chang
         return changes.apply(headers);
     }
     let sets_lifetime = |(name, value): &(HeaderName, HeaderValue)| {
-        let said =
+        let directives =
             ResponseDirectives::of(&HeaderMap::from_iter([(CACHE_CONTROL, value.clone())]), &[]);
-        let grants = said.s_maxage.or(said.max_age).is_some_and(|lifetime| !lifetime.is_zero());
+        let grants =
+            directives.s_maxage.or(directives.max_age).is_some_and(|lifetime| !lifetime.is_zero());
         name == EXPIRES || name.as_str().ends_with("cache-control") && grants
     };
     let set = changes.set.iter().filter(|change| !sets_lifetime(change)).cloned().collect();

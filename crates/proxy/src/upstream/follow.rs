@@ -424,7 +424,8 @@ fn at_origin(settings: &RouteSettings, headers: &HeaderMap, url: &Uri, next: &Ur
     let scheme = next.scheme_str()?;
     let authority = as_in_settings(settings, url)?;
     // Applications take the scheme from `X-Forwarded-Proto`.
-    let is_told = headers.get(fields::X_FORWARDED_PROTO).is_some_and(|told| told == scheme);
+    let is_told =
+        headers.get(fields::X_FORWARDED_PROTO).is_some_and(|forwarded| forwarded == scheme);
     let named = format!("{scheme}://{host}/").parse().ok()?;
     if !is_same_server(&named, next) || !is_told && url.scheme() != next.scheme() {
         return None;

@@ -47,11 +47,11 @@ impl Redirects<'_> {
                     fields.append(&name, value.clone());
                 }
             }
-            let said = ResponseDirectives::of(redirect, &policy.targeted);
-            is_private |= said.private == DirectiveScope::Everything
-                || self.had_credentials && !said.public && said.s_maxage.is_none();
-            must_revalidate |= said.must_revalidate || said.proxy_revalidate;
-            cap = cap.min(lifetime_of_redirect(policy, redirect, &said, now));
+            let directives = ResponseDirectives::of(redirect, &policy.targeted);
+            is_private |= directives.private == DirectiveScope::Everything
+                || self.had_credentials && !directives.public && directives.s_maxage.is_none();
+            must_revalidate |= directives.must_revalidate || directives.proxy_revalidate;
+            cap = cap.min(lifetime_of_redirect(policy, redirect, &directives, now));
         }
         // A lifetime that is only guessed must not become a stated one, which all users would share.
         let last = ResponseDirectives::of(fields, &policy.targeted);
@@ -71,8 +71,9 @@ impl Redirects<'_> {
             return;
         }
         let status = if is_success(status) { StatusCode::OK } else { status };
-        let own = freshness(policy, status, fields, now);
-        let left = (is_renewal || own.lifetime() > cap).then(|| time_left(&own, now).min(cap));
+        let stated = freshness(policy, status, fields, now);
+        let left =
+            (is_renewal || stated.lifetime() > cap).then(|| time_left(&stated, now).min(cap));
         // The other server did not see the credentials, so it had no reason to say `public`.
         let is_public = self.had_credentials && self.has_left && status == StatusCode::OK;
         if left.is_none() && !is_public && !must_revalidate {
@@ -82,14 +83,16 @@ impl Redirects<'_> {
             fields.remove(AGE);
             fields.remove(EXPIRES);
         }
-        edit(policy, fields, |said| {
-            said.public |= is_public && said.private != DirectiveScope::Everything;
+        edit(policy, fields, |directives| {
+            directives.public |= is_public && directives.private != DirectiveScope::Everything;
             // It also allows sharing in spite of `Authorization`, which only the redirects' `public` has allowed so far.
-            said.must_revalidate |= must_revalidate && (self.has_left || !self.had_credentials);
+            directives.must_revalidate |=
+                must_revalidate && (self.has_left || !self.had_credentials);
             if let Some(left) = left {
-                said.max_age = Some(said.max_age.map_or(left, |own| own.min(left)));
-                said.s_maxage = said.s_maxage.map(|own| own.min(left));
-                (said.immutable, said.stale_while_revalidate) = (false, None);
+                directives.max_age =
+                    Some(directives.max_age.map_or(left, |stated| stated.min(left)));
+                directives.s_maxage = directives.s_maxage.map(|stated| stated.min(left));
+                (directives.immutable, directives.stale_while_revalidate) = (false, None);
             }
         });
     }
@@ -99,20 +102,21 @@ impl Redirects<'_> {
 fn lifetime_of_redirect(
     policy: &Policy,
     fields: &HeaderMap,
-    said: &ResponseDirectives,
+    directives: &ResponseDirectives,
     now: Timestamp,
 ) -> Duration {
-    if said.no_store || said.no_cache == DirectiveScope::Everything {
+    if directives.no_store || directives.no_cache == DirectiveScope::Everything {
         return policy.default_lifetime.unwrap_or_default();
     }
-    if !states_lifetime(fields, said) {
+    if !states_lifetime(fields, directives) {
         return policy.default_lifetime.unwrap_or(UNSTATED);
     }
     time_left(&freshness(policy, StatusCode::FOUND, fields, now), now)
 }
 
-fn states_lifetime(fields: &HeaderMap, said: &ResponseDirectives) -> bool {
-    said.s_maxage.or(said.max_age).is_some() || !said.targeted && fields.contains_key(EXPIRES)
+fn states_lifetime(fields: &HeaderMap, directives: &ResponseDirectives) -> bool {
+    directives.s_maxage.or(directives.max_age).is_some()
+        || !directives.targeted && fields.contains_key(EXPIRES)
 }
 
 /// Gives a success a lifetime without end, unless it is for one client. `request` must be a `GET`, also for the response to a `HEAD`.
@@ -132,12 +136,13 @@ pub(crate) fn make_immutable(
     }
     fields.remove(AGE);
     fields.remove(EXPIRES);
-    edit(policy, fields, |said| {
-        if said.no_cache == DirectiveScope::Everything {
-            said.no_cache = DirectiveScope::Nothing;
+    edit(policy, fields, |directives| {
+        if directives.no_cache == DirectiveScope::Everything {
+            directives.no_cache = DirectiveScope::Nothing;
         }
-        said.s_maxage = said.s_maxage.map(|_| FOREVER);
-        (said.max_age, said.immutable, said.no_store) = (Some(FOREVER), true, false);
+        directives.s_maxage = directives.s_maxage.map(|_| FOREVER);
+        (directives.max_age, directives.immutable, directives.no_store) =
+            (Some(FOREVER), true, false);
     });
 }
 
@@ -163,8 +168,9 @@ pub(crate) fn keep_refusal_private(policy: &Policy, status: StatusCode, fields: 
 }
 
 fn make_private(policy: &Policy, fields: &mut HeaderMap) {
-    edit(policy, fields, |said| {
-        (said.private, said.public, said.s_maxage) = (DirectiveScope::Everything, false, None);
+    edit(policy, fields, |directives| {
+        (directives.private, directives.public, directives.s_maxage) =
+            (DirectiveScope::Everything, false, None);
     });
 }
 
@@ -184,22 +190,22 @@ fn time_left(freshness: &Freshness, now: Timestamp) -> Duration {
 /// Changes the directives in `Cache-Control`, and in each field that replaces it for the node.
 fn edit(policy: &Policy, fields: &mut HeaderMap, change: impl Fn(&mut ResponseDirectives)) {
     let targeted = policy.targeted.iter().filter_map(|name| {
-        let said = ResponseDirectives::of(fields, std::slice::from_ref(name));
-        said.targeted.then(|| (name.clone(), said))
+        let directives = ResponseDirectives::of(fields, std::slice::from_ref(name));
+        directives.targeted.then(|| (name.clone(), directives))
     });
     let all: Vec<_> =
         targeted.chain([(CACHE_CONTROL, ResponseDirectives::of(fields, &[]))]).collect();
-    for (name, mut said) in all {
-        change(&mut said);
+    for (name, mut directives) in all {
+        change(&mut directives);
         let mut lines = fields.get_all(&name).iter().filter_map(|line| line.to_str().ok());
         let no_transform = lines.any(|line| line.to_ascii_lowercase().contains("no-transform"));
-        let value = HeaderValue::try_from(text(&said, no_transform));
+        let value = HeaderValue::try_from(text(&directives, no_transform));
         fields.insert(name, value.unwrap_or(HeaderValue::from_static("private")));
     }
 }
 
-fn text(said: &ResponseDirectives, no_transform: bool) -> String {
-    let scopes = [("private", &said.private), ("no-cache", &said.no_cache)];
+fn text(directives: &ResponseDirectives, no_transform: bool) -> String {
+    let scopes = [("private", &directives.private), ("no-cache", &directives.no_cache)];
     let scopes = scopes.into_iter().filter_map(|(name, scope)| match scope {
         DirectiveScope::Nothing => None,
         DirectiveScope::Everything => Some(name.to_owned()),
@@ -209,20 +215,20 @@ fn text(said: &ResponseDirectives, no_transform: bool) -> String {
         }
     });
     let times = [
-        ("max-age", said.max_age),
-        ("s-maxage", said.s_maxage),
-        ("stale-while-revalidate", said.stale_while_revalidate),
-        ("stale-if-error", said.stale_if_error),
+        ("max-age", directives.max_age),
+        ("s-maxage", directives.s_maxage),
+        ("stale-while-revalidate", directives.stale_while_revalidate),
+        ("stale-if-error", directives.stale_if_error),
     ];
     let times =
         times.into_iter().filter_map(|(name, time)| Some(format!("{name}={}", time?.as_secs())));
     let flags = [
-        ("public", said.public),
-        ("no-store", said.no_store),
-        ("must-understand", said.must_understand),
-        ("must-revalidate", said.must_revalidate),
-        ("proxy-revalidate", said.proxy_revalidate),
-        ("immutable", said.immutable),
+        ("public", directives.public),
+        ("no-store", directives.no_store),
+        ("must-understand", directives.must_understand),
+        ("must-revalidate", directives.must_revalidate),
+        ("proxy-revalidate", directives.proxy_revalidate),
+        ("immutable", directives.immutable),
         ("no-transform", no_transform),
     ];
     let flags = flags.into_iter().filter(|(_, is_set)| *is_set).map(|(name, _)| name.to_owned());
@@ -287,7 +293,7 @@ mod tests {
     #[test]
     fn only_successes_for_all_become_immutable() {
         let immutable = "max-age=315360000, immutable";
-        for (asked, status, said, expected) in [
+        for (asked, status, directives, expected) in [
             ("", 200, "no-store, no-cache|age: 5", immutable),
             ("", 206, "", immutable),
             ("", 200, "private", "private"),
@@ -305,11 +311,11 @@ mod tests {
         ] {
             let uri = "/a".parse().unwrap();
             let asked = fields(asked);
-            let mut result = fields(said);
+            let mut result = fields(directives);
             let request = RequestHead::new(&http::Method::GET, &uri, &asked);
             let status = StatusCode::from_u16(status).unwrap();
             make_immutable(&Policy::default(), &request, status, &mut result, NOW);
-            assert_eq!(result, fields(expected), "{asked:?} {status} {said}");
+            assert_eq!(result, fields(expected), "{asked:?} {status} {directives}");
         }
     }
 }

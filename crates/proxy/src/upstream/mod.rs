@@ -224,7 +224,10 @@ impl OriginClient {
                                 .is_none_or(|earlier| is_missing(earlier.status()))
                         {
                             if !goes_on {
-                                return Ok(marked(response, failed.iter().any(|own| *own < index)));
+                                return Ok(marked(
+                                    response,
+                                    failed.iter().any(|failed_index| *failed_index < index),
+                                ));
                             }
                             passed_over = Some(Box::new(response));
                         }
@@ -258,7 +261,8 @@ pub(crate) fn as_from_origin(
     target: &PathAndQuery,
     mut response: Response<OriginBody>,
 ) -> Response<OriginBody> {
-    let url = route.settings.origins.first().and_then(|own| own.url_of(&target.clone().into()));
+    let url =
+        route.settings.origins.first().and_then(|origin| origin.url_of(&target.clone().into()));
     response.extensions_mut().insert(AskedUrl(url.unwrap_or_default()));
     response
 }

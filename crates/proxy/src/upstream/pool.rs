@@ -376,8 +376,8 @@ impl Slot {
         handshake: Option<&LoginHandshake>,
         limit: Duration,
     ) -> Result<ConnectionLease, OriginError> {
-        let own = handshake.and_then(|handshake| handshake.take(&self.server.key));
-        if let Some(sender) = own.or_else(|| self.kept(reuse)) {
+        let of_handshake = handshake.and_then(|handshake| handshake.take(&self.server.key));
+        if let Some(sender) = of_handshake.or_else(|| self.kept(reuse)) {
             return Ok(self.lease(sender, true));
         }
         // Boxed: it is rare, and larger than all else that a request carries.

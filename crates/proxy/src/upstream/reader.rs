@@ -63,12 +63,12 @@ impl BodyReader {
         };
         let mut left = len;
         for bytes in &mut read {
-            let own = at_most(bytes.len(), left);
+            let body_bytes = at_most(bytes.len(), left);
             // Bytes beyond the body must not become the response to the next request.
-            lease.is_last |= own < bytes.len();
-            bytes.truncate(own);
-            counter.received(own);
-            left -= own as u64;
+            lease.is_last |= body_bytes < bytes.len();
+            bytes.truncate(body_bytes);
+            counter.received(body_bytes);
+            left -= body_bytes as u64;
         }
         read.retain(|bytes| !bytes.is_empty());
         let direct =
@@ -117,24 +117,24 @@ impl BodyReader {
         Poll::Ready(Ok(copied))
     }
 
-    /// The next bytes, at least one and at most `most`. `None`: the body is complete.
+    /// The next bytes, at least one and at most `max_len`. `None`: the body is complete.
     pub(crate) fn poll_chunk(
         &mut self,
         cx: &mut Context<'_>,
-        most: u64,
+        max_len: u64,
     ) -> Poll<Result<Option<Bytes>, OriginError>> {
         let mut bytes = match (self.unread.pop_front(), &mut self.rest) {
             (Some(bytes), _) => bytes,
             (None, Rest::Frames(body)) => ready!(poll_data(body, cx))?,
             (None, Rest::Socket(direct)) => {
-                let read = ready!(direct.poll_chunk(cx, most));
+                let read = ready!(direct.poll_chunk(cx, max_len));
                 self.after_read(read)?
             }
             (None, Rest::Broken) => return Poll::Ready(Err(ended_early())),
             (None, Rest::Nothing) => Bytes::new(),
         };
-        if bytes.len() as u64 > most {
-            self.unread.push_front(bytes.split_off(at_most(bytes.len(), most)));
+        if bytes.len() as u64 > max_len {
+            self.unread.push_front(bytes.split_off(at_most(bytes.len(), max_len)));
         }
         Poll::Ready(Ok((!bytes.is_empty()).then_some(bytes)))
     }
@@ -167,8 +167,12 @@ impl BodyReader {
 }
 
 impl Direct {
-    fn poll_chunk(&mut self, cx: &mut Context<'_>, most: u64) -> Poll<Result<Bytes, OriginError>> {
-        let wanted = at_most(CHUNK_BYTES, most.min(self.left));
+    fn poll_chunk(
+        &mut self,
+        cx: &mut Context<'_>,
+        max_len: u64,
+    ) -> Poll<Result<Bytes, OriginError>> {
+        let wanted = at_most(CHUNK_BYTES, max_len.min(self.left));
         let mut chunks = take(&mut self.chunks);
         // Short chunks that are still in use share a buffer, rather than hold one each.
         if !chunks.try_reclaim(wanted) && chunks.capacity() <= wanted / 4 {

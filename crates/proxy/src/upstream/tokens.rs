@@ -98,8 +98,8 @@ impl<'a> TokenLogin<'a> {
             token_url(challenge, self.scope).map(|url| route.with_configured_address(url));
         let (count, earlier) = {
             let granted = self.granted.lock();
-            let same = granted.iter().find(|one| one.key == key && one.service == service);
-            (granted.len(), same.map(|one| one.value.clone()))
+            let same = granted.iter().find(|token| token.key == key && token.service == service);
+            (granted.len(), same.map(|token| token.value.clone()))
         };
         if let Some(value) = earlier {
             let is_refused = sent == Some(&value);
@@ -118,7 +118,7 @@ impl<'a> TokenLogin<'a> {
                 Ok(token) => token,
                 Err(refusal) => return Ok(LoginOutcome::NoToken(refusal)),
             },
-            (None, Some(own)) if sent != Some(own) => (own.clone(), MAX_LIFETIME),
+            (None, Some(login)) if sent != Some(login) => (login.clone(), MAX_LIFETIME),
             (None, _) => return Ok(LoginOutcome::Denied),
         };
         value.set_sensitive(true);
@@ -134,8 +134,8 @@ impl Challenges for TokenLogin<'_> {
             return self.credentials.cloned();
         }
         let key = self.key(elsewhere);
-        let ((own, value, lifetime), age) = self.tokens.0.get(key)?;
-        (own == key && age < lifetime).then_some(value)
+        let ((stored_key, value, lifetime), age) = self.tokens.0.get(key)?;
+        (stored_key == key && age < lifetime).then_some(value)
     }
 
     fn answer<'a>(
@@ -154,11 +154,11 @@ fn token_url(fields: &HeaderMap, scope: Option<&str>) -> Option<Uri> {
     let lines = fields.get_all(WWW_AUTHENTICATE).iter().filter_map(|line| line.to_str().ok());
     let mut challenges = lines.flat_map(ChallengeParser::new).flatten();
     let ChallengeRef { params, .. } =
-        challenges.find(|one| one.scheme.eq_ignore_ascii_case("bearer"))?;
+        challenges.find(|challenge| challenge.scheme.eq_ignore_ascii_case("bearer"))?;
     let named = |name: &str| {
         params
             .iter()
-            .find(|(own, _)| own.eq_ignore_ascii_case(name))
+            .find(|(parameter, _)| parameter.eq_ignore_ascii_case(name))
             .map(|(_, value)| value.to_unescaped())
     };
     let mut url = named("realm")?;

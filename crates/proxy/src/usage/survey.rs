@@ -80,22 +80,23 @@ pub(super) type BlobAmount = (u64, u64, u64, Option<usize>);
 pub(super) type BlobName = (u64, u64, usize);
 
 impl UsageSurvey {
-    /// Keeps only the largest `most` rows, blobs and names. The sums of the routes stay, as far as their blobs need no name to count.
-    pub fn shorten(&mut self, most: usize) {
+    /// Keeps only the largest `max_rows` rows, blobs and names. The sums of the routes stay, as far as their blobs need no name to count.
+    pub fn shorten(&mut self, max_rows: usize) {
         let mut rows: BTreeMap<UsageLabel, UsageAmount> = BTreeMap::new();
         self.blobs.sort_unstable_by_key(|(_, bytes, ..)| Reverse(*bytes));
-        for (_, bytes, objects, label) in self.blobs.drain(most.min(self.blobs.len())..) {
+        for (_, bytes, objects, label) in self.blobs.drain(max_rows.min(self.blobs.len())..) {
             if let Some(label) = label.and_then(|label| self.labels.get(label)) {
                 *rows.entry(label.clone()).or_default() += UsageAmount { bytes, objects };
             }
         }
         self.rows.sort_unstable_by_key(|row| Reverse(row.amount.bytes));
         for (place, UsageRow { label, amount }) in self.rows.drain(..).enumerate() {
-            *rows.entry(if place < most { label } else { label.of_rest() }).or_default() += amount;
+            *rows.entry(if place < max_rows { label } else { label.of_rest() }).or_default() +=
+                amount;
         }
         self.rows = rows.into_iter().map(|(label, amount)| UsageRow { label, amount }).collect();
         self.names.sort_unstable_by_key(|(_, len, _)| Reverse(*len));
-        self.names.truncate(most);
+        self.names.truncate(max_rows);
         self.drop_unused_labels();
     }
 

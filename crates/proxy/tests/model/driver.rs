@@ -333,8 +333,10 @@ impl Driver {
                     return;
                 }
                 let is_slow = !self.origin.scenario.link.slice_time.is_zero();
-                let has_failed = history.exchanges.iter().any(|one| one.fault.is_failure());
-                let is_faultless = history.exchanges.iter().all(|one| one.fault == Fault::None);
+                let has_failed =
+                    history.exchanges.iter().any(|exchange| exchange.fault.is_failure());
+                let is_faultless =
+                    history.exchanges.iter().all(|exchange| exchange.fault == Fault::None);
                 (has_failed, is_faultless, is_slow && history.transfers() > 0)
             };
             let before = self.recorder.now();

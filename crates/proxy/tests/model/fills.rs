@@ -95,17 +95,19 @@ pub(crate) fn is_undisturbed(scenario: &Scenario, history: &History) -> bool {
 
 /// What an [undisturbed](is_undisturbed) fill may cost the origin, even across restarts.
 pub(crate) fn cost(scenario: &Scenario, history: &History) -> Result<(), &'static str> {
-    let with = |status| history.exchanges.iter().filter(move |one| one.status == status);
+    let with = |status| history.exchanges.iter().filter(move |exchange| exchange.status == status);
     // A client that leaves, or is cut off by a restart, may take along a response whose head is not stored yet.
     let unanswered = history.visits.iter().filter(|visit| visit.status == 0).count();
-    let is_body =
-        |one: &&Exchange| one.request.starts_with("GET") && one.body_bytes == scenario.resource.len;
+    let is_body = |exchange: &&Exchange| {
+        exchange.request.starts_with("GET") && exchange.body_bytes == scenario.resource.len
+    };
     // A body of up to two slices is stored whole, so a restart loses all of it.
     let lost = if scenario.resource.len > 2 * SLICE_BYTES { 0 } else { history.restarts.len() };
     if with(200).filter(is_body).count() > 1 + unanswered + lost {
         return Err("a body that has a fill is asked for again as a whole");
     }
-    let bytes: usize = with(206).filter(|one| one.is_sent).map(|one| one.body_bytes).sum();
+    let bytes: usize =
+        with(206).filter(|exchange| exchange.is_sent).map(|exchange| exchange.body_bytes).sum();
     if history.surviving_bytes + bytes > scenario.resource.len + history.visits.len() * SLICE_BYTES
     {
         return Err("slices are fetched twice");
@@ -115,7 +117,8 @@ pub(crate) fn cost(scenario: &Scenario, history: &History) -> Result<(), &'stati
 
 /// A lone client's fill opens no further connections once the origin has refused one.
 pub(crate) fn backs_off(history: &History) -> Result<(), &'static str> {
-    let refused = history.exchanges.iter().filter(|one| one.fault == Fault::Throttle).count();
+    let refused =
+        history.exchanges.iter().filter(|exchange| exchange.fault == Fault::Throttle).count();
     if history.visits.len() == 1 && refused > MAX_REQUESTS {
         return Err("a fill goes on with more requests than the origin takes");
     }
@@ -124,39 +127,44 @@ pub(crate) fn backs_off(history: &History) -> Result<(), &'static str> {
 
 pub(crate) fn situations(history: &History) -> Vec<Situation> {
     let all = || history.exchanges.iter();
-    let ranges = || all().filter(|one| one.status == 206);
-    let is_during =
-        |one: &Exchange, other: &Exchange| (other.began..other.ended).contains(&one.began);
+    let ranges = || all().filter(|exchange| exchange.status == 206);
+    let is_during = |exchange: &Exchange, other: &Exchange| {
+        (other.began..other.ended).contains(&exchange.began)
+    };
     // A mirror does not pass on the field that names the client. These ranges are the fill's own in any case.
-    let is_of_fill = |one: &Exchange| {
-        let mut running =
-            history.visits.iter().filter(|visit| (visit.began..visit.ended).contains(&one.began));
+    let is_of_fill = |exchange: &Exchange| {
+        let mut running = history
+            .visits
+            .iter()
+            .filter(|visit| (visit.began..visit.ended).contains(&exchange.began));
         running.all(|visit| visit.client.wants == Wants::Whole)
     };
-    let last_byte = |one: &Exchange| Some(one.range.as_ref()?.split_once('-')?.1.to_owned());
-    let beside = |one: &Exchange| {
-        is_of_fill(one) && all().any(|other| other.status == 200 && is_during(one, other))
+    let last_byte =
+        |exchange: &Exchange| Some(exchange.range.as_ref()?.split_once('-')?.1.to_owned());
+    let beside = |exchange: &Exchange| {
+        is_of_fill(exchange) && all().any(|other| other.status == 200 && is_during(exchange, other))
     };
-    let repeats = |one: &Exchange| {
+    let repeats = |exchange: &Exchange| {
         let mut slow = ranges().filter(|other| other.fault == Fault::Crawl && !other.is_sent);
-        slow.any(|other| other.began < one.began && last_byte(other) == last_byte(one))
+        slow.any(|other| other.began < exchange.began && last_byte(other) == last_byte(exchange))
     };
-    let is_changed = |one: &Exchange| {
-        let visit = one.client.map(|number| &history.visits[number]);
-        one.range.is_some()
-            && one.is_answer()
-            && visit
-                .is_some_and(|own| own.answered < one.began && own.version < one.content.version)
+    let is_changed = |exchange: &Exchange| {
+        let visit = exchange.client.map(|number| &history.visits[number]);
+        exchange.range.is_some()
+            && exchange.is_answer()
+            && visit.is_some_and(|earlier| {
+                earlier.answered < exchange.began && earlier.version < exchange.content.version
+            })
     };
-    let resumes = |one: &Exchange| {
-        is_of_fill(one) && history.restarts.iter().any(|restart| *restart < one.began)
+    let resumes = |exchange: &Exchange| {
+        is_of_fill(exchange) && history.restarts.iter().any(|restart| *restart < exchange.began)
     };
     let met = [
         (Situation::RangesBesideWholeResponse, ranges().any(beside)),
         (Situation::RepeatedStraggler, ranges().any(repeats)),
         (
             Situation::ThrottledRange,
-            all().any(|one| one.fault == Fault::Throttle && one.range.is_some()),
+            all().any(|exchange| exchange.fault == Fault::Throttle && exchange.range.is_some()),
         ),
         (Situation::ChangeBetweenRanges, all().any(is_changed)),
         (Situation::RangeAfterRestart, ranges().any(resumes)),

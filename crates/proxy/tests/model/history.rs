@@ -126,12 +126,15 @@ pub(crate) struct PurgeCall {
 impl History {
     /// The responses with a body that the origin is sending.
     pub(crate) fn transfers(&self) -> usize {
-        self.exchanges.iter().filter(|one| one.ended == NEVER && one.body_bytes > 0).count()
+        self.exchanges
+            .iter()
+            .filter(|exchange| exchange.ended == NEVER && exchange.body_bytes > 0)
+            .count()
     }
 
     /// Whether several clients have met so many refusals that one of them may have run out of patience.
     pub(crate) fn is_crowded(&self) -> bool {
-        let refused = self.exchanges.iter().filter(|one| one.fault == Fault::Throttle);
+        let refused = self.exchanges.iter().filter(|exchange| exchange.fault == Fault::Throttle);
         self.visits.len() > 1 && refused.count() > PATIENT_REQUESTS
     }
 }

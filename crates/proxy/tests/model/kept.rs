@@ -293,7 +293,7 @@ impl Model {
             HubState::Present if self.lets_read(user) => {
                 self.denied.remove(&user);
                 let all = self.denied.iter_mut().chain(&mut self.ever_denied);
-                all.for_each(|(own, is_revoked)| *is_revoked |= *own != user);
+                all.for_each(|(grantee, is_revoked)| *is_revoked |= *grantee != user);
             }
             _ => {}
         }
@@ -301,7 +301,7 @@ impl Model {
 
     fn answer(&mut self, asked: &Asked) -> Reply {
         let login = asked.field("authorization").unwrap_or_default();
-        let user = USERS.iter().position(|own| *own == login).expect("a user");
+        let user = USERS.iter().position(|known| *known == login).expect("a user");
         let error = |status, code| Reply::status(status).with(format!("x-error-code: {code}"));
         let target = &asked.target;
         let version = if target.contains(&format!("{:040}", 0)) { 0 } else { self.version };
@@ -361,7 +361,7 @@ impl Model {
             if is_served {
                 self.granted.insert((user, by_branch));
             } else if !self.is_purged {
-                self.granted.retain(|(own, _)| *own != user);
+                self.granted.retain(|(grantee, _)| *grantee != user);
             }
             return if is_served == self.lets_read(user) {
                 Ok(())
@@ -369,7 +369,7 @@ impl Model {
                 Err("the hub decides while it has the model")
             };
         }
-        let was_granted = self.granted.iter().any(|(own, _)| is_public || *own == user);
+        let was_granted = self.granted.iter().any(|(grantee, _)| is_public || *grantee == user);
         let is_owed = (is_public || self.granted.contains(&(user, by_branch)))
             && self.ever_denied.get(&user) != Some(&true)
             && newest == 0

@@ -86,13 +86,15 @@ impl Case<'_> {
     fn judge(&self) -> Verdict {
         let asked = range(self.resource, &self.visit.client);
         require(
-            self.own().all(|own| own.user != User::Signed || own.range == asked),
+            self.caused_exchanges()
+                .all(|exchange| exchange.user != User::Signed || exchange.range == asked),
             "a signed request is changed",
         )?;
         match self.visit.status {
             0 if self.visit.state == State::Left => Ok(()),
             0 => require(
-                self.own().any(|own| !own.is_answer() || own.is_broken())
+                self.caused_exchanges()
+                    .any(|exchange| !exchange.is_answer() || exchange.is_broken())
                     || self
                         .tally
                         .excuses(&[(Excuse::ManyFailures, self.failures() > MAX_FAILURES)]),
@@ -106,7 +108,9 @@ impl Case<'_> {
                 // A body that starts anew is that of the new request, which the weak tag calls the same.
                 let is_anew = || {
                     self.resource.validator == Validator::Weak
-                        && self.own().any(|own| own.is_answer() && self.body(own.content).is_ok())
+                        && self.caused_exchanges().any(|exchange| {
+                            exchange.is_answer() && self.body(exchange.content).is_ok()
+                        })
                 };
                 self.body(content).or_else(|rule| {
                     let is_equivalent = is_anew() || self.is_relabelled(content);
@@ -114,7 +118,7 @@ impl Case<'_> {
                 })
             }
             status => require(
-                self.own().any(|own| own.is_refused_with(status)),
+                self.caused_exchanges().any(|exchange| exchange.is_refused_with(status)),
                 "an error that the origin did not give to this client",
             ),
         }
@@ -132,7 +136,7 @@ impl Case<'_> {
     }
 
     /// The exchanges that the client caused.
-    fn own(&self) -> impl Iterator<Item = &Exchange> {
+    fn caused_exchanges(&self) -> impl Iterator<Item = &Exchange> {
         self.history.exchanges.iter().filter(|exchange| self.is_own(exchange))
     }
 
@@ -269,8 +273,10 @@ impl Case<'_> {
         let is_due = self.resource.sets_cookie
             && !self.history.has_lost_member
             && self.resource.caching != Caching::Revalidating
-            && self.own().any(|own| {
-                own.is_answer() && own.fault == Fault::None && own.ended < self.visit.answered
+            && self.caused_exchanges().any(|exchange| {
+                exchange.is_answer()
+                    && exchange.fault == Fault::None
+                    && exchange.ended < self.visit.answered
             });
         require(!is_due || cookies.iter().next().is_some(), "the client's cookie is lost")
     }
@@ -390,7 +396,7 @@ impl Case<'_> {
         // Other clients can take all turns of the server that has the right tag.
         let is_unlucky = self.resource.validator == Validator::TagPerServer
             && self.history.visits.len() > 1
-            && self.own().count() >= UNLUCKY_REQUESTS;
+            && self.caused_exchanges().count() >= UNLUCKY_REQUESTS;
         // No range names the rest of such a body.
         let is_generated = self.visit.client.wants == Wants::TwoRanges || self.visit.status == 416;
         let is_lost = is_broken
@@ -479,19 +485,21 @@ fn asked_once(scenario: &Scenario, history: &History) -> Verdict {
         && !is_personal
         && history.version == 0;
     // A purge can cost the response that is under way, and one that begins while the purge runs.
-    let most = 1 + 2 * history.purges.len();
+    let limit = 1 + 2 * history.purges.len();
     // The place of a suffix is not known before its response, `HEAD` has no body, and a signed range cannot be widened.
     let is_apart = |exchange: &Exchange| {
         let wants = exchange.client.map(|number| history.visits[number].client.wants);
         matches!(wants, Some(Wants::Suffix(_) | Wants::Head)) || exchange.user == User::Signed
     };
-    history.exchanges.iter().try_for_each(|one| {
-        let all =
-            history.exchanges.iter().filter(|other| other.content.variant == one.content.variant);
+    history.exchanges.iter().try_for_each(|checked| {
+        let all = history
+            .exchanges
+            .iter()
+            .filter(|other| other.content.variant == checked.content.variant);
         let bytes: usize =
             all.clone().filter(|other| !is_apart(other)).map(|other| other.body_bytes).sum();
         require(
-            !is_whole || all.count() <= most,
+            !is_whole || all.count() <= limit,
             "the origin is asked again for a response that it let the proxy share",
         )?;
         require(

@@ -139,7 +139,7 @@ impl Origin {
             }
         }
         let is_busy =
-            self.scenario.link.max_transfers.is_some_and(|most| history.transfers() >= most);
+            self.scenario.link.max_transfers.is_some_and(|limit| history.transfers() >= limit);
         if is_busy && response.has_body && !response.body.is_empty() {
             (response.status, response.fault) = (429, Fault::Throttle);
             (response.fields, response.body) = ("retry-after: 1\r\n".to_owned(), Vec::new());
@@ -262,7 +262,7 @@ impl Request {
     }
 
     pub(crate) fn field(&self, name: &str) -> Option<&str> {
-        self.fields.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
+        self.fields.iter().find(|(field, _)| field == name).map(|(_, value)| value.as_str())
     }
 
     pub(crate) fn user(&self) -> User {
@@ -335,8 +335,8 @@ impl Response {
                 self.add("content-range", format!("bytes */{len}"));
             }
             Some([range]) => {
-                let most = if resource.ranges == Ranges::Capped { len.div_ceil(3) } else { len };
-                let end = range.end.min(range.start + most);
+                let limit = if resource.ranges == Ranges::Capped { len.div_ceil(3) } else { len };
+                let end = range.end.min(range.start + limit);
                 let is_sloppy = resource.ranges == Ranges::Sloppy && range.len() < len;
                 self.claims_whole = is_sloppy && number % 4 != 3;
                 let unit = if is_sloppy && number % 2 == 1 { "bytes=" } else { "bytes " };

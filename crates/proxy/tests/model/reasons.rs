@@ -14,15 +14,15 @@ pub(crate) fn of_route(scenario: &Scenario, history: &History, number: usize) ->
     let Some(reason) = stated(visit)? else { return Ok(()) };
     let client = &visit.client;
     let exchanges = || history.exchanges.iter();
-    let said = |all: &[Caching]| exchanges().any(|exchange| all.contains(&exchange.caching));
+    let origin_sent = |all: &[Caching]| exchanges().any(|exchange| all.contains(&exchange.caching));
     let has_refused = exchanges().any(|exchange| !exchange.is_answer());
     let is_possible = match reason {
-        Reason::NoStore => said(&[Caching::NoStore]),
-        Reason::Private => said(&[Caching::Private]),
-        Reason::NoCache => said(&[Caching::NoCache]),
-        Reason::NoLifetime => said(&[Caching::Unstated]) && !scenario.has_ttl || has_refused,
+        Reason::NoStore => origin_sent(&[Caching::NoStore]),
+        Reason::Private => origin_sent(&[Caching::Private]),
+        Reason::NoCache => origin_sent(&[Caching::NoCache]),
+        Reason::NoLifetime => origin_sent(&[Caching::Unstated]) && !scenario.has_ttl || has_refused,
         Reason::StaleOnArrival => {
-            said(&[Caching::MaxAgeZero, Caching::Expired, Caching::Revalidating])
+            origin_sent(&[Caching::MaxAgeZero, Caching::Expired, Caching::Revalidating])
         }
         Reason::Credentials => client.user != User::Anonymous,
         Reason::RequestNoStore => client.condition == Condition::NoStore,
@@ -85,9 +85,10 @@ fn stated(visit: &Visit) -> Result<Option<Reason>, &'static str> {
         return Err("exactly the hits have no reason");
     }
     // An owner's entry comes first.
-    let own = visit.headers.get_all("cache-status").iter().next_back();
-    let detail =
-        own.and_then(|status| status.to_str().ok()).and_then(|status| status.split_once("detail="));
+    let node_status = visit.headers.get_all("cache-status").iter().next_back();
+    let detail = node_status
+        .and_then(|status| status.to_str().ok())
+        .and_then(|status| status.split_once("detail="));
     let expected = visit.reason.filter(|reason| reason.is_detail()).map(Reason::name);
     if detail.map(|(_, detail)| detail) != expected {
         return Err("Cache-Status names another reason");

@@ -148,7 +148,8 @@ impl Bench {
             Store::Small | Store::Sliced => (&mut self.offered[1], CACHE_BYTES),
             Store::Full | Store::Failing => return true,
         };
-        *offered += history.exchanges.iter().map(|one| one.body_bytes as u64).sum::<u64>();
+        *offered +=
+            history.exchanges.iter().map(|exchange| exchange.body_bytes as u64).sum::<u64>();
         // Heads, padding and the cache's own reserves take space too.
         *offered > size / 4
     }

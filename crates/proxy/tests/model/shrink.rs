@@ -7,9 +7,10 @@ use crate::variable;
 pub(crate) fn shrink(mut scenario: Scenario, mut fails: impl FnMut(&Scenario) -> bool) -> Scenario {
     // A stuck run takes many seconds.
     let began = Instant::now();
-    let most = Duration::from_secs(variable("MODEL_SHRINK", 60));
+    let time_limit = Duration::from_secs(variable("MODEL_SHRINK", 60));
     loop {
-        let mut candidates = simpler(&scenario).into_iter().take_while(|_| began.elapsed() < most);
+        let mut candidates =
+            simpler(&scenario).into_iter().take_while(|_| began.elapsed() < time_limit);
         match candidates.find(&mut fails) {
             Some(candidate) => scenario = candidate,
             None => return scenario,
@@ -28,29 +29,29 @@ fn simpler(scenario: &Scenario) -> Vec<Scenario> {
         }
     };
     for index in (0..scenario.steps.len()).rev() {
-        add(&|it| _ = it.steps.remove(index));
+        add(&|simpler| _ = simpler.steps.remove(index));
     }
-    add(&|it| it.faults.clear());
+    add(&|simpler| simpler.faults.clear());
     for index in (0..scenario.faults.len()).rev() {
-        add(&|it| _ = it.faults.remove(index));
-        add(&|it| it.faults[index] = Fault::None);
+        add(&|simpler| _ = simpler.faults.remove(index));
+        add(&|simpler| simpler.faults[index] = Fault::None);
     }
     let plain = Resource::PLAIN;
-    add(&|it| it.store = Store::Roomy);
-    add(&|it| it.link = Link::default());
-    add(&|it| it.link.max_transfers = None);
-    add(&|it| it.has_ttl = false);
-    add(&|it| it.resource.len = it.resource.len.min(plain.len));
-    add(&|it| it.resource.caching = plain.caching);
-    add(&|it| it.resource.hides_users = plain.hides_users);
-    add(&|it| it.resource.is_personal = plain.is_personal);
-    add(&|it| it.resource.sets_cookie = plain.sets_cookie);
-    add(&|it| it.resource.validator = plain.validator);
-    add(&|it| it.resource.vary = plain.vary);
-    add(&|it| it.resource.ranges = plain.ranges);
-    add(&|it| it.resource.framing = plain.framing);
+    add(&|simpler| simpler.store = Store::Roomy);
+    add(&|simpler| simpler.link = Link::default());
+    add(&|simpler| simpler.link.max_transfers = None);
+    add(&|simpler| simpler.has_ttl = false);
+    add(&|simpler| simpler.resource.len = simpler.resource.len.min(plain.len));
+    add(&|simpler| simpler.resource.caching = plain.caching);
+    add(&|simpler| simpler.resource.hides_users = plain.hides_users);
+    add(&|simpler| simpler.resource.is_personal = plain.is_personal);
+    add(&|simpler| simpler.resource.sets_cookie = plain.sets_cookie);
+    add(&|simpler| simpler.resource.validator = plain.validator);
+    add(&|simpler| simpler.resource.vary = plain.vary);
+    add(&|simpler| simpler.resource.ranges = plain.ranges);
+    add(&|simpler| simpler.resource.framing = plain.framing);
     for (index, (step, _)) in scenario.steps.iter().enumerate() {
-        add(&|it| it.steps[index].1 = Then::Settle);
+        add(&|simpler| simpler.steps[index].1 = Then::Settle);
         let Step::Start(client) = *step else { continue };
         let plain = Client::PLAIN;
         for client in [
@@ -61,7 +62,7 @@ fn simpler(scenario: &Scenario) -> Vec<Scenario> {
             Client { pace: plain.pace, ..client },
             Client { member: plain.member, ..client },
         ] {
-            add(&|it| it.steps[index].0 = Step::Start(client));
+            add(&|simpler| simpler.steps[index].0 = Step::Start(client));
         }
     }
     all

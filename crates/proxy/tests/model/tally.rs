@@ -98,8 +98,8 @@ impl Tally {
         let Self { runs, excuses, situations, .. } = self;
         println!("{runs} runs, excuses: {excuses:?}, situations: {situations:?}");
         for (excuse, count) in excuses {
-            let most = SPARE_RUNS + runs * excuse.limit() / 1000;
-            assert!(*count <= most, "{excuse:?} excuses {count} of {runs} runs, and may {most}");
+            let limit = SPARE_RUNS + runs * excuse.limit() / 1000;
+            assert!(*count <= limit, "{excuse:?} excuses {count} of {runs} runs, and may {limit}");
         }
         for situation in expected.iter().filter(|_| *runs >= LONG_SERIES) {
             assert!(situations.contains_key(situation), "no run has met {situation:?}");

@@ -12,14 +12,14 @@ pub(crate) static ONE_TEST: Mutex<()> = Mutex::new(());
 
 /// Blocks until no other thread runs or waits for a processor or the disk. Returns whether it had to wait. Without `/proc` it never does.
 pub(crate) fn wait_for_rest() -> bool {
-    let Ok(own) = fs::read_link("/proc/thread-self") else { return false };
+    let Ok(current) = fs::read_link("/proc/thread-self") else { return false };
     let began = Instant::now();
     let mut has_waited = false;
     let threads = || {
         fs::read_dir("/proc/self/task").into_iter().flatten().flatten().map(|entry| entry.path())
     };
     while let Some(busy) =
-        threads().find(|thread| thread.file_name() != own.file_name() && is_busy(thread))
+        threads().find(|thread| thread.file_name() != current.file_name() && is_busy(thread))
     {
         has_waited = true;
         while is_busy(&busy) {

@@ -212,14 +212,16 @@ impl DeliveryReader {
     /// Passes on the last bytes of a range of slices, unless the fill finds that the body does not have its digest.
     async fn await_verdict(&mut self, last: Bytes) -> ReadStep {
         let Some(slices) = &self.slices else { return ReadStep::Bytes(last) };
-        let own = || {
+        let delivered_sum = || {
             let mut checksum = self.progress.checksum.clone()?;
             checksum.update(&last);
             Some(checksum.finalize())
         };
         match slices.verdict().await {
             None => ReadStep::Bytes(last),
-            Some(DigestCheck::Right(checksum)) if own() == Some(checksum) => ReadStep::Bytes(last),
+            Some(DigestCheck::Right(checksum)) if delivered_sum() == Some(checksum) => {
+                ReadStep::Bytes(last)
+            }
             Some(DigestCheck::Wrong) => ReadStep::Failed(OriginError::WrongDigest),
             // The origin's body is hashed instead, and compared with what the client has.
             Some(_) => ReadStep::Lost,

@@ -92,7 +92,7 @@ async fn hash(
             (sums, index) = (hashing(unused.take()), 0);
         } else {
             newest_ms =
-                newest_ms.zip(object.as_ref()).map(|(ms, own)| ms.max(own.meta().stored_ms));
+                newest_ms.zip(object.as_ref()).map(|(ms, slice)| ms.max(slice.meta().stored_ms));
             match kept {
                 Some(kept) => add_arrived(&mut sums, &kept).await?,
                 None => add_stored(bodies, &mut sums, &object?).await?,
@@ -151,7 +151,8 @@ fn arrived(
         let body = (is_kept || slice.object.is_none()).then(|| slice.body.clone());
         return slice.is_settled.then(|| Some((body, slice.object.clone())));
     }
-    let is_wanted = state.schedule.interests.values().any(|own| own.slices.contains(&index));
+    let is_wanted =
+        state.schedule.interests.values().any(|interest| interest.slices.contains(&index));
     match state.schedule.known(index) {
         Some(SliceState::Requested | SliceState::Arriving) => None,
         Some(SliceState::Missing | SliceState::Failed) if is_wanted => None,

@@ -69,12 +69,12 @@ impl Driver {
         let share = self.bodies.fills.share(self.counted);
         for (index, reader) in state.schedule.next_requests(now, share) {
             // The oldest request knows where the origin redirects to. One with a signature cannot ask for a slice.
-            let own = state.requesters.get(&reader);
+            let requester = state.requesters.get(&reader);
             let oldest = state.requesters.values().next();
             let is_alike = |(other, _): &&(Arc<ProxyRequest>, _)| {
-                own.is_none_or(|(own, _)| own.asks_like(other))
+                requester.is_none_or(|(of_reader, _)| of_reader.asks_like(other))
             };
-            if let Some((request, thread)) = oldest.filter(is_alike).or(own) {
+            if let Some((request, thread)) = oldest.filter(is_alike).or(requester) {
                 let job = SliceJob::new(&self.bodies, request, &self.fill);
                 thread.spawn(Box::pin(job.range(index, None)));
             } else {
@@ -121,14 +121,15 @@ impl Driver {
         let FillState { schedule, fetched, check, .. } = state;
         let body = &self.fill.body;
         let reach = self.fill.reach;
-        let clients = schedule.interests.values().filter(|own| !own.is_background);
-        let mut places: Vec<_> = clients.map(|own| own.slices.clone()).collect();
+        let clients = schedule.interests.values().filter(|interest| !interest.is_background);
+        let mut places: Vec<_> = clients.map(|interest| interest.slices.clone()).collect();
         if let DigestCheck::At(index) = *check {
             places.push(index..body.count());
         }
         let mut passed = BTreeSet::new();
         fetched.retain(|index, slice| {
-            let is_near = places.iter().any(|own| own.contains(index) && index - own.start < reach);
+            let is_near =
+                places.iter().any(|place| place.contains(index) && index - place.start < reach);
             let is_revoked =
                 slice.object.as_ref().is_some_and(straightway_cache::Object::is_revoked);
             let stays = !slice.is_settled || is_near && !is_revoked;

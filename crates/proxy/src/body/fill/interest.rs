@@ -150,17 +150,17 @@ impl Drop for Enrolment {
         let goes_on = self.outlives_reader && self.fill.transient.is_none();
         self.fill.change(|state| {
             let interests = &mut state.schedule.interests;
-            let Some(own) = interests.remove(&self.number) else { return };
+            let Some(interest) = interests.remove(&self.number) else { return };
             let covers = |other: &ReaderInterest| {
                 (other.is_background || other.is_whole)
-                    && other.slices.start <= own.slices.start
-                    && own.slices.end <= other.slices.end
+                    && other.slices.start <= interest.slices.start
+                    && interest.slices.end <= other.slices.end
             };
             if goes_on
                 && !interests.values().any(covers)
                 && interests.values().filter(|other| other.is_background).count() < MAX_BACKGROUND
             {
-                interests.insert(self.number, ReaderInterest { is_background: true, ..own });
+                interests.insert(self.number, ReaderInterest { is_background: true, ..interest });
             }
         });
     }

@@ -317,7 +317,11 @@ impl SliceReader {
 
     /// Before the last bytes of the range: waits for the check of the whole body, if one runs. `None`: the reader needs none.
     pub(crate) async fn verdict(&self) -> Option<DigestCheck> {
-        let fill = self.enrolment.as_ref().map(|own| &own.fill).or(self.found_fill.as_ref())?;
+        let fill = self
+            .enrolment
+            .as_ref()
+            .map(|enrolment| &enrolment.fill)
+            .or(self.found_fill.as_ref())?;
         let is_over =
             |check: DigestCheck| !matches!(check, DigestCheck::NotBegun | DigestCheck::At(_));
         if self.awaits_digest() {

@@ -201,10 +201,13 @@ impl SliceJob {
             // The readers of a stream are right behind it, whereas ranges arrive side by side.
             let is_near =
                 |start: u64| index.checked_sub(start).is_some_and(|by| by <= MAX_KEPT_DISTANCE);
-            let mut clients = state.schedule.interests.values().filter(|own| !own.is_background);
+            let mut clients =
+                state.schedule.interests.values().filter(|interest| !interest.is_background);
             let is_kept = matches!(state.check, DigestCheck::At(at) if is_near(at))
                 || is_range
-                    && clients.any(|own| own.slices.start < index && is_near(own.slices.start));
+                    && clients.any(|interest| {
+                        interest.slices.start < index && is_near(interest.slices.start)
+                    });
             let memory = is_kept.then(|| self.bodies.memory.take_ahead(len)).flatten();
             let slice = FetchedSlice {
                 kept: memory.map(|memory| (body.keep(), memory)),

@@ -45,7 +45,7 @@ impl OriginFetch {
     fn may_take_over(&self) -> bool {
         let request = &self.request;
         let has_directive =
-            [CACHE_CONTROL, PRAGMA].iter().any(|own| request.headers.contains_key(own));
+            [CACHE_CONTROL, PRAGMA].iter().any(|name| request.headers.contains_key(name));
         self.guard.is_some()
             && self.stale.is_none()
             && (!has_directive || request.stripe.is_slice() && !request.directives().no_cache)

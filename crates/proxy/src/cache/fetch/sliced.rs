@@ -120,7 +120,7 @@ impl OriginFetch {
         self.publish(FetchState::Stored(entry.clone().into(), status));
         Ok(match unused {
             Some(range) if self.plan.suits(request, range.head.status) => {
-                FetchStep::own(range, Reason::Range)
+                FetchStep::unshared(range, Reason::Range)
             }
             _ => FetchStep::cached(
                 Grant::caused(entry.into(), fields),

@@ -38,7 +38,7 @@ impl FetchStep {
         Self::Done(ObtainedResponse::Cached(grant, result, first_bytes))
     }
 
-    pub(super) fn own(response: OriginResponse, reason: Reason) -> Self {
+    pub(super) fn unshared(response: OriginResponse, reason: Reason) -> Self {
         Self::Done(ObtainedResponse::Own(Box::new(response), reason))
     }
 }

@@ -333,8 +333,8 @@ impl Hot {
             }
             Answer::NotModified => {
                 let mut fields = self.head.not_modified_headers_at(now);
-                let own = self.fields.get_all(CACHE_STATUS).iter().next_back()?;
-                fields.append(CACHE_STATUS, own.clone());
+                let node_status = self.fields.get_all(CACHE_STATUS).iter().next_back()?;
+                fields.append(CACHE_STATUS, node_status.clone());
                 (StatusCode::NOT_MODIFIED, fields, 0..0)
             }
             Answer::Parts(_) | Answer::Unsatisfiable | Answer::Forward => return None,

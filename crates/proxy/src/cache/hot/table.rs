@@ -113,7 +113,7 @@ mod tests {
     /// Whether the table has the number. If not, it is offered.
     fn ask(table: &mut HotTable<u64>, number: u64) -> bool {
         let hash = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let fits = |own: &u64| *own == number;
+        let fits = |entry: &u64| *entry == number;
         let is_found = table.find(hash, fits).is_some();
         if !is_found {
             table.replace(hash, fits, BYTES, || number);
@@ -151,12 +151,12 @@ mod tests {
     fn values_with_one_hash_share_a_set_and_a_newer_one_replaces_its_own() {
         let mut table = HotTable::new(1 << 20);
         for number in 0..100 {
-            table.replace(7, |own| *own == number, BYTES, || number);
+            table.replace(7, |entry| *entry == number, BYTES, || number);
         }
         assert_eq!(table.bytes, WAYS * BYTES as usize);
         let first = *table.find(7, |_| true).expect("a value");
-        table.replace(7, |own| *own == first, BYTES, || 1000);
-        assert_eq!(table.find(7, |own| *own == first || *own == 1000), Some(&mut 1000));
+        table.replace(7, |entry| *entry == first, BYTES, || 1000);
+        assert_eq!(table.find(7, |entry| *entry == first || *entry == 1000), Some(&mut 1000));
         assert_eq!(table.bytes, WAYS * BYTES as usize);
     }
 }

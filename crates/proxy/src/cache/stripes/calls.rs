@@ -133,9 +133,9 @@ impl HttpCache {
             timeout(limit, answer).await.ok()?
         });
         let of_others = join_all(of_others);
-        let own = is_chosen(None).then_some(call);
-        let (own, others) = tokio::join!(async { self.carry_out(own?).await }, of_others);
-        others.into_iter().chain([own]).flatten().collect()
+        let local = is_chosen(None).then_some(call);
+        let (local, others) = tokio::join!(async { self.carry_out(local?).await }, of_others);
+        others.into_iter().chain([local]).flatten().collect()
     }
 
     /// Answers the call of another member.

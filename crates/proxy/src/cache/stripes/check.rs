@@ -75,7 +75,7 @@ impl ReaderCheck {
         let Fallback { request, head, .. } = &source.fallback;
         let version = (head.headers().get(DIGEST), source.stripes.slice_len);
         let progress = source.cache.checks.of(request.key(), &version);
-        progress.send_modify(|own| own.whole_readers += usize::from(is_whole));
+        progress.send_modify(|state| state.whole_readers += usize::from(is_whole));
         let failures = progress.borrow().failures;
         Some(Self { source: source.clone(), progress, sums, failures, has_hashed: false })
     }
@@ -85,7 +85,7 @@ impl ReaderCheck {
         (self.sums.is_some() && !self.source.stripes.is_new).then_some(())?;
         let read = VerifiedRead::begin(&self.source).await?;
         self.sums = None;
-        self.progress.send_modify(|own| own.whole_readers -= 1);
+        self.progress.send_modify(|state| state.whole_readers -= 1);
         Some(read)
     }
 
@@ -97,9 +97,9 @@ impl ReaderCheck {
     /// Tells all members that a slice was not the verified one. It may also be a wrong copy, so a check follows.
     pub(super) async fn note_damage(&self) -> OriginError {
         let Fallback { bodies, request, head, .. } = &self.source.fallback;
-        self.progress.send_modify(|own| own.has_new_slice = true);
+        self.progress.send_modify(|state| state.has_new_slice = true);
         let error = bodies.note_damage(request);
-        self.source.cache.call(request, head, StripeRole::Damaged, |own| own.is_some()).await;
+        self.source.cache.call(request, head, StripeRole::Damaged, |member| member.is_some()).await;
         error
     }
 
@@ -120,7 +120,7 @@ impl ReaderCheck {
         // A client that puts the body together from ranges must not get the last of them, if they are wrong together.
         if may_complete {
             let asked = progress.borrow().asked;
-            let verdict = progress.wait_for(|own| own.answered >= asked || !own.is_running);
+            let verdict = progress.wait_for(|state| state.answered >= asked || !state.is_running);
             drop(timeout(RANGE_VERDICT_TIMEOUT, verdict).await);
         }
         if progress.borrow().failures == failures { Ok(()) } else { Err(OriginError::WrongDigest) }
@@ -132,19 +132,19 @@ impl Drop for ReaderCheck {
         let source = &self.source;
         let is_whole = self.sums.is_some();
         let mut begins = false;
-        self.progress.send_modify(|own| {
-            own.whole_readers -= usize::from(is_whole);
-            own.has_new_slice |=
+        self.progress.send_modify(|state| {
+            state.whole_readers -= usize::from(is_whole);
+            state.has_new_slice |=
                 source.has_fetched.load(Relaxed) || source.has_copied.load(Relaxed);
-            own.has_unhashed_slice |= source.has_fetched.load(Relaxed) && !self.has_hashed;
-            let is_due =
-                own.has_new_slice || !own.is_running && own.rests_until < Some(Instant::now());
+            state.has_unhashed_slice |= source.has_fetched.load(Relaxed) && !self.has_hashed;
+            let is_due = state.has_new_slice
+                || !state.is_running && state.rests_until < Some(Instant::now());
             // A reader of the whole body is about to find the right checksums, and asks then.
-            if is_due && (own.whole_readers == 0 || own.right_sums.is_some()) {
-                own.asked += 1;
-                begins = !std::mem::replace(&mut own.is_running, true);
+            if is_due && (state.whole_readers == 0 || state.right_sums.is_some()) {
+                state.asked += 1;
+                begins = !std::mem::replace(&mut state.is_running, true);
                 // Any member may have fetched a slice since the last check.
-                own.right_sums.take_if(|_| begins && !self.has_hashed);
+                state.right_sums.take_if(|_| begins && !self.has_hashed);
             }
         });
         if begins {
@@ -176,9 +176,10 @@ impl BodySums {
                 self.finished.push(self.current.take());
                 self.current_len = 0;
             }
-            let (own, rest) = bytes.split_at(bytes.len().min(self.slice_len - self.current_len));
-            self.current.update(own);
-            (self.current_len, bytes) = (self.current_len + own.len(), rest);
+            let (in_slice, rest) =
+                bytes.split_at(bytes.len().min(self.slice_len - self.current_len));
+            self.current.update(in_slice);
+            (self.current_len, bytes) = (self.current_len + in_slice.len(), rest);
         }
     }
 
@@ -193,7 +194,9 @@ impl BodySums {
             return Err(reject(source, progress).await);
         }
         let sums = self.finished.iter().copied().chain([self.current.take()]).collect();
-        progress.send_modify(|own| (own.right_sums, own.has_unhashed_slice) = (Some(sums), false));
+        progress.send_modify(|state| {
+            (state.right_sums, state.has_unhashed_slice) = (Some(sums), false)
+        });
         Ok(())
     }
 }
@@ -225,10 +228,10 @@ impl CheckTask {
         let mut pauses = None;
         let mut asked = 0;
         while self.is_running {
-            self.progress.send_modify(|own| {
-                asked = own.asked;
-                own.stage = CheckStage::Surveying;
-                if std::mem::take(&mut own.has_new_slice) {
+            self.progress.send_modify(|state| {
+                asked = state.asked;
+                state.stage = CheckStage::Surveying;
+                if std::mem::take(&mut state.has_new_slice) {
                     pauses = Some(PAUSES_S.into_iter());
                 }
             });
@@ -238,16 +241,16 @@ impl CheckTask {
                 Box::pin(self.verify()).await;
             }
             let pause = pauses.as_mut().and_then(Iterator::next).map(Duration::from_secs);
-            self.progress.send_modify(|own| {
-                own.rests_until =
+            self.progress.send_modify(|state| {
+                state.rests_until =
                     Some(Instant::now() + if is_whole { LONG_REST } else { SHORT_REST });
-                self.is_running = pause.is_some() || own.asked > asked;
-                (own.answered, own.is_running) = (asked, self.is_running);
-                own.stage =
+                self.is_running = pause.is_some() || state.asked > asked;
+                (state.answered, state.is_running) = (asked, self.is_running);
+                state.stage =
                     if pause.is_some() { CheckStage::Pausing } else { CheckStage::Surveying };
             });
             if let Some(pause) = pause {
-                drop(timeout(pause, changes.wait_for(|own| own.asked > asked)).await);
+                drop(timeout(pause, changes.wait_for(|state| state.asked > asked)).await);
             }
         }
     }
@@ -255,12 +258,12 @@ impl CheckTask {
     /// Checks a complete body. `None`: it is wrong, or could not be read.
     async fn verify(&self) -> Option<()> {
         let mut is_unhashed = false;
-        self.progress.send_modify(|own| {
-            is_unhashed = std::mem::take(&mut own.has_unhashed_slice);
+        self.progress.send_modify(|state| {
+            is_unhashed = std::mem::take(&mut state.has_unhashed_slice);
             // An origin can forge a checksum, and no later download hashes a verified slice.
-            own.right_sums.take_if(|_| is_unhashed);
+            state.right_sums.take_if(|_| is_unhashed);
             if is_unhashed {
-                own.stage = CheckStage::Waiting;
+                state.stage = CheckStage::Waiting;
             }
         });
         let StripeSource { cache, fallback: Fallback { request, head, .. }, stripes, .. } =
@@ -277,7 +280,7 @@ impl CheckTask {
                 self.compare(&slices).await?;
                 let role =
                     StripeRole::Verified { number: slices.number, until_ms: slices.until_ms };
-                cache.call(request, head, role, |own| own == member).await;
+                cache.call(request, head, role, |candidate| candidate == member).await;
                 is_done &= slices.is_last;
             }
             if is_done {
@@ -352,7 +355,7 @@ impl CheckTask {
 impl Drop for CheckTask {
     fn drop(&mut self) {
         if self.is_running {
-            self.progress.send_modify(|own| own.is_running = false);
+            self.progress.send_modify(|state| state.is_running = false);
         }
     }
 }
@@ -362,7 +365,7 @@ async fn reject(
     source: &Arc<StripeSource>,
     progress: &watch::Sender<CheckProgress>,
 ) -> OriginError {
-    progress.send_modify(|own| own.failures += 1);
+    progress.send_modify(|state| state.failures += 1);
     remove_everywhere(source, StripeRole::WrongDigest).await;
     OriginError::WrongDigest
 }

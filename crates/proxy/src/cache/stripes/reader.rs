@@ -130,15 +130,15 @@ impl StripeReader {
         let len = self.rest.end - self.rest.start;
         let stripes = self.source.stripes;
         let completes = stripes.is_new && len == stripes.len;
-        let (own, completing) = if completes { (None, Some(self)) } else { (Some(self), None) };
-        let state = (own, CompletingReader(completing));
-        let bytes = stream::try_unfold(state, |(mut own, mut completing)| async move {
-            let Some(reader) = own.as_mut().or(completing.0.as_mut()) else { return Ok(None) };
+        let (plain, completing) = if completes { (None, Some(self)) } else { (Some(self), None) };
+        let state = (plain, CompletingReader(completing));
+        let bytes = stream::try_unfold(state, |(mut plain, mut completing)| async move {
+            let Some(reader) = plain.as_mut().or(completing.0.as_mut()) else { return Ok(None) };
             let next = reader.next().await;
             if !matches!(next, Ok(Some(_))) {
                 completing.0 = None;
             }
-            Ok(next?.map(|bytes| (bytes, (own, completing))))
+            Ok(next?.map(|bytes| (bytes, (plain, completing))))
         });
         Delivery::of_stream(bytes, Some(len))
     }
@@ -262,7 +262,9 @@ impl Drop for StripeReader {
 
 impl Drop for CompletingReader {
     fn drop(&mut self) {
-        let Some(mut reader) = self.0.take().filter(|own| !own.rest.is_empty()) else { return };
+        let Some(mut reader) = self.0.take().filter(|reader| !reader.rest.is_empty()) else {
+            return;
+        };
         // Bytes that no member stores are of use to no client.
         (reader.open, reader.may_ask_origin) = (None, false);
         reader.source.cache.bodies.background.clone().spawn(async move {

@@ -56,7 +56,8 @@ impl StripeSource {
         let start = index * self.stripes.slice_len;
         let bytes = start..start + 1;
         let response = self.ask(self.request(&bytes, false, ANY_AGE), false).await;
-        let was_stored = response.as_ref().is_some_and(|own| own.result.served.is_from_cache());
+        let was_stored =
+            response.as_ref().is_some_and(|response| response.result.served.is_from_cache());
         let mut body = self.examine(response, &bytes)?;
         // A connection is only kept after the end of its response.
         while let Some(Ok(_)) = futures_util::StreamExt::next(&mut body).await {}
@@ -107,7 +108,7 @@ impl StripeSource {
         request.client.takes_mapped = self.fallback.request.client.takes_mapped;
         request.needs_verified = true;
         let response = self.cache.get(&Arc::new(request), Extensions::new).await.ok();
-        self.examine(response.filter(|own| own.result.served == Served::Hit), bytes).ok()
+        self.examine(response.filter(|response| response.result.served == Served::Hit), bytes).ok()
     }
 
     fn request(
@@ -120,11 +121,11 @@ impl StripeSource {
         let mut fields = fields_for(request, head);
         let needs_verified = request.needs_verified && directive == ANY_STORED;
         fields.extend([(RANGE, range_field(bytes)), (CACHE_CONTROL, directive)]);
-        let mut own = request.derived(Method::GET, fields);
-        own.stripe = StripeRole::Slice { index: bytes.start / self.stripes.slice_len, is_use };
-        (own.client.is_member, own.client.takes_mapped) = (false, self.takes_mapped);
-        own.needs_verified = needs_verified;
-        Arc::new(own)
+        let mut derived = request.derived(Method::GET, fields);
+        derived.stripe = StripeRole::Slice { index: bytes.start / self.stripes.slice_len, is_use };
+        (derived.client.is_member, derived.client.takes_mapped) = (false, self.takes_mapped);
+        derived.needs_verified = needs_verified;
+        Arc::new(derived)
     }
 
     /// Counts a read of a slice, and returns whether the slice is worth a copy on this member.
@@ -194,8 +195,9 @@ impl StripeSource {
 
     fn relayed(&self, request: &Arc<ProxyRequest>, response: OriginResponse) -> ProxyResponse {
         let of_owner = response.head.headers.get_all(CACHE_STATUS).iter().next_back();
-        let is_hit =
-            of_owner.and_then(|own| own.to_str().ok()).is_some_and(|own| own.contains("; hit"));
+        let is_hit = of_owner
+            .and_then(|status| status.to_str().ok())
+            .is_some_and(|status| status.contains("; hit"));
         let served = if is_hit { Served::Hit } else { Served::Miss };
         let status = CacheStatus::forwarded(Forward::UriMiss);
         let result = CacheResult::new(status, served, Reason::OtherMember);

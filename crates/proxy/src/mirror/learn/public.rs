@@ -70,8 +70,9 @@ impl Lesson {
         let is_same = self.has_status_of(&response)
             && response.result.served != Served::Stale
             && !ResponseDirectives::of(fields, &[]).no_store;
-        let is_html =
-            fields.get(CONTENT_TYPE).is_some_and(|own| own.as_bytes().starts_with(b"text/html"));
+        let is_html = fields
+            .get(CONTENT_TYPE)
+            .is_some_and(|value| value.as_bytes().starts_with(b"text/html"));
         let may_be_login_page =
             is_html && response.head.status().is_success() && !self.has_tag_of(fields);
         if matches!(step, MirrorStep::Name) || !is_same && !may_be_login_page {
@@ -83,7 +84,7 @@ impl Lesson {
         }
         // Only its bytes tell an index from a login page, which other users must not get in place of theirs in an outage.
         let is_index = match self.reader().stored(path, MirrorStep::Whole).await {
-            Some(own) => bytes.is_some() && digest_of(own).await == bytes,
+            Some(response) => bytes.is_some() && digest_of(response).await == bytes,
             None => false,
         };
         if !is_index && !was_stored {
@@ -99,13 +100,13 @@ impl Lesson {
     }
 
     fn has_tag_of(&self, other: &HeaderMap) -> bool {
-        self.fields.get(ETAG).is_some_and(|own| other.get(ETAG) == Some(own))
+        self.fields.get(ETAG).is_some_and(|etag| other.get(ETAG) == Some(etag))
     }
 }
 
 /// Reads a body to its end.
 async fn digest_of(response: ProxyResponse) -> Option<[u8; 32]> {
-    let mut hasher = Hashing::new(Sha256::new(), |own, bytes| own.update(bytes));
+    let mut hasher = Hashing::new(Sha256::new(), |sha, bytes| sha.update(bytes));
     let mut body = response.body.into_delivery();
     let mut left = MAX_OWN_BODY_BYTES;
     (parsed(response.head.headers(), &CONTENT_LENGTH) <= Some(left)).then_some(())?;

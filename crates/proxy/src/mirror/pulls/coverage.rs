@@ -115,12 +115,17 @@ mod tests {
         let table: [(&str, Event, u64, Option<u64>); 9] = [
             ("a steady clock", |_| {}, 30, Some(170)),
             ("too short a run", |_| {}, 101, None),
-            ("a jump ahead", |it| it.advance(900 * DAY, DAY), 30, Some(171)),
-            ("a jump back", |it| it.advance(5 * DAY, DAY), 30, Some(5)),
-            ("a late start", |it| it.resume(900 * DAY), 30, Some(170)),
-            ("an early overflow", |it| it.forget_until(Some(169 * DAY)), 30, Some(170)),
-            ("a late overflow", |it| it.forget_until(Some(171 * DAY)), 30, None),
-            ("a member has just left", |it| _ = it.note_members(&[1, 3], 199 * DAY), 30, None),
+            ("a jump ahead", |coverage| coverage.advance(900 * DAY, DAY), 30, Some(171)),
+            ("a jump back", |coverage| coverage.advance(5 * DAY, DAY), 30, Some(5)),
+            ("a late start", |coverage| coverage.resume(900 * DAY), 30, Some(170)),
+            ("an early overflow", |coverage| coverage.forget_until(Some(169 * DAY)), 30, Some(170)),
+            ("a late overflow", |coverage| coverage.forget_until(Some(171 * DAY)), 30, None),
+            (
+                "a member has just left",
+                |coverage| _ = coverage.note_members(&[1, 3], 199 * DAY),
+                30,
+                None,
+            ),
             ("a member has left in that time", |_| {}, 95, None),
         ];
         for (what, event, days, cutoff) in table {

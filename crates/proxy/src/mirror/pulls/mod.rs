@@ -151,7 +151,7 @@ impl Pull {
         let is_look = request
             .headers
             .get(CACHE_CONTROL)
-            .is_some_and(|own| own.as_bytes().starts_with(b"only-if-cached"));
+            .is_some_and(|value| value.as_bytes().starts_with(b"only-if-cached"));
         let is_given = head.status().is_success() || head.status() == StatusCode::NOT_MODIFIED;
         if !is_given || is_look || request.is_warming() {
             return None;
@@ -160,7 +160,9 @@ impl Pull {
         let is_image = preset.has_blobs() && !preset.is_hub();
         let stated = match () {
             () if preset.is_hub() => HubRequest::commit_of(head.headers()).map(str::to_owned),
-            () if is_image => preset.promised_digest(head.headers()).map(|own| own.to_string()),
+            () if is_image => {
+                preset.promised_digest(head.headers()).map(|digest| digest.to_string())
+            }
             () => None,
         };
         let named = subject.version.filter(|_| subject.file.is_some() != is_image)?;

@@ -211,7 +211,8 @@ impl TableState {
 
     /// Drops an eighth, so that the search is rare.
     fn forget_oldest(&mut self) {
-        let mut times: Vec<_> = self.versions.values().map(|it| it.pulls.last_ms).collect();
+        let mut times: Vec<_> =
+            self.versions.values().map(|version| version.pulls.last_ms).collect();
         let until_ms = *times.select_nth_unstable(self.versions.len() / 8).1;
         self.versions.retain(|_, version| version.pulls.last_ms > until_ms);
         self.news.retain(|key| self.versions.contains_key(key));

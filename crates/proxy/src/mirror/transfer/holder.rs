@@ -250,7 +250,8 @@ impl ResponseHolders {
         let failed =
             |why: String| TransferError::Member(name.clone(), StatusCode::BAD_GATEWAY, why);
         let (_, way) = found.ok_or_else(|| failed("it cannot be reached".into()))?;
-        let call = serde_json::to_vec(call).ok().and_then(|own| HeaderValue::from_bytes(&own).ok());
+        let call =
+            serde_json::to_vec(call).ok().and_then(|json| HeaderValue::from_bytes(&json).ok());
         let mut outgoing =
             request.to_member(&request.to_origin(Method::PUT, request.forwarded(), no_body()));
         *outgoing.body_mut() = body;
@@ -301,7 +302,9 @@ pub(crate) async fn answer_member(
     let outcome = match step_of_member(mirrors, request) {
         Some((step, call)) => {
             head.headers_mut().insert(BUNDLE_CALL, HeaderValue::from_static("1"));
-            run(mirrors, &step, &call, body).await.map_err(|own| (own.status(), own.to_string()))
+            run(mirrors, &step, &call, body)
+                .await
+                .map_err(|error| (error.status(), error.to_string()))
         }
         None => {
             Err((StatusCode::FORBIDDEN, "only a member of the cluster may ask this".to_owned()))
@@ -351,7 +354,7 @@ async fn run(
     let store = counted.uncounted();
     let found = match call {
         HolderCall::Store { fields, len, digests } => {
-            let digests: Vec<_> = digests.iter().filter_map(|own| own.parse().ok()).collect();
+            let digests: Vec<_> = digests.iter().filter_map(|digest| digest.parse().ok()).collect();
             return Box::pin(store_here(mirrors, request, (fields, &digests), (*len, body)))
                 .await
                 .map(|()| None);
@@ -380,13 +383,13 @@ async fn run(
         HolderCall::Check { file, is_use } => {
             let store = if *is_use { counted } else { &store };
             let entry = store.reopen(request.key()).await.ok().flatten();
-            let Some(entry) = entry.filter(|own| is_like(own, file.as_ref())) else {
+            let Some(entry) = entry.filter(|entry| is_like(entry, file.as_ref())) else {
                 return Ok(None);
             };
             return Ok(is_complete(mirrors, request, &entry).await.then(done));
         }
         HolderCall::Read => {
-            store.reopen(request.key()).await.ok().flatten().filter(|own| is_like(own, None))
+            store.reopen(request.key()).await.ok().flatten().filter(|entry| is_like(entry, None))
         }
         HolderCall::ReadAny { file, skip } => {
             any_form(mirrors, request, file.as_ref(), *skip).await
@@ -422,18 +425,18 @@ fn striped(
     entry: &StoredResponse,
 ) -> Option<(Arc<ProxyRequest>, SlicedBody)> {
     let body = mirrors.cache.striped_body(entry)?;
-    let mut own = request.derived(Method::GET, request.headers.clone());
-    own.headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
+    let mut derived = request.derived(Method::GET, request.headers.clone());
+    derived.headers.insert(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"));
     if ResponseKey::parse(&body.head_key).form == KeyForm::Body {
-        own.mirrored.as_mut()?.step = MirrorStep::Body(BodyName::of(body.head.headers())?);
-        own.target.key = body.head_key.to_string();
+        derived.mirrored.as_mut()?.step = MirrorStep::Body(BodyName::of(body.head.headers())?);
+        derived.target.key = body.head_key.to_string();
     }
-    (own.key() == &*body.head_key).then(|| (Arc::new(own), body))
+    (derived.key() == &*body.head_key).then(|| (Arc::new(derived), body))
 }
 
 fn is_like(entry: &StoredResponse, file: Option<&WantedFile>) -> bool {
     let has_digest =
-        |wanted: &String| entry.head.headers().get(DIGEST).is_some_and(|own| own == wanted);
+        |wanted: &String| entry.head.headers().get(DIGEST).is_some_and(|digest| digest == wanted);
     entry.head.status() == StatusCode::OK
         && file.is_none_or(|file| {
             file.len.is_none_or(|len| len == entry.len())

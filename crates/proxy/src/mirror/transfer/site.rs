@@ -60,8 +60,9 @@ impl MirrorSite {
         kind: RecordKind,
         path: Option<&str>,
     ) -> Result<Self, TransferError> {
-        let is_of_kind =
-            |route: &&Arc<Route>| route.preset().is_some_and(|own| own.about().name == kind.name());
+        let is_of_kind = |route: &&Arc<Route>| {
+            route.preset().is_some_and(|preset| preset.about().name == kind.name())
+        };
         let reaches = |route: &Arc<Route>, host| takes(routes, route, host, &route.settings.path);
         let mut of_kind = routes.iter().filter(is_of_kind);
         let mut host = operator.host.as_str();
@@ -69,10 +70,10 @@ impl MirrorSite {
             // No other route may stand in, because other clients can read it.
             let route = of_kind.find(|route| **route.name() == **name);
             let route = route.ok_or_else(|| TransferError::NoRoute(name.clone(), kind.name()))?;
-            if let Some(HostPattern::Exact(own)) = &route.settings.host
+            if let Some(HostPattern::Exact(route_host)) = &route.settings.host
                 && !reaches(route, host)
             {
-                host = own;
+                host = route_host;
             }
             if !reaches(route, host) {
                 return Err(TransferError::OtherHost(name.clone(), host.to_owned()));
@@ -118,9 +119,11 @@ impl MirrorSite {
 
     /// Fails if another route would serve the response to one of this mirror's requests.
     pub fn require_own(&self, request: &ProxyRequest) -> Result<(), TransferError> {
-        let located = request.mirrored.as_ref().map(|own| &own.located);
+        let located = request.mirrored.as_ref().map(|mirrored| &mirrored.located);
         // The keys for other servers name their route.
-        let Some(located) = located.filter(|own| own.elsewhere.is_none()) else { return Ok(()) };
+        let Some(located) = located.filter(|located| located.elsewhere.is_none()) else {
+            return Ok(());
+        };
         self.routes.sharing(self.route(), &located.target.key).map_or(Ok(()), |other| {
             Err(TransferError::Shared(self.route().name().clone(), other.name().clone()))
         })

@@ -17,8 +17,8 @@ use crate::route::Located;
 impl Visit<'_> {
     /// Whether `warm` asks for the unchanged text.
     pub(super) fn warms_for_any_host(&self) -> bool {
-        matches!(self.own.located.resource.form, Form::Document(Some(_)))
-            && self.client.headers.get(WARMING).is_some_and(|own| own == FOR_ANY_HOST)
+        matches!(self.mirrored.located.resource.form, Form::Document(Some(_)))
+            && self.client.headers.get(WARMING).is_some_and(|value| value == FOR_ANY_HOST)
     }
 
     /// Answers such a request.
@@ -40,11 +40,14 @@ impl Visit<'_> {
     }
 
     fn unchanged_path(&self) -> Option<NodePath> {
-        Some(NodePath { located: unchanged(self.client, &self.own)?.located, ..self.node_path() })
+        Some(NodePath {
+            located: unchanged(self.client, &self.mirrored)?.located,
+            ..self.node_path()
+        })
     }
 
     fn rewritten(&self, mut response: ProxyResponse) -> ProxyResponse {
-        let located = &self.own.located;
+        let located = &self.mirrored.located;
         let is_found = response.head.status() == StatusCode::OK;
         let body = std::mem::replace(&mut response.body, ProxyBody::Empty).into_delivery();
         for name in [CONTENT_LENGTH, ETAG, LAST_MODIFIED] {

@@ -25,13 +25,13 @@ pub(in crate::mirror) struct OtherForm(pub(in crate::mirror) &'static str);
 impl Visit<'_> {
     /// The stored response in the other form, for an outage.
     pub(super) async fn stored_in_other_form(&self) -> Option<ProxyResponse> {
-        let other = in_other_form(self.client, &self.own)?;
+        let other = in_other_form(self.client, &self.mirrored)?;
         let path = NodePath { located: other.located.clone(), ..self.node_path() };
         for reader in self.reader().and_anonymous() {
             // The client's conditions are about its own form.
             let request = self.for_client(reader, &path, MirrorStep::Whole, HeaderMap::new());
             if let Some(response) = reader.stored_for(request).await {
-                let is_own = reader.credentials.is_some() == self.own.credentials.is_some();
+                let is_own = reader.credentials.is_some() == self.mirrored.credentials.is_some();
                 let holds = is_own || is_for_everybody(&response);
                 return self.if_readable(response, &other).filter(|_| holds);
             }
@@ -41,16 +41,17 @@ impl Visit<'_> {
 
     /// The response in the other form, for a service that lacks the chosen one.
     pub(super) async fn run_in_other_form(&self) -> Option<ProxyResponse> {
-        let own = in_other_form(self.client, &self.own)?;
-        let other = Visit { own, source: self.source.clone(), ..*self };
-        let response = other.run().await.ok().filter(|own| own.head.status().as_u16() < 400)?;
-        self.if_readable(response, &other.own)
+        let mirrored = in_other_form(self.client, &self.mirrored)?;
+        let other = Visit { mirrored, source: self.source.clone(), ..*self };
+        let response =
+            other.run().await.ok().filter(|response| response.head.status().as_u16() < 400)?;
+        self.if_readable(response, &other.mirrored)
     }
 
     /// A 404, if a path that the client may turn to is stored for it. It would give up after a 5xx.
     pub(super) async fn refer_to_alternative(&self) -> Option<ProxyResponse> {
         let preset = self.client.preset()?;
-        let Located { place, target, .. } = &*self.own.located;
+        let Located { place, target, .. } = &*self.mirrored.located;
         let is_offline = self.client.route.settings.offline;
         // The loss of a kept file stays an error.
         if self.mirrors.cache.bodies.store.is_kept_anywhere(&target.key) {
@@ -99,8 +100,10 @@ impl Visit<'_> {
 impl MirrorService {
     /// Removes the other forms of a refused step, which would restore the access in the next outage.
     pub(in crate::mirror) async fn forget_other_form(&self, request: &ProxyRequest) {
-        let Some(own) = request.mirrored.as_deref() else { return };
-        for other in [in_other_form(request, own), unchanged(request, own)].into_iter().flatten() {
+        let Some(mirrored) = request.mirrored.as_deref() else { return };
+        for other in
+            [in_other_form(request, mirrored), unchanged(request, mirrored)].into_iter().flatten()
+        {
             self.cache
                 .invalidate_stale(&keys::key(self, request, &other), request.is_personal())
                 .await;
@@ -119,5 +122,5 @@ fn in_other_form(request: &ProxyRequest, mirrored: &Mirrored) -> Option<Mirrored
 }
 
 fn text<'a>(fields: &'a HeaderMap, name: &HeaderName) -> &'a str {
-    fields.get(name).and_then(|own| own.to_str().ok()).unwrap_or_default()
+    fields.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
 }

@@ -30,7 +30,7 @@ impl Visit<'_> {
     /// `None`: the node does not know the answer.
     pub(super) async fn known(&self) -> Option<ProxyResponse> {
         let hub = self.hub_request();
-        match self.own.located.resource.form {
+        match self.mirrored.located.resource.form {
             Form::Document(_) => {
                 Some(from_list(self.client, self.reader().answer_from_list(&hub?).await?))
             }
@@ -46,7 +46,7 @@ impl Visit<'_> {
             Some(commit) => Some(commit.to_owned()),
             None => reader.pointer(&hub).await.map(|(_, commit)| commit),
         };
-        let answered = last.and_then(|own| HubRequest::commit_of(own).or(pointer.as_deref()));
+        let answered = last.and_then(|fields| HubRequest::commit_of(fields).or(pointer.as_deref()));
         let pinned = reader.recorded_commit(&hub, pointer.as_deref().or(answered)).await?;
         match &pinned.question {
             _ if answered == Some(&pinned.revision) => None,
@@ -91,14 +91,14 @@ impl Visit<'_> {
         response.restate(Served::Stale, Reason::OriginError);
         // The lifetime of another URL does not hold for this one.
         let directives =
-            if self.own.credentials.is_some() { "private, no-cache" } else { "no-cache" };
+            if self.mirrored.credentials.is_some() { "private, no-cache" } else { "no-cache" };
         response.head.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static(directives));
         response
     }
 
     pub(super) fn reader(&self) -> OwnReader<'_> {
-        let host = self.own.located.place.host.as_deref();
-        let credentials = self.own.credentials.as_ref();
+        let host = self.mirrored.located.place.host.as_deref();
+        let credentials = self.mirrored.credentials.as_ref();
         OwnReader {
             mirrors: self.mirrors,
             client: self.client,
@@ -110,7 +110,7 @@ impl Visit<'_> {
 
     pub(super) fn node_path(&self) -> NodePath {
         let at = self.client.original.path_and_query.clone();
-        let located = self.own.located.clone();
+        let located = self.mirrored.located.clone();
         NodePath { at, located }
     }
 
@@ -130,7 +130,7 @@ impl Visit<'_> {
     /// With the commit that a `HEAD` has bound the download to.
     pub(super) fn hub_request(&self) -> Option<HubRequest> {
         let preset = self.client.preset()?;
-        let place = &self.own.located.place;
+        let place = &self.mirrored.located.place;
         let bound = preset.bound_path(&as_client(self.client, ""));
         let bound = bound.map(|path| Place { path, ..place.clone() });
         bound
@@ -138,9 +138,13 @@ impl Visit<'_> {
             .or_else(|| HubRequest::of(preset, place))
     }
 
-    async fn known_file(&self, hub: Option<HubRequest>, own: NodePath) -> Option<ProxyResponse> {
-        let mut paths = vec![own.clone()];
-        let mut named = self.reader().known(&own, MirrorStep::Name).await;
+    async fn known_file(
+        &self,
+        hub: Option<HubRequest>,
+        requested: NodePath,
+    ) -> Option<ProxyResponse> {
+        let mut paths = vec![requested.clone()];
+        let mut named = self.reader().known(&requested, MirrorStep::Name).await;
         if let Some(hub) = hub {
             let stored = self.stored_files(&hub).await;
             if named.is_none() {
@@ -177,7 +181,8 @@ impl Visit<'_> {
         for path in others {
             let Some(mut named) = reader.known(path, MirrorStep::Name).await else { continue };
             let fields = named.head.headers_mut();
-            if let Some(former) = former::restored(fields).filter(|own| own.get(ETAG) == Some(tag))
+            if let Some(former) =
+                former::restored(fields).filter(|former| former.get(ETAG) == Some(tag))
             {
                 *fields = former;
             }
@@ -222,7 +227,8 @@ impl Visit<'_> {
         };
         let Some(prefix) = path.located.target.key.strip_suffix(ANY) else { return Vec::new() };
         let readers = reader.and_anonymous().into_iter();
-        let ends: Vec<_> = readers.flat_map(|one| one.key_ends(&path, MirrorStep::Name)).collect();
+        let ends: Vec<_> =
+            readers.flat_map(|reader| reader.key_ends(&path, MirrorStep::Name)).collect();
         let file = |key: &String| {
             let rest = key.strip_prefix(prefix)?;
             ends.iter().find_map(|end| rest.strip_suffix(end)).map(str::to_owned)
@@ -239,12 +245,15 @@ impl Visit<'_> {
         stored: &[String],
     ) -> Vec<NodePath> {
         let HubQuestion::File(file) = &hub.question else { return Vec::new() };
-        let revisions = stored.iter().filter_map(|own| Some(own.split_once('/')?.0));
-        let others: BTreeSet<_> =
-            revisions.filter(|own| Some(*own) != commit && *own != HubRequest::MAIN).collect();
+        let revisions = stored.iter().filter_map(|rest| Some(rest.split_once('/')?.0));
+        let others: BTreeSet<_> = revisions
+            .filter(|revision| Some(*revision) != commit && *revision != HubRequest::MAIN)
+            .collect();
         let revisions = commit.into_iter().chain([HubRequest::MAIN]).chain(others).take(MAX_TRIES);
         let files = hub.repository.files_path();
-        revisions.filter_map(|own| self.reader().locate(&format!("{files}{own}/{file}"))).collect()
+        revisions
+            .filter_map(|revision| self.reader().locate(&format!("{files}{revision}/{file}")))
+            .collect()
     }
 
     /// The bytes of a name. Those without a SHA-256 lie under the path that has fetched them.

@@ -18,12 +18,13 @@ impl Visit<'_> {
     pub(super) async fn public_name(&self) -> Option<ProxyResponse> {
         let stored = self.reader().stored(&self.node_path(), MirrorStep::Name).await?;
         // A name that only answered a `HEAD` was not compared with the index.
-        let is_listed = self.own.located.listing.as_ref().is_some_and(|own| own.digest.is_some());
+        let is_listed =
+            self.mirrored.located.listing.as_ref().is_some_and(|listing| listing.digest.is_some());
         let lacks_digest = is_listed && !stored.head.headers().contains_key(DIGEST);
         if lacks_digest || !self.has_body(&stored.head).await || self.has_whole().await {
             return None;
         }
-        let name = Mirrored { step: MirrorStep::Name, ..self.own.clone() };
+        let name = Mirrored { step: MirrorStep::Name, ..self.mirrored.clone() };
         if let Some(fresh) = self.stored(name, false).await
             && fresh.head.headers().get(ETAG) == stored.head.headers().get(ETAG)
         {
@@ -35,7 +36,7 @@ impl Visit<'_> {
 
     /// Whether any version lies under the URL. It has to be renewed then, because the node reads it as the index that clients have got.
     async fn has_whole(&self) -> bool {
-        let located = Arc::new(Located { listing: None, ..(*self.own.located).clone() });
+        let located = Arc::new(Located { listing: None, ..(*self.mirrored.located).clone() });
         let reader = self.reader();
         let path = NodePath { located, ..self.node_path() };
         let request = reader.request(&path, MirrorStep::Whole, Method::HEAD, HeaderMap::new());

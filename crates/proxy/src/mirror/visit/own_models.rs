@@ -47,7 +47,8 @@ impl MirrorService {
     /// Whether a request has to be kept from the service.
     pub(crate) async fn is_about_own_model(&self, request: &ProxyRequest) -> bool {
         let Some(kind) = request.preset().filter(|kind| kind.is_hub()) else { return false };
-        let Some(source) = self.cache.record_source().filter(|it| it.may_have_own_models()) else {
+        let Some(source) = self.cache.record_source().filter(|source| source.may_have_own_models())
+        else {
             return false;
         };
 
@@ -103,7 +104,8 @@ impl OwnModelVisit<'_> {
     async fn answer(&self, asked: &HubRequest) -> Answer {
         let records = RecordReader::of_model(self.reader, &asked.repository).await;
         // Clients remember a 404, so records that cannot be read must not cause one.
-        let records = records.filter(|it| !it.all().is_empty()).ok_or(OriginError::OwnModel)?;
+        let records =
+            records.filter(|records| !records.all().is_empty()).ok_or(OriginError::OwnModel)?;
         let Some(model) = version_named(records.all(), &asked.revision) else {
             let mut absence = self.preset.absence(&self.place.path, NO_REVISION);
             absence
@@ -171,8 +173,9 @@ fn version_named<'a>(
 ) -> Option<&'a ArtifactRecord> {
     let revision = percent_decode_str(revision).decode_utf8_lossy();
     let since_ms = |record: &StoredRecord| record.tags.get(&*revision).map(|tag| tag.since_ms);
-    records.retain(|it| {
-        it.artifact.is_own && (it.artifact.version == revision || since_ms(it).is_some())
+    records.retain(|record| {
+        record.artifact.is_own
+            && (record.artifact.version == revision || since_ms(record).is_some())
     });
-    records.into_iter().max_by_key(|it| since_ms(it)).map(|it| &it.artifact)
+    records.into_iter().max_by_key(|record| since_ms(record)).map(|record| &record.artifact)
 }

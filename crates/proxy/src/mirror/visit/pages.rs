@@ -50,7 +50,7 @@ impl Visit<'_> {
     /// The page without the service. `None`: its last one will do, or nothing is known.
     pub(super) async fn recorded_page(&self, records: &RecordReader<'_>) -> Option<ProxyResponse> {
         let client = self.client;
-        let located = &self.own.located;
+        let located = &self.mirrored.located;
         let page = records.kind.rules().page(&records.name.repository, &located.place.path)?;
         let making = Box::pin(self.make_page(page, records).map(Some));
         // While the service is asked, a login may lose its access at any time.
@@ -128,7 +128,7 @@ impl Visit<'_> {
         let has_page = last.is_some() || Box::pin(self.has_page_at_former_path()).await;
         let mut visible = records.all();
         // The files of a private index may lie on a public host, under paths that only its page tells.
-        visible.retain(|own| has_page || own.reason == RecordReason::Imported);
+        visible.retain(|record| has_page || record.reason == RecordReason::Imported);
         for bytes in [last, imported].into_iter().flatten() {
             page = self.read_into(page, bytes).await?;
         }
@@ -155,8 +155,12 @@ impl Visit<'_> {
         let mut get = self.client.derived(Method::GET, HeaderMap::new());
         get.client.takes_mapped = false;
         get.client.former_links = former_links;
-        let visit =
-            Visit { client: &get, own: self.own.clone(), source: self.source.clone(), ..*self };
+        let visit = Visit {
+            client: &get,
+            mirrored: self.mirrored.clone(),
+            source: self.source.clone(),
+            ..*self
+        };
         let stored = match visit.reader().known(&self.node_path(), MirrorStep::Whole).await {
             None => visit.stored_elsewhere().await?,
             Some(stored) => stored,
@@ -167,8 +171,8 @@ impl Visit<'_> {
     /// The document with relative links in which versions without records have stored their imports of an npm package.
     async fn imported_document(&self) -> Option<Vec<u8>> {
         let reader = self.reader().anonymous();
-        let located = &self.own.located;
-        located.resource.rewrite().filter(|own| own.names_node())?;
+        let located = &self.mirrored.located;
+        located.resource.rewrite().filter(|rewrite| rewrite.names_node())?;
         let full = reader.locate(&located.place.path)?;
         let resource = Resource { form: Form::Document(None), ..full.located.resource.clone() };
         let located = Arc::new(Located { resource, ..(*full.located).clone() });
@@ -184,7 +188,7 @@ impl Visit<'_> {
         mut added: Vec<&StoredRecord>,
         edit: PageEdit,
     ) -> AddedRecords {
-        added.retain(|own| page.lists(&own.artifact));
+        added.retain(|record| page.lists(&record.artifact));
         let base = self.link_base();
         let mut candidates = Vec::new();
         let mut links = Vec::new();
@@ -236,7 +240,7 @@ impl Visit<'_> {
     ) -> HashMap<String, bool> {
         let route = &self.client.route;
         let node = self.client.node_url();
-        let mut own = Vec::new();
+        let mut node_links = Vec::new();
         let mut urls = Vec::new();
         for link in links {
             let path = link.strip_prefix(&node).unwrap_or(&link);
@@ -248,17 +252,19 @@ impl Visit<'_> {
                 // A signed link is stored without its query, and earlier versions have stored a file as its client spelled it.
                 let key = located.target.key;
                 let unsigned = key.split_once('?').map(|(url, _)| url.to_owned());
-                for url in
-                    [Some(key), unsigned, located.spelled.map(|own| own.key)].into_iter().flatten()
+                for url in [Some(key), unsigned, located.spelled.map(|spelled| spelled.key)]
+                    .into_iter()
+                    .flatten()
                 {
-                    own.push(link.clone());
+                    node_links.push(link.clone());
                     urls.push(url);
                 }
             }
             tokio::task::coop::consume_budget().await;
         }
         let mut stored = HashMap::new();
-        for (link, is_stored) in own.into_iter().zip(records.source.are_stored(&urls).await) {
+        for (link, is_stored) in node_links.into_iter().zip(records.source.are_stored(&urls).await)
+        {
             *stored.entry(link).or_default() |= is_stored;
         }
         stored
@@ -266,7 +272,7 @@ impl Visit<'_> {
 
     /// How the links to the mirror's files begin.
     fn link_base(&self) -> String {
-        let names_node = self.own.located.resource.rewrite().is_some_and(Rewrite::names_node);
+        let names_node = self.mirrored.located.resource.rewrite().is_some_and(Rewrite::names_node);
         let node = if names_node { self.client.node_url() } else { String::new() };
         node + &self.client.route.settings.path
     }
@@ -277,7 +283,7 @@ impl Visit<'_> {
     }
 
     async fn write(&self, page: Page) -> Option<Response<Bytes>> {
-        let accept = self.own.located.resource.accept;
+        let accept = self.mirrored.located.resource.accept;
         let writing = spawn_blocking(move || {
             let mut made = page.write(accept)?;
             let tag = HEXLOWER.encode(&Sha256::digest(made.body())[..16]);

@@ -22,19 +22,21 @@ impl Visit<'_> {
         records: &RecordReader<'_>,
         last: Option<&HeaderMap>,
     ) -> Option<ProxyResponse> {
-        let place = &self.own.located.place;
+        let place = &self.mirrored.located.place;
         if let Some(tag) = &records.name.version {
             let last = last.and_then(|fields| parsed::<String>(fields, &DIGEST));
             let digest = records
                 .target(tag, last.as_deref())
                 .await
-                .filter(|own| Some(own) != last.as_ref())?;
+                .filter(|digest| Some(digest) != last.as_ref())?;
             let path = records.locate(&manifest_path(records, &digest))?;
             let named = self.reader().known(&path, MirrorStep::Name).await?;
             return self.stored_body(named, &[path]).await;
         }
         // Only an import brings what the registry has not listed.
-        if last.is_some() && records.all().iter().all(|own| own.reason != RecordReason::Imported) {
+        if last.is_some()
+            && records.all().iter().all(|record| record.reason != RecordReason::Imported)
+        {
             return None;
         }
         let query = place.query.as_deref().unwrap_or_default();
@@ -72,10 +74,11 @@ impl Visit<'_> {
         records.may_read(&manifest_path(records, subject)).await.then_some(())?;
         let mut recorded = Vec::new();
         for record in records.all() {
-            for (digest, own) in &record.artifact.referrers {
-                if own.subject == subject && records.may_read(&manifest_path(records, digest)).await
+            for (digest, referrer) in &record.artifact.referrers {
+                if referrer.subject == subject
+                    && records.may_read(&manifest_path(records, digest)).await
                 {
-                    recorded.push(own.descriptor.clone());
+                    recorded.push(referrer.descriptor.clone());
                 }
             }
         }
@@ -88,7 +91,7 @@ impl Visit<'_> {
     /// The registry's answer to the same request without its query.
     async fn last_list(&self) -> Option<Vec<u8>> {
         let reader = self.reader();
-        let path = &self.own.located.place.path;
+        let path = &self.mirrored.located.place.path;
         bytes_of(reader.known(&reader.locate(path)?, MirrorStep::Whole).await?, MAX_LIST_BYTES)
             .await
             .ok()
@@ -104,6 +107,6 @@ async fn manifest(records: &RecordReader<'_>, reference: &str) -> Option<Vec<u8>
     let path = records.locate(&manifest_path(records, reference))?;
     let named = reader.known(&path, MirrorStep::Name).await?.head;
     let step = MirrorStep::Body(BodyName::of(named.headers())?);
-    let body = reader.stored(&path, step).await.filter(|own| opens(&named, &own.head))?;
+    let body = reader.stored(&path, step).await.filter(|body| opens(&named, &body.head))?;
     bytes_of(body, MAX_LIST_BYTES).await.ok()
 }

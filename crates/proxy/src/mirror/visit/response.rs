@@ -96,8 +96,8 @@ pub(super) fn finish(
     }
     // Some clients do not resolve relative links.
     if fields.contains_key(LINK) {
-        let own = &request.route.settings.path;
-        map_links(fields, |link| link.starts_with(own).then(|| format!("{node}{link}")));
+        let route_path = &request.route.settings.path;
+        map_links(fields, |link| link.starts_with(route_path).then(|| format!("{node}{link}")));
     }
     let client = as_client(request, &node);
     if let Some(from) = request.route.xet_from() {

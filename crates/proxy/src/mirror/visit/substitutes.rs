@@ -96,8 +96,8 @@ impl Visit<'_> {
     /// Whether even a fresh answer of the service may be the wrong one.
     fn may_differ_from_service(&self) -> bool {
         let has_records =
-            || self.mirrors.cache.record_source().is_some_and(|own| own.has_records());
-        self.own.located.resource.class == Class::Revalidate
+            || self.mirrors.cache.record_source().is_some_and(|source| source.has_records());
+        self.mirrored.located.resource.class == Class::Revalidate
             && (self.client.route.settings.offline
                 || self.client.preset().is_some_and(Preset::has_index_pages) && has_records())
     }
@@ -155,7 +155,7 @@ impl Visit<'_> {
             }
             () if status == StatusCode::NOT_ACCEPTABLE => Some(Shortfall::NotAcceptable),
             () if is_refusal(answer)
-                && (self.own.credentials.is_some() || !has_failed(response)) =>
+                && (self.mirrored.credentials.is_some() || !has_failed(response)) =>
             {
                 Some(Shortfall::Refused)
             }
@@ -187,8 +187,8 @@ impl Visit<'_> {
             }
             for substitute in SUBSTITUTES {
                 let Some(trying) = self.attempt(substitute, shortfall) else { continue };
-                let found = trying.await.filter(|own| match shortfall {
-                    Shortfall::Withdrawn(status) => self.outlasts_withdrawal(own, *status),
+                let found = trying.await.filter(|response| match shortfall {
+                    Shortfall::Withdrawn(status) => self.outlasts_withdrawal(response, *status),
                     _ => true,
                 });
                 if let Some(mut found) = found {
@@ -207,7 +207,7 @@ impl Visit<'_> {
         shortfall: &'b Shortfall,
     ) -> Option<BoxFuture<'b, Option<ProxyResponse>>> {
         use Shortfall::{Answered, NotAcceptable, Outage, Refused, Stale, Withdrawn};
-        let mark = |found: Option<_>| found.map(|own| self.standing_in(own));
+        let mark = |found: Option<_>| found.map(|response| self.standing_in(response));
         Some(match (substitute, shortfall) {
             (Substitute::Record, Outage | Withdrawn(_)) => self.recorded(None).map(mark).boxed(),
             (Substitute::Record, Stale(status, last)) => {
@@ -239,7 +239,7 @@ impl Visit<'_> {
 
     /// `last` has the fields of the service's last answer, unless that is an error. `None` also if that says the same.
     async fn recorded(&self, last: Option<&HeaderMap>) -> Option<ProxyResponse> {
-        let located = &self.own.located;
+        let located = &self.mirrored.located;
         let records = RecordReader::of(self.reader(), &located.place).await?;
         match (records.kind.shape(), located.resource.form) {
             (ArtifactShape::Model, _) if records.all().is_empty() => None,
@@ -255,20 +255,22 @@ impl Visit<'_> {
     }
 
     async fn stored_for_everybody(&self) -> Option<ProxyResponse> {
-        let whole = self.first_steps().1.filter(|own| matches!(own.step, MirrorStep::Whole));
+        let whole =
+            self.first_steps().1.filter(|mirrored| matches!(mirrored.step, MirrorStep::Whole));
         Some(self.last_good(None, whole.as_ref()).await?.1)
     }
 
     async fn answer_for_everybody(&self) -> Option<ProxyResponse> {
-        self.own.credentials.as_ref()?;
-        let own = Mirrored { credentials: None, listed: Arc::default(), ..self.own.clone() };
-        let everybody = Visit { own, source: self.source.clone(), ..*self };
+        self.mirrored.credentials.as_ref()?;
+        let mirrored =
+            Mirrored { credentials: None, listed: Arc::default(), ..self.mirrored.clone() };
+        let everybody = Visit { mirrored, source: self.source.clone(), ..*self };
         everybody.answer().await.ok().filter(is_for_everybody)
     }
 
     /// Outside `--offline`, such a 404 would send the client on to its next index.
     async fn absent(&self, why: &str) -> Option<ProxyResponse> {
-        let located = &self.own.located;
+        let located = &self.mirrored.located;
         let preset = self.client.preset()?;
         let records = RecordReader::of(self.reader(), &located.place).await?;
         let name = &records.name.repository;
@@ -280,7 +282,7 @@ impl Visit<'_> {
         } else {
             let page = records.kind.rules().page(name, &located.place.path)?;
             let may_be_away = members.is_some_and(Peers::lacks_member)
-                && records.all().iter().any(|own| page.lists(&own.artifact));
+                && records.all().iter().any(|record| page.lists(&record.artifact));
             matches!(located.resource.form, Form::Document(_)) && !may_be_away
         };
         // A member without a lease, or with a stalled disk, cannot tell what is stored.
@@ -295,20 +297,26 @@ impl Visit<'_> {
     /// The registry's 404 for the signature of a kept image has no replicas, so in a cluster the record stands for it.
     async fn unsigned(&self) -> Option<ProxyResponse> {
         self.mirrors.cache.bodies.origins.members.as_ref()?;
-        let records = RecordReader::of(self.reader(), &self.own.located.place).await?;
+        let records = RecordReader::of(self.reader(), &self.mirrored.located.place).await?;
         let tag = records.name.version.as_ref()?;
         let all = records.all();
         let manifest = format!("manifests/{}", subject_of_tag(tag)?);
         let is_recorded =
-            all.iter().flat_map(|own| &own.artifact.files).any(|file| file.name == manifest);
-        (is_recorded && all.iter().all(|own| !own.tags.contains_key(tag))).then_some(())?;
+            all.iter().flat_map(|record| &record.artifact.files).any(|file| file.name == manifest);
+        (is_recorded && all.iter().all(|record| !record.tags.contains_key(tag))).then_some(())?;
         self.absent("the registry fails, and the stored image has no such signature").await
     }
 
     /// Whether the URL is kept, or the commit of a hub that it is about. The cache lets a kept response stand in only for its own key.
     async fn is_kept(&self) -> bool {
         match self.hub_request() {
-            _ if self.mirrors.cache.bodies.store.is_kept_anywhere(&self.own.located.target.key) => {
+            _ if self
+                .mirrors
+                .cache
+                .bodies
+                .store
+                .is_kept_anywhere(&self.mirrored.located.target.key) =>
+            {
                 true
             }
             Some(hub) => self.reader().is_kept_commit(&hub).await,
@@ -322,7 +330,7 @@ impl Visit<'_> {
             return HubRequest::is_absent(response.head.status(), response.head.headers());
         }
         // A gated model shows its list to clients that may not read the file.
-        let is_file = !matches!(self.own.located.resource.form, Form::Document(_));
+        let is_file = !matches!(self.mirrored.located.resource.form, Form::Document(_));
         let is_open = !is_file || response.head.extensions().get::<FromList>().is_none();
         if is_open && !matches!(self.source, StepSource::DryRun(_)) {
             self.mirrors.cache.note_withdrawn(&self.request(self.first_steps().0, None), status);
@@ -332,8 +340,8 @@ impl Visit<'_> {
 
     /// A plain file for everybody may have a name beside it, which must not bring it back in the next outage.
     async fn forget_name(&self) {
-        let is_beside =
-            self.own.located.resource.form == Form::File && self.own.credentials.is_none();
+        let is_beside = self.mirrored.located.resource.form == Form::File
+            && self.mirrored.credentials.is_none();
         if is_beside && !matches!(self.source, StepSource::DryRun(_)) {
             let name = self.request(MirrorStep::Name, None);
             let store = &self.mirrors.cache.bodies.store;

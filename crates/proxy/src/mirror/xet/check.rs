@@ -335,9 +335,9 @@ impl ReadingTask {
     /// Waits until a checksum is wanted and no other member reads. `false`: there is no need to read.
     async fn wait_for_turn(&self) -> bool {
         let mut patience = Duration::ZERO;
-        while self.wait(IDLE_TIMEOUT, |own| own.known() <= own.wanted).await {
+        while self.wait(IDLE_TIMEOUT, |ledger| ledger.known() <= ledger.wanted).await {
             let known = self.check.state.borrow().ledger.known();
-            if !self.wait(patience, |own| own.known() > known).await && self.claim().await {
+            if !self.wait(patience, |ledger| ledger.known() > known).await && self.claim().await {
                 return true;
             }
             patience = READER_PATIENCE;
@@ -348,12 +348,12 @@ impl ReadingTask {
     /// Whether this member has become the reader.
     async fn claim(&self) -> bool {
         let claim = ReaderClaim::Candidate(getrandom::u64().unwrap_or_default());
-        self.change(|own| own.claim = claim);
+        self.change(|ledger| ledger.claim = claim);
         self.check.exchange().await;
         let mut has_won = false;
-        self.change(|own| {
-            has_won = own.claim == claim && !self.is_over(own);
-            own.claim = if has_won { ReaderClaim::Reading } else { ReaderClaim::None };
+        self.change(|ledger| {
+            has_won = ledger.claim == claim && !self.is_over(ledger);
+            ledger.claim = if has_won { ReaderClaim::Reading } else { ReaderClaim::None };
         });
         has_won
     }
@@ -362,7 +362,9 @@ impl ReadingTask {
         let layout = self.check.layout;
         let mut unread = Bytes::new();
         for term in 0..layout.count() {
-            if !self.wait(IDLE_TIMEOUT, |own| term.saturating_sub(TERMS_AHEAD) <= own.wanted).await
+            if !self
+                .wait(IDLE_TIMEOUT, |ledger| term.saturating_sub(TERMS_AHEAD) <= ledger.wanted)
+                .await
             {
                 return Ok(());
             }
@@ -377,7 +379,7 @@ impl ReadingTask {
             if is_last && (!unread.is_empty() || body.next().await.transpose()?.is_some()) {
                 return Err(OriginError::WrongDigest.into());
             }
-            self.change(|own| own.note(term, sum.finalize()));
+            self.change(|ledger| ledger.note(term, sum.finalize()));
             self.check.exchange().await;
         }
         Ok(())
@@ -386,8 +388,8 @@ impl ReadingTask {
     /// Waits for a condition. `false`: the time has passed, or the task is over.
     async fn wait(&self, limit: Duration, holds: impl Fn(&TermLedger) -> bool) -> bool {
         let mut states = self.check.state.subscribe();
-        let waiting = states.wait_for(|own| self.is_over(&own.ledger) || holds(&own.ledger));
-        matches!(timeout(limit, waiting).await, Ok(Ok(own)) if !self.is_over(&own.ledger))
+        let waiting = states.wait_for(|state| self.is_over(&state.ledger) || holds(&state.ledger));
+        matches!(timeout(limit, waiting).await, Ok(Ok(state)) if !self.is_over(&state.ledger))
     }
 
     fn is_over(&self, ledger: &TermLedger) -> bool {
@@ -406,7 +408,7 @@ impl ReadingTask {
 
 impl Drop for ReadingTask {
     fn drop(&mut self) {
-        self.change(|own| own.claim = ReaderClaim::None);
+        self.change(|state| state.claim = ReaderClaim::None);
         self.check.state.send_modify(|state| {
             state.task.take_if(|round| *round == self.round);
         });

@@ -109,7 +109,7 @@ impl TicketHolder<'_> {
         let ProxyResponse { head, body, result } = self.ask(Method::GET, target, fields).await?;
         let part = part_of(head.status(), head.headers());
         // In an outage, the mirror may have only another version.
-        let is_same = head.headers().get(ETAG).is_some_and(|own| own == tag);
+        let is_same = head.headers().get(ETAG).is_some_and(|value| value == tag);
         let body = body
             .into_delivery()
             .filter(|_| is_same)
@@ -156,7 +156,7 @@ impl TicketHolder<'_> {
         let mut response = get(format!("{}{target}", route.settings.path).parse().ok()).await?;
         // The branch has moved, and the mirror names the path in the commit.
         if response.head.status() == StatusCode::TEMPORARY_REDIRECT {
-            let moved = response.head.headers().get(LOCATION).and_then(|own| own.to_str().ok());
+            let moved = response.head.headers().get(LOCATION).and_then(|value| value.to_str().ok());
             let moved = moved.filter(|moved| moved.starts_with(&route.settings.path));
             let moved = moved.and_then(|moved| moved.parse().ok());
             response = get(moved).await?;

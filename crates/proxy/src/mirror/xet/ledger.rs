@@ -130,8 +130,8 @@ impl TermLedger {
     }
 
     pub(super) fn sum(&self, term: u64) -> Option<u64> {
-        let (own, earlier) = self.chain.get(..=usize::try_from(term).ok()?)?.split_last()?;
-        Some(own ^ mixed(earlier))
+        let (link, earlier) = self.chain.get(..=usize::try_from(term).ok()?)?.split_last()?;
+        Some(link ^ mixed(earlier))
     }
 
     /// Adds the checksum of the next term, or compares that of an earlier one.
@@ -184,9 +184,10 @@ impl TermLedger {
         if page.claim > self.claim {
             self.claim = ReaderClaim::None;
         }
-        let common = self.chain.get(page.from..).filter(|own| page.from == 0 || !own.is_empty());
+        let common =
+            self.chain.get(page.from..).filter(|links| page.from == 0 || !links.is_empty());
         let Some(common) = common else { return };
-        if common.iter().zip(&page.chain).any(|(own, other)| own != other) {
+        if common.iter().zip(&page.chain).any(|(local, other)| local != other) {
             return self.void();
         }
         let new = page.chain.iter().skip(common.len());
@@ -227,15 +228,15 @@ mod tests {
     }
 
     /// Returns the number of calls.
-    fn exchange(own: &mut TermLedger, other: &mut TermLedger) -> usize {
+    fn exchange(local: &mut TermLedger, other: &mut TermLedger) -> usize {
         let mut last = None;
         let calls = (1..9).find(|_| {
-            let sent = own.page(last.as_ref());
+            let sent = local.page(last.as_ref());
             assert!(serde_json::to_vec(&sent).expect("JSON").len() < 60_000);
             other.merge(&sent);
             let answer = last.insert(other.page(Some(&sent)));
-            own.merge(answer);
-            own.is_settled(&sent, answer)
+            local.merge(answer);
+            local.is_settled(&sent, answer)
         });
         calls.expect("an end")
     }
@@ -251,10 +252,10 @@ mod tests {
             (0, 5000, 3),
             (5000, 0, 4),
         ] {
-            let mut own = ledger(1, 7, here);
+            let mut local = ledger(1, 7, here);
             let mut other = ledger(2, 7, there);
-            assert_eq!(exchange(&mut own, &mut other), calls, "{here} {there}");
-            for merged in [own, other] {
+            assert_eq!(exchange(&mut local, &mut other), calls, "{here} {there}");
+            for merged in [local, other] {
                 assert_eq!(merged.chain, ledger(0, 7, here.max(there)).chain);
                 assert_eq!(merged.numbers, [1, 2].into());
             }
@@ -264,31 +265,31 @@ mod tests {
     #[test]
     fn other_bytes_end_the_numbers_for_good() {
         for (here, there) in [(1, 1), (9, 9), (9, 8), (1, 5000), (5000, 1)] {
-            let mut own = ledger(1, 7, here);
+            let mut local = ledger(1, 7, here);
             let mut other = ledger(2, 8, there);
-            exchange(&mut own, &mut other);
+            exchange(&mut local, &mut other);
             let mut returned = ledger(1, 7, 0);
-            exchange(&mut returned, &mut own);
-            assert!([own, other, returned].iter().all(|it| it.numbers.is_empty()));
+            exchange(&mut returned, &mut local);
+            assert!([local, other, returned].iter().all(|merged| merged.numbers.is_empty()));
         }
     }
 
     #[test]
     fn a_number_is_not_learned_without_all_its_checksums() {
-        let mut own = TermLedger::default();
+        let mut local = TermLedger::default();
         let other = ledger(1, 7, 5000);
-        for last in [None, Some(own.page(None))] {
-            own.merge(&other.page(last.as_ref()));
-            assert!(own.numbers.is_empty());
+        for last in [None, Some(local.page(None))] {
+            local.merge(&other.page(last.as_ref()));
+            assert!(local.numbers.is_empty());
         }
     }
 
     #[test]
     fn a_second_reading_confirms_only_the_same_bytes() {
         for (sum, expected) in [(!1, Some(7)), (1, None)] {
-            let mut own = ledger(1, 7, 2);
-            own.note(1, sum);
-            assert_eq!(own.sum(0), expected);
+            let mut local = ledger(1, 7, 2);
+            local.note(1, sum);
+            assert_eq!(local.sum(0), expected);
         }
     }
 
@@ -326,9 +327,10 @@ mod tests {
             ([Candidate(2), Candidate(1)], [Candidate(2), None]),
             ([Candidate(2), Reading], [None, Reading]),
         ] {
-            let [mut own, mut other] = claims.map(|claim| TermLedger { claim, ..ledger(1, 7, 0) });
-            exchange(&mut own, &mut other);
-            assert_eq!([own.claim, other.claim], expected);
+            let [mut local, mut other] =
+                claims.map(|claim| TermLedger { claim, ..ledger(1, 7, 0) });
+            exchange(&mut local, &mut other);
+            assert_eq!([local.claim, other.claim], expected);
         }
     }
 }

@@ -221,7 +221,8 @@ impl XetService {
         let TicketScope::Terms { tag, len, check: number } = &ticket.scope else {
             return Err(UNKNOWN_URL);
         };
-        let layout = TermLayout::of(*len).filter(|own| term < own.count()).ok_or(UNKNOWN_URL)?;
+        let layout =
+            TermLayout::of(*len).filter(|layout| term < layout.count()).ok_or(UNKNOWN_URL)?;
         let check = self.check(file_name(&request.route, tag), layout);
         // Before the expiry, because new URLs would let the client finish with another ledger.
         if !check.find(*number).await.ok_or(UNKNOWN_DOWNLOAD)? {

@@ -37,7 +37,16 @@ pub(super) fn framed(
 ) -> Delivery {
     let rest = layout.bytes(term);
     let sum = new_checksum();
-    let reader = TermReader { part, unread: Bytes::new(), chunk_end: rest.start, rest, sum, check, number, term };
+    let reader = TermReader {
+        part,
+        unread: Bytes::new(),
+        chunk_end: rest.start,
+        rest,
+        sum,
+        check,
+        number,
+        term,
+    };
     let pieces = stream::try_unfold(Box::new(reader), |mut reader| async move {
         Ok(reader.next().await?.map(|bytes| (bytes, reader)))
     });

@@ -259,8 +259,8 @@ mod tests {
     #[tokio::test]
     async fn each_stored_response_admits_one_until_the_device_has_caught_up() {
         let budget = MemoryBudget { max_wait: Duration::from_hours(1), ..MemoryBudget::default() };
-        let most = MAX_BACKLOG_BYTES >> 20;
-        let mut backlog: Vec<_> = (0..=most).map(|_| budget.add_to_backlog(1 << 20)).collect();
+        let max_mib = MAX_BACKLOG_BYTES >> 20;
+        let mut backlog: Vec<_> = (0..=max_mib).map(|_| budget.add_to_backlog(1 << 20)).collect();
         let mut waiting: Vec<_> = (0..32).map(|_| Box::pin(budget.take(Some(1 << 20)))).collect();
         let mut still_waiting = || {
             waiting.retain_mut(|take| futures_util::FutureExt::now_or_never(take).is_none());

@@ -159,7 +159,7 @@ impl InFlightTable {
         let flights = self.flights.lock();
         self.purges.fetch_add(1, Ordering::AcqRel);
         for (key, flight) in
-            flights.iter().flat_map(|(key, all)| all.iter().map(move |one| (key, one)))
+            flights.iter().flat_map(|(key, all)| all.iter().map(move |flight| (key, flight)))
         {
             match purged {
                 Purge::Key(purged) if **key != **purged => {}

@@ -180,9 +180,9 @@ impl FillTable {
         }
     }
 
-    /// The most requests for a fill that has `own` running, beyond those for which clients wait. Busy fills get equal shares.
-    pub(crate) fn share(&self, own: usize) -> usize {
-        let of_others = self.running.load(Ordering::Relaxed).saturating_sub(own);
+    /// The most requests for a fill that has `of_this_fill` running, beyond those for which clients wait. Busy fills get equal shares.
+    pub(crate) fn share(&self, of_this_fill: usize) -> usize {
+        let of_others = self.running.load(Ordering::Relaxed).saturating_sub(of_this_fill);
         let equal = MAX_AHEAD.div_ceil(self.busy.load(Ordering::Relaxed).max(1));
         equal.min(MAX_AHEAD.saturating_sub(of_others))
     }

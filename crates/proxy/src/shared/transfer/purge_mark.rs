@@ -41,7 +41,7 @@ impl PurgeMark {
             MarkState::Unknown(purged) if purged.len() < MAX_PURGED_TAGS => {
                 purged.push(tag.to_owned());
             }
-            MarkState::Tagged(own) if !own.iter().any(|own| own == tag) => {}
+            MarkState::Tagged(carried) if !carried.iter().any(|carried| carried == tag) => {}
             _ => *state = MarkState::Purged,
         }
     }
@@ -51,7 +51,7 @@ impl PurgeMark {
         let tags = || heads.iter().flat_map(|head| tags(head));
         let mut state = self.0.lock();
         if let MarkState::Unknown(purged) = &*state {
-            let is_purged = tags().any(|own| purged.iter().any(|tag| tag == own));
+            let is_purged = tags().any(|carried| purged.iter().any(|tag| tag == carried));
             *state = if is_purged {
                 MarkState::Purged
             } else {

@@ -170,8 +170,11 @@ impl SliceSchedule {
 
     /// Learns the states of the slices ahead of the readers, and moves the interests of the background past those that need no request.
     pub(crate) fn survey(&mut self, is_stored: impl Fn(u64) -> bool) {
-        let places = |own: &Self| {
-            (own.states.len(), own.interests.values().map(|own| own.slices.start + 1).sum::<u64>())
+        let places = |schedule: &Self| {
+            (
+                schedule.states.len(),
+                schedule.interests.values().map(|interest| interest.slices.start + 1).sum::<u64>(),
+            )
         };
         let before = places(self);
         let states = &mut self.states;
@@ -246,10 +249,11 @@ impl SliceSchedule {
             return if self.has_begun { MAX_PAUSE_UNDER_WAY } else { MAX_IDLE_PAUSE };
         };
         // The stream has to read up to their place first.
-        let place = self.interests.values().map(|own| own.slices.start).max().unwrap_or(0);
+        let place =
+            self.interests.values().map(|interest| interest.slices.start).max().unwrap_or(0);
         let behind = u32::try_from(place.saturating_sub(stream.next)).unwrap_or(u32::MAX);
-        let each = self.times.last().copied().unwrap_or_default();
-        each.saturating_mul(behind).clamp(MAX_IDLE_PAUSE, MAX_PAUSE_UNDER_WAY)
+        let time_per_slice = self.times.last().copied().unwrap_or_default();
+        time_per_slice.saturating_mul(behind).clamp(MAX_IDLE_PAUSE, MAX_PAUSE_UNDER_WAY)
     }
 
     /// Notes that a range is requested for a slice.
@@ -326,13 +330,17 @@ impl SliceSchedule {
         let Some(Stream { next, is_reserve }) = self.stream else { return StreamTurn::End };
         let is_overtaken = !self.is_streaming();
         let is_open = |index: &u64| self.state(*index) != SliceState::Complete;
-        let rests = self.interests.values().map(|own| own.slices.start.max(next)..own.slices.end);
+        let rests = self
+            .interests
+            .values()
+            .map(|interest| interest.slices.start.max(next)..interest.slices.end);
         if is_overtaken && !is_reserve && !self.are_ranges_useless
             || !rests.flatten().any(|index| is_open(&index))
         {
             return StreamTurn::End;
         }
-        let wanted = self.interests.values().flat_map(|own| ahead(&own.slices, self.window));
+        let wanted =
+            self.interests.values().flat_map(|interest| ahead(&interest.slices, self.window));
         let mut free =
             wanted.filter(|index| is_open(index) && self.state(*index) != SliceState::Arriving);
         let taken = if self.are_ranges_useless {
@@ -364,8 +372,8 @@ impl SliceSchedule {
     }
 
     fn is_stream_receiving(&self) -> bool {
-        let own = self.stream.as_ref().and_then(|stream| stream.next.checked_sub(1));
-        own.is_some_and(|own| self.state(own) == SliceState::Arriving)
+        let streamed = self.stream.as_ref().and_then(|stream| stream.next.checked_sub(1));
+        streamed.is_some_and(|streamed| self.state(streamed) == SliceState::Arriving)
     }
 
     /// Lets the number of connections follow the speed. `slice_len` is in bytes.
@@ -376,8 +384,10 @@ impl SliceSchedule {
         responses: usize,
         slice_len: u64,
     ) {
-        let left =
-            self.interests.values().map(|own| own.slices.end.saturating_sub(own.slices.start));
+        let left = self
+            .interests
+            .values()
+            .map(|interest| interest.slices.end.saturating_sub(interest.slices.start));
         let left = left.max().unwrap_or(0).saturating_mul(slice_len);
         self.limit.observe(now, FillProgress { received, left, responses });
     }

@@ -34,7 +34,8 @@ pub(crate) fn attributes(bytes: &[u8]) -> bool {
                 panic!("a written head is refused");
             };
             assert_eq!((&again, slices_again), (&head, slices));
-            for (slices, index) in slices.iter().flat_map(|it| [0, 1, u64::MAX].map(|at| (it, at)))
+            for (slices, index) in
+                slices.iter().flat_map(|slices| [0, 1, u64::MAX].map(|at| (slices, at)))
             {
                 let range = slices.range(index, 1000);
                 assert!(range.start <= range.end && range.end <= 1000, "{range:?}");

@@ -51,15 +51,15 @@ async fn a_body_that_is_given_up_closes_its_connection() -> Result {
 
 #[tokio::test]
 async fn requests_beyond_the_limit_wait_for_a_connection() -> Result {
-    let most = crate::upstream::pool::MAX_CONNECTIONS;
-    let mut origin = Mock::start(vec![vec![ok("x"); 2]; most]).await?;
+    let limit = crate::upstream::pool::MAX_CONNECTIONS;
+    let mut origin = Mock::start(vec![vec![ok("x"); 2]; limit]).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
     let mut bodies = Vec::new();
-    for _ in 0..most {
+    for _ in 0..limit {
         bodies.push(client.send(&route, get()?).await?.into_body());
     }
-    assert_eq!(origin.count_seen(), most);
+    assert_eq!(origin.count_seen(), limit);
     let hasty =
         RouteSettings { response_timeout: Duration::from_millis(1), ..route.settings.clone() };
     let refused = client.send(&Route::new(hasty), get()?).await;
@@ -113,9 +113,9 @@ async fn only_the_challenged_client_continues_on_its_connection() -> Result {
     let mut origin = Mock::start(scripts).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
-    let own = LoginHandshake::default();
+    let first = LoginHandshake::default();
     let other = LoginHandshake::default();
-    for (handshake, connection) in [(&own, 0), (&other, 1), (&own, 0), (&own, 2)] {
+    for (handshake, connection) in [(&first, 0), (&other, 1), (&first, 0), (&first, 2)] {
         assert!(sign_in((&client, &route), "NTLM a", handshake).await?);
         assert_eq!(origin.next().await?.0, connection);
     }
@@ -124,22 +124,22 @@ async fn only_the_challenged_client_continues_on_its_connection() -> Result {
 
 #[tokio::test]
 async fn streams_and_long_polls_leave_room_for_other_requests() -> Result {
-    let most = crate::upstream::pool::MAX_STARTING;
+    let limit = crate::upstream::pool::MAX_STARTING;
     let stream = answer("HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n");
-    let mut scripts = vec![vec![stream, Act::Hang]; most];
-    scripts.extend(vec![vec![Act::Hang]; most]);
+    let mut scripts = vec![vec![stream, Act::Hang]; limit];
+    scripts.extend(vec![vec![Act::Hang]; limit]);
     scripts.push(vec![ok("page")]);
     let mut origin = Mock::start(scripts).await?;
     let client = client()?;
     let route = route(vec![origin.address()]);
     let mut streams = Vec::new();
     let mut polls = Vec::new();
-    for _ in 0..most {
+    for _ in 0..limit {
         streams.push(client.send(&route, get()?).await?);
         polls.push(client.send(&route, get()?));
     }
     let page = async {
-        for _ in 0..2 * most {
+        for _ in 0..2 * limit {
             origin.next().await?;
         }
         fetch(&client, &route).await

@@ -184,18 +184,18 @@ async fn showing(certificate: &[u8]) -> Result<Route> {
 
 #[tokio::test]
 async fn a_member_must_prove_the_certificate_that_it_sends_or_a_trusted_one() -> Result {
-    let own = CERTIFICATE;
+    let genuine = CERTIFICATE;
     let other = OTHER_CERTIFICATE;
     let silent = &b""[..];
     for (what, client, shown, answers, is_accepted) in [
-        ("its own", client()?, own, vec![own], true),
-        ("renewed meanwhile", client()?, own, vec![other, own], true),
-        ("silent at first", client()?, own, vec![silent, own], true),
-        ("another server", client()?, own, vec![other, other], false),
+        ("its own", client()?, genuine, vec![genuine], true),
+        ("renewed meanwhile", client()?, genuine, vec![other, genuine], true),
+        ("silent at first", client()?, genuine, vec![silent, genuine], true),
+        ("another server", client()?, genuine, vec![other, other], false),
         ("without the key", client()?, other, vec![other, other], false),
-        ("silent", client()?, own, vec![], false),
-        ("an earlier version", trusting()?, own, vec![], true),
-        ("behind a proxy", trusting()?, own, vec![other, other], true),
+        ("silent", client()?, genuine, vec![], false),
+        ("an earlier version", trusting()?, genuine, vec![], true),
+        ("behind a proxy", trusting()?, genuine, vec![other, other], true),
     ] {
         let route = showing(shown).await?;
         let result = fetch(&client.to_member(member(1, answers)), &route).await;

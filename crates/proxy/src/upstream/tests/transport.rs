@@ -50,8 +50,8 @@ async fn telling(is_proxy: bool) -> Result<u16> {
             let Ok(stream) = acceptor.accept(stream).await else { continue };
             let tls = stream.get_ref().1;
             let name = tls.server_name().unwrap_or("none");
-            let told = ok(&format!("{head}{name} {}", tls.peer_certificates().is_some()));
-            tokio::spawn(play(stream, 0, vec![told; 9], mpsc::unbounded_channel().0));
+            let echo = ok(&format!("{head}{name} {}", tls.peer_certificates().is_some()));
+            tokio::spawn(play(stream, 0, vec![echo; 9], mpsc::unbounded_channel().0));
         }
         std::io::Result::Ok(())
     });

@@ -123,9 +123,10 @@ impl Case<'_> {
             && history
                 .exchanges
                 .iter()
-                .any(|one| one.fault == Fault::Throttle && one.began > visit.began);
+                .any(|exchange| exchange.fault == Fault::Throttle && exchange.began > visit.began);
         let has_begun = matches!(visit.status, 200 | 206 | 304 | 416);
-        let failures = history.exchanges.iter().filter(|one| one.fault.is_failure()).count();
+        let failures =
+            history.exchanges.iter().filter(|exchange| exchange.fault.is_failure()).count();
         let resource = &self.scenario.resource;
         let has_no_rest = resource.ranges == Ranges::Ignored
             || visit.client.wants == Wants::TwoRanges
@@ -163,17 +164,18 @@ impl Case<'_> {
             return true;
         }
         let path = format!("/{} ", self.mirror.kind.path(version));
-        let is_answer = |one: &Exchange| one.is_answer() || one.status == 302;
-        let is_outage = |one: &Exchange| purge.is_soft && one.fault != Fault::None;
+        let is_answer = |exchange: &Exchange| exchange.is_answer() || exchange.status == 302;
+        let is_outage = |exchange: &Exchange| purge.is_soft && exchange.fault != Fault::None;
         let mut since = history
             .exchanges
             .iter()
-            .filter(|one| (purge.began..=visit.answered).contains(&one.began));
-        since.any(|one| one.request.contains(&path) && is_answer(one) || is_outage(one))
-            || self.tally.excuses(&[(
-                Excuse::Impatient,
-                purge.is_soft && visit.served == "stale" && history.elapsed >= PATIENCE,
-            )])
+            .filter(|exchange| (purge.began..=visit.answered).contains(&exchange.began));
+        since.any(|exchange| {
+            exchange.request.contains(&path) && is_answer(exchange) || is_outage(exchange)
+        }) || self.tally.excuses(&[(
+            Excuse::Impatient,
+            purge.is_soft && visit.served == "stale" && history.elapsed >= PATIENCE,
+        )])
     }
 
     /// Whether the node had to ask the origin for this client, which the origin refuses by now.
@@ -201,7 +203,8 @@ impl Case<'_> {
             Cow::Borrowed(bytes(resource, version))
         };
         let asked = range(resource, &visit.client).map(|field| satisfiable(&field, whole.len()));
-        let part = visit.field("content-range").and_then(|it| ContentRange::parse(it.as_bytes()));
+        let part =
+            visit.field("content-range").and_then(|value| ContentRange::parse(value.as_bytes()));
         match (visit.status, asked, part) {
             (304, ..) => visit.client.condition == Condition::IfNoneMatch(version),
             (416, Some(asked), _) => asked.is_empty(),
@@ -218,7 +221,7 @@ impl Case<'_> {
             }
             (206, Some(asked), None) => {
                 let boundary =
-                    visit.field("content-type").and_then(|it| it.split_once("boundary="));
+                    visit.field("content-type").and_then(|value| value.split_once("boundary="));
                 // A range may be sent before its file is verified.
                 boundary.is_some_and(|(_, boundary)| {
                     visit.state != State::Complete
@@ -236,8 +239,9 @@ impl Case<'_> {
         let is_complete = self.visit.state == State::Complete;
         // Only an index that can be read promises a digest.
         let index = self.mirror.kind.path(None);
-        let is_refused =
-            |one: &Exchange| one.status == 401 || one.status == 429 && one.request.contains(&index);
+        let is_refused = |exchange: &Exchange| {
+            exchange.status == 401 || exchange.status == 429 && exchange.request.contains(&index)
+        };
         let is_unpromised = self.mirror.kind == Kind::PyPi
             && (self.has_failures() || self.history.exchanges.iter().any(is_refused));
         let may_be_wrong = self.log.has_flipped

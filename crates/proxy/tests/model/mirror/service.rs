@@ -46,12 +46,16 @@ impl Service {
         Self { mirror, resource, log: Mutex::default() }
     }
 
-    pub(super) fn stage(self: &Arc<Self>, run: u64, [own, files]: [SocketAddr; 2]) -> Stage {
+    pub(super) fn stage(
+        self: &Arc<Self>,
+        run: u64,
+        [service_address, files]: [SocketAddr; 2],
+    ) -> Stage {
         let kind = self.mirror.kind;
         let preset = straightway_mirrors::named(kind.preset()).expect("a preset");
         // Runs share their caches, and may get the same port.
         let base = format!("/run-{run}/");
-        let root = format!("http://{own}{base}");
+        let root = format!("http://{service_address}{base}");
         let origins = vec![root.parse().expect("an origin")];
         let mut route = RouteSettings::for_mirror(preset, origins).expect("a mirror");
         route.allow_hosts.push(files.to_string().parse().expect("a host"));
