@@ -96,7 +96,8 @@ impl SumCheck {
             let index = usize::try_from(self.at / group_len).unwrap_or(usize::MAX);
             let (in_slice, rest) = bytes.split_at(bytes.len().min(room));
             self.slice.update(in_slice);
-            (self.at, bytes) = (self.at + in_slice.len() as u64, rest);
+            self.at += in_slice.len() as u64;
+            bytes = rest;
             if in_slice.len() == room || self.left() == 0 {
                 self.group = fold(self.group, self.slice.take());
             }
@@ -116,7 +117,8 @@ impl SumCheck {
 
     /// Goes on at another offset of the body. The check is of use only if it [is settled](Self::is_settled) there.
     pub(crate) fn seek(&mut self, offset: u64) {
-        (self.at, self.group) = (offset.saturating_sub(self.right.bytes.start), 0);
+        self.at = offset.saturating_sub(self.right.bytes.start);
+        self.group = 0;
         self.slice.take();
     }
 

@@ -360,7 +360,10 @@ impl OriginStream {
             }
             rest.end = rest.end.min(fallback.complete_len().unwrap_or(u64::MAX));
             self.hasher = hasher.or(self.hasher.take());
-            (self.body, self.owner, self.skip, self.has_resumed) = (body, None, 0, true);
+            self.body = body;
+            self.owner = None;
+            self.skip = 0;
+            self.has_resumed = true;
             return Ok(());
         }
     }
@@ -375,8 +378,9 @@ impl OriginStream {
             && fallback.bytes_in(&response).is_some_and(|bytes| bytes.start == rest.start)
             && response.may_extend(&self.request, &fallback.head)
         {
-            (self.body, self.owner, self.skip) =
-                (BodyReader::new(response.body), response.owner, 0);
+            self.body = BodyReader::new(response.body);
+            self.owner = response.owner;
+            self.skip = 0;
             self.has_resumed |= response.sums.is_none();
         }
     }

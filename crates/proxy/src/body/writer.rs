@@ -404,7 +404,8 @@ impl Sink<Received> for Storing<'_> {
                 _ => SummedObject::Slice,
             };
         }
-        (self.left, self.last) = (left, received.buffer.clone());
+        self.left = left;
+        self.last = received.buffer.clone();
         if let Some(writer) = self.writer.as_mut().filter(|_| received.is_full) {
             writer.write_shared(std::mem::take(&mut self.last)).await?;
         }

@@ -77,7 +77,8 @@ impl DryRun for DryVisit {
                     Arc::new(request.derived(request.method.clone(), request.headers.clone()));
                 let ProxyResponse { head, body, .. } =
                     self.mirrors.cache.get(&step, Extensions::new).await?;
-                (*response.head.headers_mut(), response.body) = (head.into_parts().0.headers, body);
+                *response.head.headers_mut() = head.into_parts().0.headers;
+                response.body = body;
             }
             Ok(response)
         })

@@ -87,8 +87,8 @@ pub(crate) async fn answer_batch(
     let links = match answer {
         Some(answer) if !answer.status().is_success() => {
             let mut head = Response::new(());
-            (*head.status_mut(), *head.headers_mut()) =
-                (answer.status(), only(answer.headers(), &OF_REFUSAL));
+            *head.status_mut() = answer.status();
+            *head.headers_mut() = only(answer.headers(), &OF_REFUSAL);
             return Ok(with_text(
                 request,
                 head,
@@ -183,7 +183,8 @@ async fn ask(
     let text = batch.to_json();
     fields.extend([(HOST, target.host), (CONTENT_LENGTH, text.len().into())]);
     let mut request = Request::new(whole(text.into()));
-    (*request.method_mut(), *request.headers_mut()) = (Method::POST, fields);
+    *request.method_mut() = Method::POST;
+    *request.headers_mut() = fields;
     *request.uri_mut() = target.path_and_query.into();
     let (head, body) = send_and_learn(mirrors, client, route, request).await?.into_parts();
     let body = read_all(body, MAX_LINKS_BYTES).await.map_err(OriginError::Broken)?;

@@ -83,7 +83,8 @@ impl OwnReader<'_> {
             keys::request(self.mirrors, self.client, path.at.clone(), mirrored, method, fields);
         // It begins at this member, and may go to the one that has sent the client's request.
         request.headers.remove(VIA);
-        (request.client.is_member, request.client.takes_mapped) = (false, false);
+        request.client.is_member = false;
+        request.client.takes_mapped = false;
         request
     }
 

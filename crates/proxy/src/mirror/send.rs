@@ -214,7 +214,8 @@ impl<'a> ServiceCall<'a> {
             && let Some(fields) =
                 former::confirmed(self.mirrors, self.request, response.headers()).await
         {
-            (*response.status_mut(), *response.headers_mut()) = (StatusCode::OK, fields);
+            *response.status_mut() = StatusCode::OK;
+            *response.headers_mut() = fields;
         }
         response
     }
@@ -249,7 +250,8 @@ impl<'a> ServiceCall<'a> {
                 }
                 sent.insert(HOST, target.host.clone());
                 let mut request = Request::new(no_body());
-                (*request.method_mut(), *request.headers_mut()) = (method.clone(), sent);
+                *request.method_mut() = method.clone();
+                *request.headers_mut() = sent;
                 *request.uri_mut() = target.path_and_query.clone().into();
                 send_and_learn(self.mirrors, self.client, route, request).await
             }

@@ -180,7 +180,8 @@ impl VersionTables {
         let Some(members) = members else { return Some(noted) };
         let reported = self.reported.get((id, note.is_stale));
         let left = reported.and_then(|((), age)| NOTE_INTERVAL.checked_sub(age));
-        (noted.is_new, noted.next_note) = (false, left.or(Some(NOTE_INTERVAL)));
+        noted.is_new = false;
+        noted.next_note = left.or(Some(NOTE_INTERVAL));
         if left.is_none_or(|left| left.is_zero()) {
             let call = ProxyCall::Index(json!(note));
             let all = members.other_ids().into_iter().map(|id| members.ask(id, call.clone()));

@@ -197,7 +197,8 @@ mod tests {
     fn route(path: &str, origin: &str) -> Route {
         let mut settings = RouteSettings::new(vec![origin.parse().expect("an origin")]);
         settings.bucket = Some(BucketSettings::new("r".into()));
-        (settings.path, settings.query) = (path.into(), QueryRule::Only(vec!["versionId".into()]));
+        settings.path = path.into();
+        settings.query = QueryRule::Only(vec!["versionId".into()]);
         Route::new(settings)
     }
 

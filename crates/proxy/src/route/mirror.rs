@@ -273,7 +273,8 @@ impl Route {
             self.below_origin(&url.parse().ok()?).map(str::to_owned)
         });
         if let Some(path) = below {
-            (place.host, place.path) = (None, path);
+            place.host = None;
+            place.path = path;
         }
     }
 

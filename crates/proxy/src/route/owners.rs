@@ -135,7 +135,8 @@ impl Route {
             && matches!(self.settings.origins.first(), Some(OriginAddress::Server { .. }))
         {
             let (named, path) = rest.split_at(rest.find('/')?);
-            (host, rest) = (Some(named), path);
+            host = Some(named);
+            rest = path;
         }
         let below = rest.strip_prefix(self.places.first()?.base.as_str())?;
         // Otherwise the key has another host or port, which only begins like this one.

@@ -93,7 +93,8 @@ impl PathPattern {
             } else {
                 literals[usize::from(byte)] |= state;
             }
-            (at, steps) = (at + 1, steps + 1);
+            at += 1;
+            steps += 1;
         }
         Ok(Self { text, literals, stars, double_stars, optional, end: 1 << steps })
     }

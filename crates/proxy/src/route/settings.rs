@@ -458,7 +458,8 @@ mod tests {
     fn routes_mix_responses_if_only_their_request_headers_differ() {
         let route = |host: &str, path: &str, origin: &str, value: &'static str| {
             let mut route = RouteSettings::new(vec![origin.parse().expect("an origin")]);
-            (route.host, route.path) = (host.parse().ok(), path.into());
+            route.host = host.parse().ok();
+            route.path = path.into();
             let name = HeaderName::from_static("x-site");
             route.request_headers.set.push((name, HeaderValue::from_static(value)));
             route

@@ -47,7 +47,8 @@ pub(super) fn is_simple(path: &str) -> bool {
             other if is_plain_in_path(other) => {}
             _ => return false,
         }
-        (rest, before) = (after, *byte);
+        rest = after;
+        before = *byte;
     }
     true
 }

@@ -49,7 +49,8 @@ impl KeyCache {
         let begins = self.0.send_if_modified(|state| {
             let is_due = state.due.is_none_or(|due| due <= now);
             if is_due {
-                (state.is_loading, state.due) = (true, Some(now + LOAD_TIMEOUT + PAUSE));
+                state.is_loading = true;
+                state.due = Some(now + LOAD_TIMEOUT + PAUSE);
             }
             is_due
         });
@@ -110,7 +111,8 @@ impl KeyState {
             Err(why) => self.warn(&format!("the key for a bucket cannot be loaded: {why}")),
         }
         self.loaded = Some(Instant::now());
-        (self.is_loading, self.due) = (false, Some(Instant::now() + wait));
+        self.is_loading = false;
+        self.due = Some(Instant::now() + wait);
     }
 
     fn warn(&mut self, problem: &str) {

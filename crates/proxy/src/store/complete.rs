@@ -129,7 +129,8 @@ impl<'a> ResponseUpload<'a> {
                 writer.write(in_slice).await?;
                 self.sum.update(in_slice);
             }
-            (self.written, bytes) = (self.written + in_slice.len() as u64, rest);
+            self.written += in_slice.len() as u64;
+            bytes = rest;
             if let Some(mut writer) = self.writer.take_if(|_| self.written == slice.end) {
                 let policy = self.request.policy();
                 let sum = self.sum.take();
@@ -227,7 +228,9 @@ impl BodyReader {
         if self.open.as_ref().is_none_or(|object| self.at == object.len()) {
             let body = self.sliced.as_ref().filter(|body| self.next_slice < body.count())?;
             self.open = self.store.open_slice(body, self.next_slice).await;
-            (self.next_slice, self.at, self.ahead) = (self.next_slice + 1, 0, 0);
+            self.next_slice += 1;
+            self.at = 0;
+            self.ahead = 0;
         }
         let object = self.open.as_ref()?;
         let range = self.at..object.len().min(self.at + READ_BYTES);

@@ -108,8 +108,8 @@ impl ResponseStore {
         if let Some(index) = wanted.slice {
             let body = entry.sliced()?;
             entry.object = store.open_slice(&body, index).await?;
-            (header.sum, header.is_right) =
-                (stored_sum(&entry.object), covers(&body, &entry.object));
+            header.sum = stored_sum(&entry.object);
+            header.is_right = covers(&body, &entry.object);
         } else if let Some((key, ..)) = as_variant(&wanted.key) {
             header.variants =
                 Some(store.cache.open_expired(key).await.ok()??.attributes().to_vec());

@@ -247,7 +247,8 @@ async fn ask_with_code(
     }
     // The code is in the body, which only a `GET` has.
     let mut get = Outgoing::new(Request::from_parts(outgoing.head.clone(), no_body()));
-    (get.head.method, get.signature) = (Method::GET, outgoing.signature.take());
+    get.head.method = Method::GET;
+    get.signature = outgoing.signature.take();
     ask_for_first_byte(&mut get.head.headers);
     let second = without_body(get.ask(server, settings).await?, server).await?;
     Ok(if matches!(second.status().as_u16(), 0..=399 | 416) { response } else { second })

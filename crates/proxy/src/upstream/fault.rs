@@ -82,7 +82,8 @@ impl Failures {
         let (start, count) = period.unwrap_or((now, 0));
         let is_news = self.logged.is_none() && count < MAX_LOGGED;
         if is_news {
-            (self.logged, self.period) = (Some(now), Some((start, count + 1)));
+            self.logged = Some(now);
+            self.period = Some((start, count + 1));
         }
         is_news
     }

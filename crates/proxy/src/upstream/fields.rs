@@ -308,7 +308,8 @@ mod tests {
             (HostHeader::Client, None, true),
         ] {
             let mut settings = RouteSettings::new(Vec::new());
-            (settings.host_header, settings.host) = (sent, of_route);
+            settings.host_header = sent;
+            settings.host = of_route;
             let found = is_host_in_key(&HeaderValue::from_static("A.example"), &settings);
             assert_eq!(found, expected, "{settings:?}");
         }

@@ -178,7 +178,8 @@ impl OriginClient {
             headers.insert(HOST, host);
         }
         let mut request = Request::new(no_body());
-        (*request.method_mut(), *request.uri_mut()) = (method, target.clone().into());
+        *request.method_mut() = method;
+        *request.uri_mut() = target.clone().into();
         *request.headers_mut() = headers;
         let authority = as_in_settings(settings, url).unwrap_or(authority);
         let server = self.pool.server(scheme, authority, settings, reach);

@@ -92,7 +92,8 @@ impl Redirects<'_> {
                 directives.max_age =
                     Some(directives.max_age.map_or(left, |stated| stated.min(left)));
                 directives.s_maxage = directives.s_maxage.map(|stated| stated.min(left));
-                (directives.immutable, directives.stale_while_revalidate) = (false, None);
+                directives.immutable = false;
+                directives.stale_while_revalidate = None;
             }
         });
     }
@@ -141,8 +142,9 @@ pub(crate) fn make_immutable(
             directives.no_cache = DirectiveScope::Nothing;
         }
         directives.s_maxage = directives.s_maxage.map(|_| FOREVER);
-        (directives.max_age, directives.immutable, directives.no_store) =
-            (Some(FOREVER), true, false);
+        directives.max_age = Some(FOREVER);
+        directives.immutable = true;
+        directives.no_store = false;
     });
 }
 
@@ -169,8 +171,9 @@ pub(crate) fn keep_refusal_private(policy: &Policy, status: StatusCode, fields: 
 
 fn make_private(policy: &Policy, fields: &mut HeaderMap) {
     edit(policy, fields, |directives| {
-        (directives.private, directives.public, directives.s_maxage) =
-            (DirectiveScope::Everything, false, None);
+        directives.private = DirectiveScope::Everything;
+        directives.public = false;
+        directives.s_maxage = None;
     });
 }
 

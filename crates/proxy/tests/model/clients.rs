@@ -73,7 +73,8 @@ impl Node {
     pub(crate) fn end(&self, number: usize, state: State) {
         self.note(number, |visit| {
             if visit.ended == NEVER {
-                (visit.state, visit.ended) = (state, self.recorder.now());
+                visit.state = state;
+                visit.ended = self.recorder.now();
             }
         });
     }
@@ -91,7 +92,8 @@ impl Node {
         let is_https = client.is_abroad && self.resource.vary == Vary::Scheme;
         let info = ClientInfo { address, is_https, ..ClientInfo::default() };
         let (mut parts, ()) = Request::new(()).into_parts();
-        (parts.method, parts.uri) = (method, uri);
+        parts.method = method;
+        parts.uri = uri;
         parts.headers = headers(&self.resource, number, &client);
         let hit = self.proxy.find_hot(&parts, is_https);
         let route = self.route.clone();
@@ -102,7 +104,8 @@ impl Node {
             return proxy.get(&request, Extensions::new).await;
         };
         let mut head = Response::new(());
-        (*head.status_mut(), *head.headers_mut()) = (status, fields);
+        *head.status_mut() = status;
+        *head.headers_mut() = fields;
         let body = match body {
             HotBody::Stored(object, range) => proxy
                 .stored_body(request, of_mirror.as_deref(), object, range)
@@ -142,9 +145,11 @@ impl Node {
         let ProxyResponse { head, body, result, .. } =
             self.get(self.uri_for(&client, version), number, client).await?;
         self.note(number, |visit| {
-            (visit.status, visit.headers) = (head.status().as_u16(), head.headers().clone());
+            visit.status = head.status().as_u16();
+            visit.headers = head.headers().clone();
             visit.reason = result.reason;
-            (visit.served, visit.answered) = (result.served.name().to_owned(), self.recorder.now());
+            visit.served = result.served.name().to_owned();
+            visit.answered = self.recorder.now();
         });
         let delivery = body.into_delivery().filter(|_| client.wants != Wants::Head);
         let Some(delivery) = delivery else { return Ok(State::Complete) };

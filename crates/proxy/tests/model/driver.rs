@@ -156,7 +156,8 @@ impl Driver {
             exchange.ended = exchange.ended.min(now);
         }
         for visit in history.visits.iter_mut().filter(|visit| visit.ended == NEVER) {
-            (visit.state, visit.ended) = (State::Left, now);
+            visit.state = State::Left;
+            visit.ended = now;
         }
         for purge in &mut history.purges {
             purge.ended = purge.ended.min(now);
@@ -248,7 +249,8 @@ impl Driver {
         tokio::spawn(async move {
             let has_succeeded = node.purge(what, is_soft).await;
             let purge = &mut node.recorder.history.lock().purges[number];
-            (purge.ended, purge.has_succeeded) = (node.recorder.tick(), has_succeeded);
+            purge.ended = node.recorder.tick();
+            purge.has_succeeded = has_succeeded;
         });
     }
 
@@ -342,7 +344,8 @@ impl Driver {
             let before = self.recorder.now();
             self.quiet().await;
             if self.recorder.now() != before {
-                (since, idle) = (Instant::now(), 0);
+                since = Instant::now();
+                idle = 0;
                 continue;
             }
             if since.elapsed() > PATIENCE {

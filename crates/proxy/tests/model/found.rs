@@ -28,7 +28,8 @@ fn of_sharing_and_ranges() -> Vec<(&'static str, Scenario)> {
     let weak = Resource { caching: Caching::Unstated, validator: Validator::Weak, ..chunked };
     let expired = Resource { caching: Caching::Expired, framing: Framing::UntilClose, ..sliced };
     let mut late = scenario(expired, &[], &[whole, whole, whole, Step::Leave, whole]);
-    (late.steps[2].1, late.steps[3].1) = (Then::Turns(1), Then::Turns(4));
+    late.steps[2].1 = Then::Turns(1);
+    late.steps[3].1 = Then::Turns(4);
     let signed = Client { user: User::Signed, wants: Wants::Suffix(8193), ..Client::PLAIN };
     let steps = [start(Wants::Range(0, 5327)), Step::Start(signed)];
     let short = scenario(Resource { ranges: Ranges::Capped, ..sliced }, &[Fault::Stall(5)], &steps);

@@ -387,7 +387,8 @@ fn proxy(hub: &Origin, store: &ResponseStore) -> Proxy {
     let preset = straightway_mirrors::named("huggingface").expect("a preset");
     let origins = vec![hub.url().parse().expect("an origin")];
     let mut route = RouteSettings::for_mirror(preset, origins).expect("a mirror");
-    (route.policy.default_lifetime, route.policy.not_found_lifetime) = (Some(Duration::ZERO), None);
+    route.policy.default_lifetime = Some(Duration::ZERO);
+    route.policy.not_found_lifetime = None;
     let clients = vec![OriginClient::new(tls_config(&[], false).expect("TLS settings"))];
     Proxy::new(Routes::new(vec![route]), store.clone(), clients, None)
 }

@@ -73,8 +73,8 @@ impl Origin {
             let sent = self.send(stream.get_mut(), &response).await;
             {
                 let exchange = &mut self.recorder.history.lock().exchanges[number];
-                (exchange.ended, exchange.is_sent) =
-                    (self.recorder.tick(), matches!(sent, Ok(true)));
+                exchange.ended = self.recorder.tick();
+                exchange.is_sent = matches!(sent, Ok(true));
             }
             if !sent? {
                 break;
@@ -121,7 +121,8 @@ impl Origin {
                 };
                 match scripted {
                     Scripted::File { version, fields, is_flipped } => {
-                        (content.version, response.fields) = (version, fields);
+                        content.version = version;
+                        response.fields = fields;
                         response.select(resource, request, content, number);
                         response.describe(resource, caching, content, number);
                         let middle = response.body.len() / 2;
@@ -130,7 +131,8 @@ impl Origin {
                         }
                     }
                     Scripted::Other { status, fields, body } => {
-                        (response.status, response.fields) = (status, fields);
+                        response.status = status;
+                        response.fields = fields;
                         response.body = body.into_bytes();
                     }
                 }
@@ -141,8 +143,10 @@ impl Origin {
         let is_busy =
             self.scenario.link.max_transfers.is_some_and(|limit| history.transfers() >= limit);
         if is_busy && response.has_body && !response.body.is_empty() {
-            (response.status, response.fault) = (429, Fault::Throttle);
-            (response.fields, response.body) = ("retry-after: 1\r\n".to_owned(), Vec::new());
+            response.status = 429;
+            response.fault = Fault::Throttle;
+            response.fields = "retry-after: 1\r\n".to_owned();
+            response.body = Vec::new();
         }
         let shown = ["range", "if-range", "if-none-match", "if-modified-since", "if-match"];
         let shown: Vec<_> =

@@ -203,8 +203,8 @@ impl Bench {
         let mut route = stage.route.clone();
         route.max_object = (scenario.store == Store::LimitedByRoute).then_some(1000);
         // Longer than all waits of a scenario together, so that a held response does not time out.
-        (route.response_timeout, route.stall_timeout) =
-            (Duration::from_secs(100), Duration::from_secs(100));
+        route.response_timeout = Duration::from_secs(100);
+        route.stall_timeout = Duration::from_secs(100);
         let listeners: Vec<_> =
             stores.iter().filter(|_| scenario.is_cluster).map(|_| bind()).collect();
         let log = scenario.is_cluster.then(|| Arc::new(Log::new(listeners.iter().map(address))));

@@ -202,7 +202,9 @@ impl DeliveryReader {
             self.progress.checksum = self.checksum_of_stored().await;
         }
         // The object is unpinned and the shared transfer goes on, however long the origin takes.
-        (self.source, self.cached, self.slices) = (Source::None, None, None);
+        self.source = Source::None;
+        self.cached = None;
+        self.slices = None;
         let key = self.fallback.request.key();
         let at = self.progress.rest.start;
         tracing::debug!(key, at, "a response goes on from the origin");
@@ -252,7 +254,9 @@ impl DeliveryReader {
         let progress = self.progress.clone();
         let hasher = fallback.hasher().filter(|_| self.has_digest);
         let stream = OriginStream::taking_over(fallback, progress, hasher, on_outage).await?;
-        (self.source, self.cached, self.slices) = (Source::Origin(Box::new(stream)), None, None);
+        self.source = Source::Origin(Box::new(stream));
+        self.cached = None;
+        self.slices = None;
         Ok(())
     }
 

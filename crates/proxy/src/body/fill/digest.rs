@@ -89,7 +89,8 @@ async fn hash(
     while index < body.count() {
         let (kept, object) = hold(bodies, &store, fill, index).await?;
         if unused.is_some() && !object.as_ref().is_some_and(|slice| covers(body, slice)) {
-            (sums, index) = (hashing(unused.take()), 0);
+            sums = hashing(unused.take());
+            index = 0;
         } else {
             newest_ms =
                 newest_ms.zip(object.as_ref()).map(|(ms, slice)| ms.max(slice.meta().stored_ms));

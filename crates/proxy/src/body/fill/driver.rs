@@ -105,7 +105,8 @@ impl Driver {
         for slice in fetched.values_mut() {
             let Some(began) = slice.began else { continue };
             let arrived = slice.body.arrived();
-            (received, responses) = (received + arrived, responses + 1);
+            received += arrived;
+            responses += 1;
             let share = arrived as f64 / slice.body.len.unwrap_or(1) as f64;
             if let Some(repeat) =
                 slice.repeat.take_if(|_| schedule.is_straggler(now - began, share))

@@ -257,7 +257,8 @@ impl SliceJob {
             }
             let slice = state.fetched.get_mut(&index);
             if let Some(slice) = slice.filter(|slice| Arc::ptr_eq(&slice.body, &body)) {
-                (slice.object, slice.is_settled) = (object, true);
+                slice.object = object;
+                slice.is_settled = true;
             }
         });
     }

@@ -179,7 +179,8 @@ impl BodySums {
             let (in_slice, rest) =
                 bytes.split_at(bytes.len().min(self.slice_len - self.current_len));
             self.current.update(in_slice);
-            (self.current_len, bytes) = (self.current_len + in_slice.len(), rest);
+            self.current_len += in_slice.len();
+            bytes = rest;
         }
     }
 
@@ -245,7 +246,8 @@ impl CheckTask {
                 state.rests_until =
                     Some(Instant::now() + if is_whole { LONG_REST } else { SHORT_REST });
                 self.is_running = pause.is_some() || state.asked > asked;
-                (state.answered, state.is_running) = (asked, self.is_running);
+                state.answered = asked;
+                state.is_running = self.is_running;
                 state.stage =
                     if pause.is_some() { CheckStage::Pausing } else { CheckStage::Surveying };
             });

@@ -266,7 +266,8 @@ impl Drop for CompletingReader {
             return;
         };
         // Bytes that no member stores are of use to no client.
-        (reader.open, reader.may_ask_origin) = (None, false);
+        reader.open = None;
+        reader.may_ask_origin = false;
         reader.source.cache.bodies.background.clone().spawn(async move {
             while let Ok(Some(_)) = reader.next().await {
                 tokio::task::coop::consume_budget().await;

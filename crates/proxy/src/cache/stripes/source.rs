@@ -123,7 +123,8 @@ impl StripeSource {
         fields.extend([(RANGE, range_field(bytes)), (CACHE_CONTROL, directive)]);
         let mut derived = request.derived(Method::GET, fields);
         derived.stripe = StripeRole::Slice { index: bytes.start / self.stripes.slice_len, is_use };
-        (derived.client.is_member, derived.client.takes_mapped) = (false, self.takes_mapped);
+        derived.client.is_member = false;
+        derived.client.takes_mapped = self.takes_mapped;
         derived.needs_verified = needs_verified;
         Arc::new(derived)
     }

@@ -295,7 +295,8 @@ impl Visit<'_> {
 
     fn respond_with(&self, mut made: Response<Bytes>) -> ProxyResponse {
         if self.client.headers.get(IF_NONE_MATCH) == made.headers().get(ETAG) {
-            (*made.status_mut(), *made.body_mut()) = (StatusCode::NOT_MODIFIED, Bytes::new());
+            *made.status_mut() = StatusCode::NOT_MODIFIED;
+            *made.body_mut() = Bytes::new();
         }
         let fields = [(VARY, "accept, authorization"), (CACHE_CONTROL, "private, no-cache")];
         made.headers_mut()

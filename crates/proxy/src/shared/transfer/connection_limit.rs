@@ -83,7 +83,8 @@ impl ConnectionLimit {
                 if elapsed < MAX_SAMPLE {
                     return;
                 }
-                (self.current, self.before) = (limit.max(MIN_FOR_RANGES), None);
+                self.current = limit.max(MIN_FOR_RANGES);
+                self.before = None;
                 self.paused_until = Some(now + PAUSE);
             }
             _ if self.current >= self.ceiling

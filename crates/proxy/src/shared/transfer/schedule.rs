@@ -272,7 +272,8 @@ impl SliceSchedule {
         let is_free = !matches!(self.state(index), SliceState::Arriving | SliceState::Complete);
         if is_free {
             self.set(index, SliceState::Arriving);
-            (self.refusals, self.has_begun) = (0, true);
+            self.refusals = 0;
+            self.has_begun = true;
             self.failures.remove(&index);
         }
         is_free

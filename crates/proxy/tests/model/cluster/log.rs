@@ -76,7 +76,8 @@ impl Log {
         self.change(|State { members, owner, .. }| match event {
             ClusterEvent::Lag(member) => members[member].is_held = true,
             ClusterEvent::CutOff(member) => {
-                (members[member].is_held, members[member].lacks_lease) = (true, true);
+                members[member].is_held = true;
+                members[member].lacks_lease = true;
             }
             ClusterEvent::CatchUp => members.iter_mut().for_each(|member| member.is_held = false),
             ClusterEvent::Own(member) => *owner = member,

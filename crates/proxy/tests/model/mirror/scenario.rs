@@ -59,7 +59,8 @@ impl Mirror {
         };
         // A file of a registry has the same bytes for all, and its validators do not lie.
         let resource = &mut scenario.resource;
-        (resource.vary, resource.is_personal) = (Vary::None, false);
+        resource.vary = Vary::None;
+        resource.is_personal = false;
         resource.len = resource.len.min(MAX_BODY_BYTES);
         if resource.validator == Validator::Weak {
             resource.validator = Validator::Strong;
