@@ -91,12 +91,12 @@ impl Proxy {
 
     /// Replaces the routes. Current requests keep using the old ones.
     pub fn set_routes(&self, routes: Vec<RouteSettings>, tls: &Arc<rustls::ClientConfig>) {
-        self.bodies().origins.prepare(&routes, tls);
+        self.cache.origins.prepare(&routes, tls);
         let _routing = self.routing.lock();
         let routes: Vec<_> = routes.into_iter().map(|settings| self.new_route(settings)).collect();
         let keys = self.mirror_keys(&routes.iter().collect::<Vec<_>>());
         let routes = self.routes.load().followed_by(routes, keys);
-        warn_of_limits(&routes, &self.bodies().store);
+        warn_of_limits(&routes, &self.cache.store);
         self.routes.store(Arc::new(routes));
     }
 
@@ -114,7 +114,7 @@ impl Proxy {
 
     fn new_route(&self, settings: RouteSettings) -> Route {
         let route = Route::new(settings);
-        route.restore_centre(&self.bodies().store.centres.addresses());
+        route.restore_centre(&self.cache.store.centres.addresses());
         route
     }
 
@@ -191,7 +191,7 @@ impl Proxy {
         let bodies = self.bodies();
         if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error
             && matches!(**cause, Offline | OwnModel | Unreachable(_) | TimedOut | Broken(_))
-            && !bodies.origins.members.as_ref().is_none_or(Peers::is_surely_current)
+            && !self.cache.origins.members.as_ref().is_none_or(Peers::is_surely_current)
             && (request.preset().is_some()
                 || request.route.settings.offline
                 || bodies.store.is_kept_anywhere(request.key()))
@@ -299,7 +299,7 @@ impl Proxy {
         let folder = &request.uri;
         let query = route.folder_query(folder, next);
         let query = query.map_err(|why| OriginError::Bucket(why.to_string()))?;
-        let client = self.bodies().origins.client_for(request);
+        let client = self.cache.origins.client_for(request);
         let mut page = client.list_bucket(route, folder, query).await?;
         let routes = self.routes.load();
         let (host, _) = request.client_url();
@@ -361,12 +361,12 @@ impl Proxy {
 
     /// The header for a response to another member of the cluster. Must be called before the response is looked up.
     pub fn applied(&self) -> Option<(HeaderName, HeaderValue)> {
-        self.bodies().origins.members.as_ref().map(Peers::applied)
+        self.cache.origins.members.as_ref().map(Peers::applied)
     }
 
     /// The entry of the log with the last purge that this member has begun to apply.
     pub fn last_purge(&self) -> u64 {
-        self.bodies().origins.members.as_ref().map_or(0, Peers::last_purge)
+        self.cache.origins.members.as_ref().map_or(0, Peers::last_purge)
     }
 
     /// Answers the proxy of another member. `None`: the call cannot be read, or asks for the certificate, which only the program knows.
@@ -376,7 +376,7 @@ impl Proxy {
     pub async fn answer_member(&self, call: ProxyCall) -> Option<Value> {
         match call {
             ProxyCall::Stripes => {
-                let store = &self.bodies().store;
+                let store = &self.cache.store;
                 let room_bytes = store.largest_possible();
                 Some(json!(StripeOffer { slice_len: store.slice_len(), room_bytes }))
             }
@@ -414,7 +414,7 @@ impl Proxy {
 
     /// Adds the counters of each origin.
     pub fn add_counts_to(&self, totals: &mut Vec<OriginStats>) {
-        self.bodies().origins.add_counts_to(totals);
+        self.cache.origins.add_counts_to(totals);
         crate::origin::outages::judge(&self.routes.load(), totals);
     }
 
@@ -422,7 +422,7 @@ impl Proxy {
     pub async fn before_purge(&self, what: &Purge) -> bool {
         self.bodies().in_flight.outdate(what);
         match what {
-            Purge::Key(key) => self.bodies().store.before_removal(key).await,
+            Purge::Key(key) => self.cache.store.before_removal(key).await,
             _ => false,
         }
     }
@@ -432,7 +432,7 @@ impl Proxy {
     pub async fn after_purge(&self, what: &Purge, varied: bool) -> u64 {
         self.bodies().in_flight.outdate(what);
         match what {
-            Purge::Key(key) if varied => self.bodies().store.remove_variants(key).await,
+            Purge::Key(key) if varied => self.cache.store.remove_variants(key).await,
             _ => 0,
         }
     }
@@ -444,7 +444,7 @@ impl Proxy {
 
     /// As [`Self::before_purge`], for a purge that this member of the cluster applies.
     pub fn note_purge(&self, index: u64, what: &Purge) {
-        if let Some(members) = &self.bodies().origins.members {
+        if let Some(members) = &self.cache.origins.members {
             members.note_purge(index);
         }
         self.bodies().in_flight.outdate(what);

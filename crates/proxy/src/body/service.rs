@@ -32,7 +32,7 @@ const MAX_TOLERATED: usize = 4096;
 /// The layer between the cache and the origins. It moves bytes, and does not decide which response answers a request.
 #[derive(Debug)]
 pub(crate) struct BodyService {
-    pub(crate) origins: OriginService,
+    pub(crate) origins: Arc<OriginService>,
     pub(crate) store: ResponseStore,
     pub(crate) in_flight: Arc<InFlightTable>,
     pub(crate) fills: FillTable,
@@ -63,7 +63,7 @@ impl BodyService {
 
     pub(crate) fn new(origins: OriginService, store: ResponseStore) -> Self {
         Self {
-            origins,
+            origins: Arc::new(origins),
             store,
             in_flight: Arc::default(),
             fills: FillTable::default(),

@@ -219,9 +219,7 @@ impl OriginFetch {
         if let Some(step) = self.serve_stale(None) {
             return step;
         }
-        if let Some(plan) =
-            self.plan.in_slices(&request, status, self.cache.bodies.store.slice_len())
-        {
+        if let Some(plan) = self.plan.in_slices(&request, status, self.cache.store.slice_len()) {
             return FetchStep::Repeat(plan);
         }
         if let Some(hint) = self.plan.blame(&request, status) {
@@ -296,14 +294,14 @@ impl OriginFetch {
     /// Gives a stored response the head that the origin has confirmed.
     async fn renew(&mut self, entry: &StoredResponse, head: &Stored) {
         if entry.has_tags_of(head) {
-            return self.cache.bodies.store.renew(entry, head).await;
+            return self.cache.store.renew(entry, head).await;
         }
         // The cache cannot know of a purge of the new tags since the origin answered, but the in-flight table does.
         if self.claim(head).is_some() {
-            self.cache.bodies.store.renew(entry, head).await;
+            self.cache.store.renew(entry, head).await;
         }
         if self.guard.as_ref().is_none_or(LeaderGuard::is_outdated) {
-            self.cache.bodies.store.remove(&entry.object.meta().key).await;
+            self.cache.store.remove(&entry.object.meta().key).await;
         }
     }
 
@@ -455,7 +453,7 @@ impl OriginFetch {
         let dropped = |why: &dyn std::fmt::Display| {
             warn_of_dropped_store(&self.cache.bodies, &self.request, why);
         };
-        if self.cache.bodies.store.is_stalled() {
+        if self.cache.store.is_stalled() {
             dropped(&"the disk does not answer");
             return None;
         }
@@ -463,8 +461,7 @@ impl OriginFetch {
             dropped(&"too many others are being stored");
             return None;
         };
-        let begun =
-            self.cache.bodies.store.begin(&self.request, &head, len.filter(|_| is_admitted)).await;
+        let begun = self.cache.store.begin(&self.request, &head, len.filter(|_| is_admitted)).await;
         let (writer, own_key) = begun.inspect_err(|error| dropped(error)).ok()?;
         self.replace_stale(&own_key).await;
         let fallback = Fallback::new(&self.cache.bodies, &self.request, Arc::new(head), len);

@@ -48,7 +48,7 @@ impl HttpCache {
         let mut outgoing = request.to_origin(request.method.clone(), request.forwarded(), body);
         *outgoing.extensions_mut() = extensions;
         let purges = self.bodies.in_flight.purges();
-        let mut response = self.bodies.origins.send(&request, outgoing, Via::Origin).await?;
+        let mut response = self.origins.send(&request, outgoing, Via::Origin).await?;
         response.head.extensions.insert(HadBody);
         let purges = purges + self.invalidate_after(&routes, &request, &response).await;
         let is_read = matches!(request.method, Method::GET | Method::HEAD);
@@ -102,7 +102,7 @@ impl HttpCache {
         for key in &keys {
             purges += self.invalidate(key).await;
         }
-        if let Some(members) = &self.bodies.origins.members {
+        if let Some(members) = &self.origins.members {
             join_all(keys.iter().map(|key| members.invalidate(key))).await;
         }
         // A deploy reads the index that it then writes back. A `POST` is only a query there, such as `npm audit`.

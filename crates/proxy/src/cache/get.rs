@@ -70,7 +70,7 @@ impl HttpCache {
                 hot::note(self, request, found.variants.as_ref(), grant);
             }
             if let Ok(mut response) = respond(self, request, grant, *result).await {
-                if response.head.status().as_u16() >= 400 && self.bodies.origins.members.is_some() {
+                if response.head.status().as_u16() >= 400 && self.origins.members.is_some() {
                     return Box::pin(self.or_from_holders(request, Ok(response))).await;
                 }
                 if request.is_step()
@@ -106,8 +106,8 @@ impl HttpCache {
         let settings = &request.route.settings;
         let max_wait = if request.is_step() { settings.response_timeout } else { MAX_WAIT };
         // A request that has come back through a loop of origins would wait for itself.
-        let is_alone = !request.client.is_member
-            && self.bodies.origins.client_for(request).is_loop(&request.headers);
+        let is_alone =
+            !request.client.is_member && self.origins.client_for(request).is_loop(&request.headers);
         let cache = self.clone();
         let request = request.clone();
         let deadline = Instant::now() + max_wait;
@@ -186,7 +186,7 @@ impl Miss {
                 LookupDecision::Fetch(stale, why) => self.collapse(&found, stale, why).await,
             };
             if let Some(answer) = answer {
-                if self.cache.bodies.origins.members.is_some() {
+                if self.cache.origins.members.is_some() {
                     return Box::pin(self.cache.or_from_holders(&self.request, answer)).await;
                 }
                 return answer;
@@ -268,7 +268,7 @@ impl Miss {
         guard: LeaderGuard,
         stale: Option<&CachedResponse>,
     ) -> Option<LeaderGuard> {
-        if !self.cache.bodies.store.may_hold(self.request.key()) {
+        if !self.cache.store.may_hold(self.request.key()) {
             return Some(guard);
         }
         let again = Box::pin(self.cache.look_up(&self.request, false)).await;

@@ -80,8 +80,7 @@ impl HttpCache {
         {
             return answer;
         }
-        let asking =
-            self.bodies.origins.ask_holders(request, request.method.clone(), request.forwarded());
+        let asking = self.origins.ask_holders(request, request.method.clone(), request.forwarded());
         let Some(held) = asking.await else { return answer };
         let result = CacheResult::new(
             CacheStatus::forwarded(Forward::UriMiss),
@@ -115,7 +114,7 @@ impl HttpCache {
     }
 
     fn is_kept(&self, request: &ProxyRequest, stale: &CachedResponse) -> bool {
-        stale.head.status().as_u16() < 400 && self.bodies.store.is_kept_anywhere(request.key())
+        stale.head.status().as_u16() < 400 && self.store.is_kept_anywhere(request.key())
     }
 
     /// Whether the file of a branch is also kept under its commit. If the branch has moved to a commit without it, its clients must learn
@@ -126,6 +125,6 @@ impl HttpCache {
             let path = request.preset()?.versioned_path(&located.place.path, head.headers())?;
             request.route.moved(located, path)
         };
-        by_commit().is_some_and(|located| self.bodies.store.is_kept_anywhere(&located.target.key))
+        by_commit().is_some_and(|located| self.store.is_kept_anywhere(&located.target.key))
     }
 }

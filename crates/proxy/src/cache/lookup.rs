@@ -44,7 +44,7 @@ impl HttpCache {
         request: &'a ProxyRequest,
         may_wait: bool,
     ) -> impl Future<Output = LookupCandidate> + 'a {
-        self.look_up_in(&self.bodies.store, request, may_wait)
+        self.look_up_in(&self.store, request, may_wait)
     }
 
     /// As [`Self::look_up`], through this handle of the store.
@@ -55,7 +55,7 @@ impl HttpCache {
         may_wait: bool,
     ) -> LookupCandidate {
         // Checked first, because a response that is found while this holds cannot be covered by an earlier acknowledged purge.
-        let unsure_until = match &self.bodies.origins.members {
+        let unsure_until = match &self.origins.members {
             Some(members) if !members.is_surely_current() => {
                 let began = Instant::now();
                 let is_current = may_wait && Box::pin(members.is_current()).await;
@@ -105,15 +105,15 @@ impl HttpCache {
     }
 
     fn serves_without_majority(&self, request: &ProxyRequest) -> bool {
-        self.bodies.origins.members.as_ref().is_some_and(Peers::serves_without_majority)
-            && self.bodies.store.is_kept_anywhere(request.key())
+        self.origins.members.as_ref().is_some_and(Peers::serves_without_majority)
+            && self.store.is_kept_anywhere(request.key())
     }
 
     /// Makes a stored response stale if a soft purge covers it or its index has changed, and hides one that its index has replaced. A
     /// mirror's shared body stays fresh: its name is revalidated in its place.
     fn outdate(&self, request: &ProxyRequest, found: &mut Option<CachedResponse>) {
         let Some(response) = found else { return };
-        let purges = &self.bodies.store.soft_purges;
+        let purges = &self.store.soft_purges;
         let head = &response.head;
         let stale = match request.standing_of(head) {
             Some(IndexStanding::Replaced) => return *found = None,

@@ -18,7 +18,7 @@ impl HttpCache {
     pub(crate) fn is_passed(&self, request: &ProxyRequest) -> bool {
         let has = |hint| self.bodies.hints.has(request.key(), hint);
         let [after_success, after_error] = UrlHint::for_pass(request.head().has_credentials());
-        has(after_success) || has(after_error) && !self.bodies.origins.has_other_owner(request)
+        has(after_success) || has(after_error) && !self.origins.has_other_owner(request)
     }
 
     /// Answers `GET` or `HEAD` from the origin alone, also in a cluster.
@@ -34,7 +34,7 @@ impl HttpCache {
         let mut outgoing =
             request.to_origin(request.method.clone(), request.forwarded(), no_body());
         *outgoing.extensions_mut() = extensions;
-        let response = self.bodies.origins.send(request, outgoing, Via::Origin).await?;
+        let response = self.origins.send(request, outgoing, Via::Origin).await?;
         let result = CacheResult::bypass(why, Reason::of_pass(request, why));
         Ok(ProxyResponse::passed(&self.bodies, request, response, result))
     }

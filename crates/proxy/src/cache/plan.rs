@@ -58,12 +58,12 @@ impl FetchPlan {
             is_storable
                 && !request.is_signed
                 && !has(UrlHint::KeepRange)
-                && !cache.bodies.store.is_stalled()
+                && !cache.store.is_stalled()
         };
         let slice = request
             .range()
             .filter(|_| may_slice())
-            .and_then(|range| first_slice(range, cache.bodies.store.slice_len()));
+            .and_then(|range| first_slice(range, cache.store.slice_len()));
         // A 304 would prolong an error, and only confirms the error page.
         let is_confirmable = stale.is_some_and(|stale| {
             stale.head.status().as_u16() < 400 && !predates_ttl(request, &stale.head)

@@ -33,7 +33,7 @@ impl HttpCache {
         let range = request.range();
         // A multipart body could not be resumed if the owner fails.
         let is_multipart = range.is_some_and(|range| range.as_bytes().contains(&b','));
-        self.bodies.origins.has_other_owner(request)
+        self.origins.has_other_owner(request)
             && request.method == Method::GET
             && !is_multipart
             // The reader of a striped body has decided that already.
@@ -62,10 +62,10 @@ impl HttpCache {
         purges: u64,
         extensions: &Extensions,
     ) -> Option<Result<ProxyResponse, ProxyError>> {
-        self.bodies.origins.members_for(request)?;
+        self.origins.members_for(request)?;
         let mut outgoing = request.as_outgoing();
         *outgoing.extensions_mut() = extensions.clone();
-        let response = self.bodies.origins.send_to_owner(request, &outgoing, true).await?;
+        let response = self.origins.send_to_owner(request, &outgoing, true).await?;
         let len = response.body.size_hint().exact();
         if let Some(len) = len {
             let range = response.extent().0;

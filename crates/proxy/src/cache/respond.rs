@@ -127,7 +127,7 @@ fn stripes_of(
         CachedBody::Stored(entry) if !request.stripe.is_slice() => {
             let body = cache.striped_body(entry)?;
             // Another member reads from all, so that a member with a copy of each slice does not send more than its share.
-            (request.stripe == StripeRole::TakesHead || !cache.bodies.store.has_each_slice(&body))
+            (request.stripe == StripeRole::TakesHead || !cache.store.has_each_slice(&body))
                 .then(|| Stripes { is_new: result.served == Served::Miss, ..body.stripes() })
         }
         _ => None,
@@ -163,7 +163,7 @@ impl Responder<'_> {
             && self.request.is_step()
             && let (CachedBody::Stored(entry), Some(end)) = (self.grant.body(), end)
             && let Some(body) = entry.sliced()
-            && let store = self.cache.bodies.store.uncounted()
+            && let store = self.cache.store.uncounted()
             && let Some(sums) = Box::pin(store.vouch(&body, start..end)).await
         {
             self.fields.insert(VERIFIED, sums);

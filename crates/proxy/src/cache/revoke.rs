@@ -18,22 +18,21 @@ const BLIND_INTERVAL: Duration = Duration::from_mins(1);
 impl HttpCache {
     /// Removes the stored responses with a key, which the origin no longer sends. `ends_login`: a login has lost its access.
     pub(crate) async fn invalidate_stale(&self, key: &str, ends_login: bool) {
-        if ends_login && self.bodies.store.is_kept_anywhere(key) {
+        if ends_login && self.store.is_kept_anywhere(key) {
             let keys = Revocation { prefixes: vec![key.to_owned()], ends: vec![key.to_owned()] };
             Box::pin(self.revoke(keys)).await;
         }
-        Box::pin(self.bodies.store.remove(key)).await;
+        Box::pin(self.store.remove(key)).await;
     }
 
     /// An unknown login adds nothing to the ledger, unless a member or a disk is away that may have its keys.
     pub(crate) async fn revoke(&self, keys: Revocation) {
         let has_found = self.revoke_here(&keys).await;
-        let members = self.bodies.origins.members.as_ref();
+        let members = self.origins.members.as_ref();
         if let Some(members) = members {
             members.tell_holders(ProxyCall::Revoke(serde_json::json!(keys))).await;
         }
-        let lacks_cache =
-            members.is_some_and(Peers::lacks_member) || self.bodies.store.may_lack_disk();
+        let lacks_cache = members.is_some_and(Peers::lacks_member) || self.store.may_lack_disk();
         let is_recorded =
             || self.blind_revocations.get(&keys).is_some_and(|((), age)| age < BLIND_INTERVAL);
         if !has_found && lacks_cache && !is_recorded() && self.record(&keys).await {
@@ -43,7 +42,7 @@ impl HttpCache {
 
     /// Returns whether this node had any of the keys.
     pub(crate) async fn revoke_here(&self, revocation: &Revocation) -> bool {
-        let store = &self.bodies.store;
+        let store = &self.store;
         let mut keys = Vec::new();
         for prefix in &revocation.prefixes {
             keys.extend(store.sorted_keys(prefix, MAX_KEYS).await);
@@ -57,7 +56,7 @@ impl HttpCache {
         let remove = |key: String| async move { _ = store.remove(&key).await };
         stream::iter(keys.clone()).for_each_concurrent(AT_ONCE, remove).await;
         if !self.record(revocation).await
-            && let Some(members) = &self.bodies.origins.members
+            && let Some(members) = &self.origins.members
         {
             // Only these have replicas.
             keys.retain(|key| store.is_kept_anywhere(key));

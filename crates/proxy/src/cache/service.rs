@@ -9,15 +9,19 @@ use crate::body::service::BodyService;
 use crate::bounded_table::BoundedTable;
 use crate::cache::heat::RelayHeat;
 use crate::origin::membership::PurgeScope;
+use crate::origin::service::OriginService;
 use crate::records::RecordSource;
 use crate::shared::transfer::range_ledgers::RangeLedgers;
 use crate::shared::transfer::stripe_checks::StripeChecks;
+use crate::store::responses::ResponseStore;
 use crate::store::soft_purges::pointer_rule;
 
 /// The cache of the responses of origins. The steps of a request are in the files beside this one.
 #[derive(Debug)]
 pub(crate) struct HttpCache {
     pub(crate) bodies: Arc<BodyService>,
+    pub(crate) store: ResponseStore,
+    pub(crate) origins: Arc<OriginService>,
     pub(super) heat: RelayHeat,
     pub(super) checks: StripeChecks,
     pub(crate) range_ledgers: RangeLedgers,
@@ -39,6 +43,8 @@ impl HttpCache {
             checks: StripeChecks::default(),
             range_ledgers: RangeLedgers::default(),
             spare_blocks: Arc::new(Semaphore::new(128)),
+            store: bodies.store.clone(),
+            origins: bodies.origins.clone(),
             bodies: Arc::new(bodies),
             withdrawn: Mutex::default(),
             blind_revocations: BoundedTable::default(),
@@ -55,7 +61,7 @@ impl HttpCache {
     pub(crate) async fn invalidate(&self, key: &str) -> u64 {
         let what = Purge::Key(key.to_owned());
         self.bodies.in_flight.outdate(&what);
-        self.bodies.store.invalidate(key).await;
+        self.store.invalidate(key).await;
         self.bodies.in_flight.outdate(&what);
         2
     }
@@ -64,8 +70,8 @@ impl HttpCache {
     pub(crate) async fn invalidate_forms(&self, key: &str) {
         let prefix = format!("{key}#");
         self.bodies.in_flight.outdate(&Purge::Prefix(prefix.clone()));
-        self.bodies.store.remove_variants(key).await;
-        if let Some(members) = &self.bodies.origins.members {
+        self.store.remove_variants(key).await;
+        if let Some(members) = &self.origins.members {
             members.remove(PurgeScope::Prefix, &prefix).await;
         }
     }
@@ -73,11 +79,11 @@ impl HttpCache {
     /// Makes a mirror's pointers and 404s below a prefix stale, on all members. They stay stored for an outage.
     pub(crate) async fn outdate_pointers(&self, prefix: &str) {
         let rule = pointer_rule(prefix);
-        let is_done = match &self.bodies.origins.members {
+        let is_done = match &self.origins.members {
             Some(members) => members.purge_softly(&rule).await,
             None => false,
         };
-        if !is_done && let Err(error) = self.bodies.store.purge_softly(&Purge::Prefix(rule)).await {
+        if !is_done && let Err(error) = self.store.purge_softly(&Purge::Prefix(rule)).await {
             tracing::warn!(%error, "after a restart, a mirror may serve pointers from before a write");
         }
     }

@@ -90,7 +90,7 @@ pub(crate) async fn check(
     mirrors: &Arc<MirrorService>,
     request: &Arc<ProxyRequest>,
 ) -> CheckReport {
-    let bodies = &mirrors.cache.bodies;
+    let bodies = &mirrors.bodies;
     let began = Instant::now();
     let stores_end = began + STORE_TIMEOUT;
     let (others, is_kept) = Default::default();
@@ -148,9 +148,9 @@ impl StoredVisit {
         // The list of a model may be kept without this file.
         let form = request.mirrored.as_ref().map(|mirrored| mirrored.located.resource.form);
         let is_file = !matches!(form, Some(Form::Document(_)));
-        let is_kept = is_file && self.mirrors.cache.bodies.store.is_kept_anywhere(request.key());
+        let is_kept = is_file && self.mirrors.store.is_kept_anywhere(request.key());
         self.is_kept.fetch_or(is_kept, Relaxed);
-        let bodies = &self.mirrors.cache.bodies;
+        let bodies = &self.mirrors.bodies;
         let found = match self.find_at_owner(request).await {
             None => self.find_here(request).await,
             found => found,
@@ -164,7 +164,7 @@ impl StoredVisit {
     }
 
     async fn find_at_owner(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
-        let origins = &self.mirrors.cache.bodies.origins;
+        let origins = &self.mirrors.origins;
         let members = origins.members_for(request)?;
         let member = Some(members.owner_name(request.placement())?);
         let report = owner::ask(origins, members, request, (CHECK, CHECK_TIMEOUT)).await?;
@@ -180,7 +180,7 @@ impl StoredVisit {
 
     async fn find_here(&self, request: &ProxyRequest) -> Option<CheckedResponse> {
         let cache = &self.mirrors.cache;
-        let bodies = &self.mirrors.cache.bodies;
+        let bodies = &self.mirrors.bodies;
         let store = bodies.store.uncounted();
         loop {
             // Read before the lookup, because a store that ends in between would be in neither place.

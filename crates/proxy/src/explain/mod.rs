@@ -35,7 +35,7 @@ pub(crate) struct RequestExplainer<'a> {
 
 impl<'a> RequestExplainer<'a> {
     pub(crate) fn new(mirrors: &'a Arc<MirrorService>) -> Self {
-        Self { mirrors, bodies: &mirrors.cache.bodies }
+        Self { mirrors, bodies: &mirrors.bodies }
     }
 
     /// What this `GET` would get now.

@@ -49,7 +49,7 @@ impl Origin for MirrorService {
                 return Err(OriginError::OwnModel);
             }
             let ask = Ask { mirrors: &self, request, mirrored, preset };
-            let store = &self.cache.bodies.store;
+            let store = &self.store;
             let sent = Instant::now();
             let mut answer = match Box::pin(ask.run_for_version(method, headers)).await {
                 Ok(response) => Ok(response),
@@ -394,7 +394,7 @@ impl Ask<'_> {
         let is_empty = method == Method::GET && response.body().size_hint().exact() == Some(0);
         let hasher = is_empty.then(|| self.request.hasher(response.headers(), Some(0))).flatten();
         if let Some(hasher) = hasher {
-            self.mirrors.cache.bodies.verify(self.request, &hasher)?;
+            self.mirrors.bodies.verify(self.request, &hasher)?;
         }
         Ok(response)
     }

@@ -59,7 +59,7 @@ pub(super) async fn is_origin_centre(
         return route.has_centre();
     }
     if route.waits_for_probe() {
-        let client = mirrors.cache.bodies.origins.client_for(request);
+        let client = mirrors.origins.client_for(request);
         let began = Instant::now();
         let is_centre = Box::pin(probe(mirrors, client, route, credentials, false)).await;
         if !is_centre && began.elapsed() >= SLOW_PROBE {
@@ -71,8 +71,8 @@ pub(super) async fn is_origin_centre(
         let service = mirrors.clone();
         let request = request.derived(Method::HEAD, HeaderMap::new());
         let credentials = credentials.cloned();
-        mirrors.cache.bodies.background.spawn(async move {
-            let client = service.cache.bodies.origins.client_for(&request);
+        mirrors.bodies.background.spawn(async move {
+            let client = service.origins.client_for(&request);
             Box::pin(probe(&service, client, &request.route, credentials.as_ref(), false)).await;
         });
     }
@@ -101,7 +101,7 @@ async fn probe(
         head = admitted;
     }
     if !is_outage(head.status()) {
-        let file = &mirrors.cache.bodies.store.centres;
+        let file = &mirrors.store.centres;
         let centre = centre_in(&head);
         if let Some(Centre { origin, public }) = &centre {
             file.set(origin.to_string(), Some(public.to_string())).await;

@@ -22,7 +22,7 @@ pub(super) async fn carry(
     mirrored: &Mirrored,
     new: &mut HeaderMap,
 ) {
-    let store = mirrors.cache.bodies.store.uncounted();
+    let store = mirrors.store.uncounted();
     let Some(stored) = mirrors.cache.look_up_in(&store, request, false).await.response else {
         return;
     };
@@ -61,7 +61,7 @@ pub(super) async fn confirmed(
     redirect: &HeaderMap,
 ) -> Option<HeaderMap> {
     let stated = request.preset().filter(|preset| preset.is_hub())?.promised_digest(redirect)?;
-    let store = mirrors.cache.bodies.store.uncounted();
+    let store = mirrors.store.uncounted();
     let stored = mirrors.cache.look_up_in(&store, request, false).await.response?;
     let old = stored.head.headers();
     parsed::<Digest>(old, &DIGEST).filter(|named| *named == stated)?;

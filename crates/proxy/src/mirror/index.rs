@@ -62,7 +62,7 @@ pub(super) async fn entry<'a>(
     let search = || async {
         // After a wrong digest, the stored document may be what is wrong.
         let is_doubted =
-            mirrors.cache.bodies.hints.has(&mirrored.located.target.key, UrlHint::WrongDigest);
+            mirrors.bodies.hints.has(&mirrored.located.target.key, UrlHint::WrongDigest);
         let listed = Box::pin(mirrors.current_entry(request, mirrored, is_doubted)).await;
         let mut entry = listed.unwrap_or_default();
         let mut refusal = None;

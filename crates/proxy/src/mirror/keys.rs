@@ -44,7 +44,7 @@ pub(super) fn only(fields: &HeaderMap, names: &[&str]) -> HeaderMap {
 /// The key of a step. Earlier versions stored it in the client's spelling, and such a response stays in use until it is removed.
 pub(super) fn key(mirrors: &MirrorService, client: &ProxyRequest, mirrored: &Mirrored) -> String {
     let current = key_at(mirrors, client, mirrored, &mirrored.located.target.key, None);
-    let store = &mirrors.cache.bodies.store;
+    let store = &mirrors.store;
     match &mirrored.located.spelled {
         Some(spelled) if !store.may_hold(&current) => {
             let former = key_at(mirrors, client, mirrored, &spelled.key, None);
@@ -60,7 +60,7 @@ pub(super) fn ends(
     client: &ProxyRequest,
     mirrored: &Mirrored,
 ) -> Vec<String> {
-    let secrets = mirrors.cache.bodies.store.all_secrets().into_iter();
+    let secrets = mirrors.store.all_secrets().into_iter();
     secrets
         .map(|secret| key_at(mirrors, client, mirrored, "", Some(secret)))
         .filter(|end| !end.is_empty())
@@ -75,7 +75,7 @@ fn key_at(
     secret: Option<[u8; 16]>,
 ) -> String {
     let hashed = |make: &dyn Fn([u8; 16]) -> String| {
-        secret.map_or_else(|| mirrors.cache.bodies.store.hashed_key(make), make)
+        secret.map_or_else(|| mirrors.store.hashed_key(make), make)
     };
     let resource = &mirrored.located.resource;
     match &mirrored.step {
@@ -106,7 +106,7 @@ fn key_at(
 
 /// The key of the body with this `ETag` behind the names of a URL, unless it is a blob.
 pub(crate) fn body_key(mirrors: &MirrorService, url: &str, etag: &[u8]) -> String {
-    mirrors.cache.bodies.store.hashed_key(|secret| format!("{url}#body-{}", hash(secret, &[etag])))
+    mirrors.store.hashed_key(|secret| format!("{url}#body-{}", hash(secret, &[etag])))
 }
 
 /// Whom the origin sees. The route stands for its own credentials, so that a new password keeps what is stored. It also counts for a

@@ -177,7 +177,7 @@ impl Lesson {
         };
         let lessons = &self.mirrors.lessons;
         // A purge may have removed the list.
-        let purges = self.mirrors.cache.bodies.in_flight.purges();
+        let purges = self.mirrors.bodies.in_flight.purges();
         let key = (self.repository(), reader.credentials, commit, purges);
         let pointer = lessons.once(("pointer", &key, &hub.revision), async {
             fetch_pointer(reader, hub, commit).await;

@@ -112,7 +112,7 @@ async fn ask_and_note(
 ) -> Option<Response<Option<LfsLinks>>> {
     let mut fields = only(&request.headers, &["user-agent", "via"]);
     fields.extend(scope.credentials().map(|value| (AUTHORIZATION, value.clone())));
-    let client = mirrors.cache.bodies.origins.client_for(request);
+    let client = mirrors.origins.client_for(request);
     let asking = Box::pin(ask(mirrors, client, scope.route, scope.repository, batch, fields));
     let answer = tokio::time::timeout(SILENT_ORIGIN_TIMEOUT, asking).await.ok()?.ok();
     let answer = answer.filter(|answer| !is_outage(answer.status()))?;

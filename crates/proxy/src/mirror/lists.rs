@@ -185,9 +185,7 @@ impl OwnReader<'_> {
     pub(super) async fn is_kept_commit(self, request: &HubRequest) -> bool {
         let commit = self.commit_of(request).await;
         let list = commit.and_then(|commit| self.locate(&request.repository.list_path(&commit)));
-        list.is_some_and(|list| {
-            self.mirrors.cache.bodies.store.is_kept_anywhere(&list.located.target.key)
-        })
+        list.is_some_and(|list| self.mirrors.store.is_kept_anywhere(&list.located.target.key))
     }
 
     /// Removes this reader's descriptions and lists of a repository, so that none answers in place of a refused one.
@@ -195,7 +193,7 @@ impl OwnReader<'_> {
         let Some(path) = self.locate(&repository.api_path()) else { return };
         let ends = self.key_ends(&path, MirrorStep::Whole);
         let prefix = &path.located.target.key;
-        let store = &self.mirrors.cache.bodies.store;
+        let store = &self.mirrors.store;
         for key in self.keys(prefix).await {
             let rest = key.strip_prefix(prefix).unwrap_or_default();
             if rest.starts_with(['/', '?', '#'])

@@ -69,9 +69,7 @@ impl MirrorService {
             Some(known) = late => return Ok(known),
         };
         let only_kept = match answer.as_ref().map(|response| response.head.status()) {
-            Ok(status) if is_withdrawal(request, status) && self.cache.bodies.store.has_keeps() => {
-                true
-            }
+            Ok(status) if is_withdrawal(request, status) && self.store.has_keeps() => true,
             Ok(status) if !is_outage(status) => return answer,
             _ => false,
         };

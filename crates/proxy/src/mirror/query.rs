@@ -45,7 +45,7 @@ impl MirrorService {
         if let Some(credentials) = &request.route.settings.credentials {
             fields.entry(AUTHORIZATION).or_insert_with(|| credentials.clone());
         }
-        let bodies = &self.cache.bodies;
+        let bodies = &self.bodies;
         let outgoing = request.to_origin(Method::POST, fields, body);
         let mut response = bodies.origins.send(request, outgoing, Via::Origin).await?;
         response.head.extensions.insert(HadBody);

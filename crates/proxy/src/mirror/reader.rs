@@ -136,7 +136,7 @@ impl OwnReader<'_> {
 
     /// The first keys on this node that begin with `prefix`.
     pub(super) async fn keys(self, prefix: &str) -> Vec<String> {
-        self.mirrors.cache.bodies.store.sorted_keys(prefix, MAX_KEYS).await
+        self.mirrors.store.sorted_keys(prefix, MAX_KEYS).await
     }
 }
 

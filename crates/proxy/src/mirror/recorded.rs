@@ -42,7 +42,7 @@ impl<'a> RecordReader<'a> {
         let version = subject.version;
         let name = ArtifactName { kind: preset, repository, version, is_beginning: false };
         // A member that has just returned may not know yet that an import has moved a branch.
-        if let Some(members) = &reader.mirrors.cache.bodies.origins.members
+        if let Some(members) = &reader.mirrors.origins.members
             && source.has_records()
             && !Box::pin(members.is_current()).await
             && !members.serves_without_majority()
@@ -69,7 +69,7 @@ impl<'a> RecordReader<'a> {
     /// Changes with each import, keep, purge and reload.
     pub(super) fn state(&self) -> (&str, [u64; 3]) {
         let OwnReader { mirrors, client, .. } = self.reader;
-        let purges = mirrors.cache.bodies.in_flight.purges();
+        let purges = mirrors.bodies.in_flight.purges();
         (&self.root, [self.records.generation, purges, client.route.routes])
     }
 

@@ -56,7 +56,7 @@ impl DeniedLogins {
         let route = &request.route.settings.path;
         let login = &mirrored.credentials;
         let key = request.key();
-        let store = &cache.bodies.store;
+        let store = &cache.store;
         let url = store.is_kept_anywhere(key).then_some((
             route,
             &*located.target.key,

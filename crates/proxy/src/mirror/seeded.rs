@@ -46,7 +46,7 @@ async fn imported_len(
         HeaderMap::from_iter([(CACHE_CONTROL, HeaderValue::from_static("only-if-cached"))]);
     let at = request.original.path_and_query.clone();
     let request = Arc::new(keys::request(mirrors, request, at, body, Method::HEAD, fields));
-    let bodies = &mirrors.cache.bodies;
+    let bodies = &mirrors.bodies;
     // A body that is being fetched was not imported, and this must not wait for it.
     if bodies.in_flight.contains(request.key())
         || bodies.origins.members.is_none() && !bodies.store.may_hold(request.key())

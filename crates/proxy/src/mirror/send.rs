@@ -49,7 +49,7 @@ impl<'a> ServiceCall<'a> {
     ) -> Self {
         let route = &*request.route;
         let located = &*mirrored.located;
-        let client = mirrors.cache.bodies.origins.client_for(request);
+        let client = mirrors.origins.client_for(request);
         let credentials = mirrored.credentials.as_ref().or(route.settings.credentials.as_ref());
         let scope = located.resource.scope.as_deref();
         let login = TokenLogin::new(
@@ -80,7 +80,7 @@ impl<'a> ServiceCall<'a> {
         destination: &Destination,
         sent: HeaderMap,
     ) -> Result<Followed, OriginError> {
-        let hints = &self.mirrors.cache.bodies.hints;
+        let hints = &self.mirrors.bodies.hints;
         let url = &self.mirrored.located.target.key;
         let mut is_head_refused = false;
         if !hints.has(url, UrlHint::NoHead) {

@@ -11,14 +11,20 @@ use super::recorded_lists::RecordedLists;
 use super::redirects::BodyRedirects;
 use super::revoked::DeniedLogins;
 use super::served::VersionTables;
+use crate::body::service::BodyService;
 use crate::cache::service::HttpCache;
 use crate::origin::peers::Peers;
+use crate::origin::service::OriginService;
+use crate::store::responses::ResponseStore;
 use crate::upstream::Tokens;
 
 /// The mirrors of a node.
 #[derive(Debug)]
 pub(crate) struct MirrorService {
     pub(crate) cache: Arc<HttpCache>,
+    pub(crate) bodies: Arc<BodyService>,
+    pub(crate) store: ResponseStore,
+    pub(crate) origins: Arc<OriginService>,
     pub(crate) page_spans: PageSpans,
     pub(crate) pulls: PullTable,
     pub(super) recent: RecentAnswers,
@@ -35,6 +41,9 @@ pub(crate) struct MirrorService {
 impl MirrorService {
     pub(crate) fn new(cache: Arc<HttpCache>) -> Self {
         Self {
+            bodies: cache.bodies.clone(),
+            store: cache.store.clone(),
+            origins: cache.origins.clone(),
             cache,
             page_spans: PageSpans::default(),
             pulls: PullTable::default(),
@@ -52,26 +61,28 @@ impl MirrorService {
 
     /// `None`: a disk does not answer.
     pub(super) fn stored_revision(&self) -> Option<StoredRevision> {
-        let bodies = &self.cache.bodies;
-        Some(StoredRevision { cache: bodies.store.revision()?, purges: bodies.in_flight.purges() })
+        Some(StoredRevision {
+            cache: self.store.revision()?,
+            purges: self.bodies.in_flight.purges(),
+        })
     }
 
     /// The revision under which a result that begins now may be remembered. `None`: it may show what a purge is removing.
     pub(super) fn settled_revision(&self) -> Option<StoredRevision> {
         let revision = self.stored_revision();
-        let members = self.cache.bodies.origins.members.as_ref();
+        let members = self.origins.members.as_ref();
         revision.filter(|_| !members.is_some_and(Peers::is_purge_spreading))
     }
 
     /// To be called before any stored response is read for a result.
     pub(super) fn reuse(&self, may_lag: bool) -> Reuse {
-        Reuse::new(self.settled_revision(), self.cache.bodies.origins.members.is_some(), may_lag)
+        Reuse::new(self.settled_revision(), self.origins.members.is_some(), may_lag)
     }
 
     /// The tasks that no client waits for, with those of the cache.
     pub(crate) fn background_tasks(&self) -> usize {
         // Twice, because a task of one kind may start one of the other kind and end between two readings.
-        let count = || self.cache.bodies.background.running() + self.lessons.tasks.running();
+        let count = || self.bodies.background.running() + self.lessons.tasks.running();
         count().max(count())
     }
 }

@@ -82,7 +82,7 @@ impl MirrorService {
                 }
                 let renewed = (ties.duty == Some(NodeDuty::RenewMembers)).then(|| page.clone());
                 let note = IndexNote::new(client, ties.describes, page, &response);
-                let members = self.cache.bodies.origins.members.as_ref();
+                let members = self.origins.members.as_ref();
                 if let Some(noted) = self.versions.note(note, members).await {
                     // Of several families, the tables could forget one unnoticed.
                     if noted.watches.len() > 1 {
@@ -266,7 +266,7 @@ impl MirrorService {
             let digits = digest.as_deref().unwrap_or_default();
             let login = reader(client).1;
             let login = login.map(HeaderValue::as_bytes).unwrap_or_default();
-            let secret = self.cache.bodies.store.original_secret();
+            let secret = self.store.original_secret();
             Some(keys::hash(secret, &[index.page.path.as_bytes(), digits.as_bytes(), login]))
         });
         let is_judged =
@@ -377,7 +377,7 @@ impl MirrorService {
         let mirrors = self.clone();
         let client = client.clone();
         let (running, ended) = tokio::sync::oneshot::channel::<()>();
-        self.cache.bodies.background.spawn(async move {
+        self.bodies.background.spawn(async move {
             let paths = mirrors.outdated_members(&client, preset, &page).await;
             let fetch = |path: String| mirrors.fetch_member(&client, preset, path);
             stream::iter(paths.unwrap_or_default())
@@ -441,7 +441,7 @@ impl MirrorService {
         [(MirrorStep::Whole, None)].into_iter().chain(personal).any(|(step, credentials)| {
             let located = Arc::clone(&located);
             let mirrored = Mirrored { located, step, credentials, listed: Arc::default() };
-            self.cache.bodies.store.may_hold(&keys::key(self, client, &mirrored))
+            self.store.may_hold(&keys::key(self, client, &mirrored))
         })
     }
 

@@ -353,7 +353,7 @@ impl<'a> Visit<'a> {
             }
             let request = self.request_for_body(name, named.head.headers());
             if matches!(self.mirrored.located.resource.form, Form::File)
-                && !self.mirrors.cache.bodies.store.may_hold(request.key())
+                && !self.mirrors.store.may_hold(request.key())
                 && let Some(whole) =
                     Box::pin(self.public_body(&request, named.head.headers())).await
             {
@@ -429,7 +429,7 @@ impl<'a> Visit<'a> {
             Err(_) => match Box::pin(self.last_good(Some(&step), anonymous.as_ref())).await {
                 None => getting.await,
                 Some(stored) => {
-                    self.mirrors.cache.bodies.background.spawn(async move { drop(getting.await) });
+                    self.mirrors.bodies.background.spawn(async move { drop(getting.await) });
                     return Ok(stored);
                 }
             },
@@ -529,7 +529,7 @@ impl<'a> Visit<'a> {
             MirrorStep::Whole => only(sent, [BY_TAG, BY_DATE].as_flattened()),
         };
         // A client that was cut off for a wrong digest must not complete its wrong bytes, so it gets the whole file.
-        let was_wrong = |key: &str| self.mirrors.cache.bodies.hints.has(key, UrlHint::WrongDigest);
+        let was_wrong = |key: &str| self.mirrors.bodies.hints.has(key, UrlHint::WrongDigest);
         let is_checked = self.client.client.checks_no_digest
             && matches!(step, MirrorStep::Body(BodyName { digest: Some(_), len: Some(_), .. }));
         let resumes_wrong_bytes = fields.get(RANGE).is_some_and(|range| {

@@ -68,11 +68,11 @@ impl LocalCache {
 
     /// The length of the largest file that a mirror stores.
     pub fn max_len(&self, route: &Route) -> u64 {
-        self.mirrors.cache.bodies.max_object_of(route, Some(0))
+        self.mirrors.bodies.max_object_of(route, Some(0))
     }
 
     fn store(&self) -> &ResponseStore {
-        &self.mirrors.cache.bodies.store
+        &self.mirrors.store
     }
 
     fn keys(

@@ -169,7 +169,7 @@ impl CheckedFile {
     }
 
     fn members(&self) -> Option<&Peers> {
-        self.cache.bodies.origins.members.as_ref()
+        self.cache.origins.members.as_ref()
     }
 
     fn is_cut_off(&self) -> bool {

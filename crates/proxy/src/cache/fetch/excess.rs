@@ -40,7 +40,7 @@ impl OriginFetch {
     /// Whether the readers of a body that is too large share its transfer. A limit that the operator has set keeps the bytes out of the
     /// cache altogether.
     pub(super) fn shares_excess(&self) -> bool {
-        self.cache.bodies.store.has_default_limit()
+        self.cache.store.has_default_limit()
             && self.request.route.settings.max_object.is_none()
             && self.request.wants_whole()
     }

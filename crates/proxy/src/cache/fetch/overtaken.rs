@@ -16,7 +16,7 @@ use crate::store::stored_response::StoredResponse;
 impl OriginFetch {
     /// Whether a kept response may have come since the lookup. The refusal of a client's own login ends its access in any case.
     pub(super) fn may_be_overtaken(&self) -> bool {
-        let store = &self.cache.bodies.store;
+        let store = &self.cache.store;
         let stale = self.stale.as_ref().and_then(CachedResponse::entry);
         store.is_kept(self.request.key())
             && stale.is_none_or(|entry| store.has_replaced(entry))
@@ -26,7 +26,7 @@ impl OriginFetch {
     /// Goes on as if the lookup had been made now: a fresh response answers the client, and a stale one is judged with the answer. It
     /// does not count as seen, so only a whole body can replace it.
     pub(super) async fn catch_up(&mut self) -> Option<ObtainedResponse> {
-        let store = self.cache.bodies.store.uncounted();
+        let store = self.cache.store.uncounted();
         let found = self.cache.look_up_in(&store, &self.request, false).await;
         found.response.as_ref()?.entry().filter(|entry| entry.has_overtaken(self.seen))?;
         match LookupDecision::of(&self.request, &found, |_| ()) {

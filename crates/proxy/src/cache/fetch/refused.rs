@@ -36,7 +36,7 @@ impl OriginFetch {
             StoreObstacle::Length(reason) => reason,
             StoreObstacle::Owner => Reason::OtherMember,
             StoreObstacle::Range if self.owner == OwnerRole::Relays => Reason::OtherMember,
-            StoreObstacle::Range if self.cache.bodies.store.is_stalled() => Reason::CannotStore,
+            StoreObstacle::Range if self.cache.store.is_stalled() => Reason::CannotStore,
             StoreObstacle::Range => Reason::Range,
             StoreObstacle::Cache if self.guard.as_ref().is_none_or(LeaderGuard::is_outdated) => {
                 Reason::Superseded

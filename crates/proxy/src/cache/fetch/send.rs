@@ -10,7 +10,7 @@ use crate::upstream::{OriginError, RequestBody, no_body};
 impl OriginFetch {
     /// Sends the request as the plan says.
     pub(super) async fn send(&mut self) -> Result<OriginResponse, OriginError> {
-        let origins = &self.cache.bodies.origins;
+        let origins = &self.cache.origins;
         let request = &self.request;
         self.has_taken_over = false;
         if origins.members.is_some() && self.may_take_over() {

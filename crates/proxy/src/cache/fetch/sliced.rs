@@ -29,7 +29,7 @@ impl OriginFetch {
         is_too_long: bool,
     ) -> bool {
         let request = &self.request;
-        let store = &self.cache.bodies.store;
+        let store = &self.cache.store;
         let (part, Some(len)) = response.extent() else { return false };
         // A slice that is fetched later could be of another version.
         if !head.has_safe_validator() {
@@ -62,7 +62,7 @@ impl OriginFetch {
         else {
             return false;
         };
-        let store = &self.cache.bodies.store;
+        let store = &self.cache.store;
         let is_complete = stale
             .entry()
             .and_then(StoredResponse::sliced)
@@ -78,11 +78,11 @@ impl OriginFetch {
         excess: Option<Reason>,
     ) -> Result<FetchStep, Box<OriginResponse>> {
         let cache = &self.cache.clone();
-        let Some(slices) = cache.bodies.store.new_slices(self.request.stripe.is_slice()) else {
+        let Some(slices) = cache.store.new_slices(self.request.stripe.is_slice()) else {
             return Err(Box::new(response));
         };
         let _announced = cache.bodies.fills.announce(slices.number);
-        let transient = excess.map(|_| cache.bodies.store.transient.add(slices));
+        let transient = excess.map(|_| cache.store.transient.add(slices));
         let stored = self.store_head(&head, slices).await;
         let Some((body, entry)) = stored.and_then(|entry| Some((entry.sliced()?, entry))) else {
             return Err(Box::new(response));
@@ -90,7 +90,7 @@ impl OriginFetch {
         let request = &self.request;
         let fields = response.head.headers.clone();
         if request.is_warming() {
-            cache.bodies.store.favor(&body.head_key);
+            cache.store.favor(&body.head_key);
         }
         let part = response.extent().0;
         let status = match part {

@@ -15,7 +15,7 @@ impl OriginFetch {
             && entry.object.meta().key != own_key
             && entry.object.meta().key != self.request.key()
         {
-            Box::pin(self.cache.bodies.store.discard(entry)).await;
+            Box::pin(self.cache.store.discard(entry)).await;
         }
     }
 

@@ -106,7 +106,7 @@ impl OriginFetch {
     /// How a response that may be stored would be striped. `None`: it stays with this member, whatever the others and the origin say.
     pub(super) fn stripes_for(&self, head: &Stored, response: &OriginResponse) -> Option<Stripes> {
         let len = response.extent().1.filter(|len| self.may_stripe(*len))?;
-        let slice_len = self.cache.bodies.store.slice_len();
+        let slice_len = self.cache.store.slice_len();
         let hasher = self.request.hasher(head.headers(), Some(len));
         let is_from_origin = response.owner.is_none() && !self.has_taken_over;
         (hasher.is_none_or(|hasher| hasher.is_binding())

@@ -137,17 +137,16 @@ impl HttpCache {
             let hot = table.find(hash, fits)?;
             let kind = RequestKind::of(method, uri, headers)?;
             // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
-            let is_current =
-                self.bodies.origins.members.as_ref().is_none_or(Peers::is_surely_current);
+            let is_current = self.origins.members.as_ref().is_none_or(Peers::is_surely_current);
             let now = now();
             if !is_current
                 || hot.routes != routes.load().number
-                || hot.soft_purges != self.bodies.store.soft_purges.count()
+                || hot.soft_purges != self.store.soft_purges.count()
                 || !hot.turn_to(now)
             {
                 return None;
             }
-            let object = self.bodies.store.find_again(&hot.known, hot.list.as_ref())?;
+            let object = self.store.find_again(&hot.known, hot.list.as_ref())?;
             hot.answer(request, hash, kind, object, now)
         })
     }
@@ -181,9 +180,9 @@ pub(crate) fn note(
         varied.iter().filter_map(|(_, value)| value.as_ref()).map(HeaderValue::len).sum();
     let request_text = host.len() + target.len() + values;
     // Read before the rules, because a purge may have come since the lookup.
-    let soft_purges = cache.bodies.store.soft_purges.count();
+    let soft_purges = cache.store.soft_purges.count();
     if !is_the_only_fit
-        || cache.bodies.store.soft_purges.marked(request.key(), head, || None).is_some()
+        || cache.store.soft_purges.marked(request.key(), head, || None).is_some()
         || is_personal
         || object.is_empty()
         || head.status() != StatusCode::OK
@@ -221,7 +220,7 @@ pub(crate) fn note(
 
 /// A table with one thread's share of the memory.
 pub(crate) fn thread_table<T>(cache: &HttpCache) -> HotTable<T> {
-    HotTable::new((ALL_THREADS_BYTES / cache.bodies.origins.threads()).max(MIN_THREAD_BYTES))
+    HotTable::new((ALL_THREADS_BYTES / cache.origins.threads()).max(MIN_THREAD_BYTES))
 }
 
 /// The `Cache-Status` of a hit, and the time for which that and its `Age` stay as they are. `None`: the response is stale.

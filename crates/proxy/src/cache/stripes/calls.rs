@@ -80,9 +80,7 @@ pub(super) struct UnverifiedSlices {
 impl HttpCache {
     /// The body of a response, if the members hold it together.
     pub(crate) fn striped_body(&self, entry: &StoredResponse) -> Option<SlicedBody> {
-        entry
-            .is_striped()
-            .then(|| entry.sliced().filter(|_| self.bodies.origins.members.is_some()))?
+        entry.is_striped().then(|| entry.sliced().filter(|_| self.origins.members.is_some()))?
     }
 
     /// The slices that the members have. For a request of `warm`, they favor these and make them durable.
@@ -114,7 +112,7 @@ impl HttpCache {
         let mut call = request.derived(Method::GET, fields);
         call.stripe = role;
         let call = &call;
-        let origins = &self.bodies.origins;
+        let origins = &self.origins;
         let Some(members) = &origins.members else { return Vec::new() };
         // Connections live on the event loop that has opened them, and this may be no network thread.
         let client = &origins.client_for(call).another();
@@ -155,7 +153,7 @@ impl HttpCache {
 
     async fn carry_out(&self, call: &ProxyRequest) -> Option<CallAnswer> {
         let bodies = &self.bodies;
-        let store = self.bodies.store.uncounted();
+        let store = self.store.uncounted();
         match call.stripe {
             StripeRole::WrongDigest | StripeRole::Damaged => bodies.note_wrong_bytes(call),
             StripeRole::Outdated => bodies.hints.note(call.key(), UrlHint::NoStripes),
@@ -195,7 +193,7 @@ impl HttpCache {
     }
 
     async fn report(&self, call: &ProxyRequest, body: SlicedBody) -> Option<CallAnswer> {
-        let store = &self.bodies.store;
+        let store = &self.store;
         drop(timeout(STORE_TIMEOUT, self.wait_for_slices(&body, call.is_warming())).await);
         let held = store.held_slices(&body);
         if call.is_warming() {
@@ -234,7 +232,7 @@ impl HttpCache {
     async fn checksums(&self, body: &SlicedBody, until_ms: u64) -> Option<UnverifiedSlices> {
         // A slice gets its time before it is committed, so an older one may still appear.
         timeout(STORE_TIMEOUT, self.wait_for_slices(body, false)).await.ok()?;
-        let store = self.bodies.store.uncounted();
+        let store = self.store.uncounted();
         let mut sums = Vec::new();
         let slices = store.unverified_slices(body).await?;
         let count = slices.partition_point(|(stored_ms, _)| *stored_ms <= until_ms);
@@ -254,7 +252,7 @@ impl HttpCache {
     async fn read_sum(&self, slice: StoredResponse) -> Option<u32> {
         let mut sum = SliceSum::new();
         let mut rest = 0..slice.len();
-        let mut pieces = pin!(self.bodies.store.uncounted().bytes_of(slice));
+        let mut pieces = pin!(self.store.uncounted().bytes_of(slice));
         while !rest.is_empty() {
             let bytes = pieces.next().await?;
             sum.update(&bytes);

@@ -134,8 +134,8 @@ impl StripeSource {
         // A keep would protect the copy, beyond this member's share.
         if self.is_check
             || request.is_warming()
-            || self.cache.bodies.store.is_kept(request.key())
-            || !self.cache.bodies.origins.has_other_owner(request)
+            || self.cache.store.is_kept(request.key())
+            || !self.cache.origins.has_other_owner(request)
         {
             return false;
         }
@@ -157,7 +157,7 @@ impl StripeSource {
     }
 
     async fn send(&self, request: Arc<ProxyRequest>, is_hot: bool) -> Option<ProxyResponse> {
-        let origins = &self.cache.bodies.origins;
+        let origins = &self.cache.origins;
         let get_here = async || self.cache.get(&request, Extensions::new).await.ok();
         if self.cache.bodies.may_ask_holders(&request) && !is_hot && !request.directives().no_cache
         {
@@ -187,7 +187,7 @@ impl StripeSource {
     /// each other would wait for each other. A replica that is still arriving does not count, because no reader can join it.
     async fn is_read_here(&self, request: &ProxyRequest, is_hot: bool) -> bool {
         let StripeRole::Slice { index, .. } = request.stripe else { return false };
-        let store = self.cache.bodies.store.uncounted();
+        let store = self.cache.store.uncounted();
         let found = self.cache.look_up_in(&store, request, false).await.response;
         found.and_then(|found| found.entry()?.sliced()).is_some_and(|body| {
             self.fallback.is_version_of(&body) && (is_hot || store.has_slice(&body, index))

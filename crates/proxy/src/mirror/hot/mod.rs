@@ -120,9 +120,9 @@ impl MirrorService {
             let hash = selector.url_hash();
             let fits = |answer: &HotAnswer| selector.matches(&answer.selector);
             let answer = table.find(selector.table_hash(hash), fits)?;
-            let bodies = &self.cache.bodies;
+            let bodies = &self.bodies;
             // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
-            let holds = bodies.origins.members.as_ref().is_none_or(Peers::is_surely_current)
+            let holds = self.origins.members.as_ref().is_none_or(Peers::is_surely_current)
                 && answer.routes == routes.load().number
                 && answer.soft_purges == bodies.store.soft_purges.count()
                 && answer.watches.iter().all(ChangeWatch::is_unchanged)
@@ -163,7 +163,7 @@ impl MirrorService {
             Some(source) => Some(source.watch_changes()?),
             None => None,
         };
-        let soft_purges = self.cache.bodies.store.soft_purges.count();
+        let soft_purges = self.store.soft_purges.count();
         Some(NodeCounters { soft_purges, records, revision: self.settled_revision() })
     }
 
@@ -241,7 +241,7 @@ impl HotAnswer {
         let AnswerSource::Fresh { head: FreshSource { head, known, .. }, .. } = &self.source else {
             return self.valid_ms.start <= now.unix_ms() && now.unix_ms() < self.until_ms;
         };
-        let store = &mirrors.cache.bodies.store;
+        let store = &mirrors.store;
         let Some((valid_ms, status)) = hot::status_at(head, now) else { return false };
         // Opening the name counts as its use. Otherwise the cache would evict it while its body is in demand.
         if now.unix_ms() >= self.until_ms || store.find_again(known, None).is_none() {

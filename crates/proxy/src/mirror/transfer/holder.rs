@@ -139,7 +139,7 @@ impl ResponseHolders {
     }
 
     pub(super) fn owner_of(&self, request: &ProxyRequest) -> Holder {
-        let members = self.mirrors.cache.bodies.origins.members.as_ref();
+        let members = self.mirrors.origins.members.as_ref();
         let owner = members.and_then(|members| members.owner_id(&request.owner_key()));
         owner.map_or(Holder::Here, Holder::Member)
     }
@@ -162,7 +162,7 @@ impl ResponseHolders {
             return Ok(Some(found));
         }
         let found = self.send(self.owner_of(request), request, &call, None).await;
-        let members = self.mirrors.cache.bodies.origins.members.as_ref();
+        let members = self.mirrors.origins.members.as_ref();
         // A new owner may not have its replica yet.
         if let Some(members) = members
             && matches!(call, HolderCall::Read | HolderCall::ReadAny { skip: 0, .. })
@@ -179,7 +179,7 @@ impl ResponseHolders {
 
     /// This node, and the other members that answer.
     pub fn all(&self) -> Vec<Holder> {
-        let members = self.mirrors.cache.bodies.origins.members.iter();
+        let members = self.mirrors.origins.members.iter();
         members.flat_map(Peers::other_ids).map(Holder::Member).chain([Holder::Here]).collect()
     }
 
@@ -242,7 +242,7 @@ impl ResponseHolders {
         call: &HolderCall,
         body: RequestBody,
     ) -> Result<Option<FoundBody>, TransferError> {
-        let origins = &self.mirrors.cache.bodies.origins;
+        let origins = &self.mirrors.origins;
         let members = origins.members.as_ref().ok_or(TransferError::Interrupted)?;
         let found = members.name_and_way(member, &request.route.settings);
         let name =
@@ -349,7 +349,7 @@ async fn run(
     call: &HolderCall,
     body: TransferStream<'_>,
 ) -> Result<Option<FoundBody>, TransferError> {
-    let counted = &mirrors.cache.bodies.store;
+    let counted = &mirrors.store;
     let done = || (0, stream::empty().boxed());
     let store = counted.uncounted();
     let found = match call {
@@ -414,7 +414,7 @@ async fn is_complete(
         Some((request, body)) => {
             mirrors.cache.survey(&request, &body.head, body.stripes()).await.is_whole()
         }
-        None => mirrors.cache.bodies.store.uncounted().has_all_of(entry).await,
+        None => mirrors.store.uncounted().has_all_of(entry).await,
     }
 }
 
@@ -450,7 +450,7 @@ async fn any_form(
     file: Option<&WantedFile>,
     mut skip: usize,
 ) -> Option<StoredResponse> {
-    let store = mirrors.cache.bodies.store.uncounted();
+    let store = mirrors.store.uncounted();
     let url = &request.mirrored.as_ref()?.located.target.key;
     let whole_response = async |key: &str| {
         let entry = store.reopen(key).await.ok()??;
@@ -492,7 +492,7 @@ async fn store_here(
 ) -> Result<(), TransferError> {
     let name = request.original.path_and_query.path();
     let failed = |error: CacheError| TransferError::Cache(name.to_owned(), error);
-    let store = mirrors.cache.bodies.store.uncounted();
+    let store = mirrors.store.uncounted();
     let head = head_of(request, lines, len)?;
     let mut upload = ResponseUpload::begin(&store, request, head, len).await.map_err(failed)?;
     let mut hasher = BodyHasher::new(digests, len);
@@ -537,7 +537,7 @@ fn check_room(
     bytes: u64,
     longest: u64,
 ) -> Result<(), TransferError> {
-    let bodies = &mirrors.cache.bodies;
+    let bodies = &mirrors.bodies;
     let kept = bodies.store.kept_bytes();
     let limit = bodies.max_object(request, Some(longest));
     let room = bodies.store.unkept_capacity();

@@ -35,7 +35,7 @@ impl ResponseHolders {
         if !self.is_striped(request, len) {
             return [(head_holder, FileShare { bytes: len, object_len: len })].into();
         }
-        let bodies = &self.mirrors.cache.bodies;
+        let bodies = &self.mirrors.bodies;
         let is_allowed = bodies.own_limit(&request.route).is_none_or(|limit| len <= limit);
         let empty = FileShare { bytes: 0, object_len: if is_allowed { 0 } else { len } };
         let mut shares = BTreeMap::from([(head_holder, empty)]);
@@ -67,7 +67,7 @@ impl ResponseHolders {
     }
 
     pub(super) fn is_striped(&self, request: &ProxyRequest, len: u64) -> bool {
-        let bodies = &self.mirrors.cache.bodies;
+        let bodies = &self.mirrors.bodies;
         let is_spread = || self.placed(request, 0..len).is_some_and(|holders| holders.is_empty());
         bodies.origins.members.is_some()
             && len > 4 * bodies.store.slice_len()
@@ -81,8 +81,7 @@ impl ResponseHolders {
         (fields, digests): (Vec<(String, String)>, &[Digest]),
         (len, mut body): (u64, TransferStream<'_>),
     ) -> Result<(), TransferError> {
-        let slices =
-            self.mirrors.cache.bodies.store.new_slices(true).ok_or(TransferError::Interrupted)?;
+        let slices = self.mirrors.store.new_slices(true).ok_or(TransferError::Interrupted)?;
         let call = |index| HolderCall::StoreStriped {
             fields: fields.clone(),
             len,

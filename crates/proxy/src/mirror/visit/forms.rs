@@ -54,7 +54,7 @@ impl Visit<'_> {
         let Located { place, target, .. } = &*self.mirrored.located;
         let is_offline = self.client.route.settings.offline;
         // The loss of a kept file stays an error.
-        if self.mirrors.cache.bodies.store.is_kept_anywhere(&target.key) {
+        if self.mirrors.store.is_kept_anywhere(&target.key) {
             return None;
         }
         for other in preset.alternatives(&place.path, is_offline) {

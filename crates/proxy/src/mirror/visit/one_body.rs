@@ -53,7 +53,7 @@ impl Visit<'_> {
         let step = MirrorStep::Body(name);
         let request = reader.request(&self.node_path(), step, Method::HEAD, HeaderMap::new());
         let len = parsed::<u64>(named.headers(), &LENGTH);
-        if let Some(body) = self.mirrors.cache.bodies.in_flight.arriving(request.key(), |_| true) {
+        if let Some(body) = self.mirrors.bodies.in_flight.arriving(request.key(), |_| true) {
             return may_be_equal(len, body.len);
         }
         let body = reader.stored_for(request).await;

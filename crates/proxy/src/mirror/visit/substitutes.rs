@@ -172,7 +172,7 @@ impl Visit<'_> {
         // A hub that shows the repository and only lacks the file has withdrawn nothing.
         let is_withdrawn = status.is_client_error()
             && !HubRequest::is_absent(status, fields)
-            && self.mirrors.cache.bodies.store.has_keeps()
+            && self.mirrors.store.has_keeps()
             && is_withdrawal(&self.request(self.first_steps().0, None), status);
         is_withdrawn.then_some(Shortfall::Withdrawn(status)).into_iter().chain(plain).collect()
     }
@@ -274,7 +274,7 @@ impl Visit<'_> {
         let preset = self.client.preset()?;
         let records = RecordReader::of(self.reader(), &located.place).await?;
         let name = &records.name.repository;
-        let bodies = &self.mirrors.cache.bodies;
+        let bodies = &self.mirrors.bodies;
         let members = bodies.origins.members.as_ref();
         let is_probe = if let Some(image) = records.name.version.as_deref().and_then(subject_of_tag)
         {
@@ -296,7 +296,7 @@ impl Visit<'_> {
 
     /// The registry's 404 for the signature of a kept image has no replicas, so in a cluster the record stands for it.
     async fn unsigned(&self) -> Option<ProxyResponse> {
-        self.mirrors.cache.bodies.origins.members.as_ref()?;
+        self.mirrors.origins.members.as_ref()?;
         let records = RecordReader::of(self.reader(), &self.mirrored.located.place).await?;
         let tag = records.name.version.as_ref()?;
         let all = records.all();
@@ -310,15 +310,7 @@ impl Visit<'_> {
     /// Whether the URL is kept, or the commit of a hub that it is about. The cache lets a kept response stand in only for its own key.
     async fn is_kept(&self) -> bool {
         match self.hub_request() {
-            _ if self
-                .mirrors
-                .cache
-                .bodies
-                .store
-                .is_kept_anywhere(&self.mirrored.located.target.key) =>
-            {
-                true
-            }
+            _ if self.mirrors.store.is_kept_anywhere(&self.mirrored.located.target.key) => true,
             Some(hub) => self.reader().is_kept_commit(&hub).await,
             None => false,
         }
@@ -344,7 +336,7 @@ impl Visit<'_> {
             && self.mirrored.credentials.is_none();
         if is_beside && !matches!(self.source, StepSource::DryRun(_)) {
             let name = self.request(MirrorStep::Name, None);
-            let store = &self.mirrors.cache.bodies.store;
+            let store = &self.mirrors.store;
             if !store.is_kept_anywhere(name.key()) {
                 store.remove(name.key()).await;
             }
@@ -356,7 +348,7 @@ impl Visit<'_> {
         let cache = self.mirrors.cache.clone();
         let request = self.request(self.first_steps().0, None);
         let getting = self.source.clone().get(cache, request);
-        self.mirrors.cache.bodies.background.spawn(async move { drop(getting.await) });
+        self.mirrors.bodies.background.spawn(async move { drop(getting.await) });
     }
 }
 

@@ -270,7 +270,7 @@ impl XetService {
         let check = Arc::new(FileCheck::new(
             key.0.clone(),
             layout,
-            self.mirrors.cache.bodies.clone(),
+            self.mirrors.bodies.clone(),
             self.seen.lock().note(checks.hash_of(&key), now_ms()),
         ));
         checks.insert(&key, check.clone());
@@ -279,7 +279,7 @@ impl XetService {
 
     /// Tells whether the file with this tag has broken off because of its digest. Readers of a shared transfer are not told why.
     fn blame(&self, tag: &str) -> impl FnOnce(&ProxyError) -> bool + Send + use<> {
-        let bodies = self.mirrors.cache.bodies.clone();
+        let bodies = self.mirrors.bodies.clone();
         let digest = format!("sha256:{}", tag.trim_matches('"'));
         move |error| {
             matches!(error, ProxyError::Origin(error) if matches!(**error, OriginError::WrongDigest))
@@ -313,7 +313,7 @@ impl XetService {
 
     /// The first one is of the cluster's oldest secret. The others open the tickets from before the members had agreed on that.
     fn keys(&self, route: &Route) -> impl Iterator<Item = TicketKey> {
-        let secrets = self.mirrors.cache.bodies.store.all_secrets();
+        let secrets = self.mirrors.store.all_secrets();
         let route = route_name(route);
         secrets.into_iter().filter_map(move |secret| TicketKey::new(secret, &route))
     }
