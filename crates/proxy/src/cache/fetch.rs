@@ -9,6 +9,7 @@ mod send;
 mod sliced;
 mod stale;
 mod step;
+mod store_decision;
 mod striped;
 
 use std::ops::ControlFlow;
@@ -22,9 +23,9 @@ use straightway_caching::{
 
 use self::refused::StoreObstacle;
 use self::step::{FetchStep, FirstBytes, ObtainedResponse};
+use self::store_decision::StoreDecision;
 use crate::body::fallback::Fallback;
 use crate::body::writer::{BodyWriter, warn_of_dropped_store};
-use crate::cache::heat::SMALL_BYTES;
 use crate::cache::plan::FetchPlan;
 use crate::cache::respond::respond;
 use crate::cache::response::{CacheResult, ProxyResponse};
@@ -343,65 +344,28 @@ impl OriginFetch {
         {
             return step;
         }
-        let (part, len) = response.extent();
-        // A copy of a personal response would outlast a refusal that only the owner has seen.
-        let is_left_to_owner = self.owner == OwnerRole::Relays
-            && status.is_success()
-            && len.is_none_or(|len| len > SMALL_BYTES)
-            || response.owner.is_some() && request.is_personal();
-        // The owner of a striped response has admitted it for all members.
-        let is_admitted = request.stripe.is_slice() && part.is_some();
-        let excess =
-            if is_admitted { None } else { self.excess(len, storable.is_ok(), is_left_to_owner) };
-        // A larger owner may store it, and the next request must then go there again.
-        let excess = excess.filter(|_| !is_left_to_owner || response.is_too_large_for_sender());
-        let is_too_long = excess.is_some();
-        let (response, obstacle) = match storable {
-            Ok(Storable::Whole(head) | Storable::Part(head, _))
-                if !is_left_to_owner && self.is_sliced(&head, &response, is_too_long) =>
-            {
-                match Box::pin(self.store_sliced(head, response, excess)).await {
+        let facts = self.store_facts(storable.as_ref().ok(), &response);
+        let storable = storable.map(|(Storable::Whole(head) | Storable::Part(head, _))| head);
+        let (response, obstacle) = match facts.decide(storable) {
+            StoreDecision::Sliced(head) => {
+                match Box::pin(self.store_sliced(head, response, facts.excess)).await {
                     Ok(step) => return step,
                     Err(response) => (*response, StoreObstacle::Cache),
                 }
             }
-            Ok(_) if is_left_to_owner && !is_too_long => (response, StoreObstacle::Owner),
-            // Without a length, the client's range cannot be cut from it.
-            Ok(Storable::Whole(_))
-                if len.is_none() && status.is_success() && self.plan.changes_range(&request) =>
-            {
-                (response, StoreObstacle::Range)
-            }
-            Ok(Storable::Whole(head))
-                if !is_too_long
-                    || self.shares_excess()
-                        && self.is_for_client
-                        && self.stale.is_none()
-                        && !is_left_to_owner =>
-            {
-                match self.store_whole(head, len, response, excess).await {
+            StoreDecision::Whole(head) => {
+                match self.store_whole(head, facts.len, response, facts.excess).await {
                     Ok(step) => return step,
                     Err(response) => (*response, StoreObstacle::Cache),
                 }
             }
-            Ok(Storable::Part(..)) if !is_too_long => (response, StoreObstacle::Range),
-            // Without a safe validator, ranges can only be cut from a whole body.
-            Err(NotStored::Part) if part.is_some() && !is_too_long && self.plan.slices() => {
+            StoreDecision::RepeatWithoutRange => {
                 return FetchStep::Repeat(self.plan.without_range());
             }
-            Err(rule @ (NotStored::Part | NotStored::RequestNoStore | NotStored::Method))
-                if !is_too_long =>
-            {
-                (response, StoreObstacle::Rule(rule))
-            }
-            refused => {
-                // A mirror can store the next response, unless it is as long.
-                if is_too_long || !request.is_step() {
-                    self.note_unshared(status);
-                }
-                let rule = refused.err().filter(|rule| *rule != NotStored::Part);
-                let length = StoreObstacle::Length(excess.unwrap_or(Reason::TooLarge));
-                (response, rule.map_or(length, StoreObstacle::Rule))
+            StoreDecision::Pass(obstacle) => (response, obstacle),
+            StoreDecision::PassAndStopCollapsing(obstacle) => {
+                self.note_unshared(status);
+                (response, obstacle)
             }
         };
         let is_forbidden = matches!(obstacle, StoreObstacle::Rule(rule) if rule != NotStored::Part);

@@ -9,7 +9,7 @@ use crate::shared::collapse::in_flight::LeaderGuard;
 use crate::upstream::OriginError;
 
 /// What keeps a response out of the cache.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StoreObstacle {
     /// A rule of caching.
     Rule(NotStored),

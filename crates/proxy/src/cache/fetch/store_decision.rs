@@ -1,0 +1,178 @@
+//! Decides whether a new response is stored whole, stored in slices, requested again or only passed on.
+use straightway_caching::{NotStored, Storable};
+
+use super::refused::StoreObstacle;
+use super::{OriginFetch, OwnerRole};
+use crate::cache::heat::SMALL_BYTES;
+use crate::origin::response::OriginResponse;
+use crate::reason::Reason;
+
+/// The next step for a new response. `Head` is the head to store, which the decision never reads.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum StoreDecision<Head> {
+    /// Store the head, and begin a fill of the slices.
+    Sliced(Head),
+    /// Store the head and the body as one object.
+    Whole(Head),
+    /// Ask the origin again, for the whole body.
+    RepeatWithoutRange,
+    /// Pass the response on without storing it.
+    Pass(StoreObstacle),
+    /// Pass the response on, and keep later requests for its key from waiting for each other.
+    PassAndStopCollapsing(StoreObstacle),
+}
+
+/// The facts about a response and its request on which a [`StoreDecision`] depends.
+#[derive(Debug, Clone, Copy, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "the independent inputs of one decision")]
+pub(super) struct StoreFacts {
+    /// The length of the whole body in bytes, if the response states it.
+    pub(super) len: Option<u64>,
+    /// Why the body is too large to keep. `None` if it fits.
+    pub(super) excess: Option<Reason>,
+    is_success: bool,
+    /// Whether the response states which range of the body it carries.
+    has_range: bool,
+    /// Whether the caching rules allow the response to be stored only as a part of a body.
+    is_storable_part: bool,
+    /// Whether only the member that owns the response should store it.
+    is_left_to_owner: bool,
+    /// Whether this node can store the response in slices.
+    can_slice: bool,
+    /// Whether the node asked the origin for a slice.
+    asked_for_slice: bool,
+    /// Whether the node sent the origin another range than the client's, or none.
+    changed_range: bool,
+    /// Whether clients may share the transfer of a whole body that is too large to keep.
+    may_share_excess: bool,
+    /// Whether a mirror made the request.
+    is_mirror_step: bool,
+}
+
+impl StoreFacts {
+    /// Chooses the next step. `storable` is the head to store, or the caching rule that forbids storing it.
+    pub(super) fn decide<Head>(&self, storable: Result<Head, NotStored>) -> StoreDecision<Head> {
+        let fits = self.excess.is_none();
+        let is_whole = !self.is_storable_part;
+        match storable {
+            Ok(head) if self.can_slice => StoreDecision::Sliced(head),
+            Ok(_) if self.is_left_to_owner && fits => StoreDecision::Pass(StoreObstacle::Owner),
+            // Without a length, the client's range cannot be cut from the body.
+            Ok(_) if is_whole && self.len.is_none() && self.is_success && self.changed_range => {
+                StoreDecision::Pass(StoreObstacle::Range)
+            }
+            Ok(head) if is_whole && (fits || self.may_share_excess && !self.is_left_to_owner) => {
+                StoreDecision::Whole(head)
+            }
+            Ok(_) if self.is_storable_part && fits => StoreDecision::Pass(StoreObstacle::Range),
+            // Without a safe validator, ranges can only be cut from a whole body.
+            Err(NotStored::Part) if self.has_range && fits && self.asked_for_slice => {
+                StoreDecision::RepeatWithoutRange
+            }
+            Err(rule @ (NotStored::Part | NotStored::RequestNoStore | NotStored::Method))
+                if fits =>
+            {
+                StoreDecision::Pass(StoreObstacle::Rule(rule))
+            }
+            refused => {
+                let rule = refused.err().filter(|rule| *rule != NotStored::Part);
+                let length = StoreObstacle::Length(self.excess.unwrap_or(Reason::TooLarge));
+                let obstacle = rule.map_or(length, StoreObstacle::Rule);
+                // A mirror can store the next response, unless it is as long.
+                if fits && self.is_mirror_step {
+                    StoreDecision::Pass(obstacle)
+                } else {
+                    StoreDecision::PassAndStopCollapsing(obstacle)
+                }
+            }
+        }
+    }
+}
+
+impl OriginFetch {
+    /// Collects the facts about a response. Call it only once, because it asks the store to admit the body.
+    /// `storable` is `None` if the caching rules forbid storing the response.
+    pub(super) fn store_facts(
+        &self,
+        storable: Option<&Storable>,
+        response: &OriginResponse,
+    ) -> StoreFacts {
+        let request = &self.request;
+        let status = response.head.status;
+        let (part, len) = response.extent();
+        // A copy of a personal response would outlast a refusal that only the owner has seen.
+        let is_left_to_owner = self.owner == OwnerRole::Relays
+            && status.is_success()
+            && len.is_none_or(|len| len > SMALL_BYTES)
+            || response.owner.is_some() && request.is_personal();
+        // The owner of a striped response has admitted it for all members.
+        let is_admitted = request.stripe.is_slice() && part.is_some();
+        let excess =
+            if is_admitted { None } else { self.excess(len, storable.is_some(), is_left_to_owner) };
+        // A larger owner may store it, and the next request must then go there again.
+        let excess = excess.filter(|_| !is_left_to_owner || response.is_too_large_for_sender());
+        let can_slice = !is_left_to_owner
+            && storable.is_some_and(|(Storable::Whole(head) | Storable::Part(head, _))| {
+                self.is_sliced(head, response, excess.is_some())
+            });
+        StoreFacts {
+            len,
+            excess,
+            is_success: status.is_success(),
+            has_range: part.is_some(),
+            is_storable_part: matches!(storable, Some(Storable::Part(..))),
+            is_left_to_owner,
+            can_slice,
+            asked_for_slice: self.plan.slices(),
+            changed_range: self.plan.changes_range(request),
+            may_share_excess: self.shares_excess() && self.is_for_client && self.stale.is_none(),
+            is_mirror_step: request.is_step(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::NotStored::{Method, Part, Private, RequestNoStore};
+    use super::StoreDecision::{Pass, PassAndStopCollapsing, RepeatWithoutRange, Sliced, Whole};
+    use super::StoreObstacle::{Length, Owner, Range, Rule};
+    use super::{Reason, StoreFacts};
+
+    #[test]
+    fn the_facts_decide_how_a_response_is_stored() {
+        let small = StoreFacts { len: Some(1), is_success: true, ..StoreFacts::default() };
+        let large = StoreFacts { excess: Some(Reason::NoRoom), ..small };
+        let shared = StoreFacts { may_share_excess: true, ..large };
+        let uncuttable = StoreFacts { len: None, changed_range: true, ..small };
+        let slice = StoreFacts { has_range: true, asked_for_slice: true, ..small };
+        let no_room = || PassAndStopCollapsing(Length(Reason::NoRoom));
+        let private = || PassAndStopCollapsing(Rule(Private));
+        for (facts, storable, expected) in [
+            (small, Ok(()), Whole(())),
+            (StoreFacts { can_slice: true, ..small }, Ok(()), Sliced(())),
+            (StoreFacts { can_slice: true, ..large }, Ok(()), Sliced(())),
+            (StoreFacts { is_left_to_owner: true, ..small }, Ok(()), Pass(Owner)),
+            (uncuttable, Ok(()), Pass(Range)),
+            (StoreFacts { len: Some(1), ..uncuttable }, Ok(()), Whole(())),
+            (StoreFacts { is_success: false, ..uncuttable }, Ok(()), Whole(())),
+            (StoreFacts { changed_range: false, ..uncuttable }, Ok(()), Whole(())),
+            (large, Ok(()), no_room()),
+            (shared, Ok(()), Whole(())),
+            (StoreFacts { is_left_to_owner: true, ..shared }, Ok(()), no_room()),
+            (StoreFacts { is_storable_part: true, ..shared }, Ok(()), no_room()),
+            (StoreFacts { is_storable_part: true, ..small }, Ok(()), Pass(Range)),
+            (slice, Err(Part), RepeatWithoutRange),
+            (StoreFacts { asked_for_slice: false, ..slice }, Err(Part), Pass(Rule(Part))),
+            (StoreFacts { has_range: false, ..slice }, Err(Part), Pass(Rule(Part))),
+            (StoreFacts { excess: large.excess, ..slice }, Err(Part), no_room()),
+            (small, Err(RequestNoStore), Pass(Rule(RequestNoStore))),
+            (small, Err(Method), Pass(Rule(Method))),
+            (large, Err(Method), PassAndStopCollapsing(Rule(Method))),
+            (small, Err(Private), private()),
+            (StoreFacts { is_mirror_step: true, ..small }, Err(Private), Pass(Rule(Private))),
+            (StoreFacts { is_mirror_step: true, ..large }, Err(Private), private()),
+        ] {
+            assert_eq!(facts.decide(storable), expected, "{facts:?} {storable:?}");
+        }
+    }
+}
