@@ -83,7 +83,9 @@ pub(crate) fn settle(
 
 /// The range of a settled 206. `None`: the response is none, or does not say reliably where in which length its bytes lie.
 pub(crate) fn part_of(status: StatusCode, fields: &HeaderMap) -> Option<ContentRange> {
-    (status == StatusCode::PARTIAL_CONTENT).then_some(())?;
+    if status != StatusCode::PARTIAL_CONTENT {
+        return None;
+    }
     let part = ContentRange::parse(fields.get(CONTENT_RANGE)?.as_bytes())?;
     length(fields).is_none_or(|len| len == part.bytes().end - part.bytes().start).then_some(part)
 }

@@ -188,13 +188,12 @@ impl Proxy {
     /// Names the lack of a majority, where the stored responses would otherwise stand in for an origin that does not answer.
     fn explained(&self, request: &ProxyRequest, error: ProxyError) -> ProxyError {
         use OriginError::{Broken, Offline, OwnModel, TimedOut, Unreachable};
-        let bodies = self.bodies();
         if let ProxyError::Origin(cause) | ProxyError::Unconfirmed(cause) = &error
             && matches!(**cause, Offline | OwnModel | Unreachable(_) | TimedOut | Broken(_))
             && !self.cache.origins.members.as_ref().is_none_or(Peers::is_surely_current)
             && (request.preset().is_some()
                 || request.route.settings.offline
-                || bodies.store.is_kept_anywhere(request.key()))
+                || self.cache.store.is_kept_anywhere(request.key()))
         {
             return ProxyError::NoMajority;
         }

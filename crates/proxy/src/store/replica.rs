@@ -94,7 +94,9 @@ impl Replica {
 impl ResponseStore {
     /// The responses under each stem, without errors. Reads only heads. `None`: the cache cannot tell now.
     pub async fn replicas(&self, stems: &[String]) -> Option<Vec<Vec<Replica>>> {
-        (!self.is_stalled()).then_some(())?;
+        if self.is_stalled() {
+            return None;
+        }
         let store = self.clone();
         let stems = stems.to_vec();
         let listing = tokio::task::spawn_blocking(move || {
@@ -113,7 +115,9 @@ impl ResponseStore {
                     .then(|| key.to_owned()),
             );
         };
-        self.each_key(&[prefix], add).then_some(())?;
+        if !self.each_key(&[prefix], add) {
+            return None;
+        }
         let inspect = |key: &str| self.cache.untimed().disk_of(key).try_inspect(key);
         let mut replicas = Vec::new();
         for key in &keys {
@@ -173,7 +177,9 @@ impl ResponseStore {
     }
 
     fn replica_of(&self, entry: &StoredResponse) -> Option<Replica> {
-        (!self.transient.contains(entry.slices)).then_some(())?;
+        if self.transient.contains(entry.slices) {
+            return None;
+        }
         let times = entry.head.times();
         let age = entry.head.freshness().age(times.received);
         let sent = Duration::from_millis(times.received.unix_ms()).saturating_sub(age);
@@ -200,7 +206,9 @@ impl ResponseStore {
 pub(super) fn version_of(entry: &StoredResponse) -> Option<u64> {
     let status = entry.head.status();
     let fields = entry.head.headers();
-    (status.as_u16() < 400 || HubRequest::is_absent(status, fields)).then_some(())?;
+    if status.as_u16() >= 400 && !HubRequest::is_absent(status, fields) {
+        return None;
+    }
     let validator =
         [DIGEST, ETAG, LAST_MODIFIED, LOCATION].iter().find_map(|name| fields.get(name));
     let requested_ms = if validator.is_some() { 0 } else { entry.head.times().requested.unix_ms() };

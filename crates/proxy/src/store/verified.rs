@@ -74,7 +74,9 @@ impl ResponseStore {
     /// The checksum of a slice, if it is stored and verified.
     pub(crate) async fn right_sum(&self, body: &SlicedBody, index: u64) -> Option<u32> {
         tokio::task::coop::consume_budget().await;
-        self.has_slice(body, index).then_some(())?;
+        if !self.has_slice(body, index) {
+            return None;
+        }
         stored_sum(&self.pin_slice(body, index).await.filter(|slice| covers(body, slice))?)
     }
 
@@ -91,7 +93,9 @@ impl ResponseStore {
     pub(crate) async fn vouch(&self, body: &SlicedBody, range: Range<u64>) -> Option<HeaderValue> {
         let indices = body.indices(&range);
         let mut sums = Vec::new();
-        (range == (body.bytes(indices.start).start..body.bytes(indices.end).start)).then_some(())?;
+        if range != (body.bytes(indices.start).start..body.bytes(indices.end).start) {
+            return None;
+        }
         for index in indices {
             sums.push(self.right_sum(body, index).await?);
         }
@@ -100,7 +104,9 @@ impl ResponseStore {
 
     /// The time of storing and the index of each slice that the verdict does not cover, the oldest first. `None`: one cannot be read.
     pub(crate) async fn unverified_slices(&self, body: &SlicedBody) -> Option<Vec<(u64, u64)>> {
-        (!self.is_stalled()).then_some(())?;
+        if self.is_stalled() {
+            return None;
+        }
         let store = self.clone();
         let body = body.clone();
         let listing = tokio::task::spawn_blocking(move || {

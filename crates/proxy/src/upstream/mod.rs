@@ -226,7 +226,7 @@ impl OriginClient {
                             if !goes_on {
                                 return Ok(marked(
                                     response,
-                                    failed.iter().any(|failed_index| *failed_index < index),
+                                    failed.iter().any(|other| *other < index),
                                 ));
                             }
                             passed_over = Some(Box::new(response));

@@ -148,7 +148,7 @@ impl Node {
             visit.status = head.status().as_u16();
             visit.headers = head.headers().clone();
             visit.reason = result.reason;
-            visit.served = result.served.name().to_owned();
+            visit.served = result.served.name().into();
             visit.answered = self.recorder.now();
         });
         let delivery = body.into_delivery().filter(|_| client.wants != Wants::Head);

@@ -145,7 +145,7 @@ impl Origin {
         if is_busy && response.has_body && !response.body.is_empty() {
             response.status = 429;
             response.fault = Fault::Throttle;
-            response.fields = "retry-after: 1\r\n".to_owned();
+            response.fields = "retry-after: 1\r\n".into();
             response.body = Vec::new();
         }
         let shown = ["range", "if-range", "if-none-match", "if-modified-since", "if-match"];

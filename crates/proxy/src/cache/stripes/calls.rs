@@ -198,7 +198,9 @@ impl HttpCache {
         let held = store.held_slices(&body);
         if call.is_warming() {
             store.favor_slices(&body, &held);
-            store.flush().await.then_some(())?;
+            if !store.flush().await {
+                return None;
+            }
         }
         let mut unverified = None;
         if call.stripe == StripeRole::Checksums {

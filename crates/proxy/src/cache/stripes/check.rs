@@ -82,7 +82,9 @@ impl ReaderCheck {
 
     /// To be called before the first byte. Hashes nothing if the members have verified the whole body.
     pub(super) async fn trust_members(&mut self) -> Option<VerifiedRead> {
-        (self.sums.is_some() && !self.source.stripes.is_new).then_some(())?;
+        if self.sums.is_none() || self.source.stripes.is_new {
+            return None;
+        }
         let read = VerifiedRead::begin(&self.source).await?;
         self.sums = None;
         self.progress.send_modify(|state| state.whole_readers -= 1);
@@ -348,7 +350,9 @@ impl CheckTask {
                 at += bytes.len() as u64;
                 sums.update(bytes).await.ok()?;
             }
-            (at == end).then_some(())?;
+            if at != end {
+                return None;
+            }
         }
         sums.finish().await.ok()?.judge(&self.source, &self.progress).await.ok()
     }

@@ -74,7 +74,9 @@ impl HttpCache {
             {
                 let Fallback { request, head, .. } = &source.fallback;
                 let held = source.cache.survey(request, head, stripes).await;
-                indices.all(|index| held.has(index)).then_some(())?;
+                if !indices.all(|index| held.has(index)) {
+                    return None;
+                }
             }
             if let Some(check) = &mut reader.check {
                 reader.verified = check.trust_members().await;

@@ -40,7 +40,9 @@ impl VerifiedRead {
         let mut is_here = vec![false; count];
         for answer in answers {
             for (index, sum) in answer.right_sums {
-                (*sums.get_mut(index)?.get_or_insert(sum) == sum).then_some(())?;
+                if *sums.get_mut(index)?.get_or_insert(sum) != sum {
+                    return None;
+                }
                 *is_here.get_mut(index)? |= answer.member.is_none();
             }
         }
@@ -62,7 +64,9 @@ impl VerifiedRead {
             self.check.seek(rest.start);
         }
         let is_here = self.is_here.get_mut(usize::try_from(rest.start / slice_len).ok()?)?;
-        (std::mem::take(is_here) && rest.start.is_multiple_of(slice_len)).then_some(())?;
+        if !std::mem::take(is_here) || !rest.start.is_multiple_of(slice_len) {
+            return None;
+        }
         let slice = source.open_verified(&(rest.start..rest.end.min(rest.start + slice_len))).await;
         self.reads_own = slice.is_some();
         slice
@@ -70,7 +74,9 @@ impl VerifiedRead {
 
     /// Those of the next bytes that the client lacks. `None`: they end a slice that is not the verified one.
     pub(super) fn accept(&mut self, mut bytes: Bytes) -> Option<Bytes> {
-        (self.reads_own || self.check.accepts(&bytes)).then_some(())?;
+        if !self.reads_own && !self.check.accepts(&bytes) {
+            return None;
+        }
         let known = bytes.len().min(usize::try_from(self.repeated).unwrap_or(usize::MAX));
         bytes.advance(known);
         self.repeated -= known as u64;

@@ -120,15 +120,16 @@ impl MirrorService {
             let hash = selector.url_hash();
             let fits = |answer: &HotAnswer| selector.matches(&answer.selector);
             let answer = table.find(selector.table_hash(hash), fits)?;
-            let bodies = &self.bodies;
             // A response that is found while the member is current cannot be covered by an earlier acknowledged purge.
             let holds = self.origins.members.as_ref().is_none_or(Peers::is_surely_current)
                 && answer.routes == routes.load().number
-                && answer.soft_purges == bodies.store.soft_purges.count()
+                && answer.soft_purges == self.store.soft_purges.count()
                 && answer.watches.iter().all(ChangeWatch::is_unchanged)
                 && answer.index.as_ref().is_none_or(|index| index.strong_count() > 0)
                 && answer.turn_to(now(), self);
-            holds.then_some(())?;
+            if !holds {
+                return None;
+            }
             let name = match &answer.source {
                 AnswerSource::Fresh { head, is_name } => is_name.then_some(&head.known),
                 AnswerSource::Derived(revision) if self.stored_revision()? == *revision => None,
@@ -136,11 +137,11 @@ impl MirrorService {
             };
             let body = match &answer.body {
                 KnownBody::Stored(known, range) => {
-                    HotBody::Stored(bodies.store.find_again(known, name)?, range.clone())
+                    HotBody::Stored(self.store.find_again(known, name)?, range.clone())
                 }
                 KnownBody::Made(bytes) => HotBody::Made(bytes.clone()),
                 KnownBody::Rewritten(known, bytes) => {
-                    bodies.store.find_again(known, name)?;
+                    self.store.find_again(known, name)?;
                     HotBody::Made(bytes.clone())
                 }
             };

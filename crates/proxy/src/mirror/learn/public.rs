@@ -109,7 +109,9 @@ async fn digest_of(response: ProxyResponse) -> Option<[u8; 32]> {
     let mut hasher = Hashing::new(Sha256::new(), |sha, bytes| sha.update(bytes));
     let mut body = response.body.into_delivery();
     let mut left = MAX_OWN_BODY_BYTES;
-    (parsed(response.head.headers(), &CONTENT_LENGTH) <= Some(left)).then_some(())?;
+    if parsed(response.head.headers(), &CONTENT_LENGTH) > Some(left) {
+        return None;
+    }
     while let Some(body) = &mut body
         && let Some(bytes) = body.next().await.transpose().ok()?
     {

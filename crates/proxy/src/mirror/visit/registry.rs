@@ -71,7 +71,9 @@ impl Visit<'_> {
         subject: &str,
         query: &str,
     ) -> Option<Response<String>> {
-        records.may_read(&manifest_path(records, subject)).await.then_some(())?;
+        if !records.may_read(&manifest_path(records, subject)).await {
+            return None;
+        }
         let mut recorded = Vec::new();
         for record in records.all() {
             for (digest, referrer) in &record.artifact.referrers {

@@ -303,7 +303,9 @@ impl Visit<'_> {
         let manifest = format!("manifests/{}", subject_of_tag(tag)?);
         let is_recorded =
             all.iter().flat_map(|record| &record.artifact.files).any(|file| file.name == manifest);
-        (is_recorded && all.iter().all(|record| !record.tags.contains_key(tag))).then_some(())?;
+        if !is_recorded || all.iter().any(|record| record.tags.contains_key(tag)) {
+            return None;
+        }
         self.absent("the registry fails, and the stored image has no such signature").await
     }
 

@@ -123,7 +123,9 @@ impl FileCheck {
     pub(super) async fn find(self: &Arc<Self>, number: u64) -> Option<bool> {
         let began = Instant::now();
         while !self.has(number) && !self.exchange().await && !self.has(number) {
-            (began.elapsed() < SEARCH_TIMEOUT).then_some(())?;
+            if began.elapsed() >= SEARCH_TIMEOUT {
+                return None;
+            }
             sleep(SEARCH_PAUSE).await;
         }
         Some(self.has(number))
