@@ -1,4 +1,4 @@
-//! [`Hashing`]: hashes a long body on another thread, while the caller's thread receives the next bytes and serves other clients.
+//! [`BackgroundHasher`]: hashes a long body on another thread, while the caller's thread receives the next bytes and serves other clients.
 use std::io;
 use std::sync::LazyLock;
 
@@ -21,7 +21,7 @@ static CORES: LazyLock<Semaphore> =
 /// most two batches, and fails only while the runtime stops.
 #[doc(hidden)]
 #[derive(Debug)]
-pub struct Hashing<S> {
+pub struct BackgroundHasher<S> {
     /// The hasher state. `None` while `job` owns it.
     state: Option<S>,
     job: Option<JoinHandle<io::Result<S>>>,
@@ -33,7 +33,7 @@ pub struct Hashing<S> {
     len: usize,
 }
 
-impl<S: Send + 'static> Hashing<S> {
+impl<S: Send + 'static> BackgroundHasher<S> {
     /// Starts with the hasher `state`. `add` feeds bytes into it.
     pub fn new(state: S, add: fn(&mut S, &[u8])) -> Self {
         Self {
@@ -128,7 +128,7 @@ mod tests {
         let body: Bytes = (0..500_003_u32).flat_map(u32::to_le_bytes).collect();
         for step in [1000, 100_000, body.len()] {
             let state = (Vec::new(), thread::current().id(), 0);
-            let mut hashing = Hashing::new(state, |(seen, caller, inline), bytes| {
+            let mut hashing = BackgroundHasher::new(state, |(seen, caller, inline), bytes| {
                 seen.extend_from_slice(bytes);
                 *inline += if thread::current().id() == *caller { bytes.len() } else { 0 };
             });

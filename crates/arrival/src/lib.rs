@@ -19,4 +19,4 @@ mod hashing;
 pub use arrival::{Arrival, Copying, KeptBytes, Next, Publisher, Reader, Written};
 pub use fill::{Sink, Unfilled, Upstream, fill};
 #[doc(hidden)]
-pub use hashing::Hashing;
+pub use hashing::BackgroundHasher;

@@ -67,7 +67,7 @@ pub use store::missed::MissedPurges;
 pub use store::purge::may_cover_responses;
 pub use store::responses::ResponseStore;
 pub use store::timed::{DISK_TIMEOUT, TimedWriter};
-pub use straightway_arrival::Hashing;
+pub use straightway_arrival::BackgroundHasher;
 pub use upstream::counters::{ORIGIN_BOUNDS_US, OriginCounter, OriginCounters, OriginStats};
 pub use upstream::fault::{OriginFault, Outage};
 pub use upstream::{

@@ -2,7 +2,7 @@
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _};
 use straightway_mirrors::Hasher;
-use straightway_proxy::Hashing;
+use straightway_proxy::BackgroundHasher;
 
 use crate::cluster::Fingerprint;
 
@@ -19,7 +19,7 @@ impl PartHasher {
         mut bytes: impl Stream<Item = Bytes> + Unpin,
     ) -> Option<Fingerprint> {
         let hashers = Box::new((blake3::Hasher::new(), self.body.take()));
-        let hashing = Hashing::new(hashers, |hashers, bytes| {
+        let hashing = BackgroundHasher::new(hashers, |hashers, bytes| {
             let (part, body) = &mut **hashers;
             part.update(bytes);
             if let Some(body) = body {

@@ -3,7 +3,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use sha2::{Digest, Sha256};
-use straightway_arrival::Hashing;
+use straightway_arrival::BackgroundHasher;
 use straightway_buffer::MemoryPool;
 use straightway_wire::CHUNK_BYTES;
 use tokio::sync::OwnedSemaphorePermit;
@@ -232,7 +232,7 @@ pub struct Pull<About> {
     promised: Promised,
     body: BodyReader,
     /// Hashes the body. `None` if only a part of it is fetched.
-    hasher: Option<Hashing<Sha256>>,
+    hasher: Option<BackgroundHasher<Sha256>>,
     /// Set once the body has ended. Its last bytes may not be hashed yet.
     trailer: Option<Trailer>,
     /// The transfer's permit. Released at the end of the body, because the `Pull` may be kept for long after that.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use iroh::endpoint::{RecvStream, SendStream, VarInt};
 use sha2::{Digest, Sha256};
-use straightway_arrival::Hashing;
+use straightway_arrival::BackgroundHasher;
 use straightway_buffer::MemoryPool;
 use straightway_wire::{CHUNK_BYTES, QUIC_CUT, Segments, WireError};
 
@@ -260,8 +260,8 @@ fn lost(error: &dyn std::fmt::Display) -> ClusterError {
     })
 }
 
-pub(super) fn new_hasher() -> Hashing<Sha256> {
-    Hashing::new(Sha256::new(), |hasher, bytes| hasher.update(bytes))
+pub(super) fn new_hasher() -> BackgroundHasher<Sha256> {
+    BackgroundHasher::new(Sha256::new(), |hasher, bytes| hasher.update(bytes))
 }
 
 pub(super) fn not_hashed(error: std::io::Error) -> StoreError {

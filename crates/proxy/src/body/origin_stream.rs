@@ -12,7 +12,7 @@ use bytes::Bytes;
 use http::header::{ETAG, LAST_MODIFIED};
 use http::{Method, StatusCode, response};
 use http_body::Body as _;
-use straightway_arrival::Hashing;
+use straightway_arrival::BackgroundHasher;
 use straightway_cache::BodyBuffer;
 use straightway_caching::{Stored, Times};
 use straightway_mirrors::Hasher;
@@ -53,7 +53,7 @@ pub(crate) struct OriginStream {
     /// Bytes at the start of `body` that lie before the next one.
     skip: u64,
     /// Has hashed all bytes so far. `None`: no digest is promised for them, or it was right.
-    hasher: Option<Box<Hashing<Hasher>>>,
+    hasher: Option<Box<BackgroundHasher<Hasher>>>,
     /// Set if the first response came from a member that has verified these bytes.
     sums: Option<Box<SumCheck>>,
     /// Whether another response has continued the first one.
@@ -394,7 +394,7 @@ async fn consume(
     body: &mut BodyReader,
     mut len: u64,
     mut on_chunk: impl FnMut(&[u8]),
-    mut hasher: Option<&mut Hashing<Hasher>>,
+    mut hasher: Option<&mut BackgroundHasher<Hasher>>,
 ) -> bool {
     while len > 0 {
         let Ok(Some(bytes)) = poll_fn(|cx| body.poll_chunk(cx, len)).await else { return false };
@@ -409,8 +409,8 @@ async fn consume(
     true
 }
 
-fn hashing(hasher: &Hasher) -> Box<Hashing<Hasher>> {
-    Box::new(Hashing::new(hasher.clone(), Hasher::update))
+fn hashing(hasher: &Hasher) -> Box<BackgroundHasher<Hasher>> {
+    Box::new(BackgroundHasher::new(hasher.clone(), Hasher::update))
 }
 
 fn too_short() -> OriginError {

@@ -6,7 +6,7 @@ use http::request::Parts;
 use http::{HeaderValue, Response, StatusCode};
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
-use straightway_proxy::Hashing;
+use straightway_proxy::BackgroundHasher;
 
 use super::authorize::authorize;
 use super::body::Body;
@@ -74,7 +74,7 @@ async fn take_in(
     storing: &mut Storing<'_>,
     announced: &Announced,
 ) -> Result<[u8; 32], Problem> {
-    let mut hashing = Hashing::new(announced.hasher(), BodyHasher::update);
+    let mut hashing = BackgroundHasher::new(announced.hasher(), BodyHasher::update);
     let stopped = |_| Problem::busy("the node is stopping; send the request again");
     loop {
         exchange.enter(Phase::Receiving);

@@ -5,7 +5,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 
 use crc_fast::Digest;
-use straightway_arrival::{Hashing, Next};
+use straightway_arrival::{BackgroundHasher, Next};
 use straightway_buffer::Reason;
 use straightway_cache::Object;
 use straightway_mirrors::Hasher;
@@ -105,14 +105,14 @@ async fn hash(
     Some((sums.finish().await.ok()?, newest_ms))
 }
 
-fn hashing(hasher: Option<Box<Hasher>>) -> Hashing<Sums> {
+fn hashing(hasher: Option<Box<Hasher>>) -> BackgroundHasher<Sums> {
     let add = |sums: &mut Sums, bytes: &[u8]| {
         if let Some(hasher) = &mut sums.0 {
             hasher.update(bytes);
         }
         sums.1.update(bytes);
     };
-    Hashing::new(Box::new((hasher, new_damage_checksum())), add).in_long_batches()
+    BackgroundHasher::new(Box::new((hasher, new_damage_checksum())), add).in_long_batches()
 }
 
 /// Waits for a slice. One that was evicted meanwhile is fetched once more, if a reader has yet to read it.
@@ -163,7 +163,7 @@ fn arrived(
 }
 
 /// Adds a slice that is in memory, or was written and not stored.
-async fn add_arrived(sums: &mut Hashing<Sums>, slice: &SharedBody) -> Option<()> {
+async fn add_arrived(sums: &mut BackgroundHasher<Sums>, slice: &SharedBody) -> Option<()> {
     let mut reader = slice.reader(0, slice.len);
     let mut stays = false;
     loop {
@@ -177,7 +177,11 @@ async fn add_arrived(sums: &mut Hashing<Sums>, slice: &SharedBody) -> Option<()>
     }
 }
 
-async fn add_stored(bodies: &BodyService, sums: &mut Hashing<Sums>, slice: &Object) -> Option<()> {
+async fn add_stored(
+    bodies: &BodyService,
+    sums: &mut BackgroundHasher<Sums>,
+    slice: &Object,
+) -> Option<()> {
     let mut at = 0;
     let mut ahead = 0;
     while at < slice.len() {

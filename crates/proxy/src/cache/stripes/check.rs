@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::StreamExt as _;
 use http::Method;
-use straightway_arrival::Hashing;
+use straightway_arrival::BackgroundHasher;
 use straightway_mirrors::Hasher;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
@@ -44,7 +44,7 @@ pub(super) struct ReaderCheck {
     source: Arc<StripeSource>,
     progress: watch::Sender<CheckProgress>,
     /// Set for a reader that hashes the whole body.
-    sums: Option<Hashing<BodySums>>,
+    sums: Option<BackgroundHasher<BodySums>>,
     /// [`CheckProgress::failures`] when the reader began.
     failures: u64,
     /// Whether it has hashed the whole body.
@@ -160,7 +160,7 @@ impl Drop for ReaderCheck {
 }
 
 impl BodySums {
-    fn hashing(source: &StripeSource) -> Option<Hashing<Self>> {
+    fn hashing(source: &StripeSource) -> Option<BackgroundHasher<Self>> {
         let sums = Self {
             hasher: source.fallback.hasher()?,
             slice_len: usize::try_from(source.stripes.slice_len).unwrap_or(usize::MAX),
@@ -168,7 +168,7 @@ impl BodySums {
             current: SliceSum::new(),
             current_len: 0,
         };
-        Some(Hashing::new(sums, Self::update))
+        Some(BackgroundHasher::new(sums, Self::update))
     }
 
     fn update(&mut self, mut bytes: &[u8]) {

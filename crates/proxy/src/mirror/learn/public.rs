@@ -6,7 +6,7 @@ use futures_util::StreamExt as _;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, ETAG};
 use http::{HeaderMap, Method, StatusCode};
 use sha2::{Digest as _, Sha256};
-use straightway_arrival::Hashing;
+use straightway_arrival::BackgroundHasher;
 use straightway_caching::ResponseDirectives;
 use straightway_mirrors::{Class, Form, HubRequest};
 
@@ -106,7 +106,7 @@ impl Lesson {
 
 /// Reads a body to its end.
 async fn digest_of(response: ProxyResponse) -> Option<[u8; 32]> {
-    let mut hasher = Hashing::new(Sha256::new(), |sha, bytes| sha.update(bytes));
+    let mut hasher = BackgroundHasher::new(Sha256::new(), |sha, bytes| sha.update(bytes));
     let mut body = response.body.into_delivery();
     let mut left = MAX_OWN_BODY_BYTES;
     if parsed(response.head.headers(), &CONTENT_LENGTH) > Some(left) {

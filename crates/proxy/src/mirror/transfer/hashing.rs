@@ -1,6 +1,6 @@
 //! [`BodyHasher`]: checks the length and the digests of a file in a bundle.
 use bytes::Bytes;
-use straightway_arrival::Hashing;
+use straightway_arrival::BackgroundHasher;
 use straightway_mirrors::bundle::BundleError;
 use straightway_mirrors::{Digest, Hasher};
 
@@ -8,7 +8,7 @@ use super::error::TransferError;
 
 /// Computes several digests of one body.
 pub struct BodyHasher {
-    hashing: Hashing<Vec<Hasher>>,
+    hashing: BackgroundHasher<Vec<Hasher>>,
     /// The bytes that are yet to come.
     left: u64,
 }
@@ -17,7 +17,7 @@ impl BodyHasher {
     /// For a body of `len` bytes.
     pub fn new(digests: &[Digest], len: u64) -> Self {
         let hashers = digests.iter().filter_map(|digest| digest.hasher(Some(len))).collect();
-        let hashing = Hashing::<Vec<Hasher>>::new(hashers, |hashers, bytes| {
+        let hashing = BackgroundHasher::<Vec<Hasher>>::new(hashers, |hashers, bytes| {
             for hasher in hashers {
                 hasher.update(bytes);
             }

@@ -22,7 +22,7 @@ use crate::clock::now_ms;
 use crate::objects::fields::Fields;
 use crate::objects::names::{is_object_key, is_url, object_key};
 use crate::storage::Storage;
-use straightway_proxy::{Hashing, MissedPurges, is_response};
+use straightway_proxy::{BackgroundHasher, MissedPurges, is_response};
 
 /// Marks that the import is complete.
 const MARKER: &str = "imported";
@@ -253,7 +253,7 @@ async fn import(
     let options = options(&info, now_ms());
     let mut writer = storage.writer(&object_key(new.id()), info.len, options).await?;
     writer.set_attributes(attributes)?;
-    let mut hasher = Hashing::new(Sha256::new(), |own, bytes| own.update(bytes));
+    let mut hasher = BackgroundHasher::new(Sha256::new(), |own, bytes| own.update(bytes));
     let mut at = 0;
     while at < object.len() {
         let end = at.saturating_add(STEP).min(object.len());

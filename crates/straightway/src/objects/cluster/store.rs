@@ -10,7 +10,7 @@ use straightway_cluster::catalogue::Entry;
 use straightway_cluster::{
     BoxFuture, ObjectId, ObjectInfo, ObjectReader, ObjectSink, ObjectStore, StoreError, Written,
 };
-use straightway_proxy::{Hashing, TimedWriter};
+use straightway_proxy::{BackgroundHasher, TimedWriter};
 
 use crate::clock::now_ms;
 use crate::objects::names::object_key;
@@ -84,7 +84,7 @@ impl ObjectStore for CacheStore {
                 .writer(&object_key(id), info.len, options)
                 .await
                 .map_err(failed("storing an object"))?;
-            let hasher = Hashing::new(Sha256::new(), |own, bytes| own.update(bytes));
+            let hasher = BackgroundHasher::new(Sha256::new(), |own, bytes| own.update(bytes));
             Ok(Box::new(Sink { writer, hasher }) as Box<dyn ObjectSink>)
         })
     }
@@ -174,7 +174,7 @@ fn not_hashed(error: std::io::Error) -> StoreError {
 #[derive(Debug)]
 struct Sink {
     writer: TimedWriter,
-    hasher: Hashing<Sha256>,
+    hasher: BackgroundHasher<Sha256>,
 }
 
 impl ObjectSink for Sink {
