@@ -78,7 +78,8 @@ impl ArtifactName {
 
     /// Whether it stands for this [`Subject::repository`](crate::Subject::repository).
     pub fn selects(&self, repository: &str) -> bool {
-        let (own, is_short) = (self.repository.as_bytes(), self.is_beginning);
+        let own = self.repository.as_bytes();
+        let is_short = self.is_beginning;
         let fits = |name: &str| {
             let name = name.as_bytes();
             let name = if is_short { name.get(..own.len()).unwrap_or(name) } else { name };

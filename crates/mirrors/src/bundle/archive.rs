@@ -124,7 +124,8 @@ impl EntryReader {
             return Ok(EntryStep::More);
         }
         let path = self.path.take().unwrap_or_else(|| header.path_bytes().into_owned());
-        let (path, len) = (String::from_utf8_lossy(&path), self.len.take().unwrap_or(stated));
+        let path = String::from_utf8_lossy(&path);
+        let len = self.len.take().unwrap_or(stated);
         let name = EntryName::of(&path)?;
         match kind {
             EntryType::Directory if len == 0 => Ok(EntryStep::More),

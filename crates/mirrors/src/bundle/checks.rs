@@ -13,7 +13,8 @@ pub(super) const MAX_LOCKS: usize = 64;
 pub(super) const OWNER_DIGITS: usize = 32;
 
 pub(super) fn check(record: &ArtifactRecord) -> Result<(), BundleError> {
-    let (rules, repository) = (record.kind.rules(), &*record.repository);
+    let rules = record.kind.rules();
+    let repository = &*record.repository;
     require(
         rules.is_repository(repository) && is_path(repository),
         "the name of a repository",

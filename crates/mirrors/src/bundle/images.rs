@@ -22,7 +22,8 @@ pub(super) fn attach<E>(
     records: Vec<ArtifactRecord>,
     mut spend: impl FnMut(usize) -> Result<(), E>,
 ) -> Result<Vec<ArtifactRecord>, E> {
-    let (mut whole, mut attachments) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
+    let mut whole = Vec::new();
+    let mut attachments = BTreeMap::<_, Vec<_>>::new();
     for record in records {
         match subject_of(&record) {
             Some(digest) => attachments

@@ -207,7 +207,8 @@ impl<'a> ListSearch<'a> {
 
     /// The answer, after the last page. That for a file which is listed is the one to a `HEAD`.
     pub fn finish(self) -> Response<String> {
-        let (commit, found) = (json!(self.commit), self.found.get(1..).unwrap_or_default());
+        let commit = json!(self.commit);
+        let found = self.found.get(1..).unwrap_or_default();
         let mut response = match (&self.request.question, &self.file) {
             (HubQuestion::File(_), Some(file)) => file.head(),
             (HubQuestion::File(_), None) => absent(),

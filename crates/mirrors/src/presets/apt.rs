@@ -98,7 +98,8 @@ impl Preset for Apt {
         if self.classify(path, "")?.class == Class::Immutable {
             return (!path.contains("/by-hash/")).then(|| PathTies::file(POOL));
         }
-        let (family, name) = (|folder: &str| format!("/{folder}"), file_name(path));
+        let family = |folder: &str| format!("/{folder}");
+        let name = file_name(path);
         if is_release(name) {
             let describes = vec![POOL.to_owned(), family(parent(path)), path.to_owned()];
             return Some(PathTies {
@@ -167,7 +168,9 @@ fn listed(line: &[u8]) -> Option<(Digest, &str)> {
 /// Finds the paragraph of a package. Its `Filename` is relative to the URL in apt's sources, which the node does not know.
 fn in_packages(index: &str, path: &str) -> Box<dyn Search> {
     let index = format!("/{}", decoded(index));
-    let (path, mut is_named, mut digest) = (format!("/{}", decoded(path)), false, None);
+    let path = format!("/{}", decoded(path));
+    let mut is_named = false;
+    let mut digest = None;
     in_lines(move |line| {
         let value = |field: &[u8]| std::str::from_utf8(line.strip_prefix(field)?.trim_ascii()).ok();
         if line.trim_ascii().is_empty() {

@@ -49,10 +49,12 @@ impl Preset for Conda {
     fn subject(&self, place: &Place) -> Option<Subject> {
         let path = decoded(&place.path);
         let mut segments: Vec<_> = path.split('/').filter(|own| !own.is_empty()).collect();
-        let (file, platform) = (segments.pop()?, segments.pop().unwrap_or_default());
+        let file = segments.pop()?;
+        let platform = segments.pop().unwrap_or_default();
         let stem = file.strip_suffix(".conda").or_else(|| file.strip_suffix(".tar.bz2"))?;
         let mut parts = stem.rsplitn(3, '-').skip(1);
-        let (version, package) = (parts.next()?, parts.next()?);
+        let version = parts.next()?;
+        let package = parts.next()?;
         let channel = match &segments[..] {
             ["t", _, channel @ ..] | channel => channel,
         };

@@ -96,7 +96,8 @@ impl Preset for Crates {
 
     fn lookups(&self, path: &str, _wanted: &str) -> Vec<Lookup> {
         let Some((name, version)) = download(path) else { return Vec::new() };
-        let (index, checksum) = (index_path(&name), in_index(version.clone()));
+        let index = index_path(&name);
+        let checksum = in_index(version.clone());
         let link = in_document(move |bytes, found| {
             let Config { dl, needs_login } = serde_json::from_slice(bytes).ok()?;
             let dl = Some(dl).filter(|dl| dl.len() <= MAX_TEMPLATE_BYTES)?;

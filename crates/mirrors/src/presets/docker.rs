@@ -256,7 +256,8 @@ impl Preset for Docker {
     }
 
     fn finish(&self, client: &Client<'_>, head: &mut Response<()>) -> Option<String> {
-        let (status, headers) = (head.status(), head.headers_mut());
+        let status = head.status();
+        let headers = head.headers_mut();
         headers.insert("docker-distribution-api-version", HeaderValue::from_static("registry/2.0"));
         let mut set = |name, text: &str| {
             if let Ok(value) = HeaderValue::from_str(text) {

@@ -128,7 +128,8 @@ impl Preset for Maven {
     }
 
     fn changed_by(&self, path: &str) -> Vec<String> {
-        let (folder, name) = (parent(path), file_name(path));
+        let folder = parent(path);
+        let name = file_name(path);
         vec![match name {
             _ if name.starts_with(METADATA) => folder.to_owned(),
             // The repository may list a new version in the metadata of its artifact by itself.

@@ -88,8 +88,8 @@ pub fn subject_of_tag(tag: &str) -> Option<String> {
 
 /// The answer to `tags/list` with this query. `path` is that of the request at the node.
 pub fn tag_list(name: &str, tags: &BTreeSet<String>, path: &str, query: &str) -> Response<String> {
-    let (last, most) =
-        (parameter(query, "last"), parameter(query, "n").and_then(|own| own.parse().ok()));
+    let last = parameter(query, "last");
+    let most = parameter(query, "n").and_then(|own| own.parse().ok());
     let mut later = tags.iter().filter(|tag| Some(*tag) > last.as_ref());
     let page: Vec<_> = later.by_ref().take(most.unwrap_or(usize::MAX)).collect();
     let mut response =

@@ -207,7 +207,8 @@ impl PackagePage for PackageDocument {
         tags: &[&str],
         edit: PageEdit,
     ) -> bool {
-        let (number, mut has_moved) = (&version.version, false);
+        let number = &version.version;
+        let mut has_moved = false;
         for tag in tags.iter().filter(|_| edit == PageEdit::Overrule) {
             has_moved |= self.advance(tag, number);
         }

@@ -97,7 +97,8 @@ impl KindRules for Releases {
         let mut records = BTreeMap::new();
         // Clients read the metadata of a wheel from the wheel itself if the page offers none.
         for (path, mut file) in files.into_iter().filter(|own| !own.1.name.ends_with(".metadata")) {
-            let (path, mut listed) = (without_query(&path), BTreeMap::new());
+            let path = without_query(&path);
+            let mut listed = BTreeMap::new();
             file.folder = folder_of(path);
             for record in earlier {
                 let is_same = |own: &&RecordedFile| {
@@ -105,7 +106,9 @@ impl KindRules for Releases {
                         || own.folder.is_none() && own.digest == file.digest
                 };
                 if let Some(known) = record.files.iter().find(is_same) {
-                    let (size, digest, blob) = (file.size, file.digest.clone(), file.blob.clone());
+                    let size = file.size;
+                    let digest = file.digest.clone();
+                    let blob = file.blob.clone();
                     listed.insert(
                         index_of(record),
                         RecordedFile { size, digest, blob, ..known.clone() },

@@ -63,13 +63,16 @@ impl TermLayout {
         let terms = first..bytes.end.div_ceil(self.term_bytes).min(self.count());
         let comma = move |term| if term == first { "" } else { "," };
         let listed = terms.clone().map(move |term| {
-            let (comma, (len, chunks)) = (comma(term), self.extent(term));
+            let comma = comma(term);
+            let (len, chunks) = self.extent(term);
             format!(
                 r#"{comma}{{"hash":"{series:032x}{term:032x}","unpacked_length":{len},"range":{{"start":0,"end":{chunks}}}}}"#
             )
         });
         let located = terms.map(move |term| {
-            let (comma, url, chunks) = (comma(term), url(term), self.extent(term).1);
+            let comma = comma(term);
+            let url = url(term);
+            let chunks = self.extent(term).1;
             let last = self.framed_bytes(term) - 1;
             format!(
                 r#"{comma}"{series:032x}{term:032x}":[{{"range":{{"start":0,"end":{chunks}}},"url":"{url}","url_range":{{"start":0,"end":{last}}}}}]"#

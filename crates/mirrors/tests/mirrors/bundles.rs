@@ -88,7 +88,8 @@ proptest! {
     fn a_bundle_is_read_back_and_no_cut_or_changed_byte_gives_other_content(
         files in files(), at in any::<prop::sample::Index>(), change in 1..=255_u8,
     ) {
-        let (mut archive, written) = (archive(&files), vec![model(&files)]);
+        let mut archive = archive(&files);
+        let written = vec![model(&files)];
         prop_assert_eq!(read(&archive), Ok(written.clone()));
         let at = at.index(archive.len());
         prop_assert!(read(&archive[..at]).is_err());
@@ -109,12 +110,14 @@ fn header(path: &str, kind: tar::EntryType, len: u64) -> Vec<u8> {
 
 #[test]
 fn a_file_may_have_more_than_8_gib_in_both_forms_of_tar() {
-    let (name, len) = (EntryName::Blob("a".repeat(64)), 9 << 30);
+    let name = EntryName::Blob("a".repeat(64));
+    let len = 9 << 30;
     assert_eq!(
         EntryReader::default().feed(&name.header(len)),
         Ok(EntryStep::File(name.clone(), len))
     );
-    let (record, mut reader) = (format!("19 size={len}\n"), EntryReader::default());
+    let record = format!("19 size={len}\n");
+    let mut reader = EntryReader::default();
     reader.feed(&header("pax", tar::EntryType::XHeader, 19)).unwrap();
     reader.feed(record.as_bytes()).unwrap();
     let next = [padding(19), &header(&format!("./{name}"), tar::EntryType::Regular, 0)].concat();
@@ -150,7 +153,8 @@ fn hostile_archives_are_refused_before_their_bytes_are_read() {
         let error = read(&[&start[..], &rest].concat()).unwrap_err().to_string();
         assert!(error.contains(reason), "{reason}: {error}");
     }
-    let (folder, mut reader) = (header("a/", Directory, 0), EntryReader::default());
+    let folder = header("a/", Directory, 0);
+    let mut reader = EntryReader::default();
     assert!((0..=250_000).any(|_| reader.feed(&folder).is_err()));
 }
 
@@ -240,7 +244,8 @@ fn descriptor(bytes: &[u8]) -> Value {
 }
 
 fn manifest_about(subject: Option<&[u8]>) -> Vec<u8> {
-    let (config, subject) = (descriptor(b"{}"), subject.map(descriptor));
+    let config = descriptor(b"{}");
+    let subject = subject.map(descriptor);
     json!({ "schemaVersion": 2, "config": config, "layers": [], "subject": subject })
         .to_string()
         .into()
@@ -250,7 +255,8 @@ fn manifest_about(subject: Option<&[u8]>) -> Vec<u8> {
 fn the_unnamed_signatures_of_docker_save_join_their_images() {
     let image = manifest_about(None);
     let attestation = manifest_about(Some(&image));
-    let (signature, stray) = (manifest_about(Some(&attestation)), manifest_about(Some(b"absent")));
+    let signature = manifest_about(Some(&attestation));
+    let stray = manifest_about(Some(b"absent"));
     let about =
         |subject: &[u8]| json!({ "io.containerd.manifest.subject": descriptor(subject)["digest"] });
     let roots = [
@@ -315,8 +321,8 @@ fn a_long_list_has_all_files_and_folders() {
 }
 
 fn add(page: &mut dyn PackagePage, base: &str, record: &ArtifactRecord) -> bool {
-    let (file, tags): (_, Vec<_>) =
-        (&record.files[0], record.tags.iter().map(String::as_str).collect());
+    let file = &record.files[0];
+    let tags: Vec<_> = record.tags.iter().map(String::as_str).collect();
     page.add(record, file, format!("{base}{}", record.path_of(file)), &tags, PageEdit::Overrule)
 }
 
@@ -357,10 +363,8 @@ fn recorded_versions_join_those_that_a_package_has() {
         let own =
             json!({ "scripts": { "install": "make" }, "dist": { "tarball": "http://other/" } });
         let package = json!({ "dist-tags": { "latest": number }, "versions": { number: own } });
-        let (version, pages) = (
-            artifact(RecordKind::Npm, "a", number, Vec::new()),
-            [("a".into(), package.to_string().into())],
-        );
+        let version = artifact(RecordKind::Npm, "a", number, Vec::new());
+        let pages = [("a".into(), package.to_string().into())];
         add(&mut *page, "http://node/npm/", &rules.describe(version, files, &pages, &[])[0]);
     }
     let package = json_of(&*page);

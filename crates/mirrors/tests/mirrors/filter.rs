@@ -80,7 +80,8 @@ fn a_document_of_40_mb_passes_in_small_steps() {
     let version = |prefix| {
         format!(r#"{{"readme":"{}","dist":{{"url":"{prefix}a.tgz"}}}},"#, "word ".repeat(73))
     };
-    let (part, expected) = (version("").repeat(2500), version("/n/").repeat(2500).repeat(40));
+    let part = version("").repeat(2500);
+    let expected = version("/n/").repeat(2500).repeat(40);
     assert!(part.len() >= 1_000_000);
     for (is_gzip, part) in [(true, gzip(part.as_bytes())), (false, part.into_bytes())] {
         let mut rest = expected.as_bytes();
@@ -119,7 +120,8 @@ fn a_bomb_is_refused_in_one_member_or_many() {
 
 #[test]
 fn gzip_inside_gzip_is_not_decoded() {
-    let (inner, mut out) = (gzip(&vec![0; 1 << 20]), Vec::new());
+    let inner = gzip(&vec![0; 1 << 20]);
+    let mut out = Vec::new();
     run(DocumentFilter::new(true, None), [&gzip(&inner)[..]], |bytes| out.extend_from_slice(bytes))
         .unwrap();
     assert_eq!(out, inner);
@@ -129,7 +131,8 @@ fn gzip_inside_gzip_is_not_decoded() {
 fn endless_gzip_without_content_is_refused_early() {
     let mut with_name = HEADER;
     with_name[3] = 8;
-    let (blocks, members) = ([0, 0, 0, 0xff, 0xff].repeat(1000), gzip(b""));
+    let blocks = [0, 0, 0, 0xff, 0xff].repeat(1000);
+    let members = gzip(b"");
     for (start, part) in [(&HEADER[..], &blocks[..]), (&[], &members), (&with_name, &[b'a'; 1000])]
     {
         let error = refusal(rewriting(true), start, part, 300 << 10);

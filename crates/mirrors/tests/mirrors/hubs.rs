@@ -263,7 +263,8 @@ fn docker_answers_all_but_pulls_itself() {
 
 #[test]
 fn the_token_of_docker_stands_for_the_login() {
-    let (docker, basic) = (preset("docker"), HeaderValue::from_static("Basic dXNlcjo/Pz8+"));
+    let docker = preset("docker");
+    let basic = HeaderValue::from_static("Basic dXNlcjo/Pz8+");
     let sent = |value: &HeaderValue| {
         docker.credentials(&Client { authorization: Some(value), ..client("a/tags/list") })
     };

@@ -211,7 +211,8 @@ fn npm_finds_a_version_in_the_document_of_its_package() {
     let package = format!(r#"{{"versions":{{{}}}}}"#, versions.join(","));
     for number in [0, 700, 999] {
         let path = format!("a/-/a-{number}.tgz");
-        let (link, digest) = (format!("http://node/npm/{path}"), format!("sha1:{number:040}"));
+        let link = format!("http://node/npm/{path}");
+        let digest = format!("sha1:{number:040}");
         assert_found("npm", &path, &["", &package], Some(&link), Some(&digest));
     }
     assert_found("npm", "a/-/a-1000.tgz", &["", &package], None, None);

@@ -22,7 +22,8 @@ fn run<'a>(
     map: Map,
     pieces: impl IntoIterator<Item = &'a [u8]>,
 ) -> Vec<u8> {
-    let (mut rewriter, mut out) = (Rewriter::new(rewrite, media_type, Box::new(map)), Vec::new());
+    let mut rewriter = Rewriter::new(rewrite, media_type, Box::new(map));
+    let mut out = Vec::new();
     for piece in pieces {
         rewriter.push(piece, &mut out);
     }
@@ -111,8 +112,8 @@ fn overlong_values_and_tags_stay_and_are_not_held() {
     assert_marked(URL, JSON, &format!(r#"[{{"url":"{long}\""}},{{"url":"^b"}}]"#));
     assert_marked(URL, HTML, &format!(r#"<a href="{long}"><a href="^b">"#));
     for (media_type, start) in [(JSON, r#"{"url":""#), (JSON, r#"{""#), (HTML, "<a href='")] {
-        let (mut rewriter, mut out) =
-            (Rewriter::new(URL, media_type, Box::new(to_node)), Vec::new());
+        let mut rewriter = Rewriter::new(URL, media_type, Box::new(to_node));
+        let mut out = Vec::new();
         rewriter.push(format!("{start}{long}").as_bytes(), &mut out);
         assert!(out.len() > long.len(), "{start}");
     }

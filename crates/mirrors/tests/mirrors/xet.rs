@@ -129,7 +129,8 @@ proptest! {
         len in (0..=42_u32).prop_flat_map(|bits| 1..=1_u64 << bits),
         (from, wanted) in (any::<u64>(), 1..1_u64 << 28),
     ) {
-        let (layout, start) = (TermLayout::of(len).unwrap(), from % len);
+        let layout = TermLayout::of(len).unwrap();
+        let start = from % len;
         let end = len.min(start + wanted);
         let text: String = layout.reconstruction(&(start..end), 7, |term| term.to_string()).collect();
         let listed: Value = serde_json::from_str(&text).unwrap();
@@ -138,7 +139,8 @@ proptest! {
             let fetch = &listed["fetch_info"][term["hash"].as_str().unwrap()][0];
             let bytes = layout.bytes(fetch["url"].as_str().unwrap().parse().unwrap());
             prop_assert!(bytes.start == at && at < end && bytes.end > start);
-            let (own, chunks) = (bytes.end - at, (bytes.end - at).div_ceil(XET_CHUNK_BYTES));
+            let own = bytes.end - at;
+            let chunks = (bytes.end - at).div_ceil(XET_CHUNK_BYTES);
             prop_assert!(own <= 64 << 20 && term["unpacked_length"] == own);
             prop_assert!(term["range"]["end"] == chunks && term["range"] == fetch["range"]);
             prop_assert!(fetch["url_range"]["end"] == own + 8 * chunks - 1);
@@ -154,7 +156,8 @@ proptest! {
         step in 1..9_usize,
     ) {
         drop((XetRequest::of(&path, Some(&text)), LfsObject::of(&path), GitPost::of(&path)));
-        let (revision, text) = (XetRevision::of("api/models/a/xet-read-token/b").unwrap(), text.as_bytes());
+        let revision = XetRevision::of("api/models/a/xet-read-token/b").unwrap();
+        let text = text.as_bytes();
         drop((revision.find(text, None), LfsBatch::of_download(text), LfsLinks::of(text)));
         prop_assert_eq!(spared(text, step), spared(text, 1000));
     }
