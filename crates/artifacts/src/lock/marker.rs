@@ -48,7 +48,8 @@ enum Operand<'a> {
 
 impl<'a> MarkerReader<'a> {
     fn expression(&mut self, depth: usize) -> Option<bool> {
-        let (mut any, mut all) = (false, true);
+        let mut any = false;
+        let mut all = true;
         loop {
             all &= if depth < MAX_DEPTH && self.take("(") {
                 self.expression(depth + 1).filter(|_| self.take(")"))?
@@ -91,7 +92,8 @@ impl<'a> MarkerReader<'a> {
             Operand::Text(text) => Some(text),
             Operand::Variable(name) => self.machine.variable(name),
         };
-        let (left, right) = (value(left)?, value(right)?);
+        let left = value(left)?;
+        let right = value(right)?;
         match operator {
             "==" => Some(left == right),
             "!=" => Some(left != right),

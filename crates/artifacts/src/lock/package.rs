@@ -112,7 +112,8 @@ impl Lock {
 
     /// Adds a package whose `files` are complete, with only those that its machines need.
     pub(super) fn add_with_files(&mut self, mut package: LockedPackage) -> Result<(), String> {
-        let (all, mut needed) = (std::mem::take(&mut package.files), BTreeMap::new());
+        let all = std::mem::take(&mut package.files);
+        let mut needed = BTreeMap::new();
         for machine in std::mem::take(&mut package.machines) {
             let names = package.files_for(&machine, all.keys().map(String::as_str));
             if names.is_empty() {

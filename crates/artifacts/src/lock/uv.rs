@@ -108,7 +108,8 @@ impl UvLock {
             requirements.iter().chain(dependency_groups.values().flatten()).collect();
         let all = self.package.iter().flat_map(Package::needs).chain(pending.iter().copied());
         let needed: HashSet<_> = all.map(|own| &own.name).collect();
-        let (mut reached, mut by_name) = (HashSet::new(), HashMap::<_, Vec<_>>::new());
+        let mut reached = HashSet::new();
+        let mut by_name = HashMap::<_, Vec<_>>::new();
         for (at, package) in self.package.iter().enumerate() {
             by_name.entry(&package.name).or_default().push((at, package));
             if package.is_of_project() || !needed.contains(&package.name) {

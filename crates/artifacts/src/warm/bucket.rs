@@ -19,7 +19,8 @@ pub(super) async fn list(
     folder: &str,
     selection: &FileSelection,
 ) -> Result<Option<Vec<Wanted>>, WarmError> {
-    let (mut objects, mut next) = (Vec::new(), None);
+    let mut objects = Vec::new();
+    let mut next = None;
     for _ in 0..MAX_PAGES {
         let Some(page) = retries.run(|| requests.bucket_page(folder, next.as_deref())).await?
         else {

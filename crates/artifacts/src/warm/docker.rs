@@ -25,7 +25,8 @@ pub(super) async fn list(
 ) -> Result<String, WarmError> {
     let reference = name.version.clone().unwrap_or_else(|| "latest".into());
     let first = first_manifest(lister, name, &reference).await?;
-    let (repository, options) = (format!("{}{}", lister.mirror, name.repository), lister.options);
+    let repository = format!("{}{}", lister.mirror, name.repository);
+    let options = lister.options;
     let own = [Platform::of_this_machine()];
     let platforms = if options.platforms.is_empty() { &own } else { &options.platforms[..] };
     let stated = text(&first.headers, "docker-content-digest");
@@ -39,8 +40,10 @@ pub(super) async fn list(
         let refused = || WarmError::unusable(&repository, "has a manifest with a faulty digest");
         is_digest(digest).then_some(path).ok_or_else(refused)
     };
-    let (mut pending, mut seen) = (vec![version.clone()], HashSet::new());
-    let (mut others, mut signatures) = (Vec::new(), HashSet::new());
+    let mut pending = vec![version.clone()];
+    let mut seen = HashSet::new();
+    let mut others = Vec::new();
+    let mut signatures = HashSet::new();
     // The platforms in the index of an attachment need not be those of its image, so all of its parts are taken.
     let mut attached = HashSet::new();
     while let Some(digest) = pending.pop() {
@@ -103,8 +106,11 @@ async fn attachments(
     repository: &str,
     digest: &str,
 ) -> Result<(Vec<String>, Vec<String>), WarmError> {
-    let (mut referrers, mut tagged, mut has_api) = (Vec::new(), Vec::new(), false);
-    let (mut next, mut listed) = (Some(format!("{repository}/referrers/{digest}")), 0);
+    let mut referrers = Vec::new();
+    let mut tagged = Vec::new();
+    let mut has_api = false;
+    let mut next = Some(format!("{repository}/referrers/{digest}"));
+    let mut listed = 0;
     while let Some(path) = next.take().filter(|_| listed <= MAX_MANIFESTS)
         && let Some((list, page)) = lister.optional::<ImageManifest>(lister.get(path)).await?
     {

@@ -40,7 +40,8 @@ pub(super) async fn list(
     name: &ArtifactName,
     selection: &FileSelection,
 ) -> Result<String, WarmError> {
-    let (repository, mirror) = (HubRepository::named(&name.repository), lister.mirror);
+    let repository = HubRepository::named(&name.repository);
+    let mirror = lister.mirror;
     let revision = name.version.as_deref().unwrap_or(HubRequest::MAIN);
     let revision = encoded_path(revision).replace('/', "%2F");
     let commit = commit(lister, &format!("{mirror}{}", repository.api_path()), &revision).await?;

@@ -120,7 +120,8 @@ impl Lister<'_> {
         let attempt = || self.attempt(&request);
         let (receipt, document) =
             if may_retry { self.retries.run(attempt).await? } else { attempt().await? };
-        let (len, receipts) = (Some(receipt.bytes), vec![receipt]);
+        let len = Some(receipt.bytes);
+        let receipts = vec![receipt];
         self.wanted.push(Wanted { is_file: false, receipts, ..Wanted::file(request, len) });
         Ok(document)
     }

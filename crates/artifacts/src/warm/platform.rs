@@ -30,8 +30,8 @@ impl FromStr for Platform {
 impl Platform {
     /// Each platform with each version of Python. The defaults are Linux on this machine's architecture, and any version.
     pub fn machines(platforms: &[Self], pythons: &[PythonVersion]) -> Result<Vec<Machine>, String> {
-        let (default, mut machines) =
-            (platforms.is_empty().then(Self::of_this_machine), Vec::new());
+        let default = platforms.is_empty().then(Self::of_this_machine);
+        let mut machines = Vec::new();
         for own in platforms.iter().chain(&default) {
             for python in
                 pythons.iter().copied().map(Some).chain(pythons.is_empty().then_some(None))
@@ -56,7 +56,8 @@ impl Platform {
             "loongarch64" => "loong64",
             same => same,
         };
-        let (os, architecture) = (os.into(), architecture.into());
+        let os = os.into();
+        let architecture = architecture.into();
         Self(ImagePlatform { os, architecture, variant: variant.map(Into::into) })
     }
 

@@ -25,7 +25,8 @@ pub(super) async fn list(
     name: &ArtifactName,
     locked: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
-    let (mirror, mut paths) = (lister.mirror, lister.options.indexes.clone());
+    let mirror = lister.mirror;
+    let mut paths = lister.options.indexes.clone();
     let main = format!("{mirror}simple/");
     if paths.is_empty() || locked.is_some() {
         paths.push(main.clone());
@@ -33,7 +34,8 @@ pub(super) async fn list(
     if let Some(package) = locked {
         paths = indexes(lister.requests.0, &package.indexes, &paths);
     }
-    let (has_hashes, mut failures) = (locked.is_some_and(LockedPackage::has_hashes), Vec::new());
+    let has_hashes = locked.is_some_and(LockedPackage::has_hashes);
+    let mut failures = Vec::new();
     for index in paths {
         // Only the node knows where the mirror of another index begins. No login goes with its links.
         lister.mirror = if index == main { mirror } else { "/" };

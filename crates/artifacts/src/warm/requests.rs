@@ -119,12 +119,14 @@ impl Opened {
         self,
         mut take: impl FnMut(&[u8]) -> Result<(), WarmError>,
     ) -> Result<(Receipt, HeaderMap), WarmError> {
-        let ((head, mut body), mut bytes) = (self.reply.into_parts(), 0);
+        let (head, mut body) = self.reply.into_parts();
+        let mut bytes = 0;
         while let Some(chunk) = body.next().await.transpose()? {
             bytes += chunk.len() as u64;
             take(&chunk)?;
         }
-        let (outcome, etag) = (outcome(&head.headers), text(&head.headers, ETAG).map(Into::into));
+        let outcome = outcome(&head.headers);
+        let etag = text(&head.headers, ETAG).map(Into::into);
         Ok((Receipt { request: self.request, outcome, bytes, etag }, head.headers))
     }
 }
@@ -132,7 +134,8 @@ impl Opened {
 impl Requests<'_> {
     /// The successful answer to a request, after the redirects that stay at the node.
     pub(super) async fn open(self, first: &ClientRequest) -> Result<Opened, WarmError> {
-        let (path, mut request) = (&first.path, first.clone());
+        let path = &first.path;
+        let mut request = first.clone();
         for _ in 0..=MAX_REDIRECTS {
             let reply = self.send(request.method.clone(), &request.path, request.headers()).await?;
             if is_part(reply.status(), reply.headers()) {
@@ -171,7 +174,8 @@ impl Requests<'_> {
         request: &ClientRequest,
         with_sizes: bool,
     ) -> Result<Option<CheckReport>, WarmError> {
-        let (path, mut headers) = (&request.path, request.headers());
+        let path = &request.path;
+        let mut headers = request.headers();
         headers.insert(QUESTION.0, HeaderValue::from_static(CHECK));
         if with_sizes {
             headers.insert(WITH_SIZES, HeaderValue::from_static("?1"));
@@ -197,7 +201,8 @@ impl Requests<'_> {
         folder: &str,
         next: Option<&str>,
     ) -> Result<Option<BucketPage>, WarmError> {
-        let (next, mut headers) = (next.unwrap_or_default(), HeaderMap::new());
+        let next = next.unwrap_or_default();
+        let mut headers = HeaderMap::new();
         let question = format!("{LIST_FROM}{}", utf8_percent_encode(next, NON_ALPHANUMERIC));
         if let Ok(question) = question.try_into() {
             headers.insert(QUESTION.0, question);
@@ -216,7 +221,8 @@ impl Requests<'_> {
 
     /// The path of the node's mirror of a kind, with a slash at each end. It is the usual one unless the node names another.
     pub(super) async fn mirror_path(self, kind: &dyn Preset) -> Result<String, WarmError> {
-        let (about, mut headers) = (kind.about(), HeaderMap::new());
+        let about = kind.about();
+        let mut headers = HeaderMap::new();
         if let Ok(question) = format!("{WHERE_IS}{}", about.name).try_into() {
             headers.insert(QUESTION.0, question);
         }
@@ -265,7 +271,8 @@ pub(super) fn next_link(headers: &HeaderMap) -> Option<&str> {
 
 /// The beginning of a short body.
 async fn message(reply: NodeReply, max_bytes: usize) -> Vec<u8> {
-    let (mut body, mut bytes) = (reply.into_body(), Vec::new());
+    let mut body = reply.into_body();
+    let mut bytes = Vec::new();
     while bytes.len() < max_bytes
         && let Some(Ok(chunk)) = body.next().await
     {

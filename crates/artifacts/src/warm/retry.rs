@@ -83,7 +83,8 @@ mod tests {
     use super::*;
 
     fn refusal(status: u16, name: &'static str, value: &str) -> WarmError {
-        let (status, mut headers) = (StatusCode::from_u16(status).unwrap(), HeaderMap::new());
+        let status = StatusCode::from_u16(status).unwrap();
+        let mut headers = HeaderMap::new();
         headers.insert(name, value.parse().unwrap());
         let retry_after = retry_after(status, &headers, SystemTime::UNIX_EPOCH);
         WarmError::Refused { path: String::new(), status, detail: String::new(), retry_after }
@@ -106,7 +107,8 @@ mod tests {
 
     #[test]
     fn a_service_that_is_down_gets_no_retries_until_it_answers() {
-        let (retries, error) = (Retries::default(), refusal(503, "retry-after", "0"));
+        let retries = Retries::default();
+        let error = refusal(503, "retry-after", "0");
         let count = || (0..9).map_while(|done| retries.pause(Some(&error), done)).count();
         assert_eq!([(); 6].map(|()| count()), [3, 3, 3, 3, 0, 0]);
         assert_eq!((retries.pause(None, 0), count()), (None, 3));

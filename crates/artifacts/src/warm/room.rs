@@ -75,7 +75,8 @@ impl CacheRooms {
             (false, _) => size,
         };
         let absence = if is_set { String::new() } else { self.absence() };
-        let (len, limit) = (human_bytes(len), human_bytes(limit));
+        let len = human_bytes(len);
+        let limit = human_bytes(limit);
         let why = format!(
             "has {len}, but the {holder} stores files of up to {limit}{absence}; {advice} would hold it"
         );

@@ -137,7 +137,8 @@ impl<'a> Warming<'a> {
     /// Fails if the files cannot fit.
     async fn judge_sizes(&mut self) -> Result<(), WarmError> {
         for item in &self.items {
-            let (path, len) = (&item.wanted.request.path, item.wanted.len.unwrap_or_default());
+            let path = &item.wanted.request.path;
+            let len = item.wanted.len.unwrap_or_default();
             if let Err(error) = self.rooms.hold_file(path, len, item.max_object) {
                 self.fail(&item.targets, &error, true);
             }
@@ -175,7 +176,8 @@ impl<'a> Warming<'a> {
 
     /// The result so far.
     pub fn summary(&self) -> WarmSummary {
-        let (mut summary, mut counted) = (WarmSummary::default(), HashSet::new());
+        let mut summary = WarmSummary::default();
+        let mut counted = HashSet::new();
         for item in self.items.iter().filter(|item| item.wanted.is_file) {
             let Some(receipt) = item.wanted.receipts.first() else { continue };
             match (item.is_stored, item.was_present) {
@@ -270,7 +272,9 @@ impl<'a> Warming<'a> {
         TargetState { target, is_named, .. }: &TargetState,
         mirrors: &HashMap<&'static str, String>,
     ) -> Result<(Option<ArtifactName>, Vec<Wanted>, Option<WheelGap>), WarmError> {
-        let (requests, retries, options) = (self.requests, &self.retries, self.options);
+        let requests = self.requests;
+        let retries = &self.retries;
+        let options = self.options;
         if let Some(folder) = target.folder() {
             if let Some(objects) =
                 bucket::list(requests, retries, folder, &options.selection).await?
@@ -366,7 +370,8 @@ impl<'a> Warming<'a> {
         let bytes = files().try_fold(0_u64, |sum, file| sum.checked_add(file.len?));
         self.observer.begin(files().count(), bytes);
         let receive = |at: usize| {
-            let (this, item) = (&*self, &self.items[at]);
+            let this = &*self;
+            let item = &self.items[at];
             this.retries.run(move || this.receive_one(item)).boxed()
         };
         for (at, receipts) in self.for_items(chosen, receive).await? {
@@ -471,7 +476,8 @@ impl<'a> Warming<'a> {
             let len = item.wanted.len.unwrap_or(0);
             let why = self.rooms.why_missing(item.reason(), len, bytes, is_for_keep);
             for at in &item.targets {
-                let (path, target) = (shown(&item.wanted.request.path), &self.targets[*at].target);
+                let path = shown(&item.wanted.request.path);
+                let target = &self.targets[*at].target;
                 let more = counts[*at] - 1;
                 let more = (more > 0).then(|| format!(", like {more} more of {target}"));
                 let why =
@@ -533,7 +539,8 @@ impl<'a> Warming<'a> {
         targets_of: impl Fn(usize) -> Vec<usize>,
         work: impl Fn(usize) -> BoxFuture<'w, Result<T, WarmError>>,
     ) -> Result<Vec<(usize, T)>, WarmError> {
-        let (mut waiting, mut running) = (numbers.into_iter(), FuturesUnordered::new());
+        let mut waiting = numbers.into_iter();
+        let mut running = FuturesUnordered::new();
         let mut done = Vec::new();
         loop {
             while running.len() < self.options.jobs.max(1)
@@ -566,7 +573,8 @@ impl TargetState {
 
 impl Item {
     fn new(wanted: Wanted) -> Self {
-        let (targets, max_object) = (Vec::new(), u64::MAX);
+        let targets = Vec::new();
+        let max_object = u64::MAX;
         Self { wanted, targets, max_object, is_kept: false, was_present: true, is_stored: false }
     }
 

@@ -234,14 +234,20 @@ proptest! {
         end in select(vec!["\n", "\r\n", "\r", " \n"]),
         gap in select(vec![" ", "\t", " \\\n    "]),
     ) {
-        let (mut pip, mut pylock) = (String::new(), "lock-version = '1.0'\n".to_owned());
-        let (mut needs, mut uv, mut npm, mut expected) = (String::new(), String::new(), json!({}), Vec::new());
+        let mut pip = String::new();
+        let mut pylock = "lock-version = '1.0'\n".to_owned();
+        let mut needs = String::new();
+        let mut uv = String::new();
+        let mut npm = json!({});
+        let mut expected = Vec::new();
         let mut poetry = "[metadata]\nlock-version = '2.1'\n".to_owned();
         let mut pnpm = "lockfileVersion: '6.0'\npackages:\n".to_owned();
         let mut yarn = "app@link:.:\n  version \"0\"\n".to_owned();
         for (name, (version, hash, is_needed)) in pins {
-            let (hex, os) = (data_encoding::HEXLOWER.encode(&hash), if is_needed { "linux" } else { "win32" });
-            let (marker, url) = (format!("sys_platform == '{os}'"), format!("http://f.example/{name}-{version}.zip"));
+            let hex = data_encoding::HEXLOWER.encode(&hash);
+            let os = if is_needed { "linux" } else { "win32" };
+            let marker = format!("sys_platform == '{os}'");
+            let url = format!("http://f.example/{name}-{version}.zip");
             writeln!(pip, "{name}=={version}{gap};{marker}{gap}--hash=sha256:{hex}\n  # via app")?;
             writeln!(pylock, "[[packages]]\nname = '{name}'\nmarker = \"{marker}\"\nsdist = {{ url = '{url}', hashes.sha256 = '{hex}' }}")?;
             write!(needs, "{{ name = '{name}', marker = \"{marker}\" }},")?;

@@ -161,7 +161,8 @@ impl Warming<'_> {
 
     /// Asks no service, so it also works for content that is withdrawn.
     async fn release(&mut self, keeper: &dyn Keeper) -> Result<(), WarmError> {
-        let (mut released, mut unknown) = (Vec::<KeepSummary>::new(), Vec::new());
+        let mut released = Vec::<KeepSummary>::new();
+        let mut unknown = Vec::new();
         for (at, state) in self.targets.iter().enumerate() {
             let name = keep_name(&state.target);
             let mut ended = keeper.end(&name, lock_of(&state.target)).await?.keeps;
@@ -217,13 +218,15 @@ impl KeepLease<'_> {
 impl Item {
     /// Its paths before and after redirects. Only the last one of a request has the body.
     fn files(&self) -> Vec<WantedFile> {
-        let (wanted, mut files) = (&self.wanted, Vec::new());
+        let wanted = &self.wanted;
+        let mut files = Vec::new();
         for (at, request) in [&wanted.request].into_iter().chain(&wanted.alias).enumerate() {
             let last = wanted.receipts.get(at).map_or(request, |receipt| &receipt.request);
             if last.path != request.path {
                 files.push(WantedFile { path: request.path.clone(), ..WantedFile::default() });
             }
-            let (path, digest) = (last.path.clone(), wanted.digest.clone());
+            let path = last.path.clone();
+            let digest = wanted.digest.clone();
             files.push(WantedFile { path, digest, bytes: wanted.len, ..WantedFile::default() });
         }
         files
