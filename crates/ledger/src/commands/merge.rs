@@ -99,8 +99,10 @@ fn mirror_conflict<'a>(ours: &'a Content, theirs: &'a Content) -> Option<[&'a Mi
             && our_mirror != their_mirror
             && ours.addresses(our_mirror).any(overlaps)
     };
-    let mut pairs =
-        ours.mirrors.keys().flat_map(|one| theirs.mirrors.keys().map(move |other| [one, other]));
+    let mut pairs = ours
+        .mirrors
+        .keys()
+        .flat_map(|mirror| theirs.mirrors.keys().map(move |other| [mirror, other]));
     pairs.find(|[our_mirror, their_mirror]| {
         share_route(our_mirror, their_mirror)
             && brings_mirror(ours, our_mirror, theirs)

@@ -60,10 +60,10 @@ impl<T> Facts<T> {
         self.0.retain(|fact| !(copy.has(fact.made_by) && is_removed(&fact.value)));
     }
 
-    pub(crate) fn keep_newest(&mut self, most: usize) {
+    pub(crate) fn keep_newest(&mut self, max_facts: usize) {
         let mut changes: Vec<_> = self.0.iter().map(|fact| fact.made_by).collect();
         changes.sort_unstable();
-        if let Some(newest_dropped) = changes.iter().rev().nth(most) {
+        if let Some(newest_dropped) = changes.iter().rev().nth(max_facts) {
             self.0.retain(|fact| fact.made_by > *newest_dropped);
         }
     }

@@ -80,7 +80,7 @@ pub enum HoldEnd {
 impl Item {
     /// Its files, by key.
     pub fn files(&self) -> impl Iterator<Item = &File> {
-        let by_key = self.files.facts().chunk_by(|one, next| one.value.key == next.value.key);
+        let by_key = self.files.facts().chunk_by(|fact, next| fact.value.key == next.value.key);
         by_key.filter_map(|same| Some(&same.iter().max_by_key(|fact| fact.made_by)?.value))
     }
 
@@ -97,7 +97,7 @@ impl Item {
     /// Its record for each index that lists it. Parses their JSON.
     pub fn records(&self) -> impl Iterator<Item = ArtifactRecord> {
         let by_index =
-            self.records.facts().chunk_by(|one, next| one.value.index == next.value.index);
+            self.records.facts().chunk_by(|fact, next| fact.value.index == next.value.index);
         by_index.filter_map(|same| {
             let newest_first = same.iter().rev().map(|fact| &fact.value.json);
             let artifacts =

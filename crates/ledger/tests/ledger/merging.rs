@@ -92,7 +92,7 @@ fn two_copies_of_one_cache_file_each_keep_what_they_have_added() {
 
 #[test]
 fn a_join_is_refused_if_an_own_name_would_hide_kept_versions() {
-    let own = || item("m@own", &["a"]).own().on_main();
+    let own_model = || item("m@own", &["a"]).own().on_main();
     let conflict = Some(LedgerError::OwnNameConflict(repository("m")));
     for (what, other_side, refusal) in [
         ("kept versions", vec![import("m@hub")], conflict),
@@ -100,7 +100,7 @@ fn a_join_is_refused_if_an_own_name_would_hide_kept_versions() {
         ("kept versions of another name", vec![import("n@hub")], None),
         ("an own name too", vec![import("m@hub"), item("m@own2", &["b"]).own().kept()], None),
     ] {
-        let sides = [Site::with(1, [own()]), Site::with(2, other_side)];
+        let sides = [Site::with(1, [own_model()]), Site::with(2, other_side)];
         for (cluster, joiner) in [(&sides[0], &sides[1]), (&sides[1], &sides[0])] {
             assert_eq!(cluster.clone().merge(joiner).err(), refusal, "{what}");
         }
@@ -108,7 +108,7 @@ fn a_join_is_refused_if_an_own_name_would_hide_kept_versions() {
 
     let mut early = Site::with(1, [import("m@hub")]);
     let mut late = early.clone();
-    late.add(own());
+    late.add(own_model());
     early.merge(&late).expect("the operator has taken the name knowingly");
 }
 
