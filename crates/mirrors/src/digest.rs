@@ -48,7 +48,8 @@ impl Digest {
 
     /// A digest that no bytes have, for a [`Hasher`] whose result is not known beforehand.
     pub fn zero(algorithm: Algorithm) -> Self {
-        let len = ALGORITHMS.iter().find(|(own, ..)| *own == algorithm).map_or(0, |(.., len)| *len);
+        let len =
+            ALGORITHMS.iter().find(|(known, ..)| *known == algorithm).map_or(0, |(.., len)| *len);
         Self { algorithm, bytes: vec![0; len].into() }
     }
 
@@ -57,7 +58,8 @@ impl Digest {
     }
 
     fn new(algorithm: Algorithm, bytes: Vec<u8>) -> Option<Self> {
-        let fits = ALGORITHMS.iter().any(|(own, _, len)| *own == algorithm && *len == bytes.len());
+        let fits =
+            ALGORITHMS.iter().any(|(known, _, len)| *known == algorithm && *len == bytes.len());
         fits.then(|| Self { algorithm, bytes: bytes.into() })
     }
 
@@ -95,7 +97,7 @@ impl Digest {
 
 impl fmt::Display for Digest {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let known = ALGORITHMS.iter().find(|(own, ..)| *own == self.algorithm);
+        let known = ALGORITHMS.iter().find(|(known, ..)| *known == self.algorithm);
         write!(f, "{}:{}", known.map_or("", |(_, name, _)| name), self.hex())
     }
 }
@@ -105,7 +107,7 @@ impl FromStr for Digest {
 
     fn from_str(text: &str) -> Result<Self, ()> {
         let (name, digits) = text.split_once(':').ok_or(())?;
-        let (algorithm, ..) = ALGORITHMS.iter().find(|(_, own, _)| *own == name).ok_or(())?;
+        let (algorithm, ..) = ALGORITHMS.iter().find(|(_, known, _)| *known == name).ok_or(())?;
         Self::from_hex(*algorithm, digits).ok_or(())
     }
 }

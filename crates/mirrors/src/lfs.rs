@@ -94,7 +94,8 @@ impl LfsBatch {
     /// Reads the body of a request. `None`: it is no download of objects with a SHA-256.
     pub fn of_download(body: &[u8]) -> Option<Self> {
         serde_json::from_slice(body).ok().filter(|batch: &Self| {
-            batch.operation == "download" && batch.objects.iter().all(|one| is_hex(&one.oid, 64))
+            batch.operation == "download"
+                && batch.objects.iter().all(|object| is_hex(&object.oid, 64))
         })
     }
 
@@ -124,19 +125,23 @@ impl LfsBatch {
         may_see_links: bool,
         (url, authorization): (&str, Option<&str>),
     ) -> String {
-        let mut granted: std::collections::HashMap<_, _> =
-            links.iter().flat_map(|links| &links.objects).map(|one| (&one.oid, one)).collect();
+        let mut granted: std::collections::HashMap<_, _> = links
+            .iter()
+            .flat_map(|links| &links.objects)
+            .map(|object| (&object.oid, object))
+            .collect();
         let header = authorization.map_or(json!({}), |value| json!({ "Authorization": value }));
         let objects = self.objects.iter().map(|LfsObject { oid, size }| {
             // Once, so that a batch which repeats an object cannot multiply the service's text.
             let granted = granted.remove(oid);
-            if let Some(error) = granted.and_then(|one| one.error.as_ref()) {
+            if let Some(error) = granted.and_then(|object| object.error.as_ref()) {
                 return json!({ "oid": oid, "size": size, "error": error }).to_string();
             }
             let path = format!("{OBJECTS}{oid}/{size}");
             // The link of another node needs only the login, which this one sends too.
             let is_of_service = |action: &&Action| !action.href.ends_with(&path);
-            let download = match granted.and_then(|one| one.download()).filter(is_of_service) {
+            let download = match granted.and_then(|object| object.download()).filter(is_of_service)
+            {
                 Some(action) if may_see_links && action.needs_fields() => json!(action),
                 _ => json!({ "href": format!("{url}{path}"), "header": header }),
             };
@@ -151,10 +156,12 @@ impl LfsBatch {
         &'a self,
         links: Option<&'a LfsLinks>,
     ) -> impl Iterator<Item = (&'a LfsObject, Option<&'a str>)> {
-        let granted =
-            links.into_iter().flat_map(|links| &links.objects).filter(|one| one.error.is_none());
+        let granted = links
+            .into_iter()
+            .flat_map(|links| &links.objects)
+            .filter(|object| object.error.is_none());
         let by_oid: std::collections::HashMap<_, _> =
-            granted.filter_map(|one| Some((&one.oid, &*one.download()?.href))).collect();
+            granted.filter_map(|object| Some((&object.oid, &*object.download()?.href))).collect();
         self.objects.iter().map(move |object| (object, by_oid.get(&object.oid).copied()))
     }
 
@@ -175,7 +182,7 @@ impl LfsLinks {
     /// # Errors
     /// The status that stands for the service's reason to give none.
     pub fn link(&self, oid: &str) -> Result<&str, StatusCode> {
-        let granted = self.objects.iter().find(|one| one.oid == oid);
+        let granted = self.objects.iter().find(|object| object.oid == oid);
         let granted = granted.ok_or(StatusCode::NOT_FOUND)?;
         match (&granted.error, granted.download()) {
             (Some(error), _) => Err(StatusCode::from_u16(error.code)

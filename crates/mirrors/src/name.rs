@@ -78,12 +78,16 @@ impl ArtifactName {
 
     /// Whether it stands for this [`Subject::repository`](crate::Subject::repository).
     pub fn selects(&self, repository: &str) -> bool {
-        let own = self.repository.as_bytes();
+        let wanted = self.repository.as_bytes();
         let is_short = self.is_beginning;
         let fits = |name: &str| {
             let name = name.as_bytes();
-            let name = if is_short { name.get(..own.len()).unwrap_or(name) } else { name };
-            if self.kind.ignores_case() { name.eq_ignore_ascii_case(own) } else { name == own }
+            let name = if is_short { name.get(..wanted.len()).unwrap_or(name) } else { name };
+            if self.kind.ignores_case() {
+                name.eq_ignore_ascii_case(wanted)
+            } else {
+                name == wanted
+            }
         };
         fits(repository) || self.kind.short_name(repository).is_some_and(fits)
     }

@@ -166,8 +166,9 @@ impl EntryReader {
 
 impl EntryName {
     fn of(path: &str) -> Result<Self, BundleError> {
-        let segments: Vec<_> = path.split('/').filter(|one| !matches!(*one, "" | ".")).collect();
-        if path.starts_with('/') || path.split(['/', '\\']).any(|one| one == "..") {
+        let segments: Vec<_> =
+            path.split('/').filter(|segment| !matches!(*segment, "" | ".")).collect();
+        if path.starts_with('/') || path.split(['/', '\\']).any(|segment| segment == "..") {
             return Err(BundleError::entry(path, "has a path that leaves the bundle"));
         }
         Ok(match segments[..] {

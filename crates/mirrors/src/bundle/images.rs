@@ -38,14 +38,17 @@ pub(super) fn attach<E>(
         // The files grow meanwhile, because a referrer may be signed too.
         for at in 0..usize::MAX {
             let Some(path) = image.files.get(at).map(|file| image.path_of(file)) else { break };
-            for own in attachments.get(&path).into_iter().flatten() {
-                let copied: usize =
-                    own.referrers.values().map(|it| it.descriptor.to_string().len() / 256).sum();
-                spend(copied + own.files.len() + image.files.len() / 256)?;
-                image.extend(own);
-                image
-                    .signatures
-                    .extend(own.tags.iter().map(|tag| (tag.clone(), own.version.clone())));
+            for attachment in attachments.get(&path).into_iter().flatten() {
+                let copied: usize = attachment
+                    .referrers
+                    .values()
+                    .map(|referrer| referrer.descriptor.to_string().len() / 256)
+                    .sum();
+                spend(copied + attachment.files.len() + image.files.len() / 256)?;
+                image.extend(attachment);
+                image.signatures.extend(
+                    attachment.tags.iter().map(|tag| (tag.clone(), attachment.version.clone())),
+                );
                 used.insert(path.clone());
             }
         }

@@ -95,7 +95,7 @@ impl BundleReader {
             }
             (ReadPhase::Documents(_) | ReadPhase::Blobs(_), EntryName::Blob(hex)) => {
                 return match self.blobs()?.remove(hex) {
-                    Some(own) if own == len => {
+                    Some(expected) if expected == len => {
                         Ok(BundleStep::Blob(BundleBlob { hex: hex.clone(), len }))
                     }
                     Some(_) => Err(BundleError::WrongSize(hex.clone())),

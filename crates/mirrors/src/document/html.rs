@@ -32,10 +32,10 @@ impl Tags {
                 take(Piece::Text(text));
                 bytes = rest;
             }
-            let most = bytes.len().min(MAX_TAG_BYTES - self.held.len());
-            let end = bytes[..most].iter().position(|byte| self.ends_tag(*byte));
-            let (own, rest) = bytes.split_at(end.map_or(most, |end| end + 1));
-            self.held.extend_from_slice(own);
+            let max_len = bytes.len().min(MAX_TAG_BYTES - self.held.len());
+            let end = bytes[..max_len].iter().position(|byte| self.ends_tag(*byte));
+            let (of_tag, rest) = bytes.split_at(end.map_or(max_len, |end| end + 1));
+            self.held.extend_from_slice(of_tag);
             if end.is_some() || self.held.len() == MAX_TAG_BYTES {
                 take(if end.is_some() { Piece::Tag(&self.held) } else { Piece::Text(&self.held) });
                 self.held.clear();
@@ -146,7 +146,10 @@ fn value_of(typed: &[u8]) -> Option<Cow<'_, str>> {
 fn character(name: &str) -> Option<char> {
     let Some(number) = name.strip_prefix('#') else {
         let named = [("amp", '&'), ("quot", '"'), ("apos", '\''), ("lt", '<'), ("gt", '>')];
-        return named.into_iter().find(|(own, _)| *own == name).map(|(_, character)| character);
+        return named
+            .into_iter()
+            .find(|(entity, _)| *entity == name)
+            .map(|(_, character)| character);
     };
     let (digits, radix) = number.strip_prefix(['x', 'X']).map_or((number, 10), |hex| (hex, 16));
     char::from_u32(u32::from_str_radix(digits, radix).ok()?)

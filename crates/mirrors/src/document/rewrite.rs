@@ -98,8 +98,9 @@ impl Rewriter {
 }
 
 fn is_link(value: &str) -> bool {
-    let begins_with =
-        |start: &str| value.get(..start.len()).is_some_and(|own| own.eq_ignore_ascii_case(start));
+    let begins_with = |start: &str| {
+        value.get(..start.len()).is_some_and(|prefix| prefix.eq_ignore_ascii_case(start))
+    };
     ["https://", "http://", "/"].into_iter().any(begins_with)
 }
 

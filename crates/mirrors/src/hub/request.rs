@@ -120,8 +120,8 @@ impl HubRequest {
         }
         let HubQuestion::Paths(_) = self.question else { return None };
         let paths = if body.trim_ascii_start().starts_with(b"{") {
-            let one = |_| serde_json::from_slice(body).map(|Sent { paths }| [paths].into());
-            serde_json::from_slice(body).map(|Sent { paths }| paths).or_else(one).ok()?
+            let single_path = |_| serde_json::from_slice(body).map(|Sent { paths }| [paths].into());
+            serde_json::from_slice(body).map(|Sent { paths }| paths).or_else(single_path).ok()?
         } else {
             let values = parameters(str::from_utf8(body).ok()?, "paths");
             values.map(|path| decoded(&path.replace('+', " ")).into_owned()).collect()
@@ -183,13 +183,13 @@ fn in_api<'a>(segments: &[&'a str], query: &str) -> Option<(&'a str, HubQuestion
 }
 
 fn parameters<'a>(query: &'a str, name: &'a str) -> impl Iterator<Item = &'a str> {
-    query.split('&').filter_map(move |one| one.strip_prefix(name)?.strip_prefix('='))
+    query.split('&').filter_map(move |parameter| parameter.strip_prefix(name)?.strip_prefix('='))
 }
 
 impl HubRepository {
     /// `None`: the hub has no such kind.
     pub(crate) fn new(kind: &str, name: String) -> Option<Self> {
-        KINDS.into_iter().find(|own| *own == kind).map(|kind| Self { kind, name })
+        KINDS.into_iter().find(|known| *known == kind).map(|kind| Self { kind, name })
     }
 
     /// Reads `[datasets/][OWNER/]NAME`.
@@ -280,8 +280,9 @@ impl HubRepository {
         }
         let Refs { branches, tags, converts } = serde_json::from_slice(document).ok()?;
         let revision = decoded(revision);
-        let is_named =
-            |one: &Pointer| one.name == revision || one.full_name.as_deref() == Some(&revision);
+        let is_named = |pointer: &Pointer| {
+            pointer.name == revision || pointer.full_name.as_deref() == Some(&revision)
+        };
         let commit = [branches, tags, converts].into_iter().flatten().find(is_named)?.target_commit;
         is_hex(&commit, 40).then_some((commit, false))
     }

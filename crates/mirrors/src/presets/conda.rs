@@ -48,7 +48,7 @@ impl Preset for Conda {
 
     fn subject(&self, place: &Place) -> Option<Subject> {
         let path = decoded(&place.path);
-        let mut segments: Vec<_> = path.split('/').filter(|own| !own.is_empty()).collect();
+        let mut segments: Vec<_> = path.split('/').filter(|segment| !segment.is_empty()).collect();
         let file = segments.pop()?;
         let platform = segments.pop().unwrap_or_default();
         let stem = file.strip_suffix(".conda").or_else(|| file.strip_suffix(".tar.bz2"))?;
@@ -58,7 +58,7 @@ impl Preset for Conda {
         let channel = match &segments[..] {
             ["t", _, channel @ ..] | channel => channel,
         };
-        let channel = channel.split(|own| *own == "label").next()?;
+        let channel = channel.split(|segment| *segment == "label").next()?;
         let subject = Subject::of([channel, &[package]].concat().join("/").to_ascii_lowercase());
         Some(subject.at(version).with_file(format!("{platform}/{file}")))
     }

@@ -65,7 +65,7 @@ impl Preset for Docker {
         let (namespaces, others): (Vec<_>, Vec<_>) = query
             .into_iter()
             .flat_map(|query| query.split('&'))
-            .partition(|one| one.starts_with("ns="));
+            .partition(|parameter| parameter.starts_with("ns="));
         let (host, path) = match (namespaces.first(), named_registry(path)) {
             (Some(named), _) => {
                 (Some(decoded(&named["ns=".len()..]).to_ascii_lowercase()), path.to_owned())
@@ -211,8 +211,8 @@ impl Preset for Docker {
 
     fn promised_digest(&self, headers: &HeaderMap) -> Option<Digest> {
         // The digest of a signed manifest of schema 1 leaves out the signatures.
-        let is_signed =
-            header(headers, "content-type").is_some_and(|own| own.contains("+prettyjws"));
+        let is_signed = header(headers, "content-type")
+            .is_some_and(|media_type| media_type.contains("+prettyjws"));
         digest_in(header(headers, "docker-content-digest")?).filter(|_| !is_signed)
     }
 
@@ -328,7 +328,7 @@ fn action_of(path: &str) -> &str {
 
 /// The value of `ns`, by which containerd names the registry.
 fn namespace(query: Option<&str>) -> Option<&str> {
-    query?.split('&').find_map(|one| one.strip_prefix("ns="))
+    query?.split('&').find_map(|parameter| parameter.strip_prefix("ns="))
 }
 
 /// The registry that the first segment of a path names, and the path there.

@@ -65,7 +65,7 @@ impl Preset for GitHub {
         let words: Vec<_> = typed.split('/').collect();
         let is_name = words.len() <= 2
             && words.iter().all(|word| is_name(word) && !matches!(*word, "." | ".."))
-            && !NO_OWNERS.iter().any(|own| words[0].eq_ignore_ascii_case(own));
+            && !NO_OWNERS.iter().any(|reserved| words[0].eq_ignore_ascii_case(reserved));
         is_name.then(|| typed.to_owned())
     }
 

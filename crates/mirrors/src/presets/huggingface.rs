@@ -139,17 +139,17 @@ impl Preset for HuggingFace {
             (Some(second), third) if is_api => {
                 let is_own = matches!(second, "revision" | "tree" | "paths-info" | "refs");
                 !(is_own || is_endpoint(second))
-                    || third.is_some_and(|own| {
-                        matches!(own, "revision" | "tree" | "paths-info" | "refs")
+                    || third.is_some_and(|segment| {
+                        matches!(segment, "revision" | "tree" | "paths-info" | "refs")
                     })
             }
             (Some(second), third) => second != "resolve" || third == Some("resolve"),
         };
-        let end = first.len() + second.filter(|_| has_owner).map_or(0, |own| 1 + own.len());
+        let end = first.len() + second.filter(|_| has_owner).map_or(0, |segment| 1 + segment.len());
         let name = decoded(rest[..end].strip_suffix(".git").unwrap_or(&rest[..end]));
         let mut repository = [kind, &name].concat();
         repository.make_ascii_lowercase();
-        let subject = Some(repository).filter(|own| is_repository(own)).map(Subject::of)?;
+        let subject = Some(repository).filter(|name| is_repository(name)).map(Subject::of)?;
         let (action, revision) = if has_owner { (third, fourth) } else { (second, third) };
         let (Some(action), Some(revision)) = (action, revision) else { return Some(subject) };
         let file = rest.get(end + action.len() + revision.len() + "///".len()..);
@@ -256,7 +256,8 @@ fn download_url(client: &Client<'_>, headers: &HeaderMap) -> Option<HeaderValue>
 
 /// The path that a file of a branch or tag has in a commit.
 fn at_commit(path: &str, commit: &str) -> Option<String> {
-    let revision = revision_of_file(path).filter(|own| !is_hex(own, 40) && is_hex(commit, 40))?;
+    let revision =
+        revision_of_file(path).filter(|revision| !is_hex(revision, 40) && is_hex(commit, 40))?;
     let moved = path.replacen(&format!("/resolve/{revision}/"), &format!("/resolve/{commit}/"), 1);
     (revision_of_file(&moved) == Some(commit)).then_some(moved)
 }
@@ -269,5 +270,5 @@ fn is_endpoint(text: &str) -> bool {
 }
 
 fn is_token_endpoint(name: &str) -> bool {
-    ["xet-read-token", "xet-write-token"].iter().any(|own| name.eq_ignore_ascii_case(own))
+    ["xet-read-token", "xet-write-token"].iter().any(|endpoint| name.eq_ignore_ascii_case(endpoint))
 }

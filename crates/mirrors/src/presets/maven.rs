@@ -44,7 +44,8 @@ impl Preset for Maven {
     fn subject(&self, place: &Place) -> Option<Subject> {
         let path = decoded(&place.path);
         let (folder, name) = path.rsplit_once('/').filter(|_| !self.is_of_service(&path))?;
-        let (folder, version) = folder.rsplit_once('/').filter(|(_, own)| !own.is_empty())?;
+        let (folder, version) =
+            folder.rsplit_once('/').filter(|(_, version)| !version.is_empty())?;
         let subject = Subject::of(coordinates(folder)?).at(version);
         let (_, end) = name.rsplit_once('.')?;
         Some(if CHECKS.contains(&end) { subject } else { subject.with_file(name) })
@@ -75,7 +76,7 @@ impl Preset for Maven {
         file_name(path).starts_with(METADATA)
             || ["archetype-catalog.xml", ".index/", ".meta/"]
                 .iter()
-                .any(|own| path.starts_with(own))
+                .any(|prefix| path.starts_with(prefix))
     }
 
     fn classify(&self, path: &str, _accept: &str) -> Option<Resource> {

@@ -50,7 +50,7 @@ impl Preset for Npm {
     fn locate(&self, path: &str, query: Option<&str>, _origin: Origin<'_>) -> Place {
         // `npm deprecate` and the like send this document back, so it must be current and not rewritten. The empty path is passed on.
         let is_for_change =
-            query.is_some_and(|query| query.split('&').any(|one| one == "write=true"));
+            query.is_some_and(|query| query.split('&').any(|parameter| parameter == "write=true"));
         Place::of(if is_for_change { "" } else { path }, query)
     }
 
@@ -108,7 +108,7 @@ impl Preset for Npm {
         let named = path.strip_prefix("-/package/").unwrap_or(&path);
         let package = Some(package_of(named)).filter(|name| is_package(name))?;
         let version = named[package.len()..].strip_prefix('/');
-        let is_version = |own: &&str| own.starts_with(|first: char| first.is_ascii_digit());
+        let is_version = |segment: &&str| segment.starts_with(|first: char| first.is_ascii_digit());
         let version = version.filter(is_version).map(str::to_owned);
         Some(Subject { version, ..Subject::of(package) })
     }

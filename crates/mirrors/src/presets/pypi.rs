@@ -54,7 +54,7 @@ impl Preset for PyPi {
 
     fn locate(&self, path: &str, query: Option<&str>, origin: Origin<'_>) -> Place {
         match path.strip_prefix("simple/").zip(index_folder(origin.path)) {
-            Some((rest, (_, own))) => Place::of(&format!("{own}/{rest}"), query),
+            Some((rest, (_, folder))) => Place::of(&format!("{folder}/{rest}"), query),
             None => Place::of(path, query),
         }
     }
@@ -110,7 +110,8 @@ impl Preset for PyPi {
         if let Some(last @ &mut ("index.html" | "index.htm")) = segments.last_mut() {
             *last = "";
         }
-        let mut below = segments.iter().skip_while(|own| !matches!(**own, "simple" | "+simple"));
+        let mut below =
+            segments.iter().skip_while(|segment| !matches!(**segment, "simple" | "+simple"));
         if let (Some(folder), Some(_), true) = (below.nth(1), below.next(), is_link_page(name)) {
             return project(folder);
         }
@@ -239,11 +240,12 @@ fn release(file: &str) -> Option<(String, &str)> {
         let mut parts = stem.split('-');
         (parts.next()?, parts.next()?)
     } else {
-        let is_version = |at: &usize| stem[at + 1..].starts_with(|one: char| one.is_ascii_digit());
+        let is_version =
+            |at: &usize| stem[at + 1..].starts_with(|character: char| character.is_ascii_digit());
         let dashes = || stem.match_indices('-').map(|(at, _)| at).filter(is_version);
         // A dot tells the version from a name such as `a-2to3`, and from the number of a build.
         let has_dot =
-            |at: &usize| stem[at + 1..].split('-').next().is_some_and(|own| own.contains('.'));
+            |at: &usize| stem[at + 1..].split('-').next().is_some_and(|part| part.contains('.'));
         let at = dashes().find(has_dot).or_else(|| dashes().next_back())?;
         (&stem[..at], &stem[at + 1..])
     };
@@ -304,17 +306,18 @@ impl WantedFile {
             href.split_once('#').map(|(_, hash)| hash.to_owned())
         };
         let digest = hash.and_then(|hash| {
-            hash.split('&').find_map(|one| one.replacen('=', ":", 1).parse().ok())
+            hash.split('&').find_map(|parameter| parameter.replacen('=', ":", 1).parse().ok())
         });
         Some(Entry::new(Some(link), digest))
     }
 
     fn in_element(&self, element: &[u8]) -> Option<Entry> {
         // No spelling escapes this end of the name, and most elements need not be parsed.
-        let is_plain = |one: char| one.is_ascii_alphanumeric() || "._-".contains(one);
+        let is_plain =
+            |character: char| character.is_ascii_alphanumeric() || "._-".contains(character);
         memchr::memmem::find(
             element,
-            self.archive.rsplit(|one| !is_plain(one)).next()?.as_bytes(),
+            self.archive.rsplit(|character| !is_plain(character)).next()?.as_bytes(),
         )?;
         let file: Value = serde_json::from_slice(element).ok()?;
         let link = self.link(file.get("url")?.as_str()?)?;

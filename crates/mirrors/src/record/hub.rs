@@ -35,7 +35,7 @@ impl KindRules for Models {
     }
 
     fn algorithm(&self, stated: Option<Algorithm>) -> Algorithm {
-        stated.filter(|own| *own == Algorithm::GitSha1).unwrap_or(Algorithm::Sha256)
+        stated.filter(|algorithm| *algorithm == Algorithm::GitSha1).unwrap_or(Algorithm::Sha256)
     }
 
     fn path_of(&self, model: &ArtifactRecord, file: &RecordedFile) -> String {

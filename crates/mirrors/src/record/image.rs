@@ -89,9 +89,9 @@ pub fn subject_of_tag(tag: &str) -> Option<String> {
 /// The answer to `tags/list` with this query. `path` is that of the request at the node.
 pub fn tag_list(name: &str, tags: &BTreeSet<String>, path: &str, query: &str) -> Response<String> {
     let last = parameter(query, "last");
-    let most = parameter(query, "n").and_then(|own| own.parse().ok());
+    let page_size = parameter(query, "n").and_then(|count| count.parse().ok());
     let mut later = tags.iter().filter(|tag| Some(*tag) > last.as_ref());
-    let page: Vec<_> = later.by_ref().take(most.unwrap_or(usize::MAX)).collect();
+    let page: Vec<_> = later.by_ref().take(page_size.unwrap_or(usize::MAX)).collect();
     let mut response =
         document("application/json", json!({ "name": name, "tags": page }).to_string());
     if let Some(last) = later.next().and(page.last())
@@ -111,8 +111,11 @@ pub fn tags_in(list: &[u8]) -> Vec<String> {
 pub fn referrer_list(lists: &[Vec<u8>], recorded: Vec<Value>, query: &str) -> Response<String> {
     let wanted = parameter(query, "artifactType");
     let all = recorded.into_iter().chain(lists.iter().flat_map(|list| members(list, "manifests")));
-    let all = all.filter(|own| wanted.as_ref().is_none_or(|wanted| own["artifactType"] == *wanted));
-    let all: BTreeMap<_, _> = all.map(|own| (own["digest"].to_string(), own)).collect();
+    let all = all.filter(|descriptor| {
+        wanted.as_ref().is_none_or(|wanted| descriptor["artifactType"] == *wanted)
+    });
+    let all: BTreeMap<_, _> =
+        all.map(|descriptor| (descriptor["digest"].to_string(), descriptor)).collect();
     let manifests: Vec<_> = all.into_values().collect();
     let index = json!({ "schemaVersion": 2, "mediaType": OCI_INDEX, "manifests": manifests });
     let mut response = document(OCI_INDEX, index.to_string());
@@ -130,6 +133,7 @@ fn members(document: &[u8], name: &str) -> Vec<Value> {
 }
 
 fn parameter(query: &str, name: &str) -> Option<String> {
-    let value = query.split('&').find_map(|one| one.strip_prefix(name)?.strip_prefix('='))?;
+    let value =
+        query.split('&').find_map(|parameter| parameter.strip_prefix(name)?.strip_prefix('='))?;
     Some(decoded(value).into_owned())
 }

@@ -45,7 +45,9 @@ pub fn is_path(path: &str) -> bool {
 pub(super) fn is_word(text: &str, signs: &str) -> bool {
     text.len() <= MAX_NAME_BYTES
         && text.starts_with(|first: char| first.is_ascii_alphanumeric())
-        && text.chars().all(|one| one.is_ascii_alphanumeric() || signs.contains(one))
+        && text
+            .chars()
+            .all(|character| character.is_ascii_alphanumeric() || signs.contains(character))
 }
 
 pub(super) fn is_package_tag(tag: &str) -> bool {

@@ -53,9 +53,9 @@ impl KindRules for Packages {
     fn is_repository(&self, name: &str) -> bool {
         let is_part = |part: &str| is_word(part.trim_start_matches(['_', '-', '$']), "._-~");
         match name.strip_prefix('@') {
-            Some(scoped) => {
-                scoped.split_once('/').is_some_and(|(scope, own)| is_part(scope) && is_part(own))
-            }
+            Some(scoped) => scoped
+                .split_once('/')
+                .is_some_and(|(scope, package)| is_part(scope) && is_part(package)),
             None => is_word(name, "._-~"),
         }
     }
@@ -67,9 +67,9 @@ impl KindRules for Packages {
     fn may_have(&self, version: &ArtifactRecord, file: &RecordedFile) -> bool {
         let is_own = |path| {
             let subject = named("npm").and_then(|preset| preset.subject(&Place::of(path, None)));
-            subject.is_some_and(|own| {
-                own.repository == version.repository
-                    && own.version.as_ref() == Some(&version.version)
+            subject.is_some_and(|subject| {
+                subject.repository == version.repository
+                    && subject.version.as_ref() == Some(&version.version)
             })
         };
         file.digest.algorithm() == Algorithm::Sha512
@@ -99,7 +99,7 @@ impl KindRules for Packages {
         let Some((path, mut file)) = files.into_iter().next() else { return Vec::new() };
         if let Some(known) = earlier.first() {
             version.tags.clone_from(&known.tags);
-            file.path = known.files.first().and_then(|own| own.path.clone());
+            file.path = known.files.first().and_then(|first| first.path.clone());
         }
         file.name = tarball(&version);
         version.add_at(file, path.split('?').next().unwrap_or_default());
@@ -186,7 +186,7 @@ impl PackagePage for PackageDocument {
     fn read(&mut self, page: &[u8], base: &str) -> bool {
         let read = serde_json::from_slice::<Self>(page).ok().filter(|_| self.asked.is_none());
         let Some(mut read) = read else { return false };
-        for version in read.versions.values_mut().filter(|own| !own.tarball.contains("://")) {
+        for version in read.versions.values_mut().filter(|listed| !listed.tarball.contains("://")) {
             version.tarball.insert_str(0, base);
         }
         self.is_read = true;
@@ -223,7 +223,7 @@ impl PackagePage for PackageDocument {
         if self
             .versions
             .get(number)
-            .is_some_and(|own| edit == PageEdit::Complete || own.tarball == link)
+            .is_some_and(|listed| edit == PageEdit::Complete || listed.tarball == link)
         {
             return has_moved;
         }
@@ -233,7 +233,7 @@ impl PackagePage for PackageDocument {
     }
 
     fn retain(&mut self, is_wanted: &mut dyn FnMut(&str) -> bool) {
-        self.versions.retain(|_, own| is_wanted(&own.tarball));
+        self.versions.retain(|_, listed| is_wanted(&listed.tarball));
         self.settle_tags();
     }
 
@@ -286,11 +286,13 @@ impl PackageDocument {
             if self.versions.contains_key(named) {
                 return true;
             }
-            let earlier = self
-                .versions
-                .keys()
-                .filter(|own| channel(own).eq(channel(named)) && rank(own) < rank(named));
-            earlier.max_by_key(|own| rank(own)).map(|own| *to = json!(own)).is_some()
+            let earlier = self.versions.keys().filter(|candidate| {
+                channel(candidate).eq(channel(named)) && rank(candidate) < rank(named)
+            });
+            earlier
+                .max_by_key(|candidate| rank(candidate))
+                .map(|candidate| *to = json!(candidate))
+                .is_some()
         });
     }
 }
@@ -329,8 +331,10 @@ fn rank(version: &str) -> (Option<Version>, Vec<u64>) {
 
 /// The word that marks a preview, such as `-beta.`.
 fn channel(version: &str) -> impl Iterator<Item = char> {
-    let without_build = version.chars().take_while(|one| *one != '+');
-    without_build.skip_while(|one| *one != '-').take_while(|one| !one.is_ascii_digit())
+    let without_build = version.chars().take_while(|character| *character != '+');
+    without_build
+        .skip_while(|character| *character != '-')
+        .take_while(|character| !character.is_ascii_digit())
 }
 
 /// The entry of a version without the fields that [`listed`] restores.

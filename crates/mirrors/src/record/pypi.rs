@@ -70,7 +70,7 @@ impl KindRules for Releases {
             && !file.name.contains('/')
             && !file.name.ends_with(".metadata")
             && file.path.as_deref().is_none_or(|path| decoded(file_name(path)) == file.name)
-            && [&file.folder, &release.index].into_iter().flatten().all(|own| is_folder(own))
+            && [&file.folder, &release.index].into_iter().flatten().all(|folder| is_folder(folder))
     }
 
     fn path_of(&self, _release: &ArtifactRecord, file: &RecordedFile) -> String {
@@ -96,14 +96,16 @@ impl KindRules for Releases {
         }
         let mut records = BTreeMap::new();
         // Clients read the metadata of a wheel from the wheel itself if the page offers none.
-        for (path, mut file) in files.into_iter().filter(|own| !own.1.name.ends_with(".metadata")) {
+        for (path, mut file) in
+            files.into_iter().filter(|entry| !entry.1.name.ends_with(".metadata"))
+        {
             let path = without_query(&path);
             let mut listed = BTreeMap::new();
             file.folder = folder_of(path);
             for record in earlier {
-                let is_same = |own: &&RecordedFile| {
-                    (&own.name, &own.folder) == (&file.name, &file.folder)
-                        || own.folder.is_none() && own.digest == file.digest
+                let is_same = |known: &&RecordedFile| {
+                    (&known.name, &known.folder) == (&file.name, &file.folder)
+                        || known.folder.is_none() && known.digest == file.digest
                 };
                 if let Some(known) = record.files.iter().find(is_same) {
                     let size = file.size;
@@ -117,7 +119,8 @@ impl KindRules for Releases {
             }
             let at_node = format!("{}{path}", release.mirror.as_deref().unwrap_or_default());
             for (index, page) in &indexes {
-                if let Some(link) = page.links.get(&file.name).filter(|own| own.leads_to(&at_node))
+                if let Some(link) =
+                    page.links.get(&file.name).filter(|link| link.leads_to(&at_node))
                 {
                     link.describe(listed.entry(index).or_insert_with(|| file.clone()));
                 }
@@ -129,10 +132,10 @@ impl KindRules for Releases {
                 listed.insert(above.max().map_or(MAIN_INDEX, String::as_str), file);
             }
             for (index, file) in listed {
-                let own = (index != MAIN_INDEX).then(|| index.to_owned());
+                let other_index = (index != MAIN_INDEX).then(|| index.to_owned());
                 let record = records
                     .entry(index)
-                    .or_insert_with(|| ArtifactRecord { index: own, ..release.clone() });
+                    .or_insert_with(|| ArtifactRecord { index: other_index, ..release.clone() });
                 if record.files.iter().all(|other| other.name != file.name) {
                     record.add_at(file, path);
                 }
@@ -189,7 +192,9 @@ impl ProjectPage {
     fn at(project: &str, path: &str) -> Option<Self> {
         let folder = without_query(path).trim_end_matches("index.html").strip_suffix('/')?;
         // That is devpi's name for it, which clients of the mirror do not use.
-        let index = Some(parent(folder)).filter(|own| *own != "+simple/").unwrap_or(MAIN_INDEX);
+        let index = Some(parent(folder))
+            .filter(|other_index| *other_index != "+simple/")
+            .unwrap_or(MAIN_INDEX);
         is_folder(index).then(|| Self {
             project: project.to_owned(),
             index: index.to_owned(),

@@ -41,7 +41,9 @@ impl XetFile {
 
     /// Whether this is its Xet hash or its SHA-256.
     pub fn has_hash(&self, hash: &str) -> bool {
-        [&*self.hash, self.tag.trim_matches('"')].iter().any(|own| own.eq_ignore_ascii_case(hash))
+        [&*self.hash, self.tag.trim_matches('"')]
+            .iter()
+            .any(|known| known.eq_ignore_ascii_case(hash))
     }
 }
 

@@ -90,7 +90,7 @@ impl XetRevision {
         let (may_lack_owner, rest) = in_api(path)?;
         let [repository @ .., "xet-read-token", name] = &rest[..] else { return None };
         let is_repository = match repository {
-            [_, own] => is_name(own),
+            [_, name] => is_name(name),
             _ => may_lack_owner && repository.len() == 1,
         };
         let repository = HubRepository::new(path.split('/').nth(1)?, repository.join("/"))?;
@@ -102,7 +102,7 @@ impl XetRevision {
         serde_json::from_slice::<Vec<ListedFile>>(page).ok()?.into_iter().find_map(|file| {
             let oid = file.lfs?.oid;
             let is_wanted = hash.is_none_or(|hash| {
-                file.xet_hash.iter().chain([&oid]).any(|own| own.eq_ignore_ascii_case(hash))
+                file.xet_hash.iter().chain([&oid]).any(|known| known.eq_ignore_ascii_case(hash))
             });
             let path = utf8_percent_encode(&file.path, IN_PATH);
             is_wanted

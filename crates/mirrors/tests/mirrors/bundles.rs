@@ -161,40 +161,40 @@ fn hostile_archives_are_refused_before_their_bytes_are_read() {
 #[test]
 fn names_that_reach_anything_else_are_refused() {
     use RecordKind::{HuggingFace, Npm, PyPi};
-    let one = |kind, name, version, path| {
+    let with_file = |kind, name, version, path| {
         let algorithm = if kind == Npm { Algorithm::Sha512 } else { Algorithm::Sha256 };
         artifact(kind, name, version, vec![file(path, b"", algorithm)])
     };
     let wheel = |folder: &str| {
-        let mut version = one(PyPi, "demo", "1.0", "demo-1.0-py3-none-any.whl");
+        let mut version = with_file(PyPi, "demo", "1.0", "demo-1.0-py3-none-any.whl");
         version.files[0].folder = Some(folder.to_owned());
         version
     };
     let branch = |tag: &str| ArtifactRecord {
         tags: [tag.to_owned()].into(),
-        ..one(HuggingFace, "a/b", COMMIT, "f")
+        ..with_file(HuggingFace, "a/b", COMMIT, "f")
     };
     for good in [
         branch("refs/pr/1"),
         wheel("packages/a/"),
-        one(Npm, "@a/b", "1.0.0-rc.1", "b-1.0.0-rc.1.tgz"),
+        with_file(Npm, "@a/b", "1.0.0-rc.1", "b-1.0.0-rc.1.tgz"),
     ] {
         contents(good).unwrap();
     }
     for bad in [
-        one(HuggingFace, "../pypi", COMMIT, "f"),
-        one(HuggingFace, "-/host.example", COMMIT, "f"),
-        one(HuggingFace, "api/models", COMMIT, "f"),
-        one(HuggingFace, "a/b", "main", "f"),
-        one(HuggingFace, "a/b", COMMIT, "../../../c/resolve/main/f"),
-        one(HuggingFace, "a/b", COMMIT, "f\r\nset-cookie: a"),
+        with_file(HuggingFace, "../pypi", COMMIT, "f"),
+        with_file(HuggingFace, "-/host.example", COMMIT, "f"),
+        with_file(HuggingFace, "api/models", COMMIT, "f"),
+        with_file(HuggingFace, "a/b", "main", "f"),
+        with_file(HuggingFace, "a/b", COMMIT, "../../../c/resolve/main/f"),
+        with_file(HuggingFace, "a/b", COMMIT, "f\r\nset-cookie: a"),
         branch(".."),
         branch(COMMIT),
-        one(PyPi, "demo", "1.0", "other-1.0-py3-none-any.whl"),
+        with_file(PyPi, "demo", "1.0", "other-1.0-py3-none-any.whl"),
         wheel("-/host.example/"),
         wheel("%2e%2e/npm/"),
-        one(Npm, "a/b", "1.0.0", "b-1.0.0.tgz"),
-        one(Npm, "a", "1.0.0", "a-2.0.0.tgz"),
+        with_file(Npm, "a/b", "1.0.0", "b-1.0.0.tgz"),
+        with_file(Npm, "a", "1.0.0", "a-2.0.0.tgz"),
     ] {
         assert!(matches!(contents(bad.clone()), Err(BundleError::Name(..))), "{bad:?}");
     }
@@ -280,13 +280,14 @@ fn the_unnamed_signatures_of_docker_save_join_their_images() {
                 Ok(roots
                     .iter()
                     .map(|root| root.0)
-                    .find(|own| BundleBlob::of(own) == *blob)
+                    .find(|document| BundleBlob::of(document) == *blob)
                     .cloned())
             },
         )
     };
     let images = read_first(5).unwrap().artifacts;
-    let found: Vec<_> = images.iter().map(|own| (&*own.repository, own.referrers.len())).collect();
+    let found: Vec<_> =
+        images.iter().map(|image| (&*image.repository, image.referrers.len())).collect();
     assert_eq!(found, [("team/a", 2), ("team/b", 2)]);
     assert!(matches!(read_first(3), Err(BundleError::Unnamed(_))));
 }
@@ -303,8 +304,9 @@ fn an_update_has_the_files_that_a_partial_bundle_lacks_and_earlier_programs_refu
     assert_eq!(update.blobs, [BundleBlob::of(b"b")]);
     assert_eq!(update.reused[0].blob, BundleBlob::of(b"a"));
     // They read each entry of the index as a manifest.
-    let mut as_manifests = update.documents.iter().map(|(hex, own)| ImageParts::read(hex, own));
-    assert!(as_manifests.any(|own| matches!(own, Err(BundleError::Unknown(_)))));
+    let mut as_manifests =
+        update.documents.iter().map(|(hex, document)| ImageParts::read(hex, document));
+    assert!(as_manifests.any(|parts| matches!(parts, Err(BundleError::Unknown(_)))));
 }
 
 #[test]
@@ -360,9 +362,9 @@ fn recorded_versions_join_those_that_a_package_has() {
     page.read(br#"{"versions":{"1.0.0":{}},"dist-tags":{"latest":"1.0.0"}}"#, "");
     for number in ["1.10.0", "1.9.0"] {
         let files = vec![(format!("a/-/a-{number}.tgz"), file("", b"", Algorithm::Sha512))];
-        let own =
+        let entry =
             json!({ "scripts": { "install": "make" }, "dist": { "tarball": "http://other/" } });
-        let package = json!({ "dist-tags": { "latest": number }, "versions": { number: own } });
+        let package = json!({ "dist-tags": { "latest": number }, "versions": { number: entry } });
         let version = artifact(RecordKind::Npm, "a", number, Vec::new());
         let pages = [("a".into(), package.to_string().into())];
         add(&mut *page, "http://node/npm/", &rules.describe(version, files, &pages, &[])[0]);

@@ -99,9 +99,9 @@ fn the_next_page_is_always_one_of_the_same_list() {
 fn endless_and_malformed_lists_are_refused() {
     let request = read("api/models/org/demo/tree/main").unwrap();
     let padded = format!("[{}]", " ".repeat(1 << 20));
-    for (page, most) in [("[]", 100), (&padded, 8)] {
+    for (page, max_pages) in [("[]", 100), (&padded, 8)] {
         let mut search = ListSearch::new(&request, COMMIT);
-        let refusal = (0..=most).find_map(|_| search.feed(page.as_bytes()).err());
+        let refusal = (0..=max_pages).find_map(|_| search.feed(page.as_bytes()).err());
         assert_eq!(refusal, Some(ListError::TooLong));
     }
     for page in ["", "{}", "[1]", "[] []", r#"[{"path":"a"}]"#, "<html>"] {
@@ -129,7 +129,7 @@ proptest! {
             prop_assert_eq!(HubRequest::is_absent(tree.status(), tree.headers()), !folders.contains(&folder));
             let is_listed = |path: &&String| {
                 let mut parents = std::path::Path::new(path).ancestors().skip(1);
-                if is_recursive { parents.any(|one| one == &*folder) } else { parents.next().unwrap() == &*folder }
+                if is_recursive { parents.any(|parent| parent == &*folder) } else { parents.next().unwrap() == &*folder }
             };
             if tree.status() == 200 {
                 prop_assert_eq!(paths_in(&tree), files.union(&folders).filter(is_listed).cloned().collect::<BTreeSet<_>>());

@@ -8,9 +8,9 @@ use crate::table::{
 
 #[test]
 fn presets_are_found_by_name_and_have_paths_of_their_own() {
-    for one in PRESETS {
-        let about = one.about();
-        assert_eq!(named(&about.name.to_uppercase()), Some(one));
+    for kind in PRESETS {
+        let about = kind.about();
+        assert_eq!(named(&about.name.to_uppercase()), Some(kind));
         assert!(about.path.starts_with('/') && about.path.ends_with('/'));
         assert_eq!(PRESETS.iter().filter(|other| other.about().path == about.path).count(), 1);
     }
@@ -45,11 +45,11 @@ fn no_character_at_any_place_of_a_path_causes_a_panic() {
     for (before, after) in places {
         for odd in ["é", "%C3%A9", "%FF", "%", "/", "-"] {
             let path = format!("{before}{odd}{after}");
-            for one in PRESETS {
+            for kind in PRESETS {
                 let place =
-                    one.locate(&path, Some(&format!("ns={odd}")), Origin { host: "a", path: "" });
-                one.classify(&place.path, odd);
-                one.lookups(&place.path, &path);
+                    kind.locate(&path, Some(&format!("ns={odd}")), Origin { host: "a", path: "" });
+                kind.classify(&place.path, odd);
+                kind.lookups(&place.path, &path);
             }
         }
     }

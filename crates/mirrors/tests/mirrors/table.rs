@@ -41,9 +41,10 @@ pub(crate) fn assert_kind(name: &str, expected: Kind, paths: &[&str]) {
 /// The place of a target as `[HOST ]PATH[?QUERY]`. `origin` is `HOST/PATH`.
 pub(crate) fn located(name: &str, origin: &str, target: &str) -> String {
     let (host, path) = origin.split_at(origin.find('/').unwrap_or(origin.len()));
-    let (own, query) =
-        target.split_once('?').map_or((target, None), |(own, query)| (own, Some(query)));
-    let place = preset(name).locate(own, query, Origin { host, path });
+    let (requested, query) = target
+        .split_once('?')
+        .map_or((target, None), |(requested, query)| (requested, Some(query)));
+    let place = preset(name).locate(requested, query, Origin { host, path });
     let host = place.host.map(|host| host + " ").unwrap_or_default();
     let query = place.query.map(|query| format!("?{query}")).unwrap_or_default();
     format!("{host}{}{query}", place.path)

@@ -36,7 +36,7 @@ fn a_file_is_in_a_family_of_its_index() {
     ] {
         let [index, file] = [index, file].map(|path| preset(name).ties(path).unwrap());
         assert!(
-            index.describes.iter().any(|own| file.belongs_to.contains(own)),
+            index.describes.iter().any(|family| file.belongs_to.contains(family)),
             "{index:?} {file:?}"
         );
     }
@@ -70,7 +70,7 @@ fn apt_reads_release_files_and_lists_of_packages() {
     let entry = found("apt", "s/InRelease", "s/m/Packages", release.as_bytes(), 7);
     assert_eq!(digest(entry).as_deref(), Some(SHA256));
     let members = preset("apt").members("s/InRelease", release.as_bytes());
-    let members: Vec<_> = members.iter().map(|own| [&*own.path, &*own.by_hash]).collect();
+    let members: Vec<_> = members.iter().map(|member| [&*member.path, &*member.by_hash]).collect();
     assert_eq!(members, [["s/m/Packages", &filled("s/m/by-hash/SHA256/{64}")]]);
 
     let list = filled("Filename: b_1_all.deb\n\nSHA256: {64}\r\nFilename: ./a_1+b_all.deb\n");
@@ -125,13 +125,13 @@ proptest! {
         step in 1..9usize,
     ) {
         let document = filled(&parts.concat()).into_bytes();
-        for one in PRESETS {
+        for kind in PRESETS {
             for (index, path) in [("Release", "Packages"), ("Packages", "a_1_all.deb"), ("", "a-1.zip")] {
-                let of = |step| found(one.about().name, index, path, &document, step);
+                let of = |step| found(kind.about().name, index, path, &document, step);
                 prop_assert_eq!(of(step), of(usize::MAX));
             }
-            one.members("Release", &document);
-            one.with_login(&document, true);
+            kind.members("Release", &document);
+            kind.with_login(&document, true);
         }
     }
 }

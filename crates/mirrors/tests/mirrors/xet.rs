@@ -37,9 +37,10 @@ fn only_a_file_that_needs_it_is_offered_by_xet_and_only_at_the_node() {
             ("link", "<https://hub.example/token>; rel=\"xet-auth\""),
         ]);
         announce_xet(&client, &mut head, XET_FROM);
-        let own = "<http://node/hub/acme/m/resolve/main/a?xet-read-token={40}>; rel=\"xet-auth\"";
+        let expected =
+            "<http://node/hub/acme/m/resolve/main/a?xet-read-token={40}>; rel=\"xet-auth\"";
         let link = head.headers().get("link").map(|link| link.to_str().unwrap().to_owned());
-        assert_eq!(link, is_offered.then(|| filled(own)), "{length:?}");
+        assert_eq!(link, is_offered.then(|| filled(expected)), "{length:?}");
         assert_eq!(head.headers().contains_key("x-xet-hash"), is_offered, "{length:?}");
     }
 }
@@ -55,7 +56,8 @@ fn the_node_answers_only_for_tokens_that_read_a_repository() {
         ("api/spaces/a/xet-read-token/main", None),
     ] {
         let expected = first_page.map(|page| format!("{page}?recursive=true&expand=false"));
-        let listed = XetRevision::of(path).map(|own| own.repository.list_path(&own.name));
+        let listed =
+            XetRevision::of(path).map(|revision| revision.repository.list_path(&revision.name));
         assert_eq!(listed, expected);
     }
 }
@@ -139,11 +141,11 @@ proptest! {
             let fetch = &listed["fetch_info"][term["hash"].as_str().unwrap()][0];
             let bytes = layout.bytes(fetch["url"].as_str().unwrap().parse().unwrap());
             prop_assert!(bytes.start == at && at < end && bytes.end > start);
-            let own = bytes.end - at;
+            let term_len = bytes.end - at;
             let chunks = (bytes.end - at).div_ceil(XET_CHUNK_BYTES);
-            prop_assert!(own <= 64 << 20 && term["unpacked_length"] == own);
+            prop_assert!(term_len <= 64 << 20 && term["unpacked_length"] == term_len);
             prop_assert!(term["range"]["end"] == chunks && term["range"] == fetch["range"]);
-            prop_assert!(fetch["url_range"]["end"] == own + 8 * chunks - 1);
+            prop_assert!(fetch["url_range"]["end"] == term_len + 8 * chunks - 1);
             at = bytes.end;
         }
         prop_assert!(at >= end && at <= len);
