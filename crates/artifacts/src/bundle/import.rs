@@ -547,11 +547,11 @@ impl BundleInput<'_> {
         pieces.boxed()
     }
 
-    async fn next(&mut self, most: u64) -> Result<Option<Bytes>, TransferError> {
+    async fn next(&mut self, max_len: u64) -> Result<Option<Bytes>, TransferError> {
         while self.held.is_empty() {
             let Some(bytes) = self.stream.try_next().await? else { return Ok(None) };
             self.held = bytes;
         }
-        Ok(Some(self.held.split_to(self.held.len().min(most.try_into().unwrap_or(usize::MAX)))))
+        Ok(Some(self.held.split_to(self.held.len().min(max_len.try_into().unwrap_or(usize::MAX)))))
     }
 }

@@ -293,9 +293,9 @@ impl fmt::Display for ReplicaShortage {
 impl ReplicaShortage {
     /// That of several files together.
     pub(crate) fn worst(each: impl Iterator<Item = Self>) -> Option<Self> {
-        each.reduce(|one, other| Self {
-            lacks_room: one.lacks_room || other.lacks_room,
-            ..one.min(other)
+        each.reduce(|merged, other| Self {
+            lacks_room: merged.lacks_room || other.lacks_room,
+            ..merged.min(other)
         })
     }
 

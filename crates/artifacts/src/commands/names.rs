@@ -131,7 +131,8 @@ fn completed<'a>(
     revisions: impl Iterator<Item = &'a str>,
 ) -> Result<ArtifactName, KeepError> {
     let digits = digits_of(name.version.as_deref().unwrap_or_default());
-    let fitting: BTreeSet<_> = revisions.filter(|it| digits_of(it).starts_with(digits)).collect();
+    let fitting: BTreeSet<_> =
+        revisions.filter(|revision| digits_of(revision).starts_with(digits)).collect();
     let fitting: Vec<_> = fitting.into_iter().collect();
     match fitting[..] {
         [] => Ok(name.clone()),

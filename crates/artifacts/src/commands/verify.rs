@@ -138,8 +138,8 @@ impl Verification {
             stems.extend(both.into_iter().flatten().map(|stem| (stem.to_string(), 0)));
         }
         for (key, bytes) in artifact.objects() {
-            let most = stems.entry(ResponseKey::parse(key).kept_stem().to_owned()).or_default();
-            *most = bytes.max(*most);
+            let largest = stems.entry(ResponseKey::parse(key).kept_stem().to_owned()).or_default();
+            *largest = bytes.max(*largest);
         }
         stems
     }

@@ -68,8 +68,8 @@ pub(super) fn ask(caches: &Caches, probes: &[Probe]) -> Result<Vec<Probed>, Inve
             CacheAnswer::Probes(list) if (1..=count).contains(&list.len()) => Some(list),
             _ => None,
         });
-        let best =
-            lists.reduce(|one, other| one.into_iter().zip(other).map(|(a, b)| a.or(b)).collect());
+        let best = lists
+            .reduce(|merged, other| merged.into_iter().zip(other).map(|(a, b)| a.or(b)).collect());
         findings.extend(best.ok_or(InventoryError::Unreadable)?);
     }
     Ok(findings)

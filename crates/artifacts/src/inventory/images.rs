@@ -292,8 +292,8 @@ impl ImageKeys<'_> {
                     }
                 }
             }
-            versions[image].files.sort_by(|one, other| one.name.cmp(&other.name));
-            versions[image].files.dedup_by(|one, other| one.name == other.name);
+            versions[image].files.sort_by(|file, other| file.name.cmp(&other.name));
+            versions[image].files.dedup_by(|file, other| file.name == other.name);
         }
     }
 

@@ -44,7 +44,7 @@ pub(super) async fn add(
             // The manifest of one platform may be lost while those of the others are there.
             artifact.is_listed &= !is_image || unlisted.is_empty();
             artifact.files.extend(unlisted);
-            artifact.files.sort_by(|one, other| one.name.cmp(&other.name));
+            artifact.files.sort_by(|file, other| file.name.cmp(&other.name));
             search.mark(keep, artifact);
         }
     }

@@ -339,11 +339,11 @@ fn is_page_of_list(key: &StoredKey, commit: &str) -> bool {
     let (path, query) = key.target().split_once('?').unwrap_or_default();
     is_commit(commit)
         && path.strip_suffix(commit).is_some_and(|path| path.ends_with("/tree/"))
-        && query.split('&').any(|one| one.eq_ignore_ascii_case("recursive=true"))
+        && query.split('&').any(|parameter| parameter.eq_ignore_ascii_case("recursive=true"))
 }
 
 /// Empty for the first page.
 fn cursor_in(target: &str) -> String {
-    let cursor = target.split(['?', '&']).find_map(|one| one.strip_prefix("cursor="));
+    let cursor = target.split(['?', '&']).find_map(|parameter| parameter.strip_prefix("cursor="));
     percent_decode_str(cursor.unwrap_or_default()).decode_utf8_lossy().into_owned()
 }

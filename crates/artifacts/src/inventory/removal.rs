@@ -215,7 +215,9 @@ impl RemovalPlan {
 impl RemovalPlanner<'_> {
     fn takes(&self, artifact: &Artifact) -> bool {
         match &self.chosen {
-            Some(chosen) => artifact.revision.as_ref().is_some_and(|it| chosen.contains(it)),
+            Some(chosen) => {
+                artifact.revision.as_ref().is_some_and(|revision| chosen.contains(revision))
+            }
             None => artifact.has_version(self.name.version.as_deref()),
         }
     }

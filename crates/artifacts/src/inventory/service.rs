@@ -169,18 +169,22 @@ impl<'a> Inventory<'a> {
             if some.is_empty() {
                 return Ok(());
             }
-            for one in &mut some {
+            for repository in &mut some {
                 let whole = ArtifactName {
-                    repository: one.name.clone(),
+                    repository: repository.name.clone(),
                     is_beginning: false,
                     ..name.clone()
                 };
-                if let Some((records, root)) = self.holdings.records(&whole).zip(one.route.root()) {
-                    one.records = records.at(&root).cloned().collect();
+                if let Some((records, root)) =
+                    self.holdings.records(&whole).zip(repository.route.root())
+                {
+                    repository.records = records.at(&root).cloned().collect();
                 }
             }
-            let found = batch
-                .run(self.caches, some.iter().map(|one| versions(one, &batch, self.caches)))?;
+            let found = batch.run(
+                self.caches,
+                some.iter().map(|repository| versions(repository, &batch, self.caches)),
+            )?;
             some.iter().zip(found).for_each(|(repository, versions)| visit(repository, versions));
         }
     }

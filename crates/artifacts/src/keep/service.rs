@@ -321,8 +321,8 @@ impl Keeps {
     fn further_claim(&self, files: &[File]) -> u64 {
         let mut stems = BTreeMap::<_, u64>::new();
         for (stem, bytes) in files.iter().flat_map(File::keys) {
-            let most = stems.entry(stem).or_default();
-            *most = bytes.max(*most);
+            let largest = stems.entry(stem).or_default();
+            *largest = bytes.max(*largest);
         }
         let region_size = self.storage().disks.region_size();
         let claim_of = |bytes: u64| Disks::claim_of(region_size, bytes.min(u64::MAX / 2));

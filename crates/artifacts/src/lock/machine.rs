@@ -137,8 +137,10 @@ impl Machine {
         else {
             return false;
         };
-        let runs = |own: PythonVersion| {
-            interpreters.split('.').any(|one| abis.split('.').any(|abi| own.runs(one, abi)))
+        let runs = |python: PythonVersion| {
+            interpreters
+                .split('.')
+                .any(|interpreter| abis.split('.').any(|abi| python.runs(interpreter, abi)))
         };
         platforms.split('.').any(|tag| self.has_tag(tag)) && self.python.is_none_or(runs)
     }
@@ -154,7 +156,7 @@ impl Machine {
         self.names().is_none_or(|(own_cpu, _)| {
             allows(os, if self.os == "windows" { "win32" } else { &self.os })
                 && allows(cpu, own_cpu)
-                && self.libc.as_ref().is_none_or(|own| allows(libc, own))
+                && self.libc.as_ref().is_none_or(|installed| allows(libc, installed))
         })
     }
 
@@ -168,8 +170,8 @@ impl Machine {
             ("windows", _) => &["win"],
             _ => &["freebsd"],
         };
-        beginnings.iter().any(|own| tag.starts_with(own))
-            && endings.iter().any(|own| tag.ends_with(own))
+        beginnings.iter().any(|beginning| tag.starts_with(beginning))
+            && endings.iter().any(|ending| tag.ends_with(ending))
     }
 
     fn names(&self) -> Option<(&'static str, &'static [&'static str])> {

@@ -67,7 +67,7 @@ impl<'a> MarkerReader<'a> {
     fn comparison(&mut self) -> Option<bool> {
         let left = self.operand()?;
         let operators = ["===", "==", "!=", "<=", ">=", "~=", "<", ">", "in", "not"];
-        let operator = operators.into_iter().find(|own| self.take(own))?;
+        let operator = operators.into_iter().find(|operator| self.take(operator))?;
         if operator == "not" && !self.take("in") {
             return None;
         }
@@ -110,8 +110,9 @@ impl<'a> MarkerReader<'a> {
             return Some(Operand::Text(text));
         }
         let all = self.rest.trim_start();
-        self.rest =
-            all.trim_start_matches(|own: char| own.is_ascii_alphabetic() || "_.".contains(own));
+        self.rest = all.trim_start_matches(|character: char| {
+            character.is_ascii_alphabetic() || "_.".contains(character)
+        });
         all.strip_suffix(self.rest).filter(|name| !name.is_empty()).map(Operand::Variable)
     }
 

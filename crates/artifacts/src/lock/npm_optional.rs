@@ -37,7 +37,7 @@ impl OptionalDependencies {
     }
 
     pub(super) fn warn(&self, lock: &mut Lock, machines: &[Machine]) -> Result<(), String> {
-        for family in self.children.chunk_by(|one, next| one.0 == next.0) {
+        for family in self.children.chunk_by(|child, next| child.0 == next.0) {
             let parent = &family[0].0;
             let entries: Vec<_> =
                 family.iter().filter_map(|(_, child)| self.path_of(parent, child)).collect();

@@ -95,7 +95,7 @@ impl Lock {
         for hash in stated.iter().map(|hash| hash.to_ascii_lowercase()) {
             if hash
                 .split_once(':')
-                .is_none_or(|(own, _)| matches!(own, "sha1" | "sha256" | "sha512"))
+                .is_none_or(|(algorithm, _)| matches!(algorithm, "sha1" | "sha256" | "sha512"))
             {
                 hash.parse::<Digest>()
                     .map_err(|()| format!("{name} has a malformed hash; make the lock again"))?;
@@ -141,12 +141,13 @@ impl LockedPackage {
         machines: Vec<Machine>,
     ) -> Result<Self, String> {
         let is_plain = |text: &str, signs: &str| {
-            text.chars().all(|own| own.is_ascii_alphanumeric() || signs.contains(own))
+            text.chars()
+                .all(|character| character.is_ascii_alphanumeric() || signs.contains(character))
         };
         let read = format!("{kind}:{name}@{version}").parse::<ArtifactName>().ok();
         let name = read
-            .filter(|own| {
-                own.version.as_deref() == Some(version)
+            .filter(|parsed| {
+                parsed.version.as_deref() == Some(version)
                     && is_plain(name, "@/-_.~!*'()")
                     && is_plain(version, "-_.+!")
             })
@@ -177,12 +178,14 @@ impl LockedPackage {
     pub fn versions_among<'a>(&self, offered: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
         let rank = |text: &str| text.parse::<Version>().ok().filter(|_| self.is_python());
         let pinned = self.name.version.as_deref().unwrap_or_default();
-        let own = rank(pinned);
+        let pinned_rank = rank(pinned);
         let mut found: Vec<_> = offered.map(|text| (rank(text), text)).collect();
         found.retain(|(other, text)| {
-            let both = own.as_ref().zip(other.clone());
+            let both = pinned_rank.as_ref().zip(other.clone());
             *text == pinned
-                || both.is_some_and(|(own, other)| *own == other || *own == other.without_local())
+                || both.is_some_and(|(pinned_rank, other)| {
+                    *pinned_rank == other || *pinned_rank == other.without_local()
+                })
         });
         found.sort();
         found.dedup();
@@ -291,7 +294,7 @@ impl LockedPackage {
 /// A URL of HTTP without its login and query, which may be secret.
 pub(super) fn bare_url(text: &str) -> Option<String> {
     let (scheme, rest) =
-        text.split_once("://").filter(|(own, _)| matches!(*own, "http" | "https"))?;
+        text.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https"))?;
     let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
     Some(format!("{scheme}://{}/{}", authority.rsplit('@').next()?, path.split(['?', '#']).next()?))
 }

@@ -123,12 +123,17 @@ impl RequirementsReader<'_> {
     fn requirement(&mut self, place: &str, text: &str, hashes: &[String]) -> Result<(), String> {
         let (pin, marker) =
             text.split_once(';').map_or((text, None), |(pin, marker)| (pin.trim(), Some(marker)));
-        let end = pin.find(|own: char| !own.is_ascii_alphanumeric() && !"-_.".contains(own));
+        let end = pin.find(|character: char| {
+            !character.is_ascii_alphanumeric() && !"-_.".contains(character)
+        });
         let (name, rest) = pin.split_at(end.unwrap_or(pin.len()));
-        let after_extras = rest.trim_start().strip_prefix('[').and_then(|own| own.split_once(']'));
+        let after_extras =
+            rest.trim_start().strip_prefix('[').and_then(|extras| extras.split_once(']'));
         let rest = after_extras.map_or(rest, |(_, rest)| rest).trim();
         let is_archive = [".whl", ".tar.gz", ".zip"].iter().any(|end| pin.ends_with(end));
-        if let Some(source) = rest.strip_prefix('@').filter(|own| own.contains(['/', ':', '\\'])) {
+        if let Some(source) =
+            rest.strip_prefix('@').filter(|source| source.contains(['/', ':', '\\']))
+        {
             self.direct(&format!("pypi:{name}"), source.trim())?;
         } else if pin.starts_with(['.', '/'])
             || pin.starts_with("file:")
@@ -211,7 +216,7 @@ fn split_at_word(text: &str, sign: char) -> (&str, &str) {
 fn options(mut rest: &str) -> impl Iterator<Item = (&str, &str)> {
     std::iter::from_fn(move || {
         let end = if rest.strip_prefix('-')?.starts_with('-') {
-            rest.find(|own: char| own == '=' || own.is_whitespace())
+            rest.find(|character: char| character == '=' || character.is_whitespace())
         } else {
             rest.char_indices().nth(2).map(|(at, _)| at)
         };
@@ -224,7 +229,8 @@ fn options(mut rest: &str) -> impl Iterator<Item = (&str, &str)> {
 
 fn exact_version(specifiers: &str) -> Option<&str> {
     let all = specifiers.trim_start_matches('(').trim_end_matches(')').split(',');
-    let mut exact =
-        all.filter_map(|own| Some(own.trim().strip_prefix("==")?.trim_start_matches('=').trim()));
+    let mut exact = all.filter_map(|clause| {
+        Some(clause.trim().strip_prefix("==")?.trim_start_matches('=').trim())
+    });
     exact.find(|version| !version.is_empty() && !version.contains('*'))
 }

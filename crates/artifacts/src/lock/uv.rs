@@ -76,23 +76,23 @@ pub(super) fn read(text: &str, machines: &[Machine]) -> Result<Lock, String> {
     let mut lock = Lock::default();
     let reached =
         machines.iter().map(|machine| file.reached_by(machine)).collect::<Result<Vec<_>, _>>()?;
-    for (at, own) in file.package.iter().enumerate() {
+    for (at, entry) in file.package.iter().enumerate() {
         let users = machines.iter().zip(&reached).filter(|(_, reached)| reached.contains(&at));
         let users: Vec<_> = users.map(|(machine, _)| machine.clone()).collect();
-        if users.is_empty() || own.is_of_project() {
+        if users.is_empty() || entry.is_of_project() {
             continue;
         }
-        let Some(index) = own.source.get("registry").and_then(|url| bare_url(url)) else {
-            let is_remote = own.source.values().any(|own| own.contains("://"));
+        let Some(index) = entry.source.get("registry").and_then(|url| bare_url(url)) else {
+            let is_remote = entry.source.values().any(|place| place.contains("://"));
             lock.leave_out(
-                &format!("pypi:{}", own.name),
+                &format!("pypi:{}", entry.name),
                 if is_remote { "a URL" } else { "a path" },
             )?;
             continue;
         };
-        let mut package = LockedPackage::new("pypi", &own.name, &own.version, users)?;
+        let mut package = LockedPackage::new("pypi", &entry.name, &entry.version, users)?;
         package.indexes.push(index);
-        for Archive { url, hash } in own.wheels.iter().chain(&own.sdist) {
+        for Archive { url, hash } in entry.wheels.iter().chain(&entry.sdist) {
             package.files.insert(file_name(url), lock.hashes(&package.name, hash.as_slice())?);
         }
         lock.add_with_files(package)?;
@@ -107,7 +107,7 @@ impl UvLock {
         let mut pending: Vec<_> =
             requirements.iter().chain(dependency_groups.values().flatten()).collect();
         let all = self.package.iter().flat_map(Package::needs).chain(pending.iter().copied());
-        let needed: HashSet<_> = all.map(|own| &own.name).collect();
+        let needed: HashSet<_> = all.map(|need| &need.name).collect();
         let mut reached = HashSet::new();
         let mut by_name = HashMap::<_, Vec<_>>::new();
         for (at, package) in self.package.iter().enumerate() {
@@ -122,8 +122,8 @@ impl UvLock {
                 continue;
             }
             for (at, package) in by_name.get(name).into_iter().flatten() {
-                if version.as_ref().is_none_or(|own| *own == package.version)
-                    && source.as_ref().is_none_or(|own| *own == package.source)
+                if version.as_ref().is_none_or(|version| *version == package.version)
+                    && source.as_ref().is_none_or(|source| *source == package.source)
                     && reached.insert(*at)
                 {
                     pending.extend(package.needs());

@@ -167,8 +167,8 @@ impl Placement {
         let extents = &self.stems.get(stem)?.extents;
         let indices =
             (bytes.start / EXTENT_BYTES..bytes.end.div_ceil(EXTENT_BYTES)).take(extents.len());
-        let each = indices.filter_map(|index| at_offset(extents, index * EXTENT_BYTES));
-        let bits = each.fold(u64::MAX, |all, holders| all & holders);
+        let holder_sets = indices.filter_map(|index| at_offset(extents, index * EXTENT_BYTES));
+        let bits = holder_sets.fold(u64::MAX, |all, holders| all & holders);
         let ids = self.voters.iter().map(|voter| voter.id);
         Some(ids.filter(|id| bits & self.bit_of(*id) != 0).collect())
     }
@@ -270,9 +270,9 @@ impl VoterLoad<'_> {
             let share = placed.bytes_where(|holders| holders >> at & 1 == 1);
             share.saturating_add(free)
         };
-        let most = (0..self.voters.len()).map(room).max().unwrap_or(0);
+        let most_room = (0..self.voters.len()).map(room).max().unwrap_or(0);
         // Full voters of one size differ by chance, and each new keep would move the owner among them.
-        let enough = if most >= placed.bytes { placed.bytes } else { most / 2 };
+        let enough = if most_room >= placed.bytes { placed.bytes } else { most_room / 2 };
         (0..self.voters.len()).filter(|at| room(*at) >= enough).fold(0, |bits, at| bits | 1 << at)
     }
 
@@ -308,7 +308,7 @@ impl VoterLoad<'_> {
                     (used <= bytes - reserve || len == 0 && bytes > 0)
                         .then(|| (weighted_rank(&key, id, 1), at, used))
                 });
-                let Some((_, at, used)) = offers.max_by(|one, other| one.0.total_cmp(&other.0))
+                let Some((_, at, used)) = offers.max_by(|offer, other| offer.0.total_cmp(&other.0))
                 else {
                     break;
                 };

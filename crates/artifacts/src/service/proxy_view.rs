@@ -43,7 +43,7 @@ impl ProxyView {
         }
         let rank = |voter: &u64| weighted_rank(key, *voter, 1);
         let answering = receivers.filter(|voter| self.cluster.answers(*voter));
-        answering.max_by(|one, other| rank(one).total_cmp(&rank(other)))
+        answering.max_by(|member, other| rank(member).total_cmp(&rank(other)))
     }
 }
 

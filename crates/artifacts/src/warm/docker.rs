@@ -27,10 +27,10 @@ pub(super) async fn list(
     let first = first_manifest(lister, name, &reference).await?;
     let repository = format!("{}{}", lister.mirror, name.repository);
     let options = lister.options;
-    let own = [Platform::of_this_machine()];
-    let platforms = if options.platforms.is_empty() { &own } else { &options.platforms[..] };
+    let native = [Platform::of_this_machine()];
+    let platforms = if options.platforms.is_empty() { &native } else { &options.platforms[..] };
     let stated = text(&first.headers, "docker-content-digest");
-    let named = Some(&*reference).filter(|own| is_digest(own)).or(stated);
+    let named = Some(&*reference).filter(|reference| is_digest(reference)).or(stated);
     let version = named.map_or_else(|| sha256(&first.bytes), str::to_owned);
     // Clients ask for the manifest of a tag again by its digest. Ollama does not, and its registry names none and knows only tags.
     let has_digests = named.is_some();
@@ -76,7 +76,7 @@ pub(super) async fn list(
         }
         for blob in manifest.blobs() {
             let file = Wanted::file(lister.get(at("blobs", &blob.digest)?), blob.size);
-            let digest = Some(blob.digest.clone()).filter(|own| own.starts_with("sha256:"));
+            let digest = Some(blob.digest.clone()).filter(|digest| digest.starts_with("sha256:"));
             lister.wanted.push(Wanted { digest, ..file });
         }
         if has_digests && !signatures.contains(&digest) {
@@ -91,8 +91,8 @@ pub(super) async fn list(
     for digest in others {
         let manifest =
             lister.optional::<ImageManifest>(lister.get(at("manifests", &digest)?)).await?;
-        if let Some(config) = manifest.and_then(|(own, _)| own.config)
-            && lister.wanted.iter().all(|own| own.digest.as_ref() != Some(&config.digest))
+        if let Some(config) = manifest.and_then(|(manifest, _)| manifest.config)
+            && lister.wanted.iter().all(|wanted| wanted.digest.as_ref() != Some(&config.digest))
         {
             lister.optional::<IgnoredAny>(lister.get(at("blobs", &config.digest)?)).await?;
         }
@@ -120,10 +120,11 @@ async fn attachments(
             .filter(|_| !parts.is_empty())
             .and_then(|link| lister.linked(&page, link).ok());
         // A registry may go on listing a referrer that was deleted.
-        for part in parts.into_iter().filter(|own| is_digest(&own.digest)).take(MAX_MANIFESTS) {
+        for part in parts.into_iter().filter(|part| is_digest(&part.digest)).take(MAX_MANIFESTS) {
             let request = lister.get(format!("{repository}/manifests/{}", part.digest));
             let found = lister.optional::<ImageManifest>(request).await?;
-            referrers.extend(found.filter(|(own, _)| own.is_known()).map(|_| part.digest));
+            referrers
+                .extend(found.filter(|(manifest, _)| manifest.is_known()).map(|_| part.digest));
         }
         has_api = true;
     }
@@ -131,7 +132,11 @@ async fn attachments(
         let request =
             lister.get(format!("{repository}/manifests/{}{ending}", referrers_tag(digest)));
         let found = lister.optional::<ImageManifest>(request).await?;
-        tagged.extend(found.filter(|(own, _)| own.is_known()).map(|(_, own)| sha256(&own.bytes)));
+        tagged.extend(
+            found
+                .filter(|(manifest, _)| manifest.is_known())
+                .map(|(_, document)| sha256(&document.bytes)),
+        );
     }
     Ok((referrers, tagged))
 }

@@ -150,8 +150,8 @@ impl Lister<'_> {
         match self.receive(request, self.skipped.is_none()).await {
             Ok(document) => {
                 let found = document.json().ok().map(|json| (json, document));
-                self.wanted.pop_if(|own| {
-                    found.is_none() || !own.receipts.iter().all(Receipt::claims_store)
+                self.wanted.pop_if(|wanted| {
+                    found.is_none() || !wanted.receipts.iter().all(Receipt::claims_store)
                 });
                 return Ok(found);
             }

@@ -17,8 +17,8 @@ impl<'a> HashCheck<'a> {
     /// Without digests, it accepts any body.
     pub(super) fn new(allowed: &'a [Digest]) -> Self {
         let mut algorithms = HashSet::new();
-        let distinct = allowed.iter().filter(|own| algorithms.insert(own.algorithm()));
-        Self { allowed, hashers: distinct.filter_map(|own| own.hasher(None)).collect() }
+        let distinct = allowed.iter().filter(|digest| algorithms.insert(digest.algorithm()));
+        Self { allowed, hashers: distinct.filter_map(|digest| digest.hasher(None)).collect() }
     }
 
     pub(super) fn update(&mut self, bytes: &[u8]) {
@@ -26,7 +26,7 @@ impl<'a> HashCheck<'a> {
     }
 
     pub(super) fn finish(self, path: &str) -> Result<(), WarmError> {
-        let is_allowed = self.hashers.iter().any(|own| self.allowed.contains(&own.actual()));
+        let is_allowed = self.hashers.iter().any(|hasher| self.allowed.contains(&hasher.actual()));
         let Some(wrong) = self.hashers.first().filter(|_| !is_allowed) else { return Ok(()) };
         let why = format!(
             "has another hash than the lock allows, {}; check that the lock was made with this index",
@@ -48,8 +48,8 @@ pub(super) fn indexes(node: &dyn Transport, urls: &[String], known: &[String]) -
     for url in urls {
         let mut meant = at_node(node, url).map_or_else(|| known.to_vec(), |path| vec![path]);
         meant.sort_by_key(|path| {
-            let [own, other] = [url, path].map(|own| own.trim_end_matches('/').rsplit('/'));
-            Reverse(own.zip(other).take_while(|(own, other)| own == other).count())
+            let [in_url, other] = [url, path].map(|text| text.trim_end_matches('/').rsplit('/'));
+            Reverse(in_url.zip(other).take_while(|(in_url, other)| in_url == other).count())
         });
         meant.retain(|path| !paths.contains(path));
         paths.extend(meant);

@@ -39,7 +39,7 @@ pub(super) async fn list(
     locked: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
     // A scope may have a mirror of its own.
-    let named = locked.and_then(|own| at_node(lister.requests.0, own.indexes.first()?));
+    let named = locked.and_then(|package| at_node(lister.requests.0, package.indexes.first()?));
     let other = named.filter(|path| !path.starts_with(lister.mirror));
     let path = format!(
         "{}{}",
@@ -54,7 +54,7 @@ pub(super) async fn list(
     let Package { tags, versions } = document.json()?;
     let typed = name.version.as_deref().unwrap_or("latest");
     let version = tags.get(typed).map_or(typed, String::as_str);
-    let link = versions.get(version).and_then(|own| own.dist.as_ref()?.tarball.as_ref());
+    let link = versions.get(version).and_then(|entry| entry.dist.as_ref()?.tarball.as_ref());
     let link = link.ok_or_else(|| {
         let offer =
             tags.get("latest").map(|latest| format!(", such as {latest}")).unwrap_or_default();
@@ -62,7 +62,7 @@ pub(super) async fn list(
         WarmError::unusable(&name.to_string(), why)
     })?;
     let tarball = Wanted::file(lister.get(lister.linked(&document, link)?), None);
-    let allowed = locked.map(|own| own.digests_of(link)).unwrap_or_default();
+    let allowed = locked.map(|package| package.digests_of(link)).unwrap_or_default();
     lister.wanted.push(Wanted { allowed, ..tarball });
     // Only the full form says when a version was published, which pnpm may insist on.
     lister.optional::<serde::de::IgnoredAny>(lister.get(request.path.clone())).await?;

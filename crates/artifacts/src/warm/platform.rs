@@ -32,18 +32,23 @@ impl Platform {
     pub fn machines(platforms: &[Self], pythons: &[PythonVersion]) -> Result<Vec<Machine>, String> {
         let default = platforms.is_empty().then(Self::of_this_machine);
         let mut machines = Vec::new();
-        for own in platforms.iter().chain(&default) {
+        for platform in platforms.iter().chain(&default) {
             for python in
                 pythons.iter().copied().map(Some).chain(pythons.is_empty().then_some(None))
             {
-                machines.push(Machine::new(&own.0.os, &own.0.architecture, own.libc(), python)?);
+                machines.push(Machine::new(
+                    &platform.0.os,
+                    &platform.0.architecture,
+                    platform.libc(),
+                    python,
+                )?);
             }
         }
         Ok(machines)
     }
 
     fn libc(&self) -> Option<&str> {
-        self.0.variant.as_deref().filter(|own| matches!(*own, "glibc" | "musl"))
+        self.0.variant.as_deref().filter(|variant| matches!(*variant, "glibc" | "musl"))
     }
 
     /// Also takes the names that Rust and `uname` have for architectures.
@@ -67,35 +72,36 @@ impl Platform {
 
     /// Whether this choice includes the platform of a manifest. A manifest without a variant runs on all.
     fn includes(&self, offered: &ImagePlatform) -> bool {
-        let Self(own) = self;
+        let Self(wanted) = self;
         let variants =
-            own.variant.as_ref().zip(offered.variant.as_ref()).filter(|_| self.libc().is_none());
-        own.os.is_empty()
-            || (&own.os, &own.architecture) == (&offered.os, &offered.architecture)
+            wanted.variant.as_ref().zip(offered.variant.as_ref()).filter(|_| self.libc().is_none());
+        wanted.os.is_empty()
+            || (&wanted.os, &wanted.architecture) == (&offered.os, &offered.architecture)
                 && variants.is_none_or(|(wanted, offered)| wanted == offered)
     }
 }
 
 /// The digests of the manifests for these platforms, and of their attestations, which docker pulls too.
 pub(super) fn choose(listed: &[ImagePart], platforms: &[Platform]) -> Result<Vec<String>, String> {
-    let fits = |one: &ImagePart, wanted: &Platform| {
-        one.platform.as_ref().is_none_or(|offered| wanted.includes(offered))
+    let fits = |part: &ImagePart, wanted: &Platform| {
+        part.platform.as_ref().is_none_or(|offered| wanted.includes(offered))
     };
     if let Some(Platform(lacked)) =
-        platforms.iter().find(|wanted| !listed.iter().any(|one| fits(one, wanted)))
+        platforms.iter().find(|wanted| !listed.iter().any(|part| fits(part, wanted)))
     {
-        let offered = listed.iter().filter_map(|one| one.platform.as_ref());
+        let offered = listed.iter().filter_map(|part| part.platform.as_ref());
         let offered: BTreeSet<_> =
-            offered.filter(|one| one.os != "unknown").map(ToString::to_string).collect();
+            offered.filter(|platform| platform.os != "unknown").map(ToString::to_string).collect();
         let offered = Vec::from_iter(offered).join(", ");
         return Err(format!("has no image for {lacked}; give --platform one of: {offered}"));
     }
-    let images = listed.iter().filter(|one| platforms.iter().any(|wanted| fits(one, wanted)));
-    let images: HashSet<_> = images.map(|one| &*one.digest).collect();
-    let chosen = listed.iter().filter(|one| {
-        images.contains(&*one.digest) || one.attested().is_some_and(|image| images.contains(image))
+    let images = listed.iter().filter(|part| platforms.iter().any(|wanted| fits(part, wanted)));
+    let images: HashSet<_> = images.map(|part| &*part.digest).collect();
+    let chosen = listed.iter().filter(|part| {
+        images.contains(&*part.digest)
+            || part.attested().is_some_and(|image| images.contains(image))
     });
-    Ok(chosen.map(|one| one.digest.clone()).collect())
+    Ok(chosen.map(|part| part.digest.clone()).collect())
 }
 
 fn is_word(text: &str) -> bool {

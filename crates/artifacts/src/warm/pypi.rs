@@ -80,11 +80,11 @@ async fn list_in(
             .map_err(|why| WarmError::unusable(&shown, why))?,
     };
     let files = lister.options.selection.choose(&shown, files, |file| &file.name)?;
-    let names: Vec<_> = files.iter().map(|own| &*own.name).collect();
+    let names: Vec<_> = files.iter().map(|file| &*file.name).collect();
     lister.gap = locked.and_then(|package| package.gap(&names));
     // pip before 22.2 reads only HTML, which some indexes lack. Another page would have other signatures in its links.
     if page.bytes.trim_ascii_start().starts_with(b"{")
-        && !files.iter().any(|own| own.link.contains('?'))
+        && !files.iter().any(|file| file.link.contains('?'))
     {
         match lister.document(request).await {
             Err(error) if !error.is_refusal() => return Err(error),
@@ -99,7 +99,7 @@ async fn list_in(
             lister.wanted.push(Wanted { is_file: false, ..metadata });
         }
         let archive = Wanted::file(lister.get(path), file.len);
-        let allowed = locked.map(|own| own.digests_of(&file.name)).unwrap_or_default();
+        let allowed = locked.map(|package| package.digests_of(&file.name)).unwrap_or_default();
         lister.wanted.push(Wanted { allowed, ..archive });
     }
     Ok(version)
@@ -119,22 +119,27 @@ fn locked_release(
         "{} is not in {index}; if it comes from another index, name that one's path at the node with --index",
         package.name
     ));
-    for version in package.versions_among(files.iter().map(|own| &*own.version)) {
+    for version in package.versions_among(files.iter().map(|listed| &*listed.version)) {
         let rank = version.parse::<Version>().ok();
         let release = || {
-            files.iter().filter(|own| own.version == version || rank.is_some() && own.rank == rank)
+            files
+                .iter()
+                .filter(|listed| listed.version == version || rank.is_some() && listed.rank == rank)
         };
         let offered: Vec<_> =
-            release().map(|own| (&*own.file.name, own.file.digest.as_ref())).collect();
+            release().map(|listed| (&*listed.file.name, listed.file.digest.as_ref())).collect();
         match package.choose(&offered) {
             Err(why) => error = unusable(why),
             Ok(needed) => {
                 let chosen: Vec<_> = release()
                     .zip(needed)
-                    .filter_map(|(own, is_needed)| is_needed.then_some(own))
+                    .filter_map(|(listed, is_needed)| is_needed.then_some(listed))
                     .collect();
-                let version = chosen.first().map_or(version, |own| &own.version).to_owned();
-                return Ok((version, chosen.into_iter().map(|own| own.file.clone()).collect()));
+                let version = chosen.first().map_or(version, |listed| &listed.version).to_owned();
+                return Ok((
+                    version,
+                    chosen.into_iter().map(|listed| listed.file.clone()).collect(),
+                ));
             }
         }
     }
@@ -147,24 +152,25 @@ fn release(
     mut files: Vec<ReleaseFile>,
     named: Option<&str>,
 ) -> Result<(String, Vec<ProjectFile>), String> {
-    let is_of = |own: &ReleaseFile, version: &str, rank: &Option<Version>| {
-        own.version == version || rank.is_some() && own.rank == *rank
+    let is_of = |listed: &ReleaseFile, version: &str, rank: &Option<Version>| {
+        listed.version == version || rank.is_some() && listed.rank == *rank
     };
-    let offered = files.iter().filter(|own| !own.file.is_yanked);
-    let newest =
-        offered.max_by_key(|own| (own.rank.as_ref().map(|own| !own.any_prerelease()), &own.rank));
-    let newest = newest.map(|own| own.version.clone());
+    let offered = files.iter().filter(|listed| !listed.file.is_yanked);
+    let newest = offered.max_by_key(|listed| {
+        (listed.rank.as_ref().map(|rank| !rank.any_prerelease()), &listed.rank)
+    });
+    let newest = newest.map(|listed| listed.version.clone());
     let wanted = named.or(newest.as_deref()).ok_or("has no release that is not yanked")?;
     let rank = wanted.parse().ok();
-    files.retain(|own| is_of(own, wanted, &rank));
-    if files.iter().any(|own| !own.file.is_yanked) {
-        files.retain(|own| !own.file.is_yanked);
+    files.retain(|listed| is_of(listed, wanted, &rank));
+    if files.iter().any(|listed| !listed.file.is_yanked) {
+        files.retain(|listed| !listed.file.is_yanked);
     }
-    let version = files.first().map(|own| own.version.clone()).ok_or_else(|| {
+    let version = files.first().map(|listed| listed.version.clone()).ok_or_else(|| {
         let offer = newest.as_ref().map(|newest| format!("; the newest one is {newest}"));
         format!("is no release in the index{}", offer.unwrap_or_default())
     })?;
-    Ok((version, files.into_iter().map(|own| own.file).collect()))
+    Ok((version, files.into_iter().map(|listed| listed.file).collect()))
 }
 
 #[cfg(test)]

@@ -99,7 +99,7 @@ impl Receipt {
     /// Whether a stored response is this one, and not an earlier version that it has failed to replace.
     pub(super) fn is_of(&self, stored: &CheckedResponse) -> bool {
         match self.etag.as_ref().zip(stored.etag.as_ref()) {
-            Some((own, other)) => own == other,
+            Some((received, other)) => received == other,
             None if !self.claims_store() => {
                 self.request.method == Method::HEAD || stored.len == Some(self.bytes)
             }
@@ -297,8 +297,8 @@ async fn refusal(node: &dyn Transport, path: &str, reply: NodeReply) -> WarmErro
     };
     let detail = match of_hub.unwrap_or(of_body).trim() {
         "" => advice.to_owned(),
-        said if status.is_client_error() => format!("{said}; {advice}"),
-        said => said.to_owned(),
+        outcome_of if status.is_client_error() => format!("{outcome_of}; {advice}"),
+        outcome_of => outcome_of.to_owned(),
     };
     WarmError::Refused { path: shown(path), status, detail, retry_after }
 }
@@ -307,7 +307,7 @@ async fn refusal(node: &dyn Transport, path: &str, reply: NodeReply) -> WarmErro
 fn outcome(headers: &HeaderMap) -> Outcome {
     let lines = headers.get_all(CACHE_STATUS).iter().filter_map(|line| line.to_str().ok());
     let entries = lines.flat_map(|line| line.split(',')).rev();
-    let said = |entry: &str| {
+    let outcome_of = |entry: &str| {
         let has = |word: &str| entry.split(';').any(|part| part.trim() == word);
         if has("hit") || has("fwd-status=304") {
             Some(Outcome::Present)
@@ -315,13 +315,13 @@ fn outcome(headers: &HeaderMap) -> Outcome {
             (has("stored") || has("collapsed")).then_some(Outcome::Fetched)
         }
     };
-    let own = entries.take_while(|entry| entry.trim_start().starts_with("straightway"));
-    let own: Vec<_> = own.collect();
-    let reason = own.iter().rev().find_map(|entry| {
+    let of_members = entries.take_while(|entry| entry.trim_start().starts_with("straightway"));
+    let of_members: Vec<_> = of_members.collect();
+    let reason = of_members.iter().rev().find_map(|entry| {
         let detail = entry.split(';').find_map(|part| part.trim().strip_prefix("detail="))?;
         Reason::ALL.into_iter().find(|reason| reason.name() == detail)
     });
-    own.into_iter().find_map(said).unwrap_or(Outcome::NotStored(reason))
+    of_members.into_iter().find_map(outcome_of).unwrap_or(Outcome::NotStored(reason))
 }
 
 #[cfg(test)]

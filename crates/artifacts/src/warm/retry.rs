@@ -52,8 +52,9 @@ impl Retries {
             self.exhausted.fetch_add(1, Relaxed);
             return None;
         };
-        let own = Duration::from_millis(ms + getrandom::u64().unwrap_or_default() % (ms / 4));
-        (asked <= MAX_PAUSE && self.exhausted.load(Relaxed) < MAX_EXHAUSTED).then(|| own.max(asked))
+        let backoff = Duration::from_millis(ms + getrandom::u64().unwrap_or_default() % (ms / 4));
+        (asked <= MAX_PAUSE && self.exhausted.load(Relaxed) < MAX_EXHAUSTED)
+            .then(|| backoff.max(asked))
     }
 }
 
@@ -63,7 +64,8 @@ pub(super) fn retry_after(
     headers: &HeaderMap,
     now: SystemTime,
 ) -> Option<Duration> {
-    let is_of_node = headers.get(CONTENT_TYPE).is_some_and(|own| own == "application/problem+json");
+    let is_of_node =
+        headers.get(CONTENT_TYPE).is_some_and(|value| value == "application/problem+json");
     let is_transient = match status.as_u16() {
         // The node's own limit has been waited for already.
         429 => headers.contains_key(CACHE_STATUS),
@@ -71,7 +73,7 @@ pub(super) fn retry_after(
         500 | 502 | 504 | 520..=524 => !is_of_node || headers.contains_key(TRANSIENT),
         _ => false,
     };
-    let asked = headers.get(RETRY_AFTER).and_then(|own| own.to_str().ok()).and_then(|text| {
+    let asked = headers.get(RETRY_AFTER).and_then(|value| value.to_str().ok()).and_then(|text| {
         let until_date = || httpdate::parse_http_date(text).ok()?.duration_since(now).ok();
         text.parse().ok().map(Duration::from_secs).or_else(until_date)
     });
@@ -101,7 +103,7 @@ mod tests {
             (504, "content-type", "application/problem+json", None),
         ] {
             let pause = Retries::default().pause(Some(&refusal(status, name, value)), 0);
-            assert_eq!(pause.map(|own| own.as_secs()), seconds, "{status} {value}");
+            assert_eq!(pause.map(|pause| pause.as_secs()), seconds, "{status} {value}");
         }
     }
 

@@ -20,7 +20,7 @@ pub(super) struct CacheRooms {
 impl CacheRooms {
     pub(super) fn learn(&mut self, report: &CheckReport) {
         self.members = report.members;
-        self.caches.extend(report.caches.iter().map(|own| (own.member.clone(), own.clone())));
+        self.caches.extend(report.caches.iter().map(|cache| (cache.member.clone(), cache.clone())));
         if report.sizes.len() > self.sizes.len() {
             self.sizes.clone_from(&report.sizes);
         }
@@ -31,7 +31,7 @@ impl CacheRooms {
     }
 
     pub(super) fn kept_bytes(&self) -> u64 {
-        self.caches.values().map(|own| own.kept_bytes).sum()
+        self.caches.values().map(|cache| cache.kept_bytes).sum()
     }
 
     /// Fails if files of `bytes` cannot fit beside what is kept. `kept_bytes` of them are kept themselves.
@@ -148,8 +148,8 @@ impl CacheRooms {
 
     /// The flag for caches that hold these bytes each.
     fn size_of_each(&self, bytes: u64) -> String {
-        let each = size_to_hold(bytes);
-        format!("--size {each}{}", if self.members > 1 { " on each member" } else { "" })
+        let size = size_to_hold(bytes);
+        format!("--size {size}{}", if self.members > 1 { " on each member" } else { "" })
     }
 }
 

@@ -62,7 +62,8 @@ impl FileSelection {
     }
 
     fn has(&self, path: &str) -> bool {
-        let matches = |patterns: &[FilePattern]| patterns.iter().any(|own| own.0.matches(path));
+        let matches =
+            |patterns: &[FilePattern]| patterns.iter().any(|pattern| pattern.0.matches(path));
         (self.include.is_empty() || matches(&self.include)) && !matches(&self.exclude)
     }
 }

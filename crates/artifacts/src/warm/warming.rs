@@ -204,7 +204,7 @@ impl<'a> Warming<'a> {
                 && !state.has_failed.load(Relaxed)
         });
         let names: Vec<_> =
-            models.filter_map(|own| Some(own.version.as_ref()?.to_string())).collect();
+            models.filter_map(|state| Some(state.version.as_ref()?.to_string())).collect();
         (!names.is_empty() && !self.options.selection.is_everything())
             .then(|| ChoiceRequest { host: self.host(), names })
     }
@@ -344,7 +344,7 @@ impl<'a> Warming<'a> {
             let item = &mut self.items[at];
             (item.max_object, item.is_kept, item.is_stored) =
                 (max_object, is_kept, stored.is_some());
-            item.wanted.len = item.wanted.len.or(stored.and_then(|own| own.len));
+            item.wanted.len = item.wanted.len.or(stored.and_then(|stored| stored.len));
         }
         Ok(())
     }
@@ -366,13 +366,14 @@ impl<'a> Warming<'a> {
     }
 
     async fn receive(&mut self, chosen: Vec<usize>) -> Result<(), WarmError> {
-        let files = || chosen.iter().map(|at| &self.items[*at].wanted).filter(|own| own.is_file);
+        let files =
+            || chosen.iter().map(|at| &self.items[*at].wanted).filter(|wanted| wanted.is_file);
         let bytes = files().try_fold(0_u64, |sum, file| sum.checked_add(file.len?));
         self.observer.begin(files().count(), bytes);
         let receive = |at: usize| {
-            let this = &*self;
+            let warming = &*self;
             let item = &self.items[at];
-            this.retries.run(move || this.receive_one(item)).boxed()
+            warming.retries.run(move || warming.receive_one(item)).boxed()
         };
         for (at, receipts) in self.for_items(chosen, receive).await? {
             let item = &mut self.items[at];
@@ -496,8 +497,9 @@ impl<'a> Warming<'a> {
     fn bytes_of(&self, chosen: &[usize]) -> u64 {
         let mut digests = HashSet::new();
         let all = chosen.iter().map(|at| &self.items[*at].wanted);
-        let distinct = all.filter(|own| own.digest.as_ref().is_none_or(|own| digests.insert(own)));
-        distinct.filter_map(|own| own.len).fold(0, u64::saturating_add)
+        let distinct =
+            all.filter(|wanted| wanted.digest.as_ref().is_none_or(|digest| digests.insert(digest)));
+        distinct.filter_map(|wanted| wanted.len).fold(0, u64::saturating_add)
     }
 
     /// Some of the items that a target still wants.

@@ -234,7 +234,8 @@ impl Run {
                 return Ok(());
             }
             let violations: Vec<_> = verdicts.into_iter().filter_map(Result::err).collect();
-            let may_lag = violations.iter().any(|one| one.invariant.may_lag(follows_command));
+            let may_lag =
+                violations.iter().any(|violation| violation.invariant.may_lag(follows_command));
             match waits.next().filter(|_| may_lag) {
                 Some(wait) => self.site.timeline.pass(wait),
                 None => return Err(combined(violations)),
@@ -397,12 +398,14 @@ impl Run {
     /// Waits for commands that overlap, and lets them take effect in each order.
     fn end(&mut self, mut commands: Vec<Running>) -> Result<Vec<EndedCommand>, Violation> {
         let timeline = &self.site.timeline;
-        if !timeline.run_until(TASK_LIMIT, || commands.iter_mut().all(|one| one.task.has_ended())) {
+        if !timeline
+            .run_until(TASK_LIMIT, || commands.iter_mut().all(|started| started.task.has_ended()))
+        {
             return Err(Invariant::Sound.broken("a command does not end"));
         }
         let outputs: Vec<_> = commands
             .into_iter()
-            .map(|one| (one.command, one.began_ms, one.task.output()))
+            .map(|started| (started.command, started.began_ms, started.task.output()))
             .collect();
         if outputs.iter().any(|(.., outcome)| outcome.is_none()) {
             timeline.pass(AFTERMATH);
@@ -489,7 +492,7 @@ impl Run {
 
 /// The violation of the only model, or else that of all or nothing.
 fn combined(mut violations: Vec<Violation>) -> Violation {
-    violations.dedup_by(|one, other| one.detail == other.detail);
+    violations.dedup_by(|violation, other| violation.detail == other.detail);
     if violations.len() == 1 {
         return violations.remove(0);
     }

@@ -105,10 +105,10 @@ impl Replicator {
             stems.retain(|stem, _| placement.stems.contains_key(&**stem));
             let has_shortage = stems.values().any(|(shortage, _)| shortage.is_some());
             for (_, item) in copy.read().items().take_while(|_| has_shortage) {
-                let each =
+                let of_stems =
                     item.files().flat_map(File::keys).filter_map(|(stem, _)| stems.get(&**stem)?.0);
                 short.extend(
-                    keep_name(item).map(ToString::to_string).zip(ReplicaShortage::worst(each)),
+                    keep_name(item).map(ToString::to_string).zip(ReplicaShortage::worst(of_stems)),
                 );
             }
         } else if let Some(voter) =

@@ -113,7 +113,7 @@ impl Replicator {
         }
         let needed = after.stems.values().map(|placed| placed.bytes).fold(0, u64::saturating_add);
         let limits = || after.voters.iter().map(|voter| voter.capacity.bytes);
-        let each = limits()
+        let per_member = limits()
             .max()
             .unwrap_or(0)
             .saturating_add(after.unplaced_bytes.div_ceil(limits().len().max(1) as u64));
@@ -121,7 +121,7 @@ impl Replicator {
             "the cluster would keep {}, but its voters may keep only {} with padding, which is three quarters of their caches; release other keeps, add voters, or restart each without --format and with --size {}",
             human_bytes(needed),
             human_bytes(limits().sum()),
-            size_to_hold(each)
+            size_to_hold(per_member)
         )))
     }
 

@@ -119,9 +119,9 @@ impl PartReader<'_> {
     }
 
     async fn compare_parts(&self, sources: &Sources<'_>, right: &BodyReading) -> DigestFindings {
-        let each =
+        let checks =
             sources.iter().map(|(member, replica)| self.wrong_parts(*member, replica, right));
-        let outcomes = join_all(each.collect::<Vec<_>>()).await;
+        let outcomes = join_all(checks.collect::<Vec<_>>()).await;
         let mut findings = DigestFindings::default();
         for (&(member, _), parts) in sources.iter().zip(outcomes) {
             match parts {

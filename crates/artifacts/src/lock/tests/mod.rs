@@ -131,10 +131,9 @@ fn a_lock_yields_the_packages_of_a_machine() {
         let lock = read(text, platform).unwrap();
         let saved_on_windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         assert_eq!(read(&saved_on_windows, platform).as_ref(), Ok(&lock));
-        let words = lock
-            .packages
-            .iter()
-            .flat_map(|own| [own.name.to_string()].into_iter().chain(own.files.keys().cloned()));
+        let words = lock.packages.iter().flat_map(|package| {
+            [package.name.to_string()].into_iter().chain(package.files.keys().cloned())
+        });
         assert_eq!(
             (&*words.collect::<Vec<_>>().join(" "), lock.warnings.len()),
             (expected, warnings)
@@ -178,7 +177,8 @@ fn wheels_are_chosen_by_their_tags() {
         ("py2.py3-none-macosx_10_9_universal2", "macos/arm64 3.12.1", "linux/arm64"),
         ("pp310-pypy310_pp73-win32", "windows/386", "/ 3.10"),
     ] {
-        let runs = [fits, other].map(|own| machine(own).runs_wheel(&format!("a-1-{tags}.whl")));
+        let runs =
+            [fits, other].map(|platform| machine(platform).runs_wheel(&format!("a-1-{tags}.whl")));
         assert_eq!(runs, [true, false], "{tags}");
     }
 }
@@ -186,7 +186,7 @@ fn wheels_are_chosen_by_their_tags() {
 #[test]
 fn versions_and_hashes_choose_as_in_pip() {
     let [listed, later] =
-        ["1", "2"].map(|own| format!("sha256:{}", own.repeat(64)).parse::<Digest>().unwrap());
+        ["1", "2"].map(|digit| format!("sha256:{}", digit.repeat(64)).parse::<Digest>().unwrap());
     let package =
         read(&format!("a==1.0 --hash={listed}"), "linux/amd64").unwrap().packages.remove(0);
     assert_eq!(
@@ -265,9 +265,9 @@ proptest! {
         }
         let uv = format!("version = 1\nrequires-python = '>=3'\nmanifest.requirements = [{needs}]\n{uv}");
         for text in [pip, pylock, uv, poetry, pnpm, yarn, format!("{:#}", json!({ "lockfileVersion": 2, "packages": npm }))] {
-            let found = read(&text.replace('\n', end), "linux/amd64").unwrap().packages.into_iter().map(|own| {
-                let file = format!("{}-{}.zip", own.name.repository, own.name.version.as_ref().unwrap());
-                (file.clone(), own.digests_of(&file)[0].hex())
+            let found = read(&text.replace('\n', end), "linux/amd64").unwrap().packages.into_iter().map(|package| {
+                let file = format!("{}-{}.zip", package.name.repository, package.name.version.as_ref().unwrap());
+                (file.clone(), package.digests_of(&file)[0].hex())
             });
             prop_assert_eq!(&found.collect::<Vec<_>>(), &expected, "{}", text);
         }

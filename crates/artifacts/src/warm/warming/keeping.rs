@@ -120,8 +120,8 @@ impl Warming<'_> {
         let request = KeepRequest { host: self.host(), keeps, lease: *lease.id.lock() };
         let mut kept = lease.keeper.make(request).await?.keeps;
         // A branch and its commit are one keep, and all its rows are the same.
-        kept.sort_by(|one, other| one.name.cmp(&other.name));
-        kept.dedup_by(|one, other| one.name == other.name);
+        kept.sort_by(|keep, other| keep.name.cmp(&other.name));
+        kept.dedup_by(|keep, other| keep.name == other.name);
         for warning in kept.iter().filter_map(KeepSummary::warning) {
             self.observer.warn(&warning);
         }
@@ -133,7 +133,7 @@ impl Warming<'_> {
             });
             if is_plain
                 && let Ok(Some(report)) = self.requests.check(&item.wanted.request).await
-                && report.stored.is_some_and(|own| own.needs_origin)
+                && report.stored.is_some_and(|stored| stored.needs_origin)
             {
                 self.observer.warn(&format!(
                     "{} is not served while its origin fails, because that wants to see each request; set immutable = true in its route if that is safe",
@@ -251,7 +251,7 @@ fn keep_name(target: &WarmTarget) -> String {
 fn not_kept(target: &WarmTarget, keeps: &[KeepSummary]) -> WarmError {
     let is_related = |keep: &&KeepSummary| {
         let both = target.name().zip(keep.name.parse::<ArtifactName>().ok());
-        both.is_some_and(|(own, other)| own.kind == other.kind && own.selects(&other.repository))
+        both.is_some_and(|(name, other)| name.kind == other.kind && name.selects(&other.repository))
     };
     let related = keeps.iter().filter(is_related).take(MAX_NAMED);
     let advice = match related.map(|keep| &*keep.name).collect::<Vec<_>>().join(", ") {

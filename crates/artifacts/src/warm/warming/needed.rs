@@ -26,7 +26,7 @@ impl Warming<'_> {
         &mut self,
         mirrors: &HashMap<&'static str, String>,
     ) -> Result<(), WarmError> {
-        let most = self.targets.len() + MAX_TAKEN;
+        let max_targets = self.targets.len() + MAX_TAKEN;
         let mut unread = 0..self.targets.len();
         while !unread.is_empty() {
             self.read_needs(unread.clone()).await?;
@@ -41,7 +41,7 @@ impl Warming<'_> {
                         });
                     }
                 }
-                if self.targets.len() > most {
+                if self.targets.len() > max_targets {
                     let why = format!(
                         "leads to more than {MAX_TAKEN} other repositories; name those that you want, without --with-needed"
                     );

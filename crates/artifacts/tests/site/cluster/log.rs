@@ -124,8 +124,8 @@ impl Log {
     }
 
     /// Whether messages pass between two members.
-    pub(crate) fn connects(&self, one: u64, other: u64) -> bool {
-        self.state.borrow().connects(one, other)
+    pub(crate) fn connects(&self, member: u64, other: u64) -> bool {
+        self.state.borrow().connects(member, other)
     }
 
     pub(super) fn change(&self, member: u64, change: impl FnOnce(&mut MemberState)) {
@@ -174,15 +174,15 @@ impl LogState {
         self.last_index()
     }
 
-    pub(super) fn connects(&self, one: u64, other: u64) -> bool {
-        one == other || [one, other].iter().all(|member| self.members[member].is_connected())
+    pub(super) fn connects(&self, member: u64, other: u64) -> bool {
+        member == other || [member, other].iter().all(|member| self.members[member].is_connected())
     }
 
     /// Whether one member takes another one for present.
-    pub(super) fn hears(&self, one: u64, other: u64) -> bool {
+    pub(super) fn hears(&self, member: u64, other: u64) -> bool {
         let now = wall_clock::simulated();
         let is_heard = |member: &MemberState| member.is_connected() || now < member.heard_until;
-        one == other || [one, other].iter().all(|member| is_heard(&self.members[member]))
+        member == other || [member, other].iter().all(|member| is_heard(&self.members[member]))
     }
 
     pub(super) fn has_majority(&self, member: u64) -> bool {

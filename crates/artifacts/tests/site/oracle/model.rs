@@ -211,10 +211,10 @@ impl Model {
         }
     }
 
-    /// The members have changed, so a file may have no more than `most` replicas, and on any of them.
-    pub(crate) fn note_members(&mut self, most: usize) {
+    /// The members have changed, so a file may have no more than `max_members` replicas, and on any of them.
+    pub(crate) fn note_members(&mut self, max_members: usize) {
         for replicas in self.replicas.values_mut() {
-            replicas.reported = replicas.reported.min(most);
+            replicas.reported = replicas.reported.min(max_members);
             replicas.uncounted.clear();
         }
     }

@@ -224,8 +224,8 @@ impl Run {
 
     /// Gives the members a moment to notice each other, as an operator would who waits for readiness.
     fn note_members(&mut self) {
-        let most = self.site.machines.len();
-        self.change_models(|model| model.note_members(most));
+        let max_members = self.site.machines.len();
+        self.change_models(|model| model.note_members(max_members));
         self.site.timeline.pass(Duration::from_secs(2));
     }
 

@@ -85,8 +85,8 @@ impl Generator {
             42..46 if !self.setup.is_offline => self.overtaken_download(pick),
             30..55 => {
                 // Most commands take tens of events, and some take hundreds.
-                let most = self.random.one_of(&[10, 30, 60, 120, 300]);
-                let events = self.events(most);
+                let limit = self.random.one_of(&[10, 30, 60, 120, 300]);
+                let events = self.events(limit);
                 vec![Step::Interrupt(pick, self.command(), events, self.interruption())]
             }
             55..73 => self.trouble_of_members(pick),
@@ -290,8 +290,8 @@ impl Generator {
         if self.stored.is_empty() { self.version() } else { self.random.one_of(&self.stored) }
     }
 
-    fn events(&mut self, most: u64) -> u32 {
-        1 + u32::try_from(self.random.below(most)).expect("a small number")
+    fn events(&mut self, limit: u64) -> u32 {
+        1 + u32::try_from(self.random.below(limit)).expect("a small number")
     }
 
     fn pick(&mut self) -> Pick {
