@@ -39,7 +39,8 @@ impl Tags {
             if end.is_some() || self.held.len() == MAX_TAG_BYTES {
                 take(if end.is_some() { Piece::Tag(&self.held) } else { Piece::Text(&self.held) });
                 self.held.clear();
-                (self.quote, self.is_after_equals) = (None, false);
+                self.quote = None;
+                self.is_after_equals = false;
             }
             bytes = rest;
         }

@@ -156,7 +156,8 @@ impl<'a> ListSearch<'a> {
         if page.len() > self.room() {
             return Err(ListError::TooLong);
         }
-        (self.pages, self.read_bytes) = (self.pages + 1, self.read_bytes + page.len());
+        self.pages += 1;
+        self.read_bytes += page.len();
         let mut json = serde_json::Deserializer::from_slice(page);
         let read = json.deserialize_seq(&mut *self).and_then(|()| json.end());
         if self.found.len() > MAX_LIST_BYTES {
@@ -345,7 +346,8 @@ impl ListEntry {
     fn sibling(&self, stated: Option<Value>, has_blobs: bool) -> String {
         let mut sibling = stated.unwrap_or_else(|| json!({ "rfilename": self.path }));
         if has_blobs {
-            (sibling["size"], sibling["blobId"]) = (json!(self.size), json!(self.oid));
+            sibling["size"] = json!(self.size);
+            sibling["blobId"] = json!(self.oid);
             if let Some(LargeFile { oid, size, pointer_size, .. }) = &self.lfs {
                 sibling["lfs"] =
                     json!({ "sha256": oid, "size": size, "pointerSize": pointer_size });

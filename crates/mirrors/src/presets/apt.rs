@@ -174,7 +174,8 @@ fn in_packages(index: &str, path: &str) -> Box<dyn Search> {
     in_lines(move |line| {
         let value = |field: &[u8]| std::str::from_utf8(line.strip_prefix(field)?.trim_ascii()).ok();
         if line.trim_ascii().is_empty() {
-            (is_named, digest) = (false, None);
+            is_named = false;
+            digest = None;
         } else if let Some(name) = value(b"Filename:") {
             let name = name.trim_start_matches("./");
             let root = path.strip_suffix(name).filter(|root| root.ends_with('/'));

@@ -108,12 +108,14 @@ impl KindRules for Releases {
                         || known.folder.is_none() && known.digest == file.digest
                 };
                 if let Some(known) = record.files.iter().find(is_same) {
-                    let size = file.size;
-                    let digest = file.digest.clone();
-                    let blob = file.blob.clone();
                     listed.insert(
                         index_of(record),
-                        RecordedFile { size, digest, blob, ..known.clone() },
+                        RecordedFile {
+                            size: file.size,
+                            digest: file.digest.clone(),
+                            blob: file.blob.clone(),
+                            ..known.clone()
+                        },
                     );
                 }
             }
