@@ -96,7 +96,8 @@ pub(super) async fn measure(
         let beside = findings.by_ref().take(count).zip(places);
         for (probed, place) in beside.chain(file.whole.map(|(key, probed)| (probed, Some(key)))) {
             if let Some(place) = place.filter(|_| probed.is_found && !best.is_whole()) {
-                (path, body_key) = (repository.path_of(place), Some(place.key.clone()));
+                path = repository.path_of(place);
+                body_key = Some(place.key.clone());
             }
             best = best.or(probed);
         }

@@ -76,7 +76,8 @@ impl KeptVersion {
             let mut key = StoredKey { key: stem.clone(), base: 0, is_elsewhere: false };
             let owner = owners.of(&ResponseKey::parse(&format!("{stem}#name")));
             let (at, place) = if let Some(owner) = owner {
-                (key.base, key.is_elsewhere) = (owner.base, owner.is_elsewhere);
+                key.base = owner.base;
+                key.is_elsewhere = owner.is_elsewhere;
                 (owner.place, place_of(stem, owner.base, owner.is_elsewhere))
             } else if let Some((at, route)) =
                 mirrors().find(|(_, route)| path.starts_with(&route.settings.path))

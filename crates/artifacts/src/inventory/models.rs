@@ -166,8 +166,9 @@ impl<'a> ModelKeys<'a> {
             for name in keys.iter_mut().filter(|name| name.key.form() == KeyForm::Name) {
                 let listed = self.lists.get(&name.revision).and_then(|list| list.files.get(file));
                 if let Some(content) = listed.filter(|content| content.digest.is_some()) {
-                    (name.commit, name.content, is_known) =
-                        (Some(name.revision.clone()), content.clone(), true);
+                    name.commit = Some(name.revision.clone());
+                    name.content = content.clone();
+                    is_known = true;
                 }
             }
             for name in keys
@@ -191,7 +192,8 @@ impl<'a> ModelKeys<'a> {
             let commit = stated.unwrap_or_else(|| name.revision.clone());
             point(&mut self.pointers, &mut self.sightings, &name.revision, &probed, &commit);
             note_stored(&mut self.stored_ms, &commit, &probed);
-            (name.commit, name.content) = (Some(commit), FileContent::of(&probed));
+            name.commit = Some(commit);
+            name.content = FileContent::of(&probed);
         }
     }
 

@@ -19,6 +19,7 @@ use super::messages::KeepLoss;
 use crate::cluster::{MemberAnswer, MemberCall, ask};
 use crate::error::KeepError;
 use crate::ledger::SiteLedger;
+use crate::storage::KeepStorage;
 use crate::units::human_bytes;
 
 /// How long a member waits for responses that are being stored.
@@ -39,6 +40,7 @@ const PROBE: &str = "\u{1}room";
 #[derive(Debug)]
 pub(super) struct KeepMembers {
     pub(super) ledger: Arc<SiteLedger>,
+    pub(super) storage: KeepStorage,
     /// Set once the node has routes.
     pub(super) proxy: OnceLock<Arc<Proxy>>,
     pub(super) losses: KnownLosses,
@@ -96,7 +98,7 @@ impl KeepMembers {
     }
 
     pub(super) async fn local_contents(&self, stems: &[String]) -> Vec<StemContent> {
-        let responses = &self.ledger.copy.storage.responses;
+        let responses = &self.storage.responses;
         let mut contents = Vec::new();
         for stems in stems.chunks(READS_AT_ONCE) {
             let found = join_all(stems.iter().map(|stem| responses.content_of(stem))).await;
@@ -151,7 +153,7 @@ impl KeepMembers {
         tag: &str,
         cursor: u64,
     ) -> Result<MemberAnswer, KeepError> {
-        let storage = &self.ledger.copy.storage;
+        let storage = &self.storage;
         let mut walk = storage.disks.walk_tag(tag, cursor).await;
         let mut keys = Vec::new();
         let mut key_bytes = 0;
@@ -199,7 +201,7 @@ impl KeepMembers {
     /// As [`Self::lack_of_room`], for the records of an import without a keep. They may exceed the limit by a part, so that a site whose
     /// keeps are full can still import.
     pub(super) async fn lack_of_room_for_records(&self, bytes: u64) -> Option<String> {
-        let disks = &self.ledger.copy.storage.disks;
+        let disks = &self.storage.disks;
         if disks.kept_bytes().saturating_add(bytes) <= disks.keep_limit() + disks.keep_limit() / 8 {
             return None;
         }
@@ -208,7 +210,7 @@ impl KeepMembers {
 
     /// The refusal, if this node cannot keep that much more.
     pub(super) async fn lack_of_room(&self, bytes: u64) -> Option<String> {
-        let storage = &self.ledger.copy.storage;
+        let storage = &self.storage;
         if bytes == 0
             || storage.disks.kept_bytes().saturating_add(bytes) <= storage.disks.keep_limit()
         {

@@ -40,7 +40,9 @@ impl RecentRecords {
 
     /// The records of a repository, for a client. `None`: it has none, or this member lacks changes.
     pub(crate) async fn get(&self, name: &ArtifactName) -> Option<Arc<RepositoryRecords>> {
-        self.ledger.await_changes().await.then_some(())?;
+        if !self.ledger.await_changes().await {
+            return None;
+        }
         let key = format!("{}:{}", name.kind.about().name, name.repository);
         let generation = self.ledger.copy.revision.count();
         if let Some((known, _)) =

@@ -54,6 +54,7 @@ pub struct Keeps {
 impl Keeps {
     pub(crate) async fn open(ledger: Arc<SiteLedger>) -> Arc<Self> {
         let members = Arc::new(KeepMembers {
+            storage: ledger.copy.storage.clone(),
             ledger: ledger.clone(),
             proxy: OnceLock::new(),
             losses: KnownLosses::default(),
@@ -357,7 +358,7 @@ impl Keeps {
     }
 
     pub(crate) fn storage(&self) -> &KeepStorage {
-        &self.ledger.copy.storage
+        &self.members.storage
     }
 
     /// What the members that answer have together under each stem.

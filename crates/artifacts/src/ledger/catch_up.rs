@@ -313,10 +313,10 @@ impl MemberLedger<'_> {
     }
 
     async fn await_log(self) -> Result<(), KeepError> {
-        let is_ready = self.cluster.ready(STATUS_TIMEOUT).await;
-        is_ready
-            .then_some(())
-            .ok_or(KeepError::Busy("no majority of the members answers; start the others"))
+        if self.cluster.ready(STATUS_TIMEOUT).await {
+            return Ok(());
+        }
+        Err(KeepError::Busy("no majority of the members answers; start the others"))
     }
 }
 

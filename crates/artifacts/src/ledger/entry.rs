@@ -95,7 +95,9 @@ impl EntryReader {
         for (offset, part) in
             parts.iter().map(|(offset, part)| (*offset, &part[..])).chain([(offset, last)])
         {
-            (offset == json.len() as u64).then_some(())?;
+            if offset != json.len() as u64 {
+                return None;
+            }
             json.extend_from_slice(part);
         }
         serde_json::from_slice(&json).ok()

@@ -57,7 +57,8 @@ impl<'a> MarkerReader<'a> {
                 self.comparison()?
             };
             if self.take("or") {
-                (any, all) = (any || all, true);
+                any = any || all;
+                all = true;
             } else if !self.take("and") {
                 return Some(any || all);
             }

@@ -296,7 +296,9 @@ impl VoterLoad<'_> {
                 let offers = eligible().filter(|at| holders >> at & 1 == 0).filter_map(|at| {
                     let Voter { id, capacity: KeepCapacity { bytes, region_size }, .. } =
                         voters[at];
-                    (len <= bytes).then_some(())?;
+                    if len > bytes {
+                        return None;
+                    }
                     let [before, after] =
                         [shares[at], shares[at] + len].map(|len| Disks::claim_of(region_size, len));
                     let used = (self.used[at] + after).saturating_sub(before);

@@ -61,9 +61,11 @@ impl Platform {
             "loongarch64" => "loong64",
             same => same,
         };
-        let os = os.into();
-        let architecture = architecture.into();
-        Self(ImagePlatform { os, architecture, variant: variant.map(Into::into) })
+        Self(ImagePlatform {
+            os: os.into(),
+            architecture: architecture.into(),
+            variant: variant.map(Into::into),
+        })
     }
 
     pub(super) fn of_this_machine() -> Self {

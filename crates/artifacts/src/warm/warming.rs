@@ -1,4 +1,5 @@
 //! [`Warming`]: lists the files of all targets, sees that they fit, fetches them, and checks that they are still there.
+mod item;
 mod keeping;
 mod needed;
 
@@ -12,9 +13,9 @@ use futures_util::{FutureExt as _, StreamExt as _};
 use http::Method;
 use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::RecordKind;
-use straightway_proxy::Reason;
 use straightway_proxy::explain::CheckReport;
 
+use self::item::Item;
 use self::keeping::KeepLease;
 use super::error::{WarmError, shown};
 use super::listing::{Lister, Wanted, WarmOptions};
@@ -73,19 +74,6 @@ struct TargetState {
     has_failed: AtomicBool,
     /// Whether no further request is sent for it.
     is_given_up: AtomicBool,
-}
-
-/// A response that one or more targets need.
-struct Item {
-    wanted: Wanted,
-    targets: Vec<usize>,
-    /// The longest body that its route stores.
-    max_object: u64,
-    is_kept: bool,
-    /// Whether each request so far has found it in the cache.
-    was_present: bool,
-    /// The result of the last check.
-    is_stored: bool,
 }
 
 impl<'a> Warming<'a> {
@@ -342,8 +330,9 @@ impl<'a> Warming<'a> {
             self.rooms.learn(&report);
             let CheckReport { stored, max_object, is_kept, .. } = report;
             let item = &mut self.items[at];
-            (item.max_object, item.is_kept, item.is_stored) =
-                (max_object, is_kept, stored.is_some());
+            item.max_object = max_object;
+            item.is_kept = is_kept;
+            item.is_stored = stored.is_some();
             item.wanted.len = item.wanted.len.or(stored.and_then(|stored| stored.len));
         }
         Ok(())
@@ -570,37 +559,5 @@ impl TargetState {
             has_failed: AtomicBool::new(false),
             is_given_up: AtomicBool::new(false),
         }
-    }
-}
-
-impl Item {
-    fn new(wanted: Wanted) -> Self {
-        let targets = Vec::new();
-        let max_object = u64::MAX;
-        Self { wanted, targets, max_object, is_kept: false, was_present: true, is_stored: false }
-    }
-
-    /// Whether it was delivered, and is not stored.
-    fn is_missing(&self) -> bool {
-        !self.is_stored && !self.wanted.receipts.is_empty()
-    }
-
-    /// Why the node has said that it does not store it.
-    fn reason(&self) -> Option<Reason> {
-        self.wanted.receipts.iter().find_map(|receipt| match receipt.outcome {
-            Outcome::NotStored(reason) => reason,
-            Outcome::Present | Outcome::Fetched => None,
-        })
-    }
-
-    /// Whether another request could have it stored.
-    fn may_be_stored(&self) -> bool {
-        self.reason().is_none_or(|reason| {
-            use Reason::{CannotStore, NoRoom, OtherMember, Superseded, Unusable, Unverified};
-            matches!(
-                reason,
-                CannotStore | NoRoom | OtherMember | Superseded | Unusable | Unverified
-            )
-        })
     }
 }

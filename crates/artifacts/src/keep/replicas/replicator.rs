@@ -234,11 +234,11 @@ impl Replicator {
     }
 
     pub(super) fn disks(&self) -> &Disks {
-        &self.members.ledger.copy.storage.disks
+        &self.members.storage.disks
     }
 
     pub(super) fn store(&self) -> &ResponseStore {
-        &self.members.ledger.copy.storage.responses
+        &self.members.storage.responses
     }
 
     fn capacity(&self) -> KeepCapacity {

@@ -225,9 +225,12 @@ impl Item {
             if last.path != request.path {
                 files.push(WantedFile { path: request.path.clone(), ..WantedFile::default() });
             }
-            let path = last.path.clone();
-            let digest = wanted.digest.clone();
-            files.push(WantedFile { path, digest, bytes: wanted.len, ..WantedFile::default() });
+            files.push(WantedFile {
+                path: last.path.clone(),
+                digest: wanted.digest.clone(),
+                bytes: wanted.len,
+                ..WantedFile::default()
+            });
         }
         files
     }

@@ -1,0 +1,56 @@
+//! [`Item`]: the state of one response during a run.
+
+use straightway_proxy::Reason;
+
+use crate::warm::listing::Wanted;
+use crate::warm::requests::Outcome;
+
+/// A response that one or more targets need.
+pub(super) struct Item {
+    pub(super) wanted: Wanted,
+    pub(super) targets: Vec<usize>,
+    /// The longest body that its route stores.
+    pub(super) max_object: u64,
+    pub(super) is_kept: bool,
+    /// Whether each request so far has found it in the cache.
+    pub(super) was_present: bool,
+    /// The result of the last check.
+    pub(super) is_stored: bool,
+}
+
+impl Item {
+    pub(super) fn new(wanted: Wanted) -> Self {
+        Self {
+            wanted,
+            targets: Vec::new(),
+            max_object: u64::MAX,
+            is_kept: false,
+            was_present: true,
+            is_stored: false,
+        }
+    }
+
+    /// Whether it was delivered, and is not stored.
+    pub(super) fn is_missing(&self) -> bool {
+        !self.is_stored && !self.wanted.receipts.is_empty()
+    }
+
+    /// Why the node has said that it does not store it.
+    pub(super) fn reason(&self) -> Option<Reason> {
+        self.wanted.receipts.iter().find_map(|receipt| match receipt.outcome {
+            Outcome::NotStored(reason) => reason,
+            Outcome::Present | Outcome::Fetched => None,
+        })
+    }
+
+    /// Whether another request could have it stored.
+    pub(super) fn may_be_stored(&self) -> bool {
+        self.reason().is_none_or(|reason| {
+            use Reason::{CannotStore, NoRoom, OtherMember, Superseded, Unusable, Unverified};
+            matches!(
+                reason,
+                CannotStore | NoRoom | OtherMember | Superseded | Unusable | Unverified
+            )
+        })
+    }
+}
