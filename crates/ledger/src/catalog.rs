@@ -3,7 +3,7 @@ use std::collections::BTreeSet;
 
 use crate::effects::Effects;
 use crate::error::LedgerError;
-use crate::index::{Index, KeyUses, User};
+use crate::index::{KeyUser, KeyUses, PairIndex};
 use crate::names::{ItemId, LeaseId, RepositoryId, TagId, Text};
 use crate::state::{
     ChangeId, Discard, File, HoldEnd, Item, Lease, LeasePhase, Snapshot, TagEntry, TagHistory,
@@ -23,18 +23,18 @@ pub(crate) struct Catalog {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Indexes {
     pub(crate) keys: KeyUses,
-    pub(crate) items_by_purge_tag: Index<Text, ItemId>,
-    pub(crate) items_by_hold_end: Index<u64, ItemId>,
-    pub(crate) own_versions: Index<RepositoryId, ItemId>,
+    pub(crate) items_by_purge_tag: PairIndex<Text, ItemId>,
+    pub(crate) items_by_hold_end: PairIndex<u64, ItemId>,
+    pub(crate) own_versions: PairIndex<RepositoryId, ItemId>,
     /// In the order in which they were recorded.
-    pub(crate) versions_by_alias: Index<RepositoryId, (u64, ItemId)>,
-    pub(crate) tags_by_key: Index<Text, TagId>,
-    pub(crate) tags_by_version: Index<ItemId, TagId>,
+    pub(crate) versions_by_alias: PairIndex<RepositoryId, (u64, ItemId)>,
+    pub(crate) tags_by_key: PairIndex<Text, TagId>,
+    pub(crate) tags_by_version: PairIndex<ItemId, TagId>,
 }
 
 /// What an edit may change of an item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Scope {
+pub(crate) enum EditScope {
     All,
     /// Only its holds, so that the number of its files costs nothing while it stays held.
     Holds,
@@ -97,24 +97,29 @@ impl Catalog {
     }
 
     /// Changes an item, which is empty if it is new. It ends unless it [lasts](Item::lasts) afterwards.
-    pub(crate) fn edit_item(&mut self, id: &ItemId, scope: Scope, edit: impl FnOnce(&mut Item)) {
+    pub(crate) fn edit_item(
+        &mut self,
+        id: &ItemId,
+        scope: EditScope,
+        edit: impl FnOnce(&mut Item),
+    ) {
         self.effects.edited.insert(id.clone());
         let earlier = self.state.content.items.remove(id);
         let is_new = earlier.is_none();
         let mut item = earlier.unwrap_or_default();
         let was_held = item.is_held();
-        if scope == Scope::All {
+        if scope == EditScope::All {
             self.indexes.set_files(id, &item, was_held, false);
         }
         self.indexes.set_holds(id, &item, false);
         edit(&mut item);
         let lasts = item.lasts();
         let has_new_claims = item.is_held() != was_held || !lasts;
-        if scope == Scope::Holds && has_new_claims {
+        if scope == EditScope::Holds && has_new_claims {
             self.indexes.set_files(id, &item, was_held, false);
         }
         if lasts {
-            if scope == Scope::All || has_new_claims {
+            if scope == EditScope::All || has_new_claims {
                 self.indexes.set_files(id, &item, item.is_held(), true);
             }
             self.indexes.set_holds(id, &item, true);
@@ -125,7 +130,12 @@ impl Catalog {
     }
 
     /// As [`Self::edit_item`], and reports the item if it has fewer holds or files afterwards.
-    pub(crate) fn reduce_item(&mut self, id: &ItemId, scope: Scope, edit: impl FnOnce(&mut Item)) {
+    pub(crate) fn reduce_item(
+        &mut self,
+        id: &ItemId,
+        scope: EditScope,
+        edit: impl FnOnce(&mut Item),
+    ) {
         let holds = |catalog: &Self| catalog.item(id).map_or(0, |item| item.holds().count());
         let earlier_holds = holds(self);
         let facts = |catalog: &Self| catalog.item(id).map_or(0, Item::fact_count);
@@ -183,7 +193,7 @@ impl Catalog {
         member: Option<u64>,
     ) {
         let mut lease = self.state.leases.remove(&id).unwrap_or_default();
-        let user = User::Lease(id);
+        let user = KeyUser::Lease(id);
         let was_protected = is_protected(&lease);
         lease.renewal = change.number;
         lease.phase = lease.phase.max(phase);
@@ -215,7 +225,7 @@ impl Catalog {
         let purged: Vec<_> = lease.files.extract_if(.., |_, file| is_purged(file)).collect();
         let mut blobs = BTreeSet::new();
         for (key, file) in purged {
-            self.indexes.keys.set(&file, &User::Lease(id), is_protected(&lease), false);
+            self.indexes.keys.set(&file, &KeyUser::Lease(id), is_protected(&lease), false);
             lease.purged_keys.insert(key);
             blobs.extend(file.blob);
         }
@@ -231,14 +241,14 @@ impl Catalog {
         for file in
             lease.files().filter(|file| file.blob.as_ref().is_some_and(|blob| blobs.contains(blob)))
         {
-            self.indexes.keys.set(file, &User::Lease(id), is_protected(lease), true);
+            self.indexes.keys.set(file, &KeyUser::Lease(id), is_protected(lease), true);
         }
     }
 
     pub(crate) fn end_lease(&mut self, id: LeaseId) {
         let Some(lease) = self.state.leases.remove(&id) else { return };
         for file in lease.files() {
-            self.indexes.keys.set(file, &User::Lease(id), is_protected(&lease), false);
+            self.indexes.keys.set(file, &KeyUser::Lease(id), is_protected(&lease), false);
         }
         self.effects.discards.extend(lease.withheld);
     }
@@ -246,7 +256,7 @@ impl Catalog {
     /// Whether responses may go now. If only leases use them, they go when the last one ends.
     fn may_discard(&mut self, discard: &Discard) -> bool {
         let (Discard::Key(key) | Discard::Stem(key)) = discard else { return true };
-        let leases: Option<Vec<_>> = self.indexes.keys.users(key).map(User::lease).collect();
+        let leases: Option<Vec<_>> = self.indexes.keys.users(key).map(KeyUser::lease).collect();
         let Some(leases) = leases else { return false };
         for id in &leases {
             if let Some(lease) = self.state.leases.get_mut(id) {
@@ -284,7 +294,7 @@ impl Indexes {
         let mut indexes = Self::default();
         let mut key_uses = Vec::new();
         for (id, item) in &state.content.items {
-            let user = User::item(id);
+            let user = KeyUser::item(id);
             for file in item.all_files() {
                 key_uses.extend(KeyUses::of_file(file, &user, item.is_held()));
                 indexes.set_purge_tags(id, file, true);
@@ -292,7 +302,7 @@ impl Indexes {
             indexes.set_holds(id, item, true);
         }
         for (id, lease) in &state.leases {
-            let user = User::Lease(*id);
+            let user = KeyUser::Lease(*id);
             for file in lease.files() {
                 key_uses.extend(KeyUses::of_file(file, &user, is_protected(lease)));
             }
@@ -314,7 +324,7 @@ impl Indexes {
     }
 
     fn set_files(&mut self, id: &ItemId, item: &Item, is_held: bool, is_present: bool) {
-        let user = User::item(id);
+        let user = KeyUser::item(id);
         for file in item.all_files() {
             self.keys.set(file, &user, is_held, is_present);
             self.set_purge_tags(id, file, is_present);

@@ -1,4 +1,4 @@
-//! [`Index`] and [`KeyUses`]: from a value to the things that have it.
+//! [`PairIndex`] and [`KeyUses`]: from a value to the things that have it.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,16 +14,16 @@ const MIN_RUN_LEN: usize = 8192;
 
 /// Pairs that are found by their first half. `None` is never stored, and marks where a search begins.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Index<K, V>(BTreeSet<(K, Option<V>)>);
+pub(crate) struct PairIndex<K, V>(BTreeSet<(K, Option<V>)>);
 
-impl<K, V> Default for Index<K, V> {
+impl<K, V> Default for PairIndex<K, V> {
     fn default() -> Self {
         Self(BTreeSet::new())
     }
 }
 
 /// Sorts once, which is several times as fast as inserting each pair.
-impl<K: Ord + Send, V: Ord + Send> FromIterator<(K, V)> for Index<K, V> {
+impl<K: Ord + Send, V: Ord + Send> FromIterator<(K, V)> for PairIndex<K, V> {
     fn from_iter<I: IntoIterator<Item = (K, V)>>(pairs: I) -> Self {
         let mut pairs: Vec<_> = pairs.into_iter().map(|(key, value)| (key, Some(value))).collect();
         // The set then only merges the runs.
@@ -33,7 +33,7 @@ impl<K: Ord + Send, V: Ord + Send> FromIterator<(K, V)> for Index<K, V> {
     }
 }
 
-impl<K: Ord + Clone, V: Ord> Index<K, V> {
+impl<K: Ord + Clone, V: Ord> PairIndex<K, V> {
     pub(crate) fn set(&mut self, key: K, value: V, is_present: bool) {
         let pair = (key, Some(value));
         if is_present {
@@ -61,7 +61,7 @@ impl<K: Ord + Clone, V: Ord> Index<K, V> {
     }
 }
 
-impl<V: Ord> Index<Text, V> {
+impl<V: Ord> PairIndex<Text, V> {
     pub(crate) fn with_prefix<'a>(
         &'a self,
         prefix: &'a Text,
@@ -86,13 +86,13 @@ impl<V: Ord> Index<Text, V> {
 
 /// Something that needs a key.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum User {
+pub(crate) enum KeyUser {
     /// Shared, because the index has it once for each key.
     Item(Arc<ItemId>),
     Lease(LeaseId),
 }
 
-impl User {
+impl KeyUser {
     pub(crate) fn item(id: &ItemId) -> Self {
         Self::Item(Arc::new(id.clone()))
     }
@@ -110,7 +110,7 @@ impl User {
 pub(crate) struct KeyUse {
     /// The bytes to protect. `None`: the user is not held.
     claim: Reverse<Option<u64>>,
-    pub(crate) user: User,
+    pub(crate) user: KeyUser,
     /// As in [`File`]. A blob has none, because its key names its bytes.
     generation: Option<u32>,
 }
@@ -118,7 +118,7 @@ pub(crate) struct KeyUse {
 /// The users of each key in the caches.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct KeyUses {
-    pub(crate) index: Index<Text, KeyUse>,
+    pub(crate) index: PairIndex<Text, KeyUse>,
     /// The claims that the caches know, for the keys that the present change has touched.
     earlier_claims: BTreeMap<Text, Option<u64>>,
 }
@@ -127,7 +127,7 @@ impl KeyUses {
     /// Each use of a key that a file stands for.
     pub(crate) fn of_file<'a>(
         file: &'a File,
-        user: &'a User,
+        user: &'a KeyUser,
         is_protected: bool,
     ) -> impl Iterator<Item = (Text, KeyUse)> + 'a {
         file.keys().map(move |(key, bytes)| {
@@ -137,7 +137,13 @@ impl KeyUses {
         })
     }
 
-    pub(crate) fn set(&mut self, file: &File, user: &User, is_protected: bool, is_present: bool) {
+    pub(crate) fn set(
+        &mut self,
+        file: &File,
+        user: &KeyUser,
+        is_protected: bool,
+        is_present: bool,
+    ) {
         for (key, key_use) in Self::of_file(file, user, is_protected) {
             if !self.earlier_claims.contains_key(&key) {
                 self.earlier_claims.insert(key.clone(), self.claim(&key));
@@ -151,7 +157,7 @@ impl KeyUses {
     }
 
     /// The users of all stems that cover the key of a response.
-    pub(crate) fn users<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a User> {
+    pub(crate) fn users<'a>(&'a self, key: &'a str) -> impl Iterator<Item = &'a KeyUser> {
         stems_of(key).flat_map(|stem| self.index.get(&stem.into())).map(|key_use| &key_use.user)
     }
 
@@ -162,7 +168,7 @@ impl KeyUses {
 
     pub(crate) fn is_held(&self, key: &Text) -> bool {
         let mut protecting = self.index.get(key).take_while(|usage| usage.claim.0.is_some());
-        protecting.any(|usage| !matches!(usage.user, User::Lease(_)))
+        protecting.any(|usage| !matches!(usage.user, KeyUser::Lease(_)))
     }
 
     /// Each protected key with its bytes.

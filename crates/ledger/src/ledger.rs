@@ -7,7 +7,7 @@ use crate::change::{Action, Change, Command, Expiry};
 use crate::commands::{self, PruneObstacle};
 use crate::effects::Effects;
 use crate::error::LedgerError;
-use crate::index::User;
+use crate::index::KeyUser;
 use crate::names::{ItemId, LeaseId, LedgerId, MirrorId, RepositoryId, Text};
 use crate::state::{
     Address, ChangeId, Content, File, History, HoldEnd, Item, Lease, Moment, Position, Purge,
@@ -83,7 +83,7 @@ impl Ledger {
                 if let Command::Merge(theirs) = &command {
                     change.number = change.number.max(theirs.position.highest_number() + 1);
                 }
-                let report = commands::Report::begin(&self.catalog, &command, &stamp);
+                let report = commands::PendingReport::begin(&self.catalog, &command, &stamp);
                 commands::run(&mut self.catalog, command, change, stamp.time_ms);
                 if let Some(report) = report {
                     report.finish(&mut self.catalog, stamp, change);
@@ -257,7 +257,7 @@ impl Ledger {
 
     /// A test for the keys that nothing would use without these items.
     pub fn unused_without(&self, items: &[ItemId]) -> impl Fn(&str) -> bool + use<'_> {
-        let going: BTreeSet<_> = items.iter().map(User::item).collect();
+        let going: BTreeSet<_> = items.iter().map(KeyUser::item).collect();
         move |key: &str| self.catalog.indexes().keys.users(key).all(|user| going.contains(user))
     }
 

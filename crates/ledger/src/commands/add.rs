@@ -1,7 +1,7 @@
 //! Adds files, records, tags and holds.
 use std::collections::BTreeMap;
 
-use crate::catalog::{Catalog, Scope};
+use crate::catalog::{Catalog, EditScope};
 use crate::change::{Addition, NewHold, NewTag};
 use crate::error::LedgerError;
 use crate::names::{ItemId, TagId};
@@ -77,9 +77,9 @@ fn add_to_item(
         catalog.set_generation(file, change);
     }
     for predecessor in predecessors {
-        catalog.edit_item(&predecessor, Scope::All, |item| *item = Item::default());
+        catalog.edit_item(&predecessor, EditScope::All, |item| *item = Item::default());
     }
-    catalog.edit_item(id, Scope::All, |item| {
+    catalog.edit_item(id, EditScope::All, |item| {
         item.note_arrival(change, time_ms);
         item.add_files(files, change);
         for record in records {

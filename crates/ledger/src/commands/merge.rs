@@ -4,10 +4,10 @@
 //! [`Facts`].
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::catalog::{Catalog, Scope};
+use crate::catalog::{Catalog, EditScope};
 use crate::error::LedgerError;
 use crate::names::{MirrorId, RepositoryId};
-use crate::state::{Address, Content, Discard, Facts, Item, Position, Sides, TagHistory};
+use crate::state::{Address, Content, Discard, Facts, Item, MergeSides, Position, TagHistory};
 
 /// Far beyond any real number of changes, and far from an overflow.
 const MAX_NUMBER: u64 = 1 << 62;
@@ -32,12 +32,12 @@ pub(super) fn check(catalog: &Catalog, theirs: &Content) -> Result<(), LedgerErr
 
 pub(super) fn merge(catalog: &mut Catalog, theirs: &Content) {
     let our_position = catalog.state.content.position.clone();
-    let sides = Sides { ours: &our_position, theirs: &theirs.position };
+    let sides = MergeSides { ours: &our_position, theirs: &theirs.position };
     let mut earlier_keys = BTreeSet::new();
     let no_item = Item::default();
     for id in all_keys(&catalog.state.content.items, &theirs.items) {
         let their_item = theirs.items.get(&id).unwrap_or(&no_item);
-        catalog.reduce_item(&id, Scope::All, |item| {
+        catalog.reduce_item(&id, EditScope::All, |item| {
             earlier_keys.extend(item.keys().chain(their_item.keys()).cloned());
             item.merge(their_item, sides);
         });
@@ -64,7 +64,7 @@ pub(super) fn merge(catalog: &mut Catalog, theirs: &Content) {
 fn merge_facts<K: Ord + Clone, T: Ord + Clone>(
     ours: &mut BTreeMap<K, Facts<T>>,
     theirs: &BTreeMap<K, Facts<T>>,
-    sides: Sides<'_>,
+    sides: MergeSides<'_>,
 ) {
     let no_facts = Facts::default();
     for key in all_keys(ours, theirs) {

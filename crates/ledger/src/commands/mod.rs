@@ -9,7 +9,7 @@ mod report;
 pub use prune::PruneObstacle;
 pub(crate) use prune::obstacle;
 pub(crate) use purge::{is_touched, purged_items};
-pub(crate) use report::Report;
+pub(crate) use report::PendingReport;
 
 use crate::catalog::Catalog;
 use crate::change::Command;

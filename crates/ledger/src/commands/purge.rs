@@ -1,8 +1,8 @@
 //! Takes purged files out of items, leases and tags, and remembers revoked logins.
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::catalog::{Catalog, Scope};
-use crate::index::User;
+use crate::catalog::{Catalog, EditScope};
+use crate::index::KeyUser;
 use crate::names::{ItemId, Text};
 use crate::state::{ChangeId, Discard, File, Purge, Revocation, stems_of};
 
@@ -25,21 +25,21 @@ pub(crate) fn purged_items(
         assign(catalog, &purge, &mut by_user);
     }
     by_user.into_iter().filter_map(move |(user, purges)| {
-        let User::Item(id) = user else { return None };
+        let KeyUser::Item(id) = user else { return None };
         let loses_file = catalog.item(&id)?.all_files().any(|file| purges.covers(file));
         loses_file.then(|| ItemId::clone(&id))
     })
 }
 
 /// Adds a purge to the set of each item and lease that it may change.
-fn assign(catalog: &Catalog, purge: &Purge, by_user: &mut BTreeMap<User, PurgeSet>) {
+fn assign(catalog: &Catalog, purge: &Purge, by_user: &mut BTreeMap<KeyUser, PurgeSet>) {
     for user in users(catalog, purge).collect::<BTreeSet<_>>() {
         by_user.entry(user).or_default().insert(purge);
     }
 }
 
 pub(super) fn purge(catalog: &mut Catalog, purges: impl IntoIterator<Item = Purge>) {
-    let mut by_user = BTreeMap::<User, PurgeSet>::new();
+    let mut by_user = BTreeMap::<KeyUser, PurgeSet>::new();
     let mut tags = BTreeSet::new();
     for purge in purges {
         assign(catalog, &purge, &mut by_user);
@@ -50,9 +50,10 @@ pub(super) fn purge(catalog: &mut Catalog, purges: impl IntoIterator<Item = Purg
     }
     for (user, purges) in by_user {
         match user {
-            User::Item(id) => catalog
-                .reduce_item(&id, Scope::All, |item| item.drop_files(|file| purges.covers(file))),
-            User::Lease(id) => catalog.purge_lease(id, |file| purges.covers(file)),
+            KeyUser::Item(id) => catalog.reduce_item(&id, EditScope::All, |item| {
+                item.drop_files(|file| purges.covers(file))
+            }),
+            KeyUser::Lease(id) => catalog.purge_lease(id, |file| purges.covers(file)),
         }
     }
     // No service could tell where the tag of an own model leads.
@@ -70,14 +71,15 @@ pub(super) fn retag(
     let mut by_item = BTreeMap::<_, Vec<_>>::new();
     for (key, tags) in purge_tags {
         for key_use in catalog.indexes().keys.index.get(key) {
-            if let User::Item(id) = &key_use.user {
+            if let KeyUser::Item(id) = &key_use.user {
                 by_item.entry(id.clone()).or_default().push((key, tags));
             }
         }
     }
     for (id, changed) in by_item {
-        catalog
-            .edit_item(&id, Scope::All, |item| item.retag(&changed.into_iter().collect(), change));
+        catalog.edit_item(&id, EditScope::All, |item| {
+            item.retag(&changed.into_iter().collect(), change)
+        });
     }
 }
 
@@ -92,12 +94,12 @@ pub(super) fn revoke(catalog: &mut Catalog, mut revocations: Vec<Revocation>, ch
 }
 
 /// The items and leases that may have a covered file. A lease learns the tags of its files late, so each one may.
-fn users<'a>(catalog: &'a Catalog, purge: &'a Purge) -> impl Iterator<Item = User> + 'a {
+fn users<'a>(catalog: &'a Catalog, purge: &'a Purge) -> impl Iterator<Item = KeyUser> + 'a {
     let indexes = catalog.indexes();
     let tag = if let Purge::Tag(tag) = purge { Some(tag) } else { None };
     let tagged = tag.into_iter().flat_map(|tag| {
-        let leases = catalog.state.leases.keys().copied().map(User::Lease);
-        indexes.items_by_purge_tag.get(tag).map(User::item).chain(leases)
+        let leases = catalog.state.leases.keys().copied().map(KeyUser::Lease);
+        indexes.items_by_purge_tag.get(tag).map(KeyUser::item).chain(leases)
     });
     indexes.keys.index.near(purge).map(|key_use| key_use.user.clone()).chain(tagged)
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use straightway_mirrors::Preset;
 
 use super::purge::purge;
-use crate::catalog::{Catalog, Scope};
+use crate::catalog::{Catalog, EditScope};
 use crate::change::{Expiry, HoldSelector, Removal};
 use crate::names::ItemId;
 use crate::state::{Discard, Item, Position};
@@ -15,7 +15,7 @@ pub(super) fn release(catalog: &mut Catalog, selectors: &[HoldSelector]) {
             HoldSelector::Item(id) => (id, None),
             HoldSelector::One(id, owner) => (id, Some(owner)),
         };
-        catalog.reduce_item(id, Scope::Holds, |item| {
+        catalog.reduce_item(id, EditScope::Holds, |item| {
             item.end_holds(|hold| owner.is_none_or(|owner| hold.owner == *owner));
         });
     }
@@ -34,8 +34,9 @@ pub(super) fn expire(catalog: &mut Catalog, expiries: Vec<Expiry>) {
         }
     }
     for (id, expired) in holds {
-        catalog
-            .reduce_item(&id, Scope::Holds, |item| item.end_holds(|hold| expired.contains(hold)));
+        catalog.reduce_item(&id, EditScope::Holds, |item| {
+            item.end_holds(|hold| expired.contains(hold))
+        });
     }
 }
 
@@ -64,8 +65,9 @@ pub(super) fn remove(catalog: &mut Catalog, removal: Removal) {
         });
     }
     for id in &items {
-        catalog
-            .reduce_item(id, Scope::All, |item| keys.extend(std::mem::take(item).keys().cloned()));
+        catalog.reduce_item(id, EditScope::All, |item| {
+            keys.extend(std::mem::take(item).keys().cloned())
+        });
     }
     release(catalog, &removal.holds);
     let purges = removal.discards.iter().filter_map(|discard| match discard {
@@ -87,7 +89,7 @@ pub(super) fn forget(catalog: &mut Catalog, items: &[ItemId], as_of: &Position) 
     for id in items {
         let is_unused = |item: &Item| !item.is_held() && !item.has_file_unknown_to(as_of);
         if catalog.item(id).is_some_and(is_unused) && !carries_own_name(catalog, id) {
-            catalog.edit_item(id, Scope::All, |item| *item = Item::default());
+            catalog.edit_item(id, EditScope::All, |item| *item = Item::default());
         }
     }
 }

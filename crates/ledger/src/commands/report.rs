@@ -1,4 +1,4 @@
-//! [`Report`]: makes the entries of the history for a command.
+//! [`PendingReport`]: makes the entries of the history for a command.
 use std::collections::BTreeMap;
 
 use straightway_mirrors::Preset;
@@ -9,7 +9,7 @@ use crate::names::{TagId, Text};
 use crate::state::{ChangeId, HistoryAction, HistoryEntry, HistoryItem, HoldLength, Record};
 
 /// The facts about a command that have to be read before it runs.
-pub(crate) struct Report {
+pub(crate) struct PendingReport {
     action: HistoryAction,
     /// By name.
     items: BTreeMap<Text, HistoryItem>,
@@ -17,7 +17,7 @@ pub(crate) struct Report {
     earlier_versions: BTreeMap<TagId, Text>,
 }
 
-impl Report {
+impl PendingReport {
     /// `None`: the command gets no entry.
     pub(crate) fn begin(catalog: &Catalog, command: &Command, stamp: &Stamp) -> Option<Self> {
         stamp.note.as_ref()?;

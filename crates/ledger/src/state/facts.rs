@@ -14,7 +14,7 @@ pub(crate) struct Fact<T> {
 
 /// The positions of a ledger and of the copy that is merged into it.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Sides<'a> {
+pub(crate) struct MergeSides<'a> {
     pub(crate) ours: &'a Position,
     pub(crate) theirs: &'a Position,
 }
@@ -82,7 +82,7 @@ impl<T: Ord + Clone> Facts<T> {
         self.0.dedup();
     }
 
-    pub(crate) fn merge(&mut self, theirs: &Self, sides: Sides<'_>) {
+    pub(crate) fn merge(&mut self, theirs: &Self, sides: MergeSides<'_>) {
         self.0
             .retain(|fact| !sides.theirs.has(fact.made_by) || theirs.0.binary_search(fact).is_ok());
         self.extend(theirs.0.iter().filter(|fact| !sides.ours.has(fact.made_by)).cloned());

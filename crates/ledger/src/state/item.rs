@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use straightway_mirrors::record::{ArtifactRecord, RecordReason};
 
-use super::facts::{Facts, Sides};
+use super::facts::{Facts, MergeSides};
 use super::file::File;
 use super::position::{ChangeId, Position};
 use crate::names::{Owner, Text};
@@ -261,7 +261,7 @@ impl Item {
         }
     }
 
-    pub(crate) fn merge(&mut self, theirs: &Self, sides: Sides<'_>) {
+    pub(crate) fn merge(&mut self, theirs: &Self, sides: MergeSides<'_>) {
         self.files.merge(&theirs.files, sides);
         self.records.merge(&theirs.records, sides);
         self.holds.merge(&theirs.holds, sides);

@@ -13,7 +13,7 @@ mod tag;
 pub use content::{Content, Snapshot};
 pub(crate) use discard::stems_of;
 pub use discard::{Discard, NamedDiscard, Purge, Revocation};
-pub(crate) use facts::{Facts, Sides};
+pub(crate) use facts::{Facts, MergeSides};
 pub use file::{File, FileParts, FileRole};
 pub use history::{History, HistoryAction, HistoryEntry, HistoryItem, HistoryTarget, HoldLength};
 pub use item::{Hold, HoldEnd, Item, Moment, Record};

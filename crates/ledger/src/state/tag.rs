@@ -3,7 +3,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::facts::{Fact, Sides};
+use super::facts::{Fact, MergeSides};
 use super::item::Moment;
 use super::position::{ChangeId, Position};
 use crate::names::Text;
@@ -62,7 +62,7 @@ impl TagHistory {
     }
 
     /// Both sides keep their order. A new entry of theirs follows only those of ours that they had, so our other entries win over it.
-    pub(crate) fn merge(&mut self, theirs: &Self, sides: Sides<'_>) {
+    pub(crate) fn merge(&mut self, theirs: &Self, sides: MergeSides<'_>) {
         let ours = std::mem::take(&mut self.0);
         let our_places: BTreeMap<_, _> = ours.iter().zip(0..).collect();
         let last_known_before =
