@@ -32,7 +32,7 @@ const SECRET_WORDS: [&str; 11] = [
     "token",
 ];
 
-pub(crate) type Fields = Map<String, Value>;
+pub(crate) type JsonFields = Map<String, Value>;
 
 /// It stays text, because values take ten to a hundred times the memory.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub struct ServiceEntry(Arc<str>);
 
 impl ServiceEntry {
     /// The entry for a record. It lacks the secrets of the login, and its longest fields if it would exceed `max_bytes`.
-    pub(crate) fn carried(mut fields: Fields, max_bytes: usize) -> Self {
+    pub(crate) fn carried(mut fields: JsonFields, max_bytes: usize) -> Self {
         fields.retain(|name, _| !OF_LOGIN.contains(&name.as_str()));
         // The URL of a dependency is the publisher's, and an installation needs all of it.
         for (_, value) in fields.iter_mut().filter(|(name, _)| !name.ends_with("ependencies")) {
@@ -75,7 +75,7 @@ impl ServiceEntry {
 }
 
 /// Empty if there is no entry.
-pub(crate) fn fields_of(entry: Option<&ServiceEntry>) -> Fields {
+pub(crate) fn fields_of(entry: Option<&ServiceEntry>) -> JsonFields {
     entry.map(ServiceEntry::fields).unwrap_or_default()
 }
 

@@ -3,7 +3,7 @@ use serde_json::Value;
 
 use crate::digest::{Algorithm, Digest};
 use crate::document::elements::JsonElements;
-use crate::document::html::{Piece, Tags, attribute};
+use crate::document::html::{HtmlPiece, HtmlScanner, attribute};
 use crate::preset::{decoded, file_name};
 
 /// One link of such a page.
@@ -37,8 +37,8 @@ impl ProjectFile {
         if page.trim_ascii_start().starts_with(b"{") {
             JsonElements::default().push(page, |element| files.extend(Self::in_element(element)));
         } else {
-            Tags::default().push(page, |piece| {
-                if let Piece::Tag(tag) = piece {
+            HtmlScanner::default().push(page, |piece| {
+                if let HtmlPiece::Tag(tag) = piece {
                     files.extend(Self::in_tag(tag));
                 }
             });

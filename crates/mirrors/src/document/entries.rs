@@ -1,15 +1,15 @@
 //! Spares the entries of large files when the members of a list of files are changed.
 use serde::Deserialize;
 
-use super::json::Members;
+use super::json::JsonScanner;
 
 /// Longest entry that is read, in bytes. A longer one is changed.
 const MAX_ENTRY_BYTES: usize = 64 * 1024;
 
 /// The place in a list whose entries are objects with a `size`.
 #[derive(Debug)]
-pub(super) struct Entries {
-    pub(super) members: Members,
+pub(super) struct EntryScanner {
+    pub(super) members: JsonScanner,
     /// An entry with a larger `size` stays as it is.
     limit: u64,
     depth: usize,
@@ -24,8 +24,8 @@ struct SizedEntry {
     size: u64,
 }
 
-impl Entries {
-    pub(super) fn new(members: Members, limit: u64) -> Self {
+impl EntryScanner {
+    pub(super) fn new(members: JsonScanner, limit: u64) -> Self {
         Self { members, limit, depth: 0, is_in_string: false, is_escaped: false, held: Vec::new() }
     }
 

@@ -6,7 +6,7 @@ use std::ops::Range;
 const MAX_TAG_BYTES: usize = 16 * 1024;
 
 /// A part of a page.
-pub(crate) enum Piece<'a> {
+pub(crate) enum HtmlPiece<'a> {
     /// A whole tag, with its angle brackets.
     Tag(&'a [u8]),
     Text(&'a [u8]),
@@ -14,7 +14,7 @@ pub(crate) enum Piece<'a> {
 
 /// The place in a page.
 #[derive(Debug, Default)]
-pub(crate) struct Tags {
+pub(crate) struct HtmlScanner {
     /// The tag so far. Empty between tags.
     held: Vec<u8>,
     /// The quote that ends the current value.
@@ -23,13 +23,13 @@ pub(crate) struct Tags {
     is_after_equals: bool,
 }
 
-impl Tags {
-    pub(crate) fn push(&mut self, mut bytes: &[u8], mut take: impl FnMut(Piece<'_>)) {
+impl HtmlScanner {
+    pub(crate) fn push(&mut self, mut bytes: &[u8], mut take: impl FnMut(HtmlPiece<'_>)) {
         while !bytes.is_empty() {
             if self.held.is_empty() {
                 let (text, rest) =
                     bytes.split_at(memchr::memchr(b'<', bytes).unwrap_or(bytes.len()));
-                take(Piece::Text(text));
+                take(HtmlPiece::Text(text));
                 bytes = rest;
             }
             let max_len = bytes.len().min(MAX_TAG_BYTES - self.held.len());
@@ -37,7 +37,11 @@ impl Tags {
             let (of_tag, rest) = bytes.split_at(end.map_or(max_len, |end| end + 1));
             self.held.extend_from_slice(of_tag);
             if end.is_some() || self.held.len() == MAX_TAG_BYTES {
-                take(if end.is_some() { Piece::Tag(&self.held) } else { Piece::Text(&self.held) });
+                take(if end.is_some() {
+                    HtmlPiece::Tag(&self.held)
+                } else {
+                    HtmlPiece::Text(&self.held)
+                });
                 self.held.clear();
                 self.quote = None;
                 self.is_after_equals = false;

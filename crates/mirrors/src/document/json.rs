@@ -5,7 +5,7 @@ const MAX_VALUE_BYTES: usize = 8 * 1024;
 
 /// What happens to the members.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Change {
+pub(super) enum MemberEdit {
     /// A string value is mapped.
     Value,
     /// They get this name.
@@ -14,9 +14,9 @@ pub(super) enum Change {
 
 /// The place in a document.
 #[derive(Debug)]
-pub(super) struct Members {
+pub(super) struct JsonScanner {
     name: &'static str,
-    change: Change,
+    change: MemberEdit,
     state: State,
     /// The string so far, with its quotes, while it may have to be changed.
     held: Vec<u8>,
@@ -37,8 +37,8 @@ enum State {
     InOther,
 }
 
-impl Members {
-    pub(super) fn new(name: &'static str, change: Change) -> Self {
+impl JsonScanner {
+    pub(super) fn new(name: &'static str, change: MemberEdit) -> Self {
         Self { name, change, state: State::BetweenStrings, held: Vec::new(), is_escaped: false }
     }
 
@@ -72,14 +72,14 @@ impl Members {
             // Dropped, because any amount of it would have to be held.
             (State::BeforeColon, _) if byte.is_ascii_whitespace() => {}
             (State::BeforeColon, b':') => {
-                if let Change::Name(new) = self.change {
+                if let MemberEdit::Name(new) = self.change {
                     self.held = format!("\"{new}\"").into_bytes();
                 }
                 out.append(&mut self.held);
                 out.push(byte);
                 self.state = match self.change {
-                    Change::Value => State::BeforeValue,
-                    Change::Name(_) => State::BetweenStrings,
+                    MemberEdit::Value => State::BeforeValue,
+                    MemberEdit::Name(_) => State::BetweenStrings,
                 };
             }
             (State::BeforeValue, _) if byte.is_ascii_whitespace() => out.push(byte),

@@ -1,9 +1,9 @@
 //! [`Rewriter`]: makes the links of a document lead to the node.
 use std::fmt;
 
-use super::entries::Entries;
-use super::html::{self, Piece, Tags};
-use super::json::{Change, Members};
+use super::entries::EntryScanner;
+use super::html::{self, HtmlPiece, HtmlScanner};
+use super::json::{JsonScanner, MemberEdit};
 
 /// How a document is rewritten. Each variant has the name of a member of JSON objects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,9 +37,9 @@ pub struct Rewriter {
 
 #[derive(Debug)]
 enum Syntax {
-    Json(Members),
-    List(Entries),
-    Html(Tags),
+    Json(JsonScanner),
+    List(EntryScanner),
+    Html(HtmlScanner),
 }
 
 impl Rewriter {
@@ -47,12 +47,14 @@ impl Rewriter {
     pub fn new(rewrite: Rewrite, content_type: &str, map: LinkMap) -> Self {
         let syntax = match rewrite {
             Rewrite::Paths(_) if !content_type.to_ascii_lowercase().contains("json") => {
-                Syntax::Html(Tags::default())
+                Syntax::Html(HtmlScanner::default())
             }
             Rewrite::Paths(name) | Rewrite::Urls(name) | Rewrite::Fixed(name, _) => {
-                Syntax::Json(Members::new(name, Change::Value))
+                Syntax::Json(JsonScanner::new(name, MemberEdit::Value))
             }
-            Rewrite::Rename(name, new) => Syntax::Json(Members::new(name, Change::Name(new))),
+            Rewrite::Rename(name, new) => {
+                Syntax::Json(JsonScanner::new(name, MemberEdit::Name(new)))
+            }
         };
         let map: LinkMap = match rewrite {
             Rewrite::Urls(_) => Box::new(move |value| is_link(value).then(|| map(value))?),
@@ -65,7 +67,7 @@ impl Rewriter {
     #[must_use]
     pub fn sparing_above(self, limit: Option<u64>) -> Self {
         let syntax = match (self.syntax, limit) {
-            (Syntax::Json(members), Some(limit)) => Syntax::List(Entries::new(members, limit)),
+            (Syntax::Json(members), Some(limit)) => Syntax::List(EntryScanner::new(members, limit)),
             (syntax, _) => syntax,
         };
         Self { syntax, map: self.map }
@@ -77,8 +79,8 @@ impl Rewriter {
             Syntax::Json(members) => members.push(bytes, &self.map, out),
             Syntax::List(entries) => entries.push(bytes, out),
             Syntax::Html(tags) => tags.push(bytes, |piece| match piece {
-                Piece::Tag(tag) => html::map_attribute(tag, "href", &self.map, out),
-                Piece::Text(text) => out.extend_from_slice(text),
+                HtmlPiece::Tag(tag) => html::map_attribute(tag, "href", &self.map, out),
+                HtmlPiece::Text(text) => out.extend_from_slice(text),
             }),
         }
     }

@@ -12,7 +12,7 @@ use thiserror::Error;
 use super::raw::lfs_pointer;
 use super::request::{ERROR_CODE, HubQuestion, HubRequest, NO_ENTRY};
 use crate::digest::{Algorithm, Digest};
-use crate::entry::{Fields, ServiceEntry};
+use crate::entry::{JsonFields, ServiceEntry};
 use crate::preset::decoded;
 
 /// The name of a Xet hash that clients are not to use, as in [`HIDE_XET`](crate::HIDE_XET).
@@ -45,7 +45,7 @@ pub struct ListSearch<'a> {
     found: String,
     file: Option<ListEntry>,
     has_folder: bool,
-    description: Fields,
+    description: JsonFields,
     /// The further fields that the description has for a file.
     siblings: HashMap<String, Value>,
 }
@@ -65,7 +65,7 @@ pub(crate) struct ListEntry {
     #[serde(rename = "xetHash", skip_serializing_if = "Option::is_none")]
     xet_hash: Option<String>,
     #[serde(flatten)]
-    others: Fields,
+    others: JsonFields,
 }
 
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -75,7 +75,7 @@ struct LargeFile {
     size: u64,
     pointer_size: u64,
     #[serde(flatten)]
-    others: Fields,
+    others: JsonFields,
 }
 
 /// A file in the list of a commit.
@@ -123,7 +123,7 @@ impl<'a> ListSearch<'a> {
             read_bytes: 0,
             found: String::new(),
             file: None,
-            description: Fields::new(),
+            description: JsonFields::new(),
             siblings: HashMap::new(),
         }
     }
@@ -277,16 +277,16 @@ impl ListEntry {
                 oid,
                 size,
                 pointer_size: pointer.len() as u64,
-                others: Fields::new(),
+                others: JsonFields::new(),
             });
         }
         entry
     }
 
     /// The hub's fields that a derived entry lacks. There are none if it describes other bytes.
-    pub(crate) fn beyond(&self, derived: &Self) -> Fields {
+    pub(crate) fn beyond(&self, derived: &Self) -> JsonFields {
         if !self.has_content_of(derived) {
-            return Fields::new();
+            return JsonFields::new();
         }
         let known = derived.fields();
         let mut fields = self.fields();
@@ -319,10 +319,10 @@ impl ListEntry {
         self
     }
 
-    fn fields(&self) -> Fields {
+    fn fields(&self) -> JsonFields {
         match serde_json::to_value(self) {
             Ok(Value::Object(fields)) => fields,
-            _ => Fields::new(),
+            _ => JsonFields::new(),
         }
     }
 

@@ -4,7 +4,7 @@ use serde_json::Value;
 use crate::digest::{Algorithm, Digest};
 use crate::document::Rewrite;
 use crate::document::elements::JsonElements;
-use crate::document::html::{Piece, Tags, attribute};
+use crate::document::html::{HtmlPiece, HtmlScanner, attribute};
 use crate::lookup::{Entry, Lookup, Search};
 use crate::preset::{About, Origin, Place, Preset, decoded, file_name, folder, parent};
 use crate::resource::Resource;
@@ -267,7 +267,7 @@ struct InPage {
 }
 
 enum Syntax {
-    Html(Tags),
+    Html(HtmlScanner),
     Json(JsonElements),
 }
 
@@ -337,12 +337,12 @@ impl Search for InPage {
         if let (None, Some(first)) = (&syntax, bytes.trim_ascii_start().first()) {
             *syntax = Some(match first {
                 b'{' => Syntax::Json(JsonElements::default()),
-                _ => Syntax::Html(Tags::default()),
+                _ => Syntax::Html(HtmlScanner::default()),
             });
         }
         match syntax.as_mut().filter(|_| found.is_none()) {
             Some(Syntax::Html(tags)) => tags.push(bytes, |piece| {
-                if let (Piece::Tag(tag), None) = (piece, &found) {
+                if let (HtmlPiece::Tag(tag), None) = (piece, &found) {
                     *found = wanted.in_tag(tag);
                 }
             }),

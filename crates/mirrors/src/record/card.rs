@@ -5,7 +5,7 @@ use granit_parser::{Event, Parser, ScalarStyle, StrInput};
 use serde_json::{Number, Value};
 use thiserror::Error;
 
-use crate::entry::{Fields, MAX_ENTRY_BYTES, ServiceEntry};
+use crate::entry::{JsonFields, MAX_ENTRY_BYTES, ServiceEntry};
 
 const MAX_DEPTH: usize = 32;
 /// For all values, with the copies that anchors and aliases make.
@@ -65,7 +65,7 @@ pub fn card_description(readme: &[u8]) -> Result<Option<ServiceEntry>, CardError
     tags.retain(|tag| seen.insert(tag.clone()));
     let repeated =
         REPEATED.into_iter().filter_map(|name| Some((name.to_owned(), card.get(name)?.clone())));
-    let mut description: Fields = repeated.collect();
+    let mut description: JsonFields = repeated.collect();
     description.insert("tags".into(), tags.into());
     description.insert("cardData".into(), card.into());
     Ok(Some(ServiceEntry::carried(description, MAX_ENTRY_BYTES)))
@@ -163,7 +163,7 @@ impl YamlReader<'_> {
     }
 
     fn mapping(&mut self, depth: usize) -> Result<Value, CardError> {
-        let mut fields = Fields::new();
+        let mut fields = JsonFields::new();
         while let Some(key) = self.value(depth)? {
             fields.insert(
                 word(&key).ok_or(CardError::Shape)?,

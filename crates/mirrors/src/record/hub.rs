@@ -14,9 +14,9 @@ use crate::hub::{HubRepository, HubRequest, ListEntry, ListSearch};
 use crate::hub_path::{COMMIT, is_repository};
 use crate::preset::is_hex;
 
-pub(super) struct Models;
+pub(super) struct ModelRules;
 
-impl KindRules for Models {
+impl KindRules for ModelRules {
     fn is_repository(&self, name: &str) -> bool {
         is_repository(name)
     }

@@ -5,7 +5,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::artifact::{ArtifactRecord, RecordedFile};
-use crate::entry::{Fields, MAX_ENTRY_BYTES, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
+use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
 use crate::hub::{HubQuestion, HubRepository, HubRequest, ListEntry, ListSearch};
 use crate::preset::Place;
 use crate::presets::named;
@@ -21,7 +21,7 @@ struct Description {
     #[serde(default)]
     siblings: Option<Vec<ServiceEntry>>,
     #[serde(flatten)]
-    others: Fields,
+    others: JsonFields,
 }
 
 /// The fields of a hub's description that do not follow from the list of its files. `None`: it is about another commit.
@@ -48,7 +48,7 @@ pub(super) fn add_entries(model: &mut ArtifactRecord, pages: &[(String, Vec<u8>)
         pages.iter().filter(|(_, page)| page.len() <= ListSearch::MAX_PAGE_BYTES).collect();
     // The last one wins, and the document of a branch may be that of an earlier commit.
     pages.sort_by_key(|(path, _)| path.contains(&model.version));
-    let mut description = Fields::new();
+    let mut description = JsonFields::new();
     let mut lists = Vec::new();
     for (target, page) in pages {
         let place = Place::of(target.split('?').next().unwrap_or_default(), None);

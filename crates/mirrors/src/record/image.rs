@@ -14,9 +14,9 @@ use crate::preset::decoded;
 pub const SIGNATURE_ENDINGS: [&str; 3] = [".sig", ".att", ".sbom"];
 pub(crate) const OCI_INDEX: &str = "application/vnd.oci.image.index.v1+json";
 
-pub(super) struct Images;
+pub(super) struct ImageRules;
 
-impl KindRules for Images {
+impl KindRules for ImageRules {
     fn is_repository(&self, name: &str) -> bool {
         let (host, path) = name.split_once('/').unwrap_or(("host", name));
         is_word(host, "._-:") && path.split('/').all(|segment| is_word(segment, "._-"))

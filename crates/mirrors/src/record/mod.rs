@@ -37,10 +37,10 @@ impl RecordKind {
     /// What tells it from the other kinds.
     pub fn rules(self) -> &'static dyn KindRules {
         match self {
-            Self::HuggingFace => &hub::Models,
-            Self::Docker => &image::Images,
-            Self::PyPi => &pypi::Releases,
-            Self::Npm => &npm::Packages,
+            Self::HuggingFace => &hub::ModelRules,
+            Self::Docker => &image::ImageRules,
+            Self::PyPi => &pypi::PypiRules,
+            Self::Npm => &npm::NpmRules,
         }
     }
 }

@@ -11,25 +11,25 @@ use super::artifact::{ArtifactRecord, RecordedFile};
 use super::names::{encoded_path, is_package_tag, is_word};
 use super::rules::{KindRules, PackagePage, PageEdit, document};
 use crate::digest::Algorithm;
-use crate::entry::{Fields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
+use crate::entry::{JsonFields, MAX_ENTRY_BYTES, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
 use crate::preset::{Place, decoded, file_name};
 use crate::presets::named;
 
 /// A longer `readme` is left out of a record. The tarball has it too, and it would take most of the ledger.
 const MAX_README_BYTES: usize = 4 << 10;
 
-pub(super) struct Packages;
+pub(super) struct NpmRules;
 
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct PackageDocument {
     #[serde(rename = "dist-tags")]
-    tags: Fields,
+    tags: JsonFields,
     versions: BTreeMap<String, VersionText>,
     #[serde(skip_serializing_if = "Map::is_empty")]
-    time: Fields,
+    time: JsonFields,
     #[serde(flatten)]
-    others: Fields,
+    others: JsonFields,
     /// The version or tag, if the client asks for the document of one.
     #[serde(skip)]
     asked: Option<String>,
@@ -49,7 +49,7 @@ struct VersionText {
     tarball: String,
 }
 
-impl KindRules for Packages {
+impl KindRules for NpmRules {
     fn is_repository(&self, name: &str) -> bool {
         let is_part = |part: &str| is_word(part.trim_start_matches(['_', '-', '$']), "._-~");
         match name.strip_prefix('@') {
@@ -104,8 +104,8 @@ impl KindRules for Packages {
         file.name = tarball(&version);
         version.add_at(file, path.split('?').next().unwrap_or_default());
         // Only the full form has the times, and only the short one says whether there is a script.
-        let mut entry: Option<Fields> = None;
-        let mut description = Fields::new();
+        let mut entry: Option<JsonFields> = None;
+        let mut description = JsonFields::new();
         for (_, page) in pages {
             let mut package: PackageDocument = serde_json::from_slice(page).unwrap_or_default();
             let Some(Value::Object(listed)) =
@@ -123,7 +123,7 @@ impl KindRules for Packages {
                 .time
                 .iter()
                 .filter(|(name, _)| !name.starts_with(|first: char| first.is_ascii_digit()));
-            let times: Fields =
+            let times: JsonFields =
                 of_package.map(|(name, time)| (name.clone(), time.clone())).collect();
             if !times.is_empty() {
                 description.insert("time".into(), times.into());
@@ -157,7 +157,7 @@ impl KindRules for Packages {
 
     fn page(&self, package: &str, path: &str) -> Option<Box<dyn PackagePage>> {
         let asked = decoded(path).strip_prefix(package)?.strip_prefix('/').map(str::to_owned);
-        let others = Fields::from_iter([("name".into(), package.into())]);
+        let others = JsonFields::from_iter([("name".into(), package.into())]);
         Some(Box::new(PackageDocument { others, asked, ..PackageDocument::default() }))
     }
 
@@ -338,7 +338,7 @@ fn channel(version: &str) -> impl Iterator<Item = char> {
 }
 
 /// The entry of a version without the fields that [`listed`] restores.
-fn carried(mut entry: Fields, file: &RecordedFile) -> ServiceEntry {
+fn carried(mut entry: JsonFields, file: &RecordedFile) -> ServiceEntry {
     let has_script = |name: &&str| entry.get("scripts").is_some_and(|all| all.get(name).is_some());
     if ["preinstall", "install", "postinstall"].iter().any(has_script) {
         entry.insert("hasInstallScript".into(), true.into());
@@ -396,9 +396,9 @@ fn integrity(file: &RecordedFile) -> String {
     )
 }
 
-fn take_object(fields: &mut Fields, name: &str) -> Fields {
+fn take_object(fields: &mut JsonFields, name: &str) -> JsonFields {
     match fields.remove(name) {
         Some(Value::Object(inner)) => inner,
-        _ => Fields::new(),
+        _ => JsonFields::new(),
     }
 }

@@ -12,14 +12,14 @@ use super::pypi_head::PageHead;
 use super::pypi_link::{PageLink, escaped, without_query};
 use super::rules::{KindRules, PackagePage, PageEdit, document};
 use crate::digest::Algorithm;
-use crate::document::html::{Piece, Tags};
-use crate::entry::{Fields, ServiceEntry};
+use crate::document::html::{HtmlPiece, HtmlScanner};
+use crate::entry::{JsonFields, ServiceEntry};
 use crate::preset::{Place, decoded, file_name, parent};
 use crate::presets::named;
 
 const MAIN_INDEX: &str = "simple/";
 
-pub(super) struct Releases;
+pub(super) struct PypiRules;
 
 /// The page of a project in one index.
 struct ProjectPage {
@@ -47,10 +47,10 @@ struct JsonPage {
     files: Vec<ServiceEntry>,
     versions: Option<Vec<Value>>,
     #[serde(flatten)]
-    others: Fields,
+    others: JsonFields,
 }
 
-impl KindRules for Releases {
+impl KindRules for PypiRules {
     fn is_repository(&self, name: &str) -> bool {
         is_word(name, "-")
     }
@@ -264,8 +264,8 @@ impl PackagePage for ProjectPage {
             self.head.fields = others;
             self.versions = versions;
         } else {
-            Tags::default().push(page, |piece| {
-                let Piece::Tag(tag) = piece else { return };
+            HtmlScanner::default().push(page, |piece| {
+                let HtmlPiece::Tag(tag) = piece else { return };
                 match PageLink::in_tag(tag) {
                     Some(link) => self.add_link(link),
                     None => self.head.read_tag(tag),

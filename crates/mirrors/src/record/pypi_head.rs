@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::artifact::ArtifactRecord;
 use super::pypi_link::escaped;
 use crate::document::html::attribute;
-use crate::entry::{Fields, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
+use crate::entry::{JsonFields, MAX_PAGE_FIELDS_BYTES, ServiceEntry, fields_of};
 
 /// Most names of `<meta>` tags, and most contents of one.
 const MAX_TAGS: usize = 64;
@@ -21,9 +21,9 @@ const IN_BOTH_FORMS: [(&str, &[&str], bool); 4] = [
 /// A form that is empty follows from the other one.
 #[derive(Default)]
 pub(super) struct PageHead {
-    pub(super) fields: Fields,
+    pub(super) fields: JsonFields,
     /// The list of contents for each name of a `<meta>` tag.
-    tags: Fields,
+    tags: JsonFields,
 }
 
 impl PageHead {
@@ -35,7 +35,7 @@ impl PageHead {
     }
 
     pub(super) fn describe(&self, release: &mut ArtifactRecord) {
-        let carried = |form: &Fields| {
+        let carried = |form: &JsonFields| {
             (!form.is_empty()).then(|| ServiceEntry::carried(form.clone(), MAX_PAGE_FIELDS_BYTES))
         };
         release.description = carried(&self.fields);

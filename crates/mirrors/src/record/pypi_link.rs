@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::artifact::RecordedFile;
 use crate::document::html::attributes;
-use crate::entry::{Fields, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
+use crate::entry::{JsonFields, MAX_FILE_ENTRY_BYTES, ServiceEntry, fields_of};
 use crate::preset::{decoded, file_name};
 
 /// The names under which a link offers the metadata of its wheel as a file (PEP 658 and 714), without `data-`.
@@ -35,7 +35,7 @@ impl PageLink {
 
     pub(super) fn in_tag(tag: &[u8]) -> Option<Self> {
         tag.get(..2).filter(|start| start.eq_ignore_ascii_case(b"<a"))?;
-        let mut fields = Fields::new();
+        let mut fields = JsonFields::new();
         for (name, value) in attributes(tag) {
             fields.entry(name).or_insert(value.into());
         }
@@ -137,7 +137,7 @@ impl PageLink {
         }
     }
 
-    pub(super) fn json(&self) -> Fields {
+    pub(super) fn json(&self) -> JsonFields {
         let mut fields = self
             .json
             .as_ref()
@@ -159,7 +159,7 @@ impl PageLink {
 }
 
 /// Those fields of a link in JSON that a record has beside its entry.
-fn recorded_fields(file: &RecordedFile) -> Fields {
+fn recorded_fields(file: &RecordedFile) -> JsonFields {
     let yanked =
         file.yanked.as_ref().map(|why| if why.is_empty() { json!(true) } else { json!(why) });
     let fields = [
@@ -177,7 +177,7 @@ fn recorded_fields(file: &RecordedFile) -> Fields {
 }
 
 /// The attribute `data-NAME` is the field `NAME`.
-fn as_json(attributes: &Fields) -> Fields {
+fn as_json(attributes: &JsonFields) -> JsonFields {
     let hashes = |text: &str| text.split_once('=').map(|(name, hex)| json!({ name: hex }));
     let field = |(name, value): (&String, &Value)| {
         let text = value.as_str()?;
@@ -199,7 +199,7 @@ fn as_json(attributes: &Fields) -> Fields {
     attributes.iter().filter_map(field).collect()
 }
 
-fn as_html(fields: &Fields) -> Fields {
+fn as_html(fields: &JsonFields) -> JsonFields {
     let hash = |hashes: &Value| {
         let hashes = hashes.as_object()?;
         let (name, hex) = hashes.get_key_value("sha256").or(hashes.iter().next())?;
@@ -244,7 +244,7 @@ fn is_inert(name: &str) -> bool {
         && !matches!(name, "href" | "ping" | "style")
 }
 
-fn text<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
+fn text<'a>(fields: &'a JsonFields, name: &str) -> Option<&'a str> {
     fields.get(name)?.as_str()
 }
 
