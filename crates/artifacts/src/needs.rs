@@ -14,7 +14,7 @@ const MAX_SHOWN_CHARS: usize = 200;
 
 /// Something outside a model, without which clients cannot load it.
 #[derive(Debug, Clone)]
-pub(crate) struct Need {
+pub(crate) struct ModelDependency {
     /// With its revision. `None`: no repository can have that name, as with a local path.
     pub(crate) name: Option<ArtifactName>,
     /// Says which model needs it, and what for.
@@ -38,7 +38,7 @@ struct Module {
     class: String,
 }
 
-impl Need {
+impl ModelDependency {
     /// The warning for a need that stays behind. `advice` says how to take a repository along.
     pub(crate) fn warning(&self, advice: &str) -> String {
         let for_path = "that is no repository, so carry it yourself or correct that file";
@@ -63,7 +63,7 @@ pub(crate) fn names_base(file: &str) -> bool {
 /// The needs of one model. Each appears once, although all its checkpoints may name it.
 pub(crate) struct ModelNeeds<'a> {
     model: &'a ArtifactName,
-    by_reference: BTreeMap<String, Need>,
+    by_reference: BTreeMap<String, ModelDependency>,
 }
 
 impl<'a> ModelNeeds<'a> {
@@ -88,7 +88,7 @@ impl<'a> ModelNeeds<'a> {
         self.add_code(file, strings_in(&found.custom_pipelines));
     }
 
-    pub(crate) fn finish(self) -> Vec<Need> {
+    pub(crate) fn finish(self) -> Vec<ModelDependency> {
         self.by_reference.into_values().collect()
     }
 
@@ -113,7 +113,7 @@ impl<'a> ModelNeeds<'a> {
         let reference =
             if name.is_some() { typed } else { repository.chars().take(MAX_SHOWN_CHARS).collect() };
         let text = format!("{} needs {reference} {purpose}, as {file} says", self.model);
-        self.by_reference.entry(reference).or_insert(Need { name, text });
+        self.by_reference.entry(reference).or_insert(ModelDependency { name, text });
     }
 }
 
@@ -174,8 +174,9 @@ mod tests {
         assert!(is_configuration(&model, file));
         let mut needs = ModelNeeds::new(&model);
         needs.read(file, text.as_bytes());
-        let shown =
-            |need: Need| need.name.map_or_else(|| "path".to_owned(), |name| name.to_string());
+        let shown = |need: ModelDependency| {
+            need.name.map_or_else(|| "path".to_owned(), |name| name.to_string())
+        };
         let names: Vec<_> = needs.finish().into_iter().map(shown).collect();
         names.join(" ").replace("huggingface:", "")
     }

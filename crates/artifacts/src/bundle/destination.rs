@@ -1,4 +1,4 @@
-//! [`Destination`]: the responses that an import stores, and whether the members have room for them.
+//! [`ImportDestination`]: the responses that an import stores, and whether the members have room for them.
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -19,13 +19,13 @@ const OWNER_MARGIN: u64 = 2;
 
 /// A response that an import stores.
 #[derive(Debug, Clone)]
-pub(super) struct Destination {
+pub(super) struct ImportDestination {
     pub(super) site: Arc<MirrorSite>,
     pub(super) path: String,
     pub(super) form: ResponseForm,
 }
 
-impl Destination {
+impl ImportDestination {
     pub(super) fn request(&self) -> Result<ProxyRequest, TransferError> {
         self.site.request(&self.path, &self.form)
     }
@@ -56,7 +56,7 @@ impl Destination {
 pub(super) async fn place(
     holders: &mut ResponseHolders,
     keeps: &Keeps,
-    bodies: &[&Destination],
+    bodies: &[&ImportDestination],
     mode: ImportMode,
 ) -> Result<(), TransferError> {
     holders.placement = keeps.import_placement(Vec::new()).await;
@@ -89,7 +89,7 @@ pub(super) async fn place(
 async fn check_room(
     holders: &ResponseHolders,
     keeps: &Keeps,
-    bodies: &[&Destination],
+    bodies: &[&ImportDestination],
     times: u64,
 ) -> Result<(), TransferError> {
     // Each with its longest body, whose route may limit the length.

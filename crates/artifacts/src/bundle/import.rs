@@ -22,7 +22,7 @@ use straightway_proxy::transfer::{
 use straightway_proxy::{Proxy, ProxyRequest};
 use tokio::task::spawn_blocking;
 
-use super::destination::{Destination, place};
+use super::destination::{ImportDestination, place};
 use super::reuse::{
     ReuseSource, SitedRecord, find_sources, image_name, lack_of, needed_sources, site_for,
 };
@@ -85,7 +85,7 @@ struct Import {
     /// Whether no other route may serve it.
     is_for_one_route: bool,
     /// Where the bytes of each blob go.
-    bodies: BTreeMap<String, Vec<Destination>>,
+    bodies: BTreeMap<String, Vec<ImportDestination>>,
 }
 
 /// A bundle whose artifacts are known, and whose files are yet to be stored.
@@ -336,7 +336,10 @@ impl Import {
     }
 
     /// Stores the names. Returns where they are.
-    async fn name(&self, artifacts: &[SitedRecord]) -> Result<Vec<Destination>, TransferError> {
+    async fn name(
+        &self,
+        artifacts: &[SitedRecord],
+    ) -> Result<Vec<ImportDestination>, TransferError> {
         // Otherwise a branch or a 404 that is still fresh would hide the import, as would another member's copy.
         let mut roots = BTreeSet::new();
         for destination in self.bodies.values().flatten() {
@@ -356,7 +359,7 @@ impl Import {
                 if let Some(lines) =
                     record.kind.rules().name_fields(record, file).filter(|_| file.blob.is_some())
                 {
-                    let destination = Destination {
+                    let destination = ImportDestination {
                         site: site.clone(),
                         path: record.path_of(file),
                         form: ResponseForm::Name,
@@ -373,10 +376,10 @@ impl Import {
 
     async fn store_name(
         &self,
-        destination: Destination,
+        destination: ImportDestination,
         file: &RecordedFile,
         lines: Vec<(&'static str, String)>,
-    ) -> Result<Destination, TransferError> {
+    ) -> Result<ImportDestination, TransferError> {
         let mut fields = file_fields(&file.digest, file.size);
         fields.insert(
             CONTENT_TYPE,
@@ -392,7 +395,7 @@ impl Import {
     }
 
     /// Fails unless all of these are still stored.
-    async fn confirm(&self, destinations: &[Destination]) -> Result<(), TransferError> {
+    async fn confirm(&self, destinations: &[ImportDestination]) -> Result<(), TransferError> {
         for some in destinations.chunks(AT_ONCE) {
             let checks: Vec<_> =
                 some.iter().map(|destination| self.is_stored(destination)).collect();
@@ -406,7 +409,7 @@ impl Import {
     }
 
     /// Whether a body need not be stored. The index does not know of damage, and a bundle may be the operator's way to mend that.
-    async fn holds_sound(&self, destination: &Destination) -> Result<bool, TransferError> {
+    async fn holds_sound(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
         let request = self.request(destination)?;
         // Other members may have a body of the ledger that its holder lacks, sound or damaged.
         if !self.holds(destination, true).await? && !self.known_keys.contains(request.key()) {
@@ -421,7 +424,7 @@ impl Import {
     }
 
     /// Whether any member has it. Its holder changes when a member returns, and when it gets a keep.
-    async fn is_stored(&self, destination: &Destination) -> Result<bool, TransferError> {
+    async fn is_stored(&self, destination: &ImportDestination) -> Result<bool, TransferError> {
         let at_holder = self.holds(destination, false).await;
         if !matches!(at_holder, Ok(true)) {
             let request = self.request(destination)?;
@@ -436,13 +439,17 @@ impl Import {
         at_holder
     }
 
-    async fn holds(&self, destination: &Destination, is_use: bool) -> Result<bool, TransferError> {
+    async fn holds(
+        &self,
+        destination: &ImportDestination,
+        is_use: bool,
+    ) -> Result<bool, TransferError> {
         let request = self.request(destination)?;
         let holder = self.holders.head_holder(&request, destination.len());
         Ok(self.holders.send(holder, &request, &destination.check(is_use), None).await?.is_some())
     }
 
-    fn request(&self, destination: &Destination) -> Result<ProxyRequest, TransferError> {
+    fn request(&self, destination: &ImportDestination) -> Result<ProxyRequest, TransferError> {
         let request = destination.request()?;
         if self.is_for_one_route {
             destination.site.require_own(&request)?;
@@ -455,7 +462,7 @@ impl Import {
 fn body_destinations(
     (site, artifact): &SitedRecord,
     mode: ImportMode,
-) -> Vec<(String, Destination, u64)> {
+) -> Vec<(String, ImportDestination, u64)> {
     let kind = artifact.kind;
     let mut all = Vec::new();
     for file in &artifact.files {
@@ -478,7 +485,7 @@ fn body_destinations(
             }
         }
         let destination =
-            |path| Destination { site: site.clone(), path, form: ResponseForm::of(file) };
+            |path| ImportDestination { site: site.clone(), path, form: ResponseForm::of(file) };
         all.extend(paths.into_iter().map(|path| (hex.clone(), destination(path), file.size)));
     }
     all

@@ -13,7 +13,7 @@ use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::BundleOperator;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::records::Additions;
+use super::records::LedgerAdditions;
 use crate::error::KeepError;
 use crate::inventory::RecordRemoval;
 use crate::keep::{self, versions_of};
@@ -182,7 +182,7 @@ impl Artifacts {
                 .or_default()
                 .push((id, name));
         }
-        let mut additions = Additions::default();
+        let mut additions = LedgerAdditions::default();
         for (route, record) in
             self.describe(&BundleOperator::default(), names, &BTreeSet::new()).await?
         {

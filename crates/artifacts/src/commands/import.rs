@@ -12,7 +12,7 @@ use straightway_proxy::Proxy;
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::transfer::{BundleOperator, TransferStream};
 
-use super::records::{Additions, paths_of, spelled};
+use super::records::{LedgerAdditions, paths_of, spelled};
 use crate::bundle::{ImportReport, OpenBundle};
 use crate::error::KeepError;
 use crate::keep::messages::KeepList;
@@ -129,7 +129,7 @@ impl Artifacts {
             Ok((report, resolved))
         };
         let (report, resolved) = lease.during(storing).await?;
-        let mut additions = Additions::default();
+        let mut additions = LedgerAdditions::default();
         let mut with_bodies = BTreeSet::new();
         for ((site, mut record), paths) in bundle.artifacts.into_iter().zip(resolved) {
             let locks = std::mem::take(&mut record.locks);

@@ -11,7 +11,7 @@ use straightway_proxy::clock::now_ms;
 use straightway_proxy::redacted;
 use straightway_proxy::transfer::BundleOperator;
 
-use super::records::Additions;
+use super::records::LedgerAdditions;
 use crate::error::KeepError;
 use crate::keep::messages::{KeepList, KeepRequest, KeepSummary, WantedKeep};
 use crate::keep::{CommandLease, ResolvedPaths, WantedPaths, owner_of, resolve, versions_of};
@@ -112,14 +112,14 @@ impl Artifacts {
         operator: &BundleOperator,
         holds: Vec<NewHold>,
         resolved: Vec<ResolvedPaths>,
-    ) -> (Additions, BTreeSet<Text>) {
+    ) -> (LedgerAdditions, BTreeSet<Text>) {
         let names = holds.iter().filter_map(|hold| hold.name.parse().ok()).collect();
         let stems = resolved.iter().flat_map(|paths| paths.files.keys()).collect();
         let records = self.describe(operator, names, &stems).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "kept versions have no records yet; the node tries again within an hour");
             Vec::new()
         });
-        let mut additions = Additions::default();
+        let mut additions = LedgerAdditions::default();
         let mut with_bodies = BTreeSet::new();
         for (hold, paths) in holds.into_iter().zip(resolved) {
             let as_paths = ItemId::Paths(hold.name.clone());
@@ -156,7 +156,7 @@ impl Artifacts {
     pub(super) async fn commit_under(
         &self,
         lease: &mut CommandLease,
-        additions: Additions,
+        additions: LedgerAdditions,
         with_bodies: &BTreeSet<Text>,
     ) -> Result<KeepList, KeepError> {
         let files: Vec<&File> = additions.all.iter().flat_map(|addition| &addition.files).collect();
@@ -190,7 +190,7 @@ impl Artifacts {
 fn removed_version<'a>(
     ledger: &Ledger,
     lease: LeaseId,
-    additions: &'a Additions,
+    additions: &'a LedgerAdditions,
 ) -> Option<&'a ItemId> {
     let lease = ledger.leases().get(&lease)?;
     let recorded = additions.all.iter().filter(|addition| !addition.records.is_empty());
@@ -225,7 +225,11 @@ fn hold_of(keep: &WantedKeep) -> NewHold {
 }
 
 /// The version that a keep is named as, at the mirror of its paths.
-fn version_of(additions: &mut Additions, name: &str, paths: &ResolvedPaths) -> Option<ItemId> {
+fn version_of(
+    additions: &mut LedgerAdditions,
+    name: &str,
+    paths: &ResolvedPaths,
+) -> Option<ItemId> {
     let name: ArtifactName = name.parse().ok()?;
     let kind = RecordKind::of(name.kind.about().name)?;
     let mut places = paths.places.iter().filter(|place| place.route().preset() == Some(name.kind));

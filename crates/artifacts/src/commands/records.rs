@@ -26,7 +26,7 @@ pub(crate) type RoutedRecord = (Arc<Route>, ArtifactRecord);
 
 /// The additions of one command.
 #[derive(Debug, Default)]
-pub(crate) struct Additions {
+pub(crate) struct LedgerAdditions {
     pub(crate) all: Vec<Addition>,
     addresses: BTreeSet<(MirrorId, Address)>,
     /// That of the ledger when the first earlier record was read.
@@ -51,7 +51,7 @@ impl Artifacts {
             .map(|(route, record)| paths_of(route, &operator.host, record, |file| !file.is_omitted))
             .collect();
         let resolved = resolve(None, &self.keeps.routes(), &wanted).await;
-        let mut additions = Additions::default();
+        let mut additions = LedgerAdditions::default();
         for ((route, record), paths) in records.into_iter().zip(resolved) {
             additions
                 .add_record(&self.keeps.ledger.copy.read(), &route, record, RecordReason::Chosen)
@@ -63,7 +63,7 @@ impl Artifacts {
     /// For additions that set no hold.
     pub(crate) async fn commit_additions(
         &self,
-        additions: Additions,
+        additions: LedgerAdditions,
         requester: &Requester,
     ) -> Result<(), KeepError> {
         if !additions.all.is_empty() {
@@ -155,7 +155,7 @@ impl Artifacts {
     }
 }
 
-impl Additions {
+impl LedgerAdditions {
     /// Adds a record together with the one that the ledger has for its version and index. Its tags become the newest.
     pub(crate) fn add_record(
         &mut self,

@@ -1,4 +1,4 @@
-//! [`Filter`]: which entries of the history a text stands for. It does no I/O.
+//! [`HistoryFilter`]: which entries of the history a text stands for. It does no I/O.
 use http::Uri;
 use straightway_ledger::{HistoryEntry, HistoryItem, HistoryTarget, Purge};
 use straightway_mirrors::{ArtifactName, NameError};
@@ -11,13 +11,13 @@ use straightway_proxy::route::Owners;
 /// Fewest digits by which a commit or a digest can be named, as in git.
 const MIN_DIGITS: usize = 7;
 
-pub(super) enum Filter {
+pub(super) enum HistoryFilter {
     Name(ArtifactName),
     /// A part of names and keys in lower case, with the key that it has as a path of the node.
     Text(String, Option<String>),
 }
 
-impl Filter {
+impl HistoryFilter {
     /// A name is only read as a beginning if no entry has that repository, so `org/model` does not bring `org/model-large` along.
     pub(super) fn read(
         typed: &str,

@@ -7,7 +7,7 @@ use straightway_ledger::{HistoryEntry, HistoryTarget, Purge};
 use straightway_mirrors::{ArtifactName, NameError};
 use straightway_proxy::Routes;
 
-use self::filter::Filter;
+use self::filter::HistoryFilter;
 use crate::error::KeepError;
 use crate::service::Artifacts;
 
@@ -99,7 +99,7 @@ fn select(
     // This comes first, because a search would give away what it matches.
     let entries =
         if request.shows_clients { entries } else { entries.into_iter().map(public).collect() };
-    let filter = Filter::read(&request.name, request.is_exact, &entries, routes)
+    let filter = HistoryFilter::read(&request.name, request.is_exact, &entries, routes)
         .map_err(|error| KeepError::Invalid(error.to_string()))?;
     let mut changes = Vec::new();
     let mut wider_purge = None;

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use straightway_proxy::probe::{CacheAnswer, CacheQuestion, InventoryError, Probe, Probed};
 use tokio::sync::oneshot;
 
-use super::caches::Caches;
+use super::caches::SiteCaches;
 
 /// Limit on the [weight](Probe::weight) of a question. A call to a member has 64 KiB.
 const MAX_QUESTION_WEIGHT: usize = 40 << 10;
@@ -33,7 +33,7 @@ impl ProbeBatch {
     /// Runs tasks that wait for nothing but probes. Blocks.
     pub(super) fn run<T>(
         &self,
-        caches: &Caches,
+        caches: &SiteCaches,
         tasks: impl IntoIterator<Item = impl Future<Output = T>>,
     ) -> Result<Vec<T>, InventoryError> {
         let mut all = pin!(tokio::task::unconstrained(join_all(tasks)));
@@ -52,7 +52,7 @@ impl ProbeBatch {
 }
 
 /// The best finding of all caches for each probe.
-pub(super) fn ask(caches: &Caches, probes: &[Probe]) -> Result<Vec<Probed>, InventoryError> {
+pub(super) fn ask(caches: &SiteCaches, probes: &[Probe]) -> Result<Vec<Probed>, InventoryError> {
     let mut findings = Vec::with_capacity(probes.len());
     while let Some(rest) = probes.get(findings.len()..).filter(|rest| !rest.is_empty()) {
         let mut weight = 0;

@@ -1,4 +1,4 @@
-//! [`Caches`]: those that the inventory asks.
+//! [`SiteCaches`]: those that the inventory asks.
 use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::cluster::{CallError, ClusterLink, MemberAnswer, MemberCall};
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The caches of a node or of its cluster, for one run of the inventory. A member that has failed is not asked again.
-pub(crate) struct Caches {
+pub(crate) struct SiteCaches {
     pub(super) local: LocalCache,
     cluster: Option<Arc<dyn ClusterLink>>,
     missing: RefCell<Vec<MissingMember>>,
@@ -31,7 +31,7 @@ pub struct MissingMember {
     pub reason: String,
 }
 
-impl Caches {
+impl SiteCaches {
     pub(crate) fn new(local: LocalCache, cluster: Option<Arc<dyn ClusterLink>>) -> Self {
         Self { local, cluster, missing: RefCell::default() }
     }

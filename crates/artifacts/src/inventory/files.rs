@@ -10,7 +10,7 @@ use super::repository::StoredRepository;
 const MAX_PLACES: usize = 32;
 
 /// A file whose body has to be looked for.
-pub(super) struct WantedFile<'a> {
+pub(super) struct UnmeasuredFile<'a> {
     pub(super) name: String,
     /// Below the mirror's.
     pub(super) path: String,
@@ -49,7 +49,7 @@ impl FileContent {
     }
 }
 
-impl WantedFile<'_> {
+impl UnmeasuredFile<'_> {
     fn probes(&self, blob_key: Option<&String>) -> Vec<Probe> {
         let FileContent { len, digest, etag } = &self.content;
         let body = |stem: &str, etag| Probe::Body {
@@ -71,7 +71,7 @@ impl WantedFile<'_> {
 pub(super) async fn measure(
     repository: &StoredRepository,
     batch: &ProbeBatch,
-    wanted: Vec<WantedFile<'_>>,
+    wanted: Vec<UnmeasuredFile<'_>>,
 ) -> Vec<ArtifactFile> {
     let mut probes = Vec::new();
     let mut asked = Vec::with_capacity(wanted.len());
@@ -82,7 +82,7 @@ pub(super) async fn measure(
         probes.extend(file_probes);
     }
     let mut findings = batch.probe(probes).await.into_iter();
-    let measured = |(file, blob_key, count): (WantedFile<'_>, Option<String>, usize)| {
+    let measured = |(file, blob_key, count): (UnmeasuredFile<'_>, Option<String>, usize)| {
         let mut path = file.path;
         let mut body_key = blob_key.clone();
         let mut best = Probed::default();

@@ -10,7 +10,7 @@ use straightway_proxy::probe::{KeyForm, Probe, Probed, StoredKey};
 
 use super::artifact::{Artifact, ArtifactDocument, Attachment};
 use super::batch::ProbeBatch;
-use super::files::{FileContent, WantedFile, measure};
+use super::files::{FileContent, UnmeasuredFile, measure};
 use super::repository::StoredRepository;
 use super::tags;
 
@@ -333,7 +333,7 @@ impl ImageKeys<'_> {
             artifact.keys.extend(keys_of(digest).map(|key| key.key.clone()));
             let places: Vec<_> =
                 keys_of(digest).filter(|key| key.form() == KeyForm::Name).collect();
-            WantedFile {
+            UnmeasuredFile {
                 name: digest.clone(),
                 path: repository.path_beside(sample, &format!("{folder}blobs/{digest}")),
                 content: FileContent { len, digest: digest.parse().ok(), etag: None },

@@ -8,7 +8,7 @@ use straightway_proxy::probe::{KeyForm, StoredKey};
 
 use super::artifact::{Artifact, MissingReason};
 use super::batch::ProbeBatch;
-use super::files::{FileContent, WantedFile, measure};
+use super::files::{FileContent, UnmeasuredFile, measure};
 use super::kept::{KeptPlace, RepositoryKeep, pointer_in};
 use super::repository::StoredRepository;
 
@@ -121,7 +121,7 @@ impl LossSearch<'_> {
         &self,
         keep: &'a RepositoryKeep,
         artifact: &Artifact,
-    ) -> Vec<WantedFile<'a>> {
+    ) -> Vec<UnmeasuredFile<'a>> {
         let mut known: HashSet<_> = artifact.files.iter().map(|file| &file.name).collect();
         // Except for a layer, a path that has a response and no file is a redirect, or that of a branch which has moved.
         let places = keep.stored().filter(|place| self.is_image || !self.has(place));
@@ -131,7 +131,7 @@ impl LossSearch<'_> {
             let base = &self.repository.route.settings.path;
             let blob = ResponseKey::parse(response.blob.as_deref().unwrap_or_default());
             let path = response.path.strip_prefix(base).filter(|_| place.key.base == 0);
-            Some(WantedFile {
+            Some(UnmeasuredFile {
                 name: name.clone(),
                 path: path.map_or_else(|| self.repository.path_of(&place.key), str::to_owned),
                 content: FileContent {

@@ -27,8 +27,8 @@ mod tags;
 
 pub(crate) use aliases::AliasSearch;
 pub use artifact::{Artifact, ArtifactDocument, ArtifactFile, Attachment, MissingReason};
-pub(crate) use caches::Caches;
 pub use caches::MissingMember;
+pub(crate) use caches::SiteCaches;
 pub use kept::{Holdings, KeptResponse, KeptVersion};
 pub use removal::{RecordRemoval, RemovalPlan};
 pub(crate) use service::LastPulls;

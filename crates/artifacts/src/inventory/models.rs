@@ -10,10 +10,10 @@ use straightway_proxy::route::spelling;
 
 use super::artifact::{Artifact, ArtifactFile, MissingReason};
 use super::batch::ProbeBatch;
-use super::files::{FileContent, WantedFile, measure};
+use super::files::{FileContent, UnmeasuredFile, measure};
 use super::kept::is_commit;
 use super::repository::StoredRepository;
-use super::tags::{self, Sightings};
+use super::tags::{self, TagSightings};
 
 /// The bytes of a file's name that [`spelling::path`] would misread.
 const DELIMITERS: &AsciiSet = &CONTROLS.add(b'%').add(b';').add(b'\\');
@@ -49,7 +49,7 @@ struct ModelKeys<'a> {
     /// The newest word on where each branch or tag points: its time, and the commit.
     pointers: BTreeMap<String, (u64, String)>,
     /// Where the service has said that they point.
-    sightings: Sightings,
+    sightings: TagSightings,
     /// When the first list or name of each commit was stored.
     stored_ms: BTreeMap<String, u64>,
 }
@@ -58,7 +58,7 @@ struct ModelKeys<'a> {
 pub(super) async fn versions(
     repository: &StoredRepository,
     batch: &ProbeBatch,
-) -> (Vec<Artifact>, BTreeMap<String, String>, Sightings) {
+) -> (Vec<Artifact>, BTreeMap<String, String>, TagSightings) {
     let mut keys = ModelKeys::default();
     for (key, subject) in repository.subjects() {
         let revision = subject.version.unwrap_or_else(|| HubRequest::MAIN.to_owned());
@@ -236,7 +236,7 @@ impl<'a> ModelKeys<'a> {
         &self,
         repository: &StoredRepository,
         commit: &str,
-    ) -> Option<(Artifact, Vec<WantedFile<'a>>)> {
+    ) -> Option<(Artifact, Vec<UnmeasuredFile<'a>>)> {
         let list = self.lists.get(commit);
         let is_in_commit = |name: &&FileKey<'_>| name.commit.as_deref() == Some(commit);
         let mut contents: BTreeMap<&String, &FileContent> =
@@ -269,7 +269,7 @@ impl<'a> ModelKeys<'a> {
                 .collect();
             // The first whole body counts, and a version that has its own needs none of another.
             places.sort_by_key(|file_key| !names_commit(&file_key.revision));
-            WantedFile {
+            UnmeasuredFile {
                 name: file.clone(),
                 path: repository.path_beside(sample, &target),
                 content: content.clone(),
@@ -313,7 +313,7 @@ fn note_stored(times: &mut BTreeMap<String, u64>, commit: &str, probed: &Probed)
 /// Notes where a branch or a tag points, unless a newer response has said so.
 fn point(
     pointers: &mut BTreeMap<String, (u64, String)>,
-    sightings: &mut Sightings,
+    sightings: &mut TagSightings,
     revision: &str,
     probed: &Probed,
     commit: &str,

@@ -7,7 +7,7 @@ use straightway_proxy::route::spelling;
 
 use super::artifact::Artifact;
 use super::batch::ProbeBatch;
-use super::files::{FileContent, WantedFile, measure};
+use super::files::{FileContent, UnmeasuredFile, measure};
 use super::kept::RepositoryKeep;
 use super::repository::StoredRepository;
 
@@ -75,7 +75,7 @@ fn wanted<'a>(
     repository: &StoredRepository,
     name: String,
     keys: FoundKeys<'a>,
-) -> Option<WantedFile<'a>> {
+) -> Option<UnmeasuredFile<'a>> {
     let (wholes, others): (Vec<_>, Vec<_>) =
         keys.into_iter().partition(|(key, _)| key.form() == KeyForm::Whole);
     let names = || others.iter().filter(|(key, _)| key.form() == KeyForm::Name);
@@ -93,7 +93,7 @@ fn wanted<'a>(
         .map(|(key, _)| *key)
         .filter(|key| key.form() == KeyForm::Body || !has_body)
         .collect();
-    Some(WantedFile {
+    Some(UnmeasuredFile {
         name,
         path: repository.path_of(key),
         content,

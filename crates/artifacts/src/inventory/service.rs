@@ -13,11 +13,11 @@ use straightway_proxy::route::Owners;
 
 use super::artifact::Artifact;
 use super::batch::{ProbeBatch, ask};
-use super::caches::Caches;
+use super::caches::SiteCaches;
 use super::files::FileContent;
 use super::kept::Holdings;
 use super::repository::StoredRepository;
-use super::tags::Sightings;
+use super::tags::TagSightings;
 use super::{images, losses, models, packages, tags};
 
 /// Repositories whose lists are in memory at a time.
@@ -29,7 +29,7 @@ pub(crate) type LastPulls = HashMap<(String, String), u64>;
 /// The artifacts in the caches of a node or a cluster. All its methods block, and count no object as used.
 #[derive(Clone, Copy)]
 pub struct Inventory<'a> {
-    pub(super) caches: &'a Caches,
+    pub(super) caches: &'a SiteCaches,
     holdings: &'a dyn Holdings,
     /// How all keys of interest begin, if that is known.
     pub(crate) prefixes: &'a [String],
@@ -47,7 +47,7 @@ pub struct FileState {
 }
 
 impl<'a> Inventory<'a> {
-    pub(crate) fn new(caches: &'a Caches, holdings: &'a dyn Holdings) -> Self {
+    pub(crate) fn new(caches: &'a SiteCaches, holdings: &'a dyn Holdings) -> Self {
         Self { caches, holdings, prefixes: &[], is_wanted: &|_| true }
     }
 
@@ -302,15 +302,15 @@ impl<'a> Inventory<'a> {
 async fn versions(
     repository: &StoredRepository,
     batch: &ProbeBatch,
-    caches: &Caches,
+    caches: &SiteCaches,
 ) -> Vec<Artifact> {
     let (mut versions, targets, sightings) = match ArtifactShape::of(repository.preset) {
         Some(ArtifactShape::Model) => models::versions(repository, batch).await,
         Some(ArtifactShape::Image) => {
-            (images::versions(repository, batch).await, BTreeMap::new(), Sightings::default())
+            (images::versions(repository, batch).await, BTreeMap::new(), TagSightings::default())
         }
         Some(ArtifactShape::Package) | None => {
-            (packages::versions(repository, batch).await, BTreeMap::new(), Sightings::default())
+            (packages::versions(repository, batch).await, BTreeMap::new(), TagSightings::default())
         }
     };
     losses::add(repository, batch, &mut versions, &targets).await;

@@ -9,9 +9,9 @@ use super::repository::StoredRepository;
 
 /// For each branch and tag, the versions that stored responses of the service give it, with the time of the last one.
 #[derive(Debug, Default)]
-pub(super) struct Sightings(HashMap<String, BTreeMap<String, u64>>);
+pub(super) struct TagSightings(HashMap<String, BTreeMap<String, u64>>);
 
-impl Sightings {
+impl TagSightings {
     pub(super) fn add(&mut self, tag: &str, version: &str, sent_ms: u64) {
         let last_ms =
             self.0.entry(tag.to_owned()).or_default().entry(version.to_owned()).or_default();
@@ -79,7 +79,7 @@ pub(super) fn settle(
     repository: &StoredRepository,
     versions: &mut Vec<Artifact>,
     targets: &BTreeMap<String, String>,
-    sightings: &Sightings,
+    sightings: &TagSightings,
     lacks_member: bool,
 ) {
     let mut places = HashMap::new();

@@ -24,7 +24,7 @@ pub struct MemberFolder {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Age {
+pub(super) struct CopyAge {
     /// A copy that has all changes is at least there.
     pub(super) place: LogPlace,
     /// Whether the cluster's ledger has had no change, so that no copy is stored.
@@ -42,7 +42,7 @@ impl AgeFile {
     }
 
     /// `None`: the member has not seen a ledger in its cluster. A damaged file gives an age that no copy has.
-    pub(super) async fn read(&self) -> Option<Age> {
+    pub(super) async fn read(&self) -> Option<CopyAge> {
         let bytes = tokio::fs::read(&self.0).await;
         if bytes.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::NotFound) {
             return None;
@@ -51,11 +51,11 @@ impl AgeFile {
             bytes
                 .ok()
                 .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-                .unwrap_or_else(Age::unknown),
+                .unwrap_or_else(CopyAge::unknown),
         )
     }
 
-    pub(super) async fn write(&self, age: Age) {
+    pub(super) async fn write(&self, age: CopyAge) {
         let mut bytes = serde_json::to_vec(&age).unwrap_or_default();
         bytes.resize(FILE_BYTES, b' ');
         self.change(move |path| {
@@ -81,7 +81,7 @@ impl AgeFile {
     }
 }
 
-impl Age {
+impl CopyAge {
     pub(super) fn unknown() -> Self {
         let place = LogPlace { folder: getrandom::u64().unwrap_or_default(), index: 0 };
         Self { place, is_blank: false, has_holds: false }

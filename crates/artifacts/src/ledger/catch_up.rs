@@ -10,9 +10,9 @@ use futures_util::future::join_all;
 use straightway_ledger::{Action, Change, Command, Ledger, Stamp};
 use straightway_proxy::clock::now_ms;
 
-use super::copy::{LedgerCopy, Turn, blocking, json_line, note_failure};
+use super::copy::{LedgerCopy, WriteTurn, blocking, json_line, note_failure};
 use super::entry;
-use super::follower::{Follower, Founding};
+use super::follower::{FoundingAttempt, LogFollower};
 use super::found::is_salvaged;
 use super::ids::blank;
 use super::legacy::{LegacyRecords, migrate};
@@ -31,13 +31,13 @@ const COPY_TIMEOUT: Duration = Duration::from_mins(1);
 #[derive(Clone, Copy)]
 pub(super) struct MemberLedger<'a> {
     pub(super) copy: &'a LedgerCopy,
-    pub(super) follower: &'a Follower,
+    pub(super) follower: &'a LogFollower,
     pub(super) cluster: &'a Arc<dyn ClusterLink>,
 }
 
 /// What another member has said about its copy.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Peer {
+pub(super) enum PeerStanding {
     Answering(LedgerStatus),
     /// Its release has no ledger.
     Older,
@@ -57,21 +57,26 @@ enum Step {
 }
 
 /// `was_current`: the member's copy has been the cluster's ledger.
-fn next_step(member: u64, status: LedgerStatus, was_current: bool, peers: &[(u64, Peer)]) -> Step {
-    let standing_of = |peer: &Peer| match peer {
-        Peer::Answering(status) => Some(status.standing),
-        Peer::Older => Some(Standing::Unswitched),
-        Peer::Silent(_) => None,
+fn next_step(
+    member: u64,
+    status: LedgerStatus,
+    was_current: bool,
+    peers: &[(u64, PeerStanding)],
+) -> Step {
+    let standing_of = |peer: &PeerStanding| match peer {
+        PeerStanding::Answering(status) => Some(status.standing),
+        PeerStanding::Older => Some(Standing::Unswitched),
+        PeerStanding::Silent(_) => None,
     };
     if let Some((current, _)) =
         peers.iter().find(|(_, peer)| standing_of(peer) == Some(Standing::Current))
     {
         return Step::TakeCopyOf(*current);
     }
-    let gives_way = |(other, peer): &(u64, Peer)| match peer {
-        Peer::Answering(theirs) => (theirs.rank, member) < (status.rank, *other),
-        Peer::Older => false,
-        Peer::Silent(is_lasting) => !is_lasting,
+    let gives_way = |(other, peer): &(u64, PeerStanding)| match peer {
+        PeerStanding::Answering(theirs) => (theirs.rank, member) < (status.rank, *other),
+        PeerStanding::Older => false,
+        PeerStanding::Silent(is_lasting) => !is_lasting,
     };
     let is_unswitched = |standing| standing == Some(Standing::Unswitched);
     if status.rank > 0 && peers.iter().all(gives_way) {
@@ -88,7 +93,7 @@ fn next_step(member: u64, status: LedgerStatus, was_current: bool, peers: &[(u64
 }
 
 /// The answer to [`MemberCall::LedgerStatus`].
-pub(super) fn status(copy: &LedgerCopy, follower: &Follower) -> LedgerStatus {
+pub(super) fn status(copy: &LedgerCopy, follower: &LogFollower) -> LedgerStatus {
     let ledger = copy.read();
 
     let rank = match ledger.number() {
@@ -142,15 +147,15 @@ impl MemberLedger<'_> {
         })
     }
 
-    pub(super) async fn peers(self) -> Vec<(u64, Peer)> {
+    pub(super) async fn peers(self) -> Vec<(u64, PeerStanding)> {
         let mut others = self.cluster.members();
         others.retain(|member| *member != self.cluster.id());
         let ask = |member| async move {
             let peer =
                 match self.cluster.call(member, MemberCall::LedgerStatus, STATUS_TIMEOUT).await {
-                    Ok(MemberAnswer::LedgerStatus(status)) => Peer::Answering(status),
-                    Err(error) if error.is_unknown_call() => Peer::Older,
-                    _ => Peer::Silent(self.cluster.is_lasting(member)),
+                    Ok(MemberAnswer::LedgerStatus(status)) => PeerStanding::Answering(status),
+                    Err(error) if error.is_unknown_call() => PeerStanding::Older,
+                    _ => PeerStanding::Silent(self.cluster.is_lasting(member)),
                 };
             (member, peer)
         };
@@ -202,7 +207,8 @@ impl MemberLedger<'_> {
                     self.follow_legacy(legacy, doubt).await?;
                 }
                 let number = getrandom::u64().unwrap_or_default();
-                self.follower.state.lock().await.founding = Some(Founding { number, records });
+                self.follower.state.lock().await.founding =
+                    Some(FoundingAttempt { number, records });
                 Ok(self.cluster.append(&entry::founding(number), None).await.map(drop)?)
             }
             Step::ServeUnswitched => {
@@ -286,7 +292,7 @@ impl MemberLedger<'_> {
     /// The responses are judged first, because that needs the earlier ledger.
     async fn replace(
         self,
-        turn: &mut Turn<'_>,
+        turn: &mut WriteTurn<'_>,
         ledger: Ledger,
         doubt: Option<u64>,
         is_provisional: bool,
@@ -329,36 +335,52 @@ mod tests {
     #[test]
     fn a_member_founds_the_ledger_only_if_no_better_copy_can_exist() {
         let status = |standing, rank| LedgerStatus { standing, rank, is_stored: true, time_ms: 0 };
-        let peer = |standing, rank| Peer::Answering(status(standing, rank));
+        let peer = |standing, rank| PeerStanding::Answering(status(standing, rank));
         for (what, standing, rank, was_current, first, third, step) in [
             (
                 "a current member",
                 Behind,
                 9,
                 true,
-                Peer::Silent(true),
+                PeerStanding::Silent(true),
                 peer(Current, 1),
                 Step::TakeCopyOf(3),
             ),
             ("the best copy", Behind, 9, true, peer(Behind, 8), peer(Behind, 9), Step::Found),
             ("an equal copy", Behind, 9, true, peer(Behind, 9), peer(Behind, 1), Step::Wait),
-            ("an absent voter", Behind, 9, true, Peer::Silent(true), peer(Behind, 1), Step::Wait),
+            (
+                "an absent voter",
+                Behind,
+                9,
+                true,
+                PeerStanding::Silent(true),
+                peer(Behind, 1),
+                Step::Wait,
+            ),
             (
                 "an absent learner",
                 Behind,
                 9,
                 true,
-                Peer::Silent(false),
+                PeerStanding::Silent(false),
                 peer(Behind, 1),
                 Step::Found,
             ),
-            ("only lost disks", Behind, 0, false, Peer::Silent(false), peer(Behind, 0), Step::Wait),
+            (
+                "only lost disks",
+                Behind,
+                0,
+                false,
+                PeerStanding::Silent(false),
+                peer(Behind, 0),
+                Step::Wait,
+            ),
             (
                 "an upgrade",
                 Unswitched,
                 9,
                 false,
-                Peer::Older,
+                PeerStanding::Older,
                 peer(Unswitched, 1),
                 Step::ServeUnswitched,
             ),
@@ -376,8 +398,8 @@ mod tests {
                 Behind,
                 9,
                 false,
-                Peer::Older,
-                Peer::Older,
+                PeerStanding::Older,
+                PeerStanding::Older,
                 Step::ServeUnswitched,
             ),
             (
@@ -385,7 +407,7 @@ mod tests {
                 Switching,
                 9,
                 false,
-                Peer::Silent(true),
+                PeerStanding::Silent(true),
                 peer(Unswitched, 1),
                 Step::Wait,
             ),
@@ -394,7 +416,7 @@ mod tests {
                 Behind,
                 9,
                 true,
-                Peer::Older,
+                PeerStanding::Older,
                 peer(Behind, 1),
                 Step::Wait,
             ),

@@ -14,13 +14,13 @@ use tokio::task::spawn_blocking;
 
 use super::by_name::UnnamedBlobs;
 use super::discards::Discarder;
-use super::found::{FoundKeeps, FoundLedger, Source, has_lost_own_names, replay};
+use super::found::{FoundKeeps, FoundLedger, LedgerSource, has_lost_own_names, replay};
 use super::history::log_entry;
 use super::ids::new_id;
 use super::legacy::LegacyNotes;
-use super::protection::Protection;
+use super::protection::EvictionProtection;
 use super::selection::ItemSelection;
-use super::store::{LedgerStore, LogPlace, Run, StoredRecords};
+use super::store::{LedgerStore, LogPlace, PieceRun, StoredRecords};
 use crate::error::KeepError;
 use crate::placement::MemberClaims;
 use crate::storage::KeepStorage;
@@ -62,7 +62,7 @@ struct Summary {
 #[derive(Debug)]
 struct Writer {
     store: LedgerStore,
-    protection: Protection,
+    protection: EvictionProtection,
     /// The names of the keeps of an earlier release. They go once the store has what they say.
     legacy_names: Vec<String>,
     /// Whether the ledger only stands in for that of a cluster, or for a damaged one. The store does not have such a one.
@@ -72,7 +72,7 @@ struct Writer {
 }
 
 /// The right to change the ledger.
-pub(crate) struct Turn<'a> {
+pub(crate) struct WriteTurn<'a> {
     copy: &'a LedgerCopy,
     writer: tokio::sync::RwLockWriteGuard<'a, Writer>,
 }
@@ -82,12 +82,12 @@ impl LedgerCopy {
     pub(super) async fn open(
         storage: KeepStorage,
         is_member: bool,
-    ) -> Result<(Self, Source, LegacyNotes), KeepError> {
+    ) -> Result<(Self, LedgerSource, LegacyNotes), KeepError> {
         let (found, FoundLedger { ledger, source, unfinished }) = read_keeps(&storage).await?;
         let FoundKeeps { records, protection, legacy } = found;
-        let store = LedgerStore::new(storage.clone(), &records, source == Source::Store);
+        let store = LedgerStore::new(storage.clone(), &records, source == LedgerSource::Store);
         storage.responses.add_secrets([&store.head().secrets[..], legacy.secrets()].concat()).await;
-        let is_provisional = matches!(source, Source::ClusterKeeps | Source::Salvage);
+        let is_provisional = matches!(source, LedgerSource::ClusterKeeps | LedgerSource::Salvage);
         let claims = MemberClaims::restore(
             is_member,
             legacy.claims().chain(protection.claims().map(|(stem, claim)| (&**stem, claim))),
@@ -114,17 +114,17 @@ impl LedgerCopy {
             summary: Summary::default(),
         };
         let mut turn = copy.turn().await;
-        if source == Source::Salvage {
+        if source == LedgerSource::Salvage {
             tracing::error!(
                 "both copies of the ledger are damaged; the files that it has kept stay protected"
             );
-        } else if source == Source::OwnKeeps {
+        } else if source == LedgerSource::OwnKeeps {
             tracing::info!(
                 keeps = legacy.names().len(),
                 "the keeps of an earlier release are moved into the ledger"
             );
             turn.store(None).await.unwrap_or_else(|error| note_failure(&error));
-        } else if source == Source::Store {
+        } else if source == LedgerSource::Store {
             // The node can serve without these writes, and repeats them.
             turn.writer.store.mend(&records).await.unwrap_or_else(|error| note_failure(&error));
             turn.finish(&unfinished).await;
@@ -140,8 +140,8 @@ impl LedgerCopy {
         self.ledger.read()
     }
 
-    pub(crate) async fn turn(&self) -> Turn<'_> {
-        Turn { copy: self, writer: self.writer.write().await }
+    pub(crate) async fn turn(&self) -> WriteTurn<'_> {
+        WriteTurn { copy: self, writer: self.writer.write().await }
     }
 
     /// Keeps the ledger from changing for as long as the guard lives.
@@ -206,13 +206,14 @@ impl LedgerCopy {
         let cut = turn.writer.store.cut().await?;
         let snapshot = self.read().snapshot().clone();
         drop(turn);
-        let run = Run::write(&self.storage, &blocking(|| snapshot.into_stream()).await?).await?;
+        let run =
+            PieceRun::write(&self.storage, &blocking(|| snapshot.into_stream()).await?).await?;
         Ok(self.turn().await.writer.store.splice(run, size, cut).await?)
     }
 }
 
 /// Changes.
-impl Turn<'_> {
+impl WriteTurn<'_> {
     /// Makes a change on a single node, durably. [`Self::finish`] has to follow with its discards.
     ///
     /// # Errors
@@ -367,14 +368,14 @@ impl Turn<'_> {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for WriteTurn<'_> {
     fn drop(&mut self) {
         self.copy.summary.is_stored.store(self.is_stored(), Ordering::Release);
     }
 }
 
 /// The cache.
-impl Turn<'_> {
+impl WriteTurn<'_> {
     pub(super) fn is_provisional(&self) -> bool {
         self.writer.is_provisional
     }

@@ -21,7 +21,7 @@ const MAX_STAGED_CHANGES: usize = 64;
 
 /// What an entry asks of a member.
 #[derive(Debug, PartialEq)]
-pub(super) enum Entry {
+pub(super) enum LogEntry {
     /// The copy of the member that has drawn the number is the cluster's ledger from now on.
     Founding(u64),
     /// With its number.
@@ -58,22 +58,22 @@ pub(super) struct EntryReader {
 
 impl EntryReader {
     /// `None`: it is a part.
-    pub(super) fn read(&mut self, mut bytes: &[u8]) -> Option<Entry> {
+    pub(super) fn read(&mut self, mut bytes: &[u8]) -> Option<LogEntry> {
         let (Ok(kind), Ok(number), Ok(offset)) =
             (bytes.try_get_u8(), bytes.try_get_u64_le(), bytes.try_get_u64_le())
         else {
-            return Some(Entry::Unreadable);
+            return Some(LogEntry::Unreadable);
         };
         Some(match kind {
-            FOUNDING => Entry::Founding(number),
+            FOUNDING => LogEntry::Founding(number),
             PART => {
                 self.stage(number, offset, bytes);
                 return None;
             }
             COMMIT => self
                 .complete(number, offset, bytes)
-                .map_or(Entry::Unreadable, |change| Entry::Change(number, change)),
-            _ => Entry::Unreadable,
+                .map_or(LogEntry::Unreadable, |change| LogEntry::Change(number, change)),
+            _ => LogEntry::Unreadable,
         })
     }
 
@@ -138,10 +138,10 @@ mod tests {
                 for (_, part) in parts.iter().enumerate().rev().filter(|(at, _)| *at != skipped) {
                     assert_eq!(reader.read(part), None);
                 }
-                let whole = Entry::Change(7, Box::new(change(key_bytes)));
+                let whole = LogEntry::Change(7, Box::new(change(key_bytes)));
                 assert_eq!(
                     reader.read(&last),
-                    Some(if skipped < parts.len() { Entry::Unreadable } else { whole })
+                    Some(if skipped < parts.len() { LogEntry::Unreadable } else { whole })
                 );
                 assert_eq!(reader.staged_bytes, 0);
             }

@@ -1,4 +1,4 @@
-//! [`Follower`]: applies the entries of the cluster's log to a member's copy, for as long as that has missed none.
+//! [`LogFollower`]: applies the entries of the cluster's log to a member's copy, for as long as that has missed none.
 //!
 //! ```text
 //!   Unswitched --- its own founding -----------------------> Current
@@ -14,10 +14,10 @@ use straightway_ledger::{Change, Content, Effects, Ledger, LedgerId};
 use straightway_proxy::{ChangeCounter, MissedPurges};
 use tokio::sync::{oneshot, watch};
 
-use super::age::{Age, AgeFile, MemberFolder};
-use super::copy::{LedgerCopy, Turn, note_failure};
-use super::entry::{Entry, EntryReader};
-use super::found::Source;
+use super::age::{AgeFile, CopyAge, MemberFolder};
+use super::copy::{LedgerCopy, WriteTurn, note_failure};
+use super::entry::{EntryReader, LogEntry};
+use super::found::LedgerSource;
 use super::legacy::{LegacyNotes, LegacyRecords};
 use super::store::LogPlace;
 use crate::cluster::{ClusterLink, RecordEntry, Standing};
@@ -30,10 +30,10 @@ const UNSTORED: KeepError = KeepError::Busy(
     "this member cannot write the ledger to its cache, so the command may not last; check its disk, or repeat the command at another member",
 );
 
-type Outcome = Result<Effects, KeepError>;
+type ChangeOutcome = Result<Effects, KeepError>;
 
 #[derive(Debug)]
-pub(super) struct Follower {
+pub(super) struct LogFollower {
     pub(super) standing: watch::Sender<Standing>,
     /// As [`Self::is_behind`].
     is_behind: AtomicBool,
@@ -41,58 +41,58 @@ pub(super) struct Follower {
     revision: ChangeCounter,
     /// As [`Self::is_at_stake`].
     is_at_stake: AtomicBool,
-    /// Taken before the [`Turn`].
+    /// Taken before the [`WriteTurn`].
     pub(super) state: tokio::sync::Mutex<FollowerState>,
     /// Held by the one attempt to catch up.
     pub(super) legacy: tokio::sync::Mutex<LegacyRecords>,
     /// Why the last attempt has failed, if that has been logged.
     pub(super) last_failure: Mutex<Option<String>>,
     /// The commands of this member, by the numbers of their changes.
-    waiting: Mutex<HashMap<u64, oneshot::Sender<Outcome>>>,
+    waiting: Mutex<HashMap<u64, oneshot::Sender<ChangeOutcome>>>,
 }
 
 #[derive(Debug)]
 pub(super) struct FollowerState {
     file: AgeFile,
     /// While the member is not current, its index is that of the last change that it has missed.
-    pub(super) age: Age,
+    pub(super) age: CopyAge,
     entries: EntryReader,
     /// The index up to which a copy must have the changes, so that `skipped` can complete it.
     pub(super) gap: u64,
     /// The changes after the gap, each with its index and its number.
     skipped: Vec<(u64, u64, Box<Change>)>,
     /// This member's last one.
-    pub(super) founding: Option<Founding>,
+    pub(super) founding: Option<FoundingAttempt>,
     /// What the member has to bring into the cluster, while its copy is provisional.
     pub(super) own_ledger: Option<Ledger>,
 }
 
 /// An attempt to make this member's copy the cluster's ledger.
 #[derive(Debug)]
-pub(super) struct Founding {
+pub(super) struct FoundingAttempt {
     pub(super) number: u64,
     /// The keeps of an earlier release that the copy has. It is void if a purge has changed them since.
     pub(super) records: Vec<RecordEntry>,
 }
 
 /// The outcome of a change, once this member has applied it.
-pub(super) struct Awaited<'a> {
-    follower: &'a Follower,
+pub(super) struct AwaitedChange<'a> {
+    follower: &'a LogFollower,
     number: u64,
-    outcome: oneshot::Receiver<Outcome>,
+    outcome: oneshot::Receiver<ChangeOutcome>,
 }
 
-impl Follower {
+impl LogFollower {
     /// Compares the copy that a start has found with what the data folder knows.
     pub(super) async fn open(
         copy: &LedgerCopy,
-        source: Source,
+        source: LedgerSource,
         folder: &MemberFolder,
         legacy: LegacyNotes,
     ) -> Self {
         let file = AgeFile::new(&folder.path);
         let known = file.read().await;
-        let mut age = known.unwrap_or_else(Age::unknown);
+        let mut age = known.unwrap_or_else(CopyAge::unknown);
         let stored = copy
             .turn()
             .await
@@ -100,13 +100,13 @@ impl Follower {
             .filter(|place| place.folder == age.place.folder && place.index >= age.place.index);
         let standing = match known {
             None => Standing::Unswitched,
-            Some(_) if stored.is_some() || age.is_blank && source == Source::Nothing => {
+            Some(_) if stored.is_some() || age.is_blank && source == LedgerSource::Nothing => {
                 Standing::Current
             }
             Some(_) => Standing::Behind,
         };
         age.place = stored.unwrap_or(age.place);
-        age.is_blank &= source == Source::Nothing;
+        age.is_blank &= source == LedgerSource::Nothing;
         if standing == Standing::Behind {
             tracing::warn!(
                 "the cache lacks changes of the cluster's ledger, and gets them from another member"
@@ -121,13 +121,16 @@ impl Follower {
             skipped: Vec::new(),
             founding: None,
             // No other member knows what the damaged ledger of a joining node has kept.
-            own_ledger: (source == Source::Salvage && known.is_none()).then(|| copy.read().clone()),
+            own_ledger: (source == LedgerSource::Salvage && known.is_none())
+                .then(|| copy.read().clone()),
         };
         Self {
             standing: watch::Sender::new(standing),
             is_behind: (standing == Standing::Behind).into(),
             revision: copy.revision.clone(),
-            is_at_stake: (age.has_holds && source == Source::Nothing && !folder.is_cache_given_up)
+            is_at_stake: (age.has_holds
+                && source == LedgerSource::Nothing
+                && !folder.is_cache_given_up)
                 .into(),
             state: state.into(),
             legacy: LegacyRecords::new(legacy).into(),
@@ -150,10 +153,10 @@ impl Follower {
         self.is_at_stake.load(Ordering::Acquire)
     }
 
-    pub(super) fn await_change(&self, number: u64) -> Awaited<'_> {
+    pub(super) fn await_change(&self, number: u64) -> AwaitedChange<'_> {
         let (sender, outcome) = oneshot::channel();
         self.waiting.lock().insert(number, sender);
-        Awaited { follower: self, number, outcome }
+        AwaitedChange { follower: self, number, outcome }
     }
 
     /// Applies an entry of the log. Returns whether the copy has missed a change that removes responses.
@@ -170,17 +173,17 @@ impl Follower {
         if is_current && index <= state.age.place.index {
             return false;
         }
-        let is_this = |founding: &Founding, number| {
+        let is_this = |founding: &FoundingAttempt, number| {
             founding.number == number
                 && cluster.is_some_and(|cluster| cluster.records() == founding.records)
         };
         match entry {
-            Entry::Change(number, change) if is_current => {
+            LogEntry::Change(number, change) if is_current => {
                 self.follow(&mut state, &mut copy.turn().await, copy, (index, number, change))
                     .await;
                 false
             }
-            Entry::Change(number, change) => {
+            LogEntry::Change(number, change) => {
                 let removes_responses = change.action.removes_responses();
                 if state.skipped.len() < MAX_SKIPPED {
                     state.skipped.push((index, number, change));
@@ -190,7 +193,7 @@ impl Follower {
                 self.fall_behind(&mut state, index, Standing::Behind).await;
                 removes_responses
             }
-            Entry::Founding(number)
+            LogEntry::Founding(number)
                 if state.founding.as_ref().is_some_and(|founding| is_this(founding, number)) =>
             {
                 let mut turn = copy.turn().await;
@@ -203,7 +206,7 @@ impl Follower {
                 self.become_current(&mut state, &mut turn, copy, index).await;
                 false
             }
-            Entry::Founding(_) => {
+            LogEntry::Founding(_) => {
                 state.widen_gap(index);
                 // Only a copy that was made from the same keeps knows all that the founder has.
                 let is_alike =
@@ -212,7 +215,7 @@ impl Follower {
                 self.fall_behind(&mut state, index, standing).await;
                 false
             }
-            Entry::Unreadable => {
+            LogEntry::Unreadable => {
                 state.widen_gap(index);
                 self.fall_behind(&mut state, index, Standing::Behind).await;
                 true
@@ -231,7 +234,7 @@ impl Follower {
     pub(super) async fn become_current(
         &self,
         state: &mut FollowerState,
-        turn: &mut Turn<'_>,
+        turn: &mut WriteTurn<'_>,
         copy: &LedgerCopy,
         index: u64,
     ) {
@@ -263,14 +266,14 @@ impl Follower {
     async fn follow(
         &self,
         state: &mut FollowerState,
-        turn: &mut Turn<'_>,
+        turn: &mut WriteTurn<'_>,
         copy: &LedgerCopy,
         (index, number, change): (u64, u64, Box<Change>),
     ) {
         let place = LogPlace { index, ..state.age.place };
         let outcome = turn.follow(*change, LedgerId(number), place).await;
         if outcome.is_ok() {
-            state.age = Age { place, is_blank: false, has_holds: copy.protects_any() };
+            state.age = CopyAge { place, is_blank: false, has_holds: copy.protects_any() };
             state.file.write(state.age).await;
         }
         if let Some(command) = self.waiting.lock().remove(&number) {
@@ -298,7 +301,7 @@ impl Follower {
 
 impl FollowerState {
     /// What this member has that the cluster's ledger must come to have.
-    pub(super) fn contribution(&self, turn: &Turn<'_>, copy: &LedgerCopy) -> Option<Content> {
+    pub(super) fn contribution(&self, turn: &WriteTurn<'_>, copy: &LedgerCopy) -> Option<Content> {
         if turn.is_provisional() {
             return self.own_ledger.as_ref().map(|ledger| ledger.content().clone());
         }
@@ -311,14 +314,14 @@ impl FollowerState {
     }
 }
 
-impl Awaited<'_> {
+impl AwaitedChange<'_> {
     /// `None`: this member has not applied the change, because it is behind.
-    pub(super) fn outcome(mut self) -> Option<Outcome> {
+    pub(super) fn outcome(mut self) -> Option<ChangeOutcome> {
         self.outcome.try_recv().ok()
     }
 }
 
-impl Drop for Awaited<'_> {
+impl Drop for AwaitedChange<'_> {
     fn drop(&mut self) {
         self.follower.waiting.lock().remove(&self.number);
     }

@@ -9,9 +9,9 @@ use straightway_ledger::{
 
 use super::ids::{blank, new_id};
 use super::legacy::{LegacyNotes, migrate};
-use super::protection::Protection;
-use super::store::{StoredRecords, Unreadable};
-use crate::placement::Claim;
+use super::protection::EvictionProtection;
+use super::store::{StoredRecords, UnreadableLedger};
+use crate::placement::StemClaim;
 
 /// The name of the keep that stands in for a ledger of which both copies are damaged. It has all that the cache has protected.
 pub const DAMAGED_LEDGER: &str = "damaged-ledger";
@@ -21,24 +21,24 @@ const LOST_OWN_NAMES: &str = "\u{1}own-names";
 #[derive(Debug, Default)]
 pub(super) struct FoundKeeps {
     pub(super) records: StoredRecords,
-    pub(super) protection: Protection,
+    pub(super) protection: EvictionProtection,
     pub(super) legacy: LegacyNotes,
 }
 
 /// The ledger in the records, with the discards that a crash may have interrupted. `None`: there has never been one.
-type Replayed = Result<Option<(Ledger, BTreeSet<Discard>)>, Unreadable>;
+type Replayed = Result<Option<(Ledger, BTreeSet<Discard>)>, UnreadableLedger>;
 
 #[derive(Debug)]
 pub(super) struct FoundLedger {
     pub(super) ledger: Ledger,
-    pub(super) source: Source,
+    pub(super) source: LedgerSource,
     /// The discards that a crash may have interrupted.
     pub(super) unfinished: BTreeSet<Discard>,
 }
 
 /// Where a ledger comes from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Source {
+pub(super) enum LedgerSource {
     Nothing,
     Store,
     /// Keeps that an earlier release has made on this node.
@@ -64,29 +64,32 @@ impl FoundKeeps {
     /// As [`Self::ledger`], for records that were replayed already.
     pub(super) fn ledger_from(&self, stored: Replayed) -> Option<FoundLedger> {
         let (mut ledger, mut source, unfinished) = match stored {
-            Ok(Some((ledger, unfinished))) => (ledger, Source::Store, unfinished),
+            Ok(Some((ledger, unfinished))) => (ledger, LedgerSource::Store, unfinished),
             Ok(None)
                 if self.protection.is_empty()
                     || self.records.is_provisional()
                     || !self.legacy.is_empty() =>
             {
-                (blank(), Source::Nothing, BTreeSet::new())
+                (blank(), LedgerSource::Nothing, BTreeSet::new())
             }
-            Ok(None) | Err(Unreadable::Damaged) => {
-                (self.salvage(), Source::Salvage, BTreeSet::new())
+            Ok(None) | Err(UnreadableLedger::Damaged) => {
+                (self.salvage(), LedgerSource::Salvage, BTreeSet::new())
             }
-            Err(Unreadable::Newer) => return None,
+            Err(UnreadableLedger::Newer) => return None,
         };
         if !self.legacy.is_empty() && !self.records.replaces_legacy_keeps() {
             migrate(&mut ledger, self.legacy.records());
-            source =
-                if self.legacy.is_of_cluster() { Source::ClusterKeeps } else { Source::OwnKeeps };
+            source = if self.legacy.is_of_cluster() {
+                LedgerSource::ClusterKeeps
+            } else {
+                LedgerSource::OwnKeeps
+            };
         }
         Some(FoundLedger { ledger, source, unfinished })
     }
 
     fn salvage(&self) -> Ledger {
-        let file = |(key, claim): (&Text, Claim)| File {
+        let file = |(key, claim): (&Text, StemClaim)| File {
             key: key.clone(),
             bytes: claim.bytes(),
             ..File::default()
@@ -119,8 +122,8 @@ impl FoundKeeps {
 /// Takes as long as the ledger is large.
 pub(super) fn replay(records: &StoredRecords) -> Replayed {
     let Some((head, stream)) = records.stream()? else { return Ok(None) };
-    let json = simdutf8::basic::from_utf8(&stream).map_err(|_| Unreadable::Damaged)?;
-    let (ledger, effects) = Ledger::replay(json).ok_or(Unreadable::Damaged)?;
+    let json = simdutf8::basic::from_utf8(&stream).map_err(|_| UnreadableLedger::Damaged)?;
+    let (ledger, effects) = Ledger::replay(json).ok_or(UnreadableLedger::Damaged)?;
     Ok(Some((ledger, if head.is_finished { BTreeSet::new() } else { effects.discards })))
 }
 

@@ -1,4 +1,4 @@
-//! [`Protection`]: the keys that the cache must not evict.
+//! [`EvictionProtection`]: the keys that the cache must not evict.
 //!
 //! They follow from the ledger, but the cache needs them from the moment that it opens. So they lie in keeps of the cache, in *segments*
 //! of a few hundred. A change writes only the segments that have its keys.
@@ -11,7 +11,7 @@ use straightway_cache::{CacheError, Keep, KeepStem};
 use straightway_ledger::Text;
 use straightway_proxy::keep::KEPT_ELSEWHERE;
 
-use crate::placement::Claim;
+use crate::placement::StemClaim;
 use crate::storage::KeepStorage;
 
 /// How the names of the segments begin.
@@ -21,7 +21,7 @@ const SEGMENT_STEMS: usize = 512;
 const ONE_DISK: u64 = 1;
 
 #[derive(Debug)]
-pub(super) struct Protection {
+pub(super) struct EvictionProtection {
     /// By their numbers.
     segments: BTreeMap<u32, BTreeSet<Text>>,
     /// A start hashes each stem twice.
@@ -36,10 +36,10 @@ pub(super) struct Protection {
 #[derive(Debug, Clone, Copy)]
 struct ProtectedStem {
     segment: u32,
-    claim: Claim,
+    claim: StemClaim,
 }
 
-impl Default for Protection {
+impl Default for EvictionProtection {
     fn default() -> Self {
         Self {
             segments: BTreeMap::new(),
@@ -51,7 +51,7 @@ impl Default for Protection {
     }
 }
 
-impl Protection {
+impl EvictionProtection {
     /// Makes room for the stems of the segments among these keeps, because a growing table hashes each stem again.
     pub(super) fn reserve_for(&mut self, names: &[String]) {
         let segments = names.iter().filter(|name| name.starts_with(PREFIX)).count();
@@ -67,8 +67,8 @@ impl Protection {
         let mut segment = Vec::with_capacity(keep.stems.len());
         for KeepStem { stem, bytes } in &keep.stems {
             let (stem, claim) = match stem.strip_prefix(KEPT_ELSEWHERE) {
-                Some(stem) => (Text::from(stem), Claim::Elsewhere),
-                None => (Text::from(&**stem), Claim::Here(*bytes)),
+                Some(stem) => (Text::from(stem), StemClaim::Elsewhere),
+                None => (Text::from(&**stem), StemClaim::Here(*bytes)),
             };
             // A crash may have left it in two segments.
             if let Entry::Vacant(place) = self.stems.entry(stem.clone()) {
@@ -87,12 +87,12 @@ impl Protection {
         self.stems.is_empty()
     }
 
-    pub(super) fn claims(&self) -> impl Iterator<Item = (&Text, Claim)> {
+    pub(super) fn claims(&self) -> impl Iterator<Item = (&Text, StemClaim)> {
         self.stems.iter().map(|(stem, protected)| (stem, protected.claim))
     }
 
     /// `None`: the stem may be evicted. The cache learns of it by [`Self::write`].
-    pub(super) fn set(&mut self, stem: &Text, claim: Option<Claim>) {
+    pub(super) fn set(&mut self, stem: &Text, claim: Option<StemClaim>) {
         let earlier = self.stems.get(stem);
         if earlier.map(|earlier| earlier.claim) == claim {
             return;
@@ -122,7 +122,7 @@ impl Protection {
     }
 
     /// Makes these all stems that are protected. They must be distinct.
-    pub(super) fn set_all<'a, I: Iterator<Item = (&'a Text, Claim)>>(
+    pub(super) fn set_all<'a, I: Iterator<Item = (&'a Text, StemClaim)>>(
         &mut self,
         claims: impl Fn() -> I,
     ) {
@@ -171,8 +171,8 @@ impl Protection {
 
     fn keep_of(&self, name: String, segment: &BTreeSet<Text>) -> Keep {
         let stem_of = |(stem, protected): (&Text, &ProtectedStem)| match protected.claim {
-            Claim::Here(bytes) => KeepStem { stem: stem.to_string(), bytes },
-            Claim::Elsewhere => KeepStem { stem: format!("{KEPT_ELSEWHERE}{stem}"), bytes: 0 },
+            StemClaim::Here(bytes) => KeepStem { stem: stem.to_string(), bytes },
+            StemClaim::Elsewhere => KeepStem { stem: format!("{KEPT_ELSEWHERE}{stem}"), bytes: 0 },
         };
         let stems: Vec<_> =
             segment.iter().filter_map(|stem| self.stems.get_key_value(stem)).map(stem_of).collect();

@@ -16,10 +16,10 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::age::MemberFolder;
-use super::catch_up::{self, MemberLedger, Peer};
+use super::catch_up::{self, MemberLedger, PeerStanding};
 use super::copy::{LedgerCopy, json_line, note_failure};
-use super::follower::Follower;
-use super::found::{Source, has_lost_own_names};
+use super::follower::LogFollower;
+use super::found::{LedgerSource, has_lost_own_names};
 use super::legacy;
 use super::spared;
 use crate::cluster::{CallError, ClusterLink, MajorityWatch, MemberAnswer, Standing};
@@ -52,7 +52,7 @@ const NO_MAJORITY: KeepError = KeepError::Busy(
 pub struct SiteLedger {
     pub(crate) copy: LedgerCopy,
     /// Only in a cluster.
-    follower: Option<Follower>,
+    follower: Option<LogFollower>,
     /// Set once the node has joined.
     cluster: OnceLock<Arc<dyn ClusterLink>>,
     majority: MajorityWatch,
@@ -97,12 +97,12 @@ impl SiteLedger {
         folder: Option<&MemberFolder>,
     ) -> Result<Arc<Self>, KeepError> {
         let (copy, source, legacy) = LedgerCopy::open(storage, folder.is_some()).await?;
-        let has_files =
-            matches!(source, Source::Store | Source::OwnKeeps) && copy.read().size() > 0;
+        let has_files = matches!(source, LedgerSource::Store | LedgerSource::OwnKeeps)
+            && copy.read().size() > 0;
         let has_brought_keeps = has_files && copy.turn().await.stored_place().is_none();
         let mut follower = None;
         if let Some(folder) = folder {
-            follower = Some(Follower::open(&copy, source, folder, legacy).await);
+            follower = Some(LogFollower::open(&copy, source, folder, legacy).await);
         } else {
             settle_alone(&copy).await?;
         }
@@ -294,7 +294,7 @@ impl SiteLedger {
     /// Whether no member that answers is still taking over the ledger. A change would put it behind, which its clients notice.
     pub(crate) async fn is_handed_out(&self) -> bool {
         let Some(member) = self.member() else { return true };
-        let is_waiting = |(_, peer): &(u64, Peer)| matches!(peer, Peer::Answering(status) if status.standing != Standing::Current);
+        let is_waiting = |(_, peer): &(u64, PeerStanding)| matches!(peer, PeerStanding::Answering(status) if status.standing != Standing::Current);
         !member.peers().await.iter().any(is_waiting)
     }
 
@@ -304,12 +304,14 @@ impl SiteLedger {
         else {
             return Ok(());
         };
-        let has_stored = |peer: Peer| match peer {
-            Peer::Answering(status) => status.standing == Standing::Current && status.is_stored,
-            Peer::Older => false,
-            Peer::Silent(is_lasting) => !is_lasting,
+        let has_stored = |peer: PeerStanding| match peer {
+            PeerStanding::Answering(status) => {
+                status.standing == Standing::Current && status.is_stored
+            }
+            PeerStanding::Older => false,
+            PeerStanding::Silent(is_lasting) => !is_lasting,
         };
-        let here = Peer::Answering(catch_up::status(&self.copy, member.follower));
+        let here = PeerStanding::Answering(catch_up::status(&self.copy, member.follower));
         if member.peers().await.into_iter().map(|(_, peer)| peer).chain([here]).all(has_stored) {
             legacy::remove_all(&**member.cluster).await?;
         }
@@ -358,7 +360,7 @@ impl SiteLedger {
         let mut clocks = Vec::new();
         if let Some(member) = self.member() {
             for (_, peer) in member.peers().await {
-                clocks.extend(if let Peer::Answering(status) = peer {
+                clocks.extend(if let PeerStanding::Answering(status) = peer {
                     Some(status.time_ms)
                 } else {
                     None
@@ -385,12 +387,12 @@ impl SiteLedger {
 
     /// A single node is always current.
     pub(crate) fn standing(&self) -> Standing {
-        self.follower.as_ref().map_or(Standing::Current, Follower::standing)
+        self.follower.as_ref().map_or(Standing::Current, LogFollower::standing)
     }
 
     /// Whether this member lacks changes of its cluster's ledger.
     pub fn is_behind(&self) -> bool {
-        self.follower.as_ref().is_some_and(Follower::is_behind)
+        self.follower.as_ref().is_some_and(LogFollower::is_behind)
     }
 
     /// Whether this member is known to be cut off from the majority. Does not wait.

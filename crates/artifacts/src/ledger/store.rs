@@ -34,7 +34,7 @@ const SLACK_BYTES: u64 = 64 << 10;
 #[derive(Debug)]
 pub(super) struct LedgerStore {
     storage: KeepStorage,
-    head: Head,
+    head: LedgerHead,
     /// Whether the head on the disks leads to the ledger in memory.
     is_current: bool,
     /// The note of the mark, if there is one.
@@ -44,11 +44,11 @@ pub(super) struct LedgerStore {
 /// Its record has a line with its JSON, and then the tail.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Head {
+pub(super) struct LedgerHead {
     format: u32,
     /// Of two copies, the one with the higher number counts.
     sequence: u64,
-    runs: Vec<Run>,
+    runs: Vec<PieceRun>,
     /// The bytes of the snapshot for each unit of [`Ledger::stored_size`](straightway_ledger::Ledger::stored_size).
     unit_bytes: u64,
     /// The size of the ledger at the snapshot.
@@ -76,7 +76,7 @@ pub(super) struct LogPlace {
 
 /// Pieces that follow each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Run {
+pub(super) struct PieceRun {
     id: u64,
     pieces: u32,
     /// Their length before compression.
@@ -92,7 +92,7 @@ pub(super) struct StoredRecords(BTreeMap<String, Bytes>);
 
 /// Why the records are no ledger.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Unreadable {
+pub(super) enum UnreadableLedger {
     /// Both copies of a record are damaged.
     Damaged,
     /// A later release has written it.
@@ -133,23 +133,23 @@ impl StoredRecords {
     }
 
     /// The head and the stream. `None`: there has never been a ledger.
-    pub(super) fn stream(&self) -> Result<Option<(Head, Vec<u8>)>, Unreadable> {
+    pub(super) fn stream(&self) -> Result<Option<(LedgerHead, Vec<u8>)>, UnreadableLedger> {
         let Some(head) = self.head() else {
             return if self.get(MARK).is_some() && !self.is_provisional() {
-                Err(Unreadable::Damaged)
+                Err(UnreadableLedger::Damaged)
             } else {
                 Ok(None)
             };
         };
         if head.format > FORMAT {
-            return Err(Unreadable::Newer);
+            return Err(UnreadableLedger::Newer);
         }
-        let stream = self.join_pieces(&head).ok_or(Unreadable::Damaged)?;
+        let stream = self.join_pieces(&head).ok_or(UnreadableLedger::Damaged)?;
         Ok(Some((head, stream)))
     }
 
     /// `None`: a piece is missing or unreadable.
-    fn join_pieces(&self, head: &Head) -> Option<Vec<u8>> {
+    fn join_pieces(&self, head: &LedgerHead) -> Option<Vec<u8>> {
         let pieces_len =
             usize::try_from(head.runs.iter().map(|run| run.bytes).sum::<u64>()).ok()?;
         let mut stream = vec![0; pieces_len + head.tail.len()];
@@ -168,7 +168,7 @@ impl StoredRecords {
         self.get(MARK).is_some_and(|note| note == PROVISIONAL) && self.head().is_none()
     }
 
-    /// As [`Head::replaces_legacy_keeps`].
+    /// As [`LedgerHead::replaces_legacy_keeps`].
     pub(super) fn replaces_legacy_keeps(&self) -> bool {
         self.head().is_some_and(|head| head.replaces_legacy_keeps)
     }
@@ -178,8 +178,10 @@ impl StoredRecords {
         self.get(MARK).is_none_or(|note| note == HAS_OWN_NAMES)
     }
 
-    fn head(&self) -> Option<Head> {
-        self.copies(HEAD).filter_map(|note| Head::decode(note)).max_by_key(|head| head.sequence)
+    fn head(&self) -> Option<LedgerHead> {
+        self.copies(HEAD)
+            .filter_map(|note| LedgerHead::decode(note))
+            .max_by_key(|head| head.sequence)
     }
 
     fn get(&self, record: &str) -> Option<&Bytes> {
@@ -202,7 +204,7 @@ impl LedgerStore {
         }
     }
 
-    pub(super) fn head(&self) -> &Head {
+    pub(super) fn head(&self) -> &LedgerHead {
         &self.head
     }
 
@@ -219,7 +221,7 @@ impl LedgerStore {
     pub(super) async fn mend(&mut self, records: &StoredRecords) -> Result<(), CacheError> {
         let mut present: BTreeSet<_> = self.storage.disks.keep_names().into_iter().collect();
         let needed =
-            self.head.runs.iter().flat_map(Run::names).chain([HEAD, MARK].map(str::to_owned));
+            self.head.runs.iter().flat_map(PieceRun::names).chain([HEAD, MARK].map(str::to_owned));
         for record in needed {
             let note = if record == HEAD {
                 Some(self.head.encode())
@@ -250,7 +252,7 @@ impl LedgerStore {
         place: Option<LogPlace>,
         is_finished: bool,
     ) -> Result<(), CacheError> {
-        let mut head = Head { place, is_finished, ..self.head.clone() };
+        let mut head = LedgerHead { place, is_finished, ..self.head.clone() };
         head.tail.extend_from_slice(json);
         if head.tail.len() > MAX_TAIL_BYTES {
             self.seal(&mut head).await?;
@@ -267,7 +269,7 @@ impl LedgerStore {
         replaces_legacy_keeps: bool,
     ) -> Result<(), CacheError> {
         let unit_bytes = unit_bytes(snapshot.len() as u64, size);
-        let mut head = Head {
+        let mut head = LedgerHead {
             runs: Vec::new(),
             unit_bytes,
             snapshot_size: size,
@@ -278,22 +280,22 @@ impl LedgerStore {
             ..self.head.clone()
         };
         if head.tail.len() > MAX_TAIL_BYTES {
-            head.runs.push(Run::write(&self.storage, &std::mem::take(&mut head.tail)).await?);
+            head.runs.push(PieceRun::write(&self.storage, &std::mem::take(&mut head.tail)).await?);
         }
         let replaced = self.head.runs.clone();
         self.write_head(head).await?;
         self.is_current = true;
-        Run::release(&self.storage, &replaced).await
+        PieceRun::release(&self.storage, &replaced).await
     }
 
     /// Notes that the discards of the last change are carried out.
     pub(super) async fn finish(&mut self) -> Result<(), CacheError> {
-        self.write_head(Head { is_finished: true, ..self.head.clone() }).await
+        self.write_head(LedgerHead { is_finished: true, ..self.head.clone() }).await
     }
 
     /// Notes that the keeps of an earlier release are gone.
     pub(super) async fn finish_migration(&mut self) -> Result<(), CacheError> {
-        self.write_head(Head { replaces_legacy_keeps: false, ..self.head.clone() }).await
+        self.write_head(LedgerHead { replaces_legacy_keeps: false, ..self.head.clone() }).await
     }
 
     /// Stores the present secrets.
@@ -336,10 +338,10 @@ impl LedgerStore {
     }
 
     /// Has later changes go to a new run, which it returns. A snapshot of the present ledger can then replace all earlier runs.
-    pub(super) async fn cut(&mut self) -> Result<Run, CacheError> {
+    pub(super) async fn cut(&mut self) -> Result<PieceRun, CacheError> {
         let mut head = self.head.clone();
         self.seal(&mut head).await?;
-        let next = Run::new();
+        let next = PieceRun::new();
         head.runs.push(next);
         self.write_head(head).await.map(|()| next)
     }
@@ -347,41 +349,41 @@ impl LedgerStore {
     /// Puts the snapshot from the time of a [cut](Self::cut) in place, unless the stream was replaced meanwhile.
     pub(super) async fn splice(
         &mut self,
-        snapshot: Run,
+        snapshot: PieceRun,
         size: usize,
-        cut: Run,
+        cut: PieceRun,
     ) -> Result<(), CacheError> {
         let Some(end) = self.head.runs.iter().position(|run| run.id == cut.id) else {
-            return Run::release(&self.storage, &[snapshot]).await;
+            return PieceRun::release(&self.storage, &[snapshot]).await;
         };
-        let mut head = Head {
+        let mut head = LedgerHead {
             unit_bytes: unit_bytes(snapshot.bytes, size),
             snapshot_size: size,
             ..self.head.clone()
         };
         let replaced: Vec<_> = head.runs.splice(..end, [snapshot]).collect();
         self.write_head(head).await?;
-        Run::release(&self.storage, &replaced).await
+        PieceRun::release(&self.storage, &replaced).await
     }
 
     /// Moves the tail to pieces.
-    async fn seal(&mut self, head: &mut Head) -> Result<(), CacheError> {
-        let mut run = head.runs.pop().unwrap_or_else(Run::new);
+    async fn seal(&mut self, head: &mut LedgerHead) -> Result<(), CacheError> {
+        let mut run = head.runs.pop().unwrap_or_else(PieceRun::new);
         run.extend(&self.storage, &std::mem::take(&mut head.tail)).await?;
         head.runs.push(run);
         Ok(())
     }
 
-    async fn write_head(&mut self, head: Head) -> Result<(), CacheError> {
+    async fn write_head(&mut self, head: LedgerHead) -> Result<(), CacheError> {
         self.head.sequence += 1;
         let secrets = self.storage.responses.shared_secrets();
-        let head = Head { format: FORMAT, sequence: self.head.sequence, secrets, ..head };
+        let head = LedgerHead { format: FORMAT, sequence: self.head.sequence, secrets, ..head };
         let [first, second] = copy_names(HEAD);
         let note = head.encode();
         if let Err(error) = put(&self.storage, first, note.clone()).await {
             // The write may still arrive, so the pieces that it lists must not be written again.
             if head.runs != self.head.runs {
-                self.head.runs.push(Run::new());
+                self.head.runs.push(PieceRun::new());
             }
             return Err(error);
         }
@@ -393,7 +395,7 @@ impl LedgerStore {
     }
 }
 
-impl Head {
+impl LedgerHead {
     fn encode(&self) -> Bytes {
         [&serde_json::to_vec(self).unwrap_or_default()[..], b"\n", &self.tail].concat().into()
     }
@@ -404,7 +406,7 @@ impl Head {
     }
 }
 
-impl Run {
+impl PieceRun {
     fn new() -> Self {
         Self { id: getrandom::u64().unwrap_or_default(), pieces: 0, bytes: 0, is_compressed: true }
     }
@@ -518,7 +520,7 @@ mod tests {
     #[test]
     fn a_run_of_format_1_is_written_as_it_was_read() {
         let json = r#"{"id":7,"pieces":2,"bytes":40}"#;
-        let run: Option<Run> = serde_json::from_str(json).ok();
+        let run: Option<PieceRun> = serde_json::from_str(json).ok();
         assert_eq!(serde_json::to_string(&run).ok().as_deref(), Some(json));
     }
 
@@ -526,7 +528,7 @@ mod tests {
     fn pieces_are_read_as_their_run_says() {
         const COMPRESSED: &str = r#","is_compressed":true"#;
         let stream = |records: StoredRecords| {
-            Ok::<_, Unreadable>(records.stream()?.map(|(_, stream)| stream))
+            Ok::<_, UnreadableLedger>(records.stream()?.map(|(_, stream)| stream))
         };
         let whole = Ok(Some([PIECES[0], PIECES[1], b"tail"].concat()));
         assert_eq!(stream(records("", <[u8]>::to_vec)), whole, "format 1");
@@ -538,7 +540,7 @@ mod tests {
             ("", |piece| piece.repeat(2)),
         ];
         for (fields, encode) in wrong {
-            assert_eq!(stream(records(fields, encode)), Err(Unreadable::Damaged));
+            assert_eq!(stream(records(fields, encode)), Err(UnreadableLedger::Damaged));
         }
     }
 }

@@ -9,7 +9,7 @@ const MAX_ANCHORS: usize = 100_000;
 
 /// Is called at the end of each value, with the keys that lead to it and its text. The items of a list have the keys of the list.
 /// A list, a table, an alias, and JSON's `false` and `null` have an empty text.
-pub(super) type Visit<'a> = &'a mut dyn FnMut(&[String], &str) -> Result<(), String>;
+pub(super) type ValueVisitor<'a> = &'a mut dyn FnMut(&[String], &str) -> Result<(), String>;
 
 /// What the next event of YAML begins.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -20,7 +20,7 @@ enum Expected {
 }
 
 /// Walks all documents of the text.
-pub(super) fn walk_yaml(text: &str, visit: Visit<'_>) -> Result<(), String> {
+pub(super) fn walk_yaml(text: &str, visit: ValueVisitor<'_>) -> Result<(), String> {
     let mut keys = Vec::new();
     let mut open = Vec::new();
     for parsed in Parser::new_from_str(text) {
@@ -63,7 +63,7 @@ pub(super) fn walk_yaml(text: &str, visit: Visit<'_>) -> Result<(), String> {
     Ok(())
 }
 
-pub(super) fn walk_json(text: &str, visit: Visit<'_>) -> Result<(), String> {
+pub(super) fn walk_json(text: &str, visit: ValueVisitor<'_>) -> Result<(), String> {
     let mut walker = JsonWalker { keys: Vec::new(), visit, refusal: None };
     let mut parser = serde_json::Deserializer::from_str(text);
     let walked = parser.deserialize_any(&mut walker).and_then(|()| parser.end());
@@ -73,7 +73,7 @@ pub(super) fn walk_json(text: &str, visit: Visit<'_>) -> Result<(), String> {
 
 struct JsonWalker<'a> {
     keys: Vec<String>,
-    visit: Visit<'a>,
+    visit: ValueVisitor<'a>,
     /// The error of `visit`, to which the parser would append a position.
     refusal: Option<String>,
 }

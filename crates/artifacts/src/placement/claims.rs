@@ -8,7 +8,7 @@ use super::plan::{Placement, SMALL_BYTES};
 
 /// What a cache is told about a kept stem.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Claim {
+pub(crate) enum StemClaim {
     /// It protects the stem, and sets these bytes aside.
     Here(u64),
     /// Only other members protect it.
@@ -27,7 +27,7 @@ pub(crate) struct MemberClaims {
     pub(crate) released: HashSet<Text>,
 }
 
-impl Claim {
+impl StemClaim {
     pub(crate) fn bytes(self) -> u64 {
         match self {
             Self::Here(bytes) => bytes,
@@ -40,14 +40,14 @@ impl MemberClaims {
     /// Takes over the claims of the last run.
     pub(crate) fn restore<'a>(
         is_member: bool,
-        earlier: impl Iterator<Item = (&'a str, Claim)>,
+        earlier: impl Iterator<Item = (&'a str, StemClaim)>,
     ) -> Self {
         let mut claims = Self { member: is_member.then_some(0), ..Self::default() };
         for (stem, claim) in earlier.take_while(|_| is_member) {
             match claim {
-                Claim::Elsewhere => drop(claims.released.insert(stem.into())),
-                Claim::Here(0) => {}
-                Claim::Here(bytes) => drop(claims.retained.insert(stem.into(), bytes)),
+                StemClaim::Elsewhere => drop(claims.released.insert(stem.into())),
+                StemClaim::Here(0) => {}
+                StemClaim::Here(bytes) => drop(claims.retained.insert(stem.into(), bytes)),
             }
         }
         claims
@@ -85,15 +85,15 @@ impl MemberClaims {
     }
 
     /// `bytes` are those of all bodies under the stem.
-    pub(crate) fn claim(&self, stem: &str, bytes: u64) -> Claim {
-        let Some(member) = self.member else { return Claim::Here(bytes) };
+    pub(crate) fn claim(&self, stem: &str, bytes: u64) -> StemClaim {
+        let Some(member) = self.member else { return StemClaim::Here(bytes) };
         // The member that a client asks judges a withdrawal by its own copies of documents and names.
         let is_document =
             || self.placement.stems.get(stem).is_some_and(|placed| placed.is_document);
         if bytes > SMALL_BYTES && self.released.contains(stem) && !is_document() {
-            return Claim::Elsewhere;
+            return StemClaim::Elsewhere;
         }
         let share = self.placement.share(stem, member).max(self.retained.get(stem).copied());
-        Claim::Here(share.unwrap_or(0).min(bytes))
+        StemClaim::Here(share.unwrap_or(0).min(bytes))
     }
 }

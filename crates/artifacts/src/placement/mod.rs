@@ -2,5 +2,5 @@
 mod claims;
 mod plan;
 
-pub(crate) use claims::{Claim, MemberClaims};
-pub(crate) use plan::{MAX_WHOLE_BYTES, Placement, Presence, Voter, WantedStems, at_offset};
+pub(crate) use claims::{MemberClaims, StemClaim};
+pub(crate) use plan::{MAX_WHOLE_BYTES, Placement, Voter, VoterPresence, WantedStems, at_offset};

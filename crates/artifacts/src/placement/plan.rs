@@ -29,12 +29,12 @@ const RESERVE_PART: u64 = 16;
 pub(crate) struct Voter {
     pub(crate) id: u64,
     pub(crate) capacity: KeepCapacity,
-    pub(crate) presence: Presence,
+    pub(crate) presence: VoterPresence,
 }
 
 /// An absent voter retains its places, so that its return moves nothing. Others stand in as far as they have room left.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Presence {
+pub(crate) enum VoterPresence {
     Answering,
     /// They do so where less than a majority of the holders answers.
     Silent,
@@ -128,11 +128,12 @@ impl Placement {
         }
         let overhead = LEDGER_BYTES + stems.len() as u64 * STEM_BYTES;
         let mut load = VoterLoad { voters: &voters, used: vec![overhead; voters.len()] };
-        let mut rounds = vec![(u64::MAX, 1, Presence::Lost), (SMALL_BYTES, copies, Presence::Lost)];
-        rounds.extend((2..=copies).map(|count| (u64::MAX, count, Presence::Lost)));
+        let mut rounds =
+            vec![(u64::MAX, 1, VoterPresence::Lost), (SMALL_BYTES, copies, VoterPresence::Lost)];
+        rounds.extend((2..=copies).map(|count| (u64::MAX, count, VoterPresence::Lost)));
         rounds.extend([
-            (u64::MAX, copies / 2 + 1, Presence::Answering),
-            (u64::MAX, copies, Presence::Silent),
+            (u64::MAX, copies / 2 + 1, VoterPresence::Answering),
+            (u64::MAX, copies, VoterPresence::Silent),
         ]);
         for (longest, count, worst) in rounds {
             for (stem, placed) in stems.iter_mut().filter(|(_, placed)| placed.bytes <= longest) {
@@ -277,7 +278,7 @@ impl VoterLoad<'_> {
     }
 
     /// Gives each extent `count` holders among the voters that are at least as present as `worst`.
-    fn fill(&mut self, stem: &str, placed: &mut PlacedStem, count: usize, worst: Presence) {
+    fn fill(&mut self, stem: &str, placed: &mut PlacedStem, count: usize, worst: VoterPresence) {
         let voters = self.voters;
         let eligible = || (0..voters.len()).filter(|at| voters[*at].presence <= worst);
         let mut shares: Vec<_> = (0..voters.len())
@@ -328,7 +329,7 @@ mod tests {
 
     const MIB: u64 = 1 << 20;
 
-    fn place(files: &[u64], voters: &[(u64, Presence)]) -> Placement {
+    fn place(files: &[u64], voters: &[(u64, VoterPresence)]) -> Placement {
         let mut wanted = WantedStems::default();
         for (at, mib) in files.iter().enumerate() {
             wanted.add(
@@ -355,7 +356,7 @@ mod tests {
 
     #[test]
     fn replicas_give_way_as_the_voters_fill_and_none_exceeds_its_limit() {
-        let voters = [400, 400, 200].map(|mib| (mib, Presence::Answering));
+        let voters = [400, 400, 200].map(|mib| (mib, VoterPresence::Answering));
         for (mib, replicas) in [(100, 3), (300, 2), (900, 1), (1100, 0), (1 << 40, 0)] {
             let placement = place(&[mib, 1, 0], &voters);
             assert_eq!(
@@ -371,7 +372,8 @@ mod tests {
 
     #[test]
     fn only_bodies_and_slices_have_receivers() {
-        let placement = place(&[20, 200, 0], &[4, 400, 4].map(|mib| (mib, Presence::Answering)));
+        let placement =
+            place(&[20, 200, 0], &[4, 400, 4].map(|mib| (mib, VoterPresence::Answering)));
         for key in ["0", "0#1", "1", "1#0", "1#a"] {
             assert!(placement.receivers(key, EXTENT_BYTES).eq([2]), "{key}");
         }
@@ -389,16 +391,16 @@ mod tests {
             ([100, 110, 90], &[1, 2, 3]),
         ];
         for (sizes, owners) in table {
-            let placement = place(&[200], &sizes.map(|mib| (mib, Presence::Answering)));
+            let placement = place(&[200], &sizes.map(|mib| (mib, VoterPresence::Answering)));
             assert_eq!(placement.receivers("0", EXTENT_BYTES).collect::<Vec<_>>(), owners);
         }
     }
 
     #[test]
     fn an_absent_voter_retains_its_places_and_others_stand_in() {
-        let mut voters = [(1000, Presence::Answering); 5];
+        let mut voters = [(1000, VoterPresence::Answering); 5];
         let before = place(&[300], &voters);
-        for (presence, replicas) in [(Presence::Silent, 2), (Presence::Lost, 3)] {
+        for (presence, replicas) in [(VoterPresence::Silent, 2), (VoterPresence::Lost, 3)] {
             voters[..2].fill((1000, presence));
             let after = place(&[300], &voters);
             assert_eq!(fewest(&after, 0b11100), Some(replicas));

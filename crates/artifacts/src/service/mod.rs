@@ -24,7 +24,7 @@ use self::proxy_view::ProxyView;
 use self::revocations::RevocationRecorder;
 use crate::cluster::ClusterLink;
 use crate::error::KeepError;
-use crate::inventory::{Caches, Holdings, Inventory, KeptVersion, MissingMember};
+use crate::inventory::{Holdings, Inventory, KeptVersion, MissingMember, SiteCaches};
 use crate::keep::{Keeps, KeptVersions, versions_of};
 use crate::ledger::{SiteLedger, has_own_names_of, mirror_keys};
 
@@ -154,7 +154,7 @@ impl Artifacts {
         let turn = turns.clone().acquire_owned().await;
         let done = self.keeps.ledger.runtime.spawn_blocking(move || {
             let _turn = turn;
-            let caches = Caches::new(local_cache, keeps.cluster().cloned());
+            let caches = SiteCaches::new(local_cache, keeps.cluster().cloned());
             let holdings = NodeHoldings { kept: finds_losses.then(|| keeps.versions()), keeps };
             Ok((work(Inventory::new(&caches, &holdings))?, caches.missing()))
         });

@@ -3,9 +3,9 @@ use percent_encoding::percent_decode_str;
 use straightway_proxy::BucketObject;
 
 use super::error::WarmError;
-use super::listing::Wanted;
-use super::requests::{ClientRequest, Requests};
-use super::retry::Retries;
+use super::listing::WantedResponse;
+use super::requests::{ClientRequest, NodeRequests};
+use super::retry::RetryState;
 use super::selection::FileSelection;
 
 /// Most objects below one path, and most pages of their list. A page may be empty.
@@ -14,11 +14,11 @@ const MAX_PAGES: usize = 2_000;
 
 /// The selected objects below a path that ends with a slash. `None`: the path leads to no bucket.
 pub(super) async fn list(
-    requests: Requests<'_>,
-    retries: &Retries,
+    requests: NodeRequests<'_>,
+    retries: &RetryState,
     folder: &str,
     selection: &FileSelection,
-) -> Result<Option<Vec<Wanted>>, WarmError> {
+) -> Result<Option<Vec<WantedResponse>>, WarmError> {
     let mut objects = Vec::new();
     let mut next = None;
     for _ in 0..MAX_PAGES {
@@ -45,6 +45,6 @@ pub(super) async fn list(
     Err(WarmError::unusable(folder, why))
 }
 
-fn wanted(object: BucketObject) -> Wanted {
-    Wanted::file(ClientRequest::get(object.path, None), Some(object.bytes))
+fn wanted(object: BucketObject) -> WantedResponse {
+    WantedResponse::file(ClientRequest::get(object.path, None), Some(object.bytes))
 }

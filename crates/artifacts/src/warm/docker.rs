@@ -10,7 +10,7 @@ use straightway_mirrors::record::image::{SIGNATURE_ENDINGS, referrers_tag};
 use straightway_mirrors::{ArtifactName, ImageManifest};
 
 use super::error::WarmError;
-use super::listing::{Document, Lister, Wanted};
+use super::listing::{FetchedDocument, TargetLister, WantedResponse};
 use super::platform::{Platform, choose};
 use super::requests::{next_link, text};
 
@@ -20,7 +20,7 @@ const MAX_MANIFESTS: usize = 1024;
 /// Lists the blobs of an image for the chosen platforms, with their signatures and referrers. Returns the digest of its first manifest, and
 /// changes `name` to the one that the registry knows.
 pub(super) async fn list(
-    lister: &mut Lister<'_>,
+    lister: &mut TargetLister<'_>,
     name: &mut ArtifactName,
 ) -> Result<String, WarmError> {
     let reference = name.version.clone().unwrap_or_else(|| "latest".into());
@@ -75,9 +75,9 @@ pub(super) async fn list(
             pending.extend(chosen.map_err(|why| WarmError::unusable(&path, why))?);
         }
         for blob in manifest.blobs() {
-            let file = Wanted::file(lister.get(at("blobs", &blob.digest)?), blob.size);
+            let file = WantedResponse::file(lister.get(at("blobs", &blob.digest)?), blob.size);
             let digest = Some(blob.digest.clone()).filter(|digest| digest.starts_with("sha256:"));
-            lister.wanted.push(Wanted { digest, ..file });
+            lister.wanted.push(WantedResponse { digest, ..file });
         }
         if has_digests && !signatures.contains(&digest) {
             let (referrers, tagged) = attachments(lister, &repository, &digest).await?;
@@ -102,7 +102,7 @@ pub(super) async fn list(
 
 /// The digests of the referrers of a manifest, and those of the manifests that its signature tags name.
 async fn attachments(
-    lister: &mut Lister<'_>,
+    lister: &mut TargetLister<'_>,
     repository: &str,
     digest: &str,
 ) -> Result<(Vec<String>, Vec<String>), WarmError> {
@@ -143,10 +143,10 @@ async fn attachments(
 
 /// The manifest that a tag or a digest names.
 async fn first_manifest(
-    lister: &mut Lister<'_>,
+    lister: &mut TargetLister<'_>,
     name: &mut ArtifactName,
     reference: &str,
-) -> Result<Document, WarmError> {
+) -> Result<FetchedDocument, WarmError> {
     let mirror = lister.mirror;
     let path = |repository: &str| format!("{mirror}{repository}/manifests/{reference}");
     match lister.document(lister.get(path(&name.repository))).await {

@@ -5,7 +5,7 @@ use straightway_mirrors::record::encoded_path;
 use straightway_mirrors::{Algorithm, ArtifactName, Digest, HubRepository, HubRequest};
 
 use super::error::WarmError;
-use super::listing::{Lister, Wanted};
+use super::listing::{TargetLister, WantedResponse};
 use super::requests::{ClientRequest, next_link};
 use super::selection::FileSelection;
 use crate::needs::is_configuration;
@@ -36,7 +36,7 @@ struct LargeFile {
 
 /// Lists the selected files of a model, a dataset or a space. Returns its commit.
 pub(super) async fn list(
-    lister: &mut Lister<'_>,
+    lister: &mut TargetLister<'_>,
     name: &ArtifactName,
     selection: &FileSelection,
 ) -> Result<String, WarmError> {
@@ -55,11 +55,11 @@ pub(super) async fn list(
         let method = if entry.lfs.is_some() { Method::HEAD } else { Method::GET };
         let digest = entry.lfs.as_ref().and_then(|large| large.oid.as_ref());
         let digest = digest.and_then(|oid| Digest::from_hex(Algorithm::Sha256, oid));
-        let file = Wanted {
+        let file = WantedResponse {
             alias: (commit != revision).then(|| ClientRequest { method, ..at(&revision) }),
             digest: digest.map(|digest| digest.to_string()),
             configuration: is_configuration(name, &entry.path).then(|| entry.path.clone()),
-            ..Wanted::file(at(&commit), entry.size)
+            ..WantedResponse::file(at(&commit), entry.size)
         };
         lister.wanted.push(file);
     }
@@ -67,7 +67,11 @@ pub(super) async fn list(
 }
 
 /// The commit of a revision. Also asks for its description under the other paths that clients use.
-async fn commit(lister: &mut Lister<'_>, api: &str, revision: &str) -> Result<String, WarmError> {
+async fn commit(
+    lister: &mut TargetLister<'_>,
+    api: &str,
+    revision: &str,
+) -> Result<String, WarmError> {
     let info = lister.document(lister.get(format!("{api}/revision/{revision}"))).await?;
     let commit = info.json::<Info>()?.sha;
     if commit.len() != 40 || !commit.bytes().all(|byte| byte.is_ascii_hexdigit()) {
@@ -85,7 +89,7 @@ async fn commit(lister: &mut Lister<'_>, api: &str, revision: &str) -> Result<St
 }
 
 /// The files on all pages of a list.
-async fn entries(lister: &mut Lister<'_>, mut page: String) -> Result<Vec<Entry>, WarmError> {
+async fn entries(lister: &mut TargetLister<'_>, mut page: String) -> Result<Vec<Entry>, WarmError> {
     let mut files = Vec::new();
     for _ in 0..MAX_PAGES {
         let listed = lister.document(lister.get(page.clone())).await?;

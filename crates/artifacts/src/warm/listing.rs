@@ -1,12 +1,12 @@
-//! [`Lister`]: reads the documents of one target, and notes what its clients need.
+//! [`TargetLister`]: reads the documents of one target, and notes what its clients need.
 use http::{HeaderMap, HeaderValue};
 use serde::de::DeserializeOwned;
 use straightway_mirrors::Digest;
 
 use super::error::WarmError;
 use super::platform::Platform;
-use super::requests::{ClientRequest, Receipt, Requests};
-use super::retry::Retries;
+use super::requests::{ClientRequest, NodeRequests, ResponseReceipt};
+use super::retry::RetryState;
 use super::selection::FileSelection;
 use crate::lock::WheelGap;
 
@@ -36,7 +36,7 @@ pub struct WarmOptions {
 
 /// A response that the node is to store.
 #[derive(Debug, Clone)]
-pub(super) struct Wanted {
+pub(super) struct WantedResponse {
     pub(super) request: ClientRequest,
     /// The request that makes the same file available under a second path.
     pub(super) alias: Option<ClientRequest>,
@@ -50,11 +50,11 @@ pub(super) struct Wanted {
     /// The digests of which a lock demands one.
     pub(super) allowed: Vec<Digest>,
     /// Those of the request and the alias. Empty until both are received.
-    pub(super) receipts: Vec<Receipt>,
+    pub(super) receipts: Vec<ResponseReceipt>,
 }
 
 /// A list or a manifest.
-pub(super) struct Document {
+pub(super) struct FetchedDocument {
     /// Its path after redirects, which its links are relative to.
     pub(super) path: String,
     pub(super) headers: HeaderMap,
@@ -62,21 +62,21 @@ pub(super) struct Document {
 }
 
 /// The requests for one target at its mirror.
-pub(super) struct Lister<'a> {
-    pub(super) requests: Requests<'a>,
-    pub(super) retries: &'a Retries,
+pub(super) struct TargetLister<'a> {
+    pub(super) requests: NodeRequests<'a>,
+    pub(super) retries: &'a RetryState,
     pub(super) options: &'a WarmOptions,
     /// The path of the mirror, which ends with a slash.
     pub(super) mirror: &'a str,
     pub(super) login: Option<&'a HeaderValue>,
-    pub(super) wanted: Vec<Wanted>,
+    pub(super) wanted: Vec<WantedResponse>,
     /// The first failure for a document that clients can do without.
     pub(super) skipped: Option<WarmError>,
     /// The machines that get no wheel of a locked package.
     pub(super) gap: Option<WheelGap>,
 }
 
-impl Wanted {
+impl WantedResponse {
     pub(super) fn file(request: ClientRequest, len: Option<u64>) -> Self {
         Self {
             request,
@@ -91,7 +91,7 @@ impl Wanted {
     }
 }
 
-impl Document {
+impl FetchedDocument {
     pub(super) fn json<T: DeserializeOwned>(&self) -> Result<T, WarmError> {
         serde_json::from_slice(&self.bytes).map_err(|error| {
             let why = format!("is not the expected JSON ({error}); has the node a mirror there?");
@@ -100,14 +100,17 @@ impl Document {
     }
 }
 
-impl Lister<'_> {
+impl TargetLister<'_> {
     /// A `GET` with the login.
     pub(super) fn get(&self, path: String) -> ClientRequest {
         ClientRequest::get(path, self.login)
     }
 
     /// Receives a document, which is wanted from then on.
-    pub(super) async fn document(&mut self, request: ClientRequest) -> Result<Document, WarmError> {
+    pub(super) async fn document(
+        &mut self,
+        request: ClientRequest,
+    ) -> Result<FetchedDocument, WarmError> {
         self.receive(request, true).await
     }
 
@@ -116,17 +119,24 @@ impl Lister<'_> {
         &mut self,
         request: ClientRequest,
         may_retry: bool,
-    ) -> Result<Document, WarmError> {
+    ) -> Result<FetchedDocument, WarmError> {
         let attempt = || self.attempt(&request);
         let (receipt, document) =
             if may_retry { self.retries.run(attempt).await? } else { attempt().await? };
         let len = Some(receipt.bytes);
         let receipts = vec![receipt];
-        self.wanted.push(Wanted { is_file: false, receipts, ..Wanted::file(request, len) });
+        self.wanted.push(WantedResponse {
+            is_file: false,
+            receipts,
+            ..WantedResponse::file(request, len)
+        });
         Ok(document)
     }
 
-    async fn attempt(&self, request: &ClientRequest) -> Result<(Receipt, Document), WarmError> {
+    async fn attempt(
+        &self,
+        request: &ClientRequest,
+    ) -> Result<(ResponseReceipt, FetchedDocument), WarmError> {
         let mut bytes = Vec::new();
         let keep = |chunk: &[u8]| {
             if bytes.len() + chunk.len() > MAX_DOCUMENT_BYTES {
@@ -138,20 +148,20 @@ impl Lister<'_> {
         };
         let (receipt, headers) = self.requests.open(request).await?.read(keep).await?;
         let path = receipt.request.path.clone();
-        Ok((receipt, Document { path, headers, bytes }))
+        Ok((receipt, FetchedDocument { path, headers, bytes }))
     }
 
     /// As [`Self::document`], for JSON that the service need not have.
     pub(super) async fn optional<T: DeserializeOwned>(
         &mut self,
         request: ClientRequest,
-    ) -> Result<Option<(T, Document)>, WarmError> {
+    ) -> Result<Option<(T, FetchedDocument)>, WarmError> {
         // Some services answer every request for such a document with 500.
         match self.receive(request, self.skipped.is_none()).await {
             Ok(document) => {
                 let found = document.json().ok().map(|json| (json, document));
                 self.wanted.pop_if(|wanted| {
-                    found.is_none() || !wanted.receipts.iter().all(Receipt::claims_store)
+                    found.is_none() || !wanted.receipts.iter().all(ResponseReceipt::claims_store)
                 });
                 return Ok(found);
             }
@@ -164,7 +174,11 @@ impl Lister<'_> {
     }
 
     /// The path of a file that a document links to.
-    pub(super) fn linked(&self, document: &Document, link: &str) -> Result<String, WarmError> {
+    pub(super) fn linked(
+        &self,
+        document: &FetchedDocument,
+        link: &str,
+    ) -> Result<String, WarmError> {
         let path = self.requests.follow(&document.path, link);
         path.filter(|path| path.starts_with(self.mirror)).ok_or_else(|| {
             let why = "links to files that the mirror does not serve; add their host to allow_hosts in its route";

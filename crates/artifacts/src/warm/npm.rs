@@ -5,7 +5,7 @@ use serde::Deserialize;
 use straightway_mirrors::ArtifactName;
 
 use super::error::WarmError;
-use super::listing::{Lister, Wanted};
+use super::listing::{TargetLister, WantedResponse};
 use super::locked::at_node;
 use super::requests::ClientRequest;
 use super::target::encoded;
@@ -34,7 +34,7 @@ struct Dist {
 
 /// Lists the tarball of a version, or of a tag such as `latest`. Returns the version.
 pub(super) async fn list(
-    lister: &mut Lister<'_>,
+    lister: &mut TargetLister<'_>,
     name: &ArtifactName,
     locked: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
@@ -61,9 +61,9 @@ pub(super) async fn list(
         let why = format!("is not in the registry; name a tag or an exact version{offer}");
         WarmError::unusable(&name.to_string(), why)
     })?;
-    let tarball = Wanted::file(lister.get(lister.linked(&document, link)?), None);
+    let tarball = WantedResponse::file(lister.get(lister.linked(&document, link)?), None);
     let allowed = locked.map(|package| package.digests_of(link)).unwrap_or_default();
-    lister.wanted.push(Wanted { allowed, ..tarball });
+    lister.wanted.push(WantedResponse { allowed, ..tarball });
     // Only the full form says when a version was published, which pnpm may insist on.
     lister.optional::<serde::de::IgnoredAny>(lister.get(request.path.clone())).await?;
     lister.document(ClientRequest { is_for_any_host: true, ..request }).await?;

@@ -3,7 +3,7 @@ use pep440_rs::Version;
 use straightway_mirrors::{ArtifactName, Place, ProjectFile};
 
 use super::error::WarmError;
-use super::listing::{Lister, Wanted};
+use super::listing::{TargetLister, WantedResponse};
 use super::locked::indexes;
 use super::requests::ClientRequest;
 use crate::lock::LockedPackage;
@@ -21,7 +21,7 @@ struct ReleaseFile {
 
 /// Lists the selected files of a release with their metadata, from the first index that has it. Returns its version.
 pub(super) async fn list(
-    lister: &mut Lister<'_>,
+    lister: &mut TargetLister<'_>,
     name: &ArtifactName,
     locked: Option<&LockedPackage>,
 ) -> Result<String, WarmError> {
@@ -60,7 +60,7 @@ pub(super) async fn list(
 }
 
 async fn list_in(
-    lister: &mut Lister<'_>,
+    lister: &mut TargetLister<'_>,
     index: &str,
     name: &ArtifactName,
     locked: Option<&LockedPackage>,
@@ -95,12 +95,13 @@ async fn list_in(
         let path = lister.linked(&page, &file.link)?;
         if file.has_metadata {
             let (bare, query) = path.split_at(path.find('?').unwrap_or(path.len()));
-            let metadata = Wanted::file(lister.get(format!("{bare}.metadata{query}")), Some(0));
-            lister.wanted.push(Wanted { is_file: false, ..metadata });
+            let metadata =
+                WantedResponse::file(lister.get(format!("{bare}.metadata{query}")), Some(0));
+            lister.wanted.push(WantedResponse { is_file: false, ..metadata });
         }
-        let archive = Wanted::file(lister.get(path), file.len);
+        let archive = WantedResponse::file(lister.get(path), file.len);
         let allowed = locked.map(|package| package.digests_of(&file.name)).unwrap_or_default();
-        lister.wanted.push(Wanted { allowed, ..archive });
+        lister.wanted.push(WantedResponse { allowed, ..archive });
     }
     Ok(version)
 }

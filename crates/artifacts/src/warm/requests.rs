@@ -42,7 +42,7 @@ pub(super) struct ClientRequest {
 
 /// What a request has done to the cache, by its `Cache-Status`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Outcome {
+pub(super) enum CacheOutcome {
     Present,
     Fetched,
     NotStored(Option<Reason>),
@@ -50,24 +50,24 @@ pub(super) enum Outcome {
 
 /// A response that was received whole.
 #[derive(Debug, Clone)]
-pub(super) struct Receipt {
+pub(super) struct ResponseReceipt {
     /// The request after its redirects.
     pub(super) request: ClientRequest,
-    pub(super) outcome: Outcome,
+    pub(super) outcome: CacheOutcome,
     /// The length of the body that was received.
     pub(super) bytes: u64,
     etag: Option<String>,
 }
 
 /// A successful response, whose body is yet to be read.
-pub(super) struct Opened {
+pub(super) struct OpenResponse {
     request: ClientRequest,
     reply: NodeReply,
 }
 
 /// Asks one node.
 #[derive(Clone, Copy)]
-pub(super) struct Requests<'a>(pub(super) &'a dyn Transport);
+pub(super) struct NodeRequests<'a>(pub(super) &'a dyn Transport);
 
 impl ClientRequest {
     pub(super) fn get(path: String, login: Option<&HeaderValue>) -> Self {
@@ -90,10 +90,10 @@ impl ClientRequest {
     }
 }
 
-impl Receipt {
+impl ResponseReceipt {
     /// Whether the node has said that it has the response, or is storing it.
     pub(super) fn claims_store(&self) -> bool {
-        !matches!(self.outcome, Outcome::NotStored(_))
+        !matches!(self.outcome, CacheOutcome::NotStored(_))
     }
 
     /// Whether a stored response is this one, and not an earlier version that it has failed to replace.
@@ -108,7 +108,7 @@ impl Receipt {
     }
 }
 
-impl Opened {
+impl OpenResponse {
     /// The length of the body, if it is stated.
     pub(super) fn len(&self) -> Option<u64> {
         text(self.reply.headers(), CONTENT_LENGTH)?.parse().ok()
@@ -118,7 +118,7 @@ impl Opened {
     pub(super) async fn read(
         self,
         mut take: impl FnMut(&[u8]) -> Result<(), WarmError>,
-    ) -> Result<(Receipt, HeaderMap), WarmError> {
+    ) -> Result<(ResponseReceipt, HeaderMap), WarmError> {
         let (head, mut body) = self.reply.into_parts();
         let mut bytes = 0;
         while let Some(chunk) = body.next().await.transpose()? {
@@ -127,13 +127,13 @@ impl Opened {
         }
         let outcome = outcome(&head.headers);
         let etag = text(&head.headers, ETAG).map(Into::into);
-        Ok((Receipt { request: self.request, outcome, bytes, etag }, head.headers))
+        Ok((ResponseReceipt { request: self.request, outcome, bytes, etag }, head.headers))
     }
 }
 
-impl Requests<'_> {
+impl NodeRequests<'_> {
     /// The successful answer to a request, after the redirects that stay at the node.
-    pub(super) async fn open(self, first: &ClientRequest) -> Result<Opened, WarmError> {
+    pub(super) async fn open(self, first: &ClientRequest) -> Result<OpenResponse, WarmError> {
         let path = &first.path;
         let mut request = first.clone();
         for _ in 0..=MAX_REDIRECTS {
@@ -144,7 +144,7 @@ impl Requests<'_> {
                 return Err(WarmError::unusable(path, why));
             }
             if reply.status().is_success() {
-                return Ok(Opened { request, reply });
+                return Ok(OpenResponse { request, reply });
             }
             let link = text(reply.headers(), LOCATION).filter(|_| reply.status().is_redirection());
             let Some(next) = link.map(|link| self.follow(&request.path, link)) else {
@@ -304,15 +304,15 @@ async fn refusal(node: &dyn Transport, path: &str, reply: NodeReply) -> WarmErro
 }
 
 /// Reads `Cache-Status` from its end. A member that only relays a response says nothing, and the entry before is its owner's.
-fn outcome(headers: &HeaderMap) -> Outcome {
+fn outcome(headers: &HeaderMap) -> CacheOutcome {
     let lines = headers.get_all(CACHE_STATUS).iter().filter_map(|line| line.to_str().ok());
     let entries = lines.flat_map(|line| line.split(',')).rev();
     let outcome_of = |entry: &str| {
         let has = |word: &str| entry.split(';').any(|part| part.trim() == word);
         if has("hit") || has("fwd-status=304") {
-            Some(Outcome::Present)
+            Some(CacheOutcome::Present)
         } else {
-            (has("stored") || has("collapsed")).then_some(Outcome::Fetched)
+            (has("stored") || has("collapsed")).then_some(CacheOutcome::Fetched)
         }
     };
     let of_members = entries.take_while(|entry| entry.trim_start().starts_with("straightway"));
@@ -321,7 +321,7 @@ fn outcome(headers: &HeaderMap) -> Outcome {
         let detail = entry.split(';').find_map(|part| part.trim().strip_prefix("detail="))?;
         Reason::ALL.into_iter().find(|reason| reason.name() == detail)
     });
-    of_members.into_iter().find_map(outcome_of).unwrap_or(Outcome::NotStored(reason))
+    of_members.into_iter().find_map(outcome_of).unwrap_or(CacheOutcome::NotStored(reason))
 }
 
 #[cfg(test)]
@@ -331,14 +331,14 @@ mod tests {
     #[test]
     fn only_the_entries_of_nodes_say_what_is_stored() {
         for (status, expected) in [
-            ("straightway; hit; ttl=3", Outcome::Present),
-            ("straightway; fwd=stale; fwd-status=304", Outcome::Present),
-            ("cdn; hit, straightway; fwd=uri-miss; stored", Outcome::Fetched),
-            ("straightway; fwd=uri-miss; stored, straightway; fwd=uri-miss", Outcome::Fetched),
-            ("cdn; hit, straightway; fwd=uri-miss; collapsed=?0", Outcome::NotStored(None)),
+            ("straightway; hit; ttl=3", CacheOutcome::Present),
+            ("straightway; fwd=stale; fwd-status=304", CacheOutcome::Present),
+            ("cdn; hit, straightway; fwd=uri-miss; stored", CacheOutcome::Fetched),
+            ("straightway; fwd=uri-miss; stored, straightway; fwd=uri-miss", CacheOutcome::Fetched),
+            ("cdn; hit, straightway; fwd=uri-miss; collapsed=?0", CacheOutcome::NotStored(None)),
             (
                 "straightway; fwd=miss; detail=too-large, straightway; fwd=miss; detail=other-member",
-                Outcome::NotStored(Some(Reason::TooLarge)),
+                CacheOutcome::NotStored(Some(Reason::TooLarge)),
             ),
         ] {
             let headers = HeaderMap::from_iter([(CACHE_STATUS, HeaderValue::from_static(status))]);

@@ -1,4 +1,4 @@
-//! [`Retries`]: repeats a request after a transient error.
+//! [`RetryState`]: repeats a request after a transient error.
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::{Duration, SystemTime};
 
@@ -18,11 +18,11 @@ const MAX_EXHAUSTED: usize = 4;
 
 /// The state of the retries of one run.
 #[derive(Default)]
-pub(super) struct Retries {
+pub(super) struct RetryState {
     exhausted: AtomicUsize,
 }
 
-impl Retries {
+impl RetryState {
     pub(super) async fn run<T, F: Future<Output = Result<T, WarmError>>>(
         &self,
         attempt: impl Fn() -> F,
@@ -102,14 +102,14 @@ mod tests {
             (404, "retry-after", "1", None),
             (504, "content-type", "application/problem+json", None),
         ] {
-            let pause = Retries::default().pause(Some(&refusal(status, name, value)), 0);
+            let pause = RetryState::default().pause(Some(&refusal(status, name, value)), 0);
             assert_eq!(pause.map(|pause| pause.as_secs()), seconds, "{status} {value}");
         }
     }
 
     #[test]
     fn a_service_that_is_down_gets_no_retries_until_it_answers() {
-        let retries = Retries::default();
+        let retries = RetryState::default();
         let error = refusal(503, "retry-after", "0");
         let count = || (0..9).map_while(|done| retries.pause(Some(&error), done)).count();
         assert_eq!([(); 6].map(|()| count()), [3, 3, 3, 3, 0, 0]);

@@ -15,13 +15,13 @@ use straightway_mirrors::ArtifactName;
 use straightway_mirrors::record::RecordKind;
 use straightway_proxy::explain::CheckReport;
 
-use self::item::Item;
+use self::item::WarmItem;
 use self::keeping::KeepLease;
 use super::error::{WarmError, shown};
-use super::listing::{Lister, Wanted, WarmOptions};
+use super::listing::{TargetLister, WantedResponse, WarmOptions};
 use super::locked::HashCheck;
-use super::requests::{ClientRequest, Outcome, Receipt, Requests};
-use super::retry::Retries;
+use super::requests::{CacheOutcome, ClientRequest, NodeRequests, ResponseReceipt};
+use super::retry::RetryState;
 use super::room::CacheRooms;
 use super::selection::FileSelection;
 use super::summary::WarmSummary;
@@ -30,7 +30,7 @@ use super::transport::Transport;
 use super::{bucket, docker, huggingface, npm, pypi};
 use crate::keep::messages::{ChoiceRequest, KeepSummary};
 use crate::lock::WheelGap;
-use crate::needs::Need;
+use crate::needs::ModelDependency;
 
 /// Most times that a file is fetched. One that a full cache has evicted returns as a proven one, and is then harder to evict.
 const MAX_ROUNDS: usize = 4;
@@ -52,12 +52,12 @@ pub trait WarmObserver: Sync {
 
 /// One run of `warm`. An error of its methods ends it, whereas the failure of one target only goes to the observer.
 pub struct Warming<'a> {
-    requests: Requests<'a>,
-    retries: Retries,
+    requests: NodeRequests<'a>,
+    retries: RetryState,
     options: &'a WarmOptions,
     observer: &'a dyn WarmObserver,
     targets: Vec<TargetState>,
-    items: Vec<Item>,
+    items: Vec<WarmItem>,
     rooms: CacheRooms,
     kept: Option<Vec<KeepSummary>>,
     released: Option<Vec<KeepSummary>>,
@@ -70,7 +70,7 @@ struct TargetState {
     version: Option<ArtifactName>,
     /// `false`: it is only needed by another target.
     is_named: bool,
-    needs: Vec<Need>,
+    needs: Vec<ModelDependency>,
     has_failed: AtomicBool,
     /// Whether no further request is sent for it.
     is_given_up: AtomicBool,
@@ -92,8 +92,8 @@ impl<'a> Warming<'a> {
             named => seen.insert(named.to_string()),
         });
         Self {
-            requests: Requests(node),
-            retries: Retries::default(),
+            requests: NodeRequests(node),
+            retries: RetryState::default(),
             options,
             observer,
             targets: targets.map(TargetState::new).collect(),
@@ -241,7 +241,7 @@ impl<'a> Warming<'a> {
                 let key = (wanted.request.clone(), wanted.alias.clone(), wanted.allowed.clone());
                 let index = *known.entry(key).or_insert(self.items.len());
                 if index == self.items.len() {
-                    self.items.push(Item::new(wanted));
+                    self.items.push(WarmItem::new(wanted));
                 }
                 if self.items[index].targets.last() != Some(&at) {
                     self.items[index].targets.push(at);
@@ -259,7 +259,7 @@ impl<'a> Warming<'a> {
         &self,
         TargetState { target, is_named, .. }: &TargetState,
         mirrors: &HashMap<&'static str, String>,
-    ) -> Result<(Option<ArtifactName>, Vec<Wanted>, Option<WheelGap>), WarmError> {
+    ) -> Result<(Option<ArtifactName>, Vec<WantedResponse>, Option<WheelGap>), WarmError> {
         let requests = self.requests;
         let retries = &self.retries;
         let options = self.options;
@@ -280,7 +280,7 @@ impl<'a> Warming<'a> {
         }
         let (mut name, login) = match target {
             WarmTarget::Path(path) => {
-                let file = Wanted::file(ClientRequest::get(path.clone(), None), None);
+                let file = WantedResponse::file(ClientRequest::get(path.clone(), None), None);
                 return Ok((None, vec![file], None));
             }
             WarmTarget::Model(name) => (name.clone(), options.hub_login.as_ref()),
@@ -290,7 +290,7 @@ impl<'a> Warming<'a> {
         };
         let locked = if let WarmTarget::Locked(package) = target { Some(&**package) } else { None };
         let mirror = mirrors.get(name.kind.about().name).map_or("/", String::as_str);
-        let mut lister = Lister {
+        let mut lister = TargetLister {
             requests,
             retries,
             options,
@@ -339,7 +339,7 @@ impl<'a> Warming<'a> {
     }
 
     /// Asks for the lengths of some files with `HEAD`. A server may refuse that method and still send the file.
-    async fn measure(&mut self, is_chosen: fn(&Item) -> bool) -> Result<(), WarmError> {
+    async fn measure(&mut self, is_chosen: fn(&WarmItem) -> bool) -> Result<(), WarmError> {
         let requests = self.requests;
         let head = |at: usize| {
             let get = self.items[at].wanted.request.clone();
@@ -367,7 +367,7 @@ impl<'a> Warming<'a> {
         for (at, receipts) in self.for_items(chosen, receive).await? {
             let item = &mut self.items[at];
             let Some(first) = receipts.first() else { continue };
-            item.was_present &= first.outcome == Outcome::Present;
+            item.was_present &= first.outcome == CacheOutcome::Present;
             item.wanted.len = Some(first.bytes);
             item.wanted.receipts = receipts;
         }
@@ -375,8 +375,8 @@ impl<'a> Warming<'a> {
     }
 
     /// Receives a response and its alias, and drops their bytes.
-    async fn receive_one(&self, item: &Item) -> Result<Vec<Receipt>, WarmError> {
-        let Wanted { request, alias, is_file, allowed, .. } = &item.wanted;
+    async fn receive_one(&self, item: &WarmItem) -> Result<Vec<ResponseReceipt>, WarmError> {
+        let WantedResponse { request, alias, is_file, allowed, .. } = &item.wanted;
         let opened = self.requests.open(request).await?;
         self.rooms.hold_file(&request.path, opened.len().unwrap_or_default(), item.max_object)?;
         let mut check = HashCheck::new(allowed);
@@ -400,7 +400,7 @@ impl<'a> Warming<'a> {
         let checked = self.for_items(received, check).await?;
         // What was fetched for a target before its refusal is not checked.
         for item in &mut self.items {
-            item.is_stored = item.wanted.receipts.iter().all(Receipt::claims_store);
+            item.is_stored = item.wanted.receipts.iter().all(ResponseReceipt::claims_store);
         }
         for (at, is_stored) in checked {
             self.items[at].is_stored = is_stored;
@@ -408,7 +408,7 @@ impl<'a> Warming<'a> {
         Ok(())
     }
 
-    async fn is_stored(&self, receipts: &[Receipt]) -> Result<bool, WarmError> {
+    async fn is_stored(&self, receipts: &[ResponseReceipt]) -> Result<bool, WarmError> {
         for receipt in receipts {
             let is_stored = match self.requests.check(&receipt.request).await? {
                 Some(report) => report.stored.is_some_and(|stored| receipt.is_of(&stored)),
@@ -442,7 +442,7 @@ impl<'a> Warming<'a> {
         Ok(())
     }
 
-    async fn is_stored_for_all(&self, receipts: &[Receipt]) -> Result<bool, WarmError> {
+    async fn is_stored_for_all(&self, receipts: &[ResponseReceipt]) -> Result<bool, WarmError> {
         for receipt in receipts {
             let request = ClientRequest { login: None, ..receipt.request.clone() };
             if self.requests.check(&request).await?.is_some_and(|report| report.stored.is_none()) {
@@ -454,7 +454,7 @@ impl<'a> Warming<'a> {
 
     /// Fails the targets that lack a response, each with one message.
     fn report_missing(&self, is_for_keep: bool) {
-        let missing = self.chosen(Item::is_missing);
+        let missing = self.chosen(WarmItem::is_missing);
         if let Err(error) = self.check_room() {
             let targets = missing.iter().flat_map(|at| &self.items[*at].targets);
             return self.fail(&targets.copied().collect::<Vec<_>>(), &error, false);
@@ -478,7 +478,7 @@ impl<'a> Warming<'a> {
     }
 
     fn check_room(&self) -> Result<(), WarmError> {
-        let [all, kept] = [self.chosen(Item::may_be_stored), self.chosen(|item| item.is_kept)];
+        let [all, kept] = [self.chosen(WarmItem::may_be_stored), self.chosen(|item| item.is_kept)];
         self.rooms.hold(self.bytes_of(&all), self.bytes_of(&kept))
     }
 
@@ -492,7 +492,7 @@ impl<'a> Warming<'a> {
     }
 
     /// Some of the items that a target still wants.
-    fn chosen(&self, is_chosen: fn(&Item) -> bool) -> Vec<usize> {
+    fn chosen(&self, is_chosen: fn(&WarmItem) -> bool) -> Vec<usize> {
         let items = self.items.iter().enumerate();
         let chosen = items.filter(|(_, item)| is_chosen(item) && self.wants(&item.targets));
         chosen.map(|(at, _)| at).collect()

@@ -8,7 +8,7 @@ use crate::bundle::ArtifactReader;
 use crate::error::KeepError;
 use crate::inventory::Artifact;
 use crate::needs::{
-    MAX_CONFIGURATION_BYTES, MAX_TAKEN, ModelNeeds, Need, is_configuration, unread_text,
+    MAX_CONFIGURATION_BYTES, MAX_TAKEN, ModelDependency, ModelNeeds, is_configuration, unread_text,
 };
 use crate::service::Artifacts;
 
@@ -43,7 +43,7 @@ async fn needs_of(
     reader: &ArtifactReader,
     model: &Artifact,
     warnings: &mut Vec<String>,
-) -> Vec<Need> {
+) -> Vec<ModelDependency> {
     let mut needs = ModelNeeds::new(&model.name);
     for file in &model.files {
         if file.missing.is_none() && is_configuration(&model.name, &file.name) {
@@ -61,7 +61,7 @@ async fn take(
     artifacts: &Artifacts,
     request: &ExportRequest,
     choice: &mut ExportChoice,
-    need: &Need,
+    need: &ModelDependency,
     name: &ArtifactName,
 ) -> Result<Option<String>, KeepError> {
     let alone = ExportRequest {

@@ -16,7 +16,7 @@ use crate::service::Artifacts;
 pub(super) type NeededBases = BTreeMap<ItemId, (PruneReason, String)>;
 
 /// One stored version of an adapter.
-pub(super) struct Adapter {
+pub(super) struct AdapterVersion {
     id: Option<ItemId>,
     name: ArtifactName,
     /// `None`: a configuration cannot be read.
@@ -28,7 +28,7 @@ impl Artifacts {
     pub(super) async fn adapters(
         &self,
         operator: &BundleOperator,
-    ) -> Result<Vec<Adapter>, KeepError> {
+    ) -> Result<Vec<AdapterVersion>, KeepError> {
         let Some(proxy) = self.keeps.proxy() else { return Ok(Vec::new()) };
         let listing = self.with_inventory(|inventory: Inventory<'_>| {
             let mut models = Vec::new();
@@ -43,7 +43,11 @@ impl Artifacts {
         let mut adapters = Vec::new();
         for model in models {
             let bases = bases_of(&reader, &model).await;
-            adapters.push(Adapter { id: model.item_id(), name: model.versioned_name(), bases });
+            adapters.push(AdapterVersion {
+                id: model.item_id(),
+                name: model.versioned_name(),
+                bases,
+            });
         }
         Ok(adapters)
     }
@@ -69,7 +73,7 @@ async fn bases_of(reader: &ArtifactReader, model: &Artifact) -> Option<Vec<Artif
 }
 
 /// Those of the going models that an adapter needs which is not among them.
-pub(super) fn needed_among(going: &[Artifact], adapters: &[Adapter]) -> NeededBases {
+pub(super) fn needed_among(going: &[Artifact], adapters: &[AdapterVersion]) -> NeededBases {
     let ids: BTreeSet<_> = going.iter().map(Artifact::item_id).collect();
     let staying: Vec<_> = adapters.iter().filter(|adapter| !ids.contains(&adapter.id)).collect();
     let needed = going.iter().filter_map(|model| {
@@ -81,7 +85,7 @@ pub(super) fn needed_among(going: &[Artifact], adapters: &[Adapter]) -> NeededBa
     needed.collect()
 }
 
-impl Adapter {
+impl AdapterVersion {
     fn reason_for(&self, model: &Artifact) -> Option<PruneReason> {
         let Some(bases) = &self.bases else { return Some(PruneReason::UnknownNeeds) };
         let is_model = |base: &ArtifactName| {

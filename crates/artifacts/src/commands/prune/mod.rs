@@ -11,7 +11,7 @@ mod survey;
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
-use bases::{Adapter, NeededBases, needed_among};
+use bases::{AdapterVersion, NeededBases, needed_among};
 pub use messages::{PruneReason, PruneReport, PruneRequest, PruneRow};
 use rules::PruneRules;
 use straightway_ledger::{Action, Command, ItemId, Ledger, LedgerError, Position, Removal};
@@ -20,7 +20,7 @@ use straightway_mirrors::{ArtifactName, Preset};
 use straightway_proxy::clock::now_ms;
 use straightway_proxy::probe::{InventoryError, PullCoverage};
 use straightway_proxy::transfer::BundleOperator;
-use survey::Survey;
+use survey::PruneSurvey;
 
 use super::names::no_match_text;
 use super::remove::{note_of, with_discards};
@@ -40,7 +40,7 @@ struct Pruning {
     /// It stays the same in a retry, so the command that has overtaken this one wins.
     as_of: Position,
     members: Vec<u64>,
-    adapters: Vec<Adapter>,
+    adapters: Vec<AdapterVersion>,
 }
 
 /// A removal, and the rows of all versions that were judged for it.
@@ -196,7 +196,7 @@ impl Pruning {
                 coverages.iter().map(cutoff).min().flatten().ok_or(PruneReason::UnknownPulls)
             });
             let rules = PruneRules { keep_last: self.request.keep_last, cutoff_ms, recent_ms };
-            let survey = Survey {
+            let survey = PruneSurvey {
                 inventory,
                 ledger: &self.ledger,
                 as_of: &self.as_of,

@@ -12,7 +12,7 @@ pub(super) struct PruneRules {
 
 /// How firmly a site has a version. A lesser one never pushes a greater one out of the count.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Firmness {
+pub(super) enum VersionFirmness {
     PartlyPulled,
     Pulled,
     Imported,
@@ -26,7 +26,7 @@ pub(super) struct VersionFacts {
     pub(super) obstacle: Option<PruneReason>,
     /// Why it has to stay even if the rules let it go.
     pub(super) doubt: Option<PruneReason>,
-    pub(super) firmness: Firmness,
+    pub(super) firmness: VersionFirmness,
     pub(super) is_complete: bool,
     pub(super) is_own_model: bool,
     pub(super) is_highest: bool,
@@ -41,8 +41,8 @@ pub(super) struct VersionFacts {
 
 impl VersionFacts {
     /// Only a comparison with what clients have merely pulled needs the clock.
-    fn order_among(&self, least: Firmness) -> (u64, usize) {
-        let is_in_ledger = least >= Firmness::Imported;
+    fn order_among(&self, least: VersionFirmness) -> (u64, usize) {
+        let is_in_ledger = least >= VersionFirmness::Imported;
         (if is_in_ledger { self.number } else { self.time_ms.unwrap_or_default() }, self.place)
     }
 }
@@ -50,7 +50,12 @@ impl VersionFacts {
 impl PruneRules {
     /// The reason for each version.
     pub(super) fn judge(self, versions: &[VersionFacts]) -> Vec<PruneReason> {
-        let all = [Firmness::PartlyPulled, Firmness::Pulled, Firmness::Imported, Firmness::Kept];
+        let all = [
+            VersionFirmness::PartlyPulled,
+            VersionFirmness::Pulled,
+            VersionFirmness::Imported,
+            VersionFirmness::Kept,
+        ];
         let rivals = all.map(|firmness| rivals_of(firmness, versions));
         let judge_one = |version: &VersionFacts| {
             version
@@ -99,9 +104,10 @@ impl PruneRules {
 }
 
 /// The sorted orders of the versions that can take the place of one with this firmness.
-fn rivals_of(firmness: Firmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
+fn rivals_of(firmness: VersionFirmness, versions: &[VersionFacts]) -> Vec<(u64, usize)> {
     let rivals = versions.iter().filter(|version| {
-        version.firmness >= firmness && (version.is_complete || firmness == Firmness::PartlyPulled)
+        version.firmness >= firmness
+            && (version.is_complete || firmness == VersionFirmness::PartlyPulled)
     });
     let mut orders: Vec<_> = rivals.map(|version| version.order_among(firmness)).collect();
     orders.sort_unstable();
@@ -113,13 +119,13 @@ mod tests {
     use super::PruneReason::{
         Arrived, Highest, LastOwn, Lock, MemberAway, Newest, Old, Pulled, UnknownPulls,
     };
-    use super::{Firmness, PruneReason, PruneRules, VersionFacts};
+    use super::{PruneReason, PruneRules, VersionFacts, VersionFirmness};
 
     fn kept(number: u64) -> VersionFacts {
         VersionFacts {
             obstacle: None,
             doubt: None,
-            firmness: Firmness::Kept,
+            firmness: VersionFirmness::Kept,
             is_complete: true,
             is_own_model: false,
             is_highest: false,
@@ -146,8 +152,8 @@ mod tests {
             (last(1), |all| all[0].time_ms = Some(99), [Old, Old, Newest]),
             (last(1), |all| all[1].number = 3, [Old, Newest, Newest]),
             (last(1), |all| all[2].is_complete = false, [Old, Newest, Newest]),
-            (last(1), |all| all[2].firmness = Firmness::Pulled, [Old, Newest, Newest]),
-            (last(1), |all| all[1].firmness = Firmness::Pulled, [Old, Old, Newest]),
+            (last(1), |all| all[2].firmness = VersionFirmness::Pulled, [Old, Newest, Newest]),
+            (last(1), |all| all[1].firmness = VersionFirmness::Pulled, [Old, Old, Newest]),
             (since(Ok(25)), |all| all[0].last_pulled_ms = Some(25), [Pulled, Old, Arrived]),
             (since(Ok(25)), |all| all[0].last_pulled_ms = Some(24), [Old, Old, Arrived]),
             (since(Ok(25)), |all| all[0].time_ms = None, [UnknownPulls, Old, Arrived]),

@@ -1,4 +1,4 @@
-//! [`Survey`]: gathers what the caches and the ledger know about the versions of a repository, and has the rules judge them.
+//! [`PruneSurvey`]: gathers what the caches and the ledger know about the versions of a repository, and has the rules judge them.
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -11,12 +11,12 @@ use straightway_mirrors::record::image::subject_of_tag;
 
 use super::bases::NeededBases;
 use super::messages::{PruneReason, PruneRow};
-use super::rules::{Firmness, PruneRules, VersionFacts};
+use super::rules::{PruneRules, VersionFacts, VersionFirmness};
 use crate::inventory::{Artifact, Inventory, LastPulls};
 use crate::ledger::SiteLedger;
 
 /// For the repositories of one kind.
-pub(super) struct Survey<'a> {
+pub(super) struct PruneSurvey<'a> {
     pub(super) inventory: Inventory<'a>,
     pub(super) ledger: &'a SiteLedger,
     /// The position of the ledger when the command began.
@@ -35,7 +35,7 @@ struct NpmTags {
     tags: BTreeMap<String, String>,
 }
 
-impl Survey<'_> {
+impl PruneSurvey<'_> {
     /// Each revision with its row of the plan.
     pub(super) fn judge(&self, artifacts: &[Artifact]) -> Vec<(String, PruneRow)> {
         let mut tags = TagsByVersion::new();
@@ -108,7 +108,7 @@ impl Survey<'_> {
                 reason,
                 tags: tags.remove(revision_of(artifact)).into_iter().flatten().collect(),
                 needed_by: self.needed.get(id).map(|(_, adapter)| adapter.clone()),
-                kept: facts.firmness == Firmness::Kept,
+                kept: facts.firmness == VersionFirmness::Kept,
                 bytes: artifact.stored_bytes(),
                 arrived_ms: arrival.map(|moment| moment.time_ms).or(artifact.stored_ms),
                 last_pulled_ms: facts.last_pulled_ms,
@@ -128,10 +128,10 @@ impl Survey<'_> {
     ) -> VersionFacts {
         let item = ledger.item(id);
         let firmness = match item {
-            Some(item) if item.is_held() => Firmness::Kept,
-            Some(item) if item.reason() == RecordReason::Imported => Firmness::Imported,
-            None if artifact.is_complete() => Firmness::Pulled,
-            _ => Firmness::PartlyPulled,
+            Some(item) if item.is_held() => VersionFirmness::Kept,
+            Some(item) if item.reason() == RecordReason::Imported => VersionFirmness::Imported,
+            None if artifact.is_complete() => VersionFirmness::Pulled,
+            _ => VersionFirmness::PartlyPulled,
         };
         let obstacle = ledger.prune_obstacle(id, self.as_of).map(|obstacle| match obstacle {
             PruneObstacle::Tag => PruneReason::Tag,
@@ -141,13 +141,13 @@ impl Survey<'_> {
         let mut holds = item.into_iter().flat_map(Item::holds);
         let may_be_locked = is_package(artifact) && holds.any(|hold| hold.owner == Owner::Unknown);
         let is_held_as_paths =
-            firmness != Firmness::Kept && artifact.files.iter().any(|file| file.is_kept);
+            firmness != VersionFirmness::Kept && artifact.files.iter().any(|file| file.is_kept);
         let is_own_model = item.is_some_and(Item::is_own);
         // The tags of keeps and imports are in the ledger. Those of other versions are only in the caches.
         let doubt = if may_be_locked || is_held_as_paths {
             Some(PruneReason::UnknownHold)
         } else {
-            (self.inventory.lacks_member() && firmness < Firmness::Imported)
+            (self.inventory.lacks_member() && firmness < VersionFirmness::Imported)
                 .then_some(PruneReason::MemberAway)
         };
         let (moment, place) = recency.unwrap_or_default();

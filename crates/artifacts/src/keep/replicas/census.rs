@@ -13,12 +13,12 @@ use crate::placement::{Placement, at_offset};
 pub(in crate::keep) struct StemCensus(pub(in crate::keep) BTreeMap<u64, StemHolding>);
 
 /// The members that have one version of a response, the newest head first. Never empty.
-pub(in crate::keep) type Sources<'a> = Vec<(u64, &'a Replica)>;
+pub(in crate::keep) type ReplicaSources<'a> = Vec<(u64, &'a Replica)>;
 
 impl StemCensus {
     /// Each version of each response.
-    pub(in crate::keep) fn versions(&self) -> Vec<Sources<'_>> {
-        let mut versions = BTreeMap::<_, Sources<'_>>::new();
+    pub(in crate::keep) fn versions(&self) -> Vec<ReplicaSources<'_>> {
+        let mut versions = BTreeMap::<_, ReplicaSources<'_>>::new();
         for (member, holding) in &self.0 {
             for replica in &holding.replicas {
                 versions
@@ -35,7 +35,7 @@ impl StemCensus {
     }
 
     /// The version of each response that all holders should have: the newest whole one, or else the newest.
-    pub(super) fn current(&self) -> Vec<Sources<'_>> {
+    pub(super) fn current(&self) -> Vec<ReplicaSources<'_>> {
         let mut versions = self.versions();
         versions.sort_by_cached_key(|sources| Reverse((is_whole(sources), sources[0].1.time)));
         // A key leads either to a response or to variants.
@@ -52,7 +52,7 @@ impl StemCensus {
 
     /// Whether a member has a part, protects it, and knows that it has to. Two members with different placements thus never rely on each
     /// other.
-    pub(super) fn vouches(&self, member: u64, sources: &Sources<'_>, part: u64) -> bool {
+    pub(super) fn vouches(&self, member: u64, sources: &ReplicaSources<'_>, part: u64) -> bool {
         let place = sources[0].1.place_of(part);
         sources.iter().any(|(id, replica)| *id == member && replica.has(part))
             && self.0.get(&member).is_some_and(|holding| {
@@ -132,6 +132,6 @@ impl StemCensus {
     }
 }
 
-pub(in crate::keep) fn is_whole(sources: &Sources<'_>) -> bool {
+pub(in crate::keep) fn is_whole(sources: &ReplicaSources<'_>) -> bool {
     sources[0].1.parts().all(|part| sources.iter().any(|(_, replica)| replica.has(part)))
 }

@@ -13,7 +13,7 @@ use crate::cluster::{MemberAnswer, MemberCall, ReplicaShortage, ask};
 use crate::error::KeepError;
 use crate::keep::members::batches;
 use crate::keep::stored::stored_parts;
-use crate::placement::Presence;
+use crate::placement::VoterPresence;
 
 /// How often the members make their passes until a majority has each file, and the pause between. A busy disk or a run of purges makes
 /// copies fail for a while.
@@ -98,7 +98,7 @@ impl Replicator {
                 };
                 let places = placement
                     .holders(stem, place)
-                    .filter(|voter| voter.presence == Presence::Answering)
+                    .filter(|voter| voter.presence == VoterPresence::Answering)
                     .count();
                 let wanted = placement.copies;
                 if replicas < places.min(wanted / 2 + 1).max(1) {

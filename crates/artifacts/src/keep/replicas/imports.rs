@@ -8,7 +8,7 @@ use tokio::task::spawn_blocking;
 
 use super::replicator::Replicator;
 use crate::cluster::ClusterLink;
-use crate::placement::{Placement, Presence, WantedStems};
+use crate::placement::{Placement, VoterPresence, WantedStems};
 
 /// The places of one import's files. Other commands do not change them while it runs.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Replicator {
         }
         self.exchange_offers().await;
         let mut voters = self.voters();
-        voters.retain(|voter| voter.presence == Presence::Answering);
+        voters.retain(|voter| voter.presence == VoterPresence::Answering);
         for voter in &mut voters {
             voter.capacity.bytes = self.unkept_capacity(voter.id);
         }

@@ -10,7 +10,7 @@ use straightway_proxy::keep::ReplicaError;
 use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
-use super::census::{Sources, StemCensus, is_whole};
+use super::census::{ReplicaSources, StemCensus, is_whole};
 use super::confirm::lease_name;
 use super::replicator::{POLL, Replicator, STEM_LOCKS};
 use crate::cluster::{MemberAnswer, MemberCall, PassReport, ask};
@@ -219,7 +219,7 @@ impl PassBatch<'_> {
     async fn fetch(
         &self,
         census: &StemCensus,
-        sources: &Sources<'_>,
+        sources: &ReplicaSources<'_>,
     ) -> Result<bool, ReplicaError> {
         let me = self.replicator.cluster.id();
         let model = sources[0].1;
@@ -228,7 +228,8 @@ impl PassBatch<'_> {
         };
         let former = holding.replicas.iter().find(|replica| replica.name() == model.name());
         let (same, others): (Vec<_>, Vec<_>) = sources.iter().partition(|(id, _)| *id == me);
-        let has = |some: &Sources<'_>, part| some.iter().any(|(_, replica)| replica.has(part));
+        let has =
+            |some: &ReplicaSources<'_>, part| some.iter().any(|(_, replica)| replica.has(part));
         let is_due = |part: &u64| {
             at_offset(&holding.duties, model.place_of(*part)) == Some(true)
                 && !has(&same, *part)

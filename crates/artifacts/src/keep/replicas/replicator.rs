@@ -17,7 +17,7 @@ use crate::cluster::{
 use crate::error::KeepError;
 use crate::keep::members::KeepMembers;
 use crate::keep::messages::ReplicaShortage;
-use crate::placement::{MemberClaims, Placement, Presence, Voter, WantedStems};
+use crate::placement::{MemberClaims, Placement, Voter, VoterPresence, WantedStems};
 use crate::units::human_bytes;
 
 /// How long a member may take for its offer, and how long one with responses waits for the secrets.
@@ -188,9 +188,9 @@ impl Replicator {
             let silence = (!self.cluster.answers(id))
                 .then(|| state.silent_since.entry(id).or_insert_with(Instant::now).elapsed());
             let presence = match silence {
-                None => Presence::Answering,
-                Some(time) if time >= patience && !patience.is_zero() => Presence::Lost,
-                Some(_) => Presence::Silent,
+                None => VoterPresence::Answering,
+                Some(time) if time >= patience && !patience.is_zero() => VoterPresence::Lost,
+                Some(_) => VoterPresence::Silent,
             };
             Voter {
                 id,

@@ -20,12 +20,12 @@ pub(super) fn is_due(checked: Option<u32>, now: u32) -> bool {
 
 /// What decides how fast a round reads.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Pace {
+pub(super) struct ScrubPace {
     pub(super) kept_bytes: u64,
     pub(super) disks: u32,
 }
 
-impl Pace {
+impl ScrubPace {
     /// The rest after a step. A busy disk makes the step longer, and so the rest too.
     pub(super) fn rest(self, took: Duration, bytes: u64, has_clients: bool) -> Duration {
         if !has_clients {
@@ -53,15 +53,15 @@ mod tests {
     #[test]
     fn clients_and_a_slow_disk_make_the_rest_longer_and_much_kept_content_shorter() {
         let ms = Duration::from_millis;
-        let few = Pace { kept_bytes: 1 << 30, disks: 1 };
-        let many = Pace { kept_bytes: 7 * 24 * 3600 * (50 << 20), disks: 1 };
+        let few = ScrubPace { kept_bytes: 1 << 30, disks: 1 };
+        let many = ScrubPace { kept_bytes: 7 * 24 * 3600 * (50 << 20), disks: 1 };
         for (pace, took, has_clients, rest) in [
             (few, ms(1), false, ms(1)),
             (few, ms(1), true, ms(249)),
             (few, ms(50), true, ms(450)),
             (many, ms(1), true, ms(19)),
             (many, ms(10), true, ms(90)),
-            (Pace { disks: 4, ..many }, ms(10), true, ms(15)),
+            (ScrubPace { disks: 4, ..many }, ms(10), true, ms(15)),
         ] {
             assert_eq!(pace.rest(took, 1 << 20, has_clients), rest, "{pace:?} after {took:?}");
         }

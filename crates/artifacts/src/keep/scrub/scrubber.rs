@@ -12,7 +12,7 @@ use tokio::sync::{Mutex, MutexGuard, OnceCell};
 use tokio::time::{Instant, sleep};
 
 use super::checks::CheckLog;
-use super::schedule::{Pace, ROUND_TIME, is_due};
+use super::schedule::{ROUND_TIME, ScrubPace, is_due};
 use crate::cluster::{LastCheck, ReadBackCursor, ReadBackReport};
 use crate::storage::KeepStorage;
 
@@ -66,7 +66,7 @@ enum StepOutcome {
 
 /// The state of one round.
 struct Round {
-    pace: Pace,
+    pace: ScrubPace,
     lookups: u64,
     counted: Instant,
     clients_until: Instant,
@@ -298,7 +298,7 @@ impl Scrubber {
 impl Round {
     fn new(storage: &KeepStorage) -> Self {
         let disks = u32::try_from(storage.disks.each().count()).unwrap_or(u32::MAX);
-        let pace = Pace { kept_bytes: storage.disks.kept_bytes(), disks };
+        let pace = ScrubPace { kept_bytes: storage.disks.kept_bytes(), disks };
         let now = Instant::now();
         Self {
             pace,

@@ -5,10 +5,10 @@ use futures_util::future::join_all;
 use straightway_proxy::keep::Replica;
 use straightway_proxy::redacted;
 
-use super::digests::{self, PartReader, Progress};
+use super::digests::{self, PartReader, ReadProgress};
 use crate::cluster::{ANSWER_TIMEOUT, CallError, LastCheck, MemberAnswer, MemberCall, StemHolding};
 use crate::keep::members::batches;
-use crate::keep::replicas::{Sources, StemCensus, is_whole};
+use crate::keep::replicas::{ReplicaSources, StemCensus, is_whole};
 use crate::keep::service::Keeps;
 
 /// Most parts in one call, which has 64 KiB.
@@ -50,7 +50,7 @@ impl StemCheck {
 
 impl Keeps {
     /// Has each member that answers read its objects under a stem back from its disks, and drop those that lack their checksums.
-    pub(crate) async fn read_back(&self, stem: &str, progress: &Progress<'_>) -> StemCheck {
+    pub(crate) async fn read_back(&self, stem: &str, progress: &ReadProgress<'_>) -> StemCheck {
         let members = self.answering();
         let outcomes =
             join_all(members.iter().map(|member| self.read_back_at(*member, stem, progress))).await;
@@ -66,7 +66,12 @@ impl Keeps {
 
     /// As [`Self::read_back`], and also drops the replicas that lack their digest. `progress` rises to about `len`, the bytes under
     /// the stem. Cancel-safe.
-    pub(crate) async fn verify(&self, stem: &str, len: u64, progress: &Progress<'_>) -> StemCheck {
+    pub(crate) async fn verify(
+        &self,
+        stem: &str,
+        len: u64,
+        progress: &ReadProgress<'_>,
+    ) -> StemCheck {
         let mut check = self.read_back(stem, &|bytes| progress(bytes / 2)).await;
         let census = self.census(stem).await;
         let versions = census.versions();
@@ -134,7 +139,7 @@ impl Keeps {
         &self,
         member: u64,
         stem: &str,
-        progress: &Progress<'_>,
+        progress: &ReadProgress<'_>,
     ) -> Result<u64, CallError> {
         let mut from = None;
         let mut bytes = 0;
@@ -177,7 +182,11 @@ impl Keeps {
     }
 
     /// The next check finds the parts that a member has failed to drop.
-    async fn drop_wrong(&self, sources: &Sources<'_>, wrong_parts: &BTreeMap<u64, Vec<u64>>) {
+    async fn drop_wrong(
+        &self,
+        sources: &ReplicaSources<'_>,
+        wrong_parts: &BTreeMap<u64, Vec<u64>>,
+    ) {
         for &(member, replica) in sources {
             let Some(parts) = wrong_parts.get(&member) else { continue };
             tracing::error!(

@@ -12,18 +12,18 @@ use straightway_proxy::keep::{Replica, ReplicaSource as _};
 
 use crate::cluster::{ANSWER_TIMEOUT, Fingerprint, MemberAnswer, MemberCall};
 use crate::keep::fingerprint::PartHasher;
-use crate::keep::replicas::{Sources, is_whole};
+use crate::keep::replicas::{ReplicaSources, is_whole};
 use crate::keep::service::Keeps;
 
 /// A member has to hash at least this many bytes a second.
 const MIN_RATE: u64 = 4 << 20;
 
 /// Is told how many bytes of a file have been read. The number may fall, because several copies are read.
-pub(crate) type Progress<'a> = dyn Fn(u64) + Sync + 'a;
+pub(crate) type ReadProgress<'a> = dyn Fn(u64) + Sync + 'a;
 
 pub(super) struct PartReader<'a> {
     pub(super) keeps: &'a Keeps,
-    pub(super) progress: &'a Progress<'a>,
+    pub(super) progress: &'a ReadProgress<'a>,
     /// Whether a member has not said what it holds.
     pub(super) lacks_member: bool,
 }
@@ -46,7 +46,10 @@ struct BodyReading {
 }
 
 /// Prefers each source in turn, until the body has its digest. A body that lacks a part or needs no digest is not read.
-pub(super) async fn compare(reader: &PartReader<'_>, sources: &Sources<'_>) -> DigestFindings {
+pub(super) async fn compare(
+    reader: &PartReader<'_>,
+    sources: &ReplicaSources<'_>,
+) -> DigestFindings {
     let mut findings = DigestFindings::default();
     let Some(hasher) = sources[0].1.hasher().filter(|_| is_whole(sources)) else { return findings };
     let mut order = sources.clone();
@@ -89,7 +92,11 @@ impl BodyReading {
 
 impl PartReader<'_> {
     /// Takes each part from the first source that has it. The error is a member that has not sent all of its part.
-    async fn read_body(&self, sources: &Sources<'_>, hasher: Hasher) -> Result<BodyReading, u64> {
+    async fn read_body(
+        &self,
+        sources: &ReplicaSources<'_>,
+        hasher: Hasher,
+    ) -> Result<BodyReading, u64> {
         let (first, model) = sources[0];
         let mut hasher = PartHasher { body: Some(hasher) };
         let mut parts = Vec::new();
@@ -118,7 +125,11 @@ impl PartReader<'_> {
         Ok(BodyReading { parts, has_digest: hasher.body.ok_or(first)?.matches() })
     }
 
-    async fn compare_parts(&self, sources: &Sources<'_>, right: &BodyReading) -> DigestFindings {
+    async fn compare_parts(
+        &self,
+        sources: &ReplicaSources<'_>,
+        right: &BodyReading,
+    ) -> DigestFindings {
         let checks =
             sources.iter().map(|(member, replica)| self.wrong_parts(*member, replica, right));
         let outcomes = join_all(checks.collect::<Vec<_>>()).await;

@@ -19,7 +19,7 @@ pub(crate) type CompleteAmong<'a> =
 
 /// What a held item lacks.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Damage {
+pub(super) struct ItemDamage {
     /// That of its keep.
     pub(super) name: Text,
     /// Each with whether it lacks its blob, and not what lies under its own key.
@@ -33,7 +33,7 @@ pub(super) struct Damage {
 /// The stems whose responses have other tags than the ledger knows.
 type NewTags = BTreeMap<Text, BTreeSet<Text>>;
 
-impl Damage {
+impl ItemDamage {
     pub(super) fn lost_stems(&self) -> impl Iterator<Item = StoredStem<'_>> {
         self.lost.iter().flat_map(|(file, is_blob)| {
             stored_parts(file).filter(|stored| stored.is_blob == *is_blob)
@@ -46,7 +46,7 @@ pub(super) async fn take(
     keeps: &Keeps,
     complete_among: &CompleteAmong<'_>,
     items: &ItemSelection,
-) -> Option<BTreeMap<ItemId, Damage>> {
+) -> Option<BTreeMap<ItemId, ItemDamage>> {
     let is_in_doubt = keeps.storage().responses.doubt().is_some() || keeps.is_behind();
     if keeps.cluster().is_some_and(|cluster| is_in_doubt || !cluster.may_serve()) {
         return None;
@@ -80,12 +80,12 @@ async fn damage_of(
     routes: &Routes,
     item: &HeldItem,
     tags: &mut NewTags,
-) -> Option<Damage> {
+) -> Option<ItemDamage> {
     if *item.name == *DAMAGED_LEDGER {
-        return Some(Damage {
+        return Some(ItemDamage {
             name: item.name.clone(),
             unrouted: item.files.clone(),
-            ..Damage::default()
+            ..ItemDamage::default()
         });
     }
     let mut lost = Vec::new();
@@ -117,7 +117,7 @@ async fn damage_of(
     let is_unrouted = |file: &&File| {
         !file.url.is_empty() && keeps.owns(&file.key) && place_of(routes, file).is_none()
     };
-    Some(Damage {
+    Some(ItemDamage {
         name: item.name.clone(),
         lost: lost.into_iter().map(|stored| (stored.file.clone(), stored.is_blob)).collect(),
         unrouted: item.files.iter().filter(is_unrouted).cloned().collect(),

@@ -27,7 +27,7 @@ use straightway_cluster::timer::next_check;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use self::census::CompleteAmong;
-use self::plan::{Circumstances, Job, Outcome, Plan, Surroundings, TICK};
+use self::plan::{JobOutcome, SiteConditions, TICK, WatchInputs, WatchJob, WatchPlan};
 pub(super) use self::refetch::refetch;
 use super::service::Keeps;
 
@@ -37,8 +37,11 @@ const IDLE_TICK: Duration = Duration::from_millis(500);
 /// Checks kept files, reports and repairs losses, and moves replicas, until it is dropped.
 pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
     let copy = &keeps.ledger.copy;
-    let mut plan =
-        Plan::new(Instant::now(), circumstances(keeps), keeps.storage().disks.has_been_alone());
+    let mut plan = WatchPlan::new(
+        Instant::now(),
+        circumstances(keeps),
+        keeps.storage().disks.has_been_alone(),
+    );
     let mut jobs = FuturesUnordered::new();
     let mut refetching = None::<AbortHandle>;
     loop {
@@ -47,7 +50,7 @@ pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
             refetching.abort();
         }
         for job in plan.due(Instant::now()) {
-            let is_refetch = matches!(job, Job::Refetch(..));
+            let is_refetch = matches!(job, WatchJob::Refetch(..));
             let (running, handle) = abortable(Box::pin(run(keeps, complete_among, job)));
             if is_refetch {
                 refetching = Some(handle);
@@ -64,7 +67,7 @@ pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
         };
         tokio::select! {
             Some(outcome) = jobs.next() => {
-                if plan.finish(Instant::now(), outcome.unwrap_or(Outcome::Cancelled)) {
+                if plan.finish(Instant::now(), outcome.unwrap_or(JobOutcome::Cancelled)) {
                     let routes = keeps.routes();
                     let losses = plan.damaged().filter_map(|(damage, is_unfetched)| report::loss_of(&routes, damage, is_unfetched));
                     keeps.members.losses.local.send_replace(Some(losses.collect()));
@@ -75,30 +78,30 @@ pub(crate) async fn watch(keeps: &Keeps, complete_among: &CompleteAmong<'_>) {
     }
 }
 
-async fn run(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: Job) -> Outcome {
+async fn run(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: WatchJob) -> JobOutcome {
     let began = Instant::now();
     match job {
-        Job::Census(items) => {
+        WatchJob::Census(items) => {
             let damaged = census::take(keeps, complete_among, &items).await;
-            Outcome::Census { items, damaged, took: began.elapsed() }
+            JobOutcome::Census { items, damaged, took: began.elapsed() }
         }
-        Job::Refetch(id, damage, attempts) => {
-            Outcome::Refetch(id, refetch::attempt(keeps, &damage, attempts).await)
+        WatchJob::Refetch(id, damage, attempts) => {
+            JobOutcome::Refetch(id, refetch::attempt(keeps, &damage, attempts).await)
         }
-        Job::Replicate => {
+        WatchJob::Replicate => {
             let mut listing = Duration::ZERO;
             let report = match &keeps.replicas {
                 Some(replicas) => replicas.pass(None, &mut listing).await,
                 None => crate::cluster::PassReport::default(),
             };
-            Outcome::Replicate { report, listing }
+            JobOutcome::Replicate { report, listing }
         }
-        Job::AskMembers => {
+        WatchJob::AskMembers => {
             let losses = keeps.members.losses_of_others().await;
             *keeps.members.losses.of_others.lock() = losses;
-            Outcome::AskMembers
+            JobOutcome::AskMembers
         }
-        Job::Scrub => {
+        WatchJob::Scrub => {
             let listing = keeps.scrubber.round(keeps.held_stems()).await;
             // A member's passes do this.
             if listing.is_ok() && keeps.cluster().is_none() {
@@ -106,16 +109,19 @@ async fn run(keeps: &Keeps, complete_among: &CompleteAmong<'_>, job: Job) -> Out
             }
             let postponed =
                 |error: &_| tracing::debug!(%error, "some kept files are checked later");
-            Outcome::Scrub { listing: listing.inspect_err(postponed).ok(), took: began.elapsed() }
+            JobOutcome::Scrub {
+                listing: listing.inspect_err(postponed).ok(),
+                took: began.elapsed(),
+            }
         }
-        Job::DropReplacedSlices => {
+        WatchJob::DropReplacedSlices => {
             census::drop_replaced_slices(keeps).await;
-            Outcome::DropReplacedSlices
+            JobOutcome::DropReplacedSlices
         }
     }
 }
 
-fn circumstances(keeps: &Keeps) -> Circumstances {
+fn circumstances(keeps: &Keeps) -> WatchInputs {
     let copy = &keeps.ledger.copy;
     let disks = &keeps.storage().disks;
     let stats = disks.stats();
@@ -123,7 +129,7 @@ fn circumstances(keeps: &Keeps) -> Circumstances {
     let answering = keeps.cluster().filter(|cluster| cluster.may_serve()).map(|cluster| {
         cluster.members().into_iter().filter(|member| cluster.answers(*member)).collect()
     });
-    let surroundings = Surroundings {
+    let surroundings = SiteConditions {
         disks: disks.arrangement(),
         faults: stats.checksum_failures + stats.io_errors,
         routes: keeps.proxy().map(|proxy| Arc::as_ptr(&proxy.routes.load()).addr()),
@@ -131,7 +137,7 @@ fn circumstances(keeps: &Keeps) -> Circumstances {
         voters: replicas.map(|replicas| replicas.voters()).unwrap_or_default(),
     };
     let change = (copy.read().number(), copy.revision.count());
-    Circumstances {
+    WatchInputs {
         surroundings,
         change,
         stores: stats.stores,

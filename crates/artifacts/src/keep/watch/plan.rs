@@ -1,4 +1,4 @@
-//! [`Plan`]: decides which jobs are due.
+//! [`WatchPlan`]: decides which jobs are due.
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,8 +6,8 @@ use std::time::Duration;
 use straightway_ledger::ItemId;
 use tokio::time::Instant;
 
-use super::census::Damage;
-use super::refetch::Attempts;
+use super::census::ItemDamage;
+use super::refetch::RefetchAttempts;
 use crate::cluster::PassReport;
 use crate::keep::scrub::ROUND_TIME;
 use crate::ledger::ItemSelection;
@@ -37,8 +37,8 @@ const FIRST_SCRUB_PAUSE: Duration = Duration::from_secs(15);
 
 /// What the loop can see without I/O.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Circumstances {
-    pub(super) surroundings: Surroundings,
+pub(super) struct WatchInputs {
+    pub(super) surroundings: SiteConditions,
     /// Differs after each change of the ledger.
     pub(super) change: (u64, u64),
     /// Counts the objects that the cache has stored.
@@ -52,7 +52,7 @@ pub(super) struct Circumstances {
 
 /// A change of any of these may lose any file, or bring it back.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(super) struct Surroundings {
+pub(super) struct SiteConditions {
     /// Their arrangement.
     pub(super) disks: u64,
     pub(super) faults: u64,
@@ -65,26 +65,26 @@ pub(super) struct Surroundings {
 
 /// One of each kind runs at a time.
 #[derive(Debug, PartialEq)]
-pub(super) enum Job {
+pub(super) enum WatchJob {
     Census(ItemSelection),
-    Refetch(ItemId, Arc<Damage>, Attempts),
+    Refetch(ItemId, Arc<ItemDamage>, RefetchAttempts),
     Replicate,
     AskMembers,
     Scrub,
     DropReplacedSlices,
 }
 
-/// The end of the [`Job`] of the same name.
+/// The end of the [`WatchJob`] of the same name.
 #[derive(Debug)]
-pub(super) enum Outcome {
+pub(super) enum JobOutcome {
     /// Without `damaged`, the cache or the cluster cannot tell now.
     Census {
         items: ItemSelection,
-        damaged: Option<BTreeMap<ItemId, Damage>>,
+        damaged: Option<BTreeMap<ItemId, ItemDamage>>,
         took: Duration,
     },
-    Refetch(ItemId, Attempts),
-    /// A refetch has ended by [`Plan::cancels_refetch`].
+    Refetch(ItemId, RefetchAttempts),
+    /// A refetch has ended by [`WatchPlan::cancels_refetch`].
     Cancelled,
     /// `listing` is its time without the copies.
     Replicate {
@@ -101,8 +101,8 @@ pub(super) enum Outcome {
 }
 
 #[derive(Debug)]
-pub(super) struct Plan {
-    seen: Circumstances,
+pub(super) struct WatchPlan {
+    seen: WatchInputs,
     census: Schedule,
     /// The items that the next census has to cover.
     unsure: ItemSelection,
@@ -141,13 +141,13 @@ struct Schedule {
 /// An item that lacks files.
 #[derive(Debug)]
 struct Trouble {
-    damage: Arc<Damage>,
-    attempts: Attempts,
+    damage: Arc<ItemDamage>,
+    attempts: RefetchAttempts,
     next_attempt: Instant,
 }
 
-impl Plan {
-    pub(super) fn new(now: Instant, seen: Circumstances, has_had_one_disk: bool) -> Self {
+impl WatchPlan {
+    pub(super) fn new(now: Instant, seen: WatchInputs, has_had_one_disk: bool) -> Self {
         let at_once = Schedule { earliest: Some(now), latest: now };
         // Files that arrive later were just written, so reading them at once would only test the memory of the disk.
         let first_scrub = now + if seen.protects_any { FIRST_SCRUB_PAUSE } else { ROUND_TIME };
@@ -173,7 +173,7 @@ impl Plan {
     }
 
     /// `edited` are the items of the ledger that have changed since the last call.
-    pub(super) fn observe(&mut self, now: Instant, seen: Circumstances, edited: ItemSelection) {
+    pub(super) fn observe(&mut self, now: Instant, seen: WatchInputs, edited: ItemSelection) {
         let earlier = std::mem::replace(&mut self.seen, seen);
         let has_new_surroundings = earlier.surroundings != self.seen.surroundings;
         let has_new_members = earlier.surroundings.answering != self.seen.surroundings.answering;
@@ -235,8 +235,8 @@ impl Plan {
     }
 
     /// The jobs that begin now.
-    pub(super) fn due(&mut self, now: Instant) -> Vec<Job> {
-        let Circumstances { is_member, protects_any, is_polled, .. } = self.seen;
+    pub(super) fn due(&mut self, now: Instant) -> Vec<WatchJob> {
+        let WatchInputs { is_member, protects_any, is_polled, .. } = self.seen;
         let mut jobs = Vec::new();
         if protects_any && now >= self.census.latest && self.census.earliest.is_some() {
             self.unsure = ItemSelection::All;
@@ -250,7 +250,7 @@ impl Plan {
         let has_reason = !self.unsure.is_empty();
         if (protects_any || !self.damaged.is_empty()) && has_reason && self.census.begin(now, true)
         {
-            jobs.push(Job::Census(std::mem::take(&mut self.unsure)));
+            jobs.push(WatchJob::Census(std::mem::take(&mut self.unsure)));
         }
         jobs.extend(self.begin_refetch(now));
         // It would only repeat the work of the passes for which an operator waits.
@@ -258,13 +258,13 @@ impl Plan {
             if std::mem::take(&mut self.has_reason_to_replicate) {
                 self.replica_pause = PASS_REST;
             }
-            jobs.push(Job::Replicate);
+            jobs.push(WatchJob::Replicate);
         }
         if is_member && protects_any && self.members.begin(now, false) {
-            jobs.push(Job::AskMembers);
+            jobs.push(WatchJob::AskMembers);
         }
         if self.scrub.begin(now, false) {
-            jobs.push(Job::Scrub);
+            jobs.push(WatchJob::Scrub);
         }
         let disks = Some(self.seen.surroundings.disks);
         let has_counted = self.census.earliest.is_some() && self.unsure.is_empty();
@@ -273,18 +273,18 @@ impl Plan {
             && !std::mem::replace(&mut self.is_tidying, true)
         {
             self.tidied_disks = disks;
-            jobs.push(Job::DropReplacedSlices);
+            jobs.push(WatchJob::DropReplacedSlices);
         }
         jobs
     }
 
     /// Returns whether health has to be told.
-    pub(super) fn finish(&mut self, now: Instant, outcome: Outcome) -> bool {
+    pub(super) fn finish(&mut self, now: Instant, outcome: JobOutcome) -> bool {
         match outcome {
-            Outcome::Census { items, damaged, took } => {
+            JobOutcome::Census { items, damaged, took } => {
                 return self.finish_census(now, items, damaged, took);
             }
-            Outcome::Refetch(id, attempts) => {
+            JobOutcome::Refetch(id, attempts) => {
                 self.refetch = None;
                 let Some(trouble) = self.damaged.get_mut(&id) else { return false };
                 trouble.next_attempt =
@@ -294,8 +294,8 @@ impl Plan {
                 // The census tells health, for many items at a time.
                 self.unsure.add(ItemSelection::Only([id].into()));
             }
-            Outcome::Cancelled => self.refetch = None,
-            Outcome::Replicate { report, listing } => {
+            JobOutcome::Cancelled => self.refetch = None,
+            JobOutcome::Replicate { report, listing } => {
                 let longest = INTERVAL.max(listing * TIME_SHARE);
                 self.replica_pause = match report {
                     PassReport { has_changed: true, .. } => PASS_REST,
@@ -307,30 +307,30 @@ impl Plan {
                     latest: now + self.replica_pause,
                 };
             }
-            Outcome::AskMembers => {
+            JobOutcome::AskMembers => {
                 let latest = now + self.stretched(now, MEMBERS_INTERVAL);
                 self.members = Schedule { earliest: Some(now), latest };
             }
-            Outcome::Scrub { listing: Some(listing), took } => {
+            JobOutcome::Scrub { listing: Some(listing), took } => {
                 self.scrub_pause = FIRST_SCRUB_PAUSE;
                 let rest = ROUND_TIME.max(listing * TIME_SHARE).saturating_sub(took);
                 self.scrub = Schedule { earliest: Some(now), latest: now + rest };
             }
-            Outcome::Scrub { listing: None, .. } => {
+            JobOutcome::Scrub { listing: None, .. } => {
                 self.scrub = Schedule { earliest: Some(now), latest: now + self.scrub_pause };
                 self.scrub_pause = ROUND_TIME.min(self.scrub_pause * 2);
             }
-            Outcome::DropReplacedSlices => self.is_tidying = false,
+            JobOutcome::DropReplacedSlices => self.is_tidying = false,
         }
         false
     }
 
     /// The items that lack files, each with whether the last attempt to fetch them has failed.
-    pub(super) fn damaged(&self) -> impl Iterator<Item = (&Damage, bool)> {
+    pub(super) fn damaged(&self) -> impl Iterator<Item = (&ItemDamage, bool)> {
         self.damaged.values().map(|trouble| (&*trouble.damage, trouble.attempts.has_failed))
     }
 
-    fn begin_refetch(&mut self, now: Instant) -> Option<Job> {
+    fn begin_refetch(&mut self, now: Instant) -> Option<WatchJob> {
         let is_cut_off = self.seen.is_member && self.seen.surroundings.answering.is_none();
         if self.refetch.is_some() || now < self.settled || is_cut_off {
             return None;
@@ -343,7 +343,7 @@ impl Plan {
                 .filter(|trouble| trouble.next_attempt == time && !trouble.damage.lost.is_empty())
             {
                 self.refetch = Some((id.clone(), false));
-                return Some(Job::Refetch(id, trouble.damage.clone(), trouble.attempts));
+                return Some(WatchJob::Refetch(id, trouble.damage.clone(), trouble.attempts));
             }
         }
         None
@@ -353,7 +353,7 @@ impl Plan {
         &mut self,
         now: Instant,
         items: ItemSelection,
-        damaged: Option<BTreeMap<ItemId, Damage>>,
+        damaged: Option<BTreeMap<ItemId, ItemDamage>>,
         took: Duration,
     ) -> bool {
         let cost = took + REPORT_TIME * u32::try_from(self.damaged.len()).unwrap_or(u32::MAX);
@@ -369,7 +369,7 @@ impl Plan {
         for (id, damage) in damaged {
             let earlier =
                 self.damaged.remove(&id).map(|trouble| (trouble.attempts, trouble.next_attempt));
-            let (attempts, next_attempt) = earlier.unwrap_or((Attempts::default(), now));
+            let (attempts, next_attempt) = earlier.unwrap_or((RefetchAttempts::default(), now));
             self.next_attempts.insert((next_attempt, id.clone()));
             self.damaged.insert(id, Trouble { damage: Arc::new(damage), attempts, next_attempt });
         }
@@ -399,21 +399,21 @@ mod tests {
         ItemSelection::Only([id(name)].into())
     }
 
-    fn keeping() -> Circumstances {
-        Circumstances { protects_any: true, ..Circumstances::default() }
+    fn keeping() -> WatchInputs {
+        WatchInputs { protects_any: true, ..WatchInputs::default() }
     }
 
     /// A single node whose first census has found that these items lack a file.
-    fn after_census(now: Instant, damaged: &[&str]) -> Plan {
-        let mut plan = Plan::new(now, keeping(), true);
-        assert_eq!(plan.due(now), [Job::Census(ItemSelection::All)]);
+    fn after_census(now: Instant, damaged: &[&str]) -> WatchPlan {
+        let mut plan = WatchPlan::new(now, keeping(), true);
+        assert_eq!(plan.due(now), [WatchJob::Census(ItemSelection::All)]);
         let damage = |name: &&str| {
-            (id(name), Damage { lost: vec![(File::default(), false)], ..Damage::default() })
+            (id(name), ItemDamage { lost: vec![(File::default(), false)], ..ItemDamage::default() })
         };
         let damaged = Some(damaged.iter().map(damage).collect());
         assert!(plan.finish(
             now,
-            Outcome::Census { items: ItemSelection::All, damaged, took: Duration::ZERO }
+            JobOutcome::Census { items: ItemSelection::All, damaged, took: Duration::ZERO }
         ));
         plan
     }
@@ -424,9 +424,9 @@ mod tests {
             [(5, false, (60, 18)), (24, false, (10, 3)), (24, true, (60, 180))]
         {
             let start = Instant::now();
-            let mut seen = Circumstances { is_member: true, ..keeping() };
+            let mut seen = WatchInputs { is_member: true, ..keeping() };
             seen.surroundings.answering = Some((0..members).collect());
-            let mut plan = Plan::new(start, seen.clone(), true);
+            let mut plan = WatchPlan::new(start, seen.clone(), true);
             let mut questions = 0;
             let mut passes = 0;
             for second in 0..180 {
@@ -434,14 +434,14 @@ mod tests {
                 seen.change.0 += u64::from(is_changing);
                 plan.observe(now, seen.clone(), ItemSelection::default());
                 let jobs = plan.due(now);
-                if jobs.contains(&Job::AskMembers) {
+                if jobs.contains(&WatchJob::AskMembers) {
                     questions += 1;
-                    plan.finish(now, Outcome::AskMembers);
+                    plan.finish(now, JobOutcome::AskMembers);
                 }
-                if jobs.contains(&Job::Replicate) {
+                if jobs.contains(&WatchJob::Replicate) {
                     passes += 1;
                     let report = PassReport::default();
-                    plan.finish(now, Outcome::Replicate { report, listing: Duration::ZERO });
+                    plan.finish(now, JobOutcome::Replicate { report, listing: Duration::ZERO });
                 }
             }
             assert_eq!((questions, passes), expected, "{members} members");
@@ -451,14 +451,14 @@ mod tests {
     #[test]
     fn a_census_covers_only_what_may_have_changed() {
         let now = Instant::now();
-        let faulty = Surroundings { faults: 1, ..Surroundings::default() };
+        let faulty = SiteConditions { faults: 1, ..SiteConditions::default() };
         for (after, seen, edited, covered) in [
             (TICK, keeping(), ItemSelection::default(), None),
-            (TICK, Circumstances { stores: 1, ..keeping() }, ItemSelection::default(), None),
+            (TICK, WatchInputs { stores: 1, ..keeping() }, ItemSelection::default(), None),
             (TICK, keeping(), only("a"), Some(only("a"))),
             (
                 TICK,
-                Circumstances { surroundings: faulty, ..keeping() },
+                WatchInputs { surroundings: faulty, ..keeping() },
                 only("a"),
                 Some(ItemSelection::All),
             ),
@@ -466,7 +466,7 @@ mod tests {
         ] {
             let mut plan = after_census(now, &[]);
             plan.observe(now + after, seen, edited);
-            assert_eq!(plan.due(now + after), Vec::from_iter(covered.map(Job::Census)));
+            assert_eq!(plan.due(now + after), Vec::from_iter(covered.map(WatchJob::Census)));
         }
     }
 
@@ -474,11 +474,11 @@ mod tests {
     fn a_refetch_delays_no_census_and_ends_with_a_change_of_its_item() {
         let now = Instant::now();
         let mut plan = after_census(now, &["a", "b"]);
-        assert!(matches!(&plan.due(now)[..], [Job::Refetch(item, ..)] if *item == id("a")));
+        assert!(matches!(&plan.due(now)[..], [WatchJob::Refetch(item, ..)] if *item == id("a")));
         plan.observe(now + TICK, keeping(), only("c"));
         assert_eq!(
             (plan.due(now + TICK), plan.cancels_refetch()),
-            (vec![Job::Census(only("c"))], false)
+            (vec![WatchJob::Census(only("c"))], false)
         );
         plan.observe(now + TICK, keeping(), only("a"));
         assert!(plan.cancels_refetch());
@@ -497,9 +497,9 @@ mod tests {
             (39 * minute, None, minute),
         ] {
             now += pause;
-            assert!(!plan.due(now - TICK).contains(&Job::Scrub), "before {pause:?}");
-            assert!(plan.due(now).contains(&Job::Scrub), "after {pause:?}");
-            plan.finish(now, Outcome::Scrub { listing, took });
+            assert!(!plan.due(now - TICK).contains(&WatchJob::Scrub), "before {pause:?}");
+            assert!(plan.due(now).contains(&WatchJob::Scrub), "after {pause:?}");
+            plan.finish(now, JobOutcome::Scrub { listing, took });
         }
     }
 
@@ -511,7 +511,10 @@ mod tests {
             assert!(plan.begin_refetch(now).is_some());
             plan.finish(
                 now,
-                Outcome::Refetch(id("a"), Attempts { count, has_failed: true, has_warned: true }),
+                JobOutcome::Refetch(
+                    id("a"),
+                    RefetchAttempts { count, has_failed: true, has_warned: true },
+                ),
             );
             now += FIRST_PAUSE * (1 << (count - 1));
             assert_eq!(plan.begin_refetch(now - TICK), None);

@@ -3,7 +3,7 @@ use http::StatusCode;
 use straightway_proxy::keep::RefetchError;
 use straightway_proxy::redacted;
 
-use super::census::Damage;
+use super::census::ItemDamage;
 use crate::keep::service::Keeps;
 use crate::keep::stored::{StoredStem, place_of};
 
@@ -14,7 +14,7 @@ const MAX_SILENT_ATTEMPTS: u32 = 4;
 
 /// Those since an item has lost files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Attempts {
+pub(super) struct RefetchAttempts {
     pub(super) count: u32,
     /// Whether the last one has.
     pub(super) has_failed: bool,
@@ -31,9 +31,13 @@ pub(in crate::keep) enum RefetchOutcome {
 }
 
 /// Makes one more attempt, and logs what the operator has to know.
-pub(super) async fn attempt(keeps: &Keeps, damage: &Damage, earlier: Attempts) -> Attempts {
+pub(super) async fn attempt(
+    keeps: &Keeps,
+    damage: &ItemDamage,
+    earlier: RefetchAttempts,
+) -> RefetchAttempts {
     let name = &*damage.name;
-    let attempts = Attempts { count: earlier.count + 1, has_failed: false, ..earlier };
+    let attempts = RefetchAttempts { count: earlier.count + 1, has_failed: false, ..earlier };
     let reason = match refetch(keeps, damage.lost_stems().collect(), |stem| keeps.owns(stem)).await
     {
         RefetchOutcome::Failed(reason) => reason,
@@ -55,7 +59,7 @@ pub(super) async fn attempt(keeps: &Keeps, damage: &Damage, earlier: Attempts) -
             "kept files are lost, and the node could not fetch them again without a login; it goes on trying. Bring their disk or member back, import them, or run: straightway warm {name}",
         );
     }
-    Attempts { has_failed: true, has_warned: true, ..attempts }
+    RefetchAttempts { has_failed: true, has_warned: true, ..attempts }
 }
 
 /// Fetches those of some stems that no member has, if `is_duty` says that this node is the one to do that.

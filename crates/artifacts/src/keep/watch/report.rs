@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 use straightway_ledger::{File, Text};
 use straightway_proxy::Routes;
 
-use super::census::Damage;
+use super::census::ItemDamage;
 use crate::keep::messages::KeepLoss;
 use crate::keep::stored::place_of;
 
 /// `is_unfetched`: the last attempt to fetch the lost files has failed. `None`: nothing is at stake.
-pub(super) fn loss_of(routes: &Routes, damage: &Damage, is_unfetched: bool) -> Option<KeepLoss> {
+pub(super) fn loss_of(
+    routes: &Routes,
+    damage: &ItemDamage,
+    is_unfetched: bool,
+) -> Option<KeepLoss> {
     let mut files = BTreeMap::<_, u64>::new();
     let mut lacks_pointer = false;
     for (file, is_blob) in &damage.lost {

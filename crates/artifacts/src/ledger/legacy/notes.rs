@@ -6,7 +6,7 @@ use straightway_cache::{Keep, KeepStem};
 use straightway_proxy::keep::{KEPT_ELSEWHERE, KeySecret};
 
 use super::record::KeepRecord;
-use crate::placement::Claim;
+use crate::placement::StemClaim;
 
 #[derive(Debug, Default)]
 pub(in crate::ledger) struct LegacyNotes {
@@ -75,10 +75,10 @@ impl LegacyNotes {
         &self.secrets
     }
 
-    pub(in crate::ledger) fn claims(&self) -> impl Iterator<Item = (&str, Claim)> {
+    pub(in crate::ledger) fn claims(&self) -> impl Iterator<Item = (&str, StemClaim)> {
         self.stems.iter().map(|KeepStem { stem, bytes }| match stem.strip_prefix(KEPT_ELSEWHERE) {
-            Some(stem) => (stem, Claim::Elsewhere),
-            None => (&**stem, Claim::Here(*bytes)),
+            Some(stem) => (stem, StemClaim::Elsewhere),
+            None => (&**stem, StemClaim::Here(*bytes)),
         })
     }
 }

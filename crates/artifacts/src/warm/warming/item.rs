@@ -1,13 +1,13 @@
-//! [`Item`]: the state of one response during a run.
+//! [`WarmItem`]: the state of one response during a run.
 
 use straightway_proxy::Reason;
 
-use crate::warm::listing::Wanted;
-use crate::warm::requests::Outcome;
+use crate::warm::listing::WantedResponse;
+use crate::warm::requests::CacheOutcome;
 
 /// A response that one or more targets need.
-pub(super) struct Item {
-    pub(super) wanted: Wanted,
+pub(super) struct WarmItem {
+    pub(super) wanted: WantedResponse,
     pub(super) targets: Vec<usize>,
     /// The longest body that its route stores.
     pub(super) max_object: u64,
@@ -18,8 +18,8 @@ pub(super) struct Item {
     pub(super) is_stored: bool,
 }
 
-impl Item {
-    pub(super) fn new(wanted: Wanted) -> Self {
+impl WarmItem {
+    pub(super) fn new(wanted: WantedResponse) -> Self {
         Self {
             wanted,
             targets: Vec::new(),
@@ -38,8 +38,8 @@ impl Item {
     /// Why the node has said that it does not store it.
     pub(super) fn reason(&self) -> Option<Reason> {
         self.wanted.receipts.iter().find_map(|receipt| match receipt.outcome {
-            Outcome::NotStored(reason) => reason,
-            Outcome::Present | Outcome::Fetched => None,
+            CacheOutcome::NotStored(reason) => reason,
+            CacheOutcome::Present | CacheOutcome::Fetched => None,
         })
     }
 

@@ -10,7 +10,7 @@ use straightway_mirrors::ArtifactName;
 use tokio::time::{sleep, timeout};
 
 use super::needed::owner_of_needed;
-use super::{Item, Warming};
+use super::{WarmItem, Warming};
 use crate::keep::RENEWAL_INTERVAL;
 use crate::keep::messages::{KeepRequest, KeepSummary, LeaseRequest, WantedFile, WantedKeep};
 use crate::warm::error::{WarmError, shown};
@@ -215,7 +215,7 @@ impl KeepLease<'_> {
     }
 }
 
-impl Item {
+impl WarmItem {
     /// Its paths before and after redirects. Only the last one of a request has the body.
     fn files(&self) -> Vec<WantedFile> {
         let wanted = &self.wanted;

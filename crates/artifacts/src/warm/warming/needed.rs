@@ -6,16 +6,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use futures_util::FutureExt as _;
 use straightway_mirrors::{ArtifactName, HubRequest};
 
-use super::{Item, TargetState, Warming};
-use crate::needs::{MAX_CONFIGURATION_BYTES, MAX_TAKEN, ModelNeeds, Need, unread_text};
+use super::{TargetState, WarmItem, Warming};
+use crate::needs::{MAX_CONFIGURATION_BYTES, MAX_TAKEN, ModelDependency, ModelNeeds, unread_text};
 use crate::warm::error::WarmError;
-use crate::warm::requests::Outcome;
+use crate::warm::requests::CacheOutcome;
 use crate::warm::target::WarmTarget;
 
 /// The result of reading the configurations of one model.
 #[derive(Default)]
 struct Reading {
-    needs: Vec<Need>,
+    needs: Vec<ModelDependency>,
     /// The items that the node has fetched for it.
     fetched: Vec<usize>,
 }
@@ -82,7 +82,7 @@ impl Warming<'_> {
     }
 
     /// A commit does not stand in for a branch, because clients will ask for the branch.
-    fn target_for(&self, need: &Need) -> Option<usize> {
+    fn target_for(&self, need: &ModelDependency) -> Option<usize> {
         let needed = need.name.as_ref()?;
         let is_needed = |name: &ArtifactName| {
             name.kind == needed.kind
@@ -121,7 +121,7 @@ impl Warming<'_> {
             match self.retries.run(|| self.read_configuration(item)).await {
                 Ok(Some((bytes, outcome))) => {
                     needs.read(file, &bytes);
-                    fetched.extend((outcome != Outcome::Present).then_some(at));
+                    fetched.extend((outcome != CacheOutcome::Present).then_some(at));
                 }
                 Err(error) if is_required || error.is_fatal() => return Err(error),
                 Ok(None) | Err(_) => self.observer.warn(&unread_text(model, file)),
@@ -133,8 +133,8 @@ impl Warming<'_> {
     /// `None`: it is too long.
     async fn read_configuration(
         &self,
-        item: &Item,
-    ) -> Result<Option<(Vec<u8>, Outcome)>, WarmError> {
+        item: &WarmItem,
+    ) -> Result<Option<(Vec<u8>, CacheOutcome)>, WarmError> {
         if item.wanted.len.is_some_and(|len| len > MAX_CONFIGURATION_BYTES) {
             return Ok(None);
         }
