@@ -13,7 +13,8 @@ fn json_of(nodes: &Nodes, at: usize, words: &[&str]) -> Value {
 
 #[test]
 fn each_member_lists_a_model_whole_and_removes_it_from_all() {
-    let (hub, config) = (Publisher::start(), tempfile::NamedTempFile::new().unwrap());
+    let hub = Publisher::start();
+    let config = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&config, hub.routes()).unwrap();
     let nodes = Nodes::start_with(3, &["--config", config.path().to_str().unwrap()]);
     nodes.wait_for("all are ready", |nodes| (0..3).all(|at| nodes.ready(at) == Some(200)));
@@ -63,7 +64,8 @@ fn an_rm_of_kept_versions_needs_no_repeat_for_a_member_that_is_away() {
 }
 
 fn remove_without_a_member(is_kept: bool) {
-    let (hub, config) = (Publisher::start(), tempfile::NamedTempFile::new().unwrap());
+    let hub = Publisher::start();
+    let config = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&config, hub.routes()).unwrap();
     let mut nodes = Nodes::start_with(3, &["--config", config.path().to_str().unwrap()]);
     nodes.wait_until_all_hear_each_other();

@@ -8,7 +8,8 @@ fn the_oldest_objects_leave_all_members_when_the_catalogue_is_full() {
     let nodes = Nodes::start_as(3, &[], vec![Setup { args, ..Setup::default() }]);
     for number in 0..40 {
         let tags: Vec<_> = (0..60).map(|tag| format!("{number}-{tag:0>240}")).collect();
-        let (path, tags) = (format!("/{number}"), tags.join(","));
+        let path = format!("/{number}");
+        let tags = tags.join(",");
         insist("a PUT", || {
             let answer = nodes.client(0).request("PUT", &path, &[("cache-tag", &tags)], Some(b"x"));
             answer.map(|answer| answer.status)

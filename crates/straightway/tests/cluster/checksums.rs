@@ -58,7 +58,8 @@ fn pull_everywhere(nodes: &Nodes, path: &str, file: &[u8]) {
 fn a_stored_file_is_not_hashed_again_for_other_members_their_copies_or_a_restart() {
     let service = Service::start(Kind::Docker, b"");
     let config = config(&(service.route() + LIMIT));
-    let (mut nodes, mut release) = (start(&config, Vec::new()), 0);
+    let mut nodes = start(&config, Vec::new());
+    let mut release = 0;
     for (len, restarts) in LENGTHS.map(|len| (len, false)).into_iter().chain([(LENGTHS[0], true)]) {
         with_stored_file(&mut nodes, &service, &mut release, len, |nodes, path, file| {
             if restarts {
@@ -90,10 +91,12 @@ fn damage_between_members_is_neither_delivered_nor_copied() {
     let env = vec![("LD_PRELOAD".to_owned(), library), ("DAMAGE".to_owned(), switch.clone())];
     let service = Service::start(Kind::Docker, b"");
     let config = config(&(service.route() + LIMIT));
-    let (mut nodes, mut release) = (start(&config, vec![Setup { env, ..Setup::default() }; 3]), 0);
+    let mut nodes = start(&config, vec![Setup { env, ..Setup::default() }; 3]);
+    let mut release = 0;
     for len in LENGTHS {
         with_stored_file(&mut nodes, &service, &mut release, len, |nodes, path, file| {
-            let (before, mut cuts) = ((hashed_bytes(nodes), service.downloads().len()), 0);
+            let before = (hashed_bytes(nodes), service.downloads().len());
+            let mut cuts = 0;
             std::fs::write(&switch, "").unwrap();
             for at in (0..3).cycle().take(3 * PULLS) {
                 match nodes.client(at).get(path) {

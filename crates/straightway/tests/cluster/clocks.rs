@@ -15,7 +15,8 @@ const A_LEASE: Duration = Duration::from_millis(2500);
 
 /// The library that makes a process's wall clock jump. `None`, with a visible reason, where no C compiler is.
 fn wall_clock(folder: &Path) -> Option<String> {
-    let (source, library) = (folder.join("wall_clock.c"), folder.join("wall_clock.so"));
+    let source = folder.join("wall_clock.c");
+    let library = folder.join("wall_clock.so");
     std::fs::write(&source, include_str!("wall_clock.c")).expect("written");
     let mut made = Command::new("cc");
     made.args(["-shared", "-fPIC", "-O1", "-o"]).args([&library, &source]);

@@ -82,7 +82,8 @@ fn a_remote_object_supports_conditions_and_ranges_and_is_fetched_once() {
     let before = sent(&nodes);
     std::thread::scope(|scope| {
         for reader in 0..8 {
-            let (nodes, body) = (&nodes, &short);
+            let nodes = &nodes;
+            let body = &short;
             scope.spawn(move || {
                 let several = [("range", "bytes=0-9,1000-1009")];
                 let headers = if reader == 0 { &several[..] } else { &[] };

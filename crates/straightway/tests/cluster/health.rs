@@ -56,7 +56,8 @@ fn a_member_counts_the_space_of_all_and_misses_those_that_are_gone() {
     assert_eq!((&rows[1]["prefix"], &rows[1]["bytes"]), (&"own/".into(), &4.into()), "{rows}");
 
     let leader = nodes.wait_for_leader();
-    let (first, second) = ((leader + 1) % 3, (leader + 2) % 3);
+    let first = (leader + 1) % 3;
+    let second = (leader + 2) % 3;
     let id = nodes.id(first);
     nodes.kill(first);
     wait_for_verdict(&nodes, second, "degraded", &["member"]);

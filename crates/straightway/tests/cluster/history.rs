@@ -172,7 +172,8 @@ fn trouble(nodes: &mut Nodes, shared: &Shared) -> (u32, u32) {
     // Another seed finds other interleavings.
     let seed = std::env::var("CLUSTER_SEED").ok().and_then(|seed| seed.parse().ok());
     let mut random = Random::new(seed.unwrap_or(0x51de));
-    let (mut killed, mut stopped) = (0, 0);
+    let mut killed = 0;
+    let mut stopped = 0;
     let began = Instant::now();
     let pause = |random: &mut Random, from: u64, to: u64| {
         // Pause: clients and faults come at times of their own.
@@ -274,7 +275,10 @@ fn histories_of_killed_and_stopped_nodes_are_linearizable() {
 
     // The search is as deep as the history is long.
     let checking = std::thread::Builder::new().stack_size(256 << 20).spawn(move || {
-        let (mut operations, mut unknown, mut looks, mut stale) = (0, 0, 0, 0);
+        let mut operations = 0;
+        let mut unknown = 0;
+        let mut looks = 0;
+        let mut stale = 0;
         let began = Instant::now();
         for (at, key) in shared.keys.iter().enumerate() {
             let key = key.lock().expect("whole");

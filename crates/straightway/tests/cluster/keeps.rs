@@ -40,7 +40,8 @@ fn warm(nodes: &Nodes, at: usize, name: &str, count: usize) {
 /// Asks with `HEAD`, so that no member makes a copy.
 fn has_all(nodes: &Nodes, at: usize) -> bool {
     (0..FILES).all(|number| {
-        let (path, stored) = (format!("/model/{number}"), [("cache-control", "only-if-cached")]);
+        let path = format!("/model/{number}");
+        let stored = [("cache-control", "only-if-cached")];
         nodes.client(at).request("HEAD", &path, &stored, None).is_ok_and(|head| head.status == 200)
     })
 }

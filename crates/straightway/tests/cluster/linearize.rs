@@ -280,7 +280,8 @@ mod tests {
 
     #[test]
     fn small_histories_are_judged_as_by_trying_every_order() {
-        let (mut random, mut verdicts) = (Random::new(0x5eed), [0; 2]);
+        let mut random = Random::new(0x5eed);
+        let mut verdicts = [0; 2];
         for _ in 0..20_000 {
             let len = 2 + random.below(5);
             let history: Vec<_> = (0..len)
@@ -313,7 +314,9 @@ mod tests {
 
     /// The history of five clients of a linearizable register. Some operations have no answer.
     fn long_history(random: &mut Random, len: usize) -> Vec<Operation> {
-        let (mut free_at, mut state, mut now) = ([0; 5], None, 0);
+        let mut free_at = [0; 5];
+        let mut state = None;
+        let mut now = 0;
         let mut history = Vec::new();
         for n in 0..len {
             now += 1 + random.below(10);

@@ -11,7 +11,8 @@ use crate::scripted::{Origin, Reply};
 
 /// All keys, read in pages of at most `limit`.
 fn listed(nodes: &Nodes, at: usize, limit: usize) -> Vec<String> {
-    let (mut keys, mut cursor) = (Vec::new(), String::new());
+    let mut keys = Vec::new();
+    let mut cursor = String::new();
     loop {
         let mut admin = Client::connect(nodes.node(at).admin).unwrap();
         let page = admin.get(&format!("/api/objects?limit={limit}{cursor}")).unwrap();
@@ -106,7 +107,8 @@ fn a_purge_holds_although_its_client_leaves_during_the_count() {
 
     // The count waits for this member.
     nodes.signal((at + 1) % 3, "STOP");
-    let (admin, body) = (nodes.node(at).admin, r#"{"tag": "leaves"}"#);
+    let admin = nodes.node(at).admin;
+    let body = r#"{"tag": "leaves"}"#;
     let mut client = TcpStream::connect(admin).unwrap();
     let head =
         format!("POST /api/purge HTTP/1.1\r\nhost: {admin}\r\ncontent-length: {}", body.len());

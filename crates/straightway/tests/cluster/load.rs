@@ -58,7 +58,8 @@ impl Load {
     pub fn add(&mut self, nodes: &Nodes, at: usize, count: usize) {
         self.moved(nodes, at);
         for _ in 0..count {
-            let (told, name) = (self.told.clone(), self.writers.len());
+            let told = self.told.clone();
+            let name = self.writers.len();
             self.writers.push(std::thread::spawn(move || write(&told, at, name)));
         }
     }

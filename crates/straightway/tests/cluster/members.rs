@@ -141,7 +141,8 @@ fn a_node_whose_disk_is_lost_comes_back_as_a_new_member() {
 
     // A node that has lost its log or its catalogue refuses to start.
     for part in ["log", "catalogue"] {
-        let (whole, aside) = (nodes.data_dir(2).join(part), nodes.folder.path().join(part));
+        let whole = nodes.data_dir(2).join(part);
+        let aside = nodes.folder.path().join(part);
         std::fs::rename(&whole, &aside).expect("moved");
         let said = failure(&serve(&nodes.cache(2), &["--cluster"]), 1);
         assert!(said.contains("let it join again"), "without its {part}: {said}");
@@ -187,7 +188,8 @@ fn a_renamed_cache_or_data_folder_is_noticed_before_anything_changes() {
     let cluster = nodes.status(0).expect("a status")["cluster"].clone();
     insist("a put", || nodes.client(0).put("/kept", b"kept"));
     nodes.kill(0);
-    let (cache, data) = (nodes.cache(0), nodes.data_dir(0));
+    let cache = nodes.cache(0);
+    let data = nodes.data_dir(0);
     let other_data = data.with_extension("moved");
 
     std::fs::rename(&data, &other_data).expect("moved");

@@ -34,13 +34,15 @@ fn start(service: &Service, members: usize) -> (Nodes, NamedTempFile) {
 
 /// The targets of a file's terms. They are listed at this member, with the token of another one.
 fn terms(nodes: &Nodes, at: usize, path: &str) -> Vec<String> {
-    let (login, other) = ([("authorization", ANN)], (at + 1) % 3);
+    let login = [("authorization", ANN)];
+    let other = (at + 1) % 3;
     let head = nodes.get((at + 2) % 3, path, &[login[0], ("range", "bytes=0-0")]);
     let link = target(head.header("link").unwrap().split_once('>').unwrap().0);
     assert_eq!(nodes.get(other, link, &[("authorization", EVE)]).status, 401);
     let token = nodes.get(other, link, &login).json();
 
-    let (cas, hash) = (token["casUrl"].as_str().unwrap(), head.header("x-xet-hash").unwrap());
+    let cas = token["casUrl"].as_str().unwrap();
+    let hash = head.header("x-xet-hash").unwrap();
     let list = format!("{}/v1/reconstructions/{hash}", target(cas));
     let token = format!("Bearer {}", token["accessToken"].as_str().unwrap());
     let listed = nodes.get(at, &list, &[("authorization", &token)]).json();
@@ -74,7 +76,8 @@ fn each_request_may_go_to_another_member_but_not_to_another_cluster() {
     let mut release = 0;
     nodes.wait_for("one fetch serves all members, and only that is hashed", |nodes| {
         release += 1;
-        let (body, before) = (pattern(release, TWO_TERMS), service.downloads().len());
+        let body = pattern(release, TWO_TERMS);
+        let before = service.downloads().len();
         service.publish(&body);
         let mut hashed = Vec::new();
         for at in 0..3 {

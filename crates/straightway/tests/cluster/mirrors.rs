@@ -43,7 +43,8 @@ fn a_private_file_is_fetched_once_for_all_users_and_no_member_gives_it_to_strang
     let services = kinds.map(|kind| Service::private(kind, &body));
     let nodes = start(&services);
     for service in &services {
-        let (kind, path) = (service.kind, service.path(0));
+        let kind = service.kind;
+        let path = service.path(0);
         for (at, user) in [(0, ANN), (1, BOB), (2, ANN), (0, BOB), (1, ANN), (2, BOB)] {
             let file = nodes.get(at, &path, &[("authorization", user)]);
             assert!(
@@ -66,7 +67,8 @@ fn a_private_file_is_fetched_once_for_all_users_and_no_member_gives_it_to_strang
 #[test]
 fn after_an_upload_each_member_has_the_new_page_and_the_file_that_it_names() {
     let services = [Service::start(Kind::PyPiOneHost, b"")];
-    let (nodes, [service]) = (start(&services), &services);
+    let nodes = start(&services);
+    let [service] = &services;
     let wheel = "/files/demo-1.0.0-py3-none-any.whl";
     service.origin.answers("/legacy/", [Reply::status(200)]);
     for body in ["first", "second"] {

@@ -233,7 +233,8 @@ impl Nodes {
     }
 
     pub fn cli_command(&self, at: usize, args: &[&str]) -> Command {
-        let (node, mut command) = (self.node(at), Command::new(env!("CARGO_BIN_EXE_straightway")));
+        let node = self.node(at);
+        let mut command = Command::new(env!("CARGO_BIN_EXE_straightway"));
         command
             .args(["--url", &format!("http://{}", node.data)])
             .args(["--admin-url", &format!("http://{}", node.admin)])

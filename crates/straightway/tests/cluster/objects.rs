@@ -117,7 +117,8 @@ fn more_keys_than_a_page_holds_are_listed_and_nonsense_is_refused_at_once() {
         assert_eq!(client.put(&format!("/{path}"), b"x").expect("an answer"), 201);
     }
     let mut admin = crate::process::Client::connect(nodes.node(0).admin).expect("it accepts");
-    let (mut found, mut pages) = (Vec::new(), 0);
+    let mut found = Vec::new();
+    let mut pages = 0;
     let mut cursor = String::new();
     loop {
         let page = admin.get(&format!("/api/objects?prefix=page&limit=10{cursor}"));

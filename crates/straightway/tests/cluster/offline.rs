@@ -6,7 +6,8 @@ use crate::scripted::site::Site;
 
 #[test]
 fn a_member_that_missed_an_import_has_the_same_tags_as_the_others() {
-    let (services, settings) = (Services::start(), tempfile::NamedTempFile::new().unwrap());
+    let services = Services::start();
+    let settings = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&settings, services.routes()).unwrap();
     let flags = ["--offline", "--config", settings.path().to_str().unwrap()];
     let mut nodes = Nodes::start_with(3, &flags);

@@ -71,7 +71,8 @@ fn one_member_asks_for_all() {
     nodes.wait_for("a round in which the origin is asked once for each path", |nodes| {
         round += 1;
         let sum = || counted(nodes).iter().map(|(_, requests)| requests).sum::<u64>();
-        let (before, counted_before) = (origin.requests(), sum());
+        let before = origin.requests();
+        let counted_before = sum();
         let paths = ["a", "b", "c", "d"].map(|name| format!("/{round}/{name}"));
         let purged = nodes.client(1).request("PURGE", &paths[0], &[], None).expect("an answer");
         let applied = nodes.stat(1, "applied_index");
@@ -187,7 +188,8 @@ fn a_response_that_its_owner_began_before_a_purge_is_not_used_after_it() {
     let mut number = 0;
     nodes.wait_for("a path that another member owns", |nodes| {
         number += 1;
-        let (path, mut client) = (format!("/{number}"), nodes.client(0));
+        let path = format!("/{number}");
+        let mut client = nodes.client(0);
         let (old, earlier) = fresh("old").held();
         origin.answers(&path, [old, fresh("new")]);
         let first = std::thread::spawn(move || client.get(&path).expect("an answer"));
@@ -263,7 +265,8 @@ fn the_origin_learns_the_client_through_any_member() {
     let args = vec!["--trust-proxy".into(), "127.0.0.1".into()];
     let nodes = Nodes::start_as(3, &["--origin", &url], vec![Setup { args, ..Setup::default() }]);
     let headers = [("x-forwarded-for", "192.0.2.1"), ("x-forwarded-proto", "https")];
-    let (mut number, mut through_members) = (0, 0);
+    let mut number = 0;
+    let mut through_members = 0;
     nodes.wait_for("other members have answered", |nodes| {
         number += 1;
         let answer = nodes.client(0).request("GET", &format!("/{number}"), &headers, None);

@@ -153,7 +153,8 @@ fn members_find_each_other_after_all_have_moved_or_swapped_addresses() {
 fn a_ready_replacement_has_the_kept_model_and_can_bring_it_into_a_new_cluster() {
     let site = Site::new();
     let [first, second, lost] = site.start([0, 1, 2]);
-    let (model, weights) = (tempfile::tempdir().unwrap(), vec![7; 8 << 20]);
+    let model = tempfile::tempdir().unwrap();
+    let weights = vec![7; 8 << 20];
     fs::write(model.path().join("weights"), &weights).unwrap();
     let mut import = Command::new(env!("CARGO_BIN_EXE_straightway"));
     import.args([
@@ -218,8 +219,8 @@ fn slips_in_the_settings_are_refused_before_a_file_is_made() {
 #[test]
 fn a_member_on_all_addresses_is_reached_by_ipv4() {
     let site = Site::new();
-    let (listen, advertise) =
-        (format!(":{}", site.ports[0]), format!("127.0.0.1:{}", site.ports[0]));
+    let listen = format!(":{}", site.ports[0]);
+    let advertise = format!("127.0.0.1:{}", site.ports[0]);
     let flags = [
         "--size",
         "64MiB",

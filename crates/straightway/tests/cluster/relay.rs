@@ -63,7 +63,8 @@ fn reply(asked: &Asked, is_first_get: bool) -> Reply {
     }
     let whole = body(&asked.target);
     let reply = Reply::ranged(asked.field("range"), whole.len(), |part| whole[part].to_vec());
-    let (half, reply) = (reply.body_len() / 2, reply.with("cache-control: max-age=600"));
+    let half = reply.body_len() / 2;
+    let reply = reply.with("cache-control: max-age=600");
     match (asked.target.starts_with("/stalls"), is_first_get) {
         (true, true) => reply.calls_at(half, || {
             loop {
@@ -191,7 +192,8 @@ fn a_relayed_body_without_a_validator_outlives_its_owner() {
         client.send("GET", &path, &[], None).unwrap();
         let head = client.head().unwrap();
         assert!(is_relayed(&head), "{:?}", statuses(&head));
-        let (mut reader, mut received) = (client.body("GET", &head).unwrap(), vec![0; 1000]);
+        let mut reader = client.body("GET", &head).unwrap();
+        let mut received = vec![0; 1000];
         reader.read_exact(&mut received).unwrap();
         cluster.nodes.signal(owner, signal);
         reader.read_to_end(&mut received).unwrap();

@@ -16,7 +16,8 @@ struct Scene {
 
 impl Scene {
     fn start(setups: Vec<Setup>) -> Self {
-        let (origin, version) = (Origin::start(), Arc::new(AtomicUsize::new(1)));
+        let origin = Origin::start();
+        let version = Arc::new(AtomicUsize::new(1));
         let current = version.clone();
         origin.otherwise(move |asked| {
             let version = current.load(Ordering::SeqCst);

@@ -119,8 +119,10 @@ fn json_of(nodes: &Nodes, at: usize, words: &[&str]) -> Value {
 
 #[test]
 fn each_member_serves_a_body_of_which_each_has_a_share() {
-    let (files, path) = (Files::start(), "/file");
-    let (nodes, whole) = (files.nodes(Vec::new()), body(path, 1));
+    let files = Files::start();
+    let path = "/file";
+    let nodes = files.nodes(Vec::new());
+    let whole = body(path, 1);
     assert_eq!(nodes.get(0, path, &[ONLY_IF_CACHED]).status, 504);
     files.assert_served(&nodes, 0, path);
     wait_until_stored(&nodes, path, &[]);
@@ -152,7 +154,8 @@ fn each_member_serves_a_body_of_which_each_has_a_share() {
 
 #[test]
 fn a_purge_and_a_new_version_reach_all_slices() {
-    let (files, path) = (Files::start(), "/file");
+    let files = Files::start();
+    let path = "/file";
     let nodes = files.nodes(Vec::new());
     files.assert_served(&nodes, 0, path);
     wait_until_stored(&nodes, path, &[]);
@@ -178,11 +181,13 @@ fn a_purge_and_a_new_version_reach_all_slices() {
 
 #[test]
 fn a_lost_member_costs_only_its_share() {
-    let (files, path) = (Files::start(), "/file");
+    let files = Files::start();
+    let path = "/file";
     let mut nodes = files.nodes(Vec::new());
     files.assert_served(&nodes, 0, path);
     wait_until_stored(&nodes, path, &[]);
-    let (share, asked) = (stored_bytes(&nodes)[2].div_ceil(SLICE), files.requests());
+    let share = stored_bytes(&nodes)[2].div_ceil(SLICE);
+    let asked = files.requests();
     nodes.kill(2);
     wait_until_missed(&nodes);
     assert_eq!(nodes.get(0, path, &[ONLY_IF_CACHED]).status, 504);
@@ -193,7 +198,8 @@ fn a_lost_member_costs_only_its_share() {
 #[test]
 fn a_download_outlives_a_member_that_dies_during_the_fill() {
     for signal in ["KILL", "STOP"] {
-        let (files, path) = (Files::start(), "/file");
+        let files = Files::start();
+        let path = "/file";
         let nodes = files.nodes(Vec::new());
         // Each slice of the second half stops after its first bytes.
         let holds = Arc::new(std::sync::Mutex::new(Some(Vec::new())));
@@ -213,7 +219,8 @@ fn a_download_outlives_a_member_that_dies_during_the_fill() {
         let mut client = nodes.client(0);
         client.send("GET", path, &[], None).unwrap();
         let head = client.head().unwrap();
-        let (mut reader, mut received) = (client.body("GET", &head).unwrap(), vec![0; 2 << 20]);
+        let mut reader = client.body("GET", &head).unwrap();
+        let mut received = vec![0; 2 << 20];
         reader.read_exact(&mut received).unwrap();
         nodes.wait_for("slices arrive", |_| holds.lock().unwrap().as_ref().unwrap().len() > 8);
         nodes.signal(1, signal);
@@ -225,7 +232,8 @@ fn a_download_outlives_a_member_that_dies_during_the_fill() {
 
 #[test]
 fn a_new_body_is_completed_after_its_client_has_left() {
-    let (files, path) = (Files::start(), "/file");
+    let files = Files::start();
+    let path = "/file";
     let nodes = files.nodes(Vec::new());
     let (second, hold) = Reply::part(body(path, 1)[1 << 16..2 << 16].to_vec())
         .with(format!("content-range: bytes 65536-131071/{LEN}"))
@@ -246,8 +254,10 @@ fn a_new_body_is_completed_after_its_client_has_left() {
 
 #[test]
 fn a_body_stays_with_its_owner_if_its_ranges_are_of_other_versions() {
-    let (files, path) = (Files::start(), "/file");
-    let (nodes, tags) = (files.nodes(Vec::new()), AtomicU32::new(0));
+    let files = Files::start();
+    let path = "/file";
+    let nodes = files.nodes(Vec::new());
+    let tags = AtomicU32::new(0);
     files.origin.decides(path, move |asked| {
         ranged(asked, &body(path, 1))
             .with(format!("etag: \"{}\"", tags.fetch_add(1, SeqCst)))
@@ -277,7 +287,8 @@ fn a_member_that_joins_takes_its_share_from_the_former_owners() {
         }
     };
     pull_all(&nodes, 0);
-    let (asked, ticket) = (files.requests(), nodes.ticket(0));
+    let asked = files.requests();
+    let ticket = nodes.ticket(0);
     let new = nodes.push(&["--join", &ticket]);
     nodes.wait_for("it is ready", |nodes| nodes.ready(new) == Some(200));
     // Until it is ready, its list of members may be incomplete.
@@ -291,7 +302,8 @@ fn a_member_that_joins_takes_its_share_from_the_former_owners() {
 fn a_wrong_digest_cuts_the_download_and_removes_all_slices() {
     let whole = pattern(1, 4 << 20);
     let service = Service::start(Kind::HuggingFace, &whole);
-    let (config, path) = (config(&(service.route() + LIMIT)), service.path(0));
+    let config = config(&(service.route() + LIMIT));
+    let path = service.path(0);
     let nodes = start(&config, Vec::new());
     service.state().wrong_downloads = usize::MAX;
     assert!(nodes.client(0).get(&path).is_err(), "the download looks whole");
@@ -308,7 +320,8 @@ fn a_wrong_digest_cuts_the_download_and_removes_all_slices() {
 fn each_member_stores_the_verdict_on_its_slices() {
     let whole = pattern(1, 4 << 20);
     let service = Service::start(Kind::HuggingFace, &whole);
-    let (config, path) = (config(&(service.route() + LIMIT)), service.path(0));
+    let config = config(&(service.route() + LIMIT));
+    let path = service.path(0);
     let nodes = start(&config, Vec::new());
     assert!(nodes.get(0, &path, &[]).body == whole);
     for at in 0..3 {
@@ -325,7 +338,8 @@ fn slices_that_ranges_fetch_again_are_verified() {
     for at in [0, 1] {
         let whole = pattern(1, 4 << 20);
         let service = Service::start(Kind::HuggingFace, &whole);
-        let (config, path) = (config(&(service.route() + LIMIT)), service.path(0));
+        let config = config(&(service.route() + LIMIT));
+        let path = service.path(0);
         let mut nodes = start(&config, Vec::new());
         assert!(nodes.get(0, &path, &[]).body == whole);
         wait_until_stored(&nodes, &path, &[]);
@@ -345,7 +359,8 @@ fn slices_that_ranges_fetch_again_are_verified() {
 fn no_member_gives_a_slice_of_a_private_file_to_strangers() {
     let whole = pattern(1, 4 << 20);
     let service = Service::private(Kind::Docker, &whole);
-    let (config, path) = (config(&(service.route() + LIMIT)), service.path(0));
+    let config = config(&(service.route() + LIMIT));
+    let path = service.path(0);
     let nodes = start(&config, Vec::new());
     assert!(nodes.get(0, &path, &[("authorization", ANN)]).body == whole);
     wait_until_stored(&nodes, &path, &[("authorization", ANN)]);
@@ -364,10 +379,13 @@ fn no_member_gives_a_slice_of_a_private_file_to_strangers() {
 
 #[test]
 fn a_striped_model_is_warmed_listed_exported_and_kept() {
-    let (hub, whole) = (Publisher::start(), pattern(1, 4 << 20));
+    let hub = Publisher::start();
+    let whole = pattern(1, 4 << 20);
     let commit = hub.push_model("org/model", &[("weights.bin", &whole)]);
     for revision in ["main", &commit] {
-        let (whole, commit, digest) = (whole.clone(), commit.clone(), sha256(&whole));
+        let whole = whole.clone();
+        let commit = commit.clone();
+        let digest = sha256(&whole);
         hub.origin.decides(
             &format!("/hub/org/model/resolve/{revision}/weights.bin"),
             move |asked| {
@@ -379,7 +397,8 @@ fn a_striped_model_is_warmed_listed_exported_and_kept() {
     }
     let route =
         format!("[[route]]\nmirror = 'huggingface'\norigin = '{}/hub/'\n", hub.origin.url());
-    let (config, name) = (config(&(route + LIMIT)), "huggingface:org/model");
+    let config = config(&(route + LIMIT));
+    let name = "huggingface:org/model";
     let mut nodes = start(&config, Vec::new());
     json_of(&nodes, 0, &["warm", name]);
     assert_spread(&nodes);
@@ -404,14 +423,16 @@ fn a_striped_model_is_warmed_listed_exported_and_kept() {
 
 #[test]
 fn the_owner_collects_a_striped_body_that_is_kept_later() {
-    let (files, path) = (Files::start(), "/file");
+    let files = Files::start();
+    let path = "/file";
     let nodes = files.nodes(Vec::new());
     files.assert_served(&nodes, 0, path);
     wait_until_stored(&nodes, path, &[]);
     files.origin.otherwise(|_| Reply::status(404));
     let keep = json!({ "keeps": [{ "name": "k", "forever": true, "files": [{ "path": path }] }] });
     insist("a keep", || {
-        let (mut admin, keep) = (Client::connect(nodes.node(0).admin)?, keep.to_string());
+        let mut admin = Client::connect(nodes.node(0).admin)?;
+        let keep = keep.to_string();
         Ok(admin.request("POST", "/api/keeps", &[], Some(keep.as_bytes()))?.status)
     });
     nodes.wait_for("one has all", |nodes| stored_bytes(nodes).iter().any(|own| *own >= LEN));

@@ -45,7 +45,8 @@ fn members_relay_with_private_certificates_of_different_generations() {
                     nodes.stats(at)["routes"]["origins"][origin.url()]["requests"].as_u64()
                 })
             };
-            let (before, requests) = (fetched(), origin.count(|_| true));
+            let before = fetched();
+            let requests = origin.count(|_| true);
             for address in &plain {
                 let mut client = Client::connect(address.parse().unwrap()).unwrap();
                 for number in 0..8 {

@@ -81,7 +81,8 @@ fn large_bodies_are_striped_over_members_of_both_releases() {
         upgrade(&mut nodes, at);
         nodes.wait_until_all_hear_each_other();
         nodes.wait_for("all are ready", |nodes| (0..3).all(|at| nodes.ready(at) == Some(200)));
-        let (path, before) = (format!("/step{at}"), stored_bytes(&nodes));
+        let path = format!("/step{at}");
+        let before = stored_bytes(&nodes);
         (0..3).for_each(|member| files.assert_served(&nodes, member, &path));
         nodes.wait_for("it is stored where it belongs", |nodes| {
             let grown = stored_bytes(nodes).into_iter().zip(&before);

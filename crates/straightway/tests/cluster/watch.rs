@@ -48,7 +48,9 @@ impl Watch {
         let stop = Arc::new(AtomicBool::new(false));
         let looks = Arc::new(Mutex::new(Vec::new()));
         let threads = nodes.iter().map(|&(node, address)| {
-            let (stop, looks, paths) = (stop.clone(), looks.clone(), paths.to_vec());
+            let stop = stop.clone();
+            let looks = looks.clone();
+            let paths = paths.to_vec();
             std::thread::spawn(move || {
                 let mut turn = 0;
                 while !stop.load(Ordering::Relaxed) {

@@ -36,7 +36,8 @@ fn reload(setup: &Setup, text: &str) {
 
 /// A request that a proxy on this machine passes on.
 fn ask(setup: &Setup, request: &str, from: &str, token: &str) -> Answer {
-    let ((method, path), login) = (request.split_once(' ').unwrap(), format!("Bearer {token}"));
+    let (method, path) = request.split_once(' ').unwrap();
+    let login = format!("Bearer {token}");
     let mut fields = vec![("x-forwarded-for", from)];
     fields.extend((!token.is_empty()).then_some(("authorization", login.as_str())));
     setup.node.client().request(method, path, &fields, None).unwrap()
@@ -44,8 +45,10 @@ fn ask(setup: &Setup, request: &str, from: &str, token: &str) -> Answer {
 
 #[test]
 fn listed_clients_need_no_token_and_all_others_need_one_and_a_private_path() {
-    let (dir, origin) = (TempDir::new().unwrap(), echo());
-    let (url, token) = (origin.url(), file(&dir, "token", "export TOKEN=\"n0de\"\n"));
+    let dir = TempDir::new().unwrap();
+    let origin = echo();
+    let url = origin.url();
+    let token = file(&dir, "token", "export TOKEN=\"n0de\"\n");
     let settings = |node: &str, list: &str| {
         format!(
             "token_file = '{token}'\ntrust_proxy = '127.0.0.1'\nprivate = ['/go/', '/mine']\n{node}\n\
@@ -83,7 +86,8 @@ fn listed_clients_need_no_token_and_all_others_need_one_and_a_private_path() {
 
 #[test]
 fn the_log_and_admins_learn_the_address_and_the_name_of_the_token() {
-    let (dir, origin) = (TempDir::new().unwrap(), echo());
+    let dir = TempDir::new().unwrap();
+    let origin = echo();
     let [admin, reader, login] =
         [("a", "adm1n"), ("ci.token", "r3ad"), ("login", "HF_TOKEN='hf_x'")]
             .map(|(name, text)| file(&dir, name, text));
@@ -118,8 +122,10 @@ fn the_log_and_admins_learn_the_address_and_the_name_of_the_token() {
 
 #[test]
 fn the_root_shows_each_client_the_settings_of_the_mirrors_that_it_may_read() {
-    let (dir, origin) = (TempDir::new().unwrap(), echo());
-    let (url, token) = (origin.url(), file(&dir, "token", "n0de"));
+    let dir = TempDir::new().unwrap();
+    let origin = echo();
+    let url = origin.url();
+    let token = file(&dir, "token", "n0de");
     let settings = |private: &str| {
         format!(
             "token_file = '{token}'\ntrust_proxy = '127.0.0.1'\nprivate = '{private}'\nmirror = 'npm={url}'\n\
@@ -140,7 +146,8 @@ fn the_root_shows_each_client_the_settings_of_the_mirrors_that_it_may_read() {
 
     let listed = Client::connect(setup.node.admin).unwrap().get("/api/mirrors?host=a.example");
     let own = format!("http://a.example:{}/go", setup.node.data.port());
-    let (origin, setting) = (format!("{url}/s3cret/"), format!("GOPROXY={own}"));
+    let origin = format!("{url}/s3cret/");
+    let setting = format!("GOPROXY={own}");
     let login = setting.replace("://", "://team:$TOKEN@");
     let printed = setup.node.lines.iter().filter(|line| line.contains("with a token"));
     assert_eq!(printed.count(), 1, "only go was private at the start");
@@ -150,7 +157,8 @@ fn the_root_shows_each_client_the_settings_of_the_mirrors_that_it_may_read() {
 
 #[test]
 fn commands_take_the_common_options_and_name_misspelled_variables() {
-    let (dir, origin) = (TempDir::new().unwrap(), echo());
+    let dir = TempDir::new().unwrap();
+    let origin = echo();
     let token = file(&dir, "token", "n0de");
     let setup = Setup::start("", &["--mirror", &format!("go={}", origin.url())]);
     let said = |words: &[&str]| String::from_utf8(run(&setup.node, words).stdout).unwrap();

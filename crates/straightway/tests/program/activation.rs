@@ -34,7 +34,8 @@ fn clients_wait_while_a_node_with_inherited_sockets_restarts() {
     let dir = tempfile::tempdir().unwrap();
     let cache = dir.path().join("cache");
     let open = || TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).unwrap();
-    let (data, admin) = (open(), open());
+    let data = open();
+    let admin = open();
     let mut first = start_with(&data, &admin, &cache);
     assert_eq!(
         (first.data, first.admin),

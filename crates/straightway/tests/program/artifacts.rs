@@ -56,7 +56,8 @@ fn served(setup: &Setup, model: &str, revision: &str, files: &[&str]) -> usize {
 
 #[test]
 fn models_are_listed_whichever_way_they_were_pulled_and_their_pulls_outlast_a_restart() {
-    let (hub, weights) = (Publisher::start(), pattern(1, LEN));
+    let hub = Publisher::start();
+    let weights = pattern(1, LEN);
     let files: [(&str, &[u8]); 4] =
         [("a b.json", b"{}"), ("empty", b""), ("w", &weights), ("x/v", &weights[1..])];
     let [whole, half] = ["Org/Whole", "org/half"].map(|name| hub.push_model(name, &files));
@@ -68,8 +69,8 @@ fn models_are_listed_whichever_way_they_were_pulled_and_their_pulls_outlast_a_re
     pull(&setup, "Org/Whole", "main", &["a b.json", "empty", "a b.json"]);
     pull(&setup, "Org/Whole", &whole, &["w", "x/v"]);
     pull(&setup, "org/half", "main", &["w"]);
-    let (all, fields) =
-        (2 * LEN + 1, "name revision bytes stored_bytes complete pulls last_client");
+    let all = 2 * LEN + 1;
+    let fields = "name revision bytes stored_bytes complete pulls last_client";
     let expected = json!([
         ["huggingface:org/half", half, all, LEN, false, 1, "127.0.0.1"],
         ["huggingface:Org/Whole", whole, all, all, true, 2, "127.0.0.1"],
@@ -127,7 +128,8 @@ fn models_are_listed_whichever_way_they_were_pulled_and_their_pulls_outlast_a_re
 fn rm_frees_the_files_of_a_version_or_a_model_that_no_other_one_has() {
     let hub = Publisher::start();
     let [base, old, new, other] = [1, 2, 3, 4].map(|seed| pattern(seed, LEN));
-    let (setup, files) = (Setup::start(&hub.routes(), &[]), ["config", "base", "own"]);
+    let setup = Setup::start(&hub.routes(), &[]);
+    let files = ["config", "base", "own"];
     let push = |name, own: &[u8]| {
         let commit = hub.push_model(name, &[("config", b"{}"), ("base", &base), ("own", own)]);
         pull(&setup, name, &commit, &files);
@@ -188,8 +190,10 @@ fn rm_frees_the_files_of_a_version_or_a_model_that_no_other_one_has() {
 
 #[test]
 fn rm_of_a_version_leaves_the_unchanged_files_that_a_later_one_has_not_fetched_again() {
-    let (hub, weights) = (Publisher::start(), pattern(1, LEN));
-    let (setup, files) = (Setup::start(&hub.routes(), &[]), ["config", "card", "weights"]);
+    let hub = Publisher::start();
+    let weights = pattern(1, LEN);
+    let setup = Setup::start(&hub.routes(), &[]);
+    let files = ["config", "card", "weights"];
     let [old, new] = [(b"1", &files[..]), (b"2", &files[..1])].map(|(config, pulled)| {
         let commit =
             hub.push_model("org/m", &[("config", config), ("card", b"c"), ("weights", &weights)]);
@@ -215,9 +219,11 @@ fn moved_models() -> (Setup, Vec<(String, [String; 2])>) {
     let mut hub = Publisher::start();
     let setup = Setup::start(&hub.routes().replacen("origin", "ttl = '0s'\norigin", 1), &[]);
     let models = (0..8).map(|way: u64| {
-        let (name, base) = (format!("org/m{way}"), pattern(way, LEN));
+        let name = format!("org/m{way}");
+        let base = pattern(way, LEN);
         let commits = [0, 1].map(|round: u64| {
-            let (config, own) = (round.to_string(), pattern(10 + 2 * way + round, LEN));
+            let config = round.to_string();
+            let own = pattern(10 + 2 * way + round, LEN);
             let files: [(&str, &[u8]); 5] = [
                 ("config", config.as_bytes()),
                 ("own", &own),
@@ -296,8 +302,8 @@ fn rm_of_an_image_leaves_one_whose_name_lies_in_its_folders() {
 
 #[test]
 fn an_image_has_a_row_for_each_tag_and_keeps_the_layers_of_the_others() {
-    let (registry, [base, first, second]) =
-        (Publisher::start(), [1, 2, 3].map(|seed| pattern(seed, LEN)));
+    let registry = Publisher::start();
+    let [base, first, second] = [1, 2, 3].map(|seed| pattern(seed, LEN));
     let (one, pull_one) = registry.push_image("library/app", "1", &[&base, &first]);
     let (two, pull_two) = registry.push_image("library/app", "2", &[&base, &second]);
     let setup = Setup::start(&registry.routes(), &[]);
@@ -358,12 +364,14 @@ fn packages_have_names_and_an_own_key_that_looks_like_one_stays_reachable() {
 
 #[test]
 fn a_missing_file_was_evicted_or_is_too_large() {
-    let (hub, weights) = (Publisher::start(), pattern(1, 2 << 20));
+    let hub = Publisher::start();
+    let weights = pattern(1, 2 << 20);
     let commit = hub.push_model("org/m", &[("large", &pattern(2, 5 << 20)), ("w", &weights)]);
     let setup = Setup::start(&hub.routes(), &["--max-object", "4MiB"]);
     pull(&setup, "org/m", &commit, &["w"]);
     wait_for_rows(&setup, "huggingface:", "stored_bytes listed", &json!([[weights.len(), true]]));
-    let (path, mut filled) = (format!("/huggingface/org/m/resolve/{commit}/w"), 0);
+    let path = format!("/huggingface/org/m/resolve/{commit}/w");
+    let mut filled = 0;
     let blobs = format!("{}/hub/#sha256:", hub.origin.url());
     while json_of(&setup, &["ls", &blobs]) != json!([]) {
         for _ in 0..4 {
@@ -393,7 +401,8 @@ fn a_missing_file_was_evicted_or_is_too_large() {
 
 #[test]
 fn ls_shows_the_keeps_of_versions_and_rm_releases_them() {
-    let (service, file) = (Publisher::start(), pattern(1, 100));
+    let service = Publisher::start();
+    let file = pattern(1, 100);
     let setup = Setup::start(&service.routes(), &[]);
     let api = |method, target: &str, body: Value| {
         let mut admin = Client::connect(setup.node.admin).unwrap();

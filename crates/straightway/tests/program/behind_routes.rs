@@ -36,7 +36,8 @@ fn start(routes: &str) -> (tempfile::TempDir, Origin, Node) {
 #[test]
 fn each_name_of_a_response_reads_and_removes_it() {
     let (_dir, origin, node) = start("[[route]]\npath = \"/d/\"\norigin = \"ORIGIN/base/\"\n");
-    let (path, key) = ("/d/a@1?v=2", origin.url() + "/base/a@1?v=2");
+    let path = "/d/a@1?v=2";
+    let key = origin.url() + "/base/a@1?v=2";
     let url = format!("http://{}{path}", node.data);
     let hits = || is_hit(&node.client().get(path).unwrap());
     let store = || {
@@ -171,7 +172,8 @@ fn put_and_sync_store_only_outside_the_routes() {
     let folder = dir.path().join("files");
     std::fs::create_dir(&folder).unwrap();
     std::fs::write(folder.join("a"), "body").unwrap();
-    let (folder, file) = (folder.to_str().unwrap(), format!("{}/a", folder.display()));
+    let file = format!("{}/a", folder.display());
+    let folder = folder.to_str().unwrap();
     for (prefix, code) in [("d/", 1), ("own/", 0)] {
         let key = format!("{prefix}a");
         for words in

@@ -62,7 +62,8 @@ fn every_request_is_counted_and_the_objects_are_removed() {
         assert!(output.status.success(), "{mix}: {}", text(&output));
         let told = json(&output);
         let number = |value: &Value| value.as_u64().expect("a number");
-        let (get, put) = (number(&told["get"]["requests"]), number(&told["put"]["requests"]));
+        let get = number(&told["get"]["requests"]);
+        let put = number(&told["put"]["requests"]);
         assert!(gets.contains(&get) && puts.contains(&put), "{mix}: {told}");
         assert_eq!((get + put, number(&told["requests"])), (200, 200), "{mix}");
         assert_eq!(number(&told["bytes"]), 200 * 70 * 1024, "{mix}");

@@ -35,7 +35,8 @@ fn the_head_of_an_upload_is_acknowledged_at_once_and_hits_pay_nothing_for_it() {
     let Ok(mut tracer) = tracer else {
         return println!("SKIP strace is not installed: acknowledgements were not counted");
     };
-    let (mut report, mut line) = (BufReader::new(tracer.stderr.take().unwrap()), String::new());
+    let mut report = BufReader::new(tracer.stderr.take().unwrap());
+    let mut line = String::new();
     report.read_line(&mut line).unwrap();
     if line.contains("attached") {
         let calls = || std::fs::read_to_string(&trace).unwrap().matches("TCP_QUICKACK").count();

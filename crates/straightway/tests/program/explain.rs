@@ -104,7 +104,8 @@ fn the_advice_for_a_mirror_works() {
     });
     let mirror = format!("go={}", origin.url());
     let setup = Setup::start("", &["--mirror", &mirror, "--max-object", "1MiB"]);
-    let (large, huge) = ("/go/a.example/m/@v/v1.0.0.zip", "/go/a.example/m/@v/v2.0.0.zip");
+    let large = "/go/a.example/m/@v/v1.0.0.zip";
+    let huge = "/go/a.example/m/@v/v2.0.0.zip";
 
     get(&setup, large, &[]);
     let flags = explain(&setup, large, &[])["flags"].take();
@@ -132,14 +133,16 @@ fn a_mirror_explains_names_and_credentials() {
     });
     let setup = Setup::start("", &["--mirror", &format!("go={}", origin.url())]);
     let path = "/go/a.example/m/@v/v1.0.0.zip";
-    let (user, other) = ([("authorization", "Bearer a")], [("authorization", "Bearer b")]);
+    let user = [("authorization", "Bearer a")];
+    let other = [("authorization", "Bearer b")];
     get(&setup, path, &user);
     wait_until("a hit", || explain(&setup, path, &user)["result"] == "hit");
     // The node asks whether it is public, with `HEAD` and then with `GET`.
     let is_anonymous =
         |asked: &Asked| asked.method == "GET" && asked.field("authorization").is_none();
     wait_until("the request without the login", || origin.count(is_anonymous) > 0);
-    let (stored, requests) = (explain(&setup, path, &user)["stored"].take(), origin.lines().len());
+    let stored = explain(&setup, path, &user)["stored"].take();
+    let requests = origin.lines().len();
     assert_eq!(json!([stored["len"], stored["lifetime_source"]]), json!([6, "ttl"]));
     for fields in [&other[..], &[]] {
         let told = explain(&setup, path, fields);
@@ -176,7 +179,8 @@ fn a_file_of_a_branch_has_the_lifetime_of_its_name() {
     let tag = "etag: \"ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad\"";
     origin.otherwise(move |_| Reply::ok("abc").with(tag));
     let setup = Setup::start("", &["--mirror", &format!("huggingface={}", origin.url())]);
-    let (path, other) = ("/huggingface/a/b/resolve/main/c", "/huggingface/a/b/resolve/next/c");
+    let path = "/huggingface/a/b/resolve/main/c";
+    let other = "/huggingface/a/b/resolve/next/c";
     wait_until("a hit", || is_hit(&get(&setup, path, &[])));
     assert_eq!(explain(&setup, path, &[])["stored"]["lifetime_s"], 60);
     // The second name is new, and its body is stored.
@@ -212,7 +216,8 @@ fn a_stale_response_is_explained_by_its_soft_purge_and_by_an_outage() {
 
 #[test]
 fn the_advice_works_for_odd_paths_and_keeps_the_keys_of_a_route() {
-    let (origin, folder) = (Origin::start(), tempfile::tempdir().unwrap());
+    let origin = Origin::start();
+    let folder = tempfile::tempdir().unwrap();
     origin.otherwise(|_| Reply::ok("body"));
     let setup = Setup::start("", &["--origin", &(origin.url() + "/base/")]);
     for path in ["/a%20b/c%22d.txt", &format!("/{}", "n".repeat(200))] {

@@ -54,7 +54,9 @@ fn hear_all(stream: &mut TcpStream) -> (u64, u64) {
     let mut reader =
         FrameReader::new(Role::Client, Limits { max_message: 1 << 16, max_fragments: 1 }, false);
     let mut chunk = vec![0; 16 * 1024];
-    let (mut next, mut heard, mut missed) = (1, 0, 0);
+    let mut next = 1;
+    let mut heard = 0;
+    let mut missed = 0;
     while next <= EVENTS {
         let read = stream.read(&mut chunk).expect("events");
         assert!(read > 0, "closed after {heard}");
@@ -101,7 +103,8 @@ fn ten_thousand_subscribers_receive_every_event() {
     for n in 0..EVENTS {
         assert_eq!(client.put(&format!("/k/{n}"), b"x").expect("stored"), 201);
     }
-    let (mut heard, mut missed) = (0, 0);
+    let mut heard = 0;
+    let mut missed = 0;
     for subscriber in &mut subscribers {
         let (one_heard, one_missed) = hear_all(subscriber);
         (heard, missed) = (heard + one_heard, missed + one_missed);

@@ -28,7 +28,8 @@ fn verdict(setup: &Setup) -> Value {
 fn an_origin_is_failing_until_it_answers_again_or_is_no_longer_asked() {
     let mut origin = Origin::start();
     origin.otherwise(|asked| Reply::status(asked.target[1..].parse().unwrap()));
-    let (url, config) = (origin.url(), format!("origin = '{}'", origin.url()));
+    let url = origin.url();
+    let config = format!("origin = '{}'", origin.url());
     let setup = Setup::start(&config, &["--workers", "2"]);
     let ask = |statuses: &[u16]| {
         for status in statuses {
@@ -36,7 +37,8 @@ fn an_origin_is_failing_until_it_answers_again_or_is_no_longer_asked() {
         }
         verdict(&setup)
     };
-    let (ok, failing) = (json!(["ok"]), json!(["failing", ["origin", url]]));
+    let ok = json!(["ok"]);
+    let failing = json!(["failing", ["origin", url]]);
     assert_eq!(ask(&[200, 500, 404, 501, 501, 501, 500]), ok);
     assert_eq!(ask(&[503, 500]), failing);
     assert_eq!(ask(&[200]), ok);
@@ -60,7 +62,8 @@ fn the_outage_of_a_service_is_a_warning_and_is_logged_at_its_start_and_its_end()
     let mut origin = Origin::start();
     let answer = |_: &_| Reply::ok("v1.0.0").with("etag: \"1\"");
     origin.otherwise(answer);
-    let (url, path) = (origin.url(), "/go/a/@v/list");
+    let url = origin.url();
+    let path = "/go/a/@v/list";
     let route = format!("[[route]]\nmirror = 'go'\norigin = '{url}'\nttl = '0s'");
     let setup = Setup::start(&route, &["--workers", "2"]);
     let said = |words: &[&str]| String::from_utf8(run(&setup.node, words).stdout).unwrap();
@@ -84,9 +87,11 @@ fn the_outage_of_a_service_is_a_warning_and_is_logged_at_its_start_and_its_end()
 
 #[test]
 fn a_missing_folder_with_a_spare_origin_is_degraded_and_has_no_latency() {
-    let (dir, spare) = (tempfile::tempdir().unwrap(), Origin::start());
+    let dir = tempfile::tempdir().unwrap();
+    let spare = Origin::start();
     spare.otherwise(|_| Reply::ok("spare"));
-    let (folder, url) = (dir.path().join("files").to_str().unwrap().to_owned(), spare.url());
+    let folder = dir.path().join("files").to_str().unwrap().to_owned();
+    let url = spare.url();
     let setup =
         Setup::start(&format!("[[route]]\npath = '/f/'\norigin = ['{folder}', '{url}']"), &[]);
     assert_eq!(setup.node.lines.last(), Some(&format!("route /f/ to {folder}, {url}")));

@@ -149,7 +149,8 @@ fn nothing_wrong_old_or_deleted_is_served_after_kill_nine() {
                 served += u64::from(answer.status == 200);
             }
         }
-        let (addresses, (done, counted)) = ((node.data, node.admin), channel());
+        let addresses = (node.data, node.admin);
+        let (done, counted) = channel();
         let requests = 20 + random.below(400);
         std::thread::scope(|scope| {
             for (writer, model) in models.iter_mut().enumerate() {

@@ -36,7 +36,8 @@ fn all_listeners_have_the_same_objects() {
 #[test]
 fn a_plain_listener_stands_beside_an_encrypted_one() {
     let dir = tempfile::tempdir().unwrap();
-    let (cert, key) = (fixture("tls-cert.pem"), fixture("tls-key.pem"));
+    let cert = fixture("tls-cert.pem");
+    let key = fixture("tls-key.pem");
     let node = Node::start(
         &dir.path().join("cache"),
         &[

@@ -68,7 +68,8 @@ fn npm_lock(registry: &str, body: &str) -> String {
 
 #[test]
 fn locked_files_reach_an_offline_site_and_no_other_host_is_asked() {
-    let ((_service, setup), other) = (connected(), Origin::start());
+    let (_service, setup) = connected();
+    let other = Origin::start();
     let url = other.url();
     let wheels = [LINUX, WINDOWS].map(|name| {
         format!("{{ url = '{url}/{name}', hash = 'sha256:{}' }}", sha256(name.as_bytes()))

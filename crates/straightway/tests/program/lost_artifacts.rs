@@ -39,7 +39,8 @@ fn blobs(setup: &Setup, hub: &Publisher) -> usize {
 
 #[test]
 fn missing_kept_files_are_lost_and_their_artifact_stays_listed() {
-    let (hub, [one, two]) = (Publisher::start(), [1, 2].map(|seed| pattern(seed, LEN)));
+    let hub = Publisher::start();
+    let [one, two] = [1, 2].map(|seed| pattern(seed, LEN));
     for name in ["org/file", "org/lists", "org/some"] {
         hub.push_model(name, &[("one", &one), ("two", &two)]);
     }
@@ -64,7 +65,8 @@ fn missing_kept_files_are_lost_and_their_artifact_stays_listed() {
 
 #[test]
 fn rm_goes_by_the_keeps_where_names_and_lists_are_missing() {
-    let (hub, base) = (Publisher::start(), pattern(1, LEN));
+    let hub = Publisher::start();
+    let base = pattern(1, LEN);
     for (name, seed) in [("org/a", 2), ("org/b", 3)] {
         hub.push_model(name, &[("base", &base), ("own", &pattern(seed, LEN))]);
     }
@@ -80,7 +82,8 @@ fn rm_goes_by_the_keeps_where_names_and_lists_are_missing() {
 
 #[test]
 fn rm_of_a_tag_spares_the_layers_of_a_kept_one_whose_manifests_are_missing() {
-    let (registry, base) = (Publisher::start(), pattern(1, LEN));
+    let registry = Publisher::start();
+    let base = pattern(1, LEN);
     let [_, (digest, paths)] = [("1", 2), ("2", 3)]
         .map(|(tag, seed)| registry.push_image("team/app", tag, &[&base, &pattern(seed, LEN)]));
     let mut setup = Setup::start(&registry.routes(), &[]);

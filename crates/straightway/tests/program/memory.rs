@@ -74,7 +74,8 @@ impl Group {
     /// Starts a node behind `wrapper`, with more memory than the group has. Its log is `log` in `folder`.
     fn node(&self, folder: &Path, wrapper: &[&str], more: &[&str]) -> Node {
         let flags = [&["--size", "512MiB", "--memory", "1GiB", "--workers", "2"], more].concat();
-        let (serve, mut command) = (Node::command(&folder.join("cache"), &flags), self.command());
+        let serve = Node::command(&folder.join("cache"), &flags);
+        let mut command = self.command();
         // Pages count for the group that reads them first, and the node locks those of its program.
         fs::read(serve.get_program()).unwrap();
         command.args(wrapper).arg(serve.get_program()).args(serve.get_args());
@@ -209,7 +210,8 @@ fn a_hidden_limit_is_measured_for_all_disks_and_counts_the_pages_in_sockets() {
 
     // Each of these clients holds a huge page with its few bytes, and all of them more than the limit.
     let stall = |number: usize| {
-        let (object, start) = (number % Objects::COUNT, (number / Objects::COUNT % 8) << 21);
+        let object = number % Objects::COUNT;
+        let start = (number / Objects::COUNT % 8) << 21;
         let mut client = TcpStream::connect(node.data).unwrap();
         let range = format!("Range: bytes={start}-{}", start + 99_999);
         write!(
@@ -245,8 +247,8 @@ fn frames_are_copied_and_counted_so_without_vmsplice_or_a_pipe() {
         let mut command = Command::new("strace");
         command.args(["-D", "-f", "-o", "/dev/null", &format!("--inject={call}:error=EPERM")]);
         command.arg(serve.get_program()).args(serve.get_args());
-        let (node, body) =
-            (Node::spawn(command).expect("the node starts"), random_bytes(1, 4 << 20));
+        let node = Node::spawn(command).expect("the node starts");
+        let body = random_bytes(1, 4 << 20);
         assert_eq!(node.client().put("/a", &body).unwrap(), 201);
         assert!(node.client().get("/a").unwrap().body == body);
         let bytes = |name: &str| node.stats()["zero_copy"][name].as_u64().unwrap();

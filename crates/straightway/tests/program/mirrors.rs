@@ -51,7 +51,9 @@ fn named(name: &'static str) -> Origin {
 
 #[test]
 fn tables_go_before_mirrors_and_those_before_the_origin() {
-    let (table, mirror, last) = (named("table"), named("mirror"), named("last"));
+    let table = named("table");
+    let mirror = named("mirror");
+    let last = named("last");
     let text = format!("[[route]]\npath = '/go/own/'\norigin = '{}'", table.url());
     let go = format!("go={}/base", mirror.url());
     let flags = ["--origin", &last.url(), "--host-header", "other.example", "--mirror", &go];
@@ -66,7 +68,8 @@ fn tables_go_before_mirrors_and_those_before_the_origin() {
 
 #[test]
 fn the_same_kind_twice_fails_over() {
-    let (mut first, second) = (named("first"), named("second"));
+    let mut first = named("first");
+    let second = named("second");
     let setup = Setup::start("", &["--mirror", &format!("go={},go={}", first.url(), second.url())]);
     assert_eq!(setup.get("/go/a/@v/list").1, "first /a/@v/list");
     first.stop();
@@ -82,7 +85,8 @@ fn the_start_prints_the_line_of_each_client_and_warns_of_a_small_cache() {
          [[route]]\nmirror = 'npm'\norigin = '{url}/npm'\nhost = 'npm.example'\npath = '/js'"
     );
     let setup = Setup::start(&text, &[]);
-    let (lines, data) = (&setup.node.lines, setup.node.data);
+    let lines = &setup.node.lines;
+    let data = setup.node.data;
     let expected = [
         format!("mirror npm of {url}/npm/"),
         format!("  npm_config_registry=http://npm.example:{}/js/", data.port()),

@@ -30,8 +30,10 @@ fn with_tls(origin: &Origin) -> Setup {
 
 #[test]
 fn a_reload_reads_the_credentials_again() {
-    let (origin, file) = (echo(), tempfile::NamedTempFile::new().unwrap());
-    let (url, path) = (origin.url(), file.path().display());
+    let origin = echo();
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let url = origin.url();
+    let path = file.path().display();
     let route = format!("[[route]]\norigin = '{url}'\ncredentials_file = '{path}'");
     fs::write(&file, "old\n").unwrap();
     let setup = Setup::start(&route, &[]);
@@ -89,7 +91,8 @@ fn a_node_ignores_the_authority_in_the_variable_of_client_commands() {
 fn an_origin_with_tls_is_reached_through_a_tunnel_of_the_proxy() {
     let origin = echo();
     let server = with_tls(&origin);
-    let (address, proxy) = (server.node.data, TcpListener::bind("127.0.0.1:0").unwrap());
+    let address = server.node.data;
+    let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let route = format!(
         "[[route]]\norigin = 'https://{address}'\nca_file = '{CERT}'\nproxy = 'http://me:pw@{}'\nno_proxy = ['other.example']",
         proxy.local_addr().unwrap()
@@ -115,9 +118,11 @@ fn an_origin_with_tls_is_reached_through_a_tunnel_of_the_proxy() {
 
 #[test]
 fn another_server_cannot_have_the_client_certificate_shown() {
-    let (origin, other) = (echo(), Origin::start());
+    let origin = echo();
+    let other = Origin::start();
     let server = with_tls(&origin);
-    let (url, host) = (format!("https://{}", server.node.data), other.address);
+    let url = format!("https://{}", server.node.data);
+    let host = other.address;
     origin.answers("/a", [Reply::status(302).with(format!("location: http://{host}/b"))]);
     other.answers("/b", [Reply::status(302).with(format!("location: {url}/secret"))]);
     let route = format!(
@@ -131,9 +136,11 @@ fn another_server_cannot_have_the_client_certificate_shown() {
 
 #[test]
 fn keys_without_an_effect_are_warned_of() {
-    let (origin, file) = (Origin::start(), tempfile::NamedTempFile::new().unwrap());
+    let origin = Origin::start();
+    let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, "t0ken").unwrap();
-    let (url, path) = (origin.url(), file.path().display());
+    let url = origin.url();
+    let path = file.path().display();
     let route = format!(
         "[[route]]\norigin = '{url}'\nallow_hosts = ['{url}']\nnext_origin = ['5xx']\n\
          credentials_file = '{path}'\nrequest_headers = {{ authorization = 'Bearer other' }}"

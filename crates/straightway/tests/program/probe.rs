@@ -113,10 +113,13 @@ fn losses_and_late_answers_are_counted() {
         back.connect(listener).unwrap();
         front.set_read_timeout(Some(Duration::from_millis(5))).unwrap();
         back.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
-        let (at, done) = (front.local_addr().unwrap(), AtomicBool::new(false));
+        let at = front.local_addr().unwrap();
+        let done = AtomicBool::new(false);
         thread::scope(|scope| {
             scope.spawn(|| {
-                let (mut buffer, mut n, mut held) = (vec![0; 65_536], 0, None::<Vec<u8>>);
+                let mut buffer = vec![0; 65_536];
+                let mut n = 0;
+                let mut held = None::<Vec<u8>>;
                 while !done.load(Ordering::Relaxed) {
                     let Ok((len, from)) = front.recv_from(&mut buffer) else { continue };
                     // Only the series of this size is disturbed, and only at its pace.
@@ -161,10 +164,12 @@ fn answers_to_nothing_that_was_asked_are_not_counted() {
         let back = UdpSocket::bind("127.0.0.1:0").unwrap();
         back.connect(listener).unwrap();
         front.set_read_timeout(Some(Duration::from_millis(5))).unwrap();
-        let (at, done) = (front.local_addr().unwrap(), AtomicBool::new(false));
+        let at = front.local_addr().unwrap();
+        let done = AtomicBool::new(false);
         thread::scope(|scope| {
             scope.spawn(|| {
-                let (mut buffer, mut honest) = (vec![0; 65_536], true);
+                let mut buffer = vec![0; 65_536];
+                let mut honest = true;
                 while !done.load(Ordering::Relaxed) {
                     let Ok((len, from)) = front.recv_from(&mut buffer) else { continue };
                     if len == 1200 && !honest {

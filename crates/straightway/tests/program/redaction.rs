@@ -13,7 +13,8 @@ fn a_signature_is_only_in_the_list_for_programs() {
     let [cache, log] = ["cache", "log"].map(|name| dir.path().join(name));
     let flags = ["--size", "16MiB", "--access-log", "text", "--origin", &origin.url()];
     let node = Node::start_logged(&cache, &flags, &log);
-    let (target, shown) = ("/a?v=1&sig=s3cret", "/a?v=1&sig=REDACTED");
+    let target = "/a?v=1&sig=s3cret";
+    let shown = "/a?v=1&sig=REDACTED";
     assert_eq!(node.client().get(target).unwrap().status, 200);
     let printed = |words: &[&str]| String::from_utf8(run(&node, words).stdout).unwrap();
     wait_until("a stored response", || printed(&["ls", "--json"]).contains(target));

@@ -106,7 +106,8 @@ fn a_folder_is_an_origin_under_the_path_of_its_route() {
 #[test]
 fn an_https_origin_needs_a_certificate_that_the_system_trusts() {
     let fixture = |name: &str| format!("{}/tests/fixtures/{name}", env!("CARGO_MANIFEST_DIR"));
-    let (dir, key) = (tempfile::tempdir().expect("a folder"), fixture("tls-key.pem"));
+    let dir = tempfile::tempdir().expect("a folder");
+    let key = fixture("tls-key.pem");
     let tls = ["--size", "64MiB", "--tls-cert", &fixture("tls-cert.pem"), "--tls-key", &key];
     let origin = Node::start(&dir.path().join("origin.cache"), &tls);
     let url = format!("https://localhost:{}", origin.data.port());

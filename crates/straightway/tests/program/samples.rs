@@ -140,7 +140,8 @@ fn write(archive: &mut impl Read, path: &Path, len: u64, parts: &[(u64, u64)]) {
     const CHUNK: usize = 64 * 1024;
     let file = File::create(path).expect("a file");
     file.set_len(len).expect("its length");
-    let (mut chunk, zeros) = (vec![0; CHUNK], vec![0; CHUNK]);
+    let mut chunk = vec![0; CHUNK];
+    let zeros = vec![0; CHUNK];
     for &(mut at, len) in parts {
         let end = at + len;
         while at < end {

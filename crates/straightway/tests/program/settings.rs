@@ -67,7 +67,8 @@ fn check_warns_of_settings_for_own_objects_if_there_can_be_none() {
 #[test]
 fn the_short_help_has_a_dozen_flags_and_the_long_one_has_groups() {
     let flags = |help: &str| help.lines().filter(|line| line.starts_with("      --")).count();
-    let (short, long) = (printed("", &["serve", "-h"]), printed("", &["serve", "--help"]));
+    let short = printed("", &["serve", "-h"]);
+    let long = printed("", &["serve", "--help"]);
     assert_eq!(flags(&short), 12, "{short}");
     let (ungrouped, grouped) = long.split_once("\nOrigins and protocols:\n").expect(&long);
     assert_eq!(flags(ungrouped), 0, "each flag needs a group: {ungrouped}");

@@ -48,8 +48,8 @@ impl Site {
 }
 
 fn admin(node: &Node, method: &str, path: &str, body: Option<&str>) -> (u16, Value) {
-    let (mut admin, json) =
-        (Client::connect(node.admin).unwrap(), [("content-type", "application/json")]);
+    let mut admin = Client::connect(node.admin).unwrap();
+    let json = [("content-type", "application/json")];
     let answer = admin.request(method, path, &json, body.map(str::as_bytes)).unwrap();
     (answer.status, serde_json::from_slice(&answer.body).unwrap_or_default())
 }
@@ -69,7 +69,8 @@ fn put_all(node: &Node, folder: &str, version: u64) {
 
 /// The objects that are there. All must have this version.
 fn count(node: &Node, folder: &str, version: u64) -> u64 {
-    let (mut client, mut count) = (node.client(), 0);
+    let mut client = node.client();
+    let mut count = 0;
     for number in 0..OBJECTS {
         let path = format!("/{folder}/{number}");
         let answer = client.get(&path).unwrap();
@@ -127,7 +128,8 @@ fn a_disk_that_vanishes_costs_its_share_and_brings_back_nothing_that_was_purged_
 #[test]
 fn a_reload_adds_a_larger_disk_and_lists_du_purges_and_fsck_cover_all() {
     let site = Site::new();
-    let (file, [a, b, c]) = (site.path("node.toml"), ['a', 'b', 'c'].map(|name| site.disk(name)));
+    let file = site.path("node.toml");
+    let [a, b, c] = ['a', 'b', 'c'].map(|name| site.disk(name));
     fs::write(&file, format!("size = \"32MiB\"\ncache = {a:?}")).unwrap();
     let program = || Command::new(env!("CARGO_BIN_EXE_straightway"));
     let mut serve = program();
@@ -150,7 +152,8 @@ fn a_reload_adds_a_larger_disk_and_lists_du_purges_and_fsck_cover_all() {
     assert!(on_a + on_b == 2 * OBJECTS && on_b > OBJECTS / 2, "{on_a} and {on_b}");
     assert_eq!([count(&node, "old", 2), count(&node, "new", 1)], [OBJECTS; 2]);
 
-    let (mut listed, mut cursor) = (0, Value::from(0));
+    let mut listed = 0;
+    let mut cursor = Value::from(0);
     while !cursor.is_null() {
         let path = format!("/api/objects?prefix=new/&limit=7&cursor={cursor}");
         let (_, page) = admin(&node, "GET", &path, None);
@@ -169,7 +172,8 @@ fn a_reload_adds_a_larger_disk_and_lists_du_purges_and_fsck_cover_all() {
 #[test]
 fn a_large_body_loses_only_the_slices_of_a_lost_disk() {
     let whole = random_bytes(1, usize::try_from(SLICES << 23).expect("small"));
-    let (origin, served) = (Origin::start(), bytes::Bytes::from(whole.clone()));
+    let origin = Origin::start();
+    let served = bytes::Bytes::from(whole.clone());
     origin.otherwise(move |asked| {
         let reply = Reply::ranged(asked.field("range"), served.len(), |part| served.slice(part));
         reply.with("etag: \"1\"").with("cache-control: max-age=3600").with("accept-ranges: bytes")
@@ -208,7 +212,8 @@ fn a_large_body_loses_only_the_slices_of_a_lost_disk() {
 
 #[test]
 fn a_disk_that_returns_undoes_a_withdrawal_of_kept_files_but_no_invalidation() {
-    let (site, origin) = (Site::new(), Origin::start());
+    let site = Site::new();
+    let origin = Origin::start();
     origin.otherwise(|_| Reply::ok("old").with("cache-control: max-age=3600"));
     let flags = ["--origin", &origin.url()];
     let paths = |folder| (0..16).map(move |number| format!("/{folder}/{number}"));

@@ -39,7 +39,9 @@ fn sum(counts: &Value) -> u64 {
 #[test]
 fn routes_are_counted_and_logged_by_name_across_reloads() {
     let origin = start_origin();
-    let (a, b, c) = (route("/a/", &origin), route("/b/", &origin), route("/c/", &origin));
+    let a = route("/a/", &origin);
+    let b = route("/b/", &origin);
+    let c = route("/c/", &origin);
     let mirror = format!("go={}", origin.url());
     let setup = Setup::start(&format!("{a}{b}"), &["--mirror", &mirror, "--access-log", "json"]);
     let routes = || setup.node.stats()["routes"].take();
@@ -77,7 +79,8 @@ fn routes_are_counted_and_logged_by_name_across_reloads() {
         let log = setup.log();
         serde_json::from_str(log.lines().rfind(|line| line.contains(target)).unwrap()).unwrap()
     };
-    let (hot, passed) = (last_line("\"/b/x\""), last_line("\"/c/fleeting\""));
+    let hot = last_line("\"/b/x\"");
+    let passed = last_line("\"/c/fleeting\"");
     assert_eq!((&hot["route"], hot.get("reason")), (&json!("/b/"), None));
     assert_eq!((&passed["route"], &passed["user_agent"]), (&json!("/c/"), &json!(agent[0].1)));
     assert!(passed["host"].is_string(), "{passed}");

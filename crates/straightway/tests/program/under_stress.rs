@@ -23,7 +23,9 @@ fn only_the_long_buffers_may_lie_in_huge_pages() {
     let dir = scratch();
     let node = Node::start(&dir.path().join("pages.cache"), &["--size", "32MiB"]);
     let smaps = std::fs::read_to_string(format!("/proc/{}/smaps", node.child.id())).expect("read");
-    let (mut is_file, mut kib, mut eligible_kib) = (false, 0, 0);
+    let mut is_file = false;
+    let mut kib = 0;
+    let mut eligible_kib = 0;
     for line in smaps.lines() {
         match line.split_whitespace().collect::<Vec<_>>()[..] {
             ["Size:", size, _] => kib = size.parse().expect("a number"),

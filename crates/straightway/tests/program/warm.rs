@@ -51,7 +51,8 @@ fn digest(text: &str) -> String {
 fn read(setup: &Setup, path: &str, login: &str) -> Option<String> {
     let fields = [("authorization", login)];
     let ask = |method| setup.node.client().request(method, path, &fields, None).unwrap();
-    let (head, answer) = (ask("HEAD"), ask("GET"));
+    let head = ask("HEAD");
+    let answer = ask("GET");
     (head.status == 200 && answer.status == 200).then(|| String::from_utf8(answer.body).unwrap())
 }
 
@@ -118,7 +119,8 @@ fn a_warmed_repository_is_there_offline_by_commit_and_by_branch() {
 fn registry() -> (Origin, Vec<(String, String)>) {
     let described = |text: &str| json!({ "digest": digest(text), "size": text.len() });
     let manifest = |layer| json!({ "config": described("{}"), "layers": [described(layer)] });
-    let (arm, amd) = (manifest("arm layer").to_string(), manifest("amd layer").to_string());
+    let arm = manifest("arm layer").to_string();
+    let amd = manifest("amd layer").to_string();
     let listed = [(&arm, "arm64"), (&amd, "amd64")].map(|(manifest, architecture)| {
         json!({ "digest": digest(manifest), "platform": { "os": "linux", "architecture": architecture } })
     });
@@ -193,8 +195,8 @@ fn a_manifest_that_names_itself_is_refused() {
 
 #[test]
 fn a_model_is_warmed_from_a_registry_that_knows_manifests_only_by_tag() {
-    let (registry, layer) =
-        (Origin::start(), format!("/v2/library/tiny/blobs/{}", digest("layer")));
+    let registry = Origin::start();
+    let layer = format!("/v2/library/tiny/blobs/{}", digest("layer"));
     let manifest = json!({ "layers": [{ "digest": digest("layer"), "size": 5 }] }).to_string();
     registry.otherwise(|_| Reply::status(500));
     registry.answers(
@@ -214,7 +216,8 @@ fn a_model_is_warmed_from_a_registry_that_knows_manifests_only_by_tag() {
 
 #[test]
 fn a_list_is_warmed_to_its_end_in_any_encoding() {
-    let (origin, other) = (Origin::start(), Origin::start());
+    let origin = Origin::start();
+    let other = Origin::start();
     let away = format!("location: {}/file?signed", other.url());
     origin.otherwise(move |asked| match &*asked.target {
         "/gone?signed" => Reply::status(404),

@@ -97,7 +97,8 @@ fn a_file_that_is_too_large_takes_no_slices_for_which_keeps_leave_no_room() {
 fn a_job_protects_its_files_under_a_lease_until_it_keeps_them() {
     let site = Site::start("", &[]);
     site.publish("a/m", &[("w", 1, 4)]);
-    let (admin, (sender, seen)) = (site.node.admin, std::sync::mpsc::channel());
+    let admin = site.node.admin;
+    let (sender, seen) = std::sync::mpsc::channel();
     site.hub.decides(&format!("/a/m/resolve/{COMMIT}/w"), move |_| {
         let get = |path| Client::connect(admin).unwrap().get(path).unwrap().body;
         sender.send(["/api/keeps", "/api/stats"].map(get)).unwrap();

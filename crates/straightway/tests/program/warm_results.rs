@@ -28,7 +28,8 @@ pub(crate) type Ran = (i32, String);
 impl Site {
     /// `more` goes on in the table of the mirror. Its path is `/hf/`.
     pub(crate) fn start(more: &str, flags: &[&str]) -> Self {
-        let (hub, dir) = (Origin::start(), TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap());
+        let hub = Origin::start();
+        let dir = TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         hub.otherwise(|_| Reply::status(404));
         let file = dir.path().join("node.toml");
         let route = "[[route]]\nmirror = 'huggingface'\npath = '/hf/'";
@@ -49,7 +50,8 @@ impl Site {
             entries
                 .push(json!({ "type": "file", "path": file, "size": len, "lfs": { "oid": oid } }));
             for revision in [COMMIT, "main"] {
-                let (body, oid) = (body.clone(), oid.clone());
+                let body = body.clone();
+                let oid = oid.clone();
                 self.hub.decides(&format!("/{model}/resolve/{revision}/{file}"), move |asked| {
                     Reply::ranged(asked.field("range"), body.len(), |range| body.slice(range))
                         .with(format!("x-linked-etag: \"{oid}\""))
@@ -286,7 +288,8 @@ fn the_node_warms_by_itself_for_the_holder_of_its_token() {
     fs::write(&token, "the-token-of-this-node").unwrap();
     let site = Site::start("", &["--token-file", token.path().to_str().unwrap()]);
     site.publish("a/m", &[("w", 1, MIB), ("c", 2, 5)]);
-    let (request, token) = (json!({ "names": ["huggingface:a/m"] }), "the-token-of-this-node");
+    let request = json!({ "names": ["huggingface:a/m"] });
+    let token = "the-token-of-this-node";
     assert_eq!(site.admin("POST", "/api/warm", "another", &request).0, 401);
     for names in [json!([]), json!(["huggingface:a/../b"]), json!(["http://other/a"])] {
         assert_eq!(site.admin("POST", "/api/warm", token, &json!({ "names": names })).0, 400);

@@ -102,7 +102,8 @@ fn a_large_body_is_shared_beside_hot_responses_and_stored_once_they_are_idle() {
 
 #[test]
 fn the_missing_slices_of_a_large_body_need_room_too() {
-    let (origin, file) = (Origin::start(), File::new(1, LARGE_BYTES, &[FRESH, TAG]));
+    let origin = Origin::start();
+    let file = File::new(1, LARGE_BYTES, &[FRESH, TAG]);
     let node = start(&origin, SMALL_MIB);
     file.serve(&origin, "/large");
     assert_eq!(node.get("/large", &["range: bytes=0-99"]).status, 206);

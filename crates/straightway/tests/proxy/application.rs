@@ -26,8 +26,10 @@ struct Site {
 
 impl Site {
     fn start() -> Self {
-        let (dir, addresses) = (tempfile::tempdir().unwrap(), Addresses::hold());
-        let (files, log) = (dir.path().join("files"), dir.path().join("jupyter.log"));
+        let dir = tempfile::tempdir().unwrap();
+        let addresses = Addresses::hold();
+        let files = dir.path().join("files");
+        let log = dir.path().join("jupyter.log");
         fs::create_dir(&files).unwrap();
         let mut command = Command::new("jupyter-server");
         command.current_dir(&files).env_clear().env("PATH", std::env::var_os("PATH").unwrap());
@@ -80,7 +82,8 @@ fn jupyter_gives_a_file_only_to_the_user_who_logged_in() {
     if !are_there(&["jupyter-server"]) {
         return;
     }
-    let (site, notes) = (Site::start(), "the notes of one user");
+    let site = Site::start();
+    let notes = "the notes of one user";
     site.put_file("notes.txt", notes.as_bytes());
     let cookie = site.log_in();
     let wrong = format!("{}=wrong", cookie.rsplit_once("=\"").expect("a signed cookie").0);
@@ -109,7 +112,8 @@ fn jupyter_gives_a_slow_client_a_large_file_whole() {
     let cookie = site.log_in();
     // The first fits into the cache, and the second is larger than all of it.
     for (name, len) in [("small.bin", 12 << 20), ("large.bin", 96 << 20)] {
-        let (file, path) = (body_of(name, 0, len), format!("/files/{name}"));
+        let file = body_of(name, 0, len);
+        let path = format!("/files/{name}");
         site.put_file(name, &file);
         let mut slow = site.node.client();
         let request = format!(

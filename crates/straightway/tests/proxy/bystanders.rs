@@ -82,7 +82,8 @@ fn a_parameter_after_a_semicolon_is_in_the_key() {
 #[test]
 fn slices_are_shared_and_each_is_fetched_with_the_signature_of_its_client() {
     const SLICE: usize = 8 << 20;
-    let (origin, body) = (Origin::start(), pattern(1, 3 * SLICE));
+    let origin = Origin::start();
+    let body = pattern(1, 3 * SLICE);
     let whole = body.clone();
     origin.otherwise(move |asked| {
         let range = asked.field("range").unwrap().strip_prefix("bytes=").unwrap();
@@ -105,7 +106,8 @@ fn slices_are_shared_and_each_is_fetched_with_the_signature_of_its_client() {
 
 #[test]
 fn the_404_of_a_backup_removes_nothing_while_the_first_origin_fails() {
-    let (first, backup) = (Origin::start(), Origin::start());
+    let first = Origin::start();
+    let backup = Origin::start();
     first.answers("/a", [stale(), Reply::status(503)]);
     let node = Front::start_with(&first, |_, route| route.origins.push(backup.as_setting()));
     node.keep(&first, "/a");

@@ -15,7 +15,8 @@ const LARGE: usize = 20 * MIB;
 
 /// Answers the first request with `first`, and later ones from the file.
 fn serve_after(origin: &Origin, target: &str, first: Reply, file: &File) {
-    let (file, is_first) = (file.clone(), AtomicBool::new(true));
+    let file = file.clone();
+    let is_first = AtomicBool::new(true);
     origin.decides(target, move |asked| {
         if is_first.swap(false, Ordering::Relaxed) { first.clone() } else { file.reply(asked) }
     });
@@ -81,7 +82,8 @@ fn a_body_never_goes_on_with_other_bytes() {
         ("/none", &[FRESH], &[FRESH]),
         ("/private", &["cache-control: private", DATE], &["cache-control: private", later]),
     ] {
-        let (old, new) = (File::new(3, MIB, old), File::new(4, MIB, new));
+        let old = File::new(3, MIB, old);
+        let new = File::new(4, MIB, new);
         let (first, hold) = old.whole().held_at(MIB / 2);
         serve_after(&origin, target, first.cut_at(MIB / 2), &new);
         let mut response = node.open("GET", target, &[]);
@@ -110,8 +112,10 @@ pub(crate) fn damage(cache: &Path, bytes: &[u8]) {
 fn a_stored_body_that_is_damaged_goes_on_from_the_origin() {
     let file = File::new(5, LARGE, &[]);
     for fields in [[FRESH, TAG], [FRESH, DATE], [FRESH, "etag: W/\"1\""]] {
-        let (origin, dir) = (Origin::start(), tempfile::tempdir().unwrap());
-        let (file, cache) = (file.with_fields(&fields), dir.path().join("test.cache"));
+        let origin = Origin::start();
+        let dir = tempfile::tempdir().unwrap();
+        let file = file.with_fields(&fields);
+        let cache = dir.path().join("test.cache");
         file.serve(&origin, "/a");
         let start = || {
             Front::start_with(&origin, |settings, _| {
@@ -140,13 +144,15 @@ fn a_stored_body_that_is_damaged_goes_on_from_the_origin() {
 
 #[test]
 fn a_body_that_is_damaged_after_its_first_read_goes_on_from_the_origin() {
-    let (origin, dir) = (Origin::start(), tempfile::tempdir().unwrap());
+    let origin = Origin::start();
+    let dir = tempfile::tempdir().unwrap();
     let cache = dir.path().join("test.cache");
     let node = Front::start_with(&origin, |settings, _| {
         (settings.cache, settings.size) = (cache.clone(), 32 << 20);
     });
     for (seed, len) in [(8, 1000), (9, 300_000), (10, 3 * MIB)] {
-        let (file, target) = (File::new(seed, len, &[FRESH, TAG]), format!("/{len}"));
+        let file = File::new(seed, len, &[FRESH, TAG]);
+        let target = format!("/{len}");
         file.serve(&origin, &target);
         node.keep(&origin, &target);
         assert!(node.hit(&target, &[]).body == file.body, "{len}: other bytes");

@@ -19,7 +19,8 @@ struct Site {
 
 impl Site {
     fn new(disk: &Disk) -> Self {
-        let (origin, version) = (Origin::start(), Arc::new(AtomicUsize::new(1)));
+        let origin = Origin::start();
+        let version = Arc::new(AtomicUsize::new(1));
         let current = version.clone();
         origin.otherwise(move |asked| {
             let version = current.load(Ordering::SeqCst).to_string();
@@ -35,7 +36,8 @@ impl Site {
                 .with(format!("etag: {etag}"))
                 .with(format!("cache-tag: {}", asked.target))
         });
-        let (folder, cache) = (tempfile::tempdir().unwrap(), disk.path().join("cache"));
+        let folder = tempfile::tempdir().unwrap();
+        let cache = disk.path().join("cache");
         Self { origin, version, folder, cache }
     }
 
@@ -47,7 +49,8 @@ impl Site {
             self.origin.url()
         );
         std::fs::write(&config, routes).unwrap();
-        let (config, data) = (config.to_str().unwrap(), data.to_str().unwrap());
+        let config = config.to_str().unwrap();
+        let data = data.to_str().unwrap();
         let common = ["--size", "64MiB", "--config", config, "--data-dir", data];
         Node::start_logged(&self.cache, &[&common, flags].concat(), &log)
     }

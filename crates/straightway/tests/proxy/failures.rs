@@ -116,7 +116,8 @@ fn resumable(body: Vec<u8>, cut: usize, tag: &'static str) -> impl Fn(&Asked) ->
         if asked.field("if-range") != Some(tag) {
             return Reply::ok("another version").with(FRESH).with(format!("etag: {tag}"));
         }
-        let (last, len) = (body.len() - 1, body.len());
+        let last = body.len() - 1;
+        let len = body.len();
         let part = Reply::part(body[from..].to_vec());
         part.with(format!("content-range: bytes {from}-{last}/{len}")).with(format!("etag: {tag}"))
     }
@@ -200,7 +201,8 @@ fn a_kept_connection_that_the_origin_has_closed_costs_no_request() {
 
 #[test]
 fn a_second_origin_takes_over() {
-    let (mut first, second) = (Origin::start(), Origin::start());
+    let mut first = Origin::start();
+    let second = Origin::start();
     first.answers("/a", [Reply::ok("first")]);
     second.answers("/a", [Reply::ok("second")]);
     let node = Front::start_with(&first, |_, route| route.origins.push(second.as_setting()));
@@ -211,7 +213,8 @@ fn a_second_origin_takes_over() {
 
 #[test]
 fn a_second_origin_takes_over_from_one_that_does_not_answer() {
-    let (first, second) = (Origin::start(), Origin::start());
+    let first = Origin::start();
+    let second = Origin::start();
     let (silent, _hold) = Reply::ok("late").held();
     first.answers("/a", [silent]);
     second.answers("/a", [Reply::ok("second")]);

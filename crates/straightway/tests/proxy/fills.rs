@@ -20,7 +20,8 @@ fn ranges_are_asked_for_beside_a_slow_response_and_its_rest_is_repeated() {
     let origin = Origin::start();
     let node = start(&origin, 256 * MIB);
     let file = File::new(1, 4 * SLICE, &[FRESH, TAG]);
-    let (served, (stalled, _hold)) = (file.clone(), file.whole().held_at(MIB));
+    let served = file.clone();
+    let (stalled, _hold) = file.whole().held_at(MIB);
     origin
         .decides("/a", move |asked| offset(asked).map_or(stalled.clone(), |_| served.reply(asked)));
     assert!(node.get("/a", &[]).body == file.body, "other bytes");
@@ -38,8 +39,8 @@ fn ranges_are_asked_for_beside_a_slow_response_and_its_rest_is_repeated() {
 fn the_first_response_completes_a_body_whose_ranges_are_refused_or_of_another_version() {
     let origin = Origin::start();
     let node = start(&origin, 256 * MIB);
-    let (file, newer) =
-        (File::new(1, 3 * SLICE, &[FRESH, TAG]), File::new(2, 3 * SLICE, &[FRESH, "etag: \"2\""]));
+    let file = File::new(1, 3 * SLICE, &[FRESH, TAG]);
+    let newer = File::new(2, 3 * SLICE, &[FRESH, "etag: \"2\""]);
     // The 429 comes last, because later fills of the route then keep to one request.
     for (target, to_ranges) in
         [("/500", Reply::status(500)), ("/new", newer.whole()), ("/429", Reply::status(429))]
@@ -78,7 +79,8 @@ fn the_readers_of_a_body_above_the_cache_share_it_and_leave_nothing_behind() {
     let origin = Origin::start();
     let node = start(&origin, 64 * MIB);
     let file = File::new(1, 9 * SLICE, &[FRESH, TAG]);
-    let (served, (first, hold)) = (file.clone(), file.whole().held_at(1000));
+    let served = file.clone();
+    let (first, hold) = file.whole().held_at(1000);
     origin.decides("/a", move |asked| offset(asked).map_or(first.clone(), |_| served.reply(asked)));
     let mut clients = [(); 3].map(|()| node.open("GET", "/a", &[]));
     hold.release();
@@ -168,7 +170,8 @@ fn a_range_that_gets_no_response_is_asked_for_again() {
     let origin = Origin::start();
     let node = start(&origin, 256 * MIB);
     let file = File::new(1, 3 * SLICE, &[FRESH, TAG]);
-    let (served, (silent, _hold)) = (file.clone(), Reply::status(500).held());
+    let served = file.clone();
+    let (silent, _hold) = Reply::status(500).held();
     let silent = Mutex::new(Some(silent));
     origin.decides("/a", move |asked| {
         let is_last = offset(asked) == Some(2 * SLICE);

@@ -21,14 +21,16 @@ fn a_response_is_received_into_frames_and_its_first_hit_needs_no_disk() {
     let origin = Origin::start();
     let node = start(&origin, 128 * MIB);
     for (seed, len) in [(1, 70_000), (2, 3 * MIB + 1), (3, 2 * SLICE + 100_000)] {
-        let (file, target) = (File::new(seed, len, &[FRESH, TAG]), format!("/{len}"));
+        let file = File::new(seed, len, &[FRESH, TAG]);
+        let target = format!("/{len}");
         file.serve(&origin, &target);
         assert!(node.keep(&origin, &target).body == file.body, "{len}: other bytes");
         assert!(node.hit(&target, &[]).body == file.body, "{len}: other bytes");
         let range = node.hit(&target, &["range: bytes=60000-"]);
         assert!(range.body == file.body[60_000..], "{len}: other bytes");
     }
-    let (paths, memory) = (cache(&node).zero_copy_stats_now(), cache(&node).memory_stats());
+    let paths = cache(&node).zero_copy_stats_now();
+    let memory = cache(&node).memory_stats();
     assert_eq!((paths.cold_reads, paths.bytes_copied, memory.bytes_from_disk), (0, 0, 0));
     assert!(memory.bytes_from_memory > 4 * SLICE as u64, "{memory:?}");
     assert!(cache(&node).long_pools().iter().all(|pool| pool.stats().allocations == 0));
@@ -68,7 +70,8 @@ fn clients_that_stall_get_their_bytes_after_all_frames_were_used_again() {
 fn slices_are_verified_at_their_turn_and_a_damaged_one_is_fetched_again_alone() {
     let file = File::new(1, 4 * SLICE, &[FRESH, TAG]);
     for memory in [0, 64 << 20] {
-        let (origin, dir) = (Origin::start(), tempfile::tempdir().unwrap());
+        let origin = Origin::start();
+        let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("test.cache");
         let start = || {
             let node = Front::start_with(&origin, |settings, _| {
@@ -84,7 +87,8 @@ fn slices_are_verified_at_their_turn_and_a_damaged_one_is_fetched_again_alone() 
         node.hit("/a", &[]);
         drop(node);
         damage(&path, &file.body[3 * SLICE + MIB..]);
-        let (node, before) = (start(), origin.asked("/a").len());
+        let node = start();
+        let before = origin.asked("/a").len();
         let client = node.open("GET", "/a", &[]);
         assert!(is_hit(&client.head), "the last slice was read before the head was sent");
         assert!(client.rest().unwrap() == file.body, "other bytes");

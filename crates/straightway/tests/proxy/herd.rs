@@ -42,7 +42,10 @@ fn a_thousand_clients_cost_one_request_and_little_memory() {
     let (ended, ends) = channel();
     let most = thread::scope(|scope| {
         for client in 0..CLIENTS {
-            let (begun, ended, body, node) = (begun.clone(), ended.clone(), &body, node.data);
+            let begun = begun.clone();
+            let ended = ended.clone();
+            let body = &body;
+            let node = node.data;
             scope.spawn(move || {
                 let mut response = Incoming::open(node, "GET", "/a", &[]).unwrap();
                 assert_eq!(response.next(1), body[..1]);

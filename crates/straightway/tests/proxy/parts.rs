@@ -120,7 +120,8 @@ fn a_range_is_a_hit_only_if_all_its_pieces_are_here() {
         node.hit("/a", &[&range(first, 100)]);
     }
     node.hit("/a", &[&range(PIECE - 10, 20)]);
-    let (across, asked) = (range(PIECE, 2 * PIECE), origin.asked("/a").len());
+    let across = range(PIECE, 2 * PIECE);
+    let asked = origin.asked("/a").len();
     let unasked = node.get("/a", &["cache-control: only-if-cached", &across]);
     assert_eq!((unasked.status, origin.asked("/a").len()), (504, asked));
     assert_eq!(cache_status(&get(PIECE, 2 * PIECE)), partial);

@@ -209,7 +209,8 @@ fn a_change_outdates_the_response_although_its_client_leaves() {
     let node = Front::start(&origin);
     node.keep(&origin, "/a");
 
-    let (client, address) = (Runtime::new().unwrap(), node.address());
+    let client = Runtime::new().unwrap();
+    let address = node.address();
     client.spawn(async move {
         let stream = TokioIo::new(TcpStream::connect(address).await.unwrap());
         let (mut sender, connection) =

@@ -289,7 +289,8 @@ fn a_download_survives_a_slice_that_does_not_come_as_asked() {
         ("/503", |_| Reply::status(503)),
     ];
     for (target, trouble) in troubles {
-        let (served, requests) = (file.clone(), AtomicUsize::new(0));
+        let served = file.clone();
+        let requests = AtomicUsize::new(0);
         // Twice, because the node may have asked for the slice before the client needs it.
         origin.decides(target, move |asked| match requests.fetch_add(1, Ordering::Relaxed) {
             1 | 2 => trouble(&served),
@@ -329,7 +330,8 @@ fn a_long_range_far_ahead_shares_the_fill_of_a_whole_transfer() {
     let origin = Origin::start();
     let node = large_node(&origin);
     let file = File::new(9, 4 * SLICE, &[FRESH, TAG]);
-    let (served, (stalled, _hold)) = (file.clone(), file.whole().held_at(MIB));
+    let served = file.clone();
+    let (stalled, _hold) = file.whole().held_at(MIB);
     origin.decides("/a", move |asked| match asked.field("range") {
         Some(_) => served.reply(asked),
         None => stalled.clone(),

@@ -143,7 +143,8 @@ fn a_route_without_cache_only_passes_requests_through() {
 #[test]
 fn a_location_that_names_the_origin_is_mapped_unless_the_route_forbids_it() {
     let origin = Origin::start();
-    let (own, foreign) = (origin.url() + "/docs/?a", "http://other.example/docs/");
+    let own = origin.url() + "/docs/?a";
+    let foreign = "http://other.example/docs/";
     let redirect = |to: &str| Reply::status(301).with(format!("location: {to}"));
     origin.answers("/stored", [redirect(&own).with(FRESH)]);
     origin.answers("/passed", [redirect(&own).with("cache-control: no-store")]);
@@ -317,7 +318,8 @@ fn accept(server: &TcpListener, sent: &str) -> TcpStream {
 
 #[test]
 fn a_cancelled_http2_request_ends_its_request_to_the_origin() {
-    let ((server, node), client) = (before_socket(), Runtime::new().unwrap());
+    let (server, node) = before_socket();
+    let client = Runtime::new().unwrap();
     let (mut sender, connection) = client.block_on(async {
         let stream = tokio::net::TcpStream::connect(node.address()).await.unwrap();
         http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap()

@@ -51,7 +51,8 @@ fn cache_status_and_explain_name_the_same_reason() {
         for _ in 0..2 {
             assert_eq!(detail(&node.get(&path, asked)), reason, "{asked:?} {status} {said:?}");
         }
-        let (requests, told) = (origin.lines().len(), explain(&node, &path, asked));
+        let requests = origin.lines().len();
+        let told = explain(&node, &path, asked);
         assert_eq!(told["reason"], reason, "{told}");
         assert!(!told["advice"].as_array().unwrap().is_empty(), "{told}");
         assert_eq!(origin.lines().len(), requests);
@@ -175,7 +176,8 @@ fn ranges_of_a_response_without_a_lifetime_keep_its_reason() {
         Some(_) => Reply::part("body").with("content-range: bytes 0-3/4"),
         None => Reply::ok("body"),
     });
-    let (node, range) = (Front::start(&origin), ["range: bytes=1-2"]);
+    let node = Front::start(&origin);
+    let range = ["range: bytes=1-2"];
     for _ in 0..2 {
         assert_eq!(detail(&node.get("/a", &range)), "no-lifetime");
     }

@@ -26,7 +26,8 @@ fn file() -> Reply {
 
 #[test]
 fn the_result_is_stored_under_the_first_url_and_credentials_stay_at_the_origin() {
-    let (origin, cdn) = (Origin::start(), Origin::start());
+    let origin = Origin::start();
+    let cdn = Origin::start();
     origin.answers("/a", [redirect("/b", "max-age=900").with("set-cookie: origin=1")]);
     origin.answers("/b", [redirect(&(cdn.url() + "/c?sig=%2f"), "max-age=600")]);
     cdn.answers("/c?sig=%2f", [file().with("set-cookie: cdn=1")]);
@@ -47,7 +48,8 @@ fn the_result_is_stored_under_the_first_url_and_credentials_stay_at_the_origin()
 
 #[test]
 fn a_redirect_for_one_user_keeps_a_public_file_from_others() {
-    let (origin, cdn) = (Origin::start(), Origin::start());
+    let origin = Origin::start();
+    let cdn = Origin::start();
     origin.answers("/a", [redirect(&(cdn.url() + "/c"), "max-age=600"), Reply::status(403)]);
     cdn.answers("/c", [file()]);
     let node = following(&origin, &cdn, |route| route.immutable = true);
@@ -58,7 +60,8 @@ fn a_redirect_for_one_user_keeps_a_public_file_from_others() {
 
 #[test]
 fn a_redirect_without_a_lifetime_is_asked_for_again_and_the_body_is_spared() {
-    let (origin, cdn) = (Origin::start(), Origin::start());
+    let origin = Origin::start();
+    let cdn = Origin::start();
     origin.answers("/a", [redirect(&(cdn.url() + "/c"), "no-store")]);
     cdn.answers("/c", [file(), Reply::status(304).with("etag: \"1\"")]);
     let node = following(&origin, &cdn, |_| {});
@@ -81,7 +84,8 @@ fn a_redirect_to_the_host_that_the_origin_was_sent_goes_to_the_origin() {
 
 #[test]
 fn a_redirect_to_this_machine_is_refused_without_a_connection() {
-    let (origin, listener) = (Origin::start(), TcpListener::bind("127.0.0.1:0").unwrap());
+    let origin = Origin::start();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.set_nonblocking(true).unwrap();
     let port = listener.local_addr().unwrap().port();
     for proxy in [None, Some(format!("http://127.0.0.1:{port}"))] {

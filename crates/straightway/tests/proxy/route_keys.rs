@@ -67,7 +67,8 @@ fn the_credentials_of_a_route_only_read_and_yield_to_those_of_the_client() {
 
 #[test]
 fn the_proxy_of_the_node_gets_whole_urls_unless_no_proxy_names_the_host() {
-    let (origin, proxy) = (Origin::start(), Origin::start());
+    let origin = Origin::start();
+    let proxy = Origin::start();
     let url = origin.url() + "/a?b";
     origin.otherwise(|_| fresh("direct"));
     proxy.answers(&url, [fresh("proxied")]);
@@ -89,7 +90,8 @@ fn the_proxy_of_the_node_gets_whole_urls_unless_no_proxy_names_the_host() {
 
 #[test]
 fn the_next_origin_is_asked_after_a_failure_and_on_request_after_a_404() {
-    let (first, mut second) = (Origin::start(), Origin::start());
+    let first = Origin::start();
+    let mut second = Origin::start();
     first.answers("/failing", [Reply::status(503)]);
     first.answers("/busy", [Reply::status(429)]);
     second.otherwise(|_| Reply::ok("second").with("cache-control: no-store"));
@@ -99,7 +101,8 @@ fn the_next_origin_is_asked_after_a_failure_and_on_request_after_a_404() {
             route.next_origin.after_not_found = after_not_found;
         })
     };
-    let (usual, searching) = (start(false), start(true));
+    let usual = start(false);
+    let searching = start(true);
     assert_eq!(usual.get("/failing", &[]).body, b"second");
     assert_eq!(usual.get("/busy", &[]).body, b"second");
     assert_eq!(usual.request("DELETE", "/failing", &[]).status, 503);
@@ -111,7 +114,8 @@ fn the_next_origin_is_asked_after_a_failure_and_on_request_after_a_404() {
 
 #[test]
 fn a_route_stores_larger_objects_than_the_node() {
-    let (origin, body) = (Origin::start(), straightway_testing::random_bytes(1, 3 << 20));
+    let origin = Origin::start();
+    let body = straightway_testing::random_bytes(1, 3 << 20);
     origin.answers("/a", [fresh(body.clone())]);
     let node = Front::start_with(&origin, |node, route| {
         (node.max_object, route.max_object) = (Some(1 << 20), Some(u64::MAX));

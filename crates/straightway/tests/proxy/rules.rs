@@ -302,7 +302,8 @@ fn requests_are_counted_by_how_they_were_answered() {
     let mut origin = Origin::start();
     let (slow, hold) = Reply::ok("body").with(FRESH).held_at(1);
     origin.answers("/fresh", [slow]);
-    let (lifetime, age) = (STALE[0], STALE[1]);
+    let lifetime = STALE[0];
+    let age = STALE[1];
     origin.answers(
         "/stale",
         [Reply::ok("body").with(lifetime).with(age).with("etag: \"v1\""), Reply::status(503)],

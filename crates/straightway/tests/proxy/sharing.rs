@@ -243,7 +243,8 @@ fn the_fields_of_a_personal_304_reach_no_other_client() {
 fn responses_are_told_apart_by_what_a_trusted_proxy_reports() {
     let origin = Origin::start();
     let echo = |name| move |asked: &Asked| Reply::ok(asked.field(name).unwrap().to_owned());
-    let (scheme, address) = (echo("x-forwarded-proto"), echo("x-forwarded-for"));
+    let scheme = echo("x-forwarded-proto");
+    let address = echo("x-forwarded-for");
     origin.decides("/plain", move |asked| scheme(asked).with(FRESH));
     origin.decides("/varied", move |asked| scheme(asked).with(FRESH).with("vary: accept"));
     origin

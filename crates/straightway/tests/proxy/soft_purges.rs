@@ -81,13 +81,15 @@ fn a_marked_response_serves_in_an_outage_as_far_as_the_route_allows() {
 
 #[test]
 fn slices_stay_when_the_origin_confirms_their_head() {
-    let (origin, file) = (Origin::start(), File::new(1, 2 * SLICE, &[FRESH, TAG]));
+    let origin = Origin::start();
+    let file = File::new(1, 2 * SLICE, &[FRESH, TAG]);
     let body = file.body.clone();
     origin.decides("/a", move |asked| match asked.field("if-none-match") {
         Some(_) => Reply::status(304).with(TAG),
         None => file.reply(asked),
     });
-    let (node, range) = (Front::start(&origin), ["range: bytes=5-9"]);
+    let node = Front::start(&origin);
+    let range = ["range: bytes=5-9"];
     node.get("/a", &range);
     straightway_testing::wait_until("a stored slice", || is_hit(&node.get("/a", &range)));
     assert_eq!(node.request("PURGE", "/a", &["soft-purge: 1"]).status, 200);

@@ -61,7 +61,8 @@ fn confirmed() -> Reply {
 
 #[test]
 fn purges_follow_the_tags_of_a_304() {
-    let (whole, sliced) = (&[][..], &["range: bytes=0-1"][..]);
+    let whole = &[][..];
+    let sliced = &["range: bytes=0-1"][..];
     for (vary, fields) in [("x-plain: 1", whole), ("vary: x-a", whole), ("x-plain: 1", sliced)] {
         let origin = Origin::start();
         origin.otherwise(move |asked| match (asked.field("if-none-match"), asked.field("range")) {

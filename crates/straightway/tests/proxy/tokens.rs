@@ -98,7 +98,8 @@ async fn the_admin_listener_asks_for_tokens_without_a_path() {
 async fn private_paths_without_a_token_and_needless_read_tokens_are_refused() {
     let start = async |change: fn(&mut NodeSettings, &mut MoreSettings)| {
         let dir = tempfile::tempdir().unwrap();
-        let (mut settings, mut more) = (crate::support::settings(&dir), MoreSettings::default());
+        let mut settings = crate::support::settings(&dir);
+        let mut more = MoreSettings::default();
         change(&mut settings, &mut more);
         Node::start_with(settings, more).await
     };

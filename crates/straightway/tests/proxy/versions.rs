@@ -34,7 +34,8 @@ fn answer(number: usize, resource: &Resource, random: &AtomicU64, asked: &Asked)
         return Reply::status(204).with(format!("x-version: {version}"));
     }
     let version = resource.current.load(Ordering::SeqCst);
-    let (tag, len) = (format!("\"{version}\""), LENGTHS[number]);
+    let tag = format!("\"{version}\"");
+    let len = LENGTHS[number];
     let life = ["max-age=3600", "max-age=3600\r\nage: 3700", "no-cache", "no-store"];
     let life = life[usize::try_from(roll.below(4)).unwrap()];
     let described = |reply: Reply| {
@@ -72,7 +73,9 @@ fn answer(number: usize, resource: &Resource, random: &AtomicU64, asked: &Asked)
 /// Sends one request, and checks that the response is valid.
 fn ask(node: &Front, resources: &[Resource], random: &mut Random) -> &'static str {
     let number = usize::try_from(random.below(LENGTHS.len() as u64)).unwrap();
-    let (resource, target, len) = (&resources[number], target(number), LENGTHS[number]);
+    let resource = &resources[number];
+    let target = target(number);
+    let len = LENGTHS[number];
     let oldest =
         [&resource.changed, &resource.purged].map(|version| version.load(Ordering::SeqCst));
     let action = random.below(20);
@@ -107,7 +110,8 @@ fn ask(node: &Front, resources: &[Resource], random: &mut Random) -> &'static st
     };
     let version = answer.header("x-version").unwrap().parse().unwrap();
     let wanted = &body_of(&target, version, len)[start..];
-    let (got, headers) = (answer.body.len(), &answer.headers);
+    let got = answer.body.len();
+    let headers = &answer.headers;
     assert!(
         answer.body == wanted,
         "{target}: {got} bytes that are not version {version}: {headers:?}"
@@ -126,7 +130,8 @@ fn every_response_is_one_whole_version_and_not_an_old_one() {
         Arc::new(LENGTHS.iter().map(|_| Resource::default()).collect());
     let rolls = Arc::new(AtomicU64::new(1));
     for number in 0..LENGTHS.len() {
-        let (resources, rolls) = (resources.clone(), rolls.clone());
+        let resources = resources.clone();
+        let rolls = rolls.clone();
         origin.decides(&target(number), move |asked| {
             answer(number, &resources[number], &rolls, asked)
         });
@@ -135,7 +140,8 @@ fn every_response_is_one_whole_version_and_not_an_old_one() {
     let slow = std::env::var_os("STRAIGHTWAY_SLOW").is_some();
     let requests = if slow { 5 * REQUESTS } else { REQUESTS };
     let ends: Vec<&str> = thread::scope(|scope| {
-        let (node, resources) = (&node, &resources);
+        let node = &node;
+        let resources = &resources;
         let clients = (0..CLIENTS).map(|client| {
             scope.spawn(move || {
                 let mut random = Random::new(client + 1);

@@ -83,7 +83,8 @@ async fn of_many_stores_under_the_same_condition_one_wins() {
 
     let tag = now.header("etag").unwrap().to_owned();
     let swap = |at: usize| {
-        let (node, tag) = (&node, &tag);
+        let node = &node;
+        let tag = &tag;
         async move {
             node.client()
                 .await

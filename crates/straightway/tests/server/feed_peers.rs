@@ -75,7 +75,9 @@ async fn a_purge_overtakes_what_a_slow_subscriber_has_not_taken() {
     }
     // Each event arrives once. Purges arrive early, and the other events in order.
     let all = 2 * half + 2;
-    let (mut seen, mut last, mut overtook) = (0, 0, Vec::new());
+    let mut seen = 0;
+    let mut last = 0;
+    let mut overtook = Vec::new();
     while seen < all {
         let event = slow.event().await;
         let offset = event["offset"].as_u64().expect("an offset");

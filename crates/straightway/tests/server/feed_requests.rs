@@ -99,7 +99,8 @@ async fn a_flood_costs_a_stalled_watcher_a_counted_gap_and_other_subscribers_not
             assert_eq!((&event["offset"], &event["key"]), (&json!(offset), &json!(key)));
         }
     }
-    let (mut seen, mut missed) = (0, 0);
+    let mut seen = 0;
+    let mut missed = 0;
     while seen + missed < REQUESTS {
         let event = stalled.event().await;
         if event["kind"] == "gap" {

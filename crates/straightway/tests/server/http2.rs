@@ -57,7 +57,8 @@ async fn whole(response: Response<Incoming>) -> Bytes {
 #[tokio::test]
 async fn a_body_in_frames_needs_no_copy_of_its_own() {
     let node = TestNode::start().await;
-    let (cache, body) = (node.node().state().cache(), pattern(1, (3 << 20) + 5));
+    let cache = node.node().state().cache();
+    let body = pattern(1, (3 << 20) + 5);
     cache.set_memory(16 << 20);
     cache.store("k", body.clone().into()).await.unwrap();
     let response = send(&mut connect(&node).await, Method::GET, "/k", &[], Vec::new()).await;
@@ -71,7 +72,8 @@ async fn answers_are_those_of_http1() {
     let node = TestNode::start().await;
     let mut sender = connect(&node).await;
     for size in [0, 1000, 65_536, 3_000_001] {
-        let (path, body) = (format!("/{size}"), pattern(size as u64, size));
+        let path = format!("/{size}");
+        let body = pattern(size as u64, size);
         let stored = send(&mut sender, Method::PUT, &path, &[], body.clone()).await;
         assert_eq!(stored.status(), 201);
         let response = send(&mut sender, Method::GET, &path, &[], Vec::new()).await;

@@ -174,7 +174,8 @@ async fn the_window_of_the_connection_holds_those_of_all_streams() {
     let settings = client.next(SETTINGS, 0).await;
     let number = |bytes: &[u8]| u32::from_be_bytes(bytes.try_into().unwrap());
     let setting = |id| number(&settings.chunks(6).find(|entry| entry[1] == id).unwrap()[2..]);
-    let (streams, stream_window) = (setting(3), setting(4));
+    let streams = setting(3);
+    let stream_window = setting(4);
     let window = 65_535 + number(&client.next(WINDOW_UPDATE, 0).await);
     assert!(window >= streams * stream_window, "{window} for {streams} of {stream_window}");
     drop(client);
@@ -200,7 +201,8 @@ async fn a_stop_waits_for_the_end_of_a_response_but_not_for_an_idle_client() {
     })
     .await;
     node.put("k", b"ab").await;
-    let (mut idle, mut slow) = (Frames::connect(&node).await, Frames::connect(&node).await);
+    let mut idle = Frames::connect(&node).await;
+    let mut slow = Frames::connect(&node).await;
     // The window of each stream is one byte.
     slow.send(&[frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 1]), head(1, "GET", "/k", END_STREAM)])
         .await;

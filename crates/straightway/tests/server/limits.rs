@@ -317,7 +317,8 @@ async fn a_slow_reader_gets_every_byte() {
 #[tokio::test]
 async fn connections_over_the_limit_wait_their_turn() {
     let node = TestNode::start_with(|settings| settings.max_connections = 2).await;
-    let (mut first, mut second) = (node.client().await, node.client().await);
+    let mut first = node.client().await;
+    let mut second = node.client().await;
     assert_eq!(first.get("k", "").await.status, 404);
     assert_eq!(second.get("k", "").await.status, 404);
     let mut third = node.client().await;
@@ -381,7 +382,8 @@ async fn a_body_for_which_there_is_no_room_is_507_and_fits_once_there_is() {
     let nearly_all = usize::try_from(quarter).unwrap() - 1;
     let refused = loop {
         assert!(stalled.len() < 8, "there is room for all of them");
-        let (mut client, part) = (node.client().await, pattern(stalled.len() as u64, nearly_all));
+        let mut client = node.client().await;
+        let part = pattern(stalled.len() as u64, nearly_all);
         let taken_in = node.http().received_bytes + part.len() as u64;
         client
             .send(format!(

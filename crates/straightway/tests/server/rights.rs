@@ -10,7 +10,8 @@ use tokio::net::TcpListener;
 use crate::support::{Client, Reply, TestNode, within};
 
 async fn ask(node: &TestNode, request: &str, headers: &str, body: &str) -> Reply {
-    let (mut client, len) = (node.client().await, body.len());
+    let mut client = node.client().await;
+    let len = body.len();
     client
         .send(format!("{request} HTTP/1.1\r\ncontent-length: {len}\r\n{headers}\r\n{body}"))
         .await;

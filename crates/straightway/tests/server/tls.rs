@@ -62,7 +62,8 @@ async fn handshake(stream: TcpStream, cert: &str) -> std::io::Result<Client<TlsS
 #[tokio::test]
 async fn a_body_in_frames_is_encrypted_without_a_copy() {
     let node = TestNode::start_with(|settings| settings.tls = Some(paths())).await;
-    let (cache, body) = (node.node().state().cache(), pattern(1, (3 << 20) + 5));
+    let cache = node.node().state().cache();
+    let body = pattern(1, (3 << 20) + 5);
     cache.set_memory(16 << 20);
     cache.store("k", body.clone().into()).await.unwrap();
     assert!(connect(&node).await.get("k", "").await.body == body);

@@ -64,7 +64,8 @@ async fn bytes_pass_both_ways_after_the_handshake() {
     assert_eq!(reply.header("sec-websocket-accept"), Some("b2s="));
     assert_eq!(read(&mut server, 5).await, b"first");
 
-    let (up, down) = (pattern(1, 3 << 20), pattern(2, 3 << 20));
+    let up = pattern(1, 3 << 20);
+    let down = pattern(2, 3 << 20);
     let (mut from_server, mut to_server) = server.split();
     let echo = async {
         let mut got = vec![0; up.len()];

@@ -71,7 +71,8 @@ impl TestNode {
 
     pub async fn start_more(change: impl FnOnce(&mut NodeSettings, &mut MoreSettings)) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (mut settings, mut more) = (settings(&dir), MoreSettings::default());
+        let mut settings = settings(&dir);
+        let mut more = MoreSettings::default();
         change(&mut settings, &mut more);
         let node = Node::start_with(settings, more).await.unwrap();
         Self { node: Some(node), dir }

@@ -81,7 +81,8 @@ async fn dropped_pages_are_not_read_by_network_threads() {
         }
     }
     drop_pages(&node);
-    let (network, others) = (read_by("net-"), read_by("sw-io-"));
+    let network = read_by("net-");
+    let others = read_by("sw-io-");
     for (way, config) in ways {
         node.set_zero_copy(config);
         for size in sizes(way) {
@@ -105,10 +106,12 @@ async fn dropped_pages_are_sent_by_the_thread_that_reads_them() {
     let body = pattern(1, 12 << 20);
     assert_eq!(client.put("large", "", &body).await.status, 201);
     assert_eq!(client.head("large", "").await.status, 200);
-    let (read, sent) = (read_by("sw-io-"), sent_by("sw-io-"));
+    let read = read_by("sw-io-");
+    let sent = sent_by("sw-io-");
     client.send("GET /large HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await;
     // The socket is full most of the time, so the pages of queued slices are dropped.
-    let (mut received, mut piece) = (Vec::new(), vec![0; 256 << 10]);
+    let mut received = Vec::new();
+    let mut piece = vec![0; 256 << 10];
     while let len @ 1.. = within(client.stream().read(&mut piece)).await.unwrap() {
         received.extend(&piece[..len]);
         drop_pages(&node);

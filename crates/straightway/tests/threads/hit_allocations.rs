@@ -71,7 +71,8 @@ async fn a_hot_get_allocates_little_whatever_the_size() {
             assert!(*bytes <= 4096, "{bytes} bytes allocated for {size} bytes");
         }
         let counts = costs.iter().map(|(allocations, _)| *allocations);
-        let (least, most) = (counts.clone().min().unwrap(), counts.max().unwrap());
+        let least = counts.clone().min().unwrap();
+        let most = counts.max().unwrap();
         assert!(most - least <= 4, "{costs:?}");
     }
     node.stop().await;

@@ -68,7 +68,8 @@ fn live(steps: &[Step]) {
 
 impl ClusterLife {
     fn take(&mut self, step: Step, at: usize) {
-        let (site, name) = (&mut self.site, self.random.one_of(&[0, 1]));
+        let site = &mut self.site;
+        let name = self.random.one_of(&[0, 1]);
         match step {
             Import => self.import(at, name),
             Remove => {

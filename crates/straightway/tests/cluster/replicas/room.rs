@@ -25,7 +25,9 @@ impl HubModel {
         let commit = hub.push_model(name, &listed);
         let with_ranges = |(file, body): (String, Bytes)| {
             let path = format!("{name}/resolve/{commit}/{file}");
-            let (whole, commit, digest) = (body.clone(), commit.clone(), sha256(&body));
+            let whole = body.clone();
+            let commit = commit.clone();
+            let digest = sha256(&body);
             hub.origin.decides(&format!("/hub/{path}"), move |asked| {
                 Reply::ranged(asked.field("range"), len, |part| whole[part].to_vec())
                     .with("accept-ranges: bytes")
@@ -88,7 +90,8 @@ fn a_file_larger_than_a_member_is_warmed_and_imported_with_fewer_replicas() {
         println!("SKIP long test: a file larger than a member needs --all");
         return;
     }
-    let (hub, folder) = (Publisher::start(), tempfile::tempdir().unwrap());
+    let hub = Publisher::start();
+    let folder = tempfile::tempdir().unwrap();
     let model = HubModel::publish(&hub, "org/large", 1, 49 << 20);
     let bundle = folder.path().join("bundle.tar").display().to_string();
     let check = |site: &ClusterSite, output: String| {

@@ -27,7 +27,8 @@ pub(crate) struct Shipment {
 
 impl Shipment {
     pub(crate) fn publish(services: &Services, name: &str) -> Self {
-        let (source, bundle) = (Site::connected(&services.routes()), config(""));
+        let source = Site::connected(&services.routes());
+        let bundle = config("");
         let releases = Source::KINDS.map(|own| services.publish(own, name));
         for release in &releases {
             source.serves_as_newest(release);

@@ -24,8 +24,8 @@ fn a_warmed_object_serves_all_clients_and_ranges() {
     assert_eq!(bucket.count(|asked| asked.field("accept-encoding").is_some()), 0);
     bucket.stop();
     for coding in ["identity", "gzip", "br, gzip;q=0.5"] {
-        let (part, whole) =
-            (get("/m/a", ("range", "bytes=0-1")), get("/m/a", ("accept-encoding", coding)));
+        let part = get("/m/a", ("range", "bytes=0-1"));
+        let whole = get("/m/a", ("accept-encoding", coding));
         assert_eq!((part.text(), part.header("x-amz-checksum-crc32")), ("we", None));
         assert_eq!(
             (whole.text(), whole.header("x-amz-checksum-crc32")),

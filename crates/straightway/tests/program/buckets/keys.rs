@@ -23,7 +23,8 @@ fn echo() -> Origin {
 }
 
 fn with_web_identity(bucket: &Origin, sts: &Origin) -> Setup {
-    let (dir, url) = (folder(), sts.url());
+    let dir = folder();
+    let url = sts.url();
     fs::write(dir.path().join("identity"), IDENTITY).unwrap();
     fs::write(dir.path().join("profiles"), profile("default", "PROFILE")).unwrap();
     let variables = [
@@ -66,8 +67,8 @@ fn the_file_goes_before_the_variables_and_those_before_the_profile() {
         ("", &empty[..], "DEFAULT -"),
         ("", &[("AWS_PROFILE", "other")][..], "OTHER -"),
     ] {
-        let (dir, profiles) =
-            (folder(), profile("default", "DEFAULT") + &profile("other", "OTHER"));
+        let dir = folder();
+        let profiles = profile("default", "DEFAULT") + &profile("other", "OTHER");
         fs::create_dir(dir.path().join(".aws")).unwrap();
         fs::write(dir.path().join(".aws/credentials"), profiles).unwrap();
         let setup = start_in(dir, &route(&bucket, keys), variables);
@@ -87,7 +88,8 @@ fn a_reload_reads_the_key_file_again() {
 
 #[test]
 fn without_a_key_no_server_is_asked() {
-    let (bucket, metadata) = (echo(), Origin::start());
+    let bucket = echo();
+    let metadata = Origin::start();
     let url = metadata.url();
     let variables = [
         ("AWS_EC2_METADATA_SERVICE_ENDPOINT", &*url),
@@ -102,7 +104,8 @@ fn without_a_key_no_server_is_asked() {
 
 #[test]
 fn the_key_of_a_web_identity_is_renewed_before_its_end() {
-    let (bucket, issued) = (echo(), AtomicUsize::new(0));
+    let bucket = echo();
+    let issued = AtomicUsize::new(0);
     let sts = Origin::answering(move |_| {
         let number = issued.fetch_add(1, SeqCst);
         let end = Timestamp::now() + Duration::from_mins(if number == 0 { 4 } else { 60 });

@@ -103,7 +103,8 @@ fn the_route_may_add_fields_and_allow_parameters() {
 
 #[test]
 fn a_redirect_is_signed_only_within_the_route() {
-    let (bucket, other) = (bucket(&["p/a", "secret"]), Origin::start());
+    let bucket = bucket(&["p/a", "secret"]);
+    let other = Origin::start();
     let to = |url: String| [Reply::status(307).with(format!("location: {url}"))];
     bucket.answers("/b/p/inside", to("/b/p/a".into()));
     bucket.answers("/b/p/outside", to("/b/secret".into()));
@@ -123,7 +124,8 @@ fn a_redirect_is_signed_only_within_the_route() {
 
 #[test]
 fn the_next_origin_gets_a_signature_of_its_own() {
-    let (first, second) = (Origin::answering(|_| Reply::status(503)), bucket(&["q/a"]));
+    let first = Origin::answering(|_| Reply::status(503));
+    let second = bucket(&["q/a"]);
     let origins = format!("['{}/b/p/', '{}/b/q/']", first.url(), second.url());
     let text = route(&first, KEY_FILE).replace(&format!("'{}/b/p/'", first.url()), &origins);
     assert_eq!(start(&text).get("/m/a"), (200, body("q/a")));
@@ -167,7 +169,8 @@ fn the_endpoint_of_another_region_is_an_error_that_names_the_region() {
 
 #[test]
 fn a_route_that_is_not_private_is_warned_of() {
-    let (bucket, warning) = (bucket(&[]), "every client can read what the key for the bucket");
+    let bucket = bucket(&[]);
+    let warning = "every client can read what the key for the bucket";
     assert!(start(&route(&bucket, "")).log().contains(warning));
     let private = format!("token_file = 'token'\nprivate = '/m/'\n{}", route(&bucket, KEY_FILE));
     assert!(!start(&private).log().contains(warning));
@@ -176,7 +179,8 @@ fn a_route_that_is_not_private_is_warned_of() {
 
 #[test]
 fn settings_that_would_widen_or_break_the_signature_are_refused() {
-    let (bucket, dir) = (bucket(&[]), folder());
+    let bucket = bucket(&[]);
+    let dir = folder();
     fs::write(dir.path().join("bare"), SECRET).unwrap();
     let plain = route(&bucket, "");
     for (text, words) in [

@@ -75,7 +75,8 @@ pub(super) fn signer(asked: &Asked) -> Option<&str> {
         writeln!(request, "{name}:{}", asked.field(name)?).unwrap();
     }
     write!(request, "\n{names}\n{}", asked.field("x-amz-content-sha256")?).unwrap();
-    let (time, hash) = (asked.field("x-amz-date")?, HEXLOWER.encode(&Sha256::digest(request)));
+    let time = asked.field("x-amz-date")?;
+    let hash = HEXLOWER.encode(&Sha256::digest(request));
     let text = format!("AWS4-HMAC-SHA256\n{time}\n{scope}\n{hash}");
     let mut key = format!("AWS4{SECRET}").into_bytes();
     for part in [time.get(..8)?, "eu-test-1", "s3", "aws4_request", &text] {
@@ -108,7 +109,8 @@ fn list(objects: &BTreeMap<String, String>, query: &str) -> Reply {
         skipped + PAGE,
     );
     for (name, body) in rest.into_iter().take(PAGE) {
-        let (name, size) = (name.replace('&', "&amp;"), body.len());
+        let name = name.replace('&', "&amp;");
+        let size = body.len();
         write!(xml, "<Contents><Key>{name}</Key><Size>{size}</Size></Contents>").unwrap();
     }
     Reply::ok(xml + "</ListBucketResult>")

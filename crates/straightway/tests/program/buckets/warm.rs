@@ -30,7 +30,8 @@ fn fetched(bucket: &Origin) -> Vec<String> {
 
 #[test]
 fn a_folder_is_warmed_page_by_page() {
-    let (mut bucket, other) = (bucket(&NAMES), Origin::start());
+    let mut bucket = bucket(&NAMES);
+    let other = Origin::start();
     let routed = format!("[[route]]\npath = '/m/x+y/routed/'\norigin = '{}'\n", other.url());
     let setup = start(&(routed + &route(&bucket, KEY_FILE)));
     let (code, said) = warm(&setup, &["/m/x+y/", "--exclude", "*.json"]);

@@ -35,8 +35,10 @@ fn strangers_hub() -> (Origin, [String; 2]) {
 
 #[test]
 fn the_service_hears_of_an_own_model_only_after_rm() {
-    let (dir, (hub, flags)) = (folder(), strangers_hub());
-    let (dir, node) = (dir.path(), start(dir.path(), "cache", "32MiB", &flags));
+    let dir = folder();
+    let (hub, flags) = strangers_hub();
+    let dir = dir.path();
+    let node = start(dir, "cache", "32MiB", &flags);
     write(&dir.join("m"), &[("weights", "own"), ("a/b c%#?é", ""), (".git/config", "secret")]);
     let output = run(&node, dir, &IMPORT, b"");
     assert!(
@@ -81,7 +83,8 @@ fn the_service_hears_of_an_own_model_only_after_rm() {
 
 #[test]
 fn an_own_model_moves_with_its_folder_and_stays_own_at_another_site() {
-    let (dir, (_hub, flags)) = (folder(), strangers_hub());
+    let dir = folder();
+    let (_hub, flags) = strangers_hub();
     let dir = dir.path();
     let [first, second] = ["first", "second"].map(|cache| start(dir, cache, "32MiB", &flags));
     let commits = ["old", "new", "old"].map(|text| {
@@ -108,8 +111,10 @@ fn an_own_model_moves_with_its_folder_and_stays_own_at_another_site() {
 #[test]
 #[cfg(unix)]
 fn the_bad_files_of_a_model_are_named_and_left_out() {
-    let (dir, origin) = (folder(), Origin::start());
-    let (dir, node) = (dir.path(), start(dir.path(), "cache", "32MiB", &offline(&origin.url())));
+    let dir = folder();
+    let origin = Origin::start();
+    let dir = dir.path();
+    let node = start(dir, "cache", "32MiB", &offline(&origin.url()));
     write(dir, &[("elsewhere", "own"), ("m/line\nbreak", "")]);
     assert_refused(&run(&node, dir, &IMPORT, b""), "has no file");
     for (name, target) in [("weights", "../elsewhere"), ("dangling", "nothing"), ("loop", ".")] {
@@ -170,8 +175,10 @@ fn secrets_stay_behind_and_other_hidden_files_are_named() {
 
 #[test]
 fn a_published_cache_is_served_offline_without_its_bad_file() {
-    let (dir, origin) = (folder(), Origin::start());
-    let (dir, node) = (dir.path(), start(dir.path(), "cache", "32MiB", &offline(&origin.url())));
+    let dir = folder();
+    let origin = Origin::start();
+    let dir = dir.path();
+    let node = start(dir, "cache", "32MiB", &offline(&origin.url()));
     let small = json!({ "size": 4, "blob_id": git_sha1(b"text") });
     let large = json!({ "size": 3, "blob_id": COMMIT, "lfs_sha256": sha256(b"big") });
     let tree =

@@ -103,7 +103,8 @@ fn model_bundle(name: &str, files: &[impl AsRef<[u8]>]) -> Vec<u8> {
 
 /// A hub whose gated dataset `org/set` has the files `large` and `small`.
 fn hub(large: Vec<u8>) -> Origin {
-    let (oid, large) = (sha256(&large), bytes::Bytes::from(large));
+    let oid = sha256(&large);
+    let large = bytes::Bytes::from(large);
     Origin::answering(move |asked| {
         let json =
             |value: Value| Reply::ok(value.to_string()).with("content-type: application/json");
@@ -125,8 +126,10 @@ fn hub(large: Vec<u8>) -> Origin {
 
 #[test]
 fn the_sample_is_served_after_a_kill_and_exported_with_the_same_bytes() {
-    let (dir, origin) = (folder(), Origin::start());
-    let (dir, sample) = (dir.path(), fs::read(SAMPLE).unwrap());
+    let dir = folder();
+    let origin = Origin::start();
+    let dir = dir.path();
+    let sample = fs::read(SAMPLE).unwrap();
     fs::write(dir.join("token"), "a-token-that-is-long-enough").unwrap();
     let flags = [
         &offline(&origin.url())[..],
@@ -171,7 +174,8 @@ fn the_sample_is_served_after_a_kill_and_exported_with_the_same_bytes() {
 
 #[test]
 fn a_bundle_may_be_packed_again_in_any_order_and_its_folder_opens_nothing() {
-    let (dir, origin) = (folder(), Origin::start());
+    let dir = folder();
+    let origin = Origin::start();
     let dir = dir.path();
     let node = start(dir, "cache", "32MiB", &offline(&origin.url()));
     let tar =
@@ -190,7 +194,8 @@ fn a_bundle_may_be_packed_again_in_any_order_and_its_folder_opens_nothing() {
 
 #[test]
 fn an_archive_in_the_older_format_of_docker_is_refused_with_advice() {
-    let (dir, origin) = (folder(), Origin::start());
+    let dir = folder();
+    let origin = Origin::start();
     let node = start(dir.path(), "cache", "32MiB", &offline(&origin.url()));
     let archive =
         [&EntryName::Other("manifest.json".into()).header(0)[..], END_OF_ARCHIVE].concat();
@@ -200,8 +205,10 @@ fn an_archive_in_the_older_format_of_docker_is_refused_with_advice() {
 #[test]
 fn a_gated_dataset_travels_whole_or_in_part_and_a_damaged_bundle_spoils_nothing() {
     // More than two slices.
-    let (dir, large) = (folder(), pattern(1, 17 << 20));
-    let (dir, hub) = (dir.path(), hub(large.clone()));
+    let dir = folder();
+    let large = pattern(1, 17 << 20);
+    let dir = dir.path();
+    let hub = hub(large.clone());
     let source =
         start(dir, "source", "64MiB", &["--mirror".into(), format!("huggingface={}", hub.url())]);
     let export = |flags: &[&str]| {
@@ -217,7 +224,8 @@ fn a_gated_dataset_travels_whole_or_in_part_and_a_damaged_bundle_spoils_nothing(
     file(&source, "large", &[LOGIN]).unwrap();
     straightway_testing::wait_until("all is stored", || export(&["-o", "whole"]).status.success());
 
-    let (flags, whole) = (offline(&hub.url()), fs::read(dir.join("whole")).unwrap());
+    let flags = offline(&hub.url());
+    let whole = fs::read(dir.join("whole")).unwrap();
     let small = start(dir, "small", "16MiB", &flags);
     assert_refused(&run(&small, dir, &["import", "whole"], b""), "--size");
     let node = start(dir, "cache", "96MiB", &flags);
@@ -247,8 +255,10 @@ fn a_gated_dataset_travels_whole_or_in_part_and_a_damaged_bundle_spoils_nothing(
 #[test]
 #[cfg(unix)]
 fn the_cache_of_a_client_spares_the_downloads_and_opens_nothing() {
-    let (dir, hub) = (folder(), hub(b"weights".to_vec()));
-    let (dir, repository) = (dir.path(), dir.path().join("home/hub/datasets--org--set"));
+    let dir = folder();
+    let hub = hub(b"weights".to_vec());
+    let dir = dir.path();
+    let repository = dir.join("home/hub/datasets--org--set");
     let snapshot = repository.join("snapshots").join(COMMIT);
     fs::create_dir_all(repository.join("blobs"))
         .and_then(|()| fs::create_dir_all(&snapshot))
@@ -291,7 +301,8 @@ fn the_cache_of_a_client_spares_the_downloads_and_opens_nothing() {
 
 #[test]
 fn a_later_import_of_a_model_moves_its_branch() {
-    let (dir, origin) = (folder(), Origin::start());
+    let dir = folder();
+    let origin = Origin::start();
     let node = start(dir.path(), "cache", "32MiB", &offline(&origin.url()));
     let get = |name| node.client().get(&format!("/huggingface/org/m/resolve/main/{name}")).unwrap();
     done(run(&node, dir.path(), &["import", "-"], &model_bundle("org/m", &["old", "deleted"])));

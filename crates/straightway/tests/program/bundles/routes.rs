@@ -62,7 +62,8 @@ fn a_named_route_is_the_only_one_that_gets_an_import_and_gives_an_export() {
 
 #[test]
 fn an_import_for_one_route_is_refused_if_another_would_serve_it() {
-    let (origin, dir) = (Origin::start(), folder());
+    let origin = Origin::start();
+    let dir = folder();
     let login = dir.path().join("login");
     fs::write(&login, "Bearer hf_route").unwrap();
     let own = format!("path = '/own/'\ncredentials_file = '{}'", login.display());
@@ -76,7 +77,8 @@ fn an_import_for_one_route_is_refused_if_another_would_serve_it() {
 
 #[test]
 fn only_an_admin_imports_and_exports() {
-    let (origin, dir) = (Origin::start(), folder());
+    let origin = Origin::start();
+    let dir = folder();
     let [(writer, first), (admin, second)] = ["write", "admin"].map(|access| {
         let file = dir.path().join(access).display().to_string();
         fs::write(&file, format!("a-long-token-with-the-access-{access}")).unwrap();

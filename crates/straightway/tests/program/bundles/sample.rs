@@ -26,12 +26,14 @@ pub(super) fn offline(origin: &str) -> [String; 3] {
 /// The sample as `export` writes it, which also gives its image a name for containerd.
 pub(super) fn exported() -> Vec<u8> {
     let sample = std::fs::read(SAMPLE).unwrap();
-    let (marker, rest) = (&sample[..1024], &sample[1536..]);
+    let marker = &sample[..1024];
+    let rest = &sample[1536..];
     let len = rest.iter().position(|byte| *byte == 0).unwrap();
     let short = r#""org.opencontainers.image.ref.name":"team/app:3""#;
     let both = format!(r#""io.containerd.image.name":"docker.io/team/app:3",{short}"#);
     let index = String::from_utf8_lossy(&rest[..len]).replace(short, &both);
-    let (rest, len) = (&rest[len.next_multiple_of(512)..], index.len() as u64);
+    let rest = &rest[len.next_multiple_of(512)..];
+    let len = index.len() as u64;
     [marker, &EntryName::Index.header(len), index.as_bytes(), padding(len), rest].concat()
 }
 
@@ -98,8 +100,8 @@ pub(super) fn assert_served(get: impl Fn(&str, &[(&str, &str)]) -> Answer) {
 
     let page =
         found("/pypi/simple/Demo/", &[("accept", "application/vnd.pypi.simple.v1+json")]).json();
-    let (link, python) =
-        (page["files"][0]["url"].as_str().unwrap(), &page["files"][0]["requires-python"]);
+    let link = page["files"][0]["url"].as_str().unwrap();
+    let python = &page["files"][0]["requires-python"];
     assert_eq!((found(link, &[]).text(), python), ("wheel", &json!(">=3.8")));
     assert!(
         found("/pypi/simple/demo/", &[])

@@ -18,7 +18,8 @@ fn model(node: &Node, name: &str, percent: u64) -> (Vec<u8>, u64) {
 
 #[test]
 fn an_import_must_fit_beside_the_kept_files_that_are_not_its_own() {
-    let (dir, origin) = (folder(), Origin::start());
+    let dir = folder();
+    let origin = Origin::start();
     let node = start(dir.path(), "cache", "32MiB", &offline(&origin.url()));
     let import = |bundle| run(&node, dir.path(), &["import", "-", "--keep", "forever"], bundle);
     let [(kept, _), (other, _)] =
@@ -32,7 +33,8 @@ fn an_import_must_fit_beside_the_kept_files_that_are_not_its_own() {
 
 #[test]
 fn a_bundle_beyond_the_share_of_keeps_is_imported_but_not_kept() {
-    let (dir, origin) = (folder(), Origin::start());
+    let dir = folder();
+    let origin = Origin::start();
     let node = start(dir.path(), "cache", "32MiB", &offline(&origin.url()));
     let (bundle, count) = model(&node, "org/m", 101);
     let output = run(&node, dir.path(), &["import", "-", "--keep", "forever"], &bundle);

@@ -9,7 +9,8 @@ use crate::origins::Origin;
 
 #[test]
 fn an_update_needs_the_earlier_files_and_outlives_their_version() {
-    let (dir, origin) = (folder(), Origin::start());
+    let dir = folder();
+    let origin = Origin::start();
     let node = start(dir.path(), "cache", "32MiB", &offline(&origin.url()));
     let command = |args: &[&str]| run(&node, dir.path(), args, b"");
     let earlier = format!("huggingface:Org/Model@{COMMIT}");
@@ -35,7 +36,8 @@ fn an_update_needs_the_earlier_files_and_outlives_their_version() {
 
 #[test]
 fn an_update_may_follow_another_one_or_several_bundles() {
-    let (dir, origin) = (folder(), Origin::start());
+    let dir = folder();
+    let origin = Origin::start();
     let dir = dir.path();
     let [first, second] =
         ["first", "second"].map(|name| start(dir, name, "32MiB", &offline(&origin.url())));

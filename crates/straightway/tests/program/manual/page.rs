@@ -42,7 +42,8 @@ pub(super) fn kind(script: &str) -> Kind {
 pub(super) fn steps(page: &str) -> Vec<Step> {
     let mut lines = (1..).zip(page.lines());
     let mut steps: Vec<Step> = Vec::new();
-    let (mut is_skipped, mut follows_commands) = (false, false);
+    let mut is_skipped = false;
+    let mut follows_commands = false;
     while let Some((number, line)) = lines.next() {
         let comment = |start| line.trim().strip_prefix(start)?.strip_suffix(" -->");
         if let Some(language) = line.trim_start().strip_prefix("```") {
@@ -122,7 +123,8 @@ pub(super) fn first_missing<'a>(shown: &'a [String], output: &str) -> Option<&'a
 fn outline(line: &str) -> String {
     const UNITS: &[&str] = &["B", "KiB", "MiB", "GiB", "TiB", "µs", "ms", "s", "min", "h", "d"];
     let line = line.split_whitespace().collect::<Vec<_>>().join(" ");
-    let (mut out, mut rest) = (String::new(), line.as_str());
+    let mut out = String::new();
+    let mut rest = line.as_str();
     while let Some(start) = rest.find(|c: char| c.is_ascii_digit()) {
         let (before, number) = rest.split_at(start);
         rest = number.trim_start_matches(|c: char| c.is_ascii_digit() || ".,".contains(c));

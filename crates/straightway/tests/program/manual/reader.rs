@@ -76,14 +76,14 @@ impl Reader {
             tls_port: quiet_port(),
             stand_in: stand_in.address.to_string(),
         };
-        let (page, outside) = (page.to_owned(), Origin::start());
+        let page = page.to_owned();
         Self {
             page,
             nodes: Vec::new(),
             addresses,
             settings: String::new(),
             _stand_in: stand_in,
-            outside,
+            outside: Origin::start(),
             dir,
         }
     }
@@ -91,7 +91,8 @@ impl Reader {
     pub(super) fn run(&mut self, step: &Step) {
         let place = format!("{}:{}", self.page, step.line);
         println!("{place}: {}", step.script);
-        let (kind, script) = (page::kind(&step.script), self.addresses.script(&step.script));
+        let kind = page::kind(&step.script);
+        let script = self.addresses.script(&step.script);
         if kind != Kind::Serve && self.nodes.is_empty() {
             self.serve("straightway serve", &place);
         }

@@ -107,7 +107,8 @@ fn an_outage_repeats_the_last_list_of_tags_or_else_lists_the_stored_ones() {
 fn a_branch_or_tag_leads_to_the_newest_complete_version_that_it_has_named() {
     for is_newer_complete in [false, true] {
         let (services, mut site) = start();
-        let (kept, newer) = (warm_each(&services, &site, KEEP), publish_each(&services));
+        let kept = warm_each(&services, &site, KEEP);
+        let newer = publish_each(&services);
         site.client().found("/huggingface/org/demo/resolve/main/config.json").unwrap();
         for release in &newer {
             assert_eq!(site.client().newest(release).unwrap(), release.version);

@@ -37,7 +37,8 @@ fn records_outlast_a_kill_and_a_restart() {
 
 #[test]
 fn an_edit_of_the_routes_hides_no_import() {
-    let ((services, first), other) = (start(), Origin::start());
+    let (services, first) = start();
+    let other = Origin::start();
     let releases = warm_each(&services, &first, &[]);
     let mut site = second_site(&services, &export_each(&first), KEEP);
     let hosts = format!("allow_hosts = ['{}', ", other.address);
@@ -132,7 +133,8 @@ fn an_import_is_still_served_after_its_keep_is_released() {
 #[test]
 fn an_earlier_bundle_rolls_back_models_and_images_but_no_packages() {
     let (services, first) = start();
-    let (old, later) = (warm_each(&services, &first, &[]), Site::connected(&services.routes()));
+    let old = warm_each(&services, &first, &[]);
+    let later = Site::connected(&services.routes());
     let new = warm_each(&services, &later, &[]);
     let mut site = Site::offline(&services.routes());
     for (source, releases) in [(&first, &old), (&later, &new), (&first, &old)] {

@@ -102,7 +102,8 @@ fn live(seed: u64, steps: &[Step]) {
 
 impl Life {
     fn take(&mut self, step: Step) {
-        let (site, random) = (&mut self.site, &mut self.random);
+        let site = &mut self.site;
+        let random = &mut self.random;
         let disk = random.one_of(&site.present());
         let model = random.one_of(&(0..MODELS).collect::<Vec<_>>());
         match step {

@@ -69,9 +69,11 @@ fn run(node: &Node, words: &[&str]) {
 
 impl Site {
     pub(super) fn new() -> Self {
-        let (folder, hub) = (tempfile::tempdir().unwrap(), Publisher::start());
+        let folder = tempfile::tempdir().unwrap();
+        let hub = Publisher::start();
         let origin = hub.origin.url();
-        let (indexes, settings) = (Services::start(), folder.path().join("source.toml"));
+        let indexes = Services::start();
+        let settings = folder.path().join("source.toml");
         fs::write(&settings, indexes.package_routes()).unwrap();
         let mirror = format!("huggingface={origin}/hub/");
         let flags =
@@ -83,25 +85,27 @@ impl Site {
             let commit = hub.push_model(&model_name(model), &files);
             let packages =
                 [Source::PyPi, Source::Npm].map(|own| indexes.publish(own, &format!("p{model}")));
-            let (names, bundle) = (artifacts(model), folder.path().join(&commit));
+            let names = artifacts(model);
+            let bundle = folder.path().join(&commit);
             for command in [&["warm"][..], &["export", "-o", bundle.to_str().unwrap()], &["rm"]] {
                 run(&source, &[command, &names.each_ref().map(String::as_str)].concat());
             }
             (commit, packages)
         };
         let export_both = |model| {
-            let (old, new) = (export(model, 0), export(model, 1));
+            let old = export(model, 0);
+            let new = export(model, 1);
             ([old.0, new.0], [old.1, new.1])
         };
         let (commits, packages) = (0..MODELS).map(export_both).unzip();
-        let (disks, cluster_port) = (Vec::new(), quiet_port());
+        let cluster_port = quiet_port();
         let mut site = Self {
             node: None,
             folder,
             hub,
             indexes,
             origin,
-            disks,
+            disks: Vec::new(),
             has_route: true,
             allows_more: false,
             is_cluster: false,
@@ -198,7 +202,8 @@ impl Site {
 
     /// Stores as much as the disks hold.
     pub(super) fn flood(&self) {
-        let (mut client, body) = (self.node().client(), vec![0; 1 << 20]);
+        let mut client = self.node().client();
+        let body = vec![0; 1 << 20];
         for number in 0..self.present().into_iter().map(|at| self.disks[at].mib).sum::<u64>() {
             assert!(matches!(client.put(&format!("/flood/{number}"), &body).unwrap(), 201 | 204));
         }

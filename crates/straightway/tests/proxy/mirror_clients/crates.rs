@@ -26,7 +26,8 @@ tar -xzOf .cargo/registry/cache/*/demo-1.0.0.crate demo-1.0.0/payload.bin > got
 #[ignore = "a step of its own: cargo xtask test --clients"]
 fn cargo_fetches_a_crate() {
     let site = Site::new();
-    let (index, files) = (site.static_server(), site.static_server());
+    let index = site.static_server();
+    let files = site.static_server();
     site.fill(&files, CRATE);
     site.mirror("crates", "/index/", vec![index, files]).serves(CARGO);
 }

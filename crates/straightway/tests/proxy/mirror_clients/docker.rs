@@ -125,11 +125,13 @@ fn skopeo_logs_in_with_the_token_of_the_node() {
     if !are_there(&["skopeo", "docker-registry"]) {
         return;
     }
-    let (site, token) = (Site::new(), tempfile::NamedTempFile::new().unwrap());
+    let site = Site::new();
+    let token = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&token, "t0ken").unwrap();
     let server = site.real_server(REGISTRY);
     site.fill(&server, &[SKOPEO, PUSH].concat());
-    let (file, origin) = (token.path().display(), server.url());
+    let file = token.path().display();
+    let origin = server.url();
     let settings = format!(
         "private = ['/v2/']\n[[token]]\nfile = '{file}'\naccess = 'read'\n[[route]]\nmirror = 'docker'\norigin = '{origin}'"
     );

@@ -62,7 +62,8 @@ impl Hub {
     }
 
     fn redirect(&self, name: &str) -> Option<Reply> {
-        let (bytes, storage) = (self.files.get(name)?, &self.storage);
+        let bytes = self.files.get(name)?;
+        let storage = &self.storage;
         Some(if bytes.len() <= MAX_GIT_BYTES {
             Reply::status(307)
                 .with(format!("location: /api/resolve-cache/models/acme/demo/{COMMIT}/{name}"))

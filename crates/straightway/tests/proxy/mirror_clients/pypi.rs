@@ -115,7 +115,8 @@ fn a_lock_file_of_uv_with_a_wheel_on_another_host_works_at_both_sites() {
     if !are_there(&["uv", "python3"]) {
         return;
     }
-    let (site, file) = (Site::new(), "demo-1.0-py3-none-any.whl");
+    let site = Site::new();
+    let file = "demo-1.0-py3-none-any.whl";
     let storage = site.static_server();
     site.fill(&storage, &["mkdir packages", WHEEL, "cp packages/* ."].concat());
     let link = format!("{}/packages/{file}#sha256={}", storage.url(), sha256(&site.files()[file]));

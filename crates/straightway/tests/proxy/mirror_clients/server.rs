@@ -89,8 +89,8 @@ async fn relay(
     sent_bytes: Arc<AtomicUsize>,
 ) -> io::Result<()> {
     let mut server = tokio::net::TcpStream::connect(to).await?;
-    let ((mut from_client, mut to_client), (mut from_server, mut to_server)) =
-        (client.split(), server.split());
+    let (mut from_client, mut to_client) = client.split();
+    let (mut from_server, mut to_server) = server.split();
     let responses = async {
         let mut buffer = vec![0; 64 << 10];
         while let len @ 1.. = from_server.read(&mut buffer).await? {

@@ -39,7 +39,8 @@ pub(super) struct Mirror<'a> {
 
 impl Site {
     pub(super) fn new() -> Self {
-        let (dir, payload) = (tempfile::tempdir().unwrap(), body_of("payload", 1, PAYLOAD_BYTES));
+        let dir = tempfile::tempdir().unwrap();
+        let payload = body_of("payload", 1, PAYLOAD_BYTES);
         fs::write(dir.path().join("payload.bin"), &payload).unwrap();
         let site = Self { payload, outside: Origin::start(), dir };
         fs::create_dir(site.server_home()).unwrap();

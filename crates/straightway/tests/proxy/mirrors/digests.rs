@@ -162,7 +162,8 @@ fn a_wrong_slice_is_no_part_of_a_whole_download() {
     let body = pattern(1, LEN);
     for kind in BOTH_FORMS {
         let service = Service::start(kind, &body);
-        let (mirror, path) = (with_slices(&service), service.path(0));
+        let mirror = with_slices(&service);
+        let path = service.path(0);
         service.state().wrong_downloads = 1;
         assert_eq!(mirror.get(&path, &["range: bytes=10-19"]).body, body[10..20]);
         assert_eq!(service.downloads(), [format!("bytes=0-{}", SLICE - 1)]);
@@ -180,7 +181,8 @@ fn right_slices_make_a_whole_download_a_hit() {
     let body = pattern(1, LEN);
     for kind in BOTH_FORMS {
         let service = Service::start(kind, &body);
-        let (mirror, path) = (with_slices(&service), service.path(0));
+        let mirror = with_slices(&service);
+        let path = service.path(0);
         for (first, end) in [(SLICE, LEN), (0, SLICE)] {
             let part = mirror.get(&path, &[&format!("range: bytes={first}-{}", end - 1)]);
             assert!(part.status == 206 && part.body == body[first..end], "{:?}", part.headers);
@@ -219,7 +221,8 @@ fn a_client_that_resumes_under_another_name_gets_the_whole_file() {
 fn a_file_is_verified_if_its_index_has_changed_within_the_second_of_its_date() {
     let body = pattern(1, LEN);
     let service = Service::start(Kind::PyPiOneHost, b"old");
-    let (mirror, index) = (Mirror::of(&service), service.kind.index());
+    let mirror = Mirror::of(&service);
+    let index = service.kind.index();
     let serve = |release| {
         let page = Reply::ok(service.mention(release).replace("/pypi/", "/"))
             .with("content-type: text/html")

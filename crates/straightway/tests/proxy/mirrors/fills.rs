@@ -48,7 +48,8 @@ fn route(hub: &Origin) -> String {
 }
 
 fn check_slice(mirror: &Mirror, file: &[u8], index: usize) {
-    let (start, end) = (index * SLICE, (index + 1) * SLICE);
+    let start = index * SLICE;
+    let end = (index + 1) * SLICE;
     let answer = mirror.get(BRANCH, &[&format!("range: bytes={start}-{}", end - 1)]);
     assert!(answer.status == 206 && answer.body == file[start..end], "{:?}", answer.headers);
 }
@@ -70,7 +71,8 @@ fn ranges_in_turn_share_a_signed_url_and_keep_their_commit() {
 #[test]
 fn a_purge_during_a_fill_costs_no_second_download() {
     // The last slice is so far ahead of the check that it does not stay in memory.
-    let (slice, last) = (2 << 20, 22 << 20);
+    let slice = 2 << 20;
+    let last = 22 << 20;
     let file = Bytes::from(random_bytes(1, last + slice));
     let (hub, _) = hub(&file);
     let served = file.clone();

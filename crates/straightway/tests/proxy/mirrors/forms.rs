@@ -54,7 +54,8 @@ fn the_other_form_is_closed_to_other_logins_and_after_a_refusal() {
         Some(_) => first_type(asked),
         None => Reply::status(401),
     });
-    let (mirror, ann) = (site.mirror("npm", ALWAYS_ASKS), login(ANN));
+    let mirror = site.mirror("npm", ALWAYS_ASKS);
+    let ann = login(ANN);
     mirror.text("/npm/a", &[FULL, &ann]);
     mirror.wait_for_keys("", 1);
     site.fail();

@@ -27,7 +27,8 @@ fn credentials_and_cookies_never_follow_a_redirect_or_a_link() {
 
 #[test]
 fn a_redirect_to_a_local_server_that_is_not_allowed_is_a_502_that_names_it() {
-    let (service, other) = (Service::start(Kind::Go, b"zip"), Origin::start());
+    let service = Service::start(Kind::Go, b"zip");
+    let other = Origin::start();
     let mirror = Mirror::of(&service);
     for scheme in ["http", "https"] {
         let moved = Item::Moved(format!("{scheme}://{}/file?signature=1", other.address));

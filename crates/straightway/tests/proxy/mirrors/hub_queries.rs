@@ -7,7 +7,8 @@ const PATHS_INFO: &str = "/api/datasets/org/rows/paths-info/main";
 
 #[test]
 fn only_a_query_gets_the_credentials_of_the_route_and_needs_no_right_to_write() {
-    let (hub, dir) = (Origin::start(), tempfile::tempdir().unwrap());
+    let hub = Origin::start();
+    let dir = tempfile::tempdir().unwrap();
     let [team, reader, writer] = ["team", "reader", "writer"].map(|name| {
         std::fs::write(dir.path().join(name), format!("{name}-0123456789abcdef")).unwrap();
         dir.path().join(name).display().to_string()
@@ -22,8 +23,8 @@ fn only_a_query_gets_the_credentials_of_the_route_and_needs_no_right_to_write() 
     );
     let mirror = Mirror::start(&routes, &["--size", "64MiB"]);
     let post = |path: &str, token: &str| {
-        let (target, token) =
-            (format!("/huggingface{path}"), format!("Bearer {token}-0123456789abcdef"));
+        let target = format!("/huggingface{path}");
+        let token = format!("Bearer {token}-0123456789abcdef");
         let mut client = Client::connect(mirror.node.data).unwrap();
         client.request("POST", &target, &[("authorization", &token)], Some(b"paths=a")).unwrap()
     };

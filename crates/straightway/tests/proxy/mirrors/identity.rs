@@ -83,7 +83,8 @@ fn an_error_for_an_unusual_spelling_does_not_hide_the_resource() {
 
 #[test]
 fn links_that_are_signed_anew_share_a_file_that_no_other_link_opens() {
-    let (index, bucket) = (Site::start(), Site::start());
+    let index = Site::start();
+    let bucket = Site::start();
     let keys = format!("{ALWAYS_ASKS}allow_hosts = ['{}']", bucket.origin.address);
     let mirror = index.mirror("pypi", &keys);
     bucket.put(WHEEL, "wheel");
@@ -109,7 +110,8 @@ fn links_that_are_signed_anew_share_a_file_that_no_other_link_opens() {
 
 #[test]
 fn a_name_with_a_dot_is_no_host_unless_the_mirror_serves_it() {
-    let (site, other) = (Site::start(), Site::start());
+    let site = Site::start();
+    let other = Site::start();
     site.put("/v2/jane.doe/app/tags/list", "{}");
     other.put("/v2/jane/tiny/tags/list", "{ }");
     let mirror = site.mirror("docker", &format!("allow_hosts = ['{}']", other.origin.address));
@@ -122,7 +124,8 @@ fn a_name_with_a_dot_is_no_host_unless_the_mirror_serves_it() {
 
 #[test]
 fn a_private_path_holds_for_every_spelling_that_the_service_takes() {
-    let (site, file) = (Site::start(), tempfile::NamedTempFile::new().unwrap());
+    let site = Site::start();
+    let file = tempfile::NamedTempFile::new().unwrap();
     // The password in `ANN`.
     std::fs::write(&file, "a").unwrap();
     let text = format!(

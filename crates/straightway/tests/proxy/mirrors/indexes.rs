@@ -44,8 +44,10 @@ fn a_replaced_wheel_follows_its_page() {
 
 #[test]
 fn a_wheel_follows_a_page_that_could_not_be_stored_at_first() {
-    let (site, wheel) = (Site::start(), "/a-1-py3-none-any.whl");
-    let (mirror, file) = (site.mirror("pypi", ALWAYS_ASKS), format!("/pypi{wheel}"));
+    let site = Site::start();
+    let wheel = "/a-1-py3-none-any.whl";
+    let mirror = site.mirror("pypi", ALWAYS_ASKS);
+    let file = format!("/pypi{wheel}");
     site.put(wheel, "first");
     site.put("/simple/a/", &page(wheel, "first"));
     mirror.text("/pypi/simple/a/", &[]);
@@ -87,7 +89,8 @@ fn a_replaced_package_follows_its_index_even_if_that_is_not_searched() {
 
 #[test]
 fn a_file_whose_digest_stays_is_not_asked_for_again() {
-    let (site, wheel) = (Site::start(), "/a-1-py3-none-any.whl");
+    let site = Site::start();
+    let wheel = "/a-1-py3-none-any.whl";
     let mirror = site.mirror("pypi", ALWAYS_ASKS);
     site.put(wheel, "wheel");
     for others in ["", "<a href=a-2.zip>"] {
@@ -151,7 +154,8 @@ fn a_new_release_file_brings_the_lists_that_clients_have_used() {
 
 #[test]
 fn the_checksum_of_metadata_is_that_of_the_version_which_the_client_has_got() {
-    let (site, path) = (Site::start(), "/g/a/maven-metadata.xml");
+    let site = Site::start();
+    let path = "/g/a/maven-metadata.xml";
     let mirror = site.mirror("maven", ALWAYS_ASKS);
     site.put(path, "one");
     mirror.text(&format!("/maven{path}"), &[]);

@@ -125,7 +125,8 @@ fn withdrawn_images_and_packages_serve_exactly_those_who_could_read_them() {
     let routes: String = services.iter().map(|service| service.route() + ALWAYS_ASKS).collect();
     let mirror = Mirror::start(&routes, &["--size", "64MiB"]);
     for service in &services {
-        let (kind, paths) = (service.kind, [service.index(), service.path(0)]);
+        let kind = service.kind;
+        let paths = [service.index(), service.path(0)];
         let statuses = |user: &str| {
             let login = login(user);
             let fields = Vec::from_iter((!user.is_empty()).then_some(login.as_str()));
@@ -154,7 +155,8 @@ fn a_purge_drops_its_paths_and_a_soft_one_does_not() {
     warm(&mirror, &model(), &[]);
     warm(&mirror, &wanted(model()["name"].as_str().unwrap(), &[format!("/huggingface{API}")]), &[]);
     let paths = |mirror: &Mirror| keeps(mirror)[0]["paths"].as_u64().unwrap();
-    let (all, origin) = (paths(&mirror), service.origin.url());
+    let all = paths(&mirror);
+    let origin = service.origin.url();
 
     purge(&mirror, &json!({ "all": true, "soft": true }));
     assert_eq!(paths(&mirror), all);
@@ -226,7 +228,8 @@ fn keeps_are_all_refused_with_a_size_that_holds_them() {
 fn a_refusal_for_any_path_of_a_repository_ends_the_access_to_its_kept_files() {
     let service = Service::private(Kind::Docker, b"file");
     let mirror = Mirror::with(&service, ALWAYS_ASKS);
-    let (file, bob) = (service.path(0), login(BOB));
+    let file = service.path(0);
+    let bob = login(BOB);
     warm(&mirror, &wanted("image", std::slice::from_ref(&file)), &[&bob]);
     service.state().readers = Some(vec![ANN]);
     assert_eq!(mirror.get(&service.index(), &[&bob]).status, 401);
@@ -272,7 +275,8 @@ fn the_name_of_a_keep_shows_no_signature() {
 
 #[test]
 fn a_lost_file_whose_route_has_changed_is_in_the_log() {
-    let (origin, other) = (Origin::start(), Origin::start());
+    let origin = Origin::start();
+    let other = Origin::start();
     origin.otherwise(|_| Reply::ok("kept").with("cache-control: max-age=600"));
     let mut mirror = Mirror::start(&plain_route(&origin), &["--size", "32MiB"]);
     warm(&mirror, &wanted("path", &["/kept".to_owned()]), &[]);

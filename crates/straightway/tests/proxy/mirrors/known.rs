@@ -113,7 +113,8 @@ fn a_file_is_there_by_its_branch_and_by_its_commit_whichever_has_fetched_it() {
         wait_for_lists(&mirror, 1);
         wait_until("the name and the body are stored", || mirror.keys().len() == 5);
         service.state().outage = Some(503);
-        let (target, user) = (file(asked, "weights"), login(ANN));
+        let target = file(asked, "weights");
+        let user = login(ANN);
         let head = mirror.request("HEAD", &target, &[&user]);
         assert_eq!(
             (head.status, head.header("x-repo-commit")),
@@ -129,7 +130,8 @@ fn a_file_is_there_by_its_branch_and_by_its_commit_whichever_has_fetched_it() {
 #[test]
 fn a_stale_file_of_a_branch_gives_way_to_that_of_its_newer_commit() {
     let service = hub(Kind::HuggingFaceGit);
-    let (mirror, branch) = (Mirror::of(&service), file("main", "weights"));
+    let mirror = Mirror::of(&service);
+    let branch = file("main", "weights");
     // Ages are whole seconds.
     wait_until("it has an age", || {
         mirror.check(&branch, &[], b"file").header("age").is_some_and(|age| age != "0")
@@ -227,7 +229,8 @@ fn a_list_that_is_silent_incomplete_or_endless_costs_no_client_anything() {
 #[test]
 fn a_manifest_that_came_by_its_tag_is_there_by_its_digest_for_the_same_reader() {
     let service = Service::private(Kind::Docker, b"old");
-    let (mirror, user) = (Mirror::with(&service, ALWAYS_ASKS), login(ANN));
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    let user = login(ANN);
     let old = mirror.text(&service.index(), &[&user]);
     let digest = format!("sha256:{}", sha256(old.as_bytes()));
     wait_until("both names and the body are stored", || mirror.keys().len() == 3);

@@ -98,7 +98,8 @@ fn the_refusal_of_a_range_that_the_node_has_widened_discards_nothing() {
 #[test]
 fn the_403_of_a_bucket_serves_only_in_an_outage_and_only_its_own_clients() {
     let bucket = Origin::answering(|_| Reply::status(403));
-    let (mirror, page) = (mirror_of(&["pypi"], &bucket, ""), "/pypi/simple/demo/");
+    let mirror = mirror_of(&["pypi"], &bucket, "");
+    let page = "/pypi/simple/demo/";
     assert_eq!(mirror.get(page, &[]).status, 403);
     wait_for_key(&mirror, "demo");
     bucket.otherwise(|_| Reply::status(503));
@@ -123,7 +124,8 @@ fn a_client_with_a_login_gets_the_public_response_while_the_origin_is_silent() {
 #[test]
 fn a_404_for_one_login_leaves_the_slices_that_others_share() {
     let body = bytes::Bytes::from(pattern(1, LEN));
-    let (whole, tag) = (body.clone(), format!("etag: \"{}\"", sha256(&body)));
+    let whole = body.clone();
+    let tag = format!("etag: \"{}\"", sha256(&body));
     let hub =
         Origin::answering(move |asked| match (&*asked.method, asked.field("authorization")) {
             ("GET", Some("Bearer gone")) => Reply::status(404),
@@ -131,7 +133,8 @@ fn a_404_for_one_login_leaves_the_slices_that_others_share() {
         });
     let route = format!("[[route]]\nmirror = 'huggingface'\norigin = '{}'\n", hub.url());
     let mirror = Mirror::start(&route, &["--size", "64MiB", "--max-object", "1000KiB"]);
-    let (user, first) = (login("Bearer kept"), "range: bytes=0-9");
+    let user = login("Bearer kept");
+    let first = "range: bytes=0-9";
     let is_stored = || crate::origins::is_hit(&mirror.get(MODEL, &[&user, first]));
     wait_until("a hit", is_stored);
     let last = format!("range: bytes={}-", LEN - 10);

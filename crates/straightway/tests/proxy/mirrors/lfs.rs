@@ -13,7 +13,8 @@ const SIZE: [&str; 2] = ["--size", "64MiB"];
 fn batch(mirror: &Mirror, operation: &str, login: &str) -> Answer {
     let objects = [&*OID, &"d".repeat(64)].map(|oid| json!({ "oid": oid, "size": BODY.len() }));
     let body = json!({ "operation": operation, "transfers": ["xet", "basic"], "objects": objects });
-    let (path, login) = ("/huggingface/org/m.git/info/lfs/objects/batch", login.split_once(": "));
+    let path = "/huggingface/org/m.git/info/lfs/objects/batch";
+    let login = login.split_once(": ");
     let mut client = Client::connect(mirror.node.data).unwrap();
     client.request("POST", path, login.as_slice(), Some(body.to_string().as_bytes())).unwrap()
 }
@@ -46,7 +47,8 @@ fn an_object_is_the_stored_body_of_its_file_for_those_who_may_read_it() {
     wait_until("a hit", || is_hit(&mirror.check(FILE, &[READER], &BODY)));
     let downloads =
         |hub: &Hub| hub.storage.count(|asked| asked.field("range") != Some("bytes=0-0"));
-    let (before, (target, login)) = (downloads(&hub), link(&mirror, READER));
+    let before = downloads(&hub);
+    let (target, login) = link(&mirror, READER);
     wait_until("a hit", || is_hit(&mirror.check(&target, &[&login], &BODY)));
     assert_eq!(downloads(&hub), before);
     assert_eq!(batch(&mirror, "download", READER).json()["objects"][1]["error"]["code"], 404);
@@ -104,7 +106,8 @@ fn a_batch_whose_answer_would_repeat_a_long_path_is_refused() {
 
 #[test]
 fn the_paths_of_git_are_as_private_as_the_files() {
-    let (hub, dir) = (Hub::start(), tempfile::tempdir().unwrap());
+    let hub = Hub::start();
+    let dir = tempfile::tempdir().unwrap();
     let (settings, token) = private(&hub, dir.path());
     let mirror =
         Mirror::start(&settings.replacen("/huggingface/", "/huggingface/org/m/", 1), &SIZE);
@@ -123,7 +126,8 @@ fn an_object_is_verified() {
 
 #[test]
 fn a_token_that_may_read_downloads_with_the_credentials_of_the_route() {
-    let (hub, dir) = (Hub::start(), tempfile::tempdir().unwrap());
+    let hub = Hub::start();
+    let dir = tempfile::tempdir().unwrap();
     let (settings, token) = private(&hub, dir.path());
     let mirror = Mirror::start(&settings, &SIZE);
     let (target, login) = link(&mirror, token);
@@ -145,7 +149,8 @@ fn the_link_of_a_batch_serves_its_login_and_no_other() {
 
 #[test]
 fn a_link_ends_when_the_storage_or_the_hub_refuses() {
-    let (hub, path) = (Hub::start(), "/org/m.git/info/lfs/objects/batch");
+    let hub = Hub::start();
+    let path = "/org/m.git/info/lfs/objects/batch";
     let mirror = Mirror::start(&hub.route(), &SIZE);
     let (target, login) = link(&mirror, READER);
     hub.origin.decides(path, |_| Reply::status(401));

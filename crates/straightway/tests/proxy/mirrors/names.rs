@@ -42,7 +42,8 @@ fn one_blob_under_two_names_is_fetched_and_stored_once_for_each_origin() {
 
 #[test]
 fn a_branch_that_moves_between_the_probe_and_the_download_gives_one_version() {
-    let (old, new) = (pattern(1, LEN), pattern(2, LEN));
+    let old = pattern(1, LEN);
+    let new = pattern(2, LEN);
     for kind in [Kind::HuggingFace, Kind::HuggingFaceGit] {
         let service = Service::start(kind, &old);
         let mirror = Mirror::of(&service);
@@ -68,9 +69,11 @@ fn a_tag_that_moves_between_the_probe_and_the_download_gives_one_version() {
 
 #[test]
 fn a_branch_that_has_not_moved_costs_a_probe() {
-    let (old, new) = (pattern(1, LEN), pattern(2, LEN));
+    let old = pattern(1, LEN);
+    let new = pattern(2, LEN);
     let service = Service::start(Kind::HuggingFace, &old);
-    let (mirror, path) = (Mirror::with(&service, ALWAYS_ASKS), service.kind.at_node(BRANCH));
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    let path = service.kind.at_node(BRANCH);
     for _ in 0..2 {
         mirror.check(&path, &[], &old);
     }
@@ -106,7 +109,8 @@ fn internal_fields_signatures_and_credentials_reach_neither_clients_nor_keys_nor
     let secrets = [SIGNED, "token-", &ANN["Basic ".len()..], "session=1"];
     for kind in [Kind::HuggingFace, Kind::Docker, Kind::Go, Kind::Npm] {
         let service = Service::start(kind, &body);
-        let (mirror, user) = (Mirror::of(&service), login(ANN));
+        let mirror = Mirror::of(&service);
+        let user = login(ANN);
         // The log names the URL of a file with a wrong digest. Go promises none.
         if !matches!(kind, Kind::Go) {
             service.state().wrong_downloads = 1;
@@ -136,7 +140,8 @@ fn internal_fields_signatures_and_credentials_reach_neither_clients_nor_keys_nor
 fn a_purge_of_a_path_removes_all_its_forms() {
     let body = pattern(1, LEN);
     let service = Service::start(Kind::Npm, &body);
-    let (mirror, user) = (Mirror::of(&service), login(ANN));
+    let mirror = Mirror::of(&service);
+    let user = login(ANN);
     let forms = [&[][..], &[user.as_str()], &["accept: application/vnd.npm.install-v1+json"]];
     let have_new_release =
         || forms.map(|fields| mirror.text(&service.index(), fields).contains("demo-1.0.1.tgz"));
@@ -162,7 +167,8 @@ fn a_purge_of_a_path_removes_all_its_forms() {
 #[test]
 fn a_write_removes_all_forms_of_its_document() {
     let service = Service::start(Kind::Npm, b"tarball");
-    let (mirror, user) = (Mirror::of(&service), login(ANN));
+    let mirror = Mirror::of(&service);
+    let user = login(ANN);
     let is_written = AtomicBool::new(false);
     service.origin.decides("/written", move |asked| {
         let was_written = is_written.fetch_or(asked.method == "PUT", Ordering::Relaxed);
@@ -178,9 +184,11 @@ fn a_write_removes_all_forms_of_its_document() {
 
 #[test]
 fn a_purge_of_a_name_leaves_the_blob_that_others_share() {
-    let (old, new) = (pattern(1, LEN), pattern(2, LEN));
+    let old = pattern(1, LEN);
+    let new = pattern(2, LEN);
     let service = Service::start(Kind::HuggingFace, &old);
-    let (mirror, path) = (Mirror::of(&service), service.kind.at_node(BRANCH));
+    let mirror = Mirror::of(&service);
+    let path = service.kind.at_node(BRANCH);
     for _ in 0..2 {
         mirror.check(&path, &[], &old);
     }
@@ -206,7 +214,8 @@ fn a_hit_is_sent_without_a_copy() {
         let uncopied = || count("zero_copy", "sendfile_bytes") + count("zero_copy", "writev_bytes");
         wait_until("a hit", || is_hit(&mirror.check(&service.path(0), fields, &body)));
         wait_for_public_name(&mirror, fields);
-        let (copied, sent) = (count("zero_copy", "pread_bytes"), uncopied());
+        let copied = count("zero_copy", "pread_bytes");
+        let sent = uncopied();
         for _ in 0..3 {
             assert!(is_hit(&mirror.check(&service.path(0), fields, &body)));
         }

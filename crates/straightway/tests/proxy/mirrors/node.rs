@@ -100,7 +100,9 @@ impl Mirror {
     #[track_caller]
     pub(super) fn check(&self, target: &str, fields: &[&str], body: &[u8]) -> Answer {
         let answer = self.get(target, fields);
-        let (status, len, headers) = (answer.status, answer.body.len(), &answer.headers);
+        let status = answer.status;
+        let len = answer.body.len();
+        let headers = &answer.headers;
         let is_right = status == 200 && answer.body == body;
         assert!(is_right, "{target} {fields:?}: {status} with {len} bytes, {headers:?}");
         answer

@@ -19,7 +19,8 @@ fn a_response_without_a_lifetime_or_a_validator_serves_in_an_outage() {
 #[test]
 fn a_failure_on_a_condition_is_no_outage() {
     let service = Service::start(Kind::Go, b"zip");
-    let (mirror, index) = (Mirror::with(&service, ALWAYS_ASKS), service.kind.index());
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    let index = service.kind.index();
     for list in ["v1", "v1 v2"] {
         service.origin.decides(index, move |asked| match asked.field("if-none-match") {
             Some(_) => Reply::status(500),
@@ -38,7 +39,8 @@ fn a_failure_on_a_condition_is_no_outage() {
 fn after_a_soft_purge_the_service_is_asked_again_and_no_shared_body_is_fetched() {
     for kind in [Kind::HuggingFace, Kind::Docker, Kind::Maven] {
         let service = Service::start(kind, b"file");
-        let (mirror, path) = (Mirror::of(&service), service.path(0));
+        let mirror = Mirror::of(&service);
+        let path = service.path(0);
         wait_until("a hit", || is_hit(&mirror.check(&path, &[], b"file")));
         for outage in [Some(503), None] {
             assert_eq!(mirror.request("PURGE", &path, &["soft-purge: 1"]).status, 200);
@@ -68,7 +70,8 @@ fn a_head_is_answered_in_an_outage_without_a_get_before() {
 #[test]
 fn a_moved_tag_keeps_its_former_version_while_the_registry_throttles() {
     let service = Service::start(Kind::Docker, b"old");
-    let (mirror, tag) = (Mirror::with(&service, ALWAYS_ASKS), service.index());
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    let tag = service.index();
     let old = mirror.text(&tag, &[]);
     wait_until("both names and the body are stored", || mirror.keys().len() >= 3);
     service.publish(b"new");

@@ -23,7 +23,8 @@ fn a_page_does_not_take_the_place_of_a_file() {
                 None if is_redirected => Reply::status(302).with("location: /login"),
                 None => page(media_type),
             });
-            let (mirror, path) = (Mirror::of(&service), service.path(0));
+            let mirror = Mirror::of(&service);
+            let path = service.path(0);
             assert_eq!(mirror.request("HEAD", &path, &[]).status, 200);
             mirror.check(&path, &[], b"log in");
             mirror.check(&path, &[&login(ANN)], b"zip");
@@ -56,7 +57,8 @@ fn a_status_of_200_opens_no_stored_body() {
     for kind in [Kind::Docker, Kind::AptByHash] {
         for page in pages.iter().cloned().chain([page("application/json")]) {
             let service = Service::private(kind, b"secret");
-            let (mirror, path) = (Mirror::of(&service), service.path(0));
+            let mirror = Mirror::of(&service);
+            let path = service.path(0);
             wait_until("a hit", || is_hit(&mirror.check(&path, &[&login(ANN)], b"secret")));
             service.origin.answers(path.trim_start_matches("/apt"), [page]);
             let eve = login(EVE);

@@ -99,7 +99,8 @@ fn pypi() {
 #[test]
 fn a_file_that_is_newer_than_the_stored_index_is_found_and_verified() {
     for kind in [Kind::Crates, Kind::PyPiOneHost] {
-        let (old, new) = (pattern(1, LEN), pattern(2, LEN));
+        let old = pattern(1, LEN);
+        let new = pattern(2, LEN);
         let service = Service::start(kind, &old);
         let mirror = Mirror::of(&service);
         mirror.check(&service.path(0), &[], &old);

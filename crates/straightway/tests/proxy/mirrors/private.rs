@@ -19,8 +19,8 @@ const KINDS: [Kind; 7] = [
 /// Checks that no kind of request with these fields learns anything of the file or the index.
 #[track_caller]
 fn check_refused(mirror: &Mirror, service: &Service, user: &[&str], digest: &str) {
-    let (tag, promise) =
-        (format!("if-none-match: \"{digest}\""), format!("straightway-digest: sha256:{digest}"));
+    let tag = format!("if-none-match: \"{digest}\"");
+    let promise = format!("straightway-digest: sha256:{digest}");
     let version = format!("straightway-version: \"{digest}\"");
     for (method, more) in [
         ("GET", &[][..]),
@@ -44,7 +44,8 @@ fn a_second_reader_costs_a_probe_and_strangers_get_nothing() {
     let body = pattern(1, LEN);
     for kind in KINDS {
         let service = Service::private(kind, &body);
-        let (mirror, path) = (Mirror::of(&service), service.path(0));
+        let mirror = Mirror::of(&service);
+        let path = service.path(0);
         for user in [ANN, BOB] {
             let user = login(user);
             assert!(mirror.text(&service.index(), &[&user]).contains(&service.mention(0)));
@@ -83,7 +84,8 @@ fn lost_access_ends_and_an_outage_does_not_restore_it() {
     let body = pattern(1, LEN);
     for kind in KINDS {
         let service = Service::private(kind, &body);
-        let (mut mirror, path) = (Mirror::with(&service, ALWAYS_ASKS), service.path(0));
+        let mut mirror = Mirror::with(&service, ALWAYS_ASKS);
+        let path = service.path(0);
         for user in [ANN, BOB, ANN, BOB] {
             mirror.text(&service.index(), &[&login(user)]);
             mirror.check(&path, &[&login(user)], &body);
@@ -105,7 +107,8 @@ fn a_refusal_in_the_background_ends_the_access() {
     for kind in KINDS {
         let service = Service::private(kind, b"file");
         let keys = format!("{ALWAYS_ASKS}stale_while_revalidate = '1h'\n");
-        let (mirror, user) = (Mirror::with(&service, &keys), login(BOB));
+        let mirror = Mirror::with(&service, &keys);
+        let user = login(BOB);
         let paths = [service.index(), service.path(0)];
         for path in paths.iter().chain(&paths) {
             mirror.text(path, &[&user]);
@@ -120,7 +123,8 @@ fn a_refusal_in_the_background_ends_the_access() {
 #[test]
 fn a_token_is_used_again_and_renewed_once_after_a_401() {
     let service = Service::private(Kind::Docker, b"layer");
-    let (mirror, user) = (Mirror::with(&service, ALWAYS_ASKS), login(ANN));
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    let user = login(ANN);
     let logins = || service.origin.count(|asked| asked.field("authorization") == Some(ANN));
     for expected in [1, 2] {
         for _ in 0..2 {

@@ -7,7 +7,8 @@ use crate::origins::service::ANN;
 
 #[test]
 fn a_file_of_an_index_with_json_only_is_verified() {
-    let (site, wheel) = (Site::start(), "/a-1-py3-none-any.whl");
+    let site = Site::start();
+    let wheel = "/a-1-py3-none-any.whl";
     let hash = sha256(b"right");
     site.origin.decides("/simple/a/", move |asked| match asked.field("accept") {
         Some(accept) if accept.contains("+json") => Reply::ok(format!(
@@ -24,10 +25,12 @@ fn a_file_of_an_index_with_json_only_is_verified() {
 
 #[test]
 fn the_credentials_of_a_route_open_other_pages_only_below_a_named_folder() {
-    let (site, file) = (Site::start(), tempfile::NamedTempFile::new().unwrap());
+    let site = Site::start();
+    let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "t0ken").unwrap();
     site.put("/whl/cu128/a/b/", &page("a-1.zip", ""));
-    let (url, file) = (site.origin.url(), file.path().display());
+    let url = site.origin.url();
+    let file = file.path().display();
     let route = |path, origin| {
         format!(
             "[[route]]\nmirror = 'pypi'\npath = '{path}'\norigin = '{url}{origin}'\ncredentials_file = '{file}'\n"
@@ -44,7 +47,8 @@ fn the_credentials_of_a_route_open_other_pages_only_below_a_named_folder() {
 
 #[test]
 fn cargo_is_told_the_login_that_the_node_wants_and_its_token_follows_the_link() {
-    let (index, files) = (Site::start(), Site::start());
+    let index = Site::start();
+    let files = Site::start();
     let file = tempfile::NamedTempFile::new().unwrap();
     // The password in `ANN`.
     std::fs::write(&file, "a").unwrap();
@@ -53,7 +57,8 @@ fn cargo_is_told_the_login_that_the_node_wants_and_its_token_follows_the_link() 
     index.put("/open/config.json", r#"{"dl":"/"}"#);
     index.put("/1/a", &format!(r#"{{"vers":"1.0.0","cksum":"{}"}}"#, sha256(b"crate")));
     files.put("/a/1.0.0/download", "crate");
-    let (route, file) = (index.route("crates"), file.path().display());
+    let route = index.route("crates");
+    let file = file.path().display();
     let text = format!(
         "private = ['/closed/']\n[[token]]\nfile = '{file}'\naccess = 'read'\n{route}allow_hosts = ['{}']\n\
          {route}path = '/own/'\ncredentials_file = '{file}'\n\

@@ -12,7 +12,8 @@ fn what_one_login_has_fetched_of_a_public_service_serves_everybody_in_an_outage(
     use Kind::{Crates, Docker, GitHub, Go, HuggingFace, HuggingFaceGit, Maven, Npm, PyPiOneHost};
     for kind in [HuggingFace, HuggingFaceGit, Docker, Npm, PyPiOneHost, Crates, Go, Maven, GitHub] {
         let service = Service::start(kind, b"file");
-        let (mirror, path) = (Mirror::of(&service), service.path(0));
+        let mirror = Mirror::of(&service);
+        let path = service.path(0);
         mirror.check(&path, &[&login(ANN)], b"file");
         wait_until("the name for everybody and the body are stored", || {
             let keys = mirror.keys();
@@ -41,7 +42,8 @@ fn a_public_file_is_downloaded_once_for_clients_with_and_without_a_login() {
     for (kind, keys) in [(Kind::Npm, ""), (Kind::Go, ""), (Kind::GitHub, ALWAYS_ASKS)] {
         for is_login_first in [true, false] {
             let service = Service::start(kind, b"file");
-            let (mirror, path) = (Mirror::with(&service, keys), service.path(0));
+            let mirror = Mirror::with(&service, keys);
+            let path = service.path(0);
             if is_login_first {
                 mirror.check(&path, &[&ann], b"file");
                 mirror.wait_for_keys("#body-", 1);
@@ -72,7 +74,8 @@ fn is_not_shared(secret: &'static str, etag: fn(&str) -> String) {
         let body = if asked.field("authorization").is_some() { secret } else { "public" };
         Reply::ok(body).with(etag(body))
     });
-    let (mirror, ann) = (site.mirror("github", ALWAYS_ASKS), login(ANN));
+    let mirror = site.mirror("github", ALWAYS_ASKS);
+    let ann = login(ANN);
     let [one, other] = ["a", "b"].map(|file| format!("/github/o/r/releases/download/1/{file}"));
     assert_eq!(mirror.text(&one, &[&ann]), secret);
     mirror.wait_for_keys("/1/a#", 3);
@@ -170,7 +173,8 @@ fn a_refused_login_gets_what_is_public_and_else_its_refusal() {
 #[test]
 fn a_404_without_a_login_does_not_hide_an_image_from_a_login_in_an_outage() {
     let service = Service::start(Kind::Docker, b"layer");
-    let (mirror, tag) = (Mirror::with(&service, ALWAYS_ASKS), "/v2/org/hidden/manifests/1");
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    let tag = "/v2/org/hidden/manifests/1";
     assert_eq!(mirror.get(tag, &[]).status, 404);
     wait_until("the 404 is stored", || !mirror.keys().is_empty());
     service.state().outage = Some(503);

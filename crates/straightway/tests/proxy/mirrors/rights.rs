@@ -50,10 +50,12 @@ fn a_host_in_the_path_does_not_reach_the_responses_of_another_route() {
 
 #[test]
 fn the_credentials_of_a_route_stay_below_the_path_of_its_origin() {
-    let (origin, file) = (Origin::start(), tempfile::NamedTempFile::new().unwrap());
+    let origin = Origin::start();
+    let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "t0ken").unwrap();
     origin.otherwise(|_| Reply::ok("zip"));
-    let (host, file) = (origin.address, file.path().display());
+    let host = origin.address;
+    let file = file.path().display();
     let route = format!(
         "[[route]]\nmirror = 'go'\norigin = 'http://{host}/open'\nallow_hosts = ['{host}']\ncredentials_file = '{file}'"
     );
@@ -79,7 +81,8 @@ fn check_access_ends(mirror: &Mirror, path: &str, origin: &mut Origin, refuse: i
 #[test]
 fn a_missing_link_ends_the_access() {
     let mut origin = Origin::start();
-    let (host, wheel) = (origin.address, "/files/demo-1.0.0-py3-none-any.whl");
+    let host = origin.address;
+    let wheel = "/files/demo-1.0.0-py3-none-any.whl";
     let link = format!("<a href=\"{wheel}#sha256={}\">demo</a>", sha256(b"file"));
     origin.answers("/own/simple/demo/", [page(link)]);
     origin.decides(wheel, |asked| match asked.field("authorization") {
@@ -96,8 +99,10 @@ fn a_missing_link_ends_the_access() {
 
 #[test]
 fn a_redirect_to_a_login_ends_the_access() {
-    let (mut service, other) = (Service::private(Kind::Go, b"file"), Origin::start());
-    let (mirror, path) = (Mirror::with(&service, ALWAYS_ASKS), service.path(0));
+    let mut service = Service::private(Kind::Go, b"file");
+    let other = Origin::start();
+    let mirror = Mirror::with(&service, ALWAYS_ASKS);
+    let path = service.path(0);
     let location = format!("location: https://{}/login", other.address);
     check_access_ends(&mirror, &path, &mut service.origin, |origin| {
         origin.answers(ZIP, [Reply::status(302).with(location.clone())]);
@@ -131,7 +136,8 @@ fn a_private_registry_asks_for_the_token_of_the_node_as_a_password() {
     let file = tempfile::NamedTempFile::new().unwrap();
     // The password in `ANN`.
     std::fs::write(&file, "a").unwrap();
-    let (file, route) = (file.path().display(), service.route());
+    let file = file.path().display();
+    let route = service.route();
     let text = format!("private = ['/v2/']\n[[token]]\nfile = '{file}'\naccess = 'read'\n{route}");
     let mirror = Mirror::start(&text, &SIZE);
     let refused = mirror.get("/v2/", &[]);
@@ -144,7 +150,9 @@ fn a_private_registry_asks_for_the_token_of_the_node_as_a_password() {
 
 #[test]
 fn a_private_path_needs_its_token_under_every_name() {
-    let (origin, backup, other) = (Origin::start(), Origin::start(), Origin::start());
+    let origin = Origin::start();
+    let backup = Origin::start();
+    let other = Origin::start();
     for server in [&origin, &other] {
         server.otherwise(|_| Reply::ok("{}").with("content-type: application/json"));
     }
@@ -185,7 +193,8 @@ fn a_private_path_needs_its_token_under_every_name() {
 
 #[test]
 fn uploads_and_purges_are_judged_under_every_name() {
-    let (origin, other) = (Origin::start(), Origin::start());
+    let origin = Origin::start();
+    let other = Origin::start();
     origin.otherwise(|_| Reply::status(202));
     let [url, second] = [&origin, &other].map(Origin::url);
     let [host, other] = [&url, &second].map(|url| url.replace("http://", ""));
@@ -204,8 +213,10 @@ fn uploads_and_purges_are_judged_under_every_name() {
          [[route]]\nmirror = 'docker'\norigin = '{url}'\nallow_hosts = ['{second}']\n"
     );
     let mirror = Mirror::start(&text, &SIZE);
-    let (reader, writer) = (["authorization: Bearer reader"], ["authorization: Bearer writer"]);
-    let (upload, manifest) = ("/npm/@corp%2fapp", "/v2/own/app/manifests/v1");
+    let reader = ["authorization: Bearer reader"];
+    let writer = ["authorization: Bearer writer"];
+    let upload = "/npm/@corp%2fapp";
+    let manifest = "/v2/own/app/manifests/v1";
     let elsewhere = format!("{manifest}?ns={other}");
     let typed = ["authorization: Bearer writer", "straightway-command: name"];
     for (method, target, fields, status) in [

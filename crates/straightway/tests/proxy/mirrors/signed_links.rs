@@ -9,7 +9,8 @@ const PAGE: &str = "/pypi/simple/a/";
 
 /// An index, the storage of its wheel, and its mirror.
 fn start(keys: &str) -> (Site, Site, Mirror) {
-    let (index, bucket) = (Site::start(), Site::start());
+    let index = Site::start();
+    let bucket = Site::start();
     let mirror =
         index.mirror("pypi", &format!("{keys}allow_hosts = ['{}']", bucket.origin.address));
     bucket.put(WHEEL, "wheel");
@@ -28,7 +29,8 @@ fn expired_link(mirror: &Mirror, bucket: &Site, fields: &[&str]) -> String {
 
 #[test]
 fn a_link_opens_its_file_until_the_index_refuses_the_client() {
-    let ((index, bucket, mirror), ann) = (start(ALWAYS_ASKS), login(ANN));
+    let (index, bucket, mirror) = start(ALWAYS_ASKS);
+    let ann = login(ANN);
     let link = expired_link(&mirror, &bucket, &[&ann]);
     assert_eq!(mirror.text(&link, &[&ann]), "wheel");
     for (of_index, status) in [(503, 200), (401, 403), (503, 403)] {
@@ -50,7 +52,8 @@ fn a_link_that_is_shown_to_others_does_not_open_the_file_of_a_login() {
 fn a_link_of_no_index_ends_when_its_storage_refuses_it() {
     let site = Site::start();
     site.put("/v1.zip", "zip");
-    let (mirror, link) = (site.mirror("pypi", ALWAYS_ASKS), "/pypi/v1.zip?Signature=1");
+    let mirror = site.mirror("pypi", ALWAYS_ASKS);
+    let link = "/pypi/v1.zip?Signature=1";
     assert_eq!(mirror.text(link, &[]), "zip");
     mirror.wait_for_keys("v1.zip", 1);
     site.origin.otherwise(|_| Reply::status(403));

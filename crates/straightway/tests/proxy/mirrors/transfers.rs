@@ -18,7 +18,8 @@ fn a_document_that_breaks_off_does_not_go_on_with_a_range_of_the_origin() {
         .with("etag: \"1\"");
     let (broken, hold) = whole.clone().held_at(300_000);
     service.origin.answers("/demo", [broken.cut_at(300_000), whole]);
-    let (mirror, expected) = (Mirror::of(&service), document("http://node.example/npm"));
+    let mirror = Mirror::of(&service);
+    let expected = document("http://node.example/npm");
     let mut response = mirror.open("/npm/demo", &[]);
     assert!(response.next(1000) == expected[..1000]);
     hold.release();
@@ -31,7 +32,8 @@ fn a_document_that_breaks_off_does_not_go_on_with_a_range_of_the_origin() {
 fn several_ranges_keep_their_boundary() {
     const BODY: &[u8] = &[7; 4096];
     let service = Service::start(Kind::AptByHash, BODY);
-    let (path, range) = (service.path(0), "range: bytes=0-1,4000-4001");
+    let path = service.path(0);
+    let range = "range: bytes=0-1,4000-4001";
     let multipart = |answer: Answer| {
         let content_type = answer.header("content-type").unwrap_or_default();
         let boundary = content_type.strip_prefix("multipart/byteranges; boundary=").unwrap();

@@ -203,7 +203,8 @@ fn a_hash_from_a_list_leads_to_its_file() {
 
 #[test]
 fn a_token_has_the_rights_at_the_node_of_the_client_that_got_it() {
-    let (hub, dir) = (Hub::start(), tempfile::tempdir().unwrap());
+    let hub = Hub::start();
+    let dir = tempfile::tempdir().unwrap();
     let (settings, login) = private(&hub, dir.path());
     let mut mirror = Mirror::start(&settings, &SIZE);
     assert_eq!(mirror.get(&token_path(&mirror, login), &[]).status, 401);
@@ -219,7 +220,8 @@ fn a_token_has_the_rights_at_the_node_of_the_client_that_got_it() {
 fn a_client_that_may_copy_files_gets_all_their_hashes() {
     let hub = Hub::start();
     let mirror = Mirror::start(&hub.route(), &SIZE);
-    let (path, login) = ("/huggingface/api/models/org/m/paths-info/main", READER.split_once(": "));
+    let path = "/huggingface/api/models/org/m/paths-info/main";
+    let login = READER.split_once(": ");
     let mut client = Client::connect(mirror.node.data).unwrap();
     let described = client.request("POST", path, login.as_slice(), Some(b"paths=small"));
     assert_eq!(described.unwrap().json()[0]["xetHash"], "small");

@@ -225,7 +225,8 @@ fn start_origin(script: Arc<Mutex<Vec<u8>>>) -> SocketAddr {
 fn check_framing(answer: &[u8], from_origin: &[u8]) {
     let about = answer.escape_ascii();
     let Some(end) = answer.windows(4).position(|four| four == b"\r\n\r\n") else { return };
-    let (head, body) = (String::from_utf8_lossy(&answer[..end]).to_lowercase(), &answer[end + 4..]);
+    let head = String::from_utf8_lossy(&answer[..end]).to_lowercase();
+    let body = &answer[end + 4..];
     let status = head.strip_prefix("http/1.1 ").unwrap_or_else(|| panic!("{about}"));
     if status.starts_with('1') {
         assert!(!status.starts_with("101"), "the client asked for no upgrade: {about}");

@@ -72,7 +72,8 @@ impl Front {
 
     /// Fetches a response, and waits until it is stored.
     pub fn keep(&self, origin: &Origin, target: &str) -> Answer {
-        let (answer, url) = (self.get(target, &[]), origin.url() + target);
+        let answer = self.get(target, &[]);
+        let url = origin.url() + target;
         let started = Instant::now();
         while !self.keys().contains(&url) {
             assert!(started.elapsed() < EVENT_TIMEOUT, "{url} is not stored: {answer:?}");

@@ -141,8 +141,10 @@ impl Kind {
 
     /// The release with this number and file, at the URLs of the origin and of the second server.
     pub fn release(self, number: usize, body: &[u8], urls: [&str; 2]) -> Release {
-        let (version, digest) = (format!("1.0.{number}"), sha256(body));
-        let (file, signed) = (Item::File(number, Vec::new()), Item::Signed(number, Vec::new()));
+        let version = format!("1.0.{number}");
+        let digest = sha256(body);
+        let file = Item::File(number, Vec::new());
+        let signed = Item::Signed(number, Vec::new());
         let sha1 = || HEXLOWER.encode(&sha1::Sha1::digest(body));
         let jar = format!("/org/demo/{version}/demo-{version}.jar");
         let (path, item) = match self {
@@ -193,9 +195,10 @@ impl Kind {
 
     /// A release whose index has its link and its digest.
     fn linked(self, number: usize, body: &[u8], [origin, files]: [&str; 2]) -> Release {
-        let (version, digest) = (format!("1.0.{number}"), sha256(body));
-        let (file, wheel) =
-            (Item::File(number, Vec::new()), format!("demo-{version}-py3-none-any.whl"));
+        let version = format!("1.0.{number}");
+        let digest = sha256(body);
+        let file = Item::File(number, Vec::new());
+        let wheel = format!("demo-{version}-py3-none-any.whl");
         let anchor = |link: &str| format!("<a href=\"{link}#sha256={digest}\">{wheel}</a>");
         match self {
             Self::Crates => {
@@ -212,7 +215,8 @@ impl Kind {
                         r#"{{"dist":{{"tarball":"{root}{own}","integrity":"sha512-{integrity}"}}}}"#
                     )
                 };
-                let (entry, mention) = (dist(origin), dist("http://node.example/npm"));
+                let entry = dist(origin);
+                let mention = dist("http://node.example/npm");
                 let items =
                     vec![(format!("/demo/{version}"), json(entry.clone())), (own.clone(), file)];
                 Release { path: self.at_node(&own), mention, entry, items }
@@ -235,7 +239,8 @@ impl Kind {
             }
             _ => {
                 let own = format!("/files/{wheel}");
-                let (path, entry) = (self.at_node(&own), anchor(&format!("{origin}{own}")));
+                let path = self.at_node(&own);
+                let entry = anchor(&format!("{origin}{own}"));
                 Release { mention: anchor(&path), entry, path, items: vec![(own, file)] }
             }
         }

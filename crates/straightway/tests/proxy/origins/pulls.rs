@@ -124,7 +124,8 @@ impl Puller {
     }
 
     fn fetch(&self, release: &Release, version: &str) -> Result<Pulled, String> {
-        let (name, mut pulled) = (&release.name, Pulled::default());
+        let name = &release.name;
+        let mut pulled = Pulled::default();
         let unlisted = || format!("{} does not list {version}", release.pointer());
         match release.source {
             Source::Hub => self.model(name, version, &mut pulled)?,

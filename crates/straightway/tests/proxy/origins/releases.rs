@@ -120,8 +120,9 @@ impl Services {
     /// Publishes the next release of a name. Models and images get `org/` before it.
     pub fn publish(&self, source: Source, name: &str) -> Release {
         let owner = if matches!(source, Source::Hub | Source::Registry) { "org/" } else { "" };
-        let (name, version, path) = (format!("{owner}{name}"), String::new(), String::new());
-        let mut release = Release { source, name, number: 0, version, path };
+        let name = format!("{owner}{name}");
+        let mut release =
+            Release { source, name, number: 0, version: String::new(), path: String::new() };
         release.number = self.listed_with(&release).last().map_or(0, |(last, _)| last.number + 1);
         let local = if source == Source::Cuda { "+cu128" } else { "" };
         release.version = format!("1.0.{}{local}", release.number);
@@ -182,7 +183,8 @@ impl Services {
     }
 
     fn write_list(&self, release: &Release) {
-        let (name, listed) = (&release.name, self.listed_with(release));
+        let name = &release.name;
+        let listed = self.listed_with(release);
         let texts = listed.iter().filter_map(|(_, entry)| entry.as_str());
         match release.source {
             Source::Hub => {}
@@ -215,7 +217,8 @@ impl Services {
     }
 
     fn push_model(&self, release: &mut Release) -> Value {
-        let (name, weights) = (&release.name, release.payload());
+        let name = &release.name;
+        let weights = release.payload();
         let config = json!({ "name": name, "release": release.number }).to_string();
         let commit =
             self.hub.push_model(name, &[("config.json", config.as_bytes()), ("weights", &weights)]);
@@ -246,7 +249,9 @@ impl Services {
     }
 
     fn push_tarball(&self, release: &mut Release) -> Value {
-        let (name, version, body) = (&release.name, &release.version, release.payload());
+        let name = &release.name;
+        let version = &release.version;
+        let body = release.payload();
         let target = format!("/{name}/-/{name}-{version}.tgz");
         let integrity = format!("sha512-{}", STANDARD.encode(sha2::Sha512::digest(&body)));
         let dist = json!({ "tarball": self.npm.origin.url() + &target, "integrity": integrity, "unknown": [version] });
@@ -258,7 +263,9 @@ impl Services {
     }
 
     fn push_image(&self, release: &mut Release) -> Value {
-        let (name, version, payload) = (&release.name, &release.version, release.payload());
+        let name = &release.name;
+        let version = &release.version;
+        let payload = release.payload();
         let blob = |media_type, body: &[u8]| self.put(name, "blobs", media_type, body, &[]);
         // The layer for amd64 is the payload, and each other layer has its role after that.
         let manifest = |role: &str| {
@@ -276,7 +283,8 @@ impl Services {
             descriptor["platform"] = json!({ "os": os, "architecture": architecture });
             descriptor
         };
-        let (amd64, arm64) = (platform("", "linux", "amd64"), platform("arm", "linux", "arm64"));
+        let amd64 = platform("", "linux", "amd64");
+        let arm64 = platform("arm", "linux", "arm64");
         let mut attestation = platform("attestation", "unknown", "unknown");
         attestation["annotations"] = json!({
             "vnd.docker.reference.type": "attestation-manifest",
@@ -300,7 +308,8 @@ impl Services {
     }
 
     fn put_manifest(&self, name: &str, manifest: &Value, tags: &[&str]) -> Value {
-        let (media_type, body) = (manifest["mediaType"].as_str().unwrap(), manifest.to_string());
+        let media_type = manifest["mediaType"].as_str().unwrap();
+        let body = manifest.to_string();
         let descriptor = self.put(name, "manifests", media_type, body.as_bytes(), tags);
         self.put_referrers(name, &descriptor, &[]);
         descriptor

@@ -65,7 +65,8 @@ pub enum Login {
 impl Service {
     /// A public service whose first release has this file.
     pub fn start(kind: Kind, body: &[u8]) -> Self {
-        let (origin, files) = (Origin::start(), Origin::start());
+        let origin = Origin::start();
+        let files = Origin::start();
         let state = Arc::new(Mutex::new(State {
             login: if kind == Kind::Docker { Login::Token } else { Login::Basic },
             origin_url: origin.url(),
@@ -94,7 +95,9 @@ impl Service {
 
     /// The table of the configuration file for its mirror.
     pub fn route(&self) -> String {
-        let (preset, origin, files) = (self.kind.preset(), self.origin.url(), self.files.address);
+        let preset = self.kind.preset();
+        let origin = self.origin.url();
+        let files = self.files.address;
         format!(
             "[[route]]\nmirror = {preset:?}\norigin = {origin:?}\nallow_hosts = [\"{files}\"]\n"
         )
@@ -149,7 +152,9 @@ impl Service {
 
     /// Publishes a release as soon as the origin has answered the next request for this path.
     pub fn publish_after(&self, path: &str, body: &[u8]) {
-        let (kind, state, body) = (self.kind, self.state.clone(), Mutex::new(Some(body.to_vec())));
+        let kind = self.kind;
+        let state = self.state.clone();
+        let body = Mutex::new(Some(body.to_vec()));
         self.origin.decides(path, move |asked| {
             let mut state = state.lock().unwrap();
             let reply = state.at_origin(asked);
@@ -265,7 +270,9 @@ impl State {
         let is_current = asked.field("if-range").is_none_or(|known| known == tag);
         // As most stores do, it ignores several ranges.
         let range = asked.field("range").filter(|range| is_current && !range.contains(','));
-        let (len, mut body, mut content_range) = (whole.len(), whole.to_vec(), None);
+        let len = whole.len();
+        let mut body = whole.to_vec();
+        let mut content_range = None;
         if let Some((first, last)) = range.and_then(|range| range["bytes=".len()..].split_once('-'))
         {
             let first: usize = first.parse().unwrap();

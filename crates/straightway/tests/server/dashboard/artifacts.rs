@@ -130,7 +130,8 @@ async fn kinds_and_sorting_cover_more_rows_than_the_default_limit() {
 #[tokio::test]
 async fn an_offline_node_says_so_shows_its_disks_and_offers_no_fetch() {
     let Some(browser) = Browser::start().await else { return };
-    let (registry, dir) = (registry(), tempfile::tempdir().expect("a folder"));
+    let registry = registry();
+    let dir = tempfile::tempdir().expect("a folder");
     let mirror = format!("docker=http://{}", registry.address);
     let [first, second] = ["first", "<img src=x>"].map(|name| dir.path().join(name));
     let second = second.to_str().expect("text");

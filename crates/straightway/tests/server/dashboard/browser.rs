@@ -231,7 +231,8 @@ impl Browser {
 
 /// JavaScript for the first visible element that contains a text.
 fn visible(selector: &str, text: &str) -> String {
-    let (selector, text) = (json!(selector), json!(text));
+    let selector = json!(selector);
+    let text = json!(text);
     format!(
         "[...document.querySelectorAll({selector})].find((e) => e.checkVisibility() && e.textContent.includes({text}))"
     )

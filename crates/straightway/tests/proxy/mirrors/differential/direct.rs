@@ -5,7 +5,8 @@ use crate::origins::Incoming;
 use crate::process::Answer;
 
 pub(super) fn fetch(url: &str, ask: Ask) -> Answer {
-    let (mut url, mut authorization) = (url.to_owned(), ask.user.map(login));
+    let mut url = url.to_owned();
+    let mut authorization = ask.user.map(login);
     let mut has_token = false;
     loop {
         // The signatures of the stand-in hold only for `GET`.
@@ -32,7 +33,8 @@ pub(super) fn fetch(url: &str, ask: Ask) -> Answer {
 }
 
 fn get<'a>(url: &str, fields: impl IntoIterator<Item = &'a str>) -> Answer {
-    let ((host, target), fields) = (split(url), Vec::from_iter(fields));
+    let (host, target) = split(url);
+    let fields = Vec::from_iter(fields);
     Incoming::open(host.parse().unwrap(), "GET", target, &fields).unwrap().whole().unwrap()
 }
 

@@ -41,8 +41,8 @@ fn repositories_of_files_answer_the_same_through_the_node() {
 
 fn seeds() -> std::ops::Range<u64> {
     let setting = |name, usual| std::env::var(name).map_or(usual, |text| text.parse().unwrap());
-    let (first, count): (u64, u64) =
-        (setting("MODEL_SEED", 0), setting("MODEL_SCENARIOS", rounds(2, 4)));
+    let first: u64 = setting("MODEL_SEED", 0);
+    let count: u64 = setting("MODEL_SCENARIOS", rounds(2, 4));
     first..first + count
 }
 
@@ -98,7 +98,8 @@ fn run(scenario: &Scenario) -> Result<(), Vec<String>> {
 
 /// Also returns a line for the history.
 fn ask_both(service: &Service, mirror: &Mirror, ask: Ask) -> (Outcome, String) {
-    let (kind, origin) = (service.kind, service.origin.url());
+    let kind = service.kind;
+    let origin = service.origin.url();
     let at_origin = |path: &str| (origin.clone() + path, kind.at_node(path));
     let (url, path) = match ask.wanted {
         Wanted::Index => at_origin(kind.index()),
@@ -108,8 +109,10 @@ fn ask_both(service: &Service, mirror: &Mirror, ask: Ask) -> (Outcome, String) {
         Wanted::Branch => at_origin("/org/demo/resolve/main/weights"),
         Wanted::File(release) => (service.url(release), service.path(release)),
     };
-    let (url, path) = (ask.spelling.of(&url), ask.spelling.of(&path));
-    let (mut fields, before) = (Vec::from_iter(ask.range.map(str::to_owned)), service.downloads());
+    let url = ask.spelling.of(&url);
+    let path = ask.spelling.of(&path);
+    let mut fields = Vec::from_iter(ask.range.map(str::to_owned));
+    let before = service.downloads();
     fields.extend(ask.user.map(super::node::login));
     let fields: Vec<_> = fields.iter().map(String::as_str).collect();
     let through_node = mirror.request(ask.method, &path, &fields);

@@ -34,8 +34,15 @@ pub(super) struct Oracle<'a> {
 
 impl<'a> Oracle<'a> {
     pub(super) fn new(scenario: &'a Scenario, service: &'a Service) -> Self {
-        let (fetched, downloaded, granted) = (HashSet::new(), HashSet::new(), HashSet::new());
-        Self { scenario, service, newest: 0, uploaded: 0, fetched, downloaded, granted }
+        Self {
+            scenario,
+            service,
+            newest: 0,
+            uploaded: 0,
+            fetched: HashSet::new(),
+            downloaded: HashSet::new(),
+            granted: HashSet::new(),
+        }
     }
 
     /// Returns its number.
@@ -54,7 +61,8 @@ impl<'a> Oracle<'a> {
     pub(super) fn judge(&mut self, ask: Ask, outcome: &Outcome) -> Result<(), String> {
         let Outcome { direct, through_node: node, downloads, is_outage } = outcome;
         // That a user's content is public, the node learns in the background, and so not by a certain step.
-        let (who, was_public) = (ask.user, self.fetched.contains(&(ask.wanted, None)));
+        let who = ask.user;
+        let was_public = self.fetched.contains(&(ask.wanted, None));
         let was_fetched = was_public || self.fetched.contains(&(ask.wanted, who));
         let demand = |holds: bool, what: &str| holds.then_some(()).ok_or_else(|| what.to_owned());
         if direct.status >= 400 {

@@ -63,7 +63,9 @@ impl Spelling {
         let name = path.trim_end_matches('/').rfind('/').unwrap() + 1;
         let (folder, name) = path.split_at(name);
         let at = name.find([':', '_', '-']).unwrap_or(name.len() - 2);
-        let (before, byte, behind) = (&name[..at], name.as_bytes()[at], &name[at + 1..]);
+        let before = &name[..at];
+        let byte = name.as_bytes()[at];
+        let behind = &name[at + 1..];
         match self {
             Self::Plain => path.to_owned(),
             Self::UpperEscape => format!("{folder}{before}%{byte:02X}{behind}"),
@@ -77,8 +79,10 @@ impl Scenario {
     /// Four seeds in a row have each combination of a private service and a lifetime.
     pub(super) fn generate(kind: Kind, seed: u64) -> Self {
         let random = &mut Random::new(seed << 8 | kind as u64);
-        let (is_private, always_asks) = (seed & 1 != 0, seed & 2 == 0);
-        let (mut releases, mut is_down) = (1, false);
+        let is_private = seed & 1 != 0;
+        let always_asks = seed & 2 == 0;
+        let mut releases = 1;
+        let mut is_down = false;
         let mut next = || match (random.below(20), upload(kind)) {
             (0, Some(upload)) if !is_down => {
                 releases += 1;

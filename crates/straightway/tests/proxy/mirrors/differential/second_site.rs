@@ -52,7 +52,8 @@ fn wheels_of_three_indexes_are_installed_the_same_at_a_second_site() {
 /// Four seeds in a row have each combination of other origins and a keep at the second site.
 fn compare(sources: &[Source], seed: u64) {
     println!("MODEL_SEED={seed}");
-    let (services, others) = (Services::start(), Services::start());
+    let services = Services::start();
+    let others = Services::start();
     let first = Site::connected(&services.routes());
     let mut random = Random::new(seed << 8 | sources[0] as u64);
     let pulls = use_first_site(&services, &first, sources, &mut random);
@@ -129,7 +130,8 @@ fn keep(site: &Site, release: &Release) {
 }
 
 fn repeat(site: &Site, pull: &Pull, all: &[Pull]) {
-    let (release, client) = (&pull.release, site.client());
+    let release = &pull.release;
+    let client = site.client();
     let related = || all.iter().filter(|other| other.release.pointer() == release.pointer());
     if pull.names_version {
         assert_eq!(site.serves(release), pull.pulled);
