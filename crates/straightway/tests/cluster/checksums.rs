@@ -65,7 +65,9 @@ fn a_stored_file_is_not_hashed_again_for_other_members_their_copies_or_a_restart
             if restarts {
                 (0..3).for_each(|at| nodes.kill(at));
                 (0..3).for_each(|at| nodes.restart(at));
-                nodes.wait_for("all are ready", |own| (0..3).all(|at| own.ready(at) == Some(200)));
+                nodes.wait_for("all are ready", |cluster| {
+                    (0..3).all(|at| cluster.ready(at) == Some(200))
+                });
                 nodes.wait_until_all_hear_each_other();
             }
             let before = hashed_bytes(nodes);
@@ -109,8 +111,9 @@ fn damage_between_members_is_neither_delivered_nor_copied() {
             for at in 0..3 {
                 // A transfer with damaged bytes may still be under way.
                 nodes.wait_for("a whole download", |nodes| {
-                    let answer = nodes.client(at).get(path).ok().filter(|own| own.status == 200);
-                    answer.inspect(|own| assert!(own.body == file, "at {at}")).is_some()
+                    let answer =
+                        nodes.client(at).get(path).ok().filter(|answer| answer.status == 200);
+                    answer.inspect(|answer| assert!(answer.body == file, "at {at}")).is_some()
                 });
             }
             // A damaged copy would have had the file removed and fetched again.

@@ -71,11 +71,11 @@ fn a_stopping_leader_hands_over() {
     let load = Load::start(&nodes, &[0, 1, 2], 1);
     warm_up(&load, &[0, 1, 2]);
 
-    let told = Instant::now();
+    let since = Instant::now();
     nodes.signal(leader, "TERM");
     let mut node = nodes.nodes[leader].take().expect("it runs");
     let status = node.child.wait().expect("it ends");
-    let ended = told.elapsed();
+    let ended = since.elapsed();
     // No election timeout is needed, because another node already leads when the old leader exits.
     let heir = others(leader)
         .into_iter()
@@ -83,7 +83,7 @@ fn a_stopping_leader_hands_over() {
     assert_eq!(status.code(), Some(0), "{}", nodes.log(leader));
     assert!(heir.is_some(), "there is no new leader after the old one was stopped");
     let resumed: Vec<_> =
-        others(leader).into_iter().map(|at| load.wait(at, told, 1) - told).collect();
+        others(leader).into_iter().map(|at| load.wait(at, since, 1) - since).collect();
     println!("leader told to stop: ended after {ended:?}; writes on the others after {resumed:?}");
 
     nodes.restart(leader);

@@ -67,8 +67,8 @@ fn a_remote_object_supports_conditions_and_ranges_and_is_fetched_once() {
         let answer = ask(&nodes, OTHER, "GET", "/film", &[("range", range)]);
         assert_eq!(answer.status, 206, "{range}");
         assert!(answer.body == body[from..to], "{range}");
-        let told = format!("bytes {from}-{}/3000000", to - 1);
-        assert_eq!(answer.header("content-range"), Some(told.as_str()));
+        let content_range = format!("bytes {from}-{}/3000000", to - 1);
+        assert_eq!(answer.header("content-range"), Some(content_range.as_str()));
         assert_eq!(answer.header("etag"), Some(etag.as_str()));
     }
     assert!(!nodes.holds(OTHER, "/film"));

@@ -216,13 +216,16 @@ fn judge_looks(at: usize, key: &Key) -> usize {
     let mut stale = 0;
     for look in &key.looks {
         // The earliest time at which the value was certainly stored: its PUT was answered, or a client had read it.
-        let by_then = key.history.iter().filter_map(|one| match one.action {
-            Action::Put { value, .. } | Action::Get(Some(value)) if value == look.value => one.end,
+        let by_then = key.history.iter().filter_map(|operation| match operation.action {
+            Action::Put { value, .. } | Action::Get(Some(value)) if value == look.value => {
+                operation.end
+            }
             _ => None,
         });
         let Some(there) = by_then.min() else { continue };
-        let before =
-            |one: &&Operation| one.call > there && one.end.is_some_and(|end| end < look.call);
+        let before = |operation: &&Operation| {
+            operation.call > there && operation.end.is_some_and(|end| end < look.call)
+        };
         for later in key.history.iter().filter(before) {
             assert!(
                 !matches!(later.action, Action::Remove { .. }),
@@ -230,16 +233,17 @@ fn judge_looks(at: usize, key: &Key) -> usize {
                 path(at)
             );
         }
-        let replaced = |one: Operation| matches!(one.action, Action::Put { .. });
-        stale += usize::from(key.history.iter().filter(before).any(|one| replaced(*one)));
+        let replaced = |operation: Operation| matches!(operation.action, Action::Put { .. });
+        stale +=
+            usize::from(key.history.iter().filter(before).any(|operation| replaced(*operation)));
     }
     stale
 }
 
 fn show(key: &Key) -> String {
     let mut history = key.history.clone();
-    history.sort_by_key(|one| one.call);
-    let lines: Vec<_> = history.iter().map(|one| format!("{one:?}")).collect();
+    history.sort_by_key(|operation| operation.call);
+    let lines: Vec<_> = history.iter().map(|operation| format!("{operation:?}")).collect();
     lines.join("\n")
 }
 
@@ -287,7 +291,7 @@ fn histories_of_killed_and_stopped_nodes_are_linearizable() {
                 other => panic!("{}: {other:?}\n{}", path(at), show(&key)),
             }
             operations += key.history.len();
-            unknown += key.history.iter().filter(|one| one.end.is_none()).count();
+            unknown += key.history.iter().filter(|operation| operation.end.is_none()).count();
             looks += key.looks.len();
             stale += judge_looks(at, &key);
         }

@@ -30,13 +30,13 @@ fn fill_as(folder: &Path, at: usize, (size, tag): (&str, &str), paths: &[(&str, 
 #[test]
 fn a_first_node_brings_its_cache_along_and_one_that_joins_does_not() {
     let folder = tempfile::tempdir().expect("a folder");
-    let own = [("/own/small", 10), ("/own/large", 3_000_000), ("/own/empty", 0)];
-    fill(folder.path(), 0, &own);
+    let uploads = [("/own/small", 10), ("/own/large", 3_000_000), ("/own/empty", 0)];
+    fill(folder.path(), 0, &uploads);
     fill(folder.path(), 2, &[("/theirs", 10_000), ("/own/small", 20)]);
     let there = Setup { folder: Some(folder.path().to_owned()), ..Setup::default() };
     let mut nodes = Nodes::start_as(3, &[], vec![there.clone(), Setup::default(), there]);
     let served = |nodes: &Nodes, at: usize| {
-        for (path, len) in own {
+        for (path, len) in uploads {
             let answer = nodes.get(at, path, &[("consistency", "linearizable")]);
             assert_eq!(answer.status, 200, "{path} from node {at}");
             assert!(answer.body == body_of(path, 1, len), "{path} from node {at}");
@@ -55,7 +55,7 @@ fn a_first_node_brings_its_cache_along_and_one_that_joins_does_not() {
     nodes.kill(0);
     nodes.restart(0);
     nodes.wait_for("it is ready", |nodes| nodes.ready(0) == Some(200));
-    for (path, _) in own {
+    for (path, _) in uploads {
         nodes.assert_gone(0, path, &[]);
     }
 }
@@ -90,8 +90,8 @@ fn objects_that_cannot_be_imported_are_dropped_for_good() {
 fn an_interrupted_import_is_resumed() {
     let folder = tempfile::tempdir().expect("a folder");
     let paths: Vec<_> = (0..300).map(|n| format!("/own/{n}")).collect();
-    let own: Vec<_> = paths.iter().map(|path| (path.as_str(), 100_000)).collect();
-    fill(folder.path(), 0, &own);
+    let uploads: Vec<_> = paths.iter().map(|path| (path.as_str(), 100_000)).collect();
+    fill(folder.path(), 0, &uploads);
     let log = folder.path().join("first.log");
     let flags = ["--cluster", "--cluster-listen", "127.0.0.1:0", "--size", "256MiB"];
     let mut command = Node::command(&folder.path().join("node0.cache"), &flags);
@@ -110,7 +110,7 @@ fn an_interrupted_import_is_resumed() {
     let there = Setup { folder: Some(folder.path().to_owned()), ..Setup::default() };
     let nodes = Nodes::start_as(1, &[], vec![there]);
     let mut client = nodes.client(0);
-    for (path, len) in own {
+    for (path, len) in uploads {
         let answer = client.get(path).expect("an answer");
         assert_eq!(answer.status, 200, "{path}");
         assert!(answer.body == body_of(path, 1, len), "{path}");
@@ -121,13 +121,13 @@ fn an_interrupted_import_is_resumed() {
 fn evictions_during_the_import_of_a_full_cache_are_reported() {
     let folder = tempfile::tempdir().expect("a folder");
     let paths: Vec<_> = (0..40).map(|n| format!("/own/{n}")).collect();
-    let own: Vec<_> = paths.iter().map(|path| (path.as_str(), 1_000_000)).collect();
-    fill_as(folder.path(), 0, ("32MiB", "old"), &own);
+    let uploads: Vec<_> = paths.iter().map(|path| (path.as_str(), 1_000_000)).collect();
+    fill_as(folder.path(), 0, ("32MiB", "old"), &uploads);
     let there = Setup { folder: Some(folder.path().to_owned()), size: "32MiB", ..Setup::default() };
     let nodes = Nodes::start_as(1, &[], vec![there]);
     assert!(nodes.log(0).contains("were evicted while the others were copied"), "{}", nodes.log(0));
     let mut client = nodes.client(0);
-    for (path, len) in own {
+    for (path, len) in uploads {
         // An object that was evicted after its import gets 503 until the eviction is noticed, which this request causes.
         nodes.wait_for("it is there, or known to be gone", |_| {
             let answer = client.get(path).expect("an answer");

@@ -156,8 +156,9 @@ fn keeps_outlast_a_start_without_the_disk_and_a_move_to_another_cluster() {
     let ticket = former.ticket(0);
     former.push(&["--join", &ticket]);
     former.kill(1);
-    former
-        .wait_for("the other one is missed", |own| own.stats(0)["health"]["status"] == "degraded");
+    former.wait_for("the other one is missed", |cluster| {
+        cluster.stats(0)["health"]["status"] == "degraded"
+    });
     warm(&former, 0, "model", FILES);
     origin.otherwise(|_| Reply::status(404));
     former.nodes[0].take().unwrap().child.terminate();

@@ -61,9 +61,9 @@ pub fn check(history: &[Operation]) -> Verdict {
         .iter()
         .copied()
         // A look-up without an answer says nothing.
-        .filter(|one| one.end.is_some() || !matches!(one.action, Action::Get(_)))
+        .filter(|operation| operation.end.is_some() || !matches!(operation.action, Action::Get(_)))
         .collect();
-    operations.sort_by_key(|one| one.call);
+    operations.sort_by_key(|operation| operation.call);
     let mut search = Search {
         done: vec![0; operations.len().div_ceil(64)],
         operations: &operations,
@@ -102,13 +102,13 @@ impl Search<'_> {
         let mut earliest_end = u64::MAX;
         let mut next = Vec::new();
         for at in first..self.operations.len() {
-            let one = self.operations[at];
-            if one.call > earliest_end {
+            let operation = self.operations[at];
+            if operation.call > earliest_end {
                 break;
             }
             if !self.is_done(at) {
                 next.push(at);
-                earliest_end = earliest_end.min(one.end.unwrap_or(u64::MAX));
+                earliest_end = earliest_end.min(operation.end.unwrap_or(u64::MAX));
             }
         }
         let call = |at: &usize| self.operations[*at].call <= earliest_end;
@@ -268,13 +268,14 @@ mod tests {
 
     /// All orders, tried one by one.
     fn exhaustive(left: &[Operation], state: Value) -> bool {
-        left.iter().all(|one| one.end.is_none())
+        left.iter().all(|operation| operation.end.is_none())
             || (0..left.len()).any(|at| {
-                let one = left[at];
-                let free = left.iter().all(|other| other.end.is_none_or(|end| end >= one.call));
+                let operation = left[at];
+                let free =
+                    left.iter().all(|other| other.end.is_none_or(|end| end >= operation.call));
                 let mut rest = left.to_vec();
                 rest.remove(at);
-                free && one.action.apply(state).is_some_and(|after| exhaustive(&rest, after))
+                free && operation.action.apply(state).is_some_and(|after| exhaustive(&rest, after))
             })
     }
 
@@ -303,7 +304,9 @@ mod tests {
             let answered: Vec<_> = history
                 .iter()
                 .copied()
-                .filter(|one| one.end.is_some() || !matches!(one.action, Action::Get(_)))
+                .filter(|operation| {
+                    operation.end.is_some() || !matches!(operation.action, Action::Get(_))
+                })
                 .collect();
             let expected = exhaustive(&answered, None);
             assert_eq!(check(&history) == Verdict::Linearizable, expected, "{history:?}");
@@ -349,7 +352,8 @@ mod tests {
         for _ in 0..20 {
             let mut history = long_history(&mut random, 500);
             good(&history);
-            let end = history.iter().filter_map(|one| one.end).max().expect("some ended");
+            let end =
+                history.iter().filter_map(|operation| operation.end).max().expect("some ended");
             history.push(op(end + 1, end + 2, put(9000)));
             history.push(op(end + 3, end + 4, REMOVE));
             good(&history);

@@ -69,22 +69,23 @@ fn each_response_is_listed_and_counted_once_and_a_silent_member_is_named() {
         assert_eq!(listed(&nodes, at, limit), expected, "pages of {limit}");
     }
 
-    let said = |words: &[&str]| {
+    let stdout_of = |words: &[&str]| {
         let output = nodes.cli(0, words);
-        let [out, errors] = [output.stdout, output.stderr].map(|it| String::from_utf8(it).unwrap());
+        let [out, errors] =
+            [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         (output.status.code(), out, errors)
     };
-    assert_eq!(said(&["ls", "/r/small"]).1.lines().count(), 3);
-    assert_eq!(said(&["rm", "/r/never"]).0, Some(1));
-    assert_eq!(said(&["rm", "/r/small1"]).1, "/r/small1: removed\n");
-    assert_eq!(said(&["purge", "--key", "/r/small2"]).1, "1 object purged\n");
-    assert_eq!(said(&["purge", "--prefix", "/r/large"]).1, "60 objects purged\n");
+    assert_eq!(stdout_of(&["ls", "/r/small"]).1.lines().count(), 3);
+    assert_eq!(stdout_of(&["rm", "/r/never"]).0, Some(1));
+    assert_eq!(stdout_of(&["rm", "/r/small1"]).1, "/r/small1: removed\n");
+    assert_eq!(stdout_of(&["purge", "--key", "/r/small2"]).1, "1 object purged\n");
+    assert_eq!(stdout_of(&["purge", "--prefix", "/r/large"]).1, "60 objects purged\n");
     assert_eq!(nodes.purge(1, r#"{"tag": "t"}"#).unwrap(), (200, json!({ "purged": 3 })));
 
     let leader = nodes.wait_for_leader();
     let silent = if leader == 1 { 2 } else { 1 };
     nodes.signal(silent, "STOP");
-    let (code, keys, warning) = said(&["ls"]);
+    let (code, keys, warning) = stdout_of(&["ls"]);
     assert_eq!((code, keys.lines().count()), (Some(0), 3), "{keys}");
     assert!(warning.contains(&format!("(node{silent}) are not listed")), "{warning}");
     let (_, answer) = nodes.purge(0, r#"{"all": true}"#).unwrap();

@@ -27,7 +27,7 @@ pub struct Acknowledged {
 }
 
 #[derive(Default)]
-struct Told {
+struct Progress {
     stopped: bool,
     /// The address of each node, or `None` for a node that must get no requests.
     addresses: Vec<Option<SocketAddr>>,
@@ -40,16 +40,16 @@ struct Told {
 
 /// The clients. Each stays with its node.
 pub struct Load {
-    told: Arc<Mutex<Told>>,
+    progress: Arc<Mutex<Progress>>,
     writers: Vec<JoinHandle<()>>,
 }
 
 impl Load {
-    /// Starts `each` clients for each of these nodes.
-    pub fn start(nodes: &Nodes, at: &[usize], each: usize) -> Self {
-        let mut load = Self { told: Arc::default(), writers: Vec::new() };
+    /// Starts `writers_per_node` clients for each of these nodes.
+    pub fn start(nodes: &Nodes, at: &[usize], writers_per_node: usize) -> Self {
+        let mut load = Self { progress: Arc::default(), writers: Vec::new() };
         for &at in at {
-            load.add(nodes, at, each);
+            load.add(nodes, at, writers_per_node);
         }
         load
     }
@@ -58,35 +58,35 @@ impl Load {
     pub fn add(&mut self, nodes: &Nodes, at: usize, count: usize) {
         self.moved(nodes, at);
         for _ in 0..count {
-            let told = self.told.clone();
+            let progress = self.progress.clone();
             let name = self.writers.len();
-            self.writers.push(std::thread::spawn(move || write(&told, at, name)));
+            self.writers.push(std::thread::spawn(move || write(&progress, at, name)));
         }
     }
 
     /// A node has been started anew: it listens elsewhere.
     pub fn moved(&self, nodes: &Nodes, at: usize) {
-        let mut told = lock(&self.told);
-        if told.addresses.len() <= at {
-            told.addresses.resize(at + 1, None);
+        let mut progress = lock(&self.progress);
+        if progress.addresses.len() <= at {
+            progress.addresses.resize(at + 1, None);
         }
-        told.addresses[at] = nodes.nodes[at].as_ref().map(|node| node.data);
+        progress.addresses[at] = nodes.nodes[at].as_ref().map(|node| node.data);
     }
 
     /// A node is not written to any more.
     pub fn leave(&self, at: usize) {
-        lock(&self.told).addresses[at] = None;
+        lock(&self.progress).addresses[at] = None;
     }
 
     /// Waits until `at` has acknowledged `count` objects that were sent after `since`; when it did so first.
     pub fn wait(&self, at: usize, since: Instant, count: usize) -> Instant {
         let deadline = Instant::now() + PATIENCE;
         loop {
-            let mut answered: Vec<_> = lock(&self.told)
+            let mut answered: Vec<_> = lock(&self.progress)
                 .acknowledged
                 .iter()
-                .filter(|one| one.node == at && one.sent > since)
-                .map(|one| one.answered)
+                .filter(|write| write.node == at && write.sent > since)
+                .map(|write| write.answered)
                 .collect();
             if answered.len() >= count {
                 answered.sort_unstable();
@@ -100,37 +100,37 @@ impl Load {
 
     /// Stops the clients, and returns all acknowledged objects.
     pub fn stop(self) -> Vec<Acknowledged> {
-        lock(&self.told).stopped = true;
+        lock(&self.progress).stopped = true;
         for writer in self.writers {
             writer.join().expect("a client does not panic");
         }
-        let mut told = lock(&self.told);
-        assert!(told.odd.is_empty(), "{:?}", told.odd);
+        let mut progress = lock(&self.progress);
+        assert!(progress.odd.is_empty(), "{:?}", progress.odd);
         println!(
             "{} objects acknowledged, {} requests failed",
-            told.acknowledged.len(),
-            told.failed
+            progress.acknowledged.len(),
+            progress.failed
         );
-        std::mem::take(&mut told.acknowledged)
+        std::mem::take(&mut progress.acknowledged)
     }
 }
 
-fn lock(told: &Mutex<Told>) -> MutexGuard<'_, Told> {
-    told.lock().expect("no client panics")
+fn lock(progress: &Mutex<Progress>) -> MutexGuard<'_, Progress> {
+    progress.lock().expect("no client panics")
 }
 
-fn write(told: &Mutex<Told>, at: usize, name: usize) {
+fn write(progress: &Mutex<Progress>, at: usize, name: usize) {
     let mut connection: Option<(SocketAddr, Client)> = None;
     for serial in 0.. {
         // A failed PUT may still have taken effect, so its key is not reused.
         let path = format!("/load/{name}/{serial}");
         let len = if serial % 32 == 31 { 100_000 } else { serial * 37 % 3000 };
         let address = {
-            let told = lock(told);
-            if told.stopped {
+            let progress = lock(progress);
+            if progress.stopped {
                 return;
             }
-            told.addresses[at]
+            progress.addresses[at]
         };
         let sent = Instant::now();
         let mut put = || {
@@ -146,13 +146,19 @@ fn write(told: &Mutex<Told>, at: usize, name: usize) {
         let status = put();
         let answered = Instant::now();
         {
-            let mut told = lock(told);
+            let mut progress = lock(progress);
             match &status {
                 Ok(201) => {
-                    told.acknowledged.push(Acknowledged { path, len, node: at, sent, answered });
+                    progress.acknowledged.push(Acknowledged {
+                        path,
+                        len,
+                        node: at,
+                        sent,
+                        answered,
+                    });
                 }
-                Ok(503) | Err(_) => told.failed += 1,
-                Ok(other) => told.odd.push(format!("PUT {path} to node {at} gave {other}")),
+                Ok(503) | Err(_) => progress.failed += 1,
+                Ok(other) => progress.odd.push(format!("PUT {path} to node {at} gave {other}")),
             }
         }
         // Leaves processor time to the nodes, and backs off after an error.

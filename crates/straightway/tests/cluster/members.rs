@@ -14,9 +14,9 @@ use crate::nodes::{Nodes, insist, wipe};
 
 /// Checks the exit code of a failed command, and returns its standard error.
 fn failure(output: &Output, code: i32) -> String {
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert_eq!(output.status.code(), Some(code), "{said}");
-    said
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert_eq!(output.status.code(), Some(code), "{stderr}");
+    stderr
 }
 
 fn json(output: &Output) -> Value {
@@ -144,8 +144,8 @@ fn a_node_whose_disk_is_lost_comes_back_as_a_new_member() {
         let whole = nodes.data_dir(2).join(part);
         let aside = nodes.folder.path().join(part);
         std::fs::rename(&whole, &aside).expect("moved");
-        let said = failure(&serve(&nodes.cache(2), &["--cluster"]), 1);
-        assert!(said.contains("let it join again"), "without its {part}: {said}");
+        let message = failure(&serve(&nodes.cache(2), &["--cluster"]), 1);
+        assert!(message.contains("let it join again"), "without its {part}: {message}");
         drop(std::fs::remove_dir_all(&whole));
         std::fs::rename(&aside, &whole).expect("moved back");
     }
@@ -154,8 +154,8 @@ fn a_node_whose_disk_is_lost_comes_back_as_a_new_member() {
     // The ticket that it once joined by, or one like it: used up.
     let ticket = nodes.ticket(0);
     let new = nodes.push(&["--join", &ticket]);
-    let said = failure(&serve(&nodes.cache(2), &["--join", &ticket]), 1);
-    assert!(said.contains("has been used") && said.contains("cluster ticket"), "{said}");
+    let message = failure(&serve(&nodes.cache(2), &["--join", &ticket]), 1);
+    assert!(message.contains("has been used") && message.contains("cluster ticket"), "{message}");
     // Without a ticket, the node founds its own cluster, which does not affect the original one.
     nodes.restart(2);
     let alone = nodes.status(2).expect("a status");
@@ -172,7 +172,7 @@ fn a_node_whose_disk_is_lost_comes_back_as_a_new_member() {
     let acknowledged = load.stop();
     // The majority that acknowledged an object may have been the disk that is lost and one of the others: it is copied anew.
     nodes.wait_for("the new disk has everything", |nodes| {
-        acknowledged.iter().all(|one| nodes.holds(new, &one.path))
+        acknowledged.iter().all(|write| nodes.holds(new, &write.path))
     });
     nodes.wait_for("nothing is short of copies", |nodes| nodes.stat(0, "objects_short") == 0);
     // The new member counts towards the majority, so one of the other two may fail.
@@ -193,17 +193,17 @@ fn a_renamed_cache_or_data_folder_is_noticed_before_anything_changes() {
     let other_data = data.with_extension("moved");
 
     std::fs::rename(&data, &other_data).expect("moved");
-    let said = failure(&serve(&cache, &["--cluster"]), 1);
+    let message = failure(&serve(&cache, &["--cluster"]), 1);
     let named = other_data.display().to_string();
-    assert!(said.contains("--data-dir") && said.contains(&named), "{said}");
+    assert!(message.contains("--data-dir") && message.contains(&named), "{message}");
     assert!(!data.exists(), "a new data folder");
     std::fs::rename(&other_data, &data).expect("moved back");
 
     // The data folder is looked for under the name of the cache.
     let renamed = cache.with_file_name("renamed.cache");
     std::fs::rename(&cache, &renamed).expect("moved");
-    let said = failure(&serve(&renamed, &["--cluster"]), 1);
-    assert!(said.contains(&data.display().to_string()), "{said}");
+    let message = failure(&serve(&renamed, &["--cluster"]), 1);
+    assert!(message.contains(&data.display().to_string()), "{message}");
     assert!(!renamed.with_extension("data").exists(), "a new data folder");
     std::fs::rename(&renamed, &cache).expect("moved back");
 
@@ -214,9 +214,9 @@ fn a_renamed_cache_or_data_folder_is_noticed_before_anything_changes() {
         let alone = Node::start_logged(&cache, &flags, &log);
         assert_eq!(alone.client().get("/kept").expect("an answer").status, 404);
         alone.kill();
-        let said = std::fs::read_to_string(&log).expect("a log");
-        assert!(said.contains("start it with --cluster"), "{said}");
-        assert!(!said.contains('\u{1b}'), "colour codes in a file: {said}");
+        let logged = std::fs::read_to_string(&log).expect("a log");
+        assert!(logged.contains("start it with --cluster"), "{logged}");
+        assert!(!logged.contains('\u{1b}'), "colour codes in a file: {logged}");
     }
 
     nodes.restart(0);
@@ -229,9 +229,9 @@ fn invalid_tickets_and_commands_are_refused() {
     let mut nodes = Nodes::start(1);
     let stranger = nodes.folder.path().join("stranger.cache");
     let joining = |ticket: &str, code| {
-        let said = failure(&serve(&stranger, &["--join", ticket]), code);
+        let message = failure(&serve(&stranger, &["--join", ticket]), code);
         drop(std::fs::remove_dir_all(stranger.with_extension("data")));
-        said
+        message
     };
     let issued = json(&nodes.cli(0, &["cluster", "ticket", "--lifetime", "1s", "--json"]));
     let short = issued["ticket"].as_str().expect("a ticket");
@@ -251,8 +251,8 @@ fn invalid_tickets_and_commands_are_refused() {
         (&mistyped, "damaged"),
         (&newer, "version"),
     ] {
-        let said = joining(wrong, 2);
-        assert!(said.contains(word) && said.contains("join"), "{wrong:?}: {said}");
+        let message = joining(wrong, 2);
+        assert!(message.contains(word) && message.contains("join"), "{wrong:?}: {message}");
     }
 
     // Tickets, but not of this cluster, not for this, or forged.
@@ -267,8 +267,8 @@ fn invalid_tickets_and_commands_are_refused() {
         (&promoted, "does not match"),
         (&unreachable, "cannot be reached"),
     ] {
-        let said = joining(&forged.to_string(), 1);
-        assert!(said.contains(word), "{word}: {said}");
+        let message = joining(&forged.to_string(), 1);
+        assert!(message.contains(word), "{word}: {message}");
     }
 
     // Too late, whether or not the ticket says so itself.
@@ -276,11 +276,11 @@ fn invalid_tickets_and_commands_are_refused() {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970");
         since.as_millis() > u128::from(issued["expires_ms"].as_u64().expect("a time"))
     });
-    let said = joining(short, 1);
-    assert!(said.contains("expired") && said.contains("cluster ticket"), "{said}");
+    let message = joining(short, 1);
+    assert!(message.contains("expired") && message.contains("cluster ticket"), "{message}");
     let late: Ticket = short.parse().expect("a ticket");
-    let said = joining(&Ticket { expires_ms: good.expires_ms, ..late }.to_string(), 1);
-    assert!(said.contains("expired") && said.contains("cluster ticket"), "{said}");
+    let message = joining(&Ticket { expires_ms: good.expires_ms, ..late }.to_string(), 1);
+    assert!(message.contains("expired") && message.contains("cluster ticket"), "{message}");
 
     // Commands that cannot be carried out.
     for (order, code, word) in [
@@ -294,20 +294,20 @@ fn invalid_tickets_and_commands_are_refused() {
         (&["add"], 2, "ID"),
     ] {
         let args: Vec<_> = ["cluster"].iter().chain(order).copied().collect();
-        let said = failure(&nodes.cli(0, &args), code);
-        assert!(said.contains(word), "{order:?}: {said}");
+        let message = failure(&nodes.cli(0, &args), code);
+        assert!(message.contains(word), "{order:?}: {message}");
     }
-    let said = failure(&nodes.cli(0, &["cluster", "remove", "99", "--json"]), 1);
-    let said: Value = serde_json::from_str(&said).expect("JSON");
-    assert!(said["error"].is_array(), "{said}");
+    let message = failure(&nodes.cli(0, &["cluster", "remove", "99", "--json"]), 1);
+    let message: Value = serde_json::from_str(&message).expect("JSON");
+    assert!(message["error"].is_array(), "{message}");
 
     // None of this has changed the cluster, and a ticket does not move a member to another cluster.
     let status = json(&nodes.cli(0, &["cluster", "status", "--json"]));
     assert_eq!(members(&status), [(1, "leader".to_owned())]);
     nodes.kill(0);
     let elsewhere = elsewhere.to_string();
-    let said = failure(&serve(&nodes.cache(0), &["--join", &elsewhere]), 1);
-    assert!(said.contains("belongs to"), "{said}");
+    let message = failure(&serve(&nodes.cache(0), &["--join", &elsewhere]), 1);
+    assert!(message.contains("belongs to"), "{message}");
     nodes.restart(0);
     assert_eq!(nodes.client(0).put("/unharmed", b"yes").expect("an answer"), 201);
 }

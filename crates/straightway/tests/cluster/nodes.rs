@@ -65,7 +65,7 @@ impl Nodes {
 
     pub fn start_as(count: usize, extra: &[&str], setups: Vec<Setup>) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let extra = extra.iter().map(|&one| one.to_owned()).collect();
+        let extra = extra.iter().map(|&flag| flag.to_owned()).collect();
         let mut nodes = Self { folder, nodes: Vec::new(), extra, setups, ports: Vec::new() };
         nodes.push(&["--cluster"]);
         let ticket = nodes.ticket(0);
@@ -258,7 +258,7 @@ impl Nodes {
             answer.as_ref().is_some_and(|answer| answer.status == 200)
         });
         let answer = answer.expect("an answer");
-        !answer.header("cache-status").is_some_and(|told| told.contains("member"))
+        !answer.header("cache-status").is_some_and(|status| status.contains("member"))
     }
 
     /// All statistics of a node.

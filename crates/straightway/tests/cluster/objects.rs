@@ -125,7 +125,8 @@ fn more_keys_than_a_page_holds_are_listed_and_nonsense_is_refused_at_once() {
         let page: serde_json::Value =
             serde_json::from_slice(&page.expect("an answer").body).expect("JSON");
         let objects = page["objects"].as_array().expect("objects");
-        found.extend(objects.iter().map(|one| one["key"].as_str().expect("a key").to_owned()));
+        found
+            .extend(objects.iter().map(|object| object["key"].as_str().expect("a key").to_owned()));
         pages += 1;
         let Some(last) = page["cursor"].as_str() else { break };
         cursor = format!("&cursor={}", utf8_percent_encode(last, NON_ALPHANUMERIC));
@@ -137,6 +138,6 @@ fn more_keys_than_a_page_holds_are_listed_and_nonsense_is_refused_at_once() {
     let tags = vec!["t"; 65].join(",");
     let answer = client.request("PUT", "/tagged", &[("cache-tag", &tags)], Some(b"x"));
     let answer = answer.expect("an answer");
-    let said = String::from_utf8_lossy(&answer.body).into_owned();
-    assert!(answer.status == 400 && said.contains("64"), "{}: {said}", answer.status);
+    let message = String::from_utf8_lossy(&answer.body).into_owned();
+    assert!(answer.status == 400 && message.contains("64"), "{}: {message}", answer.status);
 }

@@ -14,7 +14,7 @@ fn a_member_that_missed_an_import_has_the_same_tags_as_the_others() {
     for is_absent in [false, true] {
         // Several names, so that each member is likely to own some.
         let releases = ["a", "b", "c"]
-            .map(|name| Source::KINDS.map(|own| services.publish(own, name)))
+            .map(|name| Source::KINDS.map(|source| services.publish(source, name)))
             .concat();
         let first = Site::connected(&services.routes());
         for release in &releases {

@@ -172,7 +172,7 @@ fn a_member_that_is_cut_off_lets_no_client_join_an_earlier_fetch() {
     origin.wait_for("/a", |asked| asked.len() == 1);
     // The other members may purge the response here, without this one's knowledge.
     let second = get();
-    origin.wait_for("/a", |asked| asked.get(1).is_some_and(|own| own.answered.is_some()));
+    origin.wait_for("/a", |asked| asked.get(1).is_some_and(|request| request.answered.is_some()));
     earlier.release();
     let [first, second] = [first, second].map(|client| client.join().expect("no panic"));
     assert_eq!([&first.body, &second.body], [b"old", b"new"]);
@@ -251,10 +251,10 @@ fn a_client_that_claims_to_be_a_member_is_limited() {
 fn name_client(asked: &Asked) -> Reply {
     let names = ["x-forwarded-for", "x-forwarded-proto", "straightway-"];
     let lines = asked.fields.iter().map(|(name, value)| format!("{name}: {value}"));
-    let mut told: Vec<_> =
+    let mut selected: Vec<_> =
         lines.filter(|line| names.iter().any(|name| line.starts_with(name))).collect();
-    told.sort();
-    Reply::ok(told.join(", ")).with("Cache-Control: no-store")
+    selected.sort();
+    Reply::ok(selected.join(", ")).with("Cache-Control: no-store")
 }
 
 #[test]
@@ -271,8 +271,8 @@ fn the_origin_learns_the_client_through_any_member() {
         number += 1;
         let answer = nodes.client(0).request("GET", &format!("/{number}"), &headers, None);
         let answer = answer.expect("an answer");
-        let told = String::from_utf8_lossy(&answer.body);
-        assert_eq!(told, "x-forwarded-for: 192.0.2.1, x-forwarded-proto: https");
+        let message = String::from_utf8_lossy(&answer.body);
+        assert_eq!(message, "x-forwarded-for: 192.0.2.1, x-forwarded-proto: https");
         let caches =
             answer.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case("cache-status"));
         through_members += usize::from(caches.count() > 1);

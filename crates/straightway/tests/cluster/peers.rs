@@ -93,7 +93,9 @@ fn whole(nodes: &[Node; 3]) -> Value {
         wait_until("three voters hear each other", || {
             let members = status(node)["members"].as_array().unwrap().clone();
             members.len() == 3
-                && members.iter().all(|one| one["role"] != "learner" && one["healthy"] == true)
+                && members
+                    .iter()
+                    .all(|member| member["role"] != "learner" && member["healthy"] == true)
         });
         wait_until("the object is served", || {
             node.client().get("/object").is_ok_and(|got| got.body == b"bytes")
@@ -195,7 +197,7 @@ fn a_ready_replacement_has_the_kept_model_and_can_bring_it_into_a_new_cluster() 
 #[test]
 fn slips_in_the_settings_are_refused_before_a_file_is_made() {
     let site = Site::new();
-    for (peers, secret, told) in [
+    for (peers, secret, expected) in [
         ("localhost:1,localhost:2", "", "needs cluster_secret_file"),
         ("", SECRET, "is missing beside cluster_secret_file"),
         ("localhost,LOCALHOST:8082", SECRET, "needs 2 to 64 names and has 1"),
@@ -211,7 +213,7 @@ fn slips_in_the_settings_are_refused_before_a_file_is_made() {
         }
         command.stderr(File::create(site.file(0, "log")).unwrap());
         Node::spawn(command).unwrap_err();
-        assert!(site.log(0).contains(told), "{told}");
+        assert!(site.log(0).contains(expected), "{expected}");
         assert!(!site.file(0, "cache").exists());
     }
 }

@@ -90,7 +90,7 @@ fn is_own_hit(answer: &Answer) -> bool {
 }
 
 fn is_relayed(answer: &Answer) -> bool {
-    matches!(statuses(answer)[..], [_, own] if !own.contains("; hit") && !own.contains("stored"))
+    matches!(statuses(answer)[..], [_, last] if !last.contains("; hit") && !last.contains("stored"))
 }
 
 #[test]
@@ -109,10 +109,10 @@ fn a_member_explains_by_the_finding_of_the_owner() {
     cluster.wait_for_store(owner, &large);
     assert_eq!(explain(owner)["result"], "hit");
     for _ in 0..3 {
-        let told = explain(other);
-        assert_eq!(told["reason"], "other-member", "{told}");
-        assert_eq!(told["stored"]["len"], LARGE);
-        assert_eq!(told["owner"]["has_answered"], true);
+        let explanation = explain(other);
+        assert_eq!(explanation["reason"], "other-member", "{explanation}");
+        assert_eq!(explanation["stored"]["len"], LARGE);
+        assert_eq!(explanation["owner"]["has_answered"], true);
     }
     assert!(is_relayed(&cluster.get(other, &large, &[])), "explain has made the response hot");
 

@@ -48,8 +48,8 @@ impl Scene {
             self.nodes.wait_for("a copy on this member", |nodes| {
                 let answer = nodes.get(at, "/r/a", &[]);
                 let mut lines = answer.headers.iter().rev();
-                let own = lines.find(|(name, _)| name.eq_ignore_ascii_case("cache-status"));
-                own.is_some_and(|(_, status)| status.starts_with("straightway; hit"))
+                let field = lines.find(|(name, _)| name.eq_ignore_ascii_case("cache-status"));
+                field.is_some_and(|(_, status)| status.starts_with("straightway; hit"))
             });
         }
     }

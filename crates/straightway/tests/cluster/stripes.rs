@@ -98,7 +98,7 @@ fn wait_until_stored(nodes: &Nodes, path: &str, fields: &[(&str, &str)]) {
 
 fn assert_spread(nodes: &Nodes) {
     let stored = stored_bytes(nodes);
-    assert!(stored.iter().all(|own| (LEN / 16..LEN * 3 / 4).contains(own)), "{stored:?}");
+    assert!(stored.iter().all(|bytes| (LEN / 16..LEN * 3 / 4).contains(bytes)), "{stored:?}");
 }
 
 fn wait_until_missed(nodes: &Nodes) {
@@ -133,15 +133,15 @@ fn each_member_serves_a_body_of_which_each_has_a_share() {
         assert!(nodes.get(at, path, &[("range", "bytes=100-299999")]).body == whole[100..300_000]);
         let parts = nodes.get(at, path, &[("range", "bytes=0-99,4000000-4000099")]).body;
         for part in [&whole[..100], &whole[4_000_000..4_000_100]] {
-            assert!(parts.len() < 1000 && parts.windows(100).any(|own| own == part));
+            assert!(parts.len() < 1000 && parts.windows(100).any(|window| window == part));
         }
         assert_eq!(nodes.get(at, path, &[("if-none-match", "\"1\"")]).status, 304);
         assert_eq!(nodes.get(at, path, &[("range", "bytes=9000000-")]).status, 416);
         // The fields of members mean nothing from a client.
         let fields = [ONLY_IF_CACHED, ("x-forwarded-stripe", "wrong-digest")];
         assert!(nodes.get(at, path, &fields).body == whole);
-        let told = json_of(&nodes, at, &["explain", path]);
-        assert_eq!(told["reason"], "other-member", "{told}");
+        let explanation = json_of(&nodes, at, &["explain", path]);
+        assert_eq!(explanation["reason"], "other-member", "{explanation}");
     }
     // A member copies the slices that are hot there.
     nodes.wait_for("a copy of all slices", |nodes| {
@@ -164,7 +164,9 @@ fn a_purge_and_a_new_version_reach_all_slices() {
     for at in 0..3 {
         assert_eq!(nodes.get(at, path, &[ONLY_IF_CACHED, ("range", "bytes=0-9")]).status, 504);
     }
-    nodes.wait_for("the space is free", |nodes| stored_bytes(nodes).iter().all(|own| *own < SLICE));
+    nodes.wait_for("the space is free", |nodes| {
+        stored_bytes(nodes).iter().all(|bytes| *bytes < SLICE)
+    });
     (0..3).for_each(|at| files.assert_served(&nodes, at, path));
 
     // Only the owner of the head learns of this version, and the others have fresh slices of the last one.
@@ -205,7 +207,8 @@ fn a_download_outlives_a_member_that_dies_during_the_fill() {
         let holds = Arc::new(std::sync::Mutex::new(Some(Vec::new())));
         let shared = holds.clone();
         files.origin.decides(path, move |asked| {
-            let range = asked.field("range").and_then(|own| own["bytes=".len()..].split_once('-'));
+            let range =
+                asked.field("range").and_then(|value| value["bytes=".len()..].split_once('-'));
             let is_late = range.is_some_and(|(first, _)| first.parse::<u64>().unwrap() > LEN / 2);
             match shared.lock().unwrap().as_mut().filter(|_| is_late) {
                 None => reply(asked, 1),
@@ -265,7 +268,7 @@ fn a_body_stays_with_its_owner_if_its_ranges_are_of_other_versions() {
     });
     files.assert_served(&nodes, 0, path);
     wait_until_stored(&nodes, path, &[]);
-    assert_eq!(stored_bytes(&nodes).iter().filter(|own| **own > SLICE).count(), 1);
+    assert_eq!(stored_bytes(&nodes).iter().filter(|bytes| **bytes > SLICE).count(), 1);
 }
 
 #[test]
@@ -349,7 +352,7 @@ fn slices_that_ranges_fetch_again_are_verified() {
         drop(nodes.client(at).request("GET", &path, &[("range", "bytes=1-")], None));
         service.state().wrong_downloads = 0;
         nodes.wait_for("the slices are removed", |nodes| {
-            stored_bytes(nodes).iter().all(|own| *own < SLICE)
+            stored_bytes(nodes).iter().all(|bytes| *bytes < SLICE)
         });
         assert!(nodes.get(1, &path, &[("range", "bytes=1-")]).body.ends_with(&whole[1..]));
     }
@@ -410,7 +413,7 @@ fn a_striped_model_is_warmed_listed_exported_and_kept() {
     }
     json_of(&nodes, 1, &["warm", "--keep", "1h", name]);
     let stored = stored_bytes(&nodes);
-    let owner = stored.iter().position(|own| *own >= 4 << 20).expect("a member has all of it");
+    let owner = stored.iter().position(|bytes| *bytes >= 4 << 20).expect("a member has all of it");
 
     let path = format!("/huggingface/org/model/resolve/{commit}/weights.bin");
     hub.origin.decides(&path.replace("/huggingface/", "/hub/"), |_| Reply::status(404));
@@ -435,6 +438,6 @@ fn the_owner_collects_a_striped_body_that_is_kept_later() {
         let keep = keep.to_string();
         Ok(admin.request("POST", "/api/keeps", &[], Some(keep.as_bytes()))?.status)
     });
-    nodes.wait_for("one has all", |nodes| stored_bytes(nodes).iter().any(|own| *own >= LEN));
+    nodes.wait_for("one has all", |nodes| stored_bytes(nodes).iter().any(|bytes| *bytes >= LEN));
     wait_until_stored(&nodes, path, &[]);
 }

@@ -102,8 +102,8 @@ fn kept_content_is_served_and_purged_throughout_an_upgrade() {
     site.import(0, &first);
     let keep_and_discard = |site: &ClusterSite, name: &str, importer, discarder, command| {
         let shipment = Shipment::publish(&services, name);
-        let said = site.import(importer, &shipment);
-        assert!(!said.contains("replicas"), "{said}");
+        let printed = site.import(importer, &shipment);
+        assert!(!printed.contains("replicas"), "{printed}");
         site.assert_served(None, &shipment.releases);
         let listed = site.run(discarder, &["ls", "huggingface:"]);
         assert!(listed.contains(&shipment.releases[0].artifact()), "{listed}");

@@ -145,13 +145,13 @@ fn the_root_shows_each_client_the_settings_of_the_mirrors_that_it_may_read() {
     assert_eq!(ask(&setup, "GET /", OUTSIDE, "").status, 401);
 
     let listed = Client::connect(setup.node.admin).unwrap().get("/api/mirrors?host=a.example");
-    let own = format!("http://a.example:{}/go", setup.node.data.port());
+    let node_url = format!("http://a.example:{}/go", setup.node.data.port());
     let origin = format!("{url}/s3cret/");
-    let setting = format!("GOPROXY={own}");
+    let setting = format!("GOPROXY={node_url}");
     let login = setting.replace("://", "://team:$TOKEN@");
     let printed = setup.node.lines.iter().filter(|line| line.contains("with a token"));
     assert_eq!(printed.count(), 1, "only go was private at the start");
-    let go = json!({ "kind": "go", "path": "/go/", "origin": origin, "url": own, "setting": setting, "login": login });
+    let go = json!({ "kind": "go", "path": "/go/", "origin": origin, "url": node_url, "setting": setting, "login": login });
     assert_eq!(listed.unwrap().json()["mirrors"][0], go);
 }
 
@@ -161,10 +161,10 @@ fn commands_take_the_common_options_and_name_misspelled_variables() {
     let origin = echo();
     let token = file(&dir, "token", "n0de");
     let setup = Setup::start("", &["--mirror", &format!("go={}", origin.url())]);
-    let said = |words: &[&str]| String::from_utf8(run(&setup.node, words).stdout).unwrap();
+    let stdout_of = |words: &[&str]| String::from_utf8(run(&setup.node, words).stdout).unwrap();
     setup.get("/go/a/@v/list");
-    wait_until("it is stored", || !said(&["ls"]).is_empty());
-    assert_eq!(said(&["purge", "--soft", "--all"]), "1 response marked stale\n");
+    wait_until("it is stored", || !stdout_of(&["ls"]).is_empty());
+    assert_eq!(stdout_of(&["purge", "--soft", "--all"]), "1 response marked stale\n");
     for command in ["ls", "du", "top", "stat", "stat /go/a/@v/list", "explain /go/a/@v/list"] {
         let words: Vec<_> = command.split(' ').chain(["-q", "--token-file", &token]).collect();
         let output = run(&setup.node, &words);

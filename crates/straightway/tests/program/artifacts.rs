@@ -130,8 +130,8 @@ fn rm_frees_the_files_of_a_version_or_a_model_that_no_other_one_has() {
     let [base, old, new, other] = [1, 2, 3, 4].map(|seed| pattern(seed, LEN));
     let setup = Setup::start(&hub.routes(), &[]);
     let files = ["config", "base", "own"];
-    let push = |name, own: &[u8]| {
-        let commit = hub.push_model(name, &[("config", b"{}"), ("base", &base), ("own", own)]);
+    let push = |name, weights: &[u8]| {
+        let commit = hub.push_model(name, &[("config", b"{}"), ("base", &base), ("own", weights)]);
         pull(&setup, name, &commit, &files);
         wait_for_rows(
             &setup,
@@ -141,8 +141,8 @@ fn rm_frees_the_files_of_a_version_or_a_model_that_no_other_one_has() {
         );
         commit
     };
-    let [first, second, third] =
-        [("org/m", &old), ("org/m", &new), ("org/m2", &other)].map(|(name, own)| push(name, own));
+    let [first, second, third] = [("org/m", &old), ("org/m", &new), ("org/m2", &other)]
+        .map(|(name, weights)| push(name, weights));
     setup.reload(&format!("offline = true\n{}", hub.routes()));
     let blobs = || {
         json_of(&setup, &["ls", &format!("{}/hub/#sha256:", hub.origin.url())])
@@ -223,10 +223,10 @@ fn moved_models() -> (Setup, Vec<(String, [String; 2])>) {
         let base = pattern(way, LEN);
         let commits = [0, 1].map(|round: u64| {
             let config = round.to_string();
-            let own = pattern(10 + 2 * way + round, LEN);
+            let weights = pattern(10 + 2 * way + round, LEN);
             let files: [(&str, &[u8]); 5] = [
                 ("config", config.as_bytes()),
-                ("own", &own),
+                ("own", &weights),
                 ("card", b"card"),
                 ("license", b"license"),
                 ("base", &base),
@@ -304,15 +304,15 @@ fn rm_of_an_image_leaves_one_whose_name_lies_in_its_folders() {
 fn an_image_has_a_row_for_each_tag_and_keeps_the_layers_of_the_others() {
     let registry = Publisher::start();
     let [base, first, second] = [1, 2, 3].map(|seed| pattern(seed, LEN));
-    let (one, pull_one) = registry.push_image("library/app", "1", &[&base, &first]);
-    let (two, pull_two) = registry.push_image("library/app", "2", &[&base, &second]);
+    let (first_digest, pull_one) = registry.push_image("library/app", "1", &[&base, &first]);
+    let (second_digest, pull_two) = registry.push_image("library/app", "2", &[&base, &second]);
     let setup = Setup::start(&registry.routes(), &[]);
     let count = |paths: &[String]| paths.iter().filter(|path| setup.get(path).0 == 200).count();
     assert_eq!(count(&pull_one), 4);
     assert_eq!(count(&[pull_two[0].clone(), pull_two[3].clone()]), 2);
     let expected = json!([
-        ["docker:library/app:1", one, 2 * LEN, 2 * LEN, true, ["linux/amd64"], 1],
-        ["docker:library/app:2", two, 2 * LEN, LEN, false, ["linux/amd64"], 1],
+        ["docker:library/app:1", first_digest, 2 * LEN, 2 * LEN, true, ["linux/amd64"], 1],
+        ["docker:library/app:2", second_digest, 2 * LEN, LEN, false, ["linux/amd64"], 1],
     ]);
     wait_for_rows(
         &setup,
@@ -321,7 +321,7 @@ fn an_image_has_a_row_for_each_tag_and_keeps_the_layers_of_the_others() {
         &expected,
     );
     assert_eq!(count(&pull_two), 4);
-    wait_for_rows(&setup, &format!("docker:app@{two}"), "complete", &json!([[true]]));
+    wait_for_rows(&setup, &format!("docker:app@{second_digest}"), "complete", &json!([[true]]));
     setup.reload(&format!("offline = true\n{}", registry.routes()));
     assert_eq!(said(&setup, "rm docker:app:1").0, 0);
     assert_eq!(

@@ -224,14 +224,15 @@ fn a_soft_purge_outlasts_a_crash_and_leaves_own_objects_alone() {
     };
     node.client().request("PUT", "/own", &[], Some(b"own")).unwrap();
     store(&node);
-    let said = |node: &Node, words: &[&str]| String::from_utf8(run(node, words).stdout).unwrap();
-    let text = said(&node, &["purge", "--soft", "--key", "/d/a"]);
+    let stdout_of =
+        |node: &Node, words: &[&str]| String::from_utf8(run(node, words).stdout).unwrap();
+    let text = stdout_of(&node, &["purge", "--soft", "--key", "/d/a"]);
     assert!(text.starts_with("1 response marked stale; the node's own objects"), "{text}");
     node = restart(node);
     assert_eq!(hits(&node), [false, true]);
     assert!(origin.asked("/d/a").last().unwrap().field("if-none-match").is_some());
 
-    assert!(said(&node, &["purge", "--soft", "--key", "own"]).starts_with("0 responses"));
+    assert!(stdout_of(&node, &["purge", "--soft", "--key", "own"]).starts_with("0 responses"));
     assert!(run(&node, &["purge", "--soft", "--all"]).status.success());
     assert_eq!(get(&node, "/own").body, b"own");
 

@@ -60,23 +60,23 @@ fn every_request_is_counted_and_the_objects_are_removed() {
     {
         let output = setup.bench(&[&SMALL[..], &["--mix", mix, "--json"]].concat());
         assert!(output.status.success(), "{mix}: {}", text(&output));
-        let told = json(&output);
+        let report = json(&output);
         let number = |value: &Value| value.as_u64().expect("a number");
-        let get = number(&told["get"]["requests"]);
-        let put = number(&told["put"]["requests"]);
-        assert!(gets.contains(&get) && puts.contains(&put), "{mix}: {told}");
-        assert_eq!((get + put, number(&told["requests"])), (200, 200), "{mix}");
-        assert_eq!(number(&told["bytes"]), 200 * 70 * 1024, "{mix}");
+        let get = number(&report["get"]["requests"]);
+        let put = number(&report["put"]["requests"]);
+        assert!(gets.contains(&get) && puts.contains(&put), "{mix}: {report}");
+        assert_eq!((get + put, number(&report["requests"])), (200, 200), "{mix}");
+        assert_eq!(number(&report["bytes"]), 200 * 70 * 1024, "{mix}");
         assert_eq!(
-            (number(&told["failed"]), &told["errors"]),
+            (number(&report["failed"]), &report["errors"]),
             (0, &serde_json::json!({})),
             "{mix}"
         );
-        let counted = told["histogram"].as_array().expect("an array").iter();
+        let counted = report["histogram"].as_array().expect("an array").iter();
         assert_eq!(counted.map(|range| number(&range["count"])).sum::<u64>(), 200, "{mix}");
-        let time = |name: &str| told["latency_us"][name].as_f64().expect("a number");
-        assert!(time("p50") > 0.0 && time("p50") <= time("p90"), "{mix}: {told}");
-        assert!(time("p90") <= time("p99") && time("p99") <= time("max"), "{mix}: {told}");
+        let time = |name: &str| report["latency_us"][name].as_f64().expect("a number");
+        assert!(time("p50") > 0.0 && time("p50") <= time("p90"), "{mix}: {report}");
+        assert!(time("p90") <= time("p99") && time("p99") <= time("max"), "{mix}: {report}");
         assert_eq!(setup.objects(), 0, "{mix}");
     }
 }
@@ -86,12 +86,12 @@ fn people_see_a_table_and_may_keep_the_objects() {
     let setup = Setup::new(&[]);
     let prefix = "mine and/ключ ";
     let output = setup.bench(&[&SMALL[..], &["--keep", "--prefix", prefix]].concat());
-    let told = text(&output);
-    assert!(output.status.success(), "{told}");
+    let printed = text(&output);
+    assert!(output.status.success(), "{printed}");
     for words in ["4 connections, 10 objects of 70.0 KiB", "requests/s", "p99 us", "GET", "█"] {
-        assert!(told.contains(words), "{words}: {told}");
+        assert!(printed.contains(words), "{words}: {printed}");
     }
-    assert!(!told.contains("PUT") && !told.contains("failed"), "{told}");
+    assert!(!printed.contains("PUT") && !printed.contains("failed"), "{printed}");
     assert_eq!(setup.objects(), 10);
     assert!(setup.bench(&[&SMALL[..], &["-q", "--prefix", prefix]].concat()).stdout.is_empty());
     assert_eq!(setup.objects(), 0);
@@ -102,9 +102,12 @@ fn failures_are_reported_and_exit_with_one() {
     let setup = Setup::new(&["--max-object", "64KiB"]);
     let refused = setup.bench(&[&SMALL[..], &["--mix", "put", "--json"]].concat());
     assert_eq!(refused.status.code(), Some(1), "{}", text(&refused));
-    let told = json(&refused);
-    assert_eq!((&told["failed"], &told["errors"]), (&200.into(), &serde_json::json!({"413": 200})));
-    assert!(told["example"].as_str().is_some_and(|words| words.contains("413")), "{told}");
+    let report = json(&refused);
+    assert_eq!(
+        (&report["failed"], &report["errors"]),
+        (&200.into(), &serde_json::json!({"413": 200}))
+    );
+    assert!(report["example"].as_str().is_some_and(|words| words.contains("413")), "{report}");
     let table = setup.bench(&[&SMALL[..], &["--mix", "put"]].concat());
     assert!(text(&table).contains("one of them: PUT /bench/"), "{}", text(&table));
     // Objects must be stored before they can be read.

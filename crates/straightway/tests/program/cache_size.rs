@@ -9,23 +9,23 @@ fn a_cache_keeps_its_size_grows_with_its_objects_and_never_shrinks() {
     let node = Node::start(&cache, &["--size", "64MiB"]);
     assert_eq!(node.client().put("/a", b"first").expect("an answer"), 201);
     drop(node);
-    for (flags, told) in [
+    for (flags, expected) in [
         (&[][..], "cache 64.0 MiB file,"),
         (&["--size", "96MiB"][..], "cache 96.0 MiB file, grown from 64.0 MiB,"),
         (&[][..], "cache 96.0 MiB file,"),
     ] {
         let node = Node::start(&cache, flags);
-        assert!(node.lines.iter().any(|line| line.starts_with(told)), "{:?}", node.lines);
+        assert!(node.lines.iter().any(|line| line.starts_with(expected)), "{:?}", node.lines);
         assert_eq!(node.client().get("/a").expect("an answer").body, b"first");
     }
     assert!(Node::try_start(&cache, &["--size", "64MiB"]).is_err(), "a smaller size is refused");
     let mut too_large = Node::command(&cache, &["--size", "15TiB"]);
-    let said = too_large.stderr(std::process::Stdio::piped()).output().expect("it ends").stderr;
-    let said = String::from_utf8_lossy(&said);
-    let (_, rest) = said.split_once("can grow to at most ").expect(&said);
-    let most = rest.split('.').next().expect("a size");
-    let advice = format!("--cache {0}={most} --cache {0}.2=15350GiB", cache.display());
-    assert!(said.contains(&advice), "{said}");
+    let stderr = too_large.stderr(std::process::Stdio::piped()).output().expect("it ends").stderr;
+    let stderr = String::from_utf8_lossy(&stderr);
+    let (_, rest) = stderr.split_once("can grow to at most ").expect(&stderr);
+    let largest = rest.split('.').next().expect("a size");
+    let advice = format!("--cache {0}={largest} --cache {0}.2=15350GiB", cache.display());
+    assert!(stderr.contains(&advice), "{stderr}");
     let node = Node::start(&cache, &[]);
     assert_eq!(node.client().get("/a").expect("an answer").body, b"first");
 }

@@ -146,14 +146,14 @@ fn exit_codes_and_messages_tell_what_to_do() {
         (&["--tls-cert", "c.pem"], 2, "tls_key"),
     ];
     for (args, code, words) in cases {
-        let (status, said) = serve(args);
-        assert_eq!(status, Some(code), "{args:?}: {said}");
-        assert!(said.contains(words), "{args:?}: {said}");
+        let (status, message) = serve(args);
+        assert_eq!(status, Some(code), "{args:?}: {message}");
+        assert!(message.contains(words), "{args:?}: {message}");
     }
     std::fs::write(dir.join("straightway.toml"), "sise = \"4MiB\"\n").expect("written");
-    let (status, said) = serve(&[]);
+    let (status, message) = serve(&[]);
     assert_eq!(status, Some(2));
-    assert!(said.contains("sise") && said.contains("straightway.toml"), "{said}");
+    assert!(message.contains("sise") && message.contains("straightway.toml"), "{message}");
 }
 
 #[test]

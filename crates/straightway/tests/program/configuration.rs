@@ -74,8 +74,8 @@ fn check_names_the_faults_that_a_start_would_meet() {
     ] {
         let dir = folder_with(format!("workers = 1\n{settings}\n").as_bytes());
         let checked = run(dir.path(), &["check"], &[]);
-        let said = &checked.stdout;
-        assert!(said.contains(place) && said.contains(word), "{settings}: {said}");
+        let stdout = &checked.stdout;
+        assert!(stdout.contains(place) && stdout.contains(word), "{settings}: {stdout}");
         assert_eq!(checked.code, Some(code), "{settings}");
         assert!(!dir.path().join("straightway.cache").exists());
     }

@@ -69,8 +69,8 @@ fn an_idle_connection_takes_less_than_6_kib() {
     let _first: Vec<_> = (0..50).map(connect).collect();
     let before = node.anonymous_bytes();
     let idle: Vec<_> = (0..800).map(connect).collect();
-    let each = node.anonymous_bytes().saturating_sub(before) / 800;
-    assert!(each < 6 * 1024, "{each} bytes");
+    let per_connection = node.anonymous_bytes().saturating_sub(before) / 800;
+    assert!(per_connection < 6 * 1024, "{per_connection} bytes");
     for stream in &idle {
         assert!(ask(stream, b"HEAD /other HTTP/1.1\r\nhost: t\r\n\r\n").contains("404"));
     }

@@ -34,10 +34,12 @@ fn follow_advice(setup: &Setup, path: &str, fields: Fields<'_>, reason: &str) ->
         miss.header("cache-status").unwrap().ends_with(&format!("detail={reason}")),
         "{miss:?}"
     );
-    let told = explain(setup, path, fields);
-    assert_eq!(told["reason"], reason, "{told}");
-    setup.reload(told["table"].as_str().unwrap_or_else(|| panic!("no table in {told}")));
-    wait_until(&format!("a hit after {told}"), || is_hit(&get(setup, path, fields)));
+    let explanation = explain(setup, path, fields);
+    assert_eq!(explanation["reason"], reason, "{explanation}");
+    setup.reload(
+        explanation["table"].as_str().unwrap_or_else(|| panic!("no table in {explanation}")),
+    );
+    wait_until(&format!("a hit after {explanation}"), || is_hit(&get(setup, path, fields)));
     let after = explain(setup, path, fields);
     assert_eq!(json!([after["result"], after["advice"]]), json!(["hit", []]), "{after}");
     after
@@ -66,20 +68,21 @@ fn the_advice_for_an_origin_works() {
         ),
         (&[("cache-control", "no-store")], 200, &[FRESH], "request-no-store", "immutable"),
     ];
-    for (number, (fields, status, said, reason, source)) in cases.into_iter().enumerate() {
+    for (number, (fields, status, response_fields, reason, source)) in cases.into_iter().enumerate()
+    {
         let path = format!("/{number}/a");
         origin.decides(&format!("/base{path}"), move |asked| {
             let status = if asked.field("if-none-match").is_some() { 304 } else { status };
-            said.iter().fold(Reply::status(status), |reply, field| reply.with(*field))
+            response_fields.iter().fold(Reply::status(status), |reply, field| reply.with(*field))
         });
         let after = follow_advice(&setup, &path, fields, reason);
         assert_eq!(after["stored"]["lifetime_source"], source, "{after}");
     }
     origin.otherwise(|_| Reply::ok("").with("cache-control: private"));
     get(&setup, "/own", &[]);
-    let told = explain(&setup, "/own", &[]);
+    let explanation = explain(&setup, "/own", &[]);
     assert_eq!(
-        json!([told["reason"], told["setting"], told["table"]]),
+        json!([explanation["reason"], explanation["setting"], explanation["table"]]),
         json!(["private", null, null])
     );
 }
@@ -145,8 +148,11 @@ fn a_mirror_explains_names_and_credentials() {
     let requests = origin.lines().len();
     assert_eq!(json!([stored["len"], stored["lifetime_source"]]), json!([6, "ttl"]));
     for fields in [&other[..], &[]] {
-        let told = explain(&setup, path, fields);
-        assert_eq!(json!([told["reason"], told["stored"]]), json!(["not-yet-stored", null]));
+        let explanation = explain(&setup, path, fields);
+        assert_eq!(
+            json!([explanation["reason"], explanation["stored"]]),
+            json!(["not-yet-stored", null])
+        );
     }
     assert_eq!(origin.lines().len(), requests);
 
@@ -159,14 +165,21 @@ fn a_mirror_explains_names_and_credentials() {
 #[test]
 fn paths_without_a_route_are_objects_of_the_node() {
     let setup = Setup::start("", &[]);
-    let told = explain(&setup, "/a%20b", &[]);
-    assert_eq!(json!([told["route"], told["key"], told["result"]]), json!([null, "a b", "miss"]));
+    let explanation = explain(&setup, "/a%20b", &[]);
+    assert_eq!(
+        json!([explanation["route"], explanation["key"], explanation["result"]]),
+        json!([null, "a b", "miss"])
+    );
     let file = setup.dir.path().join("file");
     std::fs::write(&file, "body").unwrap();
     assert!(run(&setup.node, &["put", file.to_str().unwrap(), "a b"]).status.success());
     for name in ["a b", "/a%20b", &format!("http://{}/a%20b", setup.node.data)] {
-        let told = explain(&setup, name, &[]);
-        assert_eq!(json!([told["result"], told["stored"]["len"]]), json!(["hit", 4]), "{name}");
+        let explanation = explain(&setup, name, &[]);
+        assert_eq!(
+            json!([explanation["result"], explanation["stored"]["len"]]),
+            json!(["hit", 4]),
+            "{name}"
+        );
     }
     assert!(!printed(&setup, "/a%1B%5B2J").contains('\u{1b}'));
     assert_eq!(run(&setup.node, &["explain", "/a", "-H", "no colon"]).status.code(), Some(2));
@@ -199,14 +212,17 @@ fn a_stale_response_is_explained_by_its_soft_purge_and_by_an_outage() {
     let setup = Setup::start("", &["--origin", &origin.url()]);
     wait_until("a hit", || is_hit(&get(&setup, "/a", &[])));
     assert!(run(&setup.node, &["purge", "--soft", "--key", "/a"]).status.success());
-    let told = explain(&setup, "/a", &[]);
-    assert!(told["summary"].as_str().unwrap().contains("a soft purge"), "{told}");
-    assert!(told["stored"]["age_s"].as_u64().unwrap() < 3600, "{told}");
+    let explanation = explain(&setup, "/a", &[]);
+    assert!(explanation["summary"].as_str().unwrap().contains("a soft purge"), "{explanation}");
+    assert!(explanation["stored"]["age_s"].as_u64().unwrap() < 3600, "{explanation}");
 
     origin.stop();
     assert!(get(&setup, "/a", &[]).header("cache-status").unwrap().ends_with("origin-error"));
-    let told = explain(&setup, "/a", &[]);
-    assert_eq!(json!([told["result"], told["reason"]]), json!(["stale", "origin-error"]));
+    let explanation = explain(&setup, "/a", &[]);
+    assert_eq!(
+        json!([explanation["result"], explanation["reason"]]),
+        json!(["stale", "origin-error"])
+    );
     origin.resume();
     wait_until("a fresh hit", || {
         get(&setup, "/a", &[]);
@@ -224,19 +240,28 @@ fn the_advice_works_for_odd_paths_and_keeps_the_keys_of_a_route() {
         follow_advice(&setup, path, &[], "no-lifetime");
     }
     get(&setup, "/a%2Fb", &[]);
-    let told = explain(&setup, "/a%2Fb", &[]);
-    assert!(told["table"].is_null() && told.to_string().contains("first write a"), "{told}");
+    let explanation = explain(&setup, "/a%2Fb", &[]);
+    assert!(
+        explanation["table"].is_null() && explanation.to_string().contains("first write a"),
+        "{explanation}"
+    );
 
     origin.otherwise(|_| Reply::ok("body").with("cache-control: no-store"));
     let url = origin.url();
     setup.reload(&format!("[[route]]\norigin = '{url}'\nresponse_headers = {{ server = false }}"));
     get(&setup, "/a", &[]);
-    let told = explain(&setup, "/a", &[]);
-    assert!(told["table"].is_null() && told.to_string().contains("add to its entries"), "{told}");
+    let explanation = explain(&setup, "/a", &[]);
+    assert!(
+        explanation["table"].is_null() && explanation.to_string().contains("add to its entries"),
+        "{explanation}"
+    );
 
     setup.reload(&format!("[[route]]\nhost = 'a.example'\nmirror = 'go'\norigin = '{url}'"));
-    let told = explain(&setup, "http://a.example/go/status.json", &[]);
-    assert!(told["table"].as_str().unwrap().contains("host = \"a.example\"\n"), "{told}");
+    let explanation = explain(&setup, "http://a.example/go/status.json", &[]);
+    assert!(
+        explanation["table"].as_str().unwrap().contains("host = \"a.example\"\n"),
+        "{explanation}"
+    );
 
     std::fs::create_dir(folder.path().join("a \"b")).unwrap();
     std::fs::write(folder.path().join("a \"b/c d"), "body").unwrap();

@@ -82,12 +82,13 @@ fn hear_all(stream: &mut TcpStream) -> (u64, u64) {
 
 #[test]
 fn ten_thousand_subscribers_receive_every_event() {
-    let most = getrlimit(Resource::Nofile).maximum;
-    if most.is_some_and(|most| most < SUBSCRIBERS as u64 + 100) {
-        println!("SKIP ten thousand subscribers: the system allows {most:?} open files");
+    let max_files = getrlimit(Resource::Nofile).maximum;
+    if max_files.is_some_and(|max_files| max_files < SUBSCRIBERS as u64 + 100) {
+        println!("SKIP ten thousand subscribers: the system allows {max_files:?} open files");
         return;
     }
-    setrlimit(Resource::Nofile, Rlimit { current: most, maximum: most }).expect("allowed");
+    setrlimit(Resource::Nofile, Rlimit { current: max_files, maximum: max_files })
+        .expect("allowed");
     let dir = tempfile::tempdir().expect("a folder");
     let node = Node::start(&dir.path().join("c"), &["--size", "64MiB", "--feed-heartbeat", "10m"]);
     // Whatever is allocated once is there before it is measured.
@@ -96,9 +97,9 @@ fn ten_thousand_subscribers_receive_every_event() {
     all_gone(&node);
     let before = node.anonymous_bytes();
     let mut subscribers: Vec<TcpStream> = (0..SUBSCRIBERS).map(|_| subscribe(&node)).collect();
-    let each = (node.anonymous_bytes() - before) / SUBSCRIBERS as u64;
-    println!("{each} bytes of user memory a subscriber");
-    assert!(each <= MOST_BYTES, "{each} bytes a subscriber");
+    let per_subscriber = (node.anonymous_bytes() - before) / SUBSCRIBERS as u64;
+    println!("{per_subscriber} bytes of user memory a subscriber");
+    assert!(per_subscriber <= MOST_BYTES, "{per_subscriber} bytes a subscriber");
     let mut client = node.client();
     for n in 0..EVENTS {
         assert_eq!(client.put(&format!("/k/{n}"), b"x").expect("stored"), 201);
@@ -107,7 +108,8 @@ fn ten_thousand_subscribers_receive_every_event() {
     let mut missed = 0;
     for subscriber in &mut subscribers {
         let (one_heard, one_missed) = hear_all(subscriber);
-        (heard, missed) = (heard + one_heard, missed + one_missed);
+        heard += one_heard;
+        missed += one_missed;
     }
     assert_eq!(heard + missed, SUBSCRIBERS as u64 * EVENTS);
     println!("{heard} events heard, {missed} told to be missing");

@@ -12,7 +12,7 @@ use crate::process::Client;
 fn verdict(setup: &Setup) -> Value {
     let health = setup.node.stats()["health"].take();
     let status = health["status"].as_str().unwrap();
-    let number = ["ok", "degraded", "failing"].iter().position(|one| *one == status).unwrap();
+    let number = ["ok", "degraded", "failing"].iter().position(|known| *known == status).unwrap();
     let metrics = Client::connect(setup.node.admin).unwrap().get("/metrics").unwrap().body;
     let gauge = format!("\nstraightway_health_status {number}\n");
     assert!(String::from_utf8(metrics).unwrap().contains(&gauge), "{health}");
@@ -66,15 +66,15 @@ fn the_outage_of_a_service_is_a_warning_and_is_logged_at_its_start_and_its_end()
     let path = "/go/a/@v/list";
     let route = format!("[[route]]\nmirror = 'go'\norigin = '{url}'\nttl = '0s'");
     let setup = Setup::start(&route, &["--workers", "2"]);
-    let said = |words: &[&str]| String::from_utf8(run(&setup.node, words).stdout).unwrap();
+    let stdout_of = |words: &[&str]| String::from_utf8(run(&setup.node, words).stdout).unwrap();
     let ask = || (0..4).for_each(|_| assert_eq!(setup.get(path).1, "v1.0.0"));
     let logged = || ["outage begins", "outage ends"].map(|text| setup.log().matches(text).count());
     ask();
-    wait_until("it is stored", || !said(&["ls"]).is_empty());
+    wait_until("it is stored", || !stdout_of(&["ls"]).is_empty());
     origin.otherwise(|_| Reply::status(503));
     ask();
     assert_eq!((verdict(&setup), logged()), (json!(["degraded", ["origin", url]]), [1, 0]));
-    assert!(said(&["explain", path]).contains("stale (origin-error)"));
+    assert!(stdout_of(&["explain", path]).contains("stale (origin-error)"));
     assert!(run(&setup.node, &["stat", "--quiet"]).status.success());
     origin.otherwise(answer);
     ask();
@@ -120,9 +120,10 @@ fn an_offline_mirror_is_well_and_a_deleted_cache_file_is_not() {
     let quiet = run(&setup.node, &["stat", "--quiet"]);
     assert_eq!((quiet.status.code(), quiet.stdout.len()), (Some(1), 0));
     assert!(String::from_utf8(quiet.stderr).unwrap().contains("the cache file was deleted"));
-    let told = String::from_utf8(run(&setup.node, &["explain", "/go/a/@v/list"]).stdout).unwrap();
+    let explanation =
+        String::from_utf8(run(&setup.node, &["explain", "/go/a/@v/list"]).stdout).unwrap();
     assert!(
-        told.matches("is offline").count() == 1 && told.contains("export and import"),
-        "{told}"
+        explanation.matches("is offline").count() == 1 && explanation.contains("export and import"),
+        "{explanation}"
     );
 }

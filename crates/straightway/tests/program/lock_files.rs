@@ -110,8 +110,9 @@ fn warm_and_export_warn_of_a_c_library_without_a_file() {
     for command in ["warm", "export -o bundle.tar"] {
         let both = run(&setup, &format!("{command} -f lock --platform linux/amd64"), 0);
         assert!(both.contains("pypi:demo@1.0 has no file for linux/amd64/musl"), "{both}");
-        let one = run(&setup, &format!("{command} -f lock --platform linux/amd64/glibc"), 0);
-        assert!(!one.contains("has no file"), "{one}");
+        let one_platform =
+            run(&setup, &format!("{command} -f lock --platform linux/amd64/glibc"), 0);
+        assert!(!one_platform.contains("has no file"), "{one_platform}");
     }
 }
 

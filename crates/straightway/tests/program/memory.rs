@@ -36,12 +36,13 @@ impl Group {
 
     fn make(name: &str) -> std::io::Result<Self> {
         let groups = fs::read_to_string("/proc/self/cgroup")?;
-        let own = |mark| groups.lines().find_map(|line| Some(Path::new(line.split_once(mark)?.1)));
+        let group_after =
+            |mark| groups.lines().find_map(|line| Some(Path::new(line.split_once(mark)?.1)));
         let root = Path::new("/sys/fs/cgroup");
         // In version 2, a cgroup with processes cannot pass a controller on to children, so the new one is a sibling.
-        let above = own("0::/").and_then(Path::parent).unwrap_or(Path::new(""));
-        let (parent, limit) = match own(":memory:/") {
-            Some(own) => (root.join("memory").join(own), "memory.limit_in_bytes"),
+        let above = group_after("0::/").and_then(Path::parent).unwrap_or(Path::new(""));
+        let (parent, limit) = match group_after(":memory:/") {
+            Some(group) => (root.join("memory").join(group), "memory.limit_in_bytes"),
             None => (root.join(above), "memory.max"),
         };
         let folder = parent.join(format!("straightway-test-{}-{name}", std::process::id()));
@@ -135,8 +136,8 @@ fn a_reload_changes_the_memory_and_a_small_cache_has_none_by_default() {
     fs::write(&file, "memory = \"16MiB\"").unwrap();
     let flags = ["--size", "64MiB", "--config", file.to_str().unwrap()];
     let node = Node::start(&folder.path().join("cache"), &flags);
-    let told = "memory up to 16.0 MiB for large objects";
-    assert!(node.lines.iter().any(|line| line.starts_with(told)), "{:?}", node.lines);
+    let expected = "memory up to 16.0 MiB for large objects";
+    assert!(node.lines.iter().any(|line| line.starts_with(expected)), "{:?}", node.lines);
     let body = random_bytes(1, 4 << 20);
     assert_eq!(node.client().put("/a", &body).unwrap(), 201);
 

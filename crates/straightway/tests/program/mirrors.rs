@@ -119,8 +119,11 @@ fn a_registry_without_its_url_is_a_usage_error() {
     let mut command = Command::new(env!("CARGO_BIN_EXE_straightway"));
     let output = command.args(["serve", "--print-config"]).env("STRAIGHTWAY_MIRROR", "npm");
     let output = output.output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(2) && said.contains("npm config get registry"), "{said}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.code() == Some(2) && stderr.contains("npm config get registry"),
+        "{stderr}"
+    );
 }
 
 #[test]
@@ -164,8 +167,8 @@ fn an_offline_node_asks_no_origin_and_serves_what_it_may() {
     let asked = origin.lines();
     straightway_testing::wait_until("the stale response", || setup.get("/old").1 == "stored");
     assert_eq!(setup.get("/strict").0, 504);
-    let (status, said) = setup.get("/new");
-    assert!(status == 504 && said.contains("offline"), "{said}");
+    let (status, body) = setup.get("/new");
+    assert!(status == 504 && body.contains("offline"), "{body}");
     assert_eq!(origin.lines(), asked);
     setup.reload(&route);
     assert_eq!(setup.get("/strict").0, 200);

@@ -129,8 +129,8 @@ fn another_server_cannot_have_the_client_certificate_shown() {
         "[[route]]\norigin = '{url}'\nfollow_redirects = true\nallow_hosts = ['http://{host}']\n\
          ca_file = '{CERT}'\nclient_cert = '{CERT}'\nclient_key = '{KEY}'"
     );
-    let (status, said) = Setup::start(&route, &[]).get("/a");
-    assert!(status == 502 && said.contains("client_cert"), "{status}: {said}");
+    let (status, body) = Setup::start(&route, &[]).get("/a");
+    assert!(status == 502 && body.contains("client_cert"), "{status}: {body}");
     assert_eq!(origin.lines(), ["GET /a"]);
 }
 
@@ -163,5 +163,7 @@ fn warm_keeps_the_token_from_an_origin_that_asks_for_a_login() {
     fs::write(&token, "s3cret").unwrap();
     assert_eq!(warm.arg("--token-file").arg(&token).output().unwrap().status.code(), Some(1));
     let asked = origin.asked("/a");
-    assert!(!asked.is_empty() && asked.iter().all(|one| one.field("authorization").is_none()));
+    assert!(
+        !asked.is_empty() && asked.iter().all(|request| request.field("authorization").is_none())
+    );
 }

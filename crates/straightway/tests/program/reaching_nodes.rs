@@ -114,9 +114,12 @@ fn a_refusal_is_reported_once_and_names_the_option_that_helps() {
     ] {
         let refused = run(args);
         assert_eq!(refused.status.code(), Some(1), "{args:?}");
-        let said = text(&refused);
-        assert!(said.contains(words) && said.lines().count() == 1, "{args:?}: {said}");
-        assert!(!said.contains('\u{1b}') && !said.contains("Not Found: Not Found"), "{said}");
+        let message = text(&refused);
+        assert!(message.contains(words) && message.lines().count() == 1, "{args:?}: {message}");
+        assert!(
+            !message.contains('\u{1b}') && !message.contains("Not Found: Not Found"),
+            "{message}"
+        );
     }
     assert!(run(&["put", "token", "a", "--token-file", "token"]).status.success());
     assert!(run(&["get", "a", "--token-file", "other"]).status.success(), "readers need no token");

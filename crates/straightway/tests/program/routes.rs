@@ -64,8 +64,8 @@ fn an_origin_is_sent_what_its_route_says() {
         "{sent}"
     );
     assert_eq!(ask(&node, "/none").0, 404, "the node's own objects");
-    let (status, said) = ask(&node, "/client/%2e%2e/moved/x");
-    assert!(status == 400 && said.contains("resolved"), "{said}");
+    let (status, body) = ask(&node, "/client/%2e%2e/moved/x");
+    assert!(status == 400 && body.contains("resolved"), "{body}");
 }
 
 #[test]

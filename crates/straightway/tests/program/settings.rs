@@ -59,8 +59,8 @@ fn check_warns_of_settings_for_own_objects_if_there_can_be_none() {
         ("ttl = '1h'\n[[route]]\npath = '/a/'\norigin = 'http://a'", false),
         ("ttl = '1h'\norigin = 'http://a'\n[[route]]\npath = '/own/'\nweb = true", false),
     ] {
-        let said = printed(file, &["check"]);
-        assert_eq!(said.contains(":1:7: warning: "), warns, "{file}: {said}");
+        let report = printed(file, &["check"]);
+        assert_eq!(report.contains(":1:7: warning: "), warns, "{file}: {report}");
     }
 }
 

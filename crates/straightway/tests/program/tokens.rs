@@ -44,7 +44,7 @@ fn reload_works_at_each_step_of_a_rotation() {
         let mut admin = Client::connect(node.admin).unwrap();
         admin.request(method, "/api/config", &fields, None).unwrap().status != 401
     };
-    for (text, said, valid) in [
+    for (text, expected, valid) in [
         ("old\nnew\n", "token admin: 1 added, 2 valid\nnew content: admin.token\n", "old new"),
         ("\u{feff}old\r\n\r\nnew\r\n", "changed: nothing\n", "old new"),
         ("", "is empty", "old new"),
@@ -54,7 +54,7 @@ fn reload_works_at_each_step_of_a_rotation() {
         write(dir, "admin.token", text);
         assert!(!is_valid("POST", "wrong"));
         let (Ok(printed) | Err(printed)) = run(dir, "reload");
-        assert!(printed.contains(said), "{text:?}: {printed}");
+        assert!(printed.contains(expected), "{text:?}: {printed}");
         for token in ["old", "new", "other"] {
             assert_eq!(is_valid("PATCH", token), valid.contains(token), "{text:?}: {token}");
         }
@@ -113,9 +113,12 @@ fn check_warns_of_open_token_files_and_of_a_size_beyond_the_disk() {
     write(dir, "straightway.toml", "[[token]]\nfile = 'ci.token'\naccess = 'write'\n");
     assert!(!run(dir, "check").unwrap().contains("warning"));
     fs::set_permissions(dir.join("ci.token"), Permissions::from_mode(0o644)).unwrap();
-    let said = run(dir, "check").unwrap();
-    assert!(said.contains(":2:8: warning: ") && said.contains("chmod 600 ci.token"), "{said}");
+    let report = run(dir, "check").unwrap();
+    assert!(
+        report.contains(":2:8: warning: ") && report.contains("chmod 600 ci.token"),
+        "{report}"
+    );
     write(dir, "straightway.toml", "cache = 'a=100000TiB'\n");
-    let said = run(dir, "check").unwrap();
-    assert!(said.contains("does not fit"), "{said}");
+    let report = run(dir, "check").unwrap();
+    assert!(report.contains("does not fit"), "{report}");
 }

@@ -123,16 +123,16 @@ fn memory_stays_bounded_while_five_times_the_cache_goes_through() {
     let node = Node::start(&dir.path().join("memory.cache"), &["--size", size]);
     let object = body_of("memory", 1, 8 * MIB);
     let mut client = node.client();
-    let mut most = 0;
+    let mut peak = 0;
     for n in 0..total / 8 {
         let status = client.put(&format!("/object-{n}"), &object).expect("answered");
         assert!(matches!(status, 201 | 204), "{status}");
         let recent = client.get(&format!("/object-{}", n / 2 * 2)).expect("answered");
         assert!(recent.status == 404 || recent.body == object);
-        most = most.max(node.anonymous_bytes());
+        peak = peak.max(node.anonymous_bytes());
     }
-    println!("at most {} MiB of anonymous memory", most / MIB as u64);
-    assert!(most < 150 * MIB as u64, "{most} bytes of anonymous memory");
+    println!("at most {} MiB of anonymous memory", peak / MIB as u64);
+    assert!(peak < 150 * MIB as u64, "{peak} bytes of anonymous memory");
 }
 
 /// The threads that answer requests: network threads, and those that read the disk for them. Others look after the cache, and may

@@ -181,11 +181,11 @@ fn a_warmed_image_can_be_pulled_offline() {
 
 #[test]
 fn a_manifest_that_names_itself_is_refused() {
-    let own = digest("no manifest can hold its true digest");
+    let claimed = digest("no manifest can hold its true digest");
     let platform = json!({ "os": "linux", "architecture": "arm64" });
-    let index = json!({ "manifests": [{ "digest": own, "platform": platform }] }).to_string();
+    let index = json!({ "manifests": [{ "digest": claimed, "platform": platform }] }).to_string();
     let registry = Origin::answering(move |_| {
-        Reply::ok(index.clone()).with(format!("docker-content-digest: {own}"))
+        Reply::ok(index.clone()).with(format!("docker-content-digest: {claimed}"))
     });
     let setup = Setup::start(&format!("mirror = 'docker={}'", registry.url()), &[]);
     let ran = warm(&setup, &["docker:library/app:1", "--platform=all"], &[], b"");

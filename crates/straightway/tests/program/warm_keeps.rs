@@ -9,7 +9,8 @@ use crate::warm_results::{COMMIT, MIB, Site, assert_ran};
 /// The name of each keep, and whether it lasts forever.
 fn keeps(site: &Site) -> Vec<(String, bool)> {
     let (_, list) = site.admin("GET", "/api/keeps", "", &Value::Null);
-    let row = |own: &Value| (own["name"].as_str().unwrap().into(), own["kept_until_ms"].is_null());
+    let row =
+        |keep: &Value| (keep["name"].as_str().unwrap().into(), keep["kept_until_ms"].is_null());
     list["keeps"].as_array().unwrap().iter().map(row).collect()
 }
 
@@ -54,7 +55,8 @@ fn a_run_that_is_refused_or_fails_changes_no_keep() {
     site.publish("a/gated", &[("w", 5, 9)]);
     site.hub.decides(&format!("/a/gated/resolve/{COMMIT}/w"), |_| Reply::status(403));
     assert_ran(site.warm(&["--keep", "forever", "huggingface:a/old"]), 0, "kept");
-    let downloads = || site.hub.count(|one| one.method == "GET" && one.target.ends_with("/w"));
+    let downloads =
+        || site.hub.count(|request| request.method == "GET" && request.target.ends_with("/w"));
     let before = downloads();
     for large in ["huggingface:a/large", "/hf/a/large/resolve/main/w"] {
         assert_ran(site.warm(&["--keep", "1h", large]), 1, "--size");

@@ -142,7 +142,10 @@ fn what_cannot_fit_is_refused_before_any_file_is_fetched() {
     let paths = ["one/resolve/main/w", "two/resolve/main/w", "one/resolve/main/shared"];
     let paths = paths.map(|path| format!("/hf/a/{path}"));
     assert_ran(site.warm(&paths.each_ref().map(String::as_str)), 1, "--size 1GiB");
-    assert_eq!(site.hub.count(|one| one.method == "GET" && one.target.contains("/resolve/")), 0);
+    assert_eq!(
+        site.hub.count(|request| request.method == "GET" && request.target.contains("/resolve/")),
+        0
+    );
 }
 
 #[test]
@@ -151,15 +154,15 @@ fn a_model_takes_the_place_of_hot_files_and_is_there_after_a_kill() {
     let names: Vec<_> = (0..14).map(|number| number.to_string()).collect();
     let others: Vec<_> = names.iter().zip(10..).map(|(name, at)| (&**name, at, MIB)).collect();
     site.publish("a/hot", &others);
-    let own: Vec<_> = names.iter().zip(1..7).map(|(name, at)| (&**name, at, MIB)).collect();
-    site.publish("a/new", &own);
+    let shards: Vec<_> = names.iter().zip(1..7).map(|(name, at)| (&**name, at, MIB)).collect();
+    site.publish("a/new", &shards);
     site.read("a/new", "0");
     for name in names.iter().flat_map(|name| [name; 4]) {
         assert_eq!(site.read("a/hot", name), Some(MIB));
     }
     assert_ran(site.warm(&["huggingface:a/new"]), 0, "already there");
     let site = site.crash();
-    for (name, ..) in own {
+    for (name, ..) in shards {
         assert_eq!(site.read("a/new", name), Some(MIB), "{name}");
     }
 }
@@ -214,7 +217,9 @@ fn files_are_selected_and_a_refused_model_costs_one_line() {
     let (code, text) = site.warm(&["huggingface:a/gated", "--jobs=1"]);
     assert_eq!((code, text.matches("error:").count()), (1, 1), "{text}");
     assert_eq!(
-        site.hub.count(|one| one.target.contains("/resolve/") && !one.target.ends_with("/a.json")),
+        site.hub
+            .count(|request| request.target.contains("/resolve/")
+                && !request.target.ends_with("/a.json")),
         0
     );
     let chosen = ["--include", "*.json", "--include", "*.gguf", "--exclude", "onnx/"];
@@ -245,7 +250,8 @@ fn packages_are_there_offline_with_their_documents() {
         link("my_demo-2.0.tar.gz", "data-yanked"),
     ];
     let tarball = |version| format!("{}/@s/p/-/p-{version}.tgz", index.url());
-    let versions = ["1.0.0", "2.0.0"].map(|one| json!({ "dist": { "tarball": tarball(one) } }));
+    let versions =
+        ["1.0.0", "2.0.0"].map(|version| json!({ "dist": { "tarball": tarball(version) } }));
     let package = json!({
         "dist-tags": { "latest": "1.0.0" },
         "versions": { "1.0.0": versions[0], "2.0.0": versions[1] },

@@ -50,8 +50,8 @@ impl Watch {
     fn start(setup: &Setup, args: &[&str]) -> Self {
         let mut command = setup.command(&["watch", "--from", "1"]);
         let mut child = command.args(args).stdout(Stdio::piped()).spawn().expect("it runs");
-        let said = BufReader::new(child.stdout.take().expect("piped"));
-        Self(child, said)
+        let stdout = BufReader::new(child.stdout.take().expect("piped"));
+        Self(child, stdout)
     }
 
     fn line(&mut self) -> String {
@@ -126,8 +126,8 @@ fn purge_by_key_prefix_tag_and_all_from_the_command_line_and_http() {
     for args in [&["purge"][..], &["purge", "--all", "--key", "x"]] {
         assert_eq!(setup.run(args).status.code(), Some(2), "{args:?}");
     }
-    let told = setup.run(&["purge", "--prefix", "nothing/"]);
-    assert_eq!(String::from_utf8_lossy(&told.stdout), "0 objects purged\n");
+    let printed = setup.run(&["purge", "--prefix", "nothing/"]);
+    assert_eq!(String::from_utf8_lossy(&printed.stdout), "0 objects purged\n");
     for (body, origin, status) in [
         (&b"{}"[..], "", 400),
         (b"{\"key\": \"a\", \"all\": true}", "", 400),

@@ -19,7 +19,7 @@ fn front(change: impl FnOnce(&mut MoreSettings)) -> (Origin, Front) {
     (origin, front)
 }
 
-fn told(front: &Front, request: impl AsRef<[u8]>) -> String {
+fn client_address(front: &Front, request: impl AsRef<[u8]>) -> String {
     String::from_utf8(front.raw(request).body).unwrap()
 }
 
@@ -34,13 +34,13 @@ fn binary(command: u8) -> Vec<u8> {
 fn a_listed_peer_names_the_client_before_the_first_request() {
     let (_origin, node) = front(|more| more.proxy_protocol.extend("127.0.0.0/8".parse()));
     let line = "PROXY TCP4 192.0.2.1 127.0.0.1 40000 8080\r\n";
-    assert_eq!(told(&node, format!("{line}{GET}\r\n")), "192.0.2.1");
+    assert_eq!(client_address(&node, format!("{line}{GET}\r\n")), "192.0.2.1");
     let line = "PROXY TCP6 2001:db8::1 ::1 40000 8080\r\n";
-    assert_eq!(told(&node, format!("{line}{GET}\r\n")), "2001:db8::1");
-    assert_eq!(told(&node, format!("PROXY UNKNOWN\r\n{GET}\r\n")), "127.0.0.1");
+    assert_eq!(client_address(&node, format!("{line}{GET}\r\n")), "2001:db8::1");
+    assert_eq!(client_address(&node, format!("PROXY UNKNOWN\r\n{GET}\r\n")), "127.0.0.1");
     let request = format!("{GET}\r\n");
-    assert_eq!(told(&node, [&binary(1)[..], request.as_bytes()].concat()), "192.0.2.7");
-    assert_eq!(told(&node, [&binary(0)[..], request.as_bytes()].concat()), "127.0.0.1");
+    assert_eq!(client_address(&node, [&binary(1)[..], request.as_bytes()].concat()), "192.0.2.7");
+    assert_eq!(client_address(&node, [&binary(0)[..], request.as_bytes()].concat()), "127.0.0.1");
     for wrong in [request.clone(), format!("PROXY TCP4 x\r\n{request}"), "PROXY ".repeat(30)] {
         assert!(node.try_raw(&wrong).is_err(), "{wrong:?}");
     }
@@ -63,7 +63,7 @@ fn other_peers_and_listeners_speak_for_themselves() {
         more.proxy_protocol
             .extend(["192.0.2.0/24", "127.0.0.1@1"].map(|peer| peer.parse().unwrap()));
     });
-    assert_eq!(told(&node, format!("{GET}\r\n")), "127.0.0.1");
+    assert_eq!(client_address(&node, format!("{GET}\r\n")), "127.0.0.1");
     assert_eq!(node.raw(format!("PROXY TCP4 192.0.2.1 127.0.0.1 1 2\r\n{GET}\r\n")).status, 400);
 }
 
@@ -71,16 +71,16 @@ fn other_peers_and_listeners_speak_for_themselves() {
 fn forwarded_addresses_are_believed_from_trusted_proxies() {
     let (_origin, node) = front(|more| more.trust_proxy.extend("127.0.0.1".parse()));
     let list = "x-forwarded-for: 6.6.6.6, 192.0.2.1, 127.0.0.1\r\n";
-    assert_eq!(told(&node, format!("{GET}{list}\r\n")), "192.0.2.1");
-    assert_eq!(told(&node, format!("{GET}\r\n")), "127.0.0.1");
+    assert_eq!(client_address(&node, format!("{GET}{list}\r\n")), "192.0.2.1");
+    assert_eq!(client_address(&node, format!("{GET}\r\n")), "127.0.0.1");
     let (_origin, node) = front(|more| {
         more.trust_proxy.extend("192.0.2.1".parse());
         more.proxy_protocol.extend("127.0.0.1".parse());
     });
     let request = format!("{GET}x-forwarded-for: 198.51.100.1\r\n\r\n");
     let line = |client: &str| format!("PROXY TCP4 {client} 127.0.0.1 1 2\r\n{request}");
-    assert_eq!(told(&node, line("192.0.2.1")), "198.51.100.1");
-    assert_eq!(told(&node, line("192.0.2.2")), "192.0.2.2", "it is no trusted proxy");
+    assert_eq!(client_address(&node, line("192.0.2.1")), "198.51.100.1");
+    assert_eq!(client_address(&node, line("192.0.2.2")), "192.0.2.2", "it is no trusted proxy");
 }
 
 #[tokio::test]

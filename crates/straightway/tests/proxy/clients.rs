@@ -92,10 +92,14 @@ impl Site {
         }
         shell.env("no_proxy", "127.0.0.1").env("NO_PROXY", "127.0.0.1");
         let output = shell.output().unwrap();
-        let said = String::from_utf8_lossy(&output.stdout).into_owned();
+        let printed = String::from_utf8_lossy(&output.stdout).into_owned();
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{recipe}: {said}\n{errors}\n{:?}", self.outside.lines());
-        said + &errors
+        assert!(
+            output.status.success(),
+            "{recipe}: {printed}\n{errors}\n{:?}",
+            self.outside.lines()
+        );
+        printed + &errors
     }
 }
 
@@ -133,8 +137,8 @@ fn ccache_finds_what_another_machine_compiled() {
     let site = Site::start();
     let compile = "ccache cc -c a.c -o a.o; ccache --print-stats";
     for (machine, hits) in [("first", 0), ("second", 1)] {
-        let said = site.run(&site.machine(machine, &[C_FILE]), "ccache", compile);
-        assert!(said.contains(&format!("remote_storage_hit\t{hits}\n")), "{machine}: {said}");
+        let printed = site.run(&site.machine(machine, &[C_FILE]), "ccache", compile);
+        assert!(printed.contains(&format!("remote_storage_hit\t{hits}\n")), "{machine}: {printed}");
     }
 }
 
@@ -151,14 +155,14 @@ fn sccache_finds_what_another_machine_compiled() {
         // Its server keeps the settings of its first call.
         let compile = "export SCCACHE_SERVER_UDS=$HOME/socket; sccache --start-server; sccache cc -c FILE -o out.o; \
                        sccache --show-stats --stats-format=json; echo; sccache --stop-server >/dev/null";
-        let said = site.run(&home, "sccache", &compile.replace("FILE", file));
-        let stats = said.lines().find(|line| line.starts_with('{')).unwrap();
+        let printed = site.run(&home, "sccache", &compile.replace("FILE", file));
+        let stats = printed.lines().find(|line| line.starts_with('{')).unwrap();
         let stats: serde_json::Value = serde_json::from_str(stats).unwrap();
         let found = stats["stats"]["cache_hits"]["counts"].as_object().unwrap();
         assert_eq!(
             found.values().filter_map(serde_json::Value::as_u64).sum::<u64>(),
             hits,
-            "{file}: {said}"
+            "{file}: {printed}"
         );
     }
 }
@@ -233,11 +237,11 @@ fn promtool_has_nothing_to_say_about_the_metrics() {
     let mut client = Client::connect(site.node.admin).unwrap();
     let metrics = client.request("GET", "/metrics", &[("accept", "text/plain")], None).unwrap();
     let home = site.machine("home", &[("metrics", std::str::from_utf8(&metrics.body).unwrap())]);
-    let said = Command::new("sh")
+    let output = Command::new("sh")
         .args(["-c", "promtool check metrics < metrics 2>&1"])
         .current_dir(home)
         .output();
-    assert_eq!(String::from_utf8_lossy(&said.unwrap().stdout), "");
+    assert_eq!(String::from_utf8_lossy(&output.unwrap().stdout), "");
 }
 
 #[test]
@@ -250,8 +254,8 @@ fn promtool_accepts_the_alert_rules_and_their_test() {
         [("check", "../../docs/alerts.yml"), ("test", "tests/fixtures/alerts-test.yml")]
     {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(file);
-        let said = Command::new("promtool").args([verb, "rules"]).arg(file).output().unwrap();
-        assert!(said.status.success(), "{said:?}");
+        let output = Command::new("promtool").args([verb, "rules"]).arg(file).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
     }
 }
 
@@ -265,12 +269,12 @@ fn bazel_finds_what_another_machine_built() {
     let build = "genrule(name = \"a\", outs = [\"a.txt\"], cmd = \"echo built > $@\")\n";
     for (machine, expected) in [("first", "1 linux-sandbox"), ("second", "1 remote cache hit")] {
         let home = site.machine(machine, &[("WORKSPACE", ""), ("BUILD", build)]);
-        let said = site.run(
+        let printed = site.run(
             &home,
             "Bazel",
             "bazel --output_user_root=out build a; bazel --output_user_root=out shutdown",
         );
-        assert!(said.contains(expected) || machine == "first", "{machine}: {said}");
+        assert!(printed.contains(expected) || machine == "first", "{machine}: {printed}");
     }
 }
 
@@ -299,9 +303,9 @@ fn gradle_finds_what_another_machine_built() {
             machine,
             &[("settings.gradle", "rootProject.name = 'demo'\n"), ("build.gradle", build)],
         );
-        let said =
+        let printed =
             site.run_changed(&home, "Gradle", "export GRADLE_OPTS=\"-Dhttp.proxyHost=127.0.0.1 -Dhttp.proxyPort=9 -Dhttps.proxyHost=127.0.0.1 -Dhttps.proxyPort=9\"; gradle --no-daemon --console=plain -g home make", changes);
-        assert!(said.contains(expected), "{machine}: {said}");
+        assert!(printed.contains(expected), "{machine}: {printed}");
     }
 }
 
@@ -329,9 +333,9 @@ fn turborepo_finds_what_another_machine_built() {
     for (machine, expected) in [("first", "cache miss"), ("second", "cache hit")] {
         let run = "export TURBO_TELEMETRY_DISABLED=1 DO_NOT_TRACK=1 TURBO_REMOTE_CACHE_SIGNATURE_KEY=key; turbo run build";
         let home = site.machine(machine, &files);
-        let said = site.run(&home, "Turborepo", run);
-        assert!(said.contains(expected), "{machine}: {said}");
-        assert!(home.join("a/dist/a").exists(), "{machine}: {said}");
+        let printed = site.run(&home, "Turborepo", run);
+        assert!(printed.contains(expected), "{machine}: {printed}");
+        assert!(home.join("a/dist/a").exists(), "{machine}: {printed}");
     }
 }
 
@@ -354,9 +358,9 @@ fn nx_finds_what_another_machine_built() {
         let run = "export NX_DAEMON=false NX_NO_CLOUD=true CI=true; \
                    ln -s \"$(dirname \"$(dirname \"$(command -v nx)\")\")\" node_modules; nx run demo:build";
         let home = site.machine(machine, &files);
-        let said = site.run(&home, "Nx", run);
-        assert!(said.contains(expected), "{machine}: {said}");
-        assert!(home.join("dist/a").exists(), "{machine}: {said}");
+        let printed = site.run(&home, "Nx", run);
+        assert!(printed.contains(expected), "{machine}: {printed}");
+        assert!(home.join("dist/a").exists(), "{machine}: {printed}");
     }
 }
 
@@ -426,9 +430,9 @@ fn nix_gets_the_signed_package_that_another_machine_stored() {
     let host = [("machine node ", "machine 127.0.0.1 ")];
     let first = site.machine("first", &[("file", "the bytes of a package")]);
     site.run_changed(&first, "Nix", &format!("{store}{put}"), &host);
-    let said =
+    let printed =
         site.run_changed(&site.machine("second", &[]), "Nix", &format!("{store}{get}"), &host);
-    assert!(said.starts_with("the bytes of a package"), "{said}");
+    assert!(printed.starts_with("the bytes of a package"), "{printed}");
 }
 
 #[test]
@@ -474,6 +478,6 @@ fn davfs2_reads_the_files_of_another_machine() {
     let put = format!("{mount} mkdir m/folder; cp file m/folder/file");
     site.run_changed(&first, "davfs2", &put, &settings);
     let get = format!("{mount} cat m/folder/file; rm m/folder/file");
-    let said = site.run_changed(&site.machine("second", &[]), "davfs2", &get, &settings);
-    assert!(said.starts_with("the bytes of a file"), "{said}");
+    let printed = site.run_changed(&site.machine("second", &[]), "davfs2", &get, &settings);
+    assert!(printed.starts_with("the bytes of a file"), "{printed}");
 }

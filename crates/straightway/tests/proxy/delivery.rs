@@ -119,7 +119,8 @@ fn a_stored_body_that_is_damaged_goes_on_from_the_origin() {
         file.serve(&origin, "/a");
         let start = || {
             Front::start_with(&origin, |settings, _| {
-                (settings.cache, settings.size) = (cache.clone(), 256 << 20);
+                settings.cache = cache.clone();
+                settings.size = 256 << 20;
                 settings.verify_ahead = 0;
             })
         };
@@ -148,7 +149,8 @@ fn a_body_that_is_damaged_after_its_first_read_goes_on_from_the_origin() {
     let dir = tempfile::tempdir().unwrap();
     let cache = dir.path().join("test.cache");
     let node = Front::start_with(&origin, |settings, _| {
-        (settings.cache, settings.size) = (cache.clone(), 32 << 20);
+        settings.cache = cache.clone();
+        settings.size = 32 << 20;
     });
     for (seed, len) in [(8, 1000), (9, 300_000), (10, 3 * MIB)] {
         let file = File::new(seed, len, &[FRESH, TAG]);

@@ -123,7 +123,8 @@ fn a_short_range_does_not_wait_for_its_slice() {
 fn a_signed_url_is_asked_for_once_and_renewed_once() {
     let origin = Origin::start();
     let node = Front::start_with(&origin, |settings, route| {
-        (settings.size, route.follow_redirects) = (256 << 20, true);
+        settings.size = 256 << 20;
+        route.follow_redirects = true;
     });
     let file = File::new(1, 6 * SLICE, &[FRESH, TAG]);
     let redirect = |to: &str| Reply::status(302).with(format!("location: {to}")).with(FRESH);

@@ -75,7 +75,8 @@ fn slices_are_verified_at_their_turn_and_a_damaged_one_is_fetched_again_alone() 
         let path = dir.path().join("test.cache");
         let start = || {
             let node = Front::start_with(&origin, |settings, _| {
-                (settings.cache, settings.size) = (path.clone(), 256 << 20);
+                settings.cache = path.clone();
+                settings.size = 256 << 20;
                 settings.verify_ahead = SLICE as u64;
             });
             cache(&node).set_memory(memory);

@@ -40,7 +40,7 @@ fn a_thousand_clients_cost_one_request_and_little_memory() {
     };
     let (begun, first_bytes) = channel();
     let (ended, ends) = channel();
-    let most = thread::scope(|scope| {
+    let peak = thread::scope(|scope| {
         for client in 0..CLIENTS {
             let begun = begun.clone();
             let ended = ended.clone();
@@ -67,15 +67,15 @@ fn a_thousand_clients_cost_one_request_and_little_memory() {
         for _ in 0..CLIENTS {
             first_bytes.recv_timeout(PATIENCE).expect("a first byte while the rest is held back");
         }
-        let mut most = node.anonymous_bytes();
+        let mut peak = node.anonymous_bytes();
         hold.release();
         for _ in 0..CLIENTS {
             ends.recv().unwrap();
-            most = most.max(node.anonymous_bytes());
+            peak = peak.max(node.anonymous_bytes());
         }
-        most
+        peak
     });
-    println!("at most {} MiB of anonymous memory", most / MIB as u64);
-    assert!(most < 200 * MIB as u64, "{most} bytes of anonymous memory");
+    println!("at most {} MiB of anonymous memory", peak / MIB as u64);
+    assert!(peak < 200 * MIB as u64, "{peak} bytes of anonymous memory");
     assert_eq!(origin.lines(), ["GET /a"]);
 }

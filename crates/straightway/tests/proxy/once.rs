@@ -228,9 +228,9 @@ fn a_refused_client_does_not_keep_others_from_the_cache() {
 fn a_client_that_forbids_storing_does_not_scatter_the_others() {
     for field in ["cache-control: no-store", "authorization: Basic YTpi"] {
         let origin = Origin::start();
-        let (own, hold) = Reply::ok("body").with(FRESH).held();
+        let (reply, hold) = Reply::ok("body").with(FRESH).held();
         origin.decides("/a", move |asked| match asked.field("x-own") {
-            Some(_) => own.clone(),
+            Some(_) => reply.clone(),
             None => Reply::ok("body").with(FRESH),
         });
         let node = Front::start(&origin);
@@ -250,8 +250,8 @@ fn a_client_that_forbids_storing_does_not_scatter_the_others() {
 #[test]
 fn a_client_that_forbids_storing_a_change_does_not_scatter_the_others() {
     let origin = Origin::start();
-    let (own, hold) = Reply::ok("new").with(FRESH).held();
-    let replies = [Reply::ok("old").with(FRESH).with("age: 3700").with("etag: \"1\""), own];
+    let (reply, hold) = Reply::ok("new").with(FRESH).held();
+    let replies = [Reply::ok("old").with(FRESH).with("age: 3700").with("etag: \"1\""), reply];
     origin.answers("/a", replies);
     let node = Front::start(&origin);
     node.get("/a", &[]);

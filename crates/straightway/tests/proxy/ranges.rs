@@ -40,7 +40,8 @@ impl File {
 
     pub(crate) fn reply(&self, asked: &Asked) -> Reply {
         let is_current = |validator: &str| {
-            !validator.starts_with("W/") && self.fields.iter().any(|own| own.ends_with(validator))
+            !validator.starts_with("W/")
+                && self.fields.iter().any(|field| field.ends_with(validator))
         };
         let range = asked.field("range").filter(|_| asked.field("if-range").is_none_or(is_current));
         match range.map(|range| self.ranges(range)).as_deref() {
@@ -71,7 +72,9 @@ impl File {
     }
 
     fn described(&self, reply: Reply) -> Reply {
-        self.fields.iter().fold(reply.with("accept-ranges: bytes"), |reply, one| reply.with(*one))
+        self.fields
+            .iter()
+            .fold(reply.with("accept-ranges: bytes"), |reply, field| reply.with(*field))
     }
 
     fn content_range(&self, range: &Range<usize>) -> String {

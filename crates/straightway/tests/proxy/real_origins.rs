@@ -21,7 +21,7 @@ use crate::sharing::{Pending, text};
 fn compressing(codings: &'static [&'static str]) -> impl Fn(&Asked) -> Reply {
     move |asked| {
         let accepted = asked.field("accept-encoding").unwrap_or_default();
-        let is_accepted = |coding: &&str| accepted.split(", ").any(|one| one == *coding);
+        let is_accepted = |coding: &&str| accepted.split(", ").any(|offered| offered == *coding);
         let coding = codings.iter().copied().find(is_accepted);
         let name = coding.unwrap_or("identity");
         let tag = format!("\"{name}\"");
@@ -143,13 +143,13 @@ fn a_route_without_cache_only_passes_requests_through() {
 #[test]
 fn a_location_that_names_the_origin_is_mapped_unless_the_route_forbids_it() {
     let origin = Origin::start();
-    let own = origin.url() + "/docs/?a";
+    let at_origin = origin.url() + "/docs/?a";
     let foreign = "http://other.example/docs/";
     let redirect = |to: &str| Reply::status(301).with(format!("location: {to}"));
-    origin.answers("/stored", [redirect(&own).with(FRESH)]);
-    origin.answers("/passed", [redirect(&own).with("cache-control: no-store")]);
+    origin.answers("/stored", [redirect(&at_origin).with(FRESH)]);
+    origin.answers("/passed", [redirect(&at_origin).with("cache-control: no-store")]);
     origin.answers("/foreign", [redirect(foreign)]);
-    for (is_mapped, expected) in [(true, "/docs/?a"), (false, own.as_str())] {
+    for (is_mapped, expected) in [(true, "/docs/?a"), (false, at_origin.as_str())] {
         let node = Front::start_with(&origin, |_, route| route.rewrite_location = is_mapped);
         let mut answers = vec![node.get("/stored", &[]), node.get("/passed", &[])];
         answers.extend((0..4).map(|_| node.hit("/stored", &[])));
@@ -173,7 +173,7 @@ fn a_revalidation_in_the_background_sends_only_harmless_fields() {
     wait_until("the new response", || text(&node.get("/a", &fields)) == "new");
     let asked = &origin.asked("/a")[1];
     let sent =
-        ["user-agent", "accept", "if-none-match", "x-request-id"].map(|one| asked.field(one));
+        ["user-agent", "accept", "if-none-match", "x-request-id"].map(|name| asked.field(name));
     assert_eq!(sent, [Some("tool/1"), Some("text/html"), Some("\"1\""), None]);
 }
 
@@ -301,7 +301,8 @@ fn before_socket() -> (TcpListener, Front) {
     let node = Front::start_with(&Origin::start(), |_, route| {
         route.origins = vec![format!("http://{}", server.local_addr().unwrap()).parse().unwrap()];
         route.policy.default_lifetime = Some(Duration::from_hours(1));
-        (route.response_timeout, route.stall_timeout) = (10 * PATIENCE, 10 * PATIENCE);
+        route.response_timeout = 10 * PATIENCE;
+        route.stall_timeout = 10 * PATIENCE;
     });
     (server, node)
 }

@@ -45,16 +45,20 @@ fn cache_status_and_explain_name_the_same_reason() {
         (&[], 404, &[], "no-lifetime"),
         (&[], 503, &[], "origin-error"),
     ];
-    for (number, (asked, status, said, reason)) in cases.into_iter().enumerate() {
+    for (number, (asked, status, response_fields, reason)) in cases.into_iter().enumerate() {
         let path = format!("/{number}");
-        origin.decides(&path, move |_| reply(status, said));
+        origin.decides(&path, move |_| reply(status, response_fields));
         for _ in 0..2 {
-            assert_eq!(detail(&node.get(&path, asked)), reason, "{asked:?} {status} {said:?}");
+            assert_eq!(
+                detail(&node.get(&path, asked)),
+                reason,
+                "{asked:?} {status} {response_fields:?}"
+            );
         }
         let requests = origin.lines().len();
-        let told = explain(&node, &path, asked);
-        assert_eq!(told["reason"], reason, "{told}");
-        assert!(!told["advice"].as_array().unwrap().is_empty(), "{told}");
+        let explanation = explain(&node, &path, asked);
+        assert_eq!(explanation["reason"], reason, "{explanation}");
+        assert!(!explanation["advice"].as_array().unwrap().is_empty(), "{explanation}");
         assert_eq!(origin.lines().len(), requests);
     }
     let summary = explain(&node, "/0", &[])["summary"].to_string();
@@ -113,17 +117,22 @@ fn a_stored_response_is_described_and_not_counted() {
         ),
         (&["last-modified: Mon, 01 Jan 2024 00:00:00 GMT"], "Last-Modified", 86_400),
     ];
-    for (said, source, lifetime) in sources {
+    for (response_fields, source, lifetime) in sources {
         let path = format!("/{source}");
-        origin.decides(&path, move |_| reply(200, said));
+        origin.decides(&path, move |_| reply(200, response_fields));
         node.keep(&origin, &path);
         let key = origin.url() + &path;
         for name in [&path, &key, &format!("http://other-name.example{path}#part")] {
-            let told = explain(&node, name, &[]);
-            let stored = &told["stored"];
-            let found =
-                json!([told["route"], told["key"], told["result"], told["reason"], stored["len"]]);
-            assert_eq!(found, json!(["/", key, "hit", null, 4]), "{told}");
+            let explanation = explain(&node, name, &[]);
+            let stored = &explanation["stored"];
+            let found = json!([
+                explanation["route"],
+                explanation["key"],
+                explanation["result"],
+                explanation["reason"],
+                stored["len"]
+            ]);
+            assert_eq!(found, json!(["/", key, "hit", null, 4]), "{explanation}");
             assert_eq!(
                 json!([stored["lifetime_source"], stored["lifetime_s"]]),
                 json!([source, lifetime])
@@ -136,8 +145,11 @@ fn a_stored_response_is_described_and_not_counted() {
     };
     let before = lookups();
     explain(&node, "/max-age", &[]);
-    let told = explain(&node, "/missing?token=secret", &[]).to_string();
-    assert!(told.contains("token=REDACTED") && !told.contains("secret"), "{told}");
+    let explanation = explain(&node, "/missing?token=secret", &[]).to_string();
+    assert!(
+        explanation.contains("token=REDACTED") && !explanation.contains("secret"),
+        "{explanation}"
+    );
     assert_eq!(lookups(), before);
 }
 
@@ -158,7 +170,8 @@ fn variants_and_slices_are_told_apart() {
         Reply::part(vec![7; last + 1]).with(range).with(FRESH).with(TAG)
     });
     let sliced = Front::start_with(&origin, |settings, route| {
-        (settings.max_object, route.max_object) = (Some(64 << 10), Some(1 << 20));
+        settings.max_object = Some(64 << 10);
+        route.max_object = Some(1 << 20);
     });
     let first = ["range: bytes=0-9"];
     assert_eq!(detail(&sliced.get("/large", &first)), "");

@@ -159,9 +159,9 @@ fn a_loop_ends_with_508() {
     node.get("/a", &["via: 1.1 other"]);
     let asked = origin.asked("/a").remove(0);
     let via: Vec<_> = asked.fields.iter().filter(|(name, _)| name == "via").collect();
-    let [(_, other), (_, own)] = via[..] else { panic!("{via:?}") };
+    let [(_, other), (_, added)] = via[..] else { panic!("{via:?}") };
     assert_eq!(other, "1.1 other");
-    assert_eq!(node.get("/a", &[&format!("via: 1.0 x, {own}, 1.1 y")]).status, 508);
+    assert_eq!(node.get("/a", &[&format!("via: 1.0 x, {added}, 1.1 y")]).status, 508);
     assert_eq!(origin.lines().len(), 1);
 }
 

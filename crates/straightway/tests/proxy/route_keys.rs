@@ -118,7 +118,8 @@ fn a_route_stores_larger_objects_than_the_node() {
     let body = straightway_testing::random_bytes(1, 3 << 20);
     origin.answers("/a", [fresh(body.clone())]);
     let node = Front::start_with(&origin, |node, route| {
-        (node.max_object, route.max_object) = (Some(1 << 20), Some(u64::MAX));
+        node.max_object = Some(1 << 20);
+        route.max_object = Some(u64::MAX);
     });
     node.keep(&origin, "/a");
     assert!(node.hit("/a", &[]).body == body);

@@ -102,8 +102,8 @@ fn a_response_that_is_never_fresh_is_not_for_other_users_that_wait_for_it() {
                     .map(|field| (field, Pending::send(&node, &target, &[field])));
                 drop(release);
                 for (field, client) in clients {
-                    let own = field.split_once(": ").unwrap().1;
-                    assert_eq!(text(&client.answer()), own, "{rule}, {first}, {is_stored}");
+                    let value = field.split_once(": ").unwrap().1;
+                    assert_eq!(text(&client.answer()), value, "{rule}, {first}, {is_stored}");
                 }
             }
         }
@@ -231,8 +231,8 @@ fn the_fields_of_a_personal_304_reach_no_other_client() {
         let personal = Reply::status(304).with(TAG).with(rule).with("x-user: ann");
         origin.answers(target, [stale.clone(), personal, stale]);
         node.keep(&origin, target);
-        let own = node.get(target, &[field]);
-        assert_eq!((text(&own), own.header("x-user")), ("body", Some("ann")), "{target}");
+        let personal = node.get(target, &[field]);
+        assert_eq!((text(&personal), personal.header("x-user")), ("body", Some("ann")), "{target}");
         let other = node.get(target, &[]);
         assert_eq!((text(&other), other.header("x-user")), ("body", None), "{target}");
         assert_eq!(origin.asked(target).len(), 3, "{target}");

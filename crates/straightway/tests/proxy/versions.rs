@@ -151,7 +151,7 @@ fn every_response_is_one_whole_version_and_not_an_old_one() {
         let clients: Vec<_> = clients.collect();
         clients.into_iter().flat_map(|client| client.join().unwrap()).collect()
     });
-    let count = |end| ends.iter().filter(|&&one| one == end).count();
+    let count = |end| ends.iter().filter(|&&other| other == end).count();
     let counts =
         ["whole", "broken", "failed", "left", "changed", "purged"].map(|end| (end, count(end)));
     println!("{counts:?}, {} requests to the origin", origin.lines().len());

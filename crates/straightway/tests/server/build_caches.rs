@@ -13,7 +13,8 @@ async fn start(protocol: Protocol) -> (Node, Client<TcpStream>, TempDir) {
     let dir = tempfile::tempdir().unwrap();
     let mut more = MoreSettings::default();
     let mut route = RouteSettings::new(Vec::new());
-    (route.path, route.protocol) = ("/own/".into(), Some(protocol));
+    route.path = "/own/".into();
+    route.protocol = Some(protocol);
     more.routes.push(route);
     let node = Node::start_with(settings(&dir), more).await.unwrap();
     let client = Client::new(TcpStream::connect(node.ready().data[0]).await.unwrap());
@@ -91,8 +92,8 @@ async fn turborepo_finds_its_cache_enabled_and_its_tags_kept() {
     assert_eq!(artifact.header("x-artifact-duration"), Some("12"));
     let events =
         r#"[{"sessionId":"1","source":"REMOTE","event":"HIT","hash":"0123","duration":12}]"#;
-    let told = post(&mut client, "v8/artifacts/events?slug=team", "", events).await;
-    assert_eq!(told.status, 200);
+    let reply = post(&mut client, "v8/artifacts/events?slug=team", "", events).await;
+    assert_eq!(reply.status, 200);
     node.stop().await;
 }
 
@@ -113,7 +114,8 @@ async fn nx_stores_an_entry_once() {
 #[tokio::test]
 async fn nx_gets_401_as_plain_text() {
     let node = TestNode::start_more(|settings, more| {
-        (settings.token, more.protocol) = (Some(Secret::new("secret")), Some(Protocol::Nx));
+        settings.token = Some(Secret::new("secret"));
+        more.protocol = Some(Protocol::Nx);
         more.private.extend("/private/".parse());
     })
     .await;

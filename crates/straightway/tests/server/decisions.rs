@@ -39,11 +39,11 @@ fn too_many_ranges_get_the_whole_object() {
         let specs: Vec<String> = (0..count).map(|at| format!("{0}-{0}", at * 1000)).collect();
         format!("bytes={}", specs.join(","))
     };
-    let most = MAX_RANGES as u64;
+    let max_ranges = MAX_RANGES as u64;
     assert!(
-        matches!(decide(header(most).as_bytes(), 1 << 30), Decision::Multi(ranges) if ranges.len() == MAX_RANGES)
+        matches!(decide(header(max_ranges).as_bytes(), 1 << 30), Decision::Multi(ranges) if ranges.len() == MAX_RANGES)
     );
-    assert_eq!(decide(header(most + 1).as_bytes(), 1 << 30), Decision::Whole);
+    assert_eq!(decide(header(max_ranges + 1).as_bytes(), 1 << 30), Decision::Whole);
 }
 
 #[test]

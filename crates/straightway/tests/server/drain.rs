@@ -200,9 +200,9 @@ async fn readiness_ends_when_draining_begins() {
 #[tokio::test]
 async fn sigterm_drains_and_ends_well() {
     let dir = tempfile::tempdir().unwrap();
-    let (tell, told) = tokio::sync::oneshot::channel();
+    let (tell, started) = tokio::sync::oneshot::channel();
     let running = tokio::spawn(run(settings(&dir), move |ready| tell.send(ready.clone()).unwrap()));
-    let ready = within(told).await.unwrap();
+    let ready = within(started).await.unwrap();
     let mut client = Client::new(TcpStream::connect(ready.data[0]).await.unwrap());
     let body = pattern(1, QUEUED_BYTES);
     assert_eq!(client.put("k", "", &body).await.status, 201);

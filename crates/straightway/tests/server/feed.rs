@@ -58,12 +58,12 @@ async fn both_encodings_carry_the_same_events_in_the_negotiated_format() {
     let event = event_of(&first);
     assert_eq!((event.key.as_str(), event.len.to_native(), event.tags.len()), ("a/b", 5, 2));
     assert_eq!(first.to_json().expect("text"), second.to_json().expect("text"));
-    let told = second.to_json().expect("text");
+    let text = second.to_json().expect("text");
     assert_eq!(
-        (&told["kind"], &told["offset"], &told["key"]),
+        (&text["kind"], &text["offset"], &text["key"]),
         (&"stored".into(), &1.into(), &"a/b".into())
     );
-    assert!(told["node"].is_string() && told["timestamp"].is_u64() && told["etag"].is_string());
+    assert!(text["node"].is_string() && text["timestamp"].is_u64() && text["etag"].is_string());
     loop {
         match raw.hear().await {
             Heard::Binary(bytes) => {
@@ -98,9 +98,9 @@ async fn kinds_prefixes_and_tags_choose() {
     for (key, scope) in
         [("mod", Value::from("prefix")), ("models/9", Value::Null), ("", "all".into())]
     {
-        let told = models.event().await;
+        let event = models.event().await;
         assert_eq!(
-            (&told["kind"], &told["key"], &told["scope"]),
+            (&event["kind"], &event["key"], &event["scope"]),
             (&"purged".into(), &key.into(), &scope)
         );
     }

@@ -139,8 +139,8 @@ async fn a_reader_of_json_learns_that_the_node_was_restarted() {
             // Wait until the client knows its position. The node counts it as a subscriber before that.
             let mut step = Duration::from_millis(200);
             while feed.place().0.is_none() {
-                let said = tokio::time::timeout(step, feed.next()).await;
-                assert!(said.is_err(), "nothing was said");
+                let next = tokio::time::timeout(step, feed.next()).await;
+                assert!(next.is_err(), "nothing was said");
                 // The step may have been too short to connect.
                 step *= 2;
             }
@@ -192,14 +192,16 @@ async fn a_subscription_goes_back_to_the_place_that_it_names_and_a_wrong_one_is_
         assert_eq!(next(&mut feed).await["offset"], 1, "{encoding:?}: once more");
         let wrong = Subscribe { kinds: vec!["stolen".into()], ..Subscribe::default() };
         feed.subscribe(wrong).await.expect("asked");
-        let told = loop {
+        let error = loop {
             match tokio::time::timeout(PATIENCE, feed.next()).await.expect("in time") {
                 // An event of the current subscription.
                 Ok(_) => {}
-                Err(told) => break told,
+                Err(error) => break error,
             }
         };
-        assert!(matches!(&told, ClientError::Subscription { reason } if reason.contains("stolen")));
+        assert!(
+            matches!(&error, ClientError::Subscription { reason } if reason.contains("stolen"))
+        );
     }
     node.stop().await;
 }

@@ -192,16 +192,18 @@ async fn invalid_upgrades_are_refused_with_a_reason() {
             raw.head
         );
     }
-    let own = Raw::open(&node, "/events", &format!("Origin: http://{}\r\n", node.admin())).await;
+    let same_origin =
+        Raw::open(&node, "/events", &format!("Origin: http://{}\r\n", node.admin())).await;
     assert!(
-        own.head.starts_with("http/1.1 101") && !own.head.contains("sec-websocket-protocol"),
+        same_origin.head.starts_with("http/1.1 101")
+            && !same_origin.head.contains("sec-websocket-protocol"),
         "{}",
-        own.head
+        same_origin.head
     );
     subscribed(&node, 1).await;
     let full = Raw::open(&node, "/events", "Origin: https://dash.example\r\n").await;
     assert!(full.head.starts_with("http/1.1 503"), "{}", full.head);
-    drop(own);
+    drop(same_origin);
     subscribed(&node, 0).await;
     // A page whose name leads here by now is not ours.
     for (host, status) in [("evil.example:8081", 403), ("localhost:8081", 426)] {

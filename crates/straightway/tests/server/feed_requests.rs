@@ -80,7 +80,8 @@ async fn a_request_is_neither_recorded_nor_published_without_a_watcher() {
 async fn a_flood_costs_a_stalled_watcher_a_counted_gap_and_other_subscribers_nothing() {
     const REQUESTS: u64 = 1500;
     let node = TestNode::start_with(|settings| {
-        (settings.feed.max_lag, settings.feed.history_events) = (100, 10);
+        settings.feed.max_lag = 100;
+        settings.feed.history_events = 10;
     })
     .await;
     let mut other = Raw::json(&node, "?on_lag=disconnect").await;

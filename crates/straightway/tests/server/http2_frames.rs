@@ -55,10 +55,11 @@ impl Frames {
     }
 
     async fn greet(stream: TcpStream) -> Self {
-        let mut this = Self(stream);
-        this.send(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(SETTINGS, 0, 0, &[])])
+        let mut connection = Self(stream);
+        connection
+            .send(&[b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(SETTINGS, 0, 0, &[])])
             .await;
-        this
+        connection
     }
 
     async fn send(&mut self, frames: &[Vec<u8>]) {
@@ -196,8 +197,8 @@ async fn an_idle_connection_gets_goaway_before_it_is_closed() {
 #[tokio::test]
 async fn a_stop_waits_for_the_end_of_a_response_but_not_for_an_idle_client() {
     let node = TestNode::start_with(|settings| {
-        (settings.drain_timeout, settings.idle_timeout) =
-            (Duration::from_hours(1), Duration::from_hours(1));
+        settings.drain_timeout = Duration::from_hours(1);
+        settings.idle_timeout = Duration::from_hours(1);
     })
     .await;
     node.put("k", b"ab").await;

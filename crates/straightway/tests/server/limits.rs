@@ -398,8 +398,9 @@ async fn a_body_for_which_there_is_no_room_is_507_and_fits_once_there_is() {
                 tokio::task::yield_now().await;
             }
         };
-        let told = tokio::select! { told = client.reply() => Some(told), () = has_space => None };
-        match told {
+        let reply =
+            tokio::select! { reply = client.reply() => Some(reply), () = has_space => None };
+        match reply {
             Some(refused) => break refused,
             None => stalled.push(client),
         }

@@ -66,10 +66,12 @@ const TOKEN: &str = "authorization: Bearer secret\r\n";
 #[tokio::test]
 async fn a_list_has_the_rights_of_the_keys_that_it_shows() {
     let node = TestNode::start_more(|settings, more| {
-        (settings.token, more.web) = (Some(Secret::new("secret")), true);
+        settings.token = Some(Secret::new("secret"));
+        more.web = true;
         for path in ["/nx/", "/pub/own-"] {
             let mut route = RouteSettings::new(Vec::new());
-            (route.path, route.web) = (path.into(), Some(false));
+            route.path = path.into();
+            route.web = Some(false);
             more.routes.push(route);
         }
     })

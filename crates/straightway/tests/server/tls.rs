@@ -100,19 +100,19 @@ async fn queued_records_arrive_although_their_client_sends_more_while_the_node_s
 #[tokio::test]
 async fn a_renewed_certificate_is_for_new_connections() {
     let dir = tempfile::tempdir().unwrap();
-    let own = TlsPaths { cert: dir.path().join("cert.pem"), key: dir.path().join("key.pem") };
+    let paths = TlsPaths { cert: dir.path().join("cert.pem"), key: dir.path().join("key.pem") };
     let renew = |cert, key| {
-        std::fs::copy(fixture(cert), &own.cert).unwrap();
-        std::fs::copy(fixture(key), &own.key).unwrap();
+        std::fs::copy(fixture(cert), &paths.cert).unwrap();
+        std::fs::copy(fixture(key), &paths.key).unwrap();
     };
     renew("tls-cert.pem", "tls-key.pem");
-    let node = TestNode::start_with(|settings| settings.tls = Some(own.clone())).await;
+    let node = TestNode::start_with(|settings| settings.tls = Some(paths.clone())).await;
     let mut old = connect(&node).await;
     let mut admin = node.admin_client().await;
     let reload = "POST /api/config HTTP/1.1\r\nhost: t\r\ncontent-length: 0\r\n\r\n";
 
     // Half of a renewal: the old pair stays.
-    std::fs::copy(fixture("tls-renewed-cert.pem"), &own.cert).unwrap();
+    std::fs::copy(fixture("tls-renewed-cert.pem"), &paths.cert).unwrap();
     admin.send(reload).await;
     let reply = admin.reply().await;
     reply.assert_problem(409);

@@ -100,7 +100,8 @@ async fn a_query_counts_only_if_the_key_has_it() {
 async fn a_route_switches_it_on_for_some_keys() {
     let (node, mut client, _dir) = start(|more| {
         let mut route = RouteSettings::new(Vec::new());
-        (route.path, route.web) = ("/pub/".into(), Some(true));
+        route.path = "/pub/".into();
+        route.web = Some(true);
         more.routes.push(route);
     })
     .await;

@@ -56,7 +56,8 @@ impl Addresses {
 
     /// Has a node listen there.
     pub fn give(&self, settings: &mut NodeSettings) {
-        (settings.listen, settings.admin) = (vec![self.data], self.admin);
+        settings.listen = vec![self.data];
+        settings.admin = self.admin;
     }
 }
 

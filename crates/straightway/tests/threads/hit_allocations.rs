@@ -72,8 +72,8 @@ async fn a_hot_get_allocates_little_whatever_the_size() {
         }
         let counts = costs.iter().map(|(allocations, _)| *allocations);
         let least = counts.clone().min().unwrap();
-        let most = counts.max().unwrap();
-        assert!(most - least <= 4, "{costs:?}");
+        let peak = counts.max().unwrap();
+        assert!(peak - least <= 4, "{costs:?}");
     }
     node.stop().await;
 }

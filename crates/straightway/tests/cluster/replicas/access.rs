@@ -35,7 +35,7 @@ fn private_files_stay_private_on_every_holder_and_a_refused_login_loses_them_on_
 
     services.admit_only(&[]);
     for (login, releases) in &owned {
-        for path in releases.iter().flat_map(|own| [own.pointer(), own.path.clone()]) {
+        for path in releases.iter().flat_map(|release| [release.pointer(), release.path.clone()]) {
             eventually(&format!("{path} is refused"), || {
                 let status = site.clients(*login)[1].get(&path)?.status;
                 (status == 401).then_some(()).ok_or_else(|| status.to_string())
@@ -71,7 +71,11 @@ fn allow_and_deny_close_kept_files_on_every_member_and_remove_none() {
     for rules in ["allow = ['other']\n", "allow = ['*demo']\ndeny = ['*mo']\n"] {
         reload(rules);
         for client in site.clients(None) {
-            for path in shipment.releases.iter().flat_map(|own| [own.pointer(), own.path.clone()]) {
+            for path in shipment
+                .releases
+                .iter()
+                .flat_map(|release| [release.pointer(), release.path.clone()])
+            {
                 assert_eq!(client.get(&path).unwrap().status, 403, "{path} with {rules}");
             }
         }

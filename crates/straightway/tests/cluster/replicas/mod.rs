@@ -15,7 +15,8 @@ fn a_member_may_die_as_soon_as_warm_returns_and_its_return_undoes_no_removal() {
     // The next release is signed. The 404 for a missing signature may go with its member.
     services.publish(Source::Registry, "kept");
     let mut site = ClusterSite::start(&services.routes(), "64MiB", &[]);
-    let all = ["kept", "removed"].map(|name| Source::KINDS.map(|own| services.publish(own, name)));
+    let all =
+        ["kept", "removed"].map(|name| Source::KINDS.map(|source| services.publish(source, name)));
     let names: Vec<_> = all.as_flattened().iter().map(Release::artifact).collect();
     site.run(2, &WARM.into_iter().chain(names.iter().map(String::as_str)).collect::<Vec<_>>());
     services.fail(503);

@@ -125,7 +125,9 @@ impl ClusterLife {
             nodes.running().into_iter().all(|at| {
                 let status = nodes.status(at).unwrap_or_default();
                 let members = status["members"].as_array().into_iter().flatten();
-                members.filter(|own| own["role"] != "learner" && own["healthy"] == true).count()
+                members
+                    .filter(|member| member["role"] != "learner" && member["healthy"] == true)
+                    .count()
                     == 3
             })
         });
@@ -134,7 +136,7 @@ impl ClusterLife {
     }
 
     fn check(&self) {
-        for (newest, earlier) in self.kept.iter().filter_map(|own| own.split_last()) {
+        for (newest, earlier) in self.kept.iter().filter_map(|versions| versions.split_last()) {
             self.site.assert_served(None, newest);
             for client in self.site.clients(None) {
                 for release in earlier.as_flattened() {

@@ -29,7 +29,7 @@ impl Shipment {
     pub(crate) fn publish(services: &Services, name: &str) -> Self {
         let source = Site::connected(&services.routes());
         let bundle = config("");
-        let releases = Source::KINDS.map(|own| services.publish(own, name));
+        let releases = Source::KINDS.map(|source| services.publish(source, name));
         for release in &releases {
             source.serves_as_newest(release);
         }
@@ -48,7 +48,8 @@ pub(crate) fn eventually<T>(what: &str, mut attempt: impl FnMut() -> Result<T, S
     let mut last = Err(String::new());
     holds_within(PATIENCE, || {
         let next = attempt();
-        if let Some(error) = next.as_ref().err().filter(|own| last.as_ref().err() != Some(own)) {
+        if let Some(error) = next.as_ref().err().filter(|error| last.as_ref().err() != Some(error))
+        {
             println!("not yet: {what}: {error}");
         }
         last = next;
@@ -82,7 +83,7 @@ impl ClusterSite {
             running.iter().all(|at| {
                 let status = nodes.status(*at).unwrap_or_default();
                 let members = status["members"].as_array().into_iter().flatten();
-                members.filter(|own| own["healthy"] == true).count() == running.len()
+                members.filter(|member| member["healthy"] == true).count() == running.len()
                     && nodes.ready(*at) == Some(200)
             }) && nodes.leader().is_some()
         });
@@ -172,7 +173,8 @@ impl ClusterSite {
             for release in releases {
                 let status = client.get(&release.path).unwrap().status;
                 assert!(status >= 400, "member {at} gives {} to {login:?}", release.path);
-                let is_named = client.newest(release).is_ok_and(|own| own == release.version);
+                let is_named =
+                    client.newest(release).is_ok_and(|version| version == release.version);
                 assert!(!is_named, "member {at} names {} to {login:?}", release.versioned());
             }
         }

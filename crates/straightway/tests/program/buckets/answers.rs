@@ -18,8 +18,8 @@ fn a_warmed_object_serves_all_clients_and_ranges() {
     });
     let setup = start(&route(&bucket, &format!("{KEY_FILE}\nttl = '1h'")));
     let get = |path, field| setup.node.client().request("GET", path, &[field], None).unwrap();
-    let (code, said) = run(&setup.dir, &["warm", "--url", &setup.node.data.to_string(), "/m/a"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = run(&setup.dir, &["warm", "--url", &setup.node.data.to_string(), "/m/a"]);
+    assert_eq!(code, Some(0), "{printed}");
     assert_eq!(get("/m/b", ("accept-encoding", "gzip")).status, 200);
     assert_eq!(bucket.count(|asked| asked.field("accept-encoding").is_some()), 0);
     bucket.stop();

@@ -96,8 +96,8 @@ fn without_a_key_no_server_is_asked() {
         ("AWS_CONTAINER_CREDENTIALS_FULL_URI", &*url),
     ];
     let setup = start_in(folder(), &route(&bucket, ""), &variables);
-    let (status, said) = setup.get("/m/a");
-    assert!(status == 502 && said.contains("no key for the bucket"), "{said}");
+    let (status, body) = setup.get("/m/a");
+    assert!(status == 502 && body.contains("no key for the bucket"), "{body}");
     assert!(setup.log().contains("no key is set up"), "{}", setup.log());
     assert!(bucket.lines().is_empty() && metadata.lines().is_empty());
 }
@@ -119,9 +119,9 @@ fn the_key_of_a_web_identity_is_renewed_before_its_end() {
     let setup = with_web_identity(&bucket, &sts);
     assert_eq!(setup.get("/m/a").1, format!("ROLE0 {SESSION}"));
     wait_until("the second key is used", || {
-        let (status, said) = setup.get("/m/a");
-        assert_eq!(status, 200, "{said}");
-        said.starts_with("ROLE1")
+        let (status, body) = setup.get("/m/a");
+        assert_eq!(status, 200, "{body}");
+        body.starts_with("ROLE1")
     });
     assert_eq!(sts.lines(), ["POST /", "POST /"]);
     let form = String::from_utf8(sts.asked("/").remove(0).body).unwrap();

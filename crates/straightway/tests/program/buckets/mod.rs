@@ -147,8 +147,8 @@ fn a_refused_key_is_an_outage_and_errors_show_no_secret() {
         bucket.decides(target, |asked| error(400, "ExpiredToken", asked));
     }
     assert_eq!(setup.get("/m/a"), (200, "old".to_owned()));
-    let (status, said) = setup.get("/m/new");
-    assert!(status == 502 && said.contains("ExpiredToken") && !said.contains("FILEKEY"), "{said}");
+    let (status, body) = setup.get("/m/new");
+    assert!(status == 502 && body.contains("ExpiredToken") && !body.contains("FILEKEY"), "{body}");
     assert_eq!(setup.log().matches("route /m/: the bucket refuses").count(), 1, "{}", setup.log());
 }
 
@@ -161,8 +161,8 @@ fn the_endpoint_of_another_region_is_an_error_that_names_the_region() {
         bucket.decides("/b/p/a", move |asked| {
             error(status, code, asked).with("x-amz-bucket-region: eu-west-1")
         });
-        let (status, said) = setup.get("/m/a");
-        assert!(status == 502 && said.contains("eu-west-1"), "{status} {said}");
+        let (status, body) = setup.get("/m/a");
+        assert!(status == 502 && body.contains("eu-west-1"), "{status} {body}");
     }
     assert!(setup.log().contains("eu-west-1"), "{}", setup.log());
 }
@@ -195,7 +195,10 @@ fn settings_that_would_widen_or_break_the_signature_are_refused() {
         (plain.replace("s3_region", "s3_addressing"), "needs s3_region"),
     ] {
         fs::write(dir.path().join("straightway.toml"), &text).unwrap();
-        let (code, said) = run(&dir, &["check"]);
-        assert!(code == Some(1) && said.contains(words) && !said.contains(SECRET), "{text}{said}");
+        let (code, printed) = run(&dir, &["check"]);
+        assert!(
+            code == Some(1) && printed.contains(words) && !printed.contains(SECRET),
+            "{text}{printed}"
+        );
     }
 }

@@ -63,7 +63,7 @@ pub(super) fn signer(asked: &Asked) -> Option<&str> {
     let ((id, scope), (names, signature)) =
         credential.split_once('/').zip(rest.split_once(", Signature="))?;
     let must_be_signed = |name: &str| name == "host" || name.starts_with("x-amz-");
-    let is_signed = |name: &str| names.split(';').any(|own| own == name);
+    let is_signed = |name: &str| names.split(';').any(|signed| signed == name);
     if asked.fields.iter().any(|(name, _)| must_be_signed(name) && !is_signed(name)) {
         return None;
     }
@@ -97,7 +97,9 @@ fn decoded(text: &str) -> String {
 }
 
 fn list(objects: &BTreeMap<String, String>, query: &str) -> Reply {
-    let value = |start: &str| query.split('&').find_map(|one| one.strip_prefix(start)).map(decoded);
+    let value = |start: &str| {
+        query.split('&').find_map(|parameter| parameter.strip_prefix(start)).map(decoded)
+    };
     let token = value("continuation-token=");
     let skipped = token.map_or(0, |token| token.strip_prefix("+/= ").unwrap().parse().unwrap());
     let prefix = value("prefix=").unwrap();

@@ -34,16 +34,16 @@ fn a_folder_is_warmed_page_by_page() {
     let other = Origin::start();
     let routed = format!("[[route]]\npath = '/m/x+y/routed/'\norigin = '{}'\n", other.url());
     let setup = start(&(routed + &route(&bucket, KEY_FILE)));
-    let (code, said) = warm(&setup, &["/m/x+y/", "--exclude", "*.json"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = warm(&setup, &["/m/x+y/", "--exclude", "*.json"]);
+    assert_eq!(code, Some(0), "{printed}");
     assert_eq!(
         fetched(&bucket),
         ["GET /b/p/x%2By/a%20b%26%C3%B6.bin", "GET /b/p/x%2By/deep/e.bin"]
     );
     assert_eq!(bucket.count(|asked| asked.target.starts_with("/b?")), 3);
     assert!(other.lines().is_empty());
-    let (code, said) = warm(&setup, &["/m/none/"]);
-    assert!(code == Some(1) && said.contains("has no files"), "{said}");
+    let (code, printed) = warm(&setup, &["/m/none/"]);
+    assert!(code == Some(1) && printed.contains("has no files"), "{printed}");
     bucket.stop();
     assert_eq!(setup.get("/m/x+y/a%20b&%c3%b6.bin"), (200, body(NAMES[2])));
 }
@@ -68,10 +68,10 @@ fn the_node_warms_and_keeps_a_folder_by_itself() {
 fn a_list_needs_a_token_even_where_reading_needs_none() {
     let bucket = bucket(&["p/a"]);
     let setup = start(&format!("token_file = 'token'\n{}", route(&bucket, KEY_FILE)));
-    let (code, said) = warm(&setup, &["/m/"]);
-    assert!(code == Some(1) && said.contains("401") && bucket.lines().is_empty(), "{said}");
-    let (code, said) = warm(&setup, &["/m/", "--token-file", "token"]);
-    assert_eq!(code, Some(0), "{said}");
+    let (code, printed) = warm(&setup, &["/m/"]);
+    assert!(code == Some(1) && printed.contains("401") && bucket.lines().is_empty(), "{printed}");
+    let (code, printed) = warm(&setup, &["/m/", "--token-file", "token"]);
+    assert_eq!(code, Some(0), "{printed}");
 }
 
 #[test]
@@ -88,8 +88,8 @@ fn a_list_that_is_refused_or_has_no_end_fails() {
     for (folder, words) in
         [("/m/closed/", "403 AccessDenied"), ("/m/", "name the folders below it")]
     {
-        let (code, said) = warm(&setup, &[folder]);
-        assert!(code == Some(1) && said.contains(words), "{said}");
+        let (code, printed) = warm(&setup, &[folder]);
+        assert!(code == Some(1) && printed.contains(words), "{printed}");
     }
 }
 
@@ -97,8 +97,8 @@ fn a_list_that_is_refused_or_has_no_end_fails() {
 fn a_folder_of_another_origin_is_one_response() {
     let origin = Origin::answering(|_| Reply::ok("index").with("cache-control: max-age=600"));
     let setup = start(&format!("origin = '{}'", origin.url()));
-    let (code, said) = warm(&setup, &["/docs/", "--include", "*.bin"]);
-    assert!(code == Some(1) && said.contains("leads to no bucket"), "{said}");
+    let (code, printed) = warm(&setup, &["/docs/", "--include", "*.bin"]);
+    assert!(code == Some(1) && printed.contains("leads to no bucket"), "{printed}");
     assert_eq!(warm(&setup, &["/docs/"]).0, Some(0));
     assert_eq!(origin.lines(), ["GET /docs/"]);
 }

@@ -159,7 +159,7 @@ fn secrets_stay_behind_and_other_hidden_files_are_named() {
     let names = [".env", "a/.aws/credentials", ".gitattributes", "a/.tool/settings"];
     write(&dir.join("m"), &names.map(|name| (name, "text")));
     let output = run(&node, dir, &[&["--json"], &IMPORT[..]].concat(), b"");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
     let report = String::from_utf8(done(output)).unwrap();
     for words in [
         ".env is left out",
@@ -167,7 +167,7 @@ fn secrets_stay_behind_and_other_hidden_files_are_named() {
         ".gitattributes is published",
         "a/.tool/settings is published",
     ] {
-        assert!(said.contains(words) && report.contains(words), "{words}: {said}");
+        assert!(stderr.contains(words) && report.contains(words), "{words}: {stderr}");
     }
     let status = |name| get(&node, &format!("Acme/m/resolve/main/{name}")).status;
     assert_eq!(names.map(status), [404, 404, 200, 200]);

@@ -61,16 +61,16 @@ impl Site {
     #[track_caller]
     fn assert_warns(&self, line: &str, words: &str) {
         let output = self.run(line);
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success() && said.contains(words), "{line}: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.success() && stderr.contains(words), "{line}: {stderr}");
     }
 
     /// The result of a command that names no need.
     #[track_caller]
     fn report(&self, line: &str) -> Value {
         let output = self.run(&format!("--json {line}"));
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert!(!said.contains(" needs "), "{line}: {said}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert!(!stderr.contains(" needs "), "{line}: {stderr}");
         serde_json::from_slice(&done(output)).unwrap()
     }
 }

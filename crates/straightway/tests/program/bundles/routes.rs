@@ -66,8 +66,8 @@ fn an_import_for_one_route_is_refused_if_another_would_serve_it() {
     let dir = folder();
     let login = dir.path().join("login");
     fs::write(&login, "Bearer hf_route").unwrap();
-    let own = format!("path = '/own/'\ncredentials_file = '{}'", login.display());
-    let setup = start(&origin, &[("hub", "path = '/team/'"), ("hub", &own), ("hub", "")]);
+    let private_route = format!("path = '/own/'\ncredentials_file = '{}'", login.display());
+    let setup = start(&origin, &[("hub", "path = '/team/'"), ("hub", &private_route), ("hub", "")]);
     assert_refused(&import(&setup, &["--route", "/team/"]), "with the route \"huggingface\"");
     assert_eq!(setup.node.stats()["cache"]["objects"], 0);
     done(import(&setup, &["--route", "/own/"]));

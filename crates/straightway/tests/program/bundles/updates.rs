@@ -52,8 +52,8 @@ fn an_update_may_follow_another_one_or_several_bundles() {
             let path = format!("/huggingface/org/m/resolve/main/{name}");
             assert_eq!(second.client().get(&path).unwrap().text(), body);
         }
-        [exported, imported].map(|own| {
-            serde_json::from_slice::<Value>(&own).unwrap()["reused_files"].as_u64().unwrap()
+        [exported, imported].map(|stdout| {
+            serde_json::from_slice::<Value>(&stdout).unwrap()["reused_files"].as_u64().unwrap()
         })
     };
     assert_eq!(carry(["a", "b", "c"], "1", &[]), [0; 2]);

@@ -65,11 +65,13 @@ pub(super) fn steps(page: &str) -> Vec<Step> {
                 }
                 _ => {}
             }
-            (is_skipped, follows_commands) = (false, is_shell && !is_skipped);
+            follows_commands = is_shell && !is_skipped;
+            is_skipped = false;
         } else if let Some(command) = comment(GIVEN) {
             steps.push(step(number, command));
         } else if !line.trim().is_empty() {
-            (is_skipped, follows_commands) = (comment(SKIP).is_some(), false);
+            follows_commands = false;
+            is_skipped = comment(SKIP).is_some();
         }
     }
     steps

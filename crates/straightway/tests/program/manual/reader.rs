@@ -179,12 +179,12 @@ impl Reader {
             job.status.is_some()
                 || (kind == Kind::Endless && (!output().is_empty() || subscribers() > 0))
         });
-        let said = output() + &fs::read_to_string(errors).unwrap();
+        let printed = output() + &fs::read_to_string(errors).unwrap();
         assert!(
             job.status.is_none_or(|status| status.success()),
-            "{place} failed:\n{script}\n{said}"
+            "{place} failed:\n{script}\n{printed}"
         );
-        said
+        printed
     }
 
     fn shell(&self, script: &str) -> Command {

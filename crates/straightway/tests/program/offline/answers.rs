@@ -222,11 +222,11 @@ fn explain_and_stat_agree_with_a_get() {
     ];
     for (name, site) in [("first", &first), ("second", &second)] {
         for (path, is_served) in paths {
-            let told = site.run(&["explain", path]);
-            let result = told.lines().find(|line| line.starts_with("result")).unwrap();
+            let explanation = site.run(&["explain", path]);
+            let result = explanation.lines().find(|line| line.starts_with("result")).unwrap();
             let is_found = site.try_run(&["stat", path]).status.success();
             let verdicts = [!result.contains("failed"), is_found, site.get(path).status == 200];
-            assert_eq!(verdicts, [is_served; 3], "{path} at the {name} site: {told}");
+            assert_eq!(verdicts, [is_served; 3], "{path} at the {name} site: {explanation}");
         }
     }
 }

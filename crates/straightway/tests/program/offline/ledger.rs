@@ -190,8 +190,8 @@ fn rm_leaves_a_leased_file_until_the_lease_ends() {
     services.fail(503);
     let (_, lease) =
         admin(&site, "POST", "/api/leases", &json!({ "files": [{ "path": release.path }] }));
-    let said = String::from_utf8(site.try_run(&["rm", &release.artifact()]).stderr).unwrap();
-    assert!(said.contains("a running command"), "{said}");
+    let stderr = String::from_utf8(site.try_run(&["rm", &release.artifact()]).stderr).unwrap();
+    assert!(stderr.contains("a running command"), "{stderr}");
     assert_eq!(site.get(&release.path).status, 200);
     admin(&site, "DELETE", &format!("/api/leases?lease={}", lease["lease"]), &Value::Null);
     assert!(site.get(&release.path).status >= 400);

@@ -75,7 +75,8 @@ fn rm_is_final() {
 #[test]
 fn rm_of_a_version_takes_only_that_one_off_the_list() {
     let (services, first) = start();
-    let pairs = [Registry, Npm, PyPi].map(|own| [(); 2].map(|()| services.publish(own, "demo")));
+    let pairs =
+        [Registry, Npm, PyPi].map(|source| [(); 2].map(|()| services.publish(source, "demo")));
     for release in pairs.as_flattened() {
         first.serves(release);
     }

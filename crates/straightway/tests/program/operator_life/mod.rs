@@ -120,7 +120,7 @@ impl Life {
             MountAll | AddDisk | EditRoutes => {
                 // A reload takes further disks only at the end of the list.
                 let can_reload =
-                    !matches!(step, MountAll) || site.disks.iter().all(|own| own.is_listed);
+                    !matches!(step, MountAll) || site.disks.iter().all(|disk| disk.is_listed);
                 match step {
                     AddDisk => site.add_disk(),
                     MountAll => site.mount_all(),

@@ -54,9 +54,9 @@ pub(super) fn artifacts(model: usize) -> [String; 3] {
 
 /// The weights of the first model lie in slices. All models share their tokenizer.
 fn files(model: usize, version: usize) -> [(&'static str, Vec<u8>); 3] {
-    let own = |len| body_of(&model_name(model), version as u64, len);
-    let weights = own(if model == 0 { 9 << 20 } else { 100_000 });
-    [("config.json", own(100)), ("tokenizer", body_of("all", 0, 5000)), ("weights", weights)]
+    let body = |len| body_of(&model_name(model), version as u64, len);
+    let weights = body(if model == 0 { 9 << 20 } else { 100_000 });
+    [("config.json", body(100)), ("tokenizer", body_of("all", 0, 5000)), ("weights", weights)]
 }
 
 fn run(node: &Node, words: &[&str]) {
@@ -83,8 +83,8 @@ impl Site {
             let files = files(model, version);
             let files = files.each_ref().map(|(name, body)| (*name, &body[..]));
             let commit = hub.push_model(&model_name(model), &files);
-            let packages =
-                [Source::PyPi, Source::Npm].map(|own| indexes.publish(own, &format!("p{model}")));
+            let packages = [Source::PyPi, Source::Npm]
+                .map(|source| indexes.publish(source, &format!("p{model}")));
             let names = artifacts(model);
             let bundle = folder.path().join(&commit);
             for command in [&["warm"][..], &["export", "-o", bundle.to_str().unwrap()], &["rm"]] {
@@ -240,8 +240,8 @@ impl Site {
         let stats = self.node().stats();
         let reasons = stats["health"]["reasons"].as_array().unwrap().iter();
         let names: String = reasons
-            .filter(|it| it["kind"] == "keep")
-            .filter_map(|it| it["subject"].as_str())
+            .filter(|reason| reason["kind"] == "keep")
+            .filter_map(|reason| reason["subject"].as_str())
             .collect();
         assert_eq!(
             names.is_empty(),

@@ -108,8 +108,11 @@ fn skopeo_pulls_from_a_private_registry_only_with_a_password() {
     mirror.downloads_once(&alice);
     assert_eq!(mirror.downloads("bob", &bob), 0, "downloads for a second user");
     for (machine, client) in &strangers {
-        let said = mirror.fetch(machine, client).err().unwrap_or_default();
-        assert!(said.contains("unauthorized: the registry"), "{machine} is not refused: {said}");
+        let message = mirror.fetch(machine, client).err().unwrap_or_default();
+        assert!(
+            message.contains("unauthorized: the registry"),
+            "{machine} is not refused: {message}"
+        );
     }
     mirror.stop_servers();
     assert_eq!(mirror.downloads("without-server", &alice), 0);

@@ -54,7 +54,7 @@ impl Hub {
             "/tree/main" => entries.collect(),
             "/paths-info/main" => {
                 let body = String::from_utf8_lossy(&asked.body);
-                entries.filter(|one| body.contains(one["path"].as_str().unwrap())).collect()
+                entries.filter(|entry| body.contains(entry["path"].as_str().unwrap())).collect()
             }
             _ => return None,
         };

@@ -55,8 +55,8 @@ impl Site {
     /// The files that scripts have left at the top of the server's home.
     pub(super) fn files(&self) -> BTreeMap<String, Vec<u8>> {
         let entries = fs::read_dir(self.server_home()).unwrap().map(Result::unwrap);
-        let read = |one: fs::DirEntry| {
-            Some((one.file_name().into_string().ok()?, fs::read(one.path()).ok()?))
+        let read = |entry: fs::DirEntry| {
+            Some((entry.file_name().into_string().ok()?, fs::read(entry.path()).ok()?))
         };
         entries.filter_map(read).collect()
     }
@@ -70,14 +70,15 @@ impl Site {
     pub(super) fn fill(&self, server: &Server, script: &str) {
         let mut shell = self.shell(&self.server_home(), script);
         let filled = self.run(shell.env("SERVER", server.address().to_string()));
-        filled.unwrap_or_else(|said| panic!("the package was not made: {said}"));
+        filled.unwrap_or_else(|message| panic!("the package was not made: {message}"));
         server.take_sent_bytes();
     }
 
     /// Starts a mirror whose origin is `path` on the first server. It may ask the others too.
     pub(super) fn mirror(&self, kind: &str, path: &str, servers: Vec<Server>) -> Mirror<'_> {
         let origin = servers[0].url() + path;
-        let others: Vec<_> = servers[1..].iter().map(|one| one.address().to_string()).collect();
+        let others: Vec<_> =
+            servers[1..].iter().map(|server| server.address().to_string()).collect();
         // Without a lifetime, each later client makes the node ask the server, or fail to.
         let route = format!(
             "[[route]]\nmirror = '{kind}'\norigin = '{origin}'\nallow_hosts = {others:?}\nttl = '0s'\nnot_found_ttl = '0s'"
@@ -128,10 +129,10 @@ impl Site {
         }
         let [server, node, offline] = ["server.log", "node.log", "offline.log"]
             .map(|name| fs::read_to_string(self.dir.path().join(name)).unwrap_or_default());
-        let said = [output.stdout, output.stderr].concat();
+        let printed = [output.stdout, output.stderr].concat();
         Err(format!(
             "{}\n--- server\n{server}\n--- node\n{node}\n--- offline node\n{offline}\n--- other hosts\n{:?}",
-            String::from_utf8_lossy(&said),
+            String::from_utf8_lossy(&printed),
             self.outside.lines()
         ))
     }
@@ -191,7 +192,8 @@ impl Mirror<'_> {
     }
 
     fn check(&self, machine: &str, client: &str) {
-        let got = self.fetch(machine, client).unwrap_or_else(|said| panic!("{machine}: {said}"));
+        let got =
+            self.fetch(machine, client).unwrap_or_else(|message| panic!("{machine}: {message}"));
         assert!(got == self.site.payload, "{machine} got other bytes");
     }
 
@@ -218,6 +220,6 @@ impl Mirror<'_> {
         command.args(["--url", &format!("http://{}", self.node.data)]);
         command.args(["--admin-url", &format!("http://{}", self.node.admin)]);
         let done = self.site.run(command.args(words).current_dir(&self.site.dir));
-        done.unwrap_or_else(|said| panic!("{words:?}: {said}"));
+        done.unwrap_or_else(|message| panic!("{words:?}: {message}"));
     }
 }

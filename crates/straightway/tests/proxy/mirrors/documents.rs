@@ -83,9 +83,12 @@ fn absolute_links_name_the_host_that_each_client_uses() {
         for _ in 0..2 {
             // The two clients send different hosts.
             let other = String::from_utf8(mirror.node.client().get(path).unwrap().body).unwrap();
-            let own = mirror.text(path, &[]);
-            assert!(own.contains(&format!("\"http://node.example/{}/", kind.preset())), "{own}");
-            assert_eq!(other, own.replace("node.example", "node"));
+            let at_node = mirror.text(path, &[]);
+            assert!(
+                at_node.contains(&format!("\"http://node.example/{}/", kind.preset())),
+                "{at_node}"
+            );
+            assert_eq!(other, at_node.replace("node.example", "node"));
         }
         assert_eq!(service.origin.lines().len(), 2, "{kind:?}");
     }

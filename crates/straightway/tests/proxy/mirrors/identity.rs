@@ -96,7 +96,10 @@ fn links_that_are_signed_anew_share_a_file_that_no_other_link_opens() {
         assert_eq!(mirror.text(links.last().unwrap(), &[&login(user)]), "wheel");
     }
     // The storage has to honour a link of each login once.
-    assert_eq!(bucket.origin.lines(), [1, 3].map(|own| format!("GET {WHEEL}?Signature={own}")));
+    assert_eq!(
+        bucket.origin.lines(),
+        [1, 3].map(|number| format!("GET {WHEEL}?Signature={number}"))
+    );
     bucket.origin.otherwise(|_| Reply::status(403));
     assert_eq!(mirror.text(&links[0], &[&login(ANN)]), "wheel");
     let (bare, _) = links[0].split_once('?').unwrap();

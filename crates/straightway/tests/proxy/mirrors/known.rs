@@ -90,8 +90,8 @@ fn the_list_of_a_commit_is_fetched_once_and_answers_in_an_outage() {
         [file("main", "none"), file(COMMIT, "docs"), format!("/huggingface{API}/tree/main/none")]
     {
         let absent = mirror.request("HEAD", &target, &[]);
-        let told = (absent.status, absent.header("x-error-code"), absent.header("x-repo-commit"));
-        assert_eq!(told, (404, Some("EntryNotFound"), Some(COMMIT)), "{target}");
+        let actual = (absent.status, absent.header("x-error-code"), absent.header("x-repo-commit"));
+        assert_eq!(actual, (404, Some("EntryNotFound"), Some(COMMIT)), "{target}");
     }
     let head = mirror.request("HEAD", &file("main", "docs/unused"), &[]);
     assert_eq!((head.status, head.header("content-length")), (200, Some("7")));

@@ -33,7 +33,7 @@ fn a_stored_file_is_revalidated_without_its_storage() {
     let mirror = Mirror::start(&format!("{}ttl = '0s'", hub.route()), &SIZE);
     mirror.check(FILE, &[READER], &BODY);
     mirror.wait_until_idle();
-    let asked = || [&hub.origin, &hub.storage].map(|own| own.count(|_| true));
+    let asked = || [&hub.origin, &hub.storage].map(|server| server.count(|_| true));
     let before = asked();
     mirror.check(FILE, &[READER], &BODY);
     mirror.wait_until_idle();

@@ -98,8 +98,9 @@ fn only_allowed_repositories_and_the_paths_of_the_service_itself_reach_it() {
         let folder = if kind == "docker" { "v2" } else { kind };
         for (paths, expected) in [(served, (404, true)), (refused, (403, false))] {
             for typed in filled(paths).split(' ') {
-                let named =
-                    typed.split_once(':').filter(|(own, _)| ["POST", "PUT", "HEAD"].contains(own));
+                let named = typed
+                    .split_once(':')
+                    .filter(|(method, _)| ["POST", "PUT", "HEAD"].contains(method));
                 let (method, path) = named.unwrap_or(("GET", typed));
                 let before = origin.count(|_| true);
                 let status = mirror.request(method, &format!("/{folder}/{path}"), &[]).status;
@@ -137,12 +138,12 @@ fn a_reload_closes_what_is_stored_also_to_a_token_of_xet() {
     {
         assert_eq!(mirror.get(target, &[field]).status, 403, "{target}");
     }
-    let told = Client::connect(mirror.node.admin)
+    let explanation = Client::connect(mirror.node.admin)
         .unwrap()
         .get("/api/explain?url=/huggingface/org/m/resolve/main/f");
-    let told = told.unwrap().json();
-    assert_eq!(json!([told["result"], told["reason"]]), json!(["bypass", "denied"]));
-    assert!(told["summary"].as_str().unwrap().contains("deny has org/m"), "{told}");
+    let explanation = explanation.unwrap().json();
+    assert_eq!(json!([explanation["result"], explanation["reason"]]), json!(["bypass", "denied"]));
+    assert!(explanation["summary"].as_str().unwrap().contains("deny has org/m"), "{explanation}");
     mirror.reload(&hub.route());
     mirror.check(hub::FILE, &[hub::READER], &hub::BODY);
 }
@@ -178,7 +179,7 @@ fn rules_that_could_never_fit_are_errors() {
         std::fs::write(&file, format!("[[route]]\norigin = 'http://127.0.0.1:9'\n{keys}")).unwrap();
         let mut check = std::process::Command::new(env!("CARGO_BIN_EXE_straightway"));
         let output = check.arg("check").arg(file.path()).output().unwrap();
-        let said = String::from_utf8(output.stdout).unwrap();
-        assert!(!output.status.success() && said.contains(words), "{keys}: {said}");
+        let stdout = String::from_utf8(output.stdout).unwrap();
+        assert!(!output.status.success() && stdout.contains(words), "{keys}: {stdout}");
     }
 }

@@ -33,8 +33,9 @@ fn one_blob_under_two_names_is_fetched_and_stored_once_for_each_origin() {
     }
     let mut blobs = mirror.keys();
     blobs.retain(|key| !key.contains("#name") && !key.contains("/api/"));
-    let mut expected =
-        services.each_ref().map(|it| format!("{}/#sha256:{}", it.origin.url(), sha256(&body)));
+    let mut expected = services
+        .each_ref()
+        .map(|service| format!("{}/#sha256:{}", service.origin.url(), sha256(&body)));
     blobs.sort();
     expected.sort();
     assert_eq!(blobs, expected);
@@ -79,7 +80,7 @@ fn a_branch_that_has_not_moved_costs_a_probe() {
     }
     let mut lines = service.origin.lines();
     lines.retain(|line| !line.contains("/api/"));
-    assert_eq!(lines, ["HEAD", "GET", "HEAD"].map(|it| format!("{it} {BRANCH}")));
+    assert_eq!(lines, ["HEAD", "GET", "HEAD"].map(|method| format!("{method} {BRANCH}")));
     service.publish(&new);
     mirror.check(&path, &[], &new);
 }

@@ -36,8 +36,8 @@ impl Mirror {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("mirror.toml");
         std::fs::write(&file, routes).unwrap();
-        let own = ["--config", file.to_str().unwrap(), "--io", "standard", "--workers", "2"];
-        let flags: Vec<_> = own.iter().chain(flags).map(ToString::to_string).collect();
+        let base_flags = ["--config", file.to_str().unwrap(), "--io", "standard", "--workers", "2"];
+        let flags: Vec<_> = base_flags.iter().chain(flags).map(ToString::to_string).collect();
         Self { node: spawn(&dir, &flags), flags, dir }
     }
 
@@ -138,9 +138,10 @@ impl Mirror {
     /// What `explain` foresees for a `GET`.
     pub(super) fn foreseen(&self, target: &str) -> serde_json::Value {
         let url = utf8_percent_encode(target, NON_ALPHANUMERIC);
-        let told =
+        let explanation =
             Client::connect(self.node.admin).unwrap().get(&format!("/api/explain?url={url}"));
-        serde_json::from_slice::<serde_json::Value>(&told.unwrap().body).unwrap()["result"].take()
+        serde_json::from_slice::<serde_json::Value>(&explanation.unwrap().body).unwrap()["result"]
+            .take()
     }
 
     /// Waits until this many stored keys have this part.

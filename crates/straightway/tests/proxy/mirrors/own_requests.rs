@@ -98,7 +98,8 @@ fn the_node_logs_in_anonymously_behind_a_redirect() {
     let gateway = Origin::answering(move |asked| redirect_to(&url, asked));
     let mirror = mirror_of(&["docker"], &gateway, &allow(&registry));
     mirror.check(TAG, &[&login("Basic YTpi")], BODY);
-    let has_login = |asked: &Asked| asked.field("authorization").is_some_and(|it| it != "Bearer t");
+    let has_login =
+        |asked: &Asked| asked.field("authorization").is_some_and(|value| value != "Bearer t");
     assert_eq!(registry.count(has_login), 0);
     assert_eq!(gateway.count(|asked| asked.field("authorization") == Some("Bearer t")), 0);
     assert_eq!(registry.count(|asked| asked.target.starts_with("/token")), 1);

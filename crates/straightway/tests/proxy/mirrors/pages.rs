@@ -64,7 +64,10 @@ fn a_status_of_200_opens_no_stored_body() {
             let eve = login(EVE);
             for fields in [&[eve.as_str()][..], &[&eve, "range: bytes=0-5"], &[]] {
                 let answer = mirror.try_get(&path, fields);
-                assert!(!answer.is_ok_and(|it| it.body == b"secret"), "{kind:?} {fields:?}");
+                assert!(
+                    !answer.is_ok_and(|answer| answer.body == b"secret"),
+                    "{kind:?} {fields:?}"
+                );
             }
         }
     }

@@ -41,7 +41,8 @@ fn the_credentials_of_a_route_open_other_pages_only_below_a_named_folder() {
     mirror.text("/all/whl/cu128/a/b/", &[]);
     assert!(mirror.text("/named/cu128/a/b/", &[]).contains("/named/cu128/a/b/a-1.zip"));
     let asked = site.origin.asked("/whl/cu128/a/b/");
-    let logins: Vec<_> = asked.iter().map(|one| one.field("authorization").is_some()).collect();
+    let logins: Vec<_> =
+        asked.iter().map(|request| request.field("authorization").is_some()).collect();
     assert_eq!(logins, [false, true]);
 }
 

@@ -60,10 +60,12 @@ fn several_ranges_keep_their_boundary() {
 #[test]
 fn ten_redirects_are_followed_and_no_more() {
     let service = Service::start(Kind::Go, b"zip");
-    let own = "/demo/@v/v1.0.0.zip";
-    service.origin.answers(own, [Reply::status(302).with(format!("location: {own}"))]);
+    let module_zip = "/demo/@v/v1.0.0.zip";
+    service
+        .origin
+        .answers(module_zip, [Reply::status(302).with(format!("location: {module_zip}"))]);
     assert_eq!(Mirror::of(&service).get(&service.path(0), &[]).status, 502);
-    assert_eq!(service.origin.asked(own).len(), 11);
+    assert_eq!(service.origin.asked(module_zip).len(), 11);
 }
 
 #[test]

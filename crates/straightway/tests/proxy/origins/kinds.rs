@@ -208,18 +208,20 @@ impl Kind {
                 Release { path, mention: entry.clone(), entry, items }
             }
             Self::Npm => {
-                let own = format!("/demo/-/demo-{version}.tgz");
+                let file_path = format!("/demo/-/demo-{version}.tgz");
                 let integrity = STANDARD.encode(sha2::Sha512::digest(body));
                 let dist = |root: &str| {
                     format!(
-                        r#"{{"dist":{{"tarball":"{root}{own}","integrity":"sha512-{integrity}"}}}}"#
+                        r#"{{"dist":{{"tarball":"{root}{file_path}","integrity":"sha512-{integrity}"}}}}"#
                     )
                 };
                 let entry = dist(origin);
                 let mention = dist("http://node.example/npm");
-                let items =
-                    vec![(format!("/demo/{version}"), json(entry.clone())), (own.clone(), file)];
-                Release { path: self.at_node(&own), mention, entry, items }
+                let items = vec![
+                    (format!("/demo/{version}"), json(entry.clone())),
+                    (file_path.clone(), file),
+                ];
+                Release { path: self.at_node(&file_path), mention, entry, items }
             }
             Self::PyPi => {
                 let hash = HEXLOWER.encode(&blake2::Blake2b256::digest(body));
@@ -238,10 +240,10 @@ impl Kind {
                 }
             }
             _ => {
-                let own = format!("/files/{wheel}");
-                let path = self.at_node(&own);
-                let entry = anchor(&format!("{origin}{own}"));
-                Release { mention: anchor(&path), entry, path, items: vec![(own, file)] }
+                let file_path = format!("/files/{wheel}");
+                let path = self.at_node(&file_path);
+                let entry = anchor(&format!("{origin}{file_path}"));
+                Release { mention: anchor(&path), entry, path, items: vec![(file_path, file)] }
             }
         }
     }

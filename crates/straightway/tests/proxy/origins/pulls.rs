@@ -55,7 +55,8 @@ impl Puller {
             Some("npm") => "application/json".to_owned(),
             _ => "*/*".to_owned(),
         };
-        let login = self.login.map(|own| format!("authorization: {own}\r\n")).unwrap_or_default();
+        let login =
+            self.login.map(|login| format!("authorization: {login}\r\n")).unwrap_or_default();
         let request = format!(
             "GET {path} HTTP/1.1\r\nhost: {}\r\naccept: {accept}\r\n{login}\r\n",
             self.host
@@ -145,8 +146,10 @@ impl Puller {
             Source::PyPi | Source::Cpu | Source::Cuda => {
                 let page = self.found(&release.pointer())?.text().to_owned();
                 let anchors = anchors(&page);
-                let (_, tag) =
-                    anchors.iter().find(|(own, _)| own == version).ok_or_else(unlisted)?;
+                let (_, tag) = anchors
+                    .iter()
+                    .find(|(listed_version, _)| listed_version == version)
+                    .ok_or_else(unlisted)?;
                 let (link, hash_and_attributes) =
                     tag.strip_prefix("href=\"").unwrap().split_once('#').unwrap();
                 let head = page.lines().filter(|line| line.starts_with("<meta"));

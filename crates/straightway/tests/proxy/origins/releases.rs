@@ -153,7 +153,8 @@ impl Services {
     /// Refuses all requests without one of these values of `Authorization`.
     pub fn admit_only(&self, logins: &'static [&'static str]) {
         let refuse = move |asked: &Asked| {
-            let is_known = asked.field("authorization").is_some_and(|own| logins.contains(&own));
+            let is_known =
+                asked.field("authorization").is_some_and(|login| logins.contains(&login));
             (!is_known).then(|| Reply::status(401).with("www-authenticate: Basic realm=\"demo\""))
         };
         for server in self.servers() {
@@ -179,7 +180,7 @@ impl Services {
 
     fn listed_with(&self, release: &Release) -> Vec<(Release, Value)> {
         let listed = self.listed.borrow();
-        listed.iter().filter(|(own, _)| own.pointer() == release.pointer()).cloned().collect()
+        listed.iter().filter(|(other, _)| other.pointer() == release.pointer()).cloned().collect()
     }
 
     fn write_list(&self, release: &Release) {

@@ -182,7 +182,8 @@ impl State {
         let release = kind.release(self.releases.len(), body, urls);
         self.items.extend(release.items.clone());
         self.releases.push((release, Bytes::copy_from_slice(body)));
-        let entries: Vec<_> = self.releases.iter().map(|(one, _)| one.entry.as_str()).collect();
+        let entries: Vec<_> =
+            self.releases.iter().map(|(release, _)| release.entry.as_str()).collect();
         self.items.extend(kind.listing(&entries, urls));
     }
 
@@ -250,10 +251,10 @@ impl State {
                 fields.into_iter().fold(reply, Reply::with)
             }
             Some(Item::File(release, mut fields)) => {
-                let own = fields.iter().find_map(|field| field.strip_prefix("etag: "));
+                let etag = fields.iter().find_map(|field| field.strip_prefix("etag: "));
                 // It looks like a SHA-256, and is none.
-                let tag = own.map_or(format!("\"{release:064}\""), str::to_owned);
-                if own.is_none() {
+                let tag = etag.map_or(format!("\"{release:064}\""), str::to_owned);
+                if etag.is_none() {
                     fields.push(format!("etag: {tag}"));
                 }
                 let reply = self.file(release, &tag, asked).with("accept-ranges: bytes");

@@ -107,7 +107,7 @@ impl Site {
     pub fn run(&self, words: &[&str]) -> String {
         let output = self.try_run(words);
         let [out, error] =
-            [output.stdout, output.stderr].map(|own| String::from_utf8(own).unwrap());
+            [output.stdout, output.stderr].map(|bytes| String::from_utf8(bytes).unwrap());
         assert!(output.status.success(), "{words:?}: {out}{error}");
         out
     }
@@ -159,6 +159,6 @@ fn spawn(dir: &Path) -> Node {
 
 #[track_caller]
 fn checked(pulled: Result<Pulled, String>, release: &Release) -> Pulled {
-    assert!(pulled.as_ref().is_ok_and(|own| own.is_of(release)), "{release:?}: {pulled:?}");
+    assert!(pulled.as_ref().is_ok_and(|pull| pull.is_of(release)), "{release:?}: {pulled:?}");
     pulled.unwrap()
 }

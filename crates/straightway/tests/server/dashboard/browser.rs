@@ -37,8 +37,8 @@ impl Browser {
             );
             return None;
         };
-        let said = BufReader::new(driver.stdout.take().expect("piped")).lines();
-        let port = said
+        let stdout = BufReader::new(driver.stdout.take().expect("piped")).lines();
+        let port = stdout
             .map_while(Result::ok)
             .find_map(|line| {
                 line.split("successfully on port ").nth(1)?.trim_end_matches('.').parse().ok()

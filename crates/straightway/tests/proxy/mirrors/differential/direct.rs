@@ -13,7 +13,7 @@ pub(super) fn fetch(url: &str, ask: Ask) -> Answer {
         let answer = get(&url, authorization.as_deref().into_iter().chain(ask.range));
         let challenge = answer.header("www-authenticate").filter(|_| !has_token);
         let realm =
-            challenge.and_then(|own| own.strip_prefix("Bearer realm=\"")?.split('"').next());
+            challenge.and_then(|value| value.strip_prefix("Bearer realm=\"")?.split('"').next());
         if let Some(realm) = realm {
             let issued = get(&format!("{realm}?service=demo"), authorization.as_deref());
             let issued: serde_json::Value = serde_json::from_slice(&issued.body).unwrap();

@@ -85,7 +85,7 @@ impl<'a> Oracle<'a> {
             return demand(len.is_none_or(|len| len.parse() == Ok(FILE_BYTES)), "another length");
         }
         demand(self.is_right(ask.wanted, outcome), "other content")?;
-        let is_miss = node.header("cache-status").is_some_and(|own| own.contains("miss"));
+        let is_miss = node.header("cache-status").is_some_and(|status| status.contains("miss"));
         let is_download = is_miss && *downloads > 0 && matches!(ask.wanted, Wanted::File(_));
         let is_repeated = is_download && self.downloaded.contains(&(ask.wanted, who));
         if node.status == 200 && ask.range.is_none() {
