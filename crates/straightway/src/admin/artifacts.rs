@@ -45,8 +45,10 @@ pub(super) async fn answer(
 }
 
 async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<ArtifactList, Problem> {
-    let (mut typed, mut search, mut limit, mut has_files) =
-        (String::new(), String::new(), DEFAULT_LIMIT, false);
+    let mut typed = String::new();
+    let mut search = String::new();
+    let mut limit = DEFAULT_LIMIT;
+    let mut has_files = false;
     // As in the live requests, only an admin learns who the clients are.
     let shows_clients = node.tokens.judge(headers, Act::Manage).is_ok();
     for parameter in parameters(query) {
@@ -93,7 +95,8 @@ async fn list(node: &NodeState, headers: &HeaderMap, query: &str) -> Result<Arti
     });
     let (mut list, missing_members) = listing.await?;
     for row in list.artifacts.iter_mut().filter(|_| !shows_clients) {
-        (row.last_client, row.last_token) = (None, None);
+        row.last_client = None;
+        row.last_token = None;
         row.recent_clients.clear();
     }
     let files = list.artifacts.iter_mut().flat_map(|row| row.files.iter_mut().flatten());
@@ -118,7 +121,9 @@ async fn delete(
     requester: &Requester,
 ) -> Result<Response<Answer>, Problem> {
     authorize(node, headers, Act::Purge)?;
-    let (mut typed, mut is_beginning, mut soft) = (String::new(), false, false);
+    let mut typed = String::new();
+    let mut is_beginning = false;
+    let mut soft = false;
     let mut is_dry_run = false;
     for parameter in parameters(query) {
         match parameter? {
@@ -152,7 +157,8 @@ pub(super) async fn usage(
     limit: usize,
 ) -> Result<(UsageReport, Vec<MissingMember>), Problem> {
     with_inventory(node, move |inventory| {
-        let (mut counted, mut sums) = (HashSet::new(), BTreeMap::<_, UsageAmount>::new());
+        let mut counted = HashSet::new();
+        let mut sums = BTreeMap::<_, UsageAmount>::new();
         inventory.each(&name, |artifact| {
             let repository = ArtifactName { version: None, ..artifact.name.clone() }.to_string();
             let sum = sums.entry((artifact.route.name().to_string(), repository)).or_default();
@@ -162,7 +168,8 @@ pub(super) async fn usage(
                 }
             }
         })?;
-        let (mut report, mut routes) = (UsageReport::default(), BTreeMap::<_, UsageAmount>::new());
+        let mut report = UsageReport::default();
+        let mut routes = BTreeMap::<_, UsageAmount>::new();
         for ((route, prefix), amount) in sums {
             report.total += amount;
             *routes.entry(route.clone()).or_default() += amount;

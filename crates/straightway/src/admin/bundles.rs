@@ -77,7 +77,8 @@ pub(super) async fn export(
     let preparing = node.artifacts.export(proxy, &operator, wanted);
     let PreparedExport { bundle, left_out, missing_members, mut warnings } =
         Box::pin(with_pulse(&head.extensions, preparing)).await?;
-    let (artifacts, bytes) = (bundle.artifacts(), bundle.archive_len());
+    let artifacts = bundle.artifacts();
+    let bytes = bundle.archive_len();
     let (sender, mut receiver) = mpsc::channel(4);
     tokio::spawn(async move {
         let _permit = permit;
@@ -132,7 +133,8 @@ async fn store(
     requester: &Requester,
 ) -> Result<Response<Answer>, Problem> {
     let (proxy, mut operator, _permit) = admit(node, head)?;
-    let (mut mode, mut keep) = (ImportMode::Artifacts, None);
+    let mut mode = ImportMode::Artifacts;
+    let mut keep = None;
     let mut skips_missing = false;
     for parameter in parameters(head.uri.query().unwrap_or_default()) {
         match parameter? {

@@ -52,7 +52,9 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Answer, Prob
 
 /// The prefix with the host, and the limit.
 fn parse(query: &str) -> Result<((String, String), usize), Problem> {
-    let (mut prefix, mut host, mut limit) = (String::new(), String::new(), DEFAULT_LIMIT);
+    let mut prefix = String::new();
+    let mut host = String::new();
+    let mut limit = DEFAULT_LIMIT;
     for parameter in parameters(query) {
         match parameter? {
             ("prefix", value) => prefix = value,

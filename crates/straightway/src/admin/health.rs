@@ -310,7 +310,8 @@ mod tests {
     use super::*;
 
     fn disk(path: &str, change: fn(&mut DiskReport)) -> DiskReport {
-        let (presence, stats) = (Presence::InPlace, CacheStats::default());
+        let presence = Presence::InPlace;
+        let stats = CacheStats::default();
         let mut disk =
             DiskReport { path: path.into(), fault: None, presence, is_stalled: false, stats };
         change(&mut disk);
@@ -318,7 +319,8 @@ mod tests {
     }
 
     fn origin(stops_route: bool) -> [OriginStats; 2] {
-        let (fault, age) = (OriginFault::Status, Duration::from_secs(9));
+        let fault = OriginFault::Status;
+        let age = Duration::from_secs(9);
         let outage = Some(Outage { fault, requests: 3, age, stops_route, is_mirrored: false });
         let failing =
             OriginStats { origin: "http://a:80".into(), outage, ..OriginStats::default() };
@@ -344,9 +346,12 @@ mod tests {
         };
         let cluster =
             |has_leader, has_lease, silent| ClusterSigns { has_leader, has_lease, silent };
-        let (whole, short) = (cluster(true, true, vec![]), cluster(true, true, vec![3]));
-        let (alone, behind) = (cluster(false, false, vec![2]), cluster(true, false, vec![]));
-        let (spared, needed) = (origin(false), origin(true));
+        let whole = cluster(true, true, vec![]);
+        let short = cluster(true, true, vec![3]);
+        let alone = cluster(false, false, vec![2]);
+        let behind = cluster(true, false, vec![]);
+        let spared = origin(false);
+        let needed = origin(true);
         let index = Troubles { index_evictions: 5, ..none };
         let shortages =
             [("a", 2, false), ("b", 1, false), ("c", 2, true)].map(|(name, count, is_full)| {

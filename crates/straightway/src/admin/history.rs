@@ -155,8 +155,8 @@ impl Default for Kept {
     fn default() -> Self {
         // A deque that grows doubles its memory.
         let samples = VecDeque::with_capacity(SAMPLES);
-        let (records, (long_samples, old_records)) =
-            (VecDeque::with_capacity(RECORDS), Default::default());
+        let records = VecDeque::with_capacity(RECORDS);
+        let (long_samples, old_records) = Default::default();
         Self { samples, long_samples, last: None, records, old_records }
     }
 }
@@ -188,7 +188,8 @@ impl Kept {
         let period = |sample: &Sample| sample.end_ms / 1000 / LONG_PERIOD.as_secs();
         if let Some(long) = self.long_samples.back_mut().filter(|it| period(it) == period(&oldest))
         {
-            (long.end_ms, long.lasted) = (oldest.end_ms, long.lasted + oldest.lasted);
+            long.end_ms = oldest.end_ms;
+            long.lasted = long.lasted + oldest.lasted;
             return long.grown.add(&oldest.grown);
         }
         if self.long_samples.len() == LONG_SAMPLES {
@@ -306,7 +307,8 @@ mod tests {
 
     #[test]
     fn samples_are_added_up_to_steps() {
-        let (started, mut kept) = (Instant::now(), Kept::default());
+        let started = Instant::now();
+        let mut kept = Kept::default();
         // Three hours, of which two are kept.
         for second in (0..=3 * 3600).step_by(5) {
             kept.keep(moment(started, second));
@@ -335,7 +337,8 @@ mod tests {
 
     #[test]
     fn a_day_is_kept_in_longer_steps() {
-        let (started, mut kept) = (Instant::now(), Kept::default());
+        let started = Instant::now();
+        let mut kept = Kept::default();
         for second in (0..=30 * 3600).step_by(5) {
             kept.keep(moment(started, second));
         }
@@ -352,7 +355,8 @@ mod tests {
 
     #[test]
     fn there_is_an_answer_before_the_first_sample() {
-        let (started, mut kept) = (Instant::now(), Kept::default());
+        let started = Instant::now();
+        let mut kept = Kept::default();
         let answer = kept.answer(60, &moment(started, 1));
         assert_eq!((&answer.now["seconds"], answer.steps.len()), (&0.0.into(), 0));
         kept.keep(moment(started, 1));

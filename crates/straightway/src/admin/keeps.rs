@@ -40,8 +40,8 @@ pub(super) async fn answer(
         Method::GET | Method::HEAD => json(&node.artifacts.keeps.list()),
         Method::POST => {
             authorize(node, request.headers(), Act::Purge)?;
-            let (token, connection) =
-                (member_token(node, request.headers()), request.extensions().clone());
+            let token = member_token(node, request.headers());
+            let connection = request.extensions().clone();
             let (turn, wanted) = read_paths::<KeepRequest>(request).await?;
             let paths: usize = wanted.keeps.iter().map(|own| own.files.len()).sum();
             let _turn = lasting_turn(turn, paths);

@@ -172,7 +172,8 @@ fn cluster(encoder: &mut DescriptorEncoder, metrics: &Metrics) -> fmt::Result {
 /// How long messages between members are, and how long it takes to hand them on.
 fn wire(encoder: &mut DescriptorEncoder, wire: &WireSnapshot) -> fmt::Result {
     let help = "Messages on the lanes between members, by the length of their payload.";
-    let (name, kind) = ("cluster_wire_message", MetricType::Histogram);
+    let name = "cluster_wire_message";
+    let kind = MetricType::Histogram;
     let mut family = encoder.encode_descriptor(name, help, Some(&Unit::Bytes), kind)?;
     for (direction, passed) in [("sent", &wire.sent), ("received", &wire.received)] {
         let bounds = SIZE_BOUNDS.into_iter().map(|bytes| bytes as f64).chain([f64::INFINITY]);
@@ -275,7 +276,8 @@ fn requests(
 fn latency(encoder: &mut DescriptorEncoder, http: &HttpStats) -> fmt::Result {
     let help =
         "Time from a complete request head to the last byte of the answer handed to the kernel.";
-    let (name, kind) = ("http_latency", MetricType::Histogram);
+    let name = "http_latency";
+    let kind = MetricType::Histogram;
     let metric = encoder.encode_descriptor(name, help, Some(&Unit::Seconds), kind)?;
     latency_histogram(metric, &LATENCY_BOUNDS, &http.latency, http.latency_sum_ns)
 }
@@ -320,7 +322,8 @@ fn routes(encoder: &mut DescriptorEncoder, routed: &Routed) -> fmt::Result {
     }
     let bounds_s = ORIGIN_BOUNDS_US.map(|us| us as f64 / 1e6);
     let help = "Time from a request to the origin until the head of its response.";
-    let (name, kind) = ("origin_latency", MetricType::Histogram);
+    let name = "origin_latency";
+    let kind = MetricType::Histogram;
     let mut family = encoder.encode_descriptor(name, help, Some(&Unit::Seconds), kind)?;
     for stats in origins {
         let labels = [("origin", stats.origin.as_str())];

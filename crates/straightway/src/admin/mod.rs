@@ -148,7 +148,8 @@ async fn serve(
     let socket = stream.as_fd().try_clone_to_owned().ok();
     let state = node.clone();
     let service = service_fn(move |mut request| {
-        let (node, history) = (node.clone(), history.clone());
+        let node = node.clone();
+        let history = history.clone();
         request.extensions_mut().insert(beating.clone());
         async move { Ok::<_, Infallible>(api::answer(&node, &history, scope, request, peer).await) }
     });

@@ -83,7 +83,8 @@ pub(super) async fn list(node: &NodeState, query: &str) -> Result<Page, Problem>
         for (name, file) in
             names.into_iter().zip(files).filter_map(|(name, file)| Some((name, file?)))
         {
-            (name.len, name.stored_bytes) = (file.len, Some(file.stored_bytes));
+            name.len = file.len;
+            name.stored_bytes = Some(file.stored_bytes);
         }
     }
     Ok(Page { objects, cursor, missing_members: missing })

@@ -50,7 +50,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_lives_on_while_its_event_stream_is_taken() {
-        let (pulse, mut lifetimes) = (Pulse::default(), 0);
+        let pulse = Pulse::default();
+        let mut lifetimes = 0;
         let lifetime = || {
             lifetimes += 1;
             if lifetimes <= 3 {

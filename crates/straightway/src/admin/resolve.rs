@@ -27,7 +27,8 @@ pub(super) fn answer(node: &NodeState, query: &str) -> Result<Value, Problem> {
         _ => return Err(Problem::new(StatusCode::BAD_REQUEST, "give either key or prefix")),
     };
     let Some(origins) = node.proxied() else { return Ok(json!({ "keys": [] })) };
-    let (routes, host) = (origins.routes.load(), value("host").unwrap_or_default());
+    let routes = origins.routes.load();
+    let host = value("host").unwrap_or_default();
     if is_prefix {
         return Ok(json!({ "keys": routes.resolve_prefix(&typed, &host) }));
     }

@@ -225,7 +225,8 @@ pub(crate) struct Snapshot {
 
 impl Snapshot {
     pub(crate) fn take(node: &NodeState) -> Self {
-        let (disks, mut pools) = (node.storage.reports(), node.storage.pools());
+        let disks = node.storage.reports();
+        let mut pools = node.storage.pools();
         pools.insert(1, ("feed".to_owned(), node.feed.forms().encoder.pool_stats()));
         let shortages = node.artifacts.keeps.shortages();
         let mut snapshot = Self {

@@ -45,7 +45,8 @@ pub(super) async fn answer(
     urls.retain(|((url, _), counts)| measure(counts) > 0 && is_wanted(url));
     urls.sort_by_key(|(_, counts)| Reverse((measure(counts), counts.requests, counts.bytes)));
     let urls = urls.into_iter().take(limit).map(|((url, route), counts)| {
-        let (Counts { requests, bytes, misses }, route) = (counts, route.as_deref());
+        let Counts { requests, bytes, misses } = counts;
+        let route = route.as_deref();
         json!({ "url": url, "route": route, "requests": requests, "bytes": bytes, "misses": misses })
     });
     Ok(json!({ "window_s": WINDOW_S, "urls": urls.collect::<Value>() }))
@@ -69,7 +70,8 @@ fn add_up(node: &NodeState, routes: &Routes) -> BTreeMap<(String, Option<Arc<str
 /// A URL in a form that the commands take.
 fn shown(url: &Url, with_host: bool) -> String {
     let (host, target) = url.host_and_target();
-    let (target, end) = (redacted(target), if url.is_cut { "…" } else { "" });
+    let target = redacted(target);
+    let end = if url.is_cut { "…" } else { "" };
     if !with_host || host.is_empty() {
         return format!("{target}{end}");
     }
@@ -79,7 +81,8 @@ fn shown(url: &Url, with_host: bool) -> String {
 
 fn parse(query: &str) -> Result<(Measure, usize, String), Problem> {
     let mut prefix = String::new();
-    let (mut measure, mut limit): (Measure, _) = (|counts| counts.requests, DEFAULT_LIMIT);
+    let mut measure: Measure = |counts| counts.requests;
+    let mut limit = DEFAULT_LIMIT;
     for parameter in parameters(query) {
         let (name, value) = parameter?;
         match (name, value.as_str()) {

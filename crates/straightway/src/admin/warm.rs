@@ -103,7 +103,8 @@ async fn run(
     if let Err(error) = result {
         warming.fail_all(&error);
     }
-    let (summary, mut job) = (warming.summary(), job.lock());
+    let summary = warming.summary();
+    let mut job = job.lock();
     tracing::info!(job = job.id, names = ?job.names, error = job.error, "warm: {summary}");
     job.state = if summary.is_success() { JobState::Done } else { JobState::Failed };
     job.bytes = job.bytes.or(Some(job.done_bytes));
@@ -120,8 +121,10 @@ fn usual_host(node: &NodeState, headers: &HeaderMap) -> String {
 
 /// The `host` of the mirror for a target, with the port of `usual`, if no such mirror takes the requests for `usual`.
 fn host_of_mirror(node: &NodeState, usual: &str, target: &WarmTarget) -> Option<String> {
-    let (proxy, kind) = (node.proxied()?, target.name()?.kind);
-    let (routes, port) = (proxy.routes.load(), usual.rsplit(':').next()?);
+    let proxy = node.proxied()?;
+    let kind = target.name()?.kind;
+    let routes = proxy.routes.load();
+    let port = usual.rsplit(':').next()?;
     let named = routes.iter().filter_map(|route| match &route.settings.host {
         Some(HostPattern::Exact(host)) => Some(format!("{host}:{port}")),
         _ => None,

@@ -26,8 +26,10 @@ pub(crate) struct SavedTables {
 impl SavedTables {
     /// Reads the files, and begins to write the counts.
     pub(crate) async fn open(proxy: Arc<Proxy>, data_dir: &Path, is_cache_empty: bool) -> Self {
-        let (reader, path) = (proxy.clone(), data_dir.join(FILE_NAME));
-        let ((stop, stopped), own_path) = (oneshot::channel(), path.clone());
+        let reader = proxy.clone();
+        let path = data_dir.join(FILE_NAME);
+        let (stop, stopped) = oneshot::channel();
+        let own_path = path.clone();
         if let Ok(Err(error)) = spawn_blocking(move || reader.pulls().load(&own_path)).await {
             if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) {
                 tracing::warn!(path = %path.display(), %error, "the counts of pulls cannot be read, so they begin anew");

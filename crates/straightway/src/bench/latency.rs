@@ -45,7 +45,8 @@ fn bucket(ns: u64) -> usize {
 
 /// The longest latency that a counter covers.
 fn longest(bucket: usize) -> u64 {
-    let (row, part) = (bucket as u64 / PARTS, bucket as u64 % PARTS);
+    let row = bucket as u64 / PARTS;
+    let part = bucket as u64 % PARTS;
     if row == 0 {
         return part;
     }
@@ -168,7 +169,8 @@ mod tests {
             sorted.sort_unstable();
             #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "a rank")]
             let rank = ((percent / 100.0 * sorted.len() as f64).ceil() as usize).clamp(1, sorted.len());
-            let (exact, got) = (sorted[rank - 1], latencies.percentile_ns(percent));
+            let exact = sorted[rank - 1];
+            let got = latencies.percentile_ns(percent);
             prop_assert!(got >= exact && got - exact <= exact / 16, "{got} for {exact}");
             prop_assert_eq!(latencies.count(), times.len() as u64);
             prop_assert_eq!(Some(&latencies.max_ns()), sorted.last());

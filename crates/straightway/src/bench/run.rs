@@ -150,7 +150,8 @@ impl Bench {
         let started = Instant::now();
         let mut workers = JoinSet::new();
         for (number, connection) in connections.into_iter().enumerate() {
-            let (shared, issued) = (self.0.clone(), issued.clone());
+            let shared = self.0.clone();
+            let issued = issued.clone();
             workers.spawn(shared.work(number as u64, connection, started, issued));
         }
         let mut outcome = Outcome::default();
@@ -179,7 +180,9 @@ impl Workload {
         let next = Arc::new(AtomicUsize::new(0));
         let mut workers = JoinSet::new();
         for _ in 0..self.options.connections.clamp(1, self.keys.len()) {
-            let (shared, next, method) = (self.clone(), next.clone(), method.clone());
+            let shared = self.clone();
+            let next = next.clone();
+            let method = method.clone();
             workers.spawn(async move {
                 let mut connection = shared.client.keep().await?;
                 let body = if method == Method::PUT { shared.body.clone() } else { Bytes::new() };
@@ -188,7 +191,8 @@ impl Workload {
                 {
                     let answer = connection.request(method.clone(), path, body.clone()).await?;
                     if !good(answer.status) {
-                        let (key, status) = (path.path().to_owned(), answer.status);
+                        let key = path.path().to_owned();
+                        let status = answer.status;
                         return Err(ClientError::Refused {
                             method,
                             key,

@@ -123,7 +123,8 @@ impl LiveLine {
             return Self { bar: ProgressBar::hidden(), what, task: None };
         }
         let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr_with_hz(10));
-        let (shown, seen) = (bar.clone(), what.clone());
+        let shown = bar.clone();
+        let seen = what.clone();
         let task = tokio::spawn(async move {
             let mut turns = tokio::time::interval(Duration::from_millis(200));
             let mut before = live.requests.load(Ordering::Relaxed);

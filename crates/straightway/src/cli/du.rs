@@ -75,7 +75,8 @@ impl Du {
 fn table(usage: &UsageReport) -> Vec<Vec<String>> {
     let line = |amount: UsageAmount, route: &str, what: &str| {
         let share = 100.0 * amount.bytes as f64 / usage.total.bytes.max(1) as f64;
-        let (size, objects) = (human_bytes(amount.bytes), amount.objects);
+        let size = human_bytes(amount.bytes);
+        let objects = amount.objects;
         let figures = [format!("{size:>9}"), format!("{share:3.0} %"), format!("{objects:7}")];
         figures.into_iter().chain([route, what].map(str::to_owned)).collect()
     };

@@ -67,7 +67,8 @@ struct SinceError(PathBuf, #[source] Box<dyn std::error::Error + Send + Sync>);
 
 impl Export {
     pub(super) async fn run(self, global: &Global) -> Result<(), Failure> {
-        let (path, is_stdout) = (&self.output, self.output.as_os_str() == "-");
+        let path = &self.output;
+        let is_stdout = self.output.as_os_str() == "-";
         if is_stdout && io::stdout().is_terminal() {
             let why = "a bundle is not written to a terminal; give -o a file, or use a pipe";
             return Err(Failure::Error(why.into()));
@@ -113,7 +114,8 @@ impl Export {
         } else if !global.quiet && !is_stdout {
             listing.artifacts.iter().try_for_each(|own| print_line(&line_of(own)))?;
             if reused_files > 0 {
-                let (files, size) = (counted(reused_files, "file"), human_bytes(reused_bytes));
+                let files = counted(reused_files, "file");
+                let size = human_bytes(reused_bytes);
                 print_line(&format!("left out {files} of earlier bundles, {size}"))?;
             }
             let line = format!("{}: {}, {}", path.display(), count(artifacts), human_bytes(bytes));
@@ -124,7 +126,8 @@ impl Export {
 
     /// The files in the bundles of `--since`.
     async fn earlier_files(&self) -> Result<BTreeSet<EarlierFile>, Failure> {
-        let (mut files, output) = (BTreeSet::new(), self.output.canonicalize().ok());
+        let mut files = BTreeSet::new();
+        let output = self.output.canonicalize().ok();
         for path in self.since.clone() {
             if output.is_some() && path.canonicalize().ok() == output {
                 let why = format!(
@@ -167,7 +170,8 @@ impl Export {
         }
         let since = self.earlier_files().await?;
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
-        let (names, host) = ([self.names.clone(), listed].concat(), authority_of(&global.url));
+        let names = [self.names.clone(), listed].concat();
+        let host = authority_of(&global.url);
         let request = serde_json::to_vec(&ExportRequest {
             since,
             names,

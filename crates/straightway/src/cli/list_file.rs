@@ -37,10 +37,11 @@ impl ListFiles {
         argument: impl Fn(&str) -> Result<T, String>,
     ) -> Result<(Vec<T>, Lock), ConfigError> {
         let refused = |message| ConfigError::Value { key: "--file", message };
-        let (mut listed, mut all) = (Vec::new(), Lock::default());
+        let mut listed = Vec::new();
+        let mut all = Lock::default();
         for file in &self.file {
-            let (text, shown) =
-                (read_text(file).map_err(refused)?.replace("\r\n", "\n"), file.display());
+            let text = read_text(file).map_err(refused)?.replace("\r\n", "\n");
+            let shown = file.display();
             if let Some(format) = LockFormat::of(&text) {
                 let lock =
                     format.read(file, &text, &self.machines()?, &read_text).map_err(refused)?;

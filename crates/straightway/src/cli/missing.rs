@@ -28,7 +28,8 @@ impl Missing {
     /// Prints for each member that its responses are not `done`, such as "listed".
     pub(super) fn warn(&self, done: &str) {
         for MissingMember { id, name, reason } in self.0.values() {
-            let (name, reason) = (harmless(name), harmless(reason));
+            let name = harmless(name);
+            let reason = harmless(reason);
             eprintln!("warning: the responses on member {id} ({name}) are not {done}: {reason}");
         }
     }

@@ -101,7 +101,8 @@ impl Ls {
         if let Some(filter) = name_in(&client, &self.prefix, true).await? {
             return artifacts::list(global, &client, &filter.name).await;
         }
-        let (mut objects, mut missing) = (Vec::new(), Missing::default());
+        let mut objects = Vec::new();
+        let mut missing = Missing::default();
         for prefix in names::prefixes(global, &client, &self.prefix).await? {
             objects.extend(list_noting(&client, &prefix, &mut missing).await?);
         }
@@ -197,7 +198,8 @@ fn row(object: &Value, now_ms: u64) -> Vec<String> {
     let until = |from: u64, to: u64| human_duration(Duration::from_millis(to.saturating_sub(from)));
     let left = number("expires_ms")
         .map(|end| if end > now_ms { until(now_ms, end) } else { "stale".to_owned() });
-    let (len, size) = (number("len").unwrap_or(0), human_bytes(number("len").unwrap_or(0)));
+    let len = number("len").unwrap_or(0);
+    let size = human_bytes(len);
     let part = number("stored_bytes").filter(|stored| *stored < len);
     vec![
         shown_key(object).into_owned(),

@@ -25,21 +25,24 @@ impl<'a> OwnKeys<'a> {
         if self.node_refuses.load(Ordering::Relaxed) {
             return Ok(());
         }
-        let (path, mut headers) = (Client::key_path(key), HeaderMap::new());
+        let path = Client::key_path(key);
+        let mut headers = HeaderMap::new();
         headers.insert(COMMAND, HeaderValue::from_static(OWN));
         let mut reply = self.client.send(Method::OPTIONS, &path, headers, None).await?;
         if reply.headers.contains_key(COMMAND) && !reply.headers.contains_key(PUT_GOES) {
             // An older node shows a route only by passing a request on.
             reply = self.client.send(Method::OPTIONS, &path, HeaderMap::new(), None).await?;
         }
-        let (status, put_goes) = (reply.status, reply.header(PUT_GOES));
+        let status = reply.status;
+        let put_goes = reply.header(PUT_GOES);
         if reply.cache_status().is_some() || put_goes == Some(TO_ORIGIN) {
             return Err(routed(key));
         }
         if status == StatusCode::TOO_MANY_REQUESTS
             || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
         {
-            let (key, detail) = (key.to_owned(), "the file is not stored; try again".to_owned());
+            let key = key.to_owned();
+            let detail = "the file is not stored; try again".to_owned();
             return Err(
                 ClientError::Refused { method: Method::OPTIONS, key, status, detail }.into()
             );

@@ -133,9 +133,11 @@ fn summary(all: &Value) -> Vec<String> {
     let url = all["info"]["url"].as_str().unwrap_or("?");
     let uptime = all["uptime_s"].as_f64().and_then(|s| Duration::try_from_secs_f64(s).ok());
     part("node", format!("{url}, up for {}", human_duration(uptime.unwrap_or_default())));
-    let (used, capacity) = (number("/cache/bytes"), number("/cache/capacity"));
+    let used = number("/cache/bytes");
+    let capacity = number("/cache/capacity");
     let share_used = share(used, capacity);
-    let (used, capacity) = (human_bytes(used), human_bytes(capacity));
+    let used = human_bytes(used);
+    let capacity = human_bytes(capacity);
     part(
         "cache",
         format!(
@@ -173,7 +175,8 @@ fn summary(all: &Value) -> Vec<String> {
         };
         part("", format!("{kept} kept, of at most {limit}{lost}"));
     }
-    let (hits, misses) = (number("/cache/hits"), number("/cache/misses"));
+    let hits = number("/cache/hits");
+    let misses = number("/cache/misses");
     part(
         "lookups",
         format!(
@@ -184,21 +187,21 @@ fn summary(all: &Value) -> Vec<String> {
         ),
     );
     if number("/memory/setting") > 0 {
-        let (hit, missed) = (number("/memory/hit_bytes"), number("/memory/miss_bytes"));
+        let hit = number("/memory/hit_bytes");
+        let missed = number("/memory/miss_bytes");
         let [used, limit, served] =
             [number("/memory/resident"), number("/memory/limit"), hit].map(human_bytes);
         let share = share(hit, hit + missed);
         part("memory", format!("{used} of {limit}, {served} served from it{share}"));
     }
-    let (open, requests) = (
-        counted(number("/http/connections_open"), "connection"),
-        counted(number("/http/requests"), "request"),
-    );
-    let (sent, received) =
-        (human_bytes(number("/http/sent_bytes")), human_bytes(number("/http/received_bytes")));
+    let open = counted(number("/http/connections_open"), "connection");
+    let requests = counted(number("/http/requests"), "request");
+    let sent = human_bytes(number("/http/sent_bytes"));
+    let received = human_bytes(number("/http/received_bytes"));
     part("clients", format!("{open}, {requests}, {sent} sent, {received} received"));
     parts.extend(routes(all));
-    let (subscribers, events) = (number("/feed/subscribers"), number("/feed/events"));
+    let subscribers = number("/feed/subscribers");
+    let events = number("/feed/events");
     parts.push((
         "feed",
         format!("{}, {}", counted(subscribers, "subscriber"), counted(events, "event")),
@@ -241,7 +244,8 @@ fn routes(all: &Value) -> Vec<(&'static str, String)> {
     for (origin, stats) in origins.into_iter().take(5) {
         let errors = stats["errors"].as_object().into_iter().flatten();
         let errors: u64 = errors.filter_map(|(_, count)| count.as_u64()).sum();
-        let (requests, errors) = (counted(&stats["requests"], "request"), counted(errors, "error"));
+        let requests = counted(&stats["requests"], "request");
+        let errors = counted(errors, "error");
         let counts = format!("{origin}: {requests}, {errors}");
         let times_us = ["/latency_p50_us", "/latency_p99_us"].map(|path| number(stats, path));
         if times_us[0] == 0 {
@@ -263,7 +267,8 @@ fn cluster(all: &Value) -> Option<(&'static str, String)> {
         _ => "no leader",
     };
     let lease = if number(cluster, "/lease_held") == 1 { "lease held" } else { "no lease" };
-    let (members, short) = (number(cluster, "/members"), number(cluster, "/objects_short"));
+    let members = number(cluster, "/members");
+    let short = number(cluster, "/objects_short");
     let lack = if short == 1 { "lacks" } else { "lack" };
     Some((
         "cluster",

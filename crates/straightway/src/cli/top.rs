@@ -92,7 +92,8 @@ fn table(rows: &[Row]) -> Vec<String> {
         format!("{requests:>9}  {bytes:>9}  {misses:>9}  {route:width$}  {url}")
     };
     let cells = rows.iter().map(|row| {
-        let (requests, misses) = (row.requests.to_string(), row.misses.to_string());
+        let requests = row.requests.to_string();
+        let misses = row.misses.to_string();
         [requests, human_bytes(row.bytes), misses, route(row), harmless(&row.url)]
     });
     let headings = ["REQUESTS", "BYTES", "MISSES", "ROUTE", "URL"].map(String::from);

@@ -41,7 +41,8 @@ impl EventFilter {
     }
 
     pub(super) fn accepts(&self, event: &Value) -> bool {
-        let (key, scope) = (event["key"].as_str().unwrap_or_default(), event["scope"].as_str());
+        let key = event["key"].as_str().unwrap_or_default();
+        let scope = event["scope"].as_str();
         let is_about_key =
             matches!(event["kind"].as_str(), Some("stored" | "removed" | "expired" | "evicted"))
                 || matches!(scope, Some("key" | "prefix"));

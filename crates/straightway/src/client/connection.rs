@@ -483,7 +483,8 @@ impl Client {
 
 /// Turns the answer of a refusal into an error.
 pub(super) async fn refused(method: Method, key: &str, reply: Reply) -> ClientError {
-    let (status, showed_token) = (reply.status, reply.showed_token);
+    let status = reply.status;
+    let showed_token = reply.showed_token;
     let note = reply.note.as_ref().map(|note| format!(" ({note})")).unwrap_or_default();
     let mut detail = detail_of(status, &reply.text(64 * 1024).await);
     if status == StatusCode::UNAUTHORIZED {

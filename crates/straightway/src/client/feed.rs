@@ -175,7 +175,8 @@ impl FeedClient {
                     continue;
                 }
             };
-            (link.due, link.asked) = (Instant::now() + self.silence / 2, false);
+            link.due = Instant::now() + self.silence / 2;
+            link.asked = false;
             match self.understand(&frame) {
                 Ok(Said::Message(message)) => return Ok(message),
                 Ok(Said::Refused(reason)) => return Err(ClientError::Subscription { reason }),
@@ -221,7 +222,8 @@ impl FeedClient {
     /// Sends a ping to a silent node.
     async fn ask(&mut self) {
         let Some(link) = &mut self.link else { return };
-        (link.due, link.asked) = (Instant::now() + self.silence / 2, true);
+        link.due = Instant::now() + self.silence / 2;
+        link.asked = true;
         let asking = link.socket.send(Frame::ping(Bytes::new()));
         if !matches!(timeout_at(link.due, asking).await, Ok(Ok(()))) {
             self.lost();
@@ -247,7 +249,8 @@ impl FeedClient {
                     if let Some((epoch, first)) = place {
                         self.place.meet(epoch, first);
                     }
-                    let (since, socket) = (Instant::now(), Box::new(socket));
+                    let since = Instant::now();
+                    let socket = Box::new(socket);
                     let due = since + self.silence / 2;
                     self.link = Some(Link { socket, since, due, asked: false });
                     return Ok(());
@@ -292,7 +295,8 @@ impl FeedClient {
         match timeout(at_most, builder.connect_on(io)).await {
             Ok(Ok((socket, answer))) => Ok((socket, place_of(answer.headers()))),
             Err(_) => {
-                let (what, seconds) = ("answered", at_most.as_secs());
+                let what = "answered";
+                let seconds = at_most.as_secs();
                 Err(ClientError::Silent { authority, what, seconds })
             }
             // The node explains a refusal only in the answer to a plain request.
@@ -405,7 +409,8 @@ impl FeedClient {
             let same = ours.version == theirs.version.to_native()
                 && ours.fingerprint == theirs.fingerprint.to_native();
             if !same {
-                let (name, version) = (ours.name, theirs.version.to_native());
+                let name = ours.name;
+                let version = theirs.version.to_native();
                 return Err(CodecError::UnknownVersion { name, version, known: ours.version });
             }
         }

@@ -127,7 +127,8 @@ mod tests {
                 offset: 7,
                 time_us: 0,
             };
-            let (payload, registry) = (payload.clone(), registry.clone());
+            let payload = payload.clone();
+            let registry = registry.clone();
             let message = FeedMessage(Form::Archive { header, payload, registry });
             let json = message.to_json().expect("text");
             assert_eq!((&json["offset"], &json["urgent"]), (&7.into(), &urgent));

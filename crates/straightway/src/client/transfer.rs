@@ -348,7 +348,8 @@ async fn fetch(
     progress: &dyn Progress,
 ) -> Result<(Fetched, bool), ClientError> {
     let mut resumed = have;
-    let (mut retries, mut pause) = (0, FIRST_PAUSE);
+    let mut retries = 0;
+    let mut pause = FIRST_PAUSE;
     loop {
         let before = have;
         let outcome = attempt(client, key, sink, &mut have, &mut known, &mut hash, progress).await;
@@ -435,7 +436,8 @@ async fn attempt(
         StatusCode::OK | StatusCode::PARTIAL_CONTENT => {
             let partial = identity(&reply, key)?;
             let restart = *have > 0;
-            (*have, *hash) = (0, Sha256::new());
+            *have = 0;
+            *hash = Sha256::new();
             sink.identify(&partial, restart).await?;
             *known = Some(partial);
         }
@@ -460,7 +462,8 @@ fn is_rest(reply: &Reply, known: &Partial, have: u64) -> bool {
 }
 
 fn identity(reply: &Reply, key: &str) -> Result<Partial, ClientError> {
-    let (key, etag) = (key.to_owned(), reply.header(header::ETAG));
+    let key = key.to_owned();
+    let etag = reply.header(header::ETAG);
     let total: Option<u64> = reply.header(header::CONTENT_LENGTH).and_then(|len| len.parse().ok());
     // These are all that a node says of its own objects. Behind a route it adds the lifetime, or why it asked the origin.
     let is_of_route = |status: &str| [HIT, MEMBER_HIT, MISS].iter().all(|own| own != status);

@@ -16,7 +16,8 @@ const STRAY: &str = "has a placeholder, a comment or other text beside a value; 
 /// The rest of a sentence that begins with the name of the file.
 pub(super) fn read(text: &str, sends_token: bool) -> Result<BucketKey, String> {
     let KeyParts { id, secret, token } = KeyParts::of(text.trim())?;
-    let (id, secret) = (id.unwrap_or_default(), secret.unwrap_or_default());
+    let id = id.unwrap_or_default();
+    let secret = secret.unwrap_or_default();
     match key_flaw(&id, &secret, sends_token || token.is_some()) {
         Some(flaw) => Err(format!("holds a key that {flaw}")),
         None => Ok(BucketKey::new(&id, &secret).with_session_token(token)),
@@ -45,7 +46,8 @@ impl KeyParts {
             && let Ok(Credentials::Login(login)) = Credentials::read(line)
             && let Some((id, secret)) = login.split_once(':')
         {
-            (parts.id, parts.secret) = (Some(id.to_owned()), Some(secret.to_owned()));
+            parts.id = Some(id.to_owned());
+            parts.secret = Some(secret.to_owned());
         } else if let [names, rows @ ..] = &lines[..]
             && names.split([',', ';']).any(is_id)
         {

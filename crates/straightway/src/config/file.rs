@@ -151,8 +151,10 @@ impl ConfigFile {
         let is_member = table.contains_key("join")
             || table.contains_key("cluster_peers")
             || table.get("cluster").is_some_and(says_yes);
-        let (mut options, mut more) = (toml::Table::new(), toml::Table::new());
-        let (mut routes, mut tokens) = (Vec::new(), Vec::new());
+        let mut options = toml::Table::new();
+        let mut more = toml::Table::new();
+        let mut routes = Vec::new();
+        let mut tokens = Vec::new();
         for (key, value) in table {
             let name: &str = key.get_ref();
             self.note_places(name, value, found);
@@ -395,7 +397,8 @@ pub(crate) fn doubt(routes: &[&RouteSettings], name: impl Fn(usize) -> String) -
     } else {
         "set host_header = \"client\" in both"
     };
-    let (name, other) = (name(first), earlier[first]);
+    let name = name(first);
+    let other = earlier[first];
     if last.mirror.is_some() != other.mirror.is_some() {
         return Some(format!(
             "this route and {name} share stored responses, although only one of them is a mirror; send one of them to another path of the origin"

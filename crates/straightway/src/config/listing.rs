@@ -108,7 +108,8 @@ mod tests {
         assert!(uncommented.len() > 20, "{text}");
         let file = ConfigFile::from_text(&uncommented.join("\n"));
         assert_eq!(file.findings, []);
-        let (shown, default) = (file.options.settings(), ServeOptions::default().settings());
+        let shown = file.options.settings();
+        let default = ServeOptions::default().settings();
         assert_eq!(format!("{shown:?}"), format!("{default:?}"));
     }
 

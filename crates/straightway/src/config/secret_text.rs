@@ -24,7 +24,8 @@ impl<'a> Credentials<'a> {
     /// # Errors
     /// The rest of a sentence that begins with the name of the file or variable.
     pub(crate) fn read(text: &'a str) -> Result<Self, &'static str> {
-        let (whole, text) = (text.trim(), unwrapped(text));
+        let whole = text.trim();
+        let text = unwrapped(text);
         if text != whole && whole.ends_with([',', ';']) {
             return Err("ends like a line of a program; put only the token in it");
         }

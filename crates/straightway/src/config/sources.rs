@@ -59,8 +59,8 @@ impl Sources {
             return Err(refusal);
         }
         let ConfigFile { path, options, more, findings, .. } = file;
-        let (options, more_options) =
-            (self.options.clone().over(options), self.more.clone().over(more));
+        let options = self.options.clone().over(options);
+        let more_options = self.more.clone().over(more);
         let mut more = more_options.settings()?;
         let peers = more.peers.list().map_err(|error| ConfigError::Value {
             key: "cluster_peers",

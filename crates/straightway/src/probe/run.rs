@@ -223,7 +223,8 @@ impl Prober {
             return Ok(None);
         }
         let headers = HEADERS[usize::from(self.target.is_ipv6())];
-        let (mut good, mut bad) = (MIN_PROBE, 65_508);
+        let mut good = MIN_PROBE;
+        let mut bad = 65_508;
         while good + 1 < bad {
             // Try the most common MTU first, then bisect.
             let size = match (good, bad) {
@@ -278,7 +279,8 @@ impl Prober {
         let started = Instant::now();
         // Ignores duplicate answers, and answers to probes that were not sent.
         let mut tally = Tally::starting_at(self.next_id);
-        let (mut given_up, mut last_answer) = (0, Instant::now());
+        let mut given_up = 0;
+        let mut last_answer = Instant::now();
         while started.elapsed() < time {
             while tally.lost().saturating_sub(given_up) < WINDOW {
                 tally.sent(self.now_ns());
@@ -293,7 +295,8 @@ impl Prober {
             if tally.received() > before {
                 last_answer = Instant::now();
             } else if last_answer.elapsed() > STALLED {
-                (given_up, last_answer) = (tally.lost(), Instant::now());
+                given_up = tally.lost();
+                last_answer = Instant::now();
             }
         }
         Ok(tally.received() as f64 / started.elapsed().as_secs_f64())

@@ -66,7 +66,8 @@ impl InProcess {
         let response = proxy.get(&request, Extensions::new).await;
         let ProxyResponse { head, body, .. } =
             response.map_err(|error| proxied::problem(&error))?;
-        let (node, path) = (self.node.clone(), shown(path));
+        let node = self.node.clone();
+        let path = shown(path);
         let chunks = stream::iter(body.into_delivery()).flatten().then(move |chunk| {
             let broken = |error| WarmError::Broken { path: path.clone(), source: Box::new(error) };
             let chunk =

@@ -151,8 +151,8 @@ impl Advisor<'_> {
         );
         let has_own = self.route.settings.max_object.is_some();
         if wanted > largest_possible {
-            let (size, limit) =
-                (size_text(wanted.saturating_mul(SIZE_PER_OBJECT)), size_text(wanted));
+            let size = size_text(wanted.saturating_mul(SIZE_PER_OBJECT));
+            let limit = size_text(wanted);
             let flags = format!("--size {size} --max-object {limit}");
             self.say(format!("The cache is too small for it. Restart the node with {flags}, which keeps the stored objects."));
             self.advice.flags = Some(flags);

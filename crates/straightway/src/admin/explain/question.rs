@@ -21,7 +21,9 @@ pub(super) struct Question {
 impl Question {
     /// `node` is the URL of the node's data listener.
     pub(super) fn parse(query: &str, node: &str) -> Result<Self, Problem> {
-        let (mut typed, mut host, mut fields) = (String::new(), host_in(node), HeaderMap::new());
+        let mut typed = String::new();
+        let mut host = host_in(node);
+        let mut fields = HeaderMap::new();
         for parameter in parameters(query) {
             let (name, value) = parameter?;
             match name {

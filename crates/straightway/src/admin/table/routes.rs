@@ -58,7 +58,8 @@ pub(in crate::admin) const ORIGIN_ERRORS: &[Stat<u64>] = stats! {
 
 impl Routed {
     pub(super) fn take(node: &NodeState) -> Self {
-        let (served, proxy) = (node.served_stats(), node.proxied());
+        let served = node.served_stats();
+        let proxy = node.proxied();
         let by_route = proxy.map(|proxy| by_route::named(&proxy.routes.load(), &served));
         Self {
             configured: node.routes(),

@@ -80,7 +80,9 @@ fn scan(
     read: impl Fn(u64) -> Result<Vec<u8>, SourceError>,
     skip: impl Fn(u64) -> Result<(), SourceError>,
 ) -> Result<EntryPlaces, SourceError> {
-    let (mut entries, mut places, mut at) = (EntryReader::default(), EntryPlaces::new(), 0);
+    let mut entries = EntryReader::default();
+    let mut places = EntryPlaces::new();
+    let mut at = 0;
     let mut is_of_docker = false;
     loop {
         let wanted = entries.wanted() as u64;

@@ -144,7 +144,8 @@ impl Import {
         mode: ImportMode,
         quiet: bool,
     ) -> Result<(BundleSource, ScanReport), Failure> {
-        let (from, own_name) = (self.from.clone(), self.own_name.clone());
+        let from = self.from.clone();
+        let own_name = self.own_name.clone();
         let opening = spawn_blocking(move || -> Result<_, SourceError> {
             if !is_folder(&from) {
                 return Ok((archive::open(&from)?, ScanReport::default()));
@@ -201,7 +202,8 @@ fn print_report(report: &Value) -> std::io::Result<()> {
     if let Some(bytes) = report["reused_bytes"].as_u64().filter(|bytes| *bytes > 0) {
         print_line(&format!("reused {} of earlier bundles", human_bytes(bytes)))?;
     }
-    let (files, plural) = (&report["files"], if report["files"] == 1 { "" } else { "s" });
+    let files = &report["files"];
+    let plural = if report["files"] == 1 { "" } else { "s" };
     let note =
         if artifacts.is_empty() { "; a client gets one when the service names it" } else { "" };
     print_line(&format!("imported {files} file{plural}, {}{note}", size(report)))

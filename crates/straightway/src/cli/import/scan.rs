@@ -85,7 +85,8 @@ impl FolderScan {
         top: &Path,
         mut is_ignored: impl FnMut(&Path) -> bool,
     ) -> Result<Vec<FoundFile>, SourceError> {
-        let (mut files, mut pending) = (Vec::new(), vec![(top.to_owned(), String::new())]);
+        let mut files = Vec::new();
+        let mut pending = vec![(top.to_owned(), String::new())];
         while let Some((folder, prefix)) = pending.pop() {
             for path in self.readable_children(&folder) {
                 self.entries += 1;

@@ -233,7 +233,8 @@ pub(super) fn read(
     if !route.cache {
         note_storing_keys(table, found);
         // They would still change the fields of responses.
-        (route.immutable, route.unkeyed_query) = (false, Vec::new());
+        route.immutable = false;
+        route.unkeyed_query = Vec::new();
     }
     if let (Some(_), Some(both)) = (table.get("query"), table.get("ignore_query")) {
         found.wrong(&both.span(), "query and ignore_query exclude each other; keep one of them");
@@ -387,7 +388,8 @@ fn name_patterns(
 }
 
 fn allow_clients(route: &mut RouteSettings, value: &Value<'_>, found: &mut Findings<'_>) {
-    let (networks, texts) = (route.allow_clients.insert(Vec::new()), texts(value, found));
+    let networks = route.allow_clients.insert(Vec::new());
+    let texts = texts(value, found);
     if texts.is_empty() && value.get_ref().is_array() {
         found.doubtful(
             &value.span(),
