@@ -180,7 +180,7 @@ async fn store(
         Some(loss) => problem.besides(loss),
         None => problem,
     })?;
-    let has_no_service = is_offline || report.artifacts.iter().any(|it| it.is_own);
+    let has_no_service = is_offline || report.artifacts.iter().any(|artifact| artifact.is_own);
     let is_at_risk = has_no_service && keep.is_none() && mode == ImportMode::Artifacts;
     let short = kept.keeps.iter().filter_map(KeepSummary::warning).take(MAX_NAMED);
     let warnings = loss

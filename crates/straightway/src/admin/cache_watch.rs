@@ -30,7 +30,9 @@ pub(super) async fn watch_disk(node: Arc<NodeState>, mut stop: watch::Receiver<b
         let now = disks.iter().find(|disk| disk.is_stalled).map(|disk| disk.path.clone());
         match (std::mem::replace(&mut stalled, now), &stalled) {
             (None, Some(path)) => tracing::error!(path = %path.display(), "{STALLED}"),
-            (Some(path), None) if disks.iter().any(|it| it.path == path && it.fault.is_none()) => {
+            (Some(path), None)
+                if disks.iter().any(|disk| disk.path == path && disk.fault.is_none()) =>
+            {
                 tracing::info!(path = %path.display(), "the disk of the cache file answers again");
             }
             _ => node.storage.probe(),

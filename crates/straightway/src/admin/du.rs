@@ -40,8 +40,8 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Answer, Prob
             return surveys(cluster, wanted).await;
         }
         let routes = node.proxied().map(|proxy| proxy.routes.load_full()).unwrap_or_default();
-        let own = survey(node.storage.clone(), routes, wanted, Counted::All).await?;
-        Ok((vec![own], Vec::new()))
+        let report = survey(node.storage.clone(), routes, wanted, Counted::All).await?;
+        Ok((vec![report], Vec::new()))
     };
     let surveyed = tokio::time::timeout(PATIENCE, surveying).await.map_err(|_| {
         Problem::busy("counting the objects takes too long; try a longer prefix, or check the disk")

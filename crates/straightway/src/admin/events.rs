@@ -280,7 +280,7 @@ fn stream(
         cursor,
         why,
         stats_seen: 0,
-        told: None,
+        sent_position: None,
         head: feed.watch(),
         pulse,
         permit,
@@ -308,7 +308,7 @@ struct Reading {
     why: GapReason,
     stats_seen: u64,
     /// The last position that was sent to the client.
-    told: Option<u64>,
+    sent_position: Option<u64>,
     head: watch::Receiver<u64>,
     pulse: Arc<Pulse>,
     permit: Option<FeedPermit>,
@@ -335,7 +335,7 @@ impl Reading {
             }
             // An id without data triggers no event in the browser, but the client resumes from it.
             let place = self.cursor.saturating_sub(1);
-            if self.told.is_none() {
+            if self.sent_position.is_none() {
                 return Some(self.tell(place));
             }
             if more {
@@ -347,7 +347,7 @@ impl Reading {
     }
 
     fn tell(&mut self, place: u64) -> Bytes {
-        self.told = Some(place);
+        self.sent_position = Some(place);
         Bytes::from(format!("id: {}-{place}\n\n", self.source.feed().epoch()))
     }
 
@@ -396,7 +396,7 @@ impl Reading {
             out.put_slice(b"\n\n");
         }
         if !out.is_empty() {
-            self.told = Some(self.cursor.saturating_sub(1));
+            self.sent_position = Some(self.cursor.saturating_sub(1));
         }
         (out.freeze(), batch.slots.len() == STREAM_BATCH)
     }

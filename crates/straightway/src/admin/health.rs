@@ -153,7 +153,7 @@ impl Health {
     /// The part `health` of `/api/stats`.
     pub(super) fn to_json(&self) -> Value {
         let reasons = self.reasons.iter().map(|Reason { status, kind, subject, text }| {
-            let kind = Kind::ALL.iter().find(|(one, _)| one == kind).map(|(_, name)| name);
+            let kind = Kind::ALL.iter().find(|(listed, _)| listed == kind).map(|(_, name)| name);
             json!({ "status": status.name(), "kind": kind, "subject": subject, "text": text })
         });
         json!({ "status": self.status().name(), "reasons": reasons.collect::<Value>() })
@@ -197,12 +197,17 @@ impl Health {
                 format!("{io_errors} reads or writes")
             };
             let text = format!("{failed} of the cache file failed recently; {check}");
-            self.add(Status::Degraded, Kind::Disk, &worst(|it| it.io_errors), &text);
+            self.add(Status::Degraded, Kind::Disk, &worst(|troubles| troubles.io_errors), &text);
         }
         if damaged > 0 {
             let objects = counted(damaged, "damaged object");
             let text = format!("the node recently dropped {objects} from the cache file; {check}");
-            self.add(Status::Degraded, Kind::Disk, &worst(|it| it.checksum_failures), &text);
+            self.add(
+                Status::Degraded,
+                Kind::Disk,
+                &worst(|troubles| troubles.checksum_failures),
+                &text,
+            );
         }
         if index_evictions > 0 {
             let text = format!(
@@ -210,7 +215,12 @@ impl Health {
                  further cache file",
                 counted(index_evictions, "object")
             );
-            self.add(Status::Degraded, Kind::Index, &worst(|it| it.index_evictions), &text);
+            self.add(
+                Status::Degraded,
+                Kind::Index,
+                &worst(|troubles| troubles.index_evictions),
+                &text,
+            );
         }
     }
 
@@ -245,12 +255,15 @@ impl Health {
     /// Gives one reason for each cause, because an absent voter affects nearly all keeps.
     fn judge_replicas(&mut self, shortages: &[(String, ReplicaShortage)]) {
         for lacks_room in [true, false] {
-            let mut short: Vec<_> =
-                shortages.iter().filter(|(_, own)| own.lacks_room == lacks_room).collect();
-            short.sort_by_key(|(_, own)| own.replicas);
+            let mut short: Vec<_> = shortages
+                .iter()
+                .filter(|(_, shortage)| shortage.lacks_room == lacks_room)
+                .collect();
+            short.sort_by_key(|(_, shortage)| shortage.replicas);
             let Some((subject, worst)) = short.first() else { continue };
             let named = short.iter().take(MAX_SHORT_KEEPS);
-            let mut parts: Vec<_> = named.map(|(name, own)| format!("{name} has {own}")).collect();
+            let mut parts: Vec<_> =
+                named.map(|(name, shortage)| format!("{name} has {shortage}")).collect();
             if let more @ 1.. = short.len() - parts.len() {
                 parts
                     .push(format!("and replicas of {} are missing", counted(more, "further keep")));
@@ -331,9 +344,10 @@ mod tests {
     fn each_sign_has_its_reason_and_the_worst_one_decides() {
         let none = Troubles::default();
         let sound = [disk("file", |_| {})];
-        let stalled = [disk("file", |it| it.is_stalled = true)];
-        let missing = [disk("file", |it| it.presence = Presence::Missing)];
-        let several = [missing[0].clone(), disk("other", |it| it.fault = Some("gone".into()))];
+        let stalled = [disk("file", |report| report.is_stalled = true)];
+        let missing = [disk("file", |report| report.presence = Presence::Missing)];
+        let several =
+            [missing[0].clone(), disk("other", |report| report.fault = Some("gone".into()))];
         let well = Signs {
             is_draining: false,
             disks: &sound,
@@ -355,8 +369,8 @@ mod tests {
         let index = Troubles { index_evictions: 5, ..none };
         let shortages =
             [("a", 2, false), ("b", 1, false), ("c", 2, true)].map(|(name, count, is_full)| {
-                let own = json!({ "replicas": count, "wanted": 3, "lacks_room": is_full });
-                (name.to_owned(), serde_json::from_value(own).expect("a shortage"))
+                let shortage = json!({ "replicas": count, "wanted": 3, "lacks_room": is_full });
+                (name.to_owned(), serde_json::from_value(shortage).expect("a shortage"))
             });
         for (signs, expected) in [
             (well, "ok"),

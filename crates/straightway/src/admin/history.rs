@@ -186,7 +186,8 @@ impl Kept {
     fn combine_oldest_sample(&mut self) {
         let Some(oldest) = self.samples.pop_front() else { return };
         let period = |sample: &Sample| sample.end_ms / 1000 / LONG_PERIOD.as_secs();
-        if let Some(long) = self.long_samples.back_mut().filter(|it| period(it) == period(&oldest))
+        if let Some(long) =
+            self.long_samples.back_mut().filter(|sample| period(sample) == period(&oldest))
         {
             long.end_ms = oldest.end_ms;
             long.lasted = long.lasted + oldest.lasted;

@@ -43,7 +43,7 @@ pub(super) async fn answer(
             let token = member_token(node, request.headers());
             let connection = request.extensions().clone();
             let (turn, wanted) = read_paths::<KeepRequest>(request).await?;
-            let paths: usize = wanted.keeps.iter().map(|own| own.files.len()).sum();
+            let paths: usize = wanted.keeps.iter().map(|keep| keep.files.len()).sum();
             let _turn = lasting_turn(turn, paths);
             json(&with_pulse(&connection, node.artifacts.keep(wanted, token, requester)).await?)
         }
@@ -115,7 +115,9 @@ pub(super) async fn choose(
     authorize(node, request.headers(), Act::Purge)?;
     let ChoiceRequest { host, names } = read_json(request).await?;
     let model = |name: &String| {
-        name.parse::<ArtifactName>().ok().filter(|own| own.kind.is_hub() && own.version.is_some())
+        name.parse::<ArtifactName>()
+            .ok()
+            .filter(|name| name.kind.is_hub() && name.version.is_some())
     };
     let names = names
         .iter()

@@ -68,10 +68,10 @@ pub(super) async fn read_json_up_to<T: DeserializeOwned>(
         } else {
             StatusCode::BAD_REQUEST
         };
-        let most = limit >> 10;
+        let limit_kib = limit >> 10;
         Problem::new(
             status,
-            format!("the body could not be read; send a JSON object of at most {most} KiB"),
+            format!("the body could not be read; send a JSON object of at most {limit_kib} KiB"),
         )
     })?;
     serde_json::from_slice(&body.to_bytes()).map_err(|error| {

@@ -78,7 +78,8 @@ pub(super) async fn list(node: &NodeState, query: &str) -> Result<Page, Problem>
     // A member that is away would hold up each page once more.
     if !keys.is_empty()
         && missing.is_empty()
-        && let Ok((files, _)) = with_inventory(node, move |own| own.files_behind(&keys)).await
+        && let Ok((files, _)) =
+            with_inventory(node, move |inventory| inventory.files_behind(&keys)).await
     {
         for (name, file) in
             names.into_iter().zip(files).filter_map(|(name, file)| Some((name, file?)))

@@ -29,11 +29,11 @@ pub(super) fn check(
         let local = peer.is_none_or(|peer| peer.to_canonical().is_loopback());
         node.tokens.exist() || !local || is_unambiguous(host)
     };
-    let own = |origin: &str| is_own(origin, host) && host.is_some_and(named);
+    let is_dashboard = |origin: &str| is_own(origin, host) && host.is_some_and(named);
     let is_listed =
         |origin: &str| node.pages().is_some_and(|pages| pages.iter().any(|known| known == origin));
     match origin {
-        Some(origin) if own(origin) || is_listed(origin) => Ok(()),
+        Some(origin) if is_dashboard(origin) || is_listed(origin) => Ok(()),
         _ => Err(Problem::new(
             StatusCode::FORBIDDEN,
             "this page is not known to the node; list its origin with --allow-origin",

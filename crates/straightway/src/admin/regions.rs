@@ -42,7 +42,7 @@ pub(super) fn current(node: &NodeState) -> Regions {
             },
             live_bytes: segment.live_bytes,
             open: segment.open,
-            region_size: Some(info.region_size).filter(|own| *own != size),
+            region_size: Some(info.region_size).filter(|region_size| *region_size != size),
         }));
         all.count += info.regions;
     }

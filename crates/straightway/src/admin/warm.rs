@@ -68,12 +68,13 @@ async fn start(
         return Err(bad("host is no host; give a name, and a port if needed"));
     }
     let is_given = host.is_some();
-    let mut own = InProcess { node: node.clone(), host: host.unwrap_or(usual), token, requester };
-    let targets = names.iter().map(|name| WarmTarget::read(clean(name), &own));
+    let mut transport =
+        InProcess { node: node.clone(), host: host.unwrap_or(usual), token, requester };
+    let targets = names.iter().map(|name| WarmTarget::read(clean(name), &transport));
     let targets = targets.collect::<Result<Vec<_>, _>>().map_err(bad)?;
     let first = targets.first().ok_or_else(|| bad("give at least one name"))?;
-    if let Some(host) = host_of_mirror(node, &own.host, first).filter(|_| !is_given) {
-        own.host = host;
+    if let Some(host) = host_of_mirror(node, &transport.host, first).filter(|_| !is_given) {
+        transport.host = host;
     }
     let thread = node.first_thread.get().filter(|_| !node.is_draining());
     let thread = thread.ok_or_else(|| Problem::busy("the node is stopping"))?;
@@ -81,23 +82,23 @@ async fn start(
     let job = job.ok_or_else(|| Problem::busy("too many jobs are running; wait until one ends"))?;
     let mut response = json(&*job.lock())?;
     *response.status_mut() = StatusCode::ACCEPTED;
-    thread.spawn(run(own, targets, keep, job));
+    thread.spawn(run(transport, targets, keep, job));
     Ok(response)
 }
 
 async fn run(
-    own: InProcess,
+    transport: InProcess,
     targets: Vec<WarmTarget>,
     keep: Option<KeepTime>,
     job: Arc<Mutex<WarmJob>>,
 ) {
-    let _turn = own.node.warm_jobs.turns.acquire().await;
+    let _turn = transport.node.warm_jobs.turns.acquire().await;
     let options = WarmOptions { jobs: FILES_AT_A_TIME, ..WarmOptions::default() };
     let progress = JobProgress(&job);
-    let mut warming = Warming::new(&own, targets, &options, &progress);
+    let mut warming = Warming::new(&transport, targets, &options, &progress);
     let result = match keep {
         // The transport notices a stop of the node.
-        Some(time) => warming.run_keeping(&own, time, std::future::pending()).await,
+        Some(time) => warming.run_keeping(&transport, time, std::future::pending()).await,
         None => warming.run().await,
     };
     if let Err(error) = result {

@@ -31,7 +31,7 @@ impl NameFilter {
     pub(crate) fn has_target(&self, target: &str) -> bool {
         let (path, query) =
             target.split_once('?').map_or((target, None), |(path, query)| (path, Some(query)));
-        let mut below = self.mirrors.paths.iter().filter_map(|own| path.strip_prefix(own));
+        let mut below = self.mirrors.paths.iter().filter_map(|prefix| path.strip_prefix(prefix));
         below.any(|path| {
             self.has_place(&self.name.kind.locate(path, query, Origin { host: "", path: "" }))
         })
@@ -56,8 +56,9 @@ impl NameFilter {
         let subject = elsewhere
             .filter(|_| !self.name.kind.is_hub())
             .and_then(|place| self.name.kind.subject(&place));
-        subject.is_some_and(|own| {
-            (own.version.is_some() || own.file.is_some()) && self.name.selects(&own.repository)
+        subject.is_some_and(|subject| {
+            (subject.version.is_some() || subject.file.is_some())
+                && self.name.selects(&subject.repository)
         })
     }
 

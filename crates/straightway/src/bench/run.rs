@@ -253,7 +253,7 @@ impl Workload {
     fn goes_on(&self, started: Instant, issued: &AtomicU64) -> bool {
         match self.options.until {
             Until::Elapsed(time) => started.elapsed() < time,
-            Until::Requests(most) => issued.fetch_add(1, Ordering::Relaxed) < most,
+            Until::Requests(limit) => issued.fetch_add(1, Ordering::Relaxed) < limit,
         }
     }
 

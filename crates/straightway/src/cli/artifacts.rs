@@ -186,7 +186,7 @@ pub(super) async fn describe(
     };
     Missing::of(list.missing_members).warn("counted");
     let is_default = |row: &ArtifactRow| {
-        row.pointers.iter().any(|own| Some(&**own) == name.kind.default_version())
+        row.pointers.iter().any(|pointer| Some(&**pointer) == name.kind.default_version())
     };
     let mut rows = list.artifacts;
     if name.version.is_none() && rows.iter().any(is_default) {
@@ -294,7 +294,7 @@ fn print_details(row: &ArtifactRow) -> std::io::Result<()> {
     let pulled = [Some(last_pull(row)), client, token].into_iter().flatten().collect();
     let of = row.bytes.map(|bytes| format!(" of {}", human_bytes(bytes))).unwrap_or_default();
     let shortage =
-        row.shortage.map(|own| format!("replicas are missing, because {}", own.advice()));
+        row.shortage.map(|shortage| format!("replicas are missing, because {}", shortage.advice()));
     for (label, text) in [
         ("name", row.name.clone()),
         ("revision", revision(row, false)),
@@ -392,7 +392,8 @@ fn keep(row: &ArtifactRow) -> String {
         (true, Some(end)) => format!("for {}", time_between(now_ms(), end)),
     };
     let files = is_partly_kept(row).then(|| format!("{kept_files} of {total_files} files"));
-    let notes: Vec<_> = files.into_iter().chain(row.shortage.map(|own| own.to_string())).collect();
+    let notes: Vec<_> =
+        files.into_iter().chain(row.shortage.map(|shortage| shortage.to_string())).collect();
     if notes.is_empty() { time } else { format!("{time} ({})", notes.join(", ")) }
 }
 
@@ -410,7 +411,9 @@ pub(super) fn time_ago(then_ms: u64) -> String {
 
 /// The day in UTC, as `2026-01-31`.
 pub(super) fn date(time_ms: Option<u64>) -> String {
-    time_ms.map_or("-".to_owned(), |ms| utc_time(ms).chars().take_while(|it| *it != ' ').collect())
+    time_ms.map_or("-".to_owned(), |ms| {
+        utc_time(ms).chars().take_while(|character| *character != ' ').collect()
+    })
 }
 
 fn time_between(from_ms: u64, to_ms: u64) -> String {

@@ -185,7 +185,7 @@ fn as_json(options: &Options, outcome: &Outcome) -> serde_json::Value {
     let histogram: Vec<_> = histogram
         .map(|(from, count)| json!({ "from_us": microseconds(from), "count": count }))
         .collect();
-    let mut told = side(&all);
+    let mut report = side(&all);
     let more = json!({
         "connections": options.connections,
         "keys": options.keys,
@@ -198,10 +198,10 @@ fn as_json(options: &Options, outcome: &Outcome) -> serde_json::Value {
         "put": side(&outcome.put),
         "histogram": histogram,
     });
-    if let (Some(told), serde_json::Value::Object(more)) = (told.as_object_mut(), more) {
-        told.extend(more);
+    if let (Some(report), serde_json::Value::Object(more)) = (report.as_object_mut(), more) {
+        report.extend(more);
     }
-    told
+    report
 }
 
 fn tell(options: &Options, outcome: &Outcome) -> io::Result<()> {
@@ -261,10 +261,10 @@ fn bars(latencies: &Latencies) -> io::Result<()> {
         return Ok(());
     }
     print_line("\nlatencies")?;
-    let most = histogram.iter().map(|(_, count)| *count).max().unwrap_or(0).max(1);
+    let max_count = histogram.iter().map(|(_, count)| *count).max().unwrap_or(0).max(1);
     for (from, count) in histogram {
         const WIDTH: u64 = 40;
-        let wide = u128::from(count) * u128::from(WIDTH) / u128::from(most);
+        let wide = u128::from(count) * u128::from(WIDTH) / u128::from(max_count);
         let bar = "█".repeat(usize::try_from(wide).unwrap_or(0));
         print_line(&format!("{:>10.1} us  {bar:<40} {count}", microseconds(from)))?;
     }

@@ -28,17 +28,20 @@ impl BundleListing {
 
     pub(super) fn feed(&mut self, mut bytes: &[u8]) {
         while let Some(reader) = &mut self.reader {
-            let Some(own) = bytes.split_off(..reader.wanted() - self.held.len()) else {
+            let Some(piece) = bytes.split_off(..reader.wanted() - self.held.len()) else {
                 return self.held.extend(bytes);
             };
-            self.held.extend(own);
+            self.held.extend(piece);
             if reader.feed(std::mem::take(&mut self.held)).is_err() {
                 self.reader = None;
             } else if let Some(contents) = reader.take_contents() {
                 self.reused =
-                    (contents.reused.len(), contents.reused.iter().map(|own| own.blob.len).sum());
-                self.artifacts =
-                    contents.artifacts.iter().map(|own| json!(ImportedArtifact::of(own))).collect();
+                    (contents.reused.len(), contents.reused.iter().map(|file| file.blob.len).sum());
+                self.artifacts = contents
+                    .artifacts
+                    .iter()
+                    .map(|artifact| json!(ImportedArtifact::of(artifact)))
+                    .collect();
                 self.reader = None;
             }
         }

@@ -86,7 +86,7 @@ impl Export {
         for text in &warnings {
             eprintln!("warning: {}", harmless(text));
         }
-        for artifact in listing.artifacts.iter().filter(|own| own["complete"] == false) {
+        for artifact in listing.artifacts.iter().filter(|artifact| artifact["complete"] == false) {
             eprintln!("warning: the bundle has only a part of {}", line_of(artifact));
         }
         if left_out > 0 {
@@ -112,7 +112,7 @@ impl Export {
                 &json!({ "file": path, "artifacts": artifacts, "left_out": left_out, "bytes": bytes, "taken": listing.artifacts, "left_out_names": names, "warnings": warnings, "reused_files": reused_files, "reused_bytes": reused_bytes }),
             )?;
         } else if !global.quiet && !is_stdout {
-            listing.artifacts.iter().try_for_each(|own| print_line(&line_of(own)))?;
+            listing.artifacts.iter().try_for_each(|artifact| print_line(&line_of(artifact)))?;
             if reused_files > 0 {
                 let files = counted(reused_files, "file");
                 let size = human_bytes(reused_bytes);
@@ -196,7 +196,7 @@ impl Export {
         let path = &self.output;
         if path.as_os_str() == "-" {
             copy(&mut reply, tokio::io::stdout(), path, bar, listing).await?;
-        } else if path.metadata().is_ok_and(|own| !own.is_file()) {
+        } else if path.metadata().is_ok_and(|metadata| !metadata.is_file()) {
             // A pipe or a device, such as a tape, cannot be replaced.
             let file = File::create(path).await.map_err(unwritable(path))?;
             copy(&mut reply, file, path, bar, listing).await?;

@@ -192,8 +192,8 @@ mod tests {
             ["to/web/.hidden", "to/web/a b.txt", "to/web/link", "to/web/z", "to/web/b/ü"];
         assert_eq!(keys, expected);
         let skipped = |is_failure: bool| -> Vec<PathBuf> {
-            let of_kind = files.skipped.iter().filter(|one| one.is_failure == is_failure);
-            of_kind.map(|one| one.path.clone()).collect()
+            let of_kind = files.skipped.iter().filter(|skipped| skipped.is_failure == is_failure);
+            of_kind.map(|skipped| skipped.path.clone()).collect()
         };
         assert_eq!(skipped(false), [at("web/up"), at("web/b/empty")]);
         assert_eq!(skipped(true).len(), 2, "the broken link and the name that is not UTF-8");

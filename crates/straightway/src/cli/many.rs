@@ -73,5 +73,5 @@ pub(super) fn tell_skipped(skipped: &[Skipped], quiet: bool) -> bool {
             eprintln!("{word}: {} {}", harmless(&path.display().to_string()), harmless(why));
         }
     }
-    skipped.iter().all(|one| !one.is_failure)
+    skipped.iter().all(|path| !path.is_failure)
 }

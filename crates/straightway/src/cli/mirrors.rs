@@ -28,7 +28,7 @@ pub(super) fn lines(routes: &[RouteSettings], tokens: &Tokens, url: &PublicUrl) 
 /// Warns of mirrors whose usual files are larger than `max_object`. `is_set`: a setting gives that limit, and not the cache's size.
 pub(super) fn warn_of_small_cache(routes: &[RouteSettings], max_object: u64, is_set: bool) {
     for (route, preset) in reachable(routes).filter(|(_, preset)| preset.about().has_large_files) {
-        let limit = route.max_object.map_or(max_object, |own| own.min(max_object));
+        let limit = route.max_object.map_or(max_object, |route_limit| route_limit.min(max_object));
         if limit >= LARGE_FILE_BYTES {
             continue;
         }

@@ -221,8 +221,8 @@ fn command() -> clap::Command {
     let global = Global::augment_args(clap::Command::new("straightway"));
     let hidden = |shown: &'static [&str]| -> Vec<Arg> {
         let arguments =
-            global.get_arguments().filter(|one| !shown.contains(&one.get_id().as_str()));
-        arguments.map(|one| one.clone().hide(true)).collect()
+            global.get_arguments().filter(|argument| !shown.contains(&argument.get_id().as_str()));
+        arguments.map(|argument| argument.clone().hide(true)).collect()
     };
     let output = ["json", "quiet"].as_slice();
     let shown = [
@@ -235,7 +235,7 @@ fn command() -> clap::Command {
     ];
     let all = help::with_overview(Cli::command()).mut_subcommand("serve", help::in_groups);
     shown.into_iter().fold(all, |command, (name, shown)| {
-        command.mut_subcommand(name, |one| one.args(hidden(shown)))
+        command.mut_subcommand(name, |subcommand| subcommand.args(hidden(shown)))
     })
 }
 

@@ -173,10 +173,10 @@ fn tell(target: SocketAddr, report: &Report) -> io::Result<()> {
     )?;
     print_line("\nround trips of all sizes")?;
     let histogram = report.round_trips().histogram();
-    let most = histogram.iter().map(|(_, count)| *count).max().unwrap_or(0).max(1);
+    let max_count = histogram.iter().map(|(_, count)| *count).max().unwrap_or(0).max(1);
     for (from, count) in histogram {
         const WIDTH: u64 = 40;
-        let bar = "█".repeat(usize::try_from(count * WIDTH / most).unwrap_or(0));
+        let bar = "█".repeat(usize::try_from(count * WIDTH / max_count).unwrap_or(0));
         print_line(&format!("{:>10.1} us  {bar:<40} {count}", microseconds(from)))?;
     }
     Ok(())

@@ -92,12 +92,12 @@ impl Purge {
         let mut is_complete = true;
         let mut missing = Missing::default();
         let mut has_own_objects = true;
-        for mut one in wanted {
+        for mut request in wanted {
             // Older nodes refuse this field, whatever its value.
             if self.soft {
-                one["soft"] = true.into();
+                request["soft"] = true.into();
             }
-            let mut answer = send(&client, &one).await?;
+            let mut answer = send(&client, &request).await?;
             has_own_objects &= answer["has_own_objects"] != false;
             purged += answer["purged"].as_u64().unwrap_or(0);
             is_complete &= answer["complete"].as_bool().unwrap_or(true);
@@ -148,10 +148,10 @@ async fn preview(
         return artifacts::preview_removal(client, name).await;
     }
     let mut kept = KeptNames::default();
-    for mut one in wanted.iter().cloned() {
+    for mut request in wanted.iter().cloned() {
         // In the body, because older nodes refuse an unknown field, but would ignore a query and purge.
-        one["dry_run"] = true.into();
-        kept.merge(serde_json::from_value(send(client, &one).await?)?);
+        request["dry_run"] = true.into();
+        kept.merge(serde_json::from_value(send(client, &request).await?)?);
     }
     Ok(kept)
 }

@@ -99,7 +99,7 @@ impl Serve {
             tracing::warn!("--host-header {why}");
         }
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let mut told = Ok(());
+        let mut announced = Ok(());
         let tokens = Tokens::new(&loaded.settings.live.access);
         let cache_file = loaded.settings.storage.path.clone();
         let size_before = file_len(&cache_file);
@@ -109,13 +109,13 @@ impl Serve {
             let limit =
                 if has_max_object { ready.cache.max_object } else { ready.cache.capacity / 8 * 7 };
             mirrors::warn_of_small_cache(&routes, limit, has_max_object);
-            told = announce(ready, size, limit, &routes, &tokens);
+            announced = announce(ready, size, limit, &routes, &tokens);
         }));
         tracing.end();
         // The node has ended. A thread that still waits for a file of the settings must not keep the process alive.
         runtime.shutdown_timeout(Duration::from_secs(1));
         ended?;
-        Ok(told?)
+        Ok(announced?)
     }
 }
 

@@ -57,7 +57,7 @@ impl Top {
         let prefix = self
             .prefix
             .as_ref()
-            .map(|own| format!("&prefix={}", utf8_percent_encode(own, NON_ALPHANUMERIC)));
+            .map(|prefix| format!("&prefix={}", utf8_percent_encode(prefix, NON_ALPHANUMERIC)));
         let path =
             format!("/api/top?by={}&limit={}{}", self.by, self.limit, prefix.unwrap_or_default());
         let mut ranking: Ranking = fetch_json(&client, &path).await?;

@@ -27,7 +27,7 @@ fn warning(name: &str, known: &[&str]) -> Option<String> {
     if !is_ours || known.contains(&name) || typed == "STRAIGHTWAY_PORT" {
         return None;
     }
-    let distances = known.iter().map(|own| (strsim::osa_distance(&typed, own), own));
+    let distances = known.iter().map(|variable| (strsim::osa_distance(&typed, variable), variable));
     let (distance, meant) = distances.min()?;
     let is_slip = distance <= meant.len().saturating_sub(PREFIX.len()).div_ceil(4);
     is_slip.then(|| {

@@ -145,7 +145,7 @@ fn line(event: &Value, color: bool) -> String {
         _ => ("\x1b[2m", "\x1b[0m"),
     };
     let text = |name: &str| harmless(event[name].as_str().unwrap_or_default());
-    let said = match kind {
+    let details = match kind {
         "stored" => {
             let size = human_bytes(event["len"].as_u64().unwrap_or(0));
             let tags = event["tags"].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -182,7 +182,7 @@ fn line(event: &Value, color: bool) -> String {
         }
         _ => text("key"),
     };
-    format!("{clock} {}{kind:8}{} {said}", paint.0, paint.1).trim_end().to_owned()
+    format!("{clock} {}{kind:8}{} {details}", paint.0, paint.1).trim_end().to_owned()
 }
 
 #[cfg(test)]

@@ -46,7 +46,7 @@ impl EventFilter {
         let is_about_key =
             matches!(event["kind"].as_str(), Some("stored" | "removed" | "expired" | "evicted"))
                 || matches!(scope, Some("key" | "prefix"));
-        let covers = |own: &String| scope == Some("prefix") && own.starts_with(key);
+        let covers = |prefix: &String| scope == Some("prefix") && prefix.starts_with(key);
         match self {
             Self::Prefixes(prefixes) if prefixes.len() == 1 => true,
             Self::Name(filter) if let Some(target) = event["target"].as_str() => {
@@ -54,7 +54,7 @@ impl EventFilter {
             }
             _ if !is_about_key => true,
             Self::Prefixes(prefixes) => {
-                prefixes.iter().any(|own| key.starts_with(own) || covers(own))
+                prefixes.iter().any(|prefix| key.starts_with(prefix) || covers(prefix))
             }
             Self::Name(filter) => filter.has_key(key) || filter.mirrors.keys.iter().any(covers),
         }

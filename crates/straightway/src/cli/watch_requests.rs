@@ -27,7 +27,7 @@ pub(super) fn describe(event: &Value, color: bool) -> String {
         _ => ("", ""),
     };
     let named =
-        |word, name: &str| event[name].as_str().map(|own| format!(" {word} {}", harmless(own)));
+        |word, name: &str| event[name].as_str().map(|value| format!(" {word} {}", harmless(value)));
     let client: String =
         [named("from", "client"), named("as", "token")].into_iter().flatten().collect();
     format!(
@@ -58,20 +58,20 @@ mod tests {
 
     #[test]
     fn columns_are_aligned_and_control_characters_are_escaped() {
-        let own = json!({ "status": 201, "result": null, "bytes": 90, "took_us": 250, "method": "PUT", "target": "/a" });
+        let unrouted = json!({ "status": 201, "result": null, "bytes": 90, "took_us": 250, "method": "PUT", "target": "/a" });
         let routed = json!({
             "status": 200, "result": "revalidated", "reason": "no-cache", "bytes": 2048, "took_us": 999_999,
             "method": "GET", "target": "/a\x1b[2J\u{9b}\n", "complete": false,
         });
-        let [own, routed] = [own, routed].map(|event| describe(&event, false));
+        let [unrouted, routed] = [unrouted, routed].map(|event| describe(&event, false));
         let words = |line: &str| line.split_whitespace().collect::<Vec<_>>().join(" ");
-        assert_eq!(words(&own), "201 - - 90 B 250 µs PUT /a");
+        assert_eq!(words(&unrouted), "201 - - 90 B 250 µs PUT /a");
         assert_eq!(
             words(&routed),
             r"200 revalidated no-cache 2.00 KiB 999.9 ms GET /a\u{1b}[2J\u{9b}\n aborted"
         );
         let column = |line: &str| line.chars().position(|char| char == '/');
-        assert_eq!(column(&own), column(&routed));
+        assert_eq!(column(&unrouted), column(&routed));
         assert!(Reason::ALL.iter().all(|reason| reason.name().len() <= REASON_WIDTH));
     }
 

@@ -366,8 +366,8 @@ impl Client {
             let reply = self.send_once(method.clone(), path, headers.clone(), None, false).await?;
             // After an origin's 401, a token that the node does not know would be passed on to that origin.
             let mut challenges = reply.headers.get_all(http::header::WWW_AUTHENTICATE).iter();
-            let is_of_node =
-                challenges.any(|one| one.as_bytes().ends_with(b" realm=\"straightway\""));
+            let is_of_node = challenges
+                .any(|challenge| challenge.as_bytes().ends_with(b" realm=\"straightway\""));
             if reply.status != StatusCode::UNAUTHORIZED
                 || !is_of_node
                 || reply.headers.contains_key("cache-status")

@@ -81,7 +81,7 @@ impl Kept {
                 }
             }
             let detail = detail_of(head.status, &String::from_utf8_lossy(&words));
-            let closes = head.headers.get(header::CONNECTION).is_some_and(|said| said == "close");
+            let closes = head.headers.get(header::CONNECTION).is_some_and(|value| value == "close");
             Ok(Answered { status: head.status, bytes, detail, closes })
         })
         .await

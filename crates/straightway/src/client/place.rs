@@ -101,13 +101,13 @@ impl Backoff {
 
 /// A random pause, so that the subscribers of a restarted node do not all reconnect at once.
 fn pause(attempt: u32) -> Duration {
-    let most = FIRST_PAUSE.saturating_mul(1 << (attempt - 1).min(10)).min(LONGEST_PAUSE);
+    let max_pause = FIRST_PAUSE.saturating_mul(1 << (attempt - 1).min(10)).min(LONGEST_PAUSE);
     let mut random = [0; 4];
     // Without random numbers, use the longest pause.
     if getrandom::fill(&mut random).is_err() {
-        return most;
+        return max_pause;
     }
-    most.mul_f64(f64::from(u32::from_le_bytes(random)) / f64::from(u32::MAX))
+    max_pause.mul_f64(f64::from(u32::from_le_bytes(random)) / f64::from(u32::MAX))
 }
 
 #[cfg(test)]

@@ -466,7 +466,8 @@ fn identity(reply: &Reply, key: &str) -> Result<Partial, ClientError> {
     let etag = reply.header(header::ETAG);
     let total: Option<u64> = reply.header(header::CONTENT_LENGTH).and_then(|len| len.parse().ok());
     // These are all that a node says of its own objects. Behind a route it adds the lifetime, or why it asked the origin.
-    let is_of_route = |status: &str| [HIT, MEMBER_HIT, MISS].iter().all(|own| own != status);
+    let is_of_route =
+        |status: &str| [HIT, MEMBER_HIT, MISS].iter().all(|unrouted| unrouted != status);
     if reply.cache_status().is_some_and(is_of_route) {
         // `If-Range` takes no weak tag.
         let strong = etag.filter(|etag| etag.starts_with('"') && total.is_some());

@@ -35,12 +35,12 @@ fn disk(line: &str) -> DiskSettings {
     }
 }
 
-fn is_same(one: &Path, other: &Path) -> bool {
-    let [one, other] = [one, other].map(|path| {
+fn is_same(first: &Path, other: &Path) -> bool {
+    let [first, other] = [first, other].map(|path| {
         let resolved = path.canonicalize().or_else(|_| std::path::absolute(path));
         resolved.unwrap_or_else(|_| path.to_owned())
     });
-    one == other
+    first == other
 }
 
 #[cfg(test)]

@@ -233,7 +233,7 @@ impl ConfigFile {
         for route in &last {
             let key = if route.mirror.is_some() { "mirror" } else { "origin" };
             let Some(at) = table.get(key).map(Spanned::span) else { continue };
-            route.origins.iter().for_each(|one| note_missing(one, &at, found));
+            route.origins.iter().for_each(|origin| note_missing(origin, &at, found));
             order.push((at, route));
         }
         note_doubts(&order, found);
@@ -281,18 +281,18 @@ fn read_option<T: DeserializeOwned>(
     let plain: Option<toml::Value> = match value.get_ref() {
         DeValue::Array(list) if options::JOINED.contains(&name) => list
             .iter()
-            .map(|one| text(one.get_ref()))
+            .map(|item| text(item.get_ref()))
             .collect::<Option<Vec<_>>>()
             .map(|texts| texts.join(options::separator(name)).into()),
         DeValue::Array(list) => list
             .iter()
-            .map(|one| text(one.get_ref()).map(toml::Value::String))
+            .map(|item| text(item.get_ref()).map(toml::Value::String))
             .collect::<Option<Vec<_>>>()
             .map(Into::into),
-        one => text(one).map(Into::into),
+        scalar => text(scalar).map(Into::into),
     };
-    let one: toml::Table = plain.map(|plain| (name.to_owned(), plain)).into_iter().collect();
-    let options = one.clone().try_into().ok().filter(|_| !one.is_empty());
+    let setting: toml::Table = plain.map(|plain| (name.to_owned(), plain)).into_iter().collect();
+    let options = setting.clone().try_into().ok().filter(|_| !setting.is_empty());
     let Some(options) = options else {
         found.wrong(
             &value.span(),
@@ -311,7 +311,7 @@ fn read_option<T: DeserializeOwned>(
         }
         _ => {}
     }
-    group.extend(one);
+    group.extend(setting);
 }
 
 /// Reads all tables of one name, such as `[[route]]`. Returns each usable one with its place, as typed and as checked.
@@ -330,19 +330,19 @@ fn read_tables<T>(
             format!("write [[{name}]] with two brackets: there may be several {name}s"),
         );
     }
-    for one in list.into_iter().flatten() {
-        let Some(table) = one.get_ref().as_table() else {
-            found.wrong(&one.span(), format!("write [[{name}]] above the keys of each {name}"));
+    for entry in list.into_iter().flatten() {
+        let Some(table) = entry.get_ref().as_table() else {
+            found.wrong(&entry.span(), format!("write [[{name}]] above the keys of each {name}"));
             continue;
         };
         let faults = found.errors();
-        let settings = read(table, &one.span(), found);
+        let settings = read(table, &entry.span(), found);
         if found.errors() > faults {
             continue;
         }
-        match toml::Table::deserialize(one.clone().into_deserializer()) {
-            Ok(typed) => tables.push((one.span(), typed, settings)),
-            Err(error) => found.wrong(&error.span().unwrap_or(one.span()), error.message()),
+        match toml::Table::deserialize(entry.clone().into_deserializer()) {
+            Ok(typed) => tables.push((entry.span(), typed, settings)),
+            Err(error) => found.wrong(&error.span().unwrap_or(entry.span()), error.message()),
         }
     }
     tables.into_iter()
@@ -360,7 +360,7 @@ fn note_open_credentials(
     let lent = if route.bucket.is_some() { "the key for the bucket" } else { "credentials_file" };
     if (route.credentials.is_some() || route.bucket.is_some())
         && route.allow_clients.is_none()
-        && !private.iter().any(|one| decoded.starts_with(one.as_str()))
+        && !private.iter().any(|prefix| decoded.starts_with(prefix.as_str()))
     {
         found.doubtful(at, format!("every client can read what {lent} gives access to; to require a token, write private = {path:?} above the first [[route]]"));
         found.belong(at, "private");

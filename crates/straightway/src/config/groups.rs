@@ -153,7 +153,7 @@ fn trusting(mut routes: Vec<RouteSettings>, default: Option<&Arc<RouteTls>>) -> 
     let Some(default) = default else { return routes };
     for route in routes.iter_mut().filter(|route| !route.origins.is_empty()) {
         route.tls = Some(match route.tls.take() {
-            Some(own) => own.trusting(default).map_or(own, Arc::new),
+            Some(route_tls) => route_tls.trusting(default).map_or(route_tls, Arc::new),
             None => Arc::clone(default),
         });
     }

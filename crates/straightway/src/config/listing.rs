@@ -55,8 +55,8 @@ pub(crate) fn of(options: &ServeOptions, more: &MoreOptions) -> Result<String, t
 }
 
 fn entry(name: &str, value: Value) -> Result<String, toml::ser::Error> {
-    let one = Table::from_iter([(name.to_owned(), value)]);
-    toml::to_string(&one).map(|text| text.trim_end().to_owned())
+    let setting = Table::from_iter([(name.to_owned(), value)]);
+    toml::to_string(&setting).map(|text| text.trim_end().to_owned())
 }
 
 fn has_password(url: &Value) -> bool {
@@ -78,7 +78,7 @@ fn hide_credentials(value: &mut Value) -> Vec<String> {
                 .filter(|(name, value)| is_secret(name, value))
                 .map(|(name, _)| name.clone())
                 .collect();
-            table.retain(|name, _| !secret.iter().any(|one| one == name));
+            table.retain(|name, _| !secret.iter().any(|hidden| hidden == name));
             let deeper = table.iter_mut().flat_map(|(_, value)| hide_credentials(value));
             let deeper: Vec<String> = deeper.collect();
             [secret, deeper].concat()

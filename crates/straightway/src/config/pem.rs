@@ -257,17 +257,19 @@ mod tests {
             (&CHAIN.replacen("CERTIFICATE-----", "CERTIFICATE--", 1), "line 1: this line must end"),
             (&CHAIN.replacen("-----BEGIN", "--BEGIN", 1), "no items"),
         ] {
-            let said = certificates_in(text.as_bytes()).expect_err(words).to_string();
-            assert!(said.contains(words), "{said}");
+            let error = certificates_in(text.as_bytes()).expect_err(words).to_string();
+            assert!(error.contains(words), "{error}");
         }
         for (text, words) in [
             (CHAIN, "line 1: a block of the kind CERTIFICATE"),
             (&traditional, "line 2: the private key is encrypted"),
             (&encrypted, "line 1: the private key is encrypted"),
         ] {
-            let said = private_key_in(text.as_bytes()).expect_err(words).to_string();
-            assert!(said.contains(words), "{said}");
+            let error = private_key_in(text.as_bytes()).expect_err(words).to_string();
+            assert!(error.contains(words), "{error}");
         }
-        assert!(private_key_in(&one()).is_err_and(|said| said.to_string().contains("neither PEM")));
+        assert!(
+            private_key_in(&one()).is_err_and(|error| error.to_string().contains("neither PEM"))
+        );
     }
 }

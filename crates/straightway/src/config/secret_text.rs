@@ -149,8 +149,8 @@ pub(super) fn unquoted(text: &str) -> &str {
 
 /// What follows a beginning in any case.
 pub(super) fn behind<'a>(text: &'a str, start: &str) -> Option<&'a str> {
-    let (own, rest) = text.split_at_checked(start.len())?;
-    own.eq_ignore_ascii_case(start).then(|| rest.trim_start())
+    let (beginning, rest) = text.split_at_checked(start.len())?;
+    beginning.eq_ignore_ascii_case(start).then(|| rest.trim_start())
 }
 
 #[cfg(test)]

@@ -85,14 +85,14 @@ const STALLED: Duration = Duration::from_millis(100);
 /// Bytes of the headers of IP and UDP, for IPv4 and IPv6.
 const HEADERS: [usize; 2] = [28, 48];
 
-/// Measures the path to `target`. Calls `told` with the current step and its progress.
+/// Measures the path to `target`. Calls `on_progress` with the current step and its progress.
 ///
 /// # Errors
 /// [`ProbeError`].
 pub fn probe(
     target: SocketAddr,
     options: &Options,
-    mut told: impl FnMut(&str),
+    mut on_progress: impl FnMut(&str),
 ) -> Result<Report, ProbeError> {
     // An IPv4-mapped IPv6 address uses IPv4's headers and rules on the wire.
     let target = match target.ip().to_canonical() {
@@ -100,14 +100,16 @@ pub fn probe(
         IpAddr::V6(_) => target,
     };
     let mut prober = Prober::new(target)?;
-    told("looking for the listener");
+    on_progress("looking for the listener");
     prober.greet(options.timeout)?;
-    let mut report =
-        Report { path_mtu: prober.path_mtu(options.mtu_timeout, &mut told)?, ..Report::default() };
+    let mut report = Report {
+        path_mtu: prober.path_mtu(options.mtu_timeout, &mut on_progress)?,
+        ..Report::default()
+    };
     for &size in &options.sizes {
         let size = size.clamp(MIN_PROBE, 65_507);
-        let tally = prober.one_by_one(size, options, &mut told)?;
-        told(&format!("{size} bytes: as fast as answers come"));
+        let tally = prober.one_by_one(size, options, &mut on_progress)?;
+        on_progress(&format!("{size} bytes: as fast as answers come"));
         let pps = prober.flood(size, options.flood)?;
         report.sizes.push(SizeReport { size, tally, pps, bytes_per_second: pps * size as f64 });
     }
@@ -215,7 +217,7 @@ impl Prober {
     fn path_mtu(
         &mut self,
         timeout: Duration,
-        told: &mut impl FnMut(&str),
+        on_progress: &mut impl FnMut(&str),
     ) -> Result<Option<usize>, ProbeError> {
         const TRIES: usize = 2;
         let mut apart = Self::new(self.target)?;
@@ -232,7 +234,7 @@ impl Prober {
                 (good, 65_508) if good == 1500 - headers => good + 1,
                 _ => usize::midpoint(good, bad),
             };
-            told(&format!("path MTU: {} to {} bytes", good + headers, bad + headers - 1));
+            on_progress(&format!("path MTU: {} to {} bytes", good + headers, bad + headers - 1));
             let mut passed = false;
             for _ in 0..TRIES {
                 passed = passed || apart.is_answered(size, timeout)?;
@@ -247,7 +249,7 @@ impl Prober {
         &mut self,
         size: usize,
         options: &Options,
-        told: &mut impl FnMut(&str),
+        on_progress: &mut impl FnMut(&str),
     ) -> Result<Tally, ProbeError> {
         let mut tally = Tally::starting_at(self.next_id);
         let mut pacer = Pacer::new(options.rate, 1);
@@ -270,7 +272,11 @@ impl Prober {
             self.answers(wait.min(Duration::from_millis(50)), |id, at| {
                 tally.answered(id, at);
             })?;
-            told(&format!("{size} bytes: {} of {} answered", tally.received(), tally.sent_count()));
+            on_progress(&format!(
+                "{size} bytes: {} of {} answered",
+                tally.received(),
+                tally.sent_count()
+            ));
         }
     }
 

@@ -25,8 +25,8 @@ function drawMap({ regions: all, region_size: size, segments }) {
     }
   };
   paint(0, all, "--line", 0.6);
-  for (const { first, regions: many, kind, live_bytes: live, region_size: own = size } of segments) {
-    paint(first, many, KINDS[kind], 0.25 + 0.75 * Math.min(1, live / (many * own)));
+  for (const { first, regions: many, kind, live_bytes: live, region_size: regionSize = size } of segments) {
+    paint(first, many, KINDS[kind], 0.25 + 0.75 * Math.min(1, live / (many * regionSize)));
   }
 }
 

@@ -57,8 +57,8 @@ function draw(history, { routes: { by_route: configured, origins } }) {
       return made;
     });
   });
-  const own = spaceOf(null);
-  if (own) rows.push(row(table, [element("span", "note", "Without a route"), "", "", bytes(own), "", "", "", "", ""]));
+  const unroutedBytes = spaceOf(null);
+  if (unroutedBytes) rows.push(row(table, [element("span", "note", "Without a route"), "", "", bytes(unroutedBytes), "", "", "", "", ""]));
   update(table.tBodies[0], rows);
 }
 

@@ -186,11 +186,11 @@ impl Advisor<'_> {
             "Set {setting} in the [[route]] in straightway.toml, and run straightway reload."
         ));
         let settings = &self.route.settings;
-        for (key, own) in [
+        for (key, changes) in [
             ("request_headers", &settings.request_headers),
             ("response_headers", &settings.response_headers),
         ] {
-            if setting.starts_with(key) && *own != FieldChanges::default() {
+            if setting.starts_with(key) && *changes != FieldChanges::default() {
                 self.say(format!("The route has {key} already, so add to its entries."));
             }
         }

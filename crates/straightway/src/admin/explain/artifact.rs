@@ -32,7 +32,8 @@ pub(super) async fn examine(node: &NodeState, name: &ArtifactName) -> Result<Nam
         .host
         .as_ref()
         .map(|host| format!("http://{}", host.to_string().replace('*', "any")));
-    let path = file.map(|file| &file.path).or(artifact.documents.first().map(|own| &own.path));
+    let path =
+        file.map(|file| &file.path).or(artifact.documents.first().map(|document| &document.path));
     let target = format!(
         "{}{}{}",
         host.unwrap_or_default(),

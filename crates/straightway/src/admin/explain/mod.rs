@@ -100,7 +100,9 @@ async fn of_route(
         route: Some(route.name().to_string()),
         key: redacted_key(&key),
         result: finding.served,
-        reason: finding.reason.map(|own| if finding.is_evicted() { "evicted" } else { own.name() }),
+        reason: finding
+            .reason
+            .map(|reason| if finding.is_evicted() { "evicted" } else { reason.name() }),
         summary: summary::of(&finding),
         advice: advice::of(&finding, &route, uri.path()),
         stored: finding.stored,

@@ -32,10 +32,10 @@ const ORIGIN_LATENCY: usize = LATENCY + LATENCY_BOUNDS_NS.len() + 1;
 const WIDTH: usize = ORIGIN_LATENCY + ORIGIN_BOUNDS_US.len() + 1;
 
 fn server_errors(now: &Snapshot) -> u64 {
-    let own = now.http.requests.iter().flat_map(|counts| STATUSES.into_iter().zip(counts));
+    let by_status = now.http.requests.iter().flat_map(|counts| STATUSES.into_iter().zip(counts));
     let statuses = &now.routes.served.statuses;
     let more = statuses.iter().flat_map(|counts| ORIGIN_STATUSES.into_iter().zip(counts));
-    own.chain(more).filter(|(status, _)| *status >= 500).map(|(_, count)| count).sum()
+    by_status.chain(more).filter(|(status, _)| *status >= 500).map(|(_, count)| count).sum()
 }
 
 fn cached_bytes(now: &Snapshot) -> u64 {

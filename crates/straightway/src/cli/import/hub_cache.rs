@@ -134,7 +134,7 @@ fn snapshots(
             // On a file system without links, the client puts the file itself there.
             let linked = fs::read_link(&file.path).ok().and_then(|blob| digest_in(name_of(&blob)));
             let known = listed.as_ref().and_then(|all| all.get(&file.name));
-            file.promised = linked.or_else(|| known.map(|it| it.digest.clone()));
+            file.promised = linked.or_else(|| known.map(|recorded| recorded.digest.clone()));
             known.is_some() || listed.is_none()
         });
         model.files.extend(listed.into_iter().flat_map(BTreeMap::into_values));
@@ -190,7 +190,9 @@ fn is_ignored(path: &Path) -> bool {
 }
 
 fn digest_in(digits: &str) -> Option<Digest> {
-    [Algorithm::Sha256, Algorithm::GitSha1].into_iter().find_map(|it| Digest::from_hex(it, digits))
+    [Algorithm::Sha256, Algorithm::GitSha1]
+        .into_iter()
+        .find_map(|algorithm| Digest::from_hex(algorithm, digits))
 }
 
 /// The repository of a folder such as `models--ORG--NAME`.

@@ -100,8 +100,10 @@ impl FolderScan {
                     _ if !is_usable => {
                         self.leave_out(&path, "clients cannot ask for this name; rename it");
                     }
-                    Ok(it) if it.is_file() => files.push(FoundFile { name, path, promised: None }),
-                    Ok(it) if !it.is_dir() => {
+                    Ok(metadata) if metadata.is_file() => {
+                        files.push(FoundFile { name, path, promised: None })
+                    }
+                    Ok(metadata) if !metadata.is_dir() => {
                         self.leave_out(&path, "it is a device, a pipe or a socket");
                     }
                     Ok(_) if path.is_symlink() => {
@@ -144,7 +146,8 @@ impl FolderScan {
             return Err(SourceError::NoFiles(folder.to_owned()));
         }
         let mut layout = LayoutWriter::default();
-        for model in models.into_iter().filter(|it| it.files.iter().any(|file| file.blob.is_some()))
+        for model in
+            models.into_iter().filter(|model| model.files.iter().any(|file| file.blob.is_some()))
         {
             layout.add_artifact(model)?;
         }
@@ -164,11 +167,13 @@ impl FolderScan {
     }
 
     fn hash(&self, FoundFile { name, path, promised }: &FoundFile) -> io::Result<RecordedFile> {
-        let state = || fs::metadata(path).map(|it| (it.len(), it.modified().ok()));
+        let state =
+            || fs::metadata(path).map(|metadata| (metadata.len(), metadata.modified().ok()));
         let (len, modified) = state()?;
-        let other = promised.clone().filter(|it| it.algorithm() != Algorithm::Sha256);
+        let other = promised.clone().filter(|digest| digest.algorithm() != Algorithm::Sha256);
         let wanted = [Digest::zero(Algorithm::Sha256)].into_iter().chain(other);
-        let mut hashers: Vec<_> = wanted.filter_map(|it| it.hasher(Some(len))).collect();
+        let mut hashers: Vec<_> =
+            wanted.filter_map(|algorithm| algorithm.hasher(Some(len))).collect();
         let mut file = File::open(path)?.take(len);
         loop {
             let piece = read_up_to(&mut file, READ_BYTES)?;
@@ -184,7 +189,8 @@ impl FolderScan {
             return Err(io::Error::other("it has changed while it was read"));
         }
         let digest = hashers.last().map(Hasher::actual);
-        let digest = digest.filter(|actual| promised.as_ref().is_none_or(|it| it == actual));
+        let digest =
+            digest.filter(|actual| promised.as_ref().is_none_or(|promised| promised == actual));
         let wrong = || io::Error::other("it does not have its digest; download it again");
         let blob = hashers.first().map(|sha256| sha256.actual().hex());
         Ok(RecordedFile { blob, ..RecordedFile::new(name.clone(), len, digest.ok_or_else(wrong)?) })
@@ -206,7 +212,7 @@ pub(super) fn name_of(path: &Path) -> &str {
 
 /// `None`: it is no plain file.
 pub(super) fn len_of(path: &Path) -> Option<u64> {
-    fs::metadata(path).ok().filter(fs::Metadata::is_file).map(|own| own.len())
+    fs::metadata(path).ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len())
 }
 
 /// The first bytes of a plain file: one more than a document may have.

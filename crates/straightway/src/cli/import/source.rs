@@ -105,11 +105,11 @@ fn send_all<'a>(
     Ok(())
 }
 
-/// Sends up to `most` bytes, and counts them.
-fn copy(from: &mut impl Read, most: u64, to: &Sender<Bytes>) -> io::Result<u64> {
+/// Sends up to `max_bytes` bytes, and counts them.
+fn copy(from: &mut impl Read, max_bytes: u64, to: &Sender<Bytes>) -> io::Result<u64> {
     let mut sent = 0;
     loop {
-        let piece = read_up_to(from, READ_BYTES.min(most - sent))?;
+        let piece = read_up_to(from, READ_BYTES.min(max_bytes - sent))?;
         sent += piece.len() as u64;
         if piece.is_empty() || to.blocking_send(piece.into()).is_err() {
             return Ok(sent);

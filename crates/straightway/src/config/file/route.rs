@@ -437,8 +437,8 @@ pub(super) fn assign<T>(
 
 /// One text or a list of them, each with its place.
 pub(super) fn texts(value: &Value<'_>, found: &mut Findings<'_>) -> Vec<(String, Range<usize>)> {
-    let one = std::slice::from_ref(value);
-    let values = value.get_ref().as_array().map_or(one, |list| list);
+    let single = std::slice::from_ref(value);
+    let values = value.get_ref().as_array().map_or(single, |list| list);
     let mut texts = Vec::new();
     for value in values {
         match value.get_ref().as_str() {

@@ -60,11 +60,11 @@ impl TokenSettings {
 
     /// Whether the token only allows what needs no token.
     pub fn is_needless(&self, private: &[PathPrefix]) -> bool {
-        let meets = |own: &PathPrefix, other: &PathPrefix| {
-            own.0.starts_with(&other.0) || other.0.starts_with(&own.0)
+        let meets = |allowed: &PathPrefix, other: &PathPrefix| {
+            allowed.0.starts_with(&other.0) || other.0.starts_with(&allowed.0)
         };
         let reads_private = |private: &PathPrefix| {
-            self.paths.is_empty() || self.paths.iter().any(|own| meets(own, private))
+            self.paths.is_empty() || self.paths.iter().any(|allowed| meets(allowed, private))
         };
         self.access == TokenAccess::Read && !private.iter().any(reads_private)
     }
@@ -125,7 +125,7 @@ mod tests {
         let paths = |texts: &[&str]| -> Vec<PathPrefix> {
             texts.iter().map(|text| text.parse().expect("a path")).collect()
         };
-        for (own, private, expected) in [
+        for (allowed, private, expected) in [
             (&[][..], &[][..], true),
             (&[], &["/a/"], false),
             (&["/a/"], &["/"], false),
@@ -133,8 +133,8 @@ mod tests {
             (&["/b/"], &["/a/"], true),
         ] {
             let mut token = TokenSettings::new(Secret::new("t"), TokenAccess::Read);
-            token.paths = paths(own);
-            assert_eq!(token.is_needless(&paths(private)), expected, "{own:?} {private:?}");
+            token.paths = paths(allowed);
+            assert_eq!(token.is_needless(&paths(private)), expected, "{allowed:?} {private:?}");
             token.access = TokenAccess::Write;
             assert!(!token.is_needless(&[]));
         }

@@ -34,7 +34,7 @@ pub(super) fn check(route: &mut RouteSettings, table: &DeTable<'_>, found: &mut 
     if !route.path.is_empty() && !route.path.ends_with('/') {
         route.path.push('/');
     }
-    let has_folder = route.origins.iter().any(|one| matches!(one, OriginAddress::Folder(_)));
+    let has_folder = route.origins.iter().any(|origin| matches!(origin, OriginAddress::Folder(_)));
     let logs_in = route.request_headers.set.iter().any(|(name, _)| name == AUTHORIZATION);
     for (key, is_wrong, why) in [
         ("mirror", true, "a mirror cannot sign its requests; leave mirror or s3_region out"),

@@ -119,8 +119,12 @@ fn each_fault_is_reported_with_its_position_and_a_correction() {
         assert!(said.len() == 1 && said[0].starts_with(&format!("{place}: ")), "{line}: {said:?}");
         assert!(said[0].contains(words), "{line}: {said:?}");
     }
-    let one = said("[[route]]\nnext_origin = [\"403\"]\norigin = [\"http://a\", \"http://b\"]\n");
-    assert!(one.len() == 1 && one[0].starts_with("2:16: ") && one[0].contains("5xx"), "{one:?}");
+    let messages =
+        said("[[route]]\nnext_origin = [\"403\"]\norigin = [\"http://a\", \"http://b\"]\n");
+    assert!(
+        messages.len() == 1 && messages[0].starts_with("2:16: ") && messages[0].contains("5xx"),
+        "{messages:?}"
+    );
     for (text, place, words) in [
         ("[[route]]\n", "1:1", "no origin"),
         ("[[route]]\npath = \"/a/\"", "1:1", "no origin"),
