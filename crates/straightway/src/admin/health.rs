@@ -323,18 +323,25 @@ mod tests {
     use super::*;
 
     fn disk(path: &str, change: fn(&mut DiskReport)) -> DiskReport {
-        let presence = Presence::InPlace;
-        let stats = CacheStats::default();
-        let mut disk =
-            DiskReport { path: path.into(), fault: None, presence, is_stalled: false, stats };
+        let mut disk = DiskReport {
+            path: path.into(),
+            fault: None,
+            presence: Presence::InPlace,
+            is_stalled: false,
+            stats: CacheStats::default(),
+        };
         change(&mut disk);
         disk
     }
 
     fn origin(stops_route: bool) -> [OriginStats; 2] {
-        let fault = OriginFault::Status;
-        let age = Duration::from_secs(9);
-        let outage = Some(Outage { fault, requests: 3, age, stops_route, is_mirrored: false });
+        let outage = Some(Outage {
+            fault: OriginFault::Status,
+            requests: 3,
+            age: Duration::from_secs(9),
+            stops_route,
+            is_mirrored: false,
+        });
         let failing =
             OriginStats { origin: "http://a:80".into(), outage, ..OriginStats::default() };
         [OriginStats::default(), failing]

@@ -154,10 +154,13 @@ impl Moment {
 impl Default for Kept {
     fn default() -> Self {
         // A deque that grows doubles its memory.
-        let samples = VecDeque::with_capacity(SAMPLES);
-        let records = VecDeque::with_capacity(RECORDS);
-        let (long_samples, old_records) = Default::default();
-        Self { samples, long_samples, last: None, records, old_records }
+        Self {
+            samples: VecDeque::with_capacity(SAMPLES),
+            long_samples: VecDeque::new(),
+            last: None,
+            records: VecDeque::with_capacity(RECORDS),
+            old_records: VecDeque::new(),
+        }
     }
 }
 
@@ -190,7 +193,7 @@ impl Kept {
             self.long_samples.back_mut().filter(|sample| period(sample) == period(&oldest))
         {
             long.end_ms = oldest.end_ms;
-            long.lasted = long.lasted + oldest.lasted;
+            long.lasted += oldest.lasted;
             return long.grown.add(&oldest.grown);
         }
         if self.long_samples.len() == LONG_SAMPLES {

@@ -29,8 +29,8 @@ impl SavedTables {
         let reader = proxy.clone();
         let path = data_dir.join(FILE_NAME);
         let (stop, stopped) = oneshot::channel();
-        let own_path = path.clone();
-        if let Ok(Err(error)) = spawn_blocking(move || reader.pulls().load(&own_path)).await {
+        let path_to_load = path.clone();
+        if let Ok(Err(error)) = spawn_blocking(move || reader.pulls().load(&path_to_load)).await {
             if !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) {
                 tracing::warn!(path = %path.display(), %error, "the counts of pulls cannot be read, so they begin anew");
             } else if is_cache_empty {

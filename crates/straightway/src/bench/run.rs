@@ -191,12 +191,10 @@ impl Workload {
                 {
                     let answer = connection.request(method.clone(), path, body.clone()).await?;
                     if !good(answer.status) {
-                        let key = path.path().to_owned();
-                        let status = answer.status;
                         return Err(ClientError::Refused {
                             method,
-                            key,
-                            status,
+                            key: path.path().to_owned(),
+                            status: answer.status,
                             detail: answer.detail,
                         });
                     }

@@ -170,16 +170,14 @@ impl Export {
         }
         let since = self.earlier_files().await?;
         let client = listeners::admin(global, self.token_file.as_ref()).await?;
-        let names = [self.names.clone(), listed].concat();
-        let host = authority_of(&global.url);
         let request = serde_json::to_vec(&ExportRequest {
             since,
-            names,
+            names: [self.names.clone(), listed].concat(),
             kept: self.kept,
             locked,
             partial: self.partial,
             with_needed: self.with_needed,
-            host,
+            host: authority_of(&global.url),
         })?;
         let body = Full::new(request.into()).map_err(|never| match never {}).boxed_unsync();
         let headers =

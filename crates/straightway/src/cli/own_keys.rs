@@ -41,11 +41,13 @@ impl<'a> OwnKeys<'a> {
         if status == StatusCode::TOO_MANY_REQUESTS
             || (status.is_server_error() && status != StatusCode::NOT_IMPLEMENTED)
         {
-            let key = key.to_owned();
-            let detail = "the file is not stored; try again".to_owned();
-            return Err(
-                ClientError::Refused { method: Method::OPTIONS, key, status, detail }.into()
-            );
+            return Err(ClientError::Refused {
+                method: Method::OPTIONS,
+                key: key.to_owned(),
+                status,
+                detail: "the file is not stored; try again".to_owned(),
+            }
+            .into());
         }
         self.node_refuses.fetch_or(put_goes.is_some(), Ordering::Relaxed);
         Ok(())

@@ -250,9 +250,8 @@ impl FeedClient {
                         self.place.meet(epoch, first);
                     }
                     let since = Instant::now();
-                    let socket = Box::new(socket);
                     let due = since + self.silence / 2;
-                    self.link = Some(Link { socket, since, due, asked: false });
+                    self.link = Some(Link { socket: Box::new(socket), since, due, asked: false });
                     return Ok(());
                 }
                 Err(error @ ClientError::Refused { .. }) if !is_passing(&error) => {
@@ -295,9 +294,7 @@ impl FeedClient {
         match timeout(at_most, builder.connect_on(io)).await {
             Ok(Ok((socket, answer))) => Ok((socket, place_of(answer.headers()))),
             Err(_) => {
-                let what = "answered";
-                let seconds = at_most.as_secs();
-                Err(ClientError::Silent { authority, what, seconds })
+                Err(ClientError::Silent { authority, what: "answered", seconds: at_most.as_secs() })
             }
             // The node explains a refusal only in the answer to a plain request.
             Ok(Err(error)) => {
@@ -409,9 +406,11 @@ impl FeedClient {
             let same = ours.version == theirs.version.to_native()
                 && ours.fingerprint == theirs.fingerprint.to_native();
             if !same {
-                let name = ours.name;
-                let version = theirs.version.to_native();
-                return Err(CodecError::UnknownVersion { name, version, known: ours.version });
+                return Err(CodecError::UnknownVersion {
+                    name: ours.name,
+                    version: theirs.version.to_native(),
+                    known: ours.version,
+                });
             }
         }
         self.place.meet(hello.epoch.to_native(), hello.head.to_native());

@@ -127,9 +127,11 @@ mod tests {
                 offset: 7,
                 time_us: 0,
             };
-            let payload = payload.clone();
-            let registry = registry.clone();
-            let message = FeedMessage(Form::Archive { header, payload, registry });
+            let message = FeedMessage(Form::Archive {
+                header,
+                payload: payload.clone(),
+                registry: registry.clone(),
+            });
             let json = message.to_json().expect("text");
             assert_eq!((&json["offset"], &json["urgent"]), (&7.into(), &urgent));
         }
