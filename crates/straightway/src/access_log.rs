@@ -93,7 +93,8 @@ impl Record {
     pub(crate) fn new(request: &Parts, is_http2: bool) -> Self {
         let Parts { method, uri, headers, .. } = request;
         let field = |name| headers.get(name).map(HeaderValue::as_bytes);
-        let (mut target, mut named) = (uri.to_string(), uri.authority().map(Authority::as_str));
+        let mut target = uri.to_string();
+        let mut named = uri.authority().map(Authority::as_str);
         // Without the user and password that an authority may begin with.
         if let Some((user, host)) = named.and_then(|named| named.rsplit_once('@')) {
             (target, named) = (target.replacen(&format!("{user}@"), "", 1), Some(host));

@@ -131,8 +131,8 @@ impl Tokens {
         headers: &HeaderMap,
         acts: impl Iterator<Item = Act<'a>>,
     ) -> Result<(), Refused> {
-        let (secret, rules) =
-            (credentials::secret(headers).ok_or(Refused::Unknown)?, self.rules.read());
+        let secret = credentials::secret(headers).ok_or(Refused::Unknown)?;
+        let rules = self.rules.read();
         acts.map(|act| rules.judge(&secret, act)).reduce(Result::or).unwrap_or(Ok(()))
     }
 

@@ -106,7 +106,8 @@ mod tests {
         let client = IpAddr::from([192, 0, 2, 1]);
         let limits = ClientLimits { bandwidth: Some(1000), ..ClientLimits::default() };
         let rates = Rates::new(&limits).expect("a limit");
-        let (mut now_ns, mut sent) = (0, 0);
+        let mut now_ns = 0;
+        let mut sent = 0;
         while now_ns < 100_000_000_000 {
             match rates.may_send(client, now_ns) {
                 Ok(()) => {

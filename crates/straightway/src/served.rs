@@ -40,7 +40,8 @@ impl ServedNote {
         if packed == 0 {
             return None;
         }
-        let (how, reason) = (packed as usize & 0xff, (packed as usize >> 8) & 0xff);
+        let how = packed as usize & 0xff;
+        let reason = (packed as usize >> 8) & 0xff;
         Some(Outcome {
             route: RouteId((packed >> 16) as u16),
             how: Served::ALL[how - 1],

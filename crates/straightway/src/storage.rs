@@ -115,7 +115,8 @@ impl Storage {
         spared: fn(&[Keep], &[Keep]) -> SpareTest,
     ) -> Result<Self, CacheError> {
         let Settings { storage: files, cluster, live, .. } = settings;
-        let (is_member, zero_copy) = (cluster.is_some(), live.zero_copy);
+        let is_member = cluster.is_some();
+        let zero_copy = live.zero_copy;
         let opener = Arc::new(Opener { files: files.clone(), is_member, zero_copy, observer });
         let builders = files.disks.iter().map(|disk| opener.builder(disk, files)).collect();
         let mut policy = DiskPolicy::default();
@@ -159,7 +160,8 @@ impl Storage {
         let marker = |disk: &DiskSettings| disk.path.with_extension("data").join(PURGE_MARKER);
         if files.disks.iter().any(|disk| marker(disk).exists()) {
             let missed = self.responses.missed_purges(MissedPurges::Overdue).await;
-            let (what, path) = ("making up for overdue purges", files.data_dir.clone());
+            let what = "making up for overdue purges";
+            let path = files.data_dir.clone();
             missed.map_err(|source| CacheError::Io { what, path, source })?;
         }
         Ok(())
@@ -352,7 +354,8 @@ impl Storage {
 impl Storage {
     /// The disks, for the table of keeps.
     pub(crate) fn for_keeps(&self) -> KeepStorage {
-        let (disks, watch) = (self.disks.clone(), self.watch.clone());
+        let disks = self.disks.clone();
+        let watch = self.watch.clone();
         KeepStorage {
             disks,
             watch,

@@ -131,7 +131,8 @@ impl Url {
     /// Keeps the start of a URL.
     pub(crate) fn new(route: Option<RouteId>, is_https: bool, host: &str, target: &str) -> Self {
         let is_cut = host.len() + target.len() > MAX_URL_BYTES;
-        let (mut host, mut target) = (host, target);
+        let mut host = host;
+        let mut target = target;
         if is_cut {
             host = &host[..host.floor_char_boundary(MAX_URL_BYTES / 2)];
             target = &target[..target.floor_char_boundary(MAX_URL_BYTES - host.len())];

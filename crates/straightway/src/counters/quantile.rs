@@ -5,7 +5,8 @@
 pub(crate) fn quantile(bounds: &[u64], buckets: &[u64], thousandths: u64) -> u64 {
     let total: u64 = buckets.iter().sum();
     // Both in thousandths of a value.
-    let (wanted, mut seen) = (u128::from(total) * u128::from(thousandths), 0);
+    let wanted = u128::from(total) * u128::from(thousandths);
+    let mut seen = 0;
     let mut low = 0;
     for (count, bound) in buckets.iter().zip(bounds) {
         let count = u128::from(*count) * 1000;

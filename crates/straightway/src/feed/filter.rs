@@ -102,7 +102,9 @@ impl Filter {
 /// With `requests=true` it also returns the filter that `prefix`, `status` and `result` describe.
 pub(crate) fn from_query(query: &str) -> Result<(Subscribe, Option<RequestFilter>), BadFilter> {
     let mut wanted = Subscribe::default();
-    let (mut wants_requests, mut statuses, mut results) = (false, Vec::new(), Vec::new());
+    let mut wants_requests = false;
+    let mut statuses = Vec::new();
+    let mut results = Vec::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let value = value.replace('+', " ");

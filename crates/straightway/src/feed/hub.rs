@@ -249,7 +249,8 @@ impl Hub {
 
     /// Reports a gap to a subscriber whose next event is no longer kept, or that is too far behind.
     fn tell_gap(&mut self, conn: &mut Conn) -> io::Result<bool> {
-        let (oldest, next) = (self.view.oldest(), self.view.next());
+        let oldest = self.view.oldest();
+        let next = self.view.next();
         let lagging = next.saturating_sub(conn.cursor) > conn.may_lag;
         if conn.cursor >= oldest && !lagging {
             return Ok(false);
@@ -298,7 +299,9 @@ impl Hub {
     }
 
     fn send_burst(&mut self, conn: &mut Conn) -> io::Result<()> {
-        let (start, filter, form) = (conn.cursor, conn.filter, conn.form());
+        let start = conn.cursor;
+        let filter = conn.filter;
+        let form = conn.form();
         // A subscriber that received an urgent event early cannot share a burst until its cursor has passed that event.
         conn.ahead.retain(|offset| *offset >= start);
         let alone = !conn.ahead.is_empty();
@@ -420,7 +423,8 @@ impl Hub {
     fn sweep(&mut self) {
         let limits = self.shared.limits;
         let seconds = |time: Duration| u16::try_from(time.as_secs().max(1)).unwrap_or(u16::MAX);
-        let (heartbeat, patience) = (seconds(limits.heartbeat), seconds(limits.pong_timeout));
+        let heartbeat = seconds(limits.heartbeat);
+        let patience = seconds(limits.pong_timeout);
         let full = self.full_budget();
         let step = u16::try_from(limits.commands_per_second).unwrap_or(u16::MAX).max(1);
         let head = self.view.next();

@@ -191,7 +191,8 @@ mod tests {
     #[test]
     fn long_texts_are_cut_and_targets_are_ascii() {
         let long = format!("/{}", "\u{9b}".repeat(30_000));
-        let (method, host) = (long.clone(), Some(long.clone()));
+        let method = long.clone();
+        let host = Some(long.clone());
         let request = RequestEvent { method, host, target: long, ..RequestEvent::default() };
         let request = request.fit_to_show();
         assert_eq!(request.target.len(), MAX_TARGET_BYTES);

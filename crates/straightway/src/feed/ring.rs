@@ -252,7 +252,8 @@ impl Slot {
     }
 
     fn write_json(&self, buffer: &mut PooledBuffer) -> Result<usize, CodecError> {
-        let (offset, kind) = (self.offset, self.kind_name());
+        let offset = self.offset;
+        let kind = self.kind_name();
         if let Content::Request(body) = &self.content {
             return JsonCodec.encode_any(&RequestLine { offset, kind, key: "", body }, buffer);
         }

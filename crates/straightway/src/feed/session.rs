@@ -95,7 +95,8 @@ impl Hub {
     fn place(&self, conn: &mut Conn, wanted: &Subscribe) -> io::Result<bool> {
         conn.on_lag = wanted.on_lag;
         conn.may_lag = self.shared.limits.max_lag;
-        let (oldest, next) = (self.view.oldest(), self.view.next());
+        let oldest = self.view.oldest();
+        let next = self.view.next();
         let Some(from) = wanted.from else {
             conn.cursor = next;
             return Ok(true);
@@ -260,7 +261,8 @@ impl Hub {
     /// Handles a command in rkyv, whose type the registry checks. An invalid one is answered in JSON.
     fn command(&mut self, conn: &mut Conn, bytes: &[u8]) -> io::Result<()> {
         let shared = self.shared.clone();
-        let (pool, limit) = (shared.forms.encoder.pool(), shared.limits.max_message);
+        let pool = shared.forms.encoder.pool();
+        let limit = shared.limits.max_message;
         match Envelope::<Subscribe>::open(bytes, &shared.registry, pool, limit) {
             Ok(envelope) => {
                 conn.peer.succeeded(&shared.fallback);

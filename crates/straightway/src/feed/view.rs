@@ -18,7 +18,8 @@ pub(super) struct View {
 impl View {
     /// Takes over the changes of the ring. Returns whether there were any.
     pub(super) fn catch_up(&mut self, ring: &Ring) -> bool {
-        let (oldest, next) = (ring.oldest(), ring.next());
+        let oldest = ring.oldest();
+        let next = ring.next();
         let changed = next != self.next || oldest != self.oldest();
         if changed {
             for slot in ring.from(self.next) {

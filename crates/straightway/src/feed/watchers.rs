@@ -62,7 +62,8 @@ mod tests {
 
     #[test]
     fn watchers_are_limited_and_equal_ones_leave_one_by_one() {
-        let (watchers, all) = (Arc::new(Watchers::default()), RequestFilter::default());
+        let watchers = Arc::new(Watchers::default());
+        let all = RequestFilter::default();
         let mut added: Vec<_> = (0..=MAX_WATCHERS).filter_map(|_| watchers.add(&all)).collect();
         assert_eq!((added.len(), watchers.count()), (MAX_WATCHERS, MAX_WATCHERS));
         added.truncate(1);

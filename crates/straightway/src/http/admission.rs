@@ -49,7 +49,8 @@ pub(super) fn identify_member(exchange: &Exchange, parts: &Parts) {
 
 /// Notes the client of the request.
 fn identify(exchange: &Exchange, parts: &Parts) {
-    let (node, headers) = (exchange.node(), &parts.headers);
+    let node = exchange.node();
+    let headers = &parts.headers;
     let proxies = &node.requests.trust_proxy;
     let Some(peer) = exchange.client.connected() else { return };
     let is_member = is_member(headers, node.cluster());
@@ -120,7 +121,8 @@ pub(super) fn route_of(node: &NodeState, parts: &Parts) -> Option<Arc<Route>> {
 
 /// As [`is_listed`], for any request. The node's list opens none of its own private objects, so it only refuses.
 fn listing(exchange: &Exchange, parts: &Parts) -> Option<bool> {
-    let (node, host) = (exchange.node(), proxied::host_of(&parts.uri, &parts.headers));
+    let node = exchange.node();
+    let host = proxied::host_of(&parts.uri, &parts.headers);
     let routes = node.proxied().map(|origins| origins.routes.load());
     let route = routes.as_ref().and_then(|routes| routes.choose(host, parts.uri.path()).ok()?);
     match route.filter(|route| !route.settings.origins.is_empty()) {
@@ -143,7 +145,8 @@ fn private(node: &NodeState, parts: &Parts) -> Result<bool, Problem> {
     }
     let redeemed = redeemed(node, parts);
     let parts = redeemed.as_deref().unwrap_or(parts);
-    let (host, path) = (proxied::host_of(&parts.uri, &parts.headers), parts.uri.path());
+    let host = proxied::host_of(&parts.uri, &parts.headers);
+    let path = parts.uri.path();
     authorize(node, &parts.headers, Act::Read(path))?;
     let routes = node.proxied().map(|origins| origins.routes.load());
     let route = routes.as_ref().and_then(|routes| routes.choose(host, path).ok()?);

@@ -49,7 +49,8 @@ impl fmt::Debug for ArrivingBody {
 impl ArrivingBody {
     /// A body of this range of an object, whose `first` bytes have come.
     pub(crate) fn new(exchange: Arc<Exchange>, range: Range<u64>, begun: Arriving) -> Self {
-        let (first, way) = (Some(begun.first), Way::Arriving(begun.source));
+        let first = Some(begun.first);
+        let way = Way::Arriving(begun.source);
         Self {
             exchange,
             first,
@@ -86,7 +87,8 @@ impl ArrivingBody {
         body: Box<ObjectBody>,
         fallback: Fallback,
     ) -> Self {
-        let (rest, way) = (0..body.remaining, Way::Here(body));
+        let rest = 0..body.remaining;
+        let way = Way::Here(body);
         Self {
             exchange,
             first: None,
@@ -133,7 +135,8 @@ impl ArrivingBody {
                     Ok(Rest::Arriving(arriving)) => self.way = Way::Arriving(arriving),
                     Ok(Rest::Here(object)) => {
                         self.rest.end = self.rest.end.min(object.len());
-                        let (exchange, rest) = (self.exchange.clone(), self.rest.clone());
+                        let exchange = self.exchange.clone();
+                        let rest = self.rest.clone();
                         let body = ObjectBody::single(exchange, object, BodyForm::Copied, rest);
                         self.way = Way::Here(Box::new(body));
                     }

@@ -85,7 +85,9 @@ pub(super) async fn answer(
         Method::GET | Method::HEAD | Method::DELETE | Method::OPTIONS => {}
         _ => return Ok(None),
     }
-    let (node, headers, path) = (exchange.node(), &parts.headers, parts.uri.path());
+    let node = exchange.node();
+    let headers = &parts.headers;
+    let path = parts.uri.path();
     let is_delete = is_preview || parts.method == Method::DELETE;
     let is_typed = is_preview || headers.get(COMMAND).is_some_and(|kind| kind == NAME);
     let name = percent_decode_str(path.strip_prefix('/').unwrap_or(path)).decode_utf8_lossy();

@@ -302,8 +302,8 @@ impl Exchange {
     /// Request extensions that forward an origin's interim responses to the client of this request.
     pub(crate) fn interim_responses(self: &Arc<Self>) -> Extensions {
         self.interim.open();
-        let (exchange, started_ns) =
-            (Arc::downgrade(self), self.started_ns.load(Ordering::Relaxed));
+        let exchange = Arc::downgrade(self);
+        let started_ns = self.started_ns.load(Ordering::Relaxed);
         self.presence.watch(started_ns);
         let mut carrier = Request::new(());
         hyper::ext::on_informational(&mut carrier, move |response| {

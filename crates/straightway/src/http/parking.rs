@@ -66,7 +66,8 @@ mod tests {
     fn a_connection_is_not_parked_inside_a_body() {
         let parking = Parking::default();
         parking.set_starved(true);
-        let (first, second) = (parking.body_began(), parking.body_began());
+        let first = parking.body_began();
+        let second = parking.body_began();
         parking.body_ended(first);
         assert!(!parking.is_due());
         parking.body_ended(second);

@@ -45,7 +45,8 @@ pub(super) async fn answer(
         return Box::pin(purge::answer_key(exchange, &parts.headers, key)).await;
     }
     let is_read = matches!(parts.method, Method::GET | Method::HEAD);
-    let (is_websocket, version) = (tunnel::is_asked_for(&parts), parts.version);
+    let is_websocket = tunnel::is_asked_for(&parts);
+    let version = parts.version;
     let is_forwarded = !is_read || !body.is_end_stream() || is_websocket;
     if let Err(problem) = fits_bucket(&route, &parts, is_forwarded) {
         if !body.is_end_stream() {
@@ -119,7 +120,8 @@ async fn require_stored(
 
 /// A client may read or change a private path through the origin only if it may do so on this node, under whichever name.
 fn may_forward(node: &NodeState, route: &Route, parts: &Parts) -> Result<(), Problem> {
-    let (path, headers) = (parts.uri.path(), &parts.headers);
+    let path = parts.uri.path();
+    let headers = &parts.headers;
     let aliases = route.aliases_as_forwarded(&parts.uri);
     if matches!(parts.method, Method::GET | Method::HEAD | Method::OPTIONS) {
         return authorize_aliases(node, headers, &aliases, Act::Read);

@@ -47,7 +47,8 @@ pub(super) async fn answer_key(
     headers: &HeaderMap,
     key: String,
 ) -> Result<Response<Body>, Problem> {
-    let (node, what) = (exchange.node(), Purge::Key(key));
+    let node = exchange.node();
+    let what = Purge::Key(key);
     let document = if is_soft(headers)? {
         purge_softly(node, what).await?
     } else {
@@ -94,7 +95,8 @@ pub(crate) async fn purge(
     // The members do not count the responses that they remove, and could not tell copies apart. So the count comes first, and the purge
     // is a task, which neither a long count nor a client that leaves can hold back.
     let (counting, counted) = oneshot::channel::<()>();
-    let (for_task, covered) = (node.clone(), what.clone());
+    let for_task = node.clone();
+    let covered = what.clone();
     let purging = tokio::spawn(async move {
         let cuts_count = timeout(MAX_DELAY, counted).await.is_err();
         let (count, kept) = purge_as_meant(&for_task, what, &requester).await?;

@@ -44,7 +44,8 @@ pub(crate) fn handle(
         let span = (!span.is_disabled()).then_some(span);
         exchange.start_request();
         let record = exchange.begin_record(&parts);
-        let (method, is_http10) = (parts.method.clone(), parts.version == http::Version::HTTP_10);
+        let method = parts.method.clone();
+        let is_http10 = parts.version == http::Version::HTTP_10;
         let page = Page::of(exchange.node(), &parts);
         let may_skip_address = public::may_be_skipped(exchange.node(), &parts.headers);
         let mut responding = pin!(respond(exchange, &mut parts, &mut body));

@@ -27,7 +27,8 @@ pub(super) async fn answer(
 ) -> Result<Option<Response<Body>>, Problem> {
     let node = exchange.node();
     if let Some(kind) = kind_asked_for(&parts.headers) {
-        let (routes, host) = (proxy.routes.load(), proxied::host_of(&parts.uri, &parts.headers));
+        let routes = proxy.routes.load();
+        let host = proxied::host_of(&parts.uri, &parts.headers);
         let path = mirror_path(proxy, host, kind);
         if let Some(path) = path.as_ref().filter(|_| node.tokens.guard_reads())
             && let Ok(Some(route)) = routes.choose(host, path)
@@ -94,7 +95,8 @@ pub(crate) fn kind_asked_for(headers: &HeaderMap) -> Option<&'static dyn Preset>
 
 /// The path of the mirror of a kind that requests for `host` can reach. The one at the usual path goes before the first one.
 pub(crate) fn mirror_path(proxy: &Proxy, host: &str, kind: &dyn Preset) -> Option<String> {
-    let (routes, about) = (proxy.routes.load(), kind.about());
+    let routes = proxy.routes.load();
+    let about = kind.about();
     let is_of_kind = |route: &Arc<Route>| {
         route.settings.mirror.as_ref().is_some_and(|own| own.preset.about().name == about.name)
     };

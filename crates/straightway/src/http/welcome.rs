@@ -20,7 +20,8 @@ pub(super) fn answer(
     parts: &Parts,
     refused: Option<&Problem>,
 ) -> Option<Response<Body>> {
-    let (node, host) = (exchange.node(), proxied::host_of(&parts.uri, &parts.headers));
+    let node = exchange.node();
+    let host = proxied::host_of(&parts.uri, &parts.headers);
     let routes = node.proxied()?.routes.load();
     let is_about_rights = |problem: &Problem| {
         matches!(problem.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN)
@@ -35,7 +36,8 @@ pub(super) fn answer(
     }
     let named = PublicUrl::of_host(exchange.is_https(), host)?;
     let url = public::noted(parts).unwrap_or(&named);
-    let (mut text, mut anonymous) = (String::new(), parts.clone());
+    let mut text = String::new();
+    let mut anonymous = parts.clone();
     anonymous.headers.remove(AUTHORIZATION);
     for route in reachable(routes.iter().map(|route| &route.settings)) {
         let mut mirror = ListedMirror::of(route, &node.tokens, url)?;
@@ -90,7 +92,8 @@ fn readable_hub(exchange: &Exchange, parts: &Parts) -> Option<ListedMirror> {
 
 /// Whether the client would be admitted to the path of a mirror.
 fn may_read(exchange: &Exchange, parts: &Parts, mirror: &ListedMirror) -> Option<bool> {
-    let (url, mut request) = (mirror.url.parse::<Uri>().ok()?, parts.clone());
+    let url = mirror.url.parse::<Uri>().ok()?;
+    let mut request = parts.clone();
     request.uri = mirror.path.parse().ok()?;
     request.headers.insert(HOST, url.authority()?.as_str().parse().ok()?);
     Some(admission::check_reader(exchange, &request).is_none())

@@ -108,7 +108,8 @@ async fn follow_purges(
     storage: &Storage,
     observer: &ClusterObserver,
 ) -> io::Result<()> {
-    let (last, own) = (std::fs::read(marker).ok(), storage.identity());
+    let last = std::fs::read(marker).ok();
+    let own = storage.identity();
     if !has_routes && last.is_none() && storage.keep_names().is_empty() {
         return Ok(());
     }

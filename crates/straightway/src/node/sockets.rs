@@ -35,7 +35,8 @@ impl Sockets {
         };
         let all = |sockets: Vec<_>| sockets.into_iter().map(adopt).collect::<Result<Vec<_>, _>>();
         let Inherited { data, plain, admin } = inherited;
-        let (data, plain) = (all(data)?, all(plain)?);
+        let data = all(data)?;
+        let plain = all(plain)?;
         let admin = admin.map(adopt).transpose()?;
         if let Some(admin) = &admin {
             settings.admin = local(admin)?;

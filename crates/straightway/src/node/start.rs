@@ -158,7 +158,8 @@ impl Node {
         let access = access_logger(&settings)?;
         let typed = sources.as_ref().map(|(sources, _)| sources);
         let (reloads, requests) = Reloads::new(typed.cloned());
-        let (data_now, plain_now) = (data_addresses.clone(), plain_addresses.clone());
+        let data_now = data_addresses.clone();
+        let plain_now = plain_addresses.clone();
         let bound = Listeners { data: data_now, plain: plain_now, ..listeners.clone() };
         let addresses = NodeAddresses::new(typed, &bound, is_encrypted);
         let reloader = Reloader::new(sources, renewable, bound, &settings);

@@ -59,7 +59,9 @@ impl Covered {
 
     /// Counts them, for at most [`PATIENCE`].
     pub(super) async fn count(&self, storage: &Storage) -> Count {
-        let (deadline, mut found, mut cursor) = (Instant::now() + PATIENCE, 0, Some(0));
+        let deadline = Instant::now() + PATIENCE;
+        let mut found = 0;
+        let mut cursor = Some(0);
         while let Some(from) = cursor.filter(|_| Instant::now() < deadline)
             && let Ok(Ok(batch)) = timeout_at(deadline, self.next(storage, from)).await
         {

@@ -58,7 +58,9 @@ mod tests {
             let plain = Share::new(count, Duration::from_secs(1), Duration::ZERO);
             let ahead = Duration::from_nanos(plain.time_of(burst));
             let share = Share::new(count, Duration::from_secs(1), ahead);
-            let (mut now_ns, mut used, mut admitted) = (0, 0, 0);
+            let mut now_ns = 0;
+            let mut used = 0;
+            let mut admitted = 0;
             for step in steps {
                 now_ns += step;
                 if let Err(wait) = share.admits(used, now_ns) {

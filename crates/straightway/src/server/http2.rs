@@ -117,7 +117,8 @@ pub(super) async fn serve<T: Transport>(
         open: AtomicUsize::new(0),
     });
     io.is_http2 = true;
-    let (unsent, io) = (Unsent::default(), Mutex::new(Gathering::new(io)));
+    let unsent = Unsent::default();
+    let io = Mutex::new(Gathering::new(io));
     let mut handshake = Builder::new()
         .max_concurrent_streams(MAX_STREAMS)
         .initial_window_size(STREAM_WINDOW_BYTES)

@@ -159,7 +159,8 @@ mod tests {
         let (near, mut far) = duplex(1000);
         let gathering = Mutex::new(Gathering::new(TokioIo::new(near)));
         let mut socket = TokioIo::new(Http2Socket(&gathering));
-        let (frames, mut got) = (random_bytes(2, 30 * FRAME_BYTES), Vec::new());
+        let frames = random_bytes(2, 30 * FRAME_BYTES);
+        let mut got = Vec::new();
         let writing = async {
             for frame in frames.chunks(FRAME_BYTES) {
                 socket.write_all(frame).await?;

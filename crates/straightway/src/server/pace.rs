@@ -77,7 +77,8 @@ fn first<'a>(
     most: usize,
     part: &'a mut [IoSlice<'a>; SLICES],
 ) -> &'a [IoSlice<'a>] {
-    let (mut left, mut count) = (most, 0);
+    let mut left = most;
+    let mut count = 0;
     for (place, slice) in part.iter_mut().zip(slices.iter().filter(|slice| !slice.is_empty())) {
         let len = slice.len().min(left);
         *place = IoSlice::new(&slice[..len]);

@@ -154,7 +154,8 @@ mod tests {
             let is = |header: &[u8], expected: SocketAddr| {
                 client(header).is_ok_and(|client| client == Some(expected))
             };
-            let (short, long) = (SocketAddr::from((v4, port)), SocketAddr::from((v6, port)));
+            let short = SocketAddr::from((v4, port));
+            let long = SocketAddr::from((v6, port));
             for (client, name) in [(short, "TCP4"), (long, "TCP6")] {
                 let ip = client.ip();
                 let line = format!("PROXY {name} {ip} {ip} {port} 8080\r\n");

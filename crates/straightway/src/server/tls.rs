@@ -214,7 +214,9 @@ mod tests {
         let certificate = Certificate::new(Renewed::read(&TlsPaths { cert, key }).expect("a pair"));
         let served = certificate.served();
         // As `openssl x509 -enddate` prints them.
-        let (first, renewed, issuer) = (4_948_817_390, 4_951_588_219, 2_113_937_300);
+        let first = 4_948_817_390;
+        let renewed = 4_951_588_219;
+        let issuer = 2_113_937_300;
         let chain = format!("{RENEWED}{ISSUER}");
         for (what, cert, key, is_taken, expires_s) in [
             ("the same", FIRST, FIRST_KEY, None, first),

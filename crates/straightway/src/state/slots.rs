@@ -32,7 +32,8 @@ impl Slots {
             let surplus = *limit - new;
             let in_use = surplus - self.permits.forget_permits(surplus);
             if in_use > 0 {
-                let (permits, in_use) = (self.permits.clone(), u32::try_from(in_use));
+                let permits = self.permits.clone();
+                let in_use = u32::try_from(in_use);
                 // Served before later requests for a permit.
                 tokio::spawn(async move {
                     if let Ok(ended) = permits.acquire_many_owned(in_use.unwrap_or(u32::MAX)).await

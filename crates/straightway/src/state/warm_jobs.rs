@@ -57,12 +57,12 @@ impl WarmJobs {
         if all.iter().filter(|job| is_running(job)).count() >= MAX_RUNNING {
             return None;
         }
-        let (id, state) = (all.front().map_or(1, |job| job.lock().id + 1), JobState::Running);
+        let id = all.front().map_or(1, |job| job.lock().id + 1);
         if all.len() >= MAX_JOBS {
             let oldest = all.iter().rposition(|job| !is_running(job))?;
             all.remove(oldest);
         }
-        let job = WarmJob { id, names, state, bytes: None, done_bytes: 0, error: None };
+        let job = WarmJob { id, names, state: JobState::Running, bytes: None, done_bytes: 0, error: None };
         all.push_front(Arc::new(Mutex::new(job)));
         all.front().cloned()
     }

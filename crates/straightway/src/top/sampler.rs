@@ -94,7 +94,8 @@ mod tests {
     #[test]
     fn a_busy_thread_takes_few_samples_and_favours_no_place_in_a_cycle() {
         let sampler = Sampler::default();
-        let (mut samples, mut sums) = (0, [0_u64; 4]);
+        let mut samples = 0;
+        let mut sums = [0_u64; 4];
         for request in 1..=600_000 {
             if let Some(weight) = sampler.weight(SMALL, false) {
                 samples += 1;

@@ -143,7 +143,8 @@ mod tests {
     #[test]
     fn the_heavy_hitters_of_a_zipf_stream_are_found_in_bounded_memory() {
         for seed in 0..4 {
-            let (mut random, mut sketch) = (Random::new(seed), Sketch::default());
+            let mut random = Random::new(seed);
+            let mut sketch = Sketch::default();
             let mut truth = BTreeMap::<u64, Counts>::new();
             for request in 0..30_000 {
                 // Each measure has heavy hitters of its own, and those of bytes are asked for once.

@@ -27,7 +27,8 @@ pub(super) fn outputs(message: &[u8]) -> Option<Outputs> {
         match field? {
             // output_files: digest, contents
             (2, Value::Bytes(file)) => {
-                let (mut digest, mut is_inline) = (None, false);
+                let mut digest = None;
+                let mut is_inline = false;
                 for field in Fields(file) {
                     match field? {
                         (2, Value::Bytes(message)) => digest = Some(read_digest(message)?),
@@ -78,7 +79,8 @@ fn digest_in(message: &[u8], number: u64) -> Option<Option<Digest>> {
 }
 
 fn read_digest(message: &[u8]) -> Option<Digest> {
-    let (mut hash, mut size) = (None, 0);
+    let mut hash = None;
+    let mut size = 0;
     for field in Fields(message) {
         match field? {
             (1, Value::Bytes(text)) => hash = sha256(std::str::from_utf8(text).ok()?),

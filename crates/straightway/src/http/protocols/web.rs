@@ -136,7 +136,8 @@ fn page(key: &str, folder: &Folder, next: Option<&str>) -> String {
         page.push_str("<a href=\"../\">../</a>\n");
     }
     for child in &folder.children {
-        let (slash, name) = (if child.object.is_none() { "/" } else { "" }, escaped(&child.name));
+        let slash = if child.object.is_none() { "/" } else { "" };
+        let name = escaped(&child.name);
         // Browsers resolve these names, however they are written.
         if matches!(child.name.as_str(), "" | "." | "..") {
             let _ = write!(page, "{name}{slash}");

@@ -66,7 +66,8 @@ fn with_lazy_fallback(
     body: Body,
 ) -> Body {
     let parts = std::mem::replace(parts, Request::new(()).into_parts().0);
-    let (client, proxy) = (exchange.clone(), origins.clone());
+    let client = exchange.clone();
+    let proxy = origins.clone();
     with_fallback(exchange, body, move || {
         let route = route(client.node(), &proxy, &parts).ok()??;
         let request = request(&client, route, parts);

@@ -16,7 +16,8 @@ impl Member {
         let members = self.cluster.catalogue().members();
         let most = MAX_HASHES / members.len().max(1);
         let asked = members.iter().map(|member| self.hashes_of(member, covered, most));
-        let (mut count, mut all) = (Count::default(), Vec::new());
+        let mut count = Count::default();
+        let mut all = Vec::new();
         for (mut hashes, own) in join_all(asked).await {
             count.is_partial |= own.is_partial;
             count.missing.extend(own.missing);
@@ -37,7 +38,9 @@ impl Member {
         most: usize,
     ) -> (Vec<u64>, Count) {
         let deadline = Instant::now() + PATIENCE;
-        let (mut hashes, mut missing, mut cursor) = (Vec::new(), Vec::new(), Some(0));
+        let mut hashes = Vec::new();
+        let mut missing = Vec::new();
+        let mut cursor = Some(0);
         while let Some(from) = cursor.filter(|_| hashes.len() < most && Instant::now() < deadline) {
             let question = Question::Count { covered: covered.clone(), cursor: from };
             let left = deadline.saturating_duration_since(Instant::now());

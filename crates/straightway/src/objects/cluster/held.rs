@@ -48,7 +48,8 @@ pub(super) struct Response {
 impl Response {
     fn new(place: String, meta: ObjectMeta) -> Self {
         let ObjectMeta { len, content_type, tags, stored_ms, expires_ms, digest, .. } = meta;
-        let (key, modified_ms) = (url_of_key(&meta.key).to_owned(), meta.last_modified_ms);
+        let key = url_of_key(&meta.key).to_owned();
+        let modified_ms = meta.last_modified_ms;
         Self { place, key, len, content_type, tags, stored_ms, expires_ms, modified_ms, digest }
     }
 
@@ -80,7 +81,9 @@ pub(super) async fn page(
 ) -> Result<Held, ObjectError> {
     let from = after.map(|after| family_of_key(after).unwrap_or(after).to_owned());
     let mut keys = Keys { storage, prefix, from, ahead: VecDeque::new(), has_ended: false };
-    let (began, mut page, mut bytes) = (Instant::now(), Held::default(), 0);
+    let began = Instant::now();
+    let mut page = Held::default();
+    let mut bytes = 0;
     while let Some((start, family)) = keys.next_family().await? {
         if until.is_some_and(|until| start.as_str() > until) {
             break;
@@ -141,7 +144,8 @@ impl Keys<'_> {
     async fn next_family(&mut self) -> Result<Option<(String, Vec<String>)>, ObjectError> {
         let Some(first) = self.next_if(|_| true).await? else { return Ok(None) };
         let start = family_of_key(&first).unwrap_or(&first).to_owned();
-        let (mut family, mut next) = (Vec::new(), Some(first));
+        let mut family = Vec::new();
+        let mut next = Some(first);
         while let Some(key) = next {
             if is_url(&key) && name_of_key(&key).is_some() && family.len() < MAX_FAMILY {
                 family.push(key);

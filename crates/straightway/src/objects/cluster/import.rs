@@ -48,7 +48,8 @@ pub(crate) fn is_due(data_dir: &Path) -> bool {
 /// How much this node would gain by founding a cluster rather than joining it: only the founder retains the objects that clients have put.
 /// Among nodes without those, one with any content goes first.
 pub(crate) async fn founder_priority(storage: &Storage, data_dir: &Path) -> u64 {
-    let (mut priority, mut walk) = (storage.stats().objects.min(1), storage.walk());
+    let mut priority = storage.stats().objects.min(1);
+    let mut walk = storage.walk();
     if is_due(data_dir) {
         while let Some(found) = walk.next().await {
             priority +=

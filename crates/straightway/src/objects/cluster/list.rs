@@ -36,7 +36,8 @@ impl Member {
             Some(Cursor::Key(key)) => Some(key),
             _ => None,
         };
-        let (prefix, after) = (prefix.to_owned(), after.map(str::to_owned));
+        let prefix = prefix.to_owned();
+        let after = after.map(str::to_owned);
         let question = Question::List { prefix, after, until: end.clone(), limit };
         let (answers, missing) = ask_all::<Held>(&self.cluster, &question, PATIENCE).await;
         let mut all = BTreeMap::new();

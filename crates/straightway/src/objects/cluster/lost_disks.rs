@@ -29,7 +29,8 @@ pub(crate) async fn run(cluster: Cluster, storage: Storage) {
 }
 
 async fn report(cluster: &Cluster, storage: &Storage) {
-    let (mut after, mut lost) = (None, 0_u64);
+    let mut after = None;
+    let mut lost = 0_u64;
     loop {
         let page = cluster.catalogue().list("", after.as_deref(), AT_ONCE);
         for entry in page.iter().filter(|entry| entry.holders.contains(&cluster.id())) {

@@ -34,7 +34,8 @@ pub(crate) async fn ask_all<A: DeserializeOwned>(
 ) -> (Vec<A>, Vec<MissingMember>) {
     let members = cluster.catalogue().members();
     let asked = members.iter().map(|member| ask(cluster, member, question, patience));
-    let (mut answers, mut missing) = (Vec::new(), Vec::new());
+    let mut answers = Vec::new();
+    let mut missing = Vec::new();
     for answer in join_all(asked).await {
         match answer {
             Ok(answer) => answers.push(answer),

@@ -62,7 +62,8 @@ impl Remote {
     }
 
     fn arriving(&self, first: Bytes, chunks: Chunks) -> Arriving {
-        let (cluster, storage) = (self.cluster.clone(), self.storage.clone());
+        let cluster = self.cluster.clone();
+        let storage = self.storage.clone();
         let entry = self.description.entry.clone();
         Arriving { first, source: Box::new(Members { cluster, storage, entry, chunks }) }
     }
