@@ -257,7 +257,7 @@ impl Token {
         let differing = shown
             .iter()
             .zip(&self.digest)
-            .fold(0, |differing, (shown, own)| differing | (shown ^ own));
+            .fold(0, |differing, (shown, expected)| differing | (shown ^ expected));
         std::hint::black_box(differing) == 0
     }
 

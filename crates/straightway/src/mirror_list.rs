@@ -33,8 +33,8 @@ impl ListedMirror {
             node.before(&route.path)
         };
         let host = match &route.host {
-            Some(own) if own.fits(host) => host.to_owned(),
-            Some(HostPattern::Exact(own)) => own.clone(),
+            Some(pattern) if pattern.fits(host) => host.to_owned(),
+            Some(HostPattern::Exact(name)) => name.clone(),
             Some(HostPattern::Below(end)) => format!("mirror{end}"),
             None => host.to_owned(),
         };

@@ -160,13 +160,13 @@ pub(crate) struct Batch {
 }
 
 impl Feed {
-    /// Up to `most` events from `cursor` on.
-    pub(crate) fn read(&self, cursor: u64, most: usize) -> Batch {
+    /// Up to `max_events` events from `cursor` on.
+    pub(crate) fn read(&self, cursor: u64, max_events: usize) -> Batch {
         let ring = self.shared.ring.read();
         let oldest = ring.oldest();
         let gap = (cursor < oldest).then_some((cursor, oldest));
         let start = cursor.max(oldest);
-        let slots: Vec<_> = ring.from(start).take(most).cloned().collect();
+        let slots: Vec<_> = ring.from(start).take(max_events).cloned().collect();
         let next = start + slots.len() as u64;
         if gap.is_some() {
             count(&self.shared.counts.gaps, 1);
@@ -212,8 +212,8 @@ impl Feed {
 
     /// A seat for one more event stream, if there is a free one. Dropping it frees the seat.
     pub(crate) fn stream(&self) -> Option<StreamSeat> {
-        let most = self.shared.limits.max_streams as u64;
-        let take = |taken: u64| (taken < most).then_some(taken + 1);
+        let max_streams = self.shared.limits.max_streams as u64;
+        let take = |taken: u64| (taken < max_streams).then_some(taken + 1);
         let streams = &self.shared.counts.streams;
         if streams.fetch_update(Ordering::AcqRel, Ordering::Acquire, take).is_err() {
             count(&self.shared.counts.refused, 1);

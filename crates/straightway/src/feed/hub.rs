@@ -331,7 +331,7 @@ impl Hub {
         let counts = &self.shared.counts;
         match &burst.frames[..] {
             [] => return Ok(()),
-            [one] => conn.send(one)?,
+            [frame] => conn.send(frame)?,
             several => conn.send_all(several)?,
         };
         count(&counts.writes, 1);

@@ -43,7 +43,7 @@ pub(crate) struct RequestEvent {
 impl RequestEvent {
     /// Hides secrets and limits the client's texts. Filters see only the result, so a prefix cannot reveal a secret.
     pub(super) fn fit_to_show(mut self) -> Self {
-        let cut = |text: &str, most| text[..text.floor_char_boundary(most)].to_owned();
+        let cut = |text: &str, max_bytes| text[..text.floor_char_boundary(max_bytes)].to_owned();
         // Encodes all but printable ASCII, because some terminals obey control characters that JSON does not escape.
         let target = utf8_percent_encode(&redacted(&self.target), CONTROLS).to_string();
         self.target = cut(&target, MAX_TARGET_BYTES);
@@ -174,8 +174,8 @@ mod tests {
             let filter = filter(prefix, statuses, results).expect("valid");
             assert_eq!(filter.accepts(&request), is_accepted, "{filter:?}");
         }
-        let own = RequestEvent { result: None, ..request };
-        assert!(!filter("", "", "miss").expect("valid").accepts(&own));
+        let unrouted = RequestEvent { result: None, ..request };
+        assert!(!filter("", "", "miss").expect("valid").accepts(&unrouted));
     }
 
     #[test]

@@ -64,19 +64,19 @@ pub(super) struct Finished {
 #[derive(Debug)]
 struct Weight {
     all: Arc<AtomicUsize>,
-    own: AtomicUsize,
+    of_slot: AtomicUsize,
 }
 
 impl Weight {
     fn add(&self, bytes: usize) {
-        self.own.fetch_add(bytes, Ordering::Relaxed);
+        self.of_slot.fetch_add(bytes, Ordering::Relaxed);
         self.all.fetch_add(bytes, Ordering::Relaxed);
     }
 }
 
 impl Drop for Weight {
     fn drop(&mut self) {
-        self.all.fetch_sub(self.own.load(Ordering::Relaxed), Ordering::Relaxed);
+        self.all.fetch_sub(self.of_slot.load(Ordering::Relaxed), Ordering::Relaxed);
     }
 }
 
@@ -152,7 +152,7 @@ impl Slot {
             deflated: OnceLock::new(),
             zstd: OnceLock::new(),
             ahead: OnceLock::new(),
-            weight: Weight { all: forms.weight.clone(), own: AtomicUsize::new(0) },
+            weight: Weight { all: forms.weight.clone(), of_slot: AtomicUsize::new(0) },
         }
     }
 
@@ -425,7 +425,7 @@ impl Ring {
         {
             let Some(oldest) = self.slots.pop_front() else { break };
             self.bytes -= oldest.len();
-            made = made.saturating_sub(oldest.weight.own.load(Ordering::Relaxed));
+            made = made.saturating_sub(oldest.weight.of_slot.load(Ordering::Relaxed));
         }
     }
 

@@ -19,8 +19,8 @@ pub(crate) fn allows(headers: &HeaderMap, media_type: &str) -> bool {
 fn named(headers: &HeaderMap, range: &str) -> Option<u16> {
     let lines = headers.get_all(ACCEPT).iter().filter_map(|line| line.to_str().ok());
     let ranges = lines.flat_map(|line| line.split(','));
-    let qualities = ranges.filter_map(|one| {
-        let mut parts = one.split(';').map(str::trim);
+    let qualities = ranges.filter_map(|entry| {
+        let mut parts = entry.split(';').map(str::trim);
         let names_it = parts.next().is_some_and(|name| name.eq_ignore_ascii_case(range));
         names_it.then(|| parts.find_map(weight).unwrap_or(1000))
     });

@@ -132,7 +132,8 @@ fn listing(exchange: &Exchange, parts: &Parts) -> Option<bool> {
 }
 
 fn not_listed(exchange: &Exchange) -> Problem {
-    let client = exchange.peer().map_or_else(|| "this client".to_owned(), |own| own.to_string());
+    let client =
+        exchange.peer().map_or_else(|| "this client".to_owned(), |address| address.to_string());
     let detail =
         format!("{client} is not in allow_clients of this node; ask its operator to add it");
     Problem::new(StatusCode::FORBIDDEN, detail).with_message_field()
@@ -155,7 +156,8 @@ fn private(node: &NodeState, parts: &Parts) -> Result<bool, Problem> {
         aliases.extend(node.tokens.private_in_other_case(&aliases));
     }
     authorize_aliases(node, &parts.headers, &aliases, Act::Read)?;
-    Ok(node.tokens.make_private(path) || aliases.iter().any(|own| node.tokens.make_private(own)))
+    Ok(node.tokens.make_private(path)
+        || aliases.iter().any(|alias| node.tokens.make_private(alias)))
 }
 
 /// The request for the file that a token of Xet stands for, with the token of the node that it was granted to.

@@ -10,11 +10,11 @@ pub(crate) struct Client {
     /// The socket's other end.
     peer: Option<SocketAddr>,
     /// Information about the client from trusted proxies and members.
-    told: Mutex<Told>,
+    reported: Mutex<ReportedClient>,
 }
 
 #[derive(Debug, Default)]
-struct Told {
+struct ReportedClient {
     /// For the whole connection.
     connection: Option<SocketAddr>,
     /// For the current request.
@@ -38,13 +38,16 @@ pub(super) struct Forwarded {
 
 impl Client {
     pub(super) fn new(peer: Option<SocketAddr>) -> Self {
-        Self { peer, told: Mutex::default() }
+        Self { peer, reported: Mutex::default() }
     }
 
     /// The client of a stream of an HTTP/2 connection.
     pub(super) fn of_stream(connection: &Self) -> Self {
-        let told = Told { connection: connection.told.lock().connection, ..Told::default() };
-        Self { peer: connection.peer, told: Mutex::new(told) }
+        let reported = ReportedClient {
+            connection: connection.reported.lock().connection,
+            ..ReportedClient::default()
+        };
+        Self { peer: connection.peer, reported: Mutex::new(reported) }
     }
 
     /// The socket's other end.
@@ -54,51 +57,55 @@ impl Client {
 
     /// Notes the client whose connection a proxy passes on.
     pub(crate) fn passed_on(&self, client: SocketAddr) {
-        self.told.lock().connection = Some(client);
+        self.reported.lock().connection = Some(client);
     }
 
     /// The client's address. Where a proxy has named it without a port, that is 0.
     pub(crate) fn address(&self) -> Option<SocketAddr> {
-        let told = self.told.lock();
-        let request = told.request.map(|address| SocketAddr::new(address, 0));
-        request.or(told.connection).or(self.peer)
+        let reported = self.reported.lock();
+        let request = reported.request.map(|address| SocketAddr::new(address, 0));
+        request.or(reported.connection).or(self.peer)
     }
 
     /// The address of the connection's client: the socket's other end, or the one that a PROXY header names.
     pub(super) fn connected(&self) -> Option<IpAddr> {
-        self.told.lock().connection.or(self.peer).map(|peer| peer.ip())
+        self.reported.lock().connection.or(self.peer).map(|peer| peer.ip())
     }
 
     /// Notes the client of the current request. `forwarded` is left out unless a trusted proxy or a member has sent it.
     pub(super) fn identify(&self, forwarded: Option<Forwarded>, is_member: bool) {
-        let mut told = self.told.lock();
-        let connected = told.connection.or(self.peer).map(|peer| peer.ip().to_canonical());
+        let mut reported = self.reported.lock();
+        let connected = reported.connection.or(self.peer).map(|peer| peer.ip().to_canonical());
         let client = forwarded.as_ref().map(|forwarded| forwarded.client);
-        told.request = client.filter(|client| Some(*client) != connected);
-        told.is_shared = is_member || forwarded.is_some();
-        told.is_https = forwarded.and_then(|forwarded| forwarded.is_https);
-        told.is_member = is_member;
+        reported.request = client.filter(|client| Some(*client) != connected);
+        reported.is_shared = is_member || forwarded.is_some();
+        reported.is_https = forwarded.and_then(|forwarded| forwarded.is_https);
+        reported.is_member = is_member;
     }
 
     /// Whether the client speaks HTTPS, as a trusted proxy or a member says. `None`: neither says so.
     pub(super) fn is_https(&self) -> Option<bool> {
-        self.told.lock().is_https
+        self.reported.lock().is_https
     }
 
     /// Whether the current request has proved that another member of the cluster sent it.
     pub(super) fn is_member(&self) -> bool {
-        self.told.lock().is_member
+        self.reported.lock().is_member
     }
 
     /// The state of this connection's login at an origin. `None`: the connection is that of a proxy or a member, which many clients
     /// share.
     pub(super) fn handshake(&self) -> Option<LoginHandshake> {
-        let mut told = self.told.lock();
-        (!told.is_shared).then(|| told.handshake.get_or_insert_default().clone())
+        let mut reported = self.reported.lock();
+        (!reported.is_shared).then(|| reported.handshake.get_or_insert_default().clone())
     }
 
     /// The address whose limits count; `None`: none do.
     pub(crate) fn limited(&self) -> Option<IpAddr> {
-        if self.told.lock().is_member { None } else { Some(self.address()?.ip().to_canonical()) }
+        if self.reported.lock().is_member {
+            None
+        } else {
+            Some(self.address()?.ip().to_canonical())
+        }
     }
 }

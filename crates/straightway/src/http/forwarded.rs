@@ -17,9 +17,9 @@ const X_FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto
 pub(super) fn client(headers: &HeaderMap, peer: IpAddr, trusted: &[Network]) -> IpAddr {
     let is_trusted = |address| trusted.iter().any(|network| network.contains(address));
     let mut client = peer.to_canonical();
-    let mut told = told(headers);
+    let mut addresses = listed_addresses(headers);
     while is_trusted(client)
-        && let Some(Some(address)) = told.pop()
+        && let Some(Some(address)) = addresses.pop()
     {
         client = address;
     }
@@ -28,7 +28,7 @@ pub(super) fn client(headers: &HeaderMap, peer: IpAddr, trusted: &[Network]) -> 
 
 /// The client that another member names. A member replaces the list, so any further entries are those of proxies between members.
 pub(super) fn client_of_member(headers: &HeaderMap) -> Option<IpAddr> {
-    *told(headers).first()?
+    *listed_addresses(headers).first()?
 }
 
 /// Whether the client speaks HTTPS, if the first proxy says so. The caller trusts the peer.
@@ -42,7 +42,7 @@ pub(super) fn is_https(headers: &HeaderMap) -> Option<bool> {
 /// The addresses in their order; `None` for an entry that is not an address.
 ///
 /// Most proxies know `X-Forwarded-For` only and pass a `Forwarded` of the client on unchanged, so that goes last.
-fn told(headers: &HeaderMap) -> Vec<Option<IpAddr>> {
+fn listed_addresses(headers: &HeaderMap) -> Vec<Option<IpAddr>> {
     let all = |name| headers.get_all(name).iter().map(HeaderValue::as_bytes);
     if headers.contains_key(X_FORWARDED_FOR) {
         return all(X_FORWARDED_FOR)
@@ -140,10 +140,10 @@ mod tests {
         #[test]
         fn a_client_cannot_choose_its_address(sent in "[ -~]{0,60}", v4 in any::<[u8; 4]>()) {
             // The proxy's entry is always the last element, whatever the client sent before it.
-            let own = IpAddr::from(v4);
+            let real_client = IpAddr::from(v4);
             prop_assume!(v4[0] != 10);
-            let list = format!("{sent}, {own}");
-            prop_assert_eq!(found(&[(X_FORWARDED_FOR, &list)], "10.0.0.1"), own.to_string());
+            let list = format!("{sent}, {real_client}");
+            prop_assert_eq!(found(&[(X_FORWARDED_FOR, &list)], "10.0.0.1"), real_client.to_string());
             let _ = found(&[(FORWARDED, &sent)], "10.0.0.1");
         }
 

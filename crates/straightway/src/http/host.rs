@@ -102,7 +102,7 @@ mod tests {
     fn a_target_is_served_if_its_host_is_this_machine() {
         let further = [ServedHost::new("cache.example").expect("a name")];
         let served = |target: &str| is_served(&target.parse().expect("a target"), &further);
-        for own in [
+        for target in [
             "/k",
             "http://localhost/k",
             "http://LOCALHOST.:8080/k",
@@ -111,7 +111,7 @@ mod tests {
             "http://[::1]/k",
             "http://Cache.Example:80/k",
         ] {
-            assert!(served(own), "{own}");
+            assert!(served(target), "{target}");
         }
         // Addresses for documentation (RFC 5737, RFC 3849) are no machine's.
         for other in [

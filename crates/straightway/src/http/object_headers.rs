@@ -98,8 +98,9 @@ impl ObjectHeaders {
         });
         kept.extend(others);
         let lifetime_ms = meta.expires_ms.map(|end_ms| end_ms.saturating_sub(stored_ms));
-        let told = kept.iter().filter(|(name, _)| *name == CACHE_CONTROL);
-        let told = cache_control::reader_lifetime(told.map(|(_, value)| value.as_bytes()));
+        let cache_lines = kept.iter().filter(|(name, _)| *name == CACHE_CONTROL);
+        let reader_lifetime =
+            cache_control::reader_lifetime(cache_lines.map(|(_, value)| value.as_bytes()));
         Self {
             version,
             etag: value(etag::of(meta)),
@@ -115,7 +116,8 @@ impl ObjectHeaders {
                 .filter(|_| !says_lifetime)
                 .map(|lifetime_ms| value(format!("max-age={}", lifetime_ms / 1000))),
             ages: !says_lifetime
-                || told.is_some_and(|told| lifetime_ms == u64::try_from(told.as_millis()).ok()),
+                || reader_lifetime
+                    .is_some_and(|stated| lifetime_ms == u64::try_from(stated.as_millis()).ok()),
             kept,
             repeated,
             shared_second: fields.shared_second,
@@ -290,7 +292,7 @@ mod tests {
 
     #[test]
     fn the_age_counts_only_against_the_lifetime_that_the_object_has() {
-        for (kept, age, told) in [
+        for (kept, age, expected) in [
             (None, "300", "max-age=3600"),
             (Some("public, max-age=3600"), "300", "public, max-age=3600"),
             // A browser may keep it for a minute, whenever it asks.
@@ -302,10 +304,10 @@ mod tests {
             let fields = Fields { list: list.into_iter().collect(), ..Fields::default() };
             let mut headers = HeaderMap::new();
             ObjectHeaders::new(None, &meta(), fields).validators(&mut headers, 1_300_999);
-            assert_eq!(headers[AGE], age, "{told}");
+            assert_eq!(headers[AGE], age, "{expected}");
             let lines: Vec<_> =
                 headers.get_all(CACHE_CONTROL).iter().map(HeaderValue::as_bytes).collect();
-            assert_eq!(lines.join(&b", "[..]), told.as_bytes());
+            assert_eq!(lines.join(&b", "[..]), expected.as_bytes());
         }
     }
 }

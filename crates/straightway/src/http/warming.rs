@@ -66,7 +66,7 @@ pub(super) async fn answer(
 /// The [`CheckReport`](straightway_proxy::explain::CheckReport) for a `GET`, as JSON.
 pub(crate) async fn check(node: &NodeState, proxy: &Proxy, request: &Arc<ProxyRequest>) -> Bytes {
     let mut report = Box::pin(proxy.check(request)).await;
-    report.members = node.cluster().map_or(0, |own| own.catalogue().members().len() as u64);
+    report.members = node.cluster().map_or(0, |cluster| cluster.catalogue().members().len() as u64);
     serde_json::to_vec(&report).unwrap_or_default().into()
 }
 
@@ -98,7 +98,11 @@ pub(crate) fn mirror_path(proxy: &Proxy, host: &str, kind: &dyn Preset) -> Optio
     let routes = proxy.routes.load();
     let about = kind.about();
     let is_of_kind = |route: &Arc<Route>| {
-        route.settings.mirror.as_ref().is_some_and(|own| own.preset.about().name == about.name)
+        route
+            .settings
+            .mirror
+            .as_ref()
+            .is_some_and(|mirror| mirror.preset.about().name == about.name)
     };
     let paths = routes.iter().filter(|route| is_of_kind(route)).map(|route| &*route.settings.path);
     let leads_there = |path: &&str| {

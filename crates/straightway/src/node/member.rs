@@ -109,13 +109,13 @@ async fn follow_purges(
     observer: &ClusterObserver,
 ) -> io::Result<()> {
     let last = std::fs::read(marker).ok();
-    let own = storage.identity();
+    let identity = storage.identity();
     if !has_routes && last.is_none() && storage.keep_names().is_empty() {
         return Ok(());
     }
     observer.member.use_responses(storage.responses());
     let last = last.unwrap_or_default();
-    if last == own {
+    if last == identity {
         return Ok(());
     }
     if !last.is_empty() {
@@ -123,7 +123,7 @@ async fn follow_purges(
     }
     let folder = marker.parent().unwrap_or(marker);
     std::fs::create_dir_all(folder)?;
-    std::fs::write(marker, own)?;
+    std::fs::write(marker, identity)?;
     [marker, folder].into_iter().try_for_each(|path| std::fs::File::open(path)?.sync_all())
 }
 

@@ -116,7 +116,10 @@ impl Node {
         let renewable = live.certificate.as_ref().map(Renewed::read).transpose();
         let renewable = renewable.map_err(NodeError::Tls)?.map(Certificate::new);
         let certificate = renewable.as_deref().map(Certificate::served);
-        let acceptor = renewable.as_ref().map(|own| own.acceptor(listeners.http1_only)).transpose();
+        let acceptor = renewable
+            .as_ref()
+            .map(|certificate| certificate.acceptor(listeners.http1_only))
+            .transpose();
         let acceptor = acceptor.map_err(NodeError::Tls)?;
         let is_encrypted = acceptor.is_some();
         let encrypted_members = settings.cluster.is_some() && is_encrypted;

@@ -78,8 +78,9 @@ mod tests {
         let digest = "0123456789abcdef0123456789abcdef";
         let variant = format!("http://a/b?c#0123456789abcdef-{digest}");
         assert_eq!(url_of_key(&variant), "http://a/b?c");
-        let own = format!("c#0123456789abcdef-{digest}");
-        for other in [&own, "http://a/b", "c#", "release#0123456789abcdef", "a#0123456789abcdef-z"]
+        let uploaded = format!("c#0123456789abcdef-{digest}");
+        for other in
+            [&uploaded, "http://a/b", "c#", "release#0123456789abcdef", "a#0123456789abcdef-z"]
         {
             assert_eq!((url_of_key(other), name_of_key(other)), (other, Some(other)));
         }

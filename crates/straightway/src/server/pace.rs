@@ -71,13 +71,13 @@ pub(super) fn count(exchange: &Exchange, bytes: usize) {
     }
 }
 
-/// The first `most` bytes of the slices.
+/// The first `max_bytes` bytes of the slices.
 fn first<'a>(
     slices: &'a [IoSlice<'_>],
-    most: usize,
+    max_bytes: usize,
     part: &'a mut [IoSlice<'a>; SLICES],
 ) -> &'a [IoSlice<'a>] {
-    let mut left = most;
+    let mut left = max_bytes;
     let mut count = 0;
     for (place, slice) in part.iter_mut().zip(slices.iter().filter(|slice| !slice.is_empty())) {
         let len = slice.len().min(left);
@@ -101,15 +101,15 @@ mod tests {
         #[test]
         fn a_part_is_the_beginning(
             bytes in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..9), 0..12),
-            most in 1..40usize,
+            max_bytes in 1..40usize,
         ) {
             let slices: Vec<IoSlice<'_>> = bytes.iter().map(|slice| IoSlice::new(slice)).collect();
             let mut part = [IoSlice::new(&[]); SLICES];
-            let found: Vec<u8> = first(&slices, most, &mut part).iter().flat_map(|slice| slice.to_vec()).collect();
+            let found: Vec<u8> = first(&slices, max_bytes, &mut part).iter().flat_map(|slice| slice.to_vec()).collect();
             let all = bytes.concat();
-            prop_assert!(all.starts_with(&found) && found.len() <= most);
+            prop_assert!(all.starts_with(&found) && found.len() <= max_bytes);
             let has_room = bytes.iter().filter(|slice| !slice.is_empty()).count() <= SLICES;
-            prop_assert!(!has_room || found.len() == all.len().min(most));
+            prop_assert!(!has_room || found.len() == all.len().min(max_bytes));
             prop_assert!(!found.is_empty() || all.is_empty());
         }
     }

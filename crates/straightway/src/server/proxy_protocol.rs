@@ -32,8 +32,8 @@ fn is_expected(stream: &TcpStream, exchange: &Exchange) -> bool {
     if peers.is_empty() {
         return false;
     }
-    let (Ok(peer), Ok(own)) = (stream.peer_addr(), stream.local_addr()) else { return false };
-    let is_own_port = |port: Option<u16>| port.is_none_or(|port| port == own.port());
+    let (Ok(peer), Ok(local)) = (stream.peer_addr(), stream.local_addr()) else { return false };
+    let is_own_port = |port: Option<u16>| port.is_none_or(|port| port == local.port());
     peers.iter().any(|listed| listed.network.contains(peer.ip()) && is_own_port(listed.port))
 }
 

@@ -34,6 +34,7 @@ impl ClientLists {
     /// Whether a client may ask for the node's own objects.
     pub(crate) fn admit(&self, client: Option<IpAddr>) -> bool {
         let list = self.of_node.load();
-        list.is_empty() || client.is_some_and(|client| list.iter().any(|one| one.contains(client)))
+        list.is_empty()
+            || client.is_some_and(|client| list.iter().any(|network| network.contains(client)))
     }
 }

@@ -24,7 +24,7 @@ impl Protocols {
     pub(crate) fn new(settings: &Routing) -> Option<Self> {
         let Routing { routes, web, protocol, allow_clients: _ } = settings;
         let all = Manner { web: *web, protocol: *protocol };
-        let own = routes.iter().filter(|route| route.origins.is_empty()).map(|route| {
+        let by_route = routes.iter().filter(|route| route.origins.is_empty()).map(|route| {
             let path = route.path.strip_prefix('/').unwrap_or(&route.path);
             let manner = Manner {
                 web: route.web.unwrap_or(all.web),
@@ -36,7 +36,7 @@ impl Protocols {
                 manner,
             )
         });
-        let manners: Vec<_> = own.chain([(String::new(), None, all)]).collect();
+        let manners: Vec<_> = by_route.chain([(String::new(), None, all)]).collect();
         manners.iter().any(|(.., manner)| *manner != Manner::default()).then_some(Self { manners })
     }
 

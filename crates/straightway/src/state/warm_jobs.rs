@@ -62,7 +62,14 @@ impl WarmJobs {
             let oldest = all.iter().rposition(|job| !is_running(job))?;
             all.remove(oldest);
         }
-        let job = WarmJob { id, names, state: JobState::Running, bytes: None, done_bytes: 0, error: None };
+        let job = WarmJob {
+            id,
+            names,
+            state: JobState::Running,
+            bytes: None,
+            done_bytes: 0,
+            error: None,
+        };
         all.push_front(Arc::new(Mutex::new(job)));
         all.front().cloned()
     }

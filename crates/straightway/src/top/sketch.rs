@@ -37,11 +37,11 @@ struct Entry<T> {
 }
 
 impl Counts {
-    fn combine(self, other: Self, each: fn(u64, u64) -> u64) -> Self {
+    fn combine(self, other: Self, operation: fn(u64, u64) -> u64) -> Self {
         Self {
-            requests: each(self.requests, other.requests),
-            bytes: each(self.bytes, other.bytes),
-            misses: each(self.misses, other.misses),
+            requests: operation(self.requests, other.requests),
+            bytes: operation(self.bytes, other.bytes),
+            misses: operation(self.misses, other.misses),
         }
     }
 }
@@ -103,7 +103,7 @@ impl<T> Sketch<T> {
         let first_dropped = |measure: fn(&Counts) -> u64| {
             let mut scores: Vec<u64> =
                 self.entries.values().map(|entry| measure(&entry.score)).collect();
-            *scores.select_nth_unstable_by(KEPT, |one, other| other.cmp(one)).1
+            *scores.select_nth_unstable_by(KEPT, |score, other| other.cmp(score)).1
         };
         let floor = Counts {
             requests: first_dropped(|score| score.requests),

@@ -38,8 +38,9 @@ pub(super) async fn answer(
 
 /// Encodes a survey, with as many of its largest entries as fit into an answer.
 fn fitted(mut survey: UsageSurvey) -> Result<Bytes, String> {
-    for most in successors(Some(MAX_ROWS), |most| (*most > 0).then(|| most * 3 / 4)) {
-        survey.shorten(most);
+    for max_rows in successors(Some(MAX_ROWS), |max_rows| (*max_rows > 0).then(|| max_rows * 3 / 4))
+    {
+        survey.shorten(max_rows);
         let answer = encode(&survey)?;
         if answer.len() <= MAX_CALL_BYTES {
             return Ok(answer);

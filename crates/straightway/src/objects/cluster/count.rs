@@ -14,13 +14,13 @@ impl Member {
     /// Counts them, for at most [`PATIENCE`].
     pub(in crate::objects) async fn count(&self, covered: &Covered) -> Count {
         let members = self.cluster.catalogue().members();
-        let most = MAX_HASHES / members.len().max(1);
-        let asked = members.iter().map(|member| self.hashes_of(member, covered, most));
+        let max_hashes = MAX_HASHES / members.len().max(1);
+        let asked = members.iter().map(|member| self.hashes_of(member, covered, max_hashes));
         let mut count = Count::default();
         let mut all = Vec::new();
-        for (mut hashes, own) in join_all(asked).await {
-            count.is_partial |= own.is_partial;
-            count.missing.extend(own.missing);
+        for (mut hashes, of_member) in join_all(asked).await {
+            count.is_partial |= of_member.is_partial;
+            count.missing.extend(of_member.missing);
             // Several forms of one URL have the same hash, so they are numbered.
             hashes.sort_unstable();
             all.extend(hashes.chunk_by(u64::eq).flat_map(|same| same.iter().copied().enumerate()));
@@ -35,13 +35,15 @@ impl Member {
         &self,
         member: &catalogue::Member,
         covered: &Covered,
-        most: usize,
+        max_hashes: usize,
     ) -> (Vec<u64>, Count) {
         let deadline = Instant::now() + PATIENCE;
         let mut hashes = Vec::new();
         let mut missing = Vec::new();
         let mut cursor = Some(0);
-        while let Some(from) = cursor.filter(|_| hashes.len() < most && Instant::now() < deadline) {
+        while let Some(from) =
+            cursor.filter(|_| hashes.len() < max_hashes && Instant::now() < deadline)
+        {
             let question = Question::Count { covered: covered.clone(), cursor: from };
             let left = deadline.saturating_duration_since(Instant::now());
             match ask::<Batch>(&self.cluster, member, &question, left).await {

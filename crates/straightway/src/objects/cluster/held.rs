@@ -117,9 +117,9 @@ async fn describe(storage: &Storage, family: &[String]) -> Result<Vec<Response>,
         storage.responses().add_sliced_len(&mut meta).await;
         found.push(Response::new(common_key(key), meta));
     }
-    found.sort_by(|one, other| (&one.place, one.len).cmp(&(&other.place, other.len)));
+    found.sort_by(|left, right| (&left.place, left.len).cmp(&(&right.place, right.len)));
     if family.first().is_some_and(|key| family_of_key(key).is_some()) {
-        for same in found.chunk_by_mut(|one, other| one.place == other.place) {
+        for same in found.chunk_by_mut(|left, right| left.place == right.place) {
             for (number, response) in same.iter_mut().enumerate() {
                 // The space keeps the order, because it comes before all characters of a key.
                 response.place = format!("{} {number:04}", response.place);

@@ -80,7 +80,7 @@ pub(crate) async fn run(
     let alone = alone();
     let evicted = storage.stats().evictions;
     let mut done = Done::default();
-    let mut told = Instant::now();
+    let mut last_report = Instant::now();
     let mut gone = Vec::with_capacity(REMOVAL_BATCH);
     let mut walk = storage.walk();
     while let Some(found) = walk.next().await {
@@ -99,8 +99,8 @@ pub(crate) async fn run(
         if gone.len() == REMOVAL_BATCH {
             discard(storage, &mut gone).await;
         }
-        if told.elapsed() >= PROGRESS_INTERVAL {
-            told = Instant::now();
+        if last_report.elapsed() >= PROGRESS_INTERVAL {
+            last_report = Instant::now();
             tracing::info!(
                 objects = done.objects,
                 "importing the objects of the cache into the cluster"
@@ -254,7 +254,7 @@ async fn import(
     let options = options(&info, now_ms());
     let mut writer = storage.writer(&object_key(new.id()), info.len, options).await?;
     writer.set_attributes(attributes)?;
-    let mut hasher = BackgroundHasher::new(Sha256::new(), |own, bytes| own.update(bytes));
+    let mut hasher = BackgroundHasher::new(Sha256::new(), |sha256, bytes| sha256.update(bytes));
     let mut at = 0;
     while at < object.len() {
         let end = at.saturating_add(STEP).min(object.len());

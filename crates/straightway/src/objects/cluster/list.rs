@@ -31,8 +31,8 @@ impl Member {
         limit: usize,
         after: Option<&str>,
     ) -> Page {
-        let own = self.list(prefix, limit, after);
-        let mut end = match own.cursor {
+        let uploaded = self.list(prefix, limit, after);
+        let mut end = match uploaded.cursor {
             Some(Cursor::Key(key)) => Some(key),
             _ => None,
         };
@@ -45,7 +45,7 @@ impl Member {
             end = end.into_iter().chain(through).min();
             all.extend(responses.into_iter().map(Response::into_parts));
         }
-        all.extend(own.objects.into_iter().map(|meta| (meta.key.clone(), meta)));
+        all.extend(uploaded.objects.into_iter().map(|meta| (meta.key.clone(), meta)));
         all.retain(|place, _| end.as_ref().is_none_or(|end| place <= end));
         if all.len() > limit {
             end = all.keys().take(limit).next_back().cloned();

@@ -226,7 +226,7 @@ impl CacheObserver for ClusterObserver {
         };
         // The record of a keep is written again from the keep itself.
         let is_record =
-            || self.answering.get().is_some_and(|(own, _)| own.responses().is_kept(key));
+            || self.answering.get().is_some_and(|(storage, _)| storage.responses().is_kept(key));
         if why != Removal::Removed
             && !is_record()
             && let Some(cluster) = self.cluster.get()

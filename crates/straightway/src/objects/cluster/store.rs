@@ -84,7 +84,7 @@ impl ObjectStore for CacheStore {
                 .writer(&object_key(id), info.len, options)
                 .await
                 .map_err(failed("storing an object"))?;
-            let hasher = BackgroundHasher::new(Sha256::new(), |own, bytes| own.update(bytes));
+            let hasher = BackgroundHasher::new(Sha256::new(), |sha256, bytes| sha256.update(bytes));
             Ok(Box::new(Sink { writer, hasher }) as Box<dyn ObjectSink>)
         })
     }

@@ -34,8 +34,8 @@ impl Local {
         key: &str,
     ) -> Result<Option<ObjectMeta>, ObjectError> {
         let found = self.storage.describe(key).await?;
-        let own = found.filter(|(_, attributes)| !is_response(attributes));
-        Ok(own.map(|(meta, _)| meta))
+        let uploaded = found.filter(|(_, attributes)| !is_response(attributes));
+        Ok(uploaded.map(|(meta, _)| meta))
     }
 
     /// Whether a key has an object, which then counts as used.

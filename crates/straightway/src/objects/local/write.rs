@@ -64,7 +64,9 @@ impl Local {
         let object = self.storage.open_to_change(key).await?;
         condition.judge(object.as_ref().map(Object::meta))?;
         Ok(Judged {
-            expect: object.as_ref().map_or(Expect::Absent, |one| Expect::Version(one.version())),
+            expect: object
+                .as_ref()
+                .map_or(Expect::Absent, |object| Expect::Version(object.version())),
             stored_ms: object.map(|object| object.meta().stored_ms),
         })
     }
