@@ -97,7 +97,8 @@ impl Record {
         let mut named = uri.authority().map(Authority::as_str);
         // Without the user and password that an authority may begin with.
         if let Some((user, host)) = named.and_then(|named| named.rsplit_once('@')) {
-            (target, named) = (target.replacen(&format!("{user}@"), "", 1), Some(host));
+            target = target.replacen(&format!("{user}@"), "", 1);
+            named = Some(host);
         }
         Self {
             peer: None,
@@ -274,7 +275,8 @@ mod tests {
             let request = http::Request::get(target).header(HOST, "b.example");
             let request = request.header(USER_AGENT, agent.as_slice()).body(()).expect("valid");
             let mut record = Record::new(&request.into_parts().0, false);
-            (record.route, record.reason) = (Some("pypi".into()), Some(Reason::ALL[0]));
+            record.route = Some("pypi".into());
+            record.reason = Some(Reason::ALL[0]);
             let mut text = Vec::new();
             write_line(&mut text, &record, AccessLog::Json).expect("written");
             let line: serde_json::Value = serde_json::from_slice(&text).expect("JSON");

@@ -73,7 +73,8 @@ mod tests {
 
     fn rates(requests: &str, burst: Option<u32>) -> Rates {
         let mut limits = ClientLimits::default();
-        (limits.requests, limits.burst) = (requests.parse().ok(), burst);
+        limits.requests = requests.parse().ok();
+        limits.burst = burst;
         *Rates::new(&limits).expect("a limit")
     }
 

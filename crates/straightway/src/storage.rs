@@ -122,7 +122,8 @@ impl Storage {
         let mut policy = DiskPolicy::default();
         policy.is_stopgap = ResponseStore::is_withdrawal;
         // The cluster has the keeps too, and a member notices if its only disk is exchanged.
-        (policy.spared, policy.has_other_record) = (spared, is_member && files.disks.len() == 1);
+        policy.spared = spared;
+        policy.has_other_record = is_member && files.disks.len() == 1;
         let (disks, is_same_first) =
             Disks::open_with(builders, files.data_dir.join(DISKS), weighted_rank, policy).await?;
         let responses = ResponseStore::new(disks.clone()).with_limit(files.max_object);

@@ -178,7 +178,8 @@ impl Conn {
     /// Answers the peer's close frame.
     pub(super) fn agree(&mut self, code: Option<u16>) {
         if let Some(closing) = &mut self.closing {
-            (closing.agreed, closing.deaf) = (true, true);
+            closing.agreed = true;
+            closing.deaf = true;
             return;
         }
         self.closing = Some(Closing { sweeps_left: 3, shut: false, agreed: true, deaf: true });

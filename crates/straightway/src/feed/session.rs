@@ -42,7 +42,8 @@ impl Hub {
         let Joining { subscriber, filter, since, seat } = joining;
         let Subscriber { stream, unread, agreed, deflate, mut wanted } = subscriber;
         if wanted.from.is_none() {
-            (wanted.from, wanted.epoch) = (Some(since), None);
+            wanted.from = Some(since);
+            wanted.epoch = None;
         }
         stream.set_nonblocking(true)?;
         // Otherwise a short reply would wait for the acknowledgement of the one before.

@@ -61,7 +61,8 @@ mod tests {
         let mut settings = Routing::default();
         assert!(Protocols::new(&settings).is_none());
         let mut route = RouteSettings::new(Vec::new());
-        (route.path, route.protocol) = ("/n%20x/".into(), Some(Protocol::Nx));
+        route.path = "/n%20x/".into();
+        route.protocol = Some(Protocol::Nx);
         settings.routes.push(route);
         let of = |settings: &Routing, key| Protocols::new(settings).expect("some").of(key);
         let nx = Manner { web: false, protocol: Some(Protocol::Nx) };

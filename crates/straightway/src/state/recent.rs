@@ -46,7 +46,8 @@ impl Followed {
             self.quiet = self.latest;
         }
         if count > self.latest {
-            (self.latest, self.grown) = (count, uptime);
+            self.latest = count;
+            self.grown = uptime;
         }
         self.latest - self.quiet
     }

@@ -162,7 +162,8 @@ impl Keys<'_> {
         if self.ahead.is_empty() && !self.has_ended {
             let keys =
                 sorted::keys(self.storage, self.prefix, self.from.as_deref(), KEYS_AHEAD).await?;
-            (self.from, self.has_ended) = (keys.last().cloned(), keys.len() < KEYS_AHEAD);
+            self.from = keys.last().cloned();
+            self.has_ended = keys.len() < KEYS_AHEAD;
             self.ahead = keys.into();
         }
         let is_next = self.ahead.front().is_some_and(|key| fits(key));
