@@ -72,7 +72,7 @@ const MONITORED: [&str; 3] = ["/health/live", "/health/ready", "/metrics"];
 pub(super) enum Scope {
     /// All paths.
     Admin,
-    /// Only those in [`MONITORED`].
+    /// Only the paths in [`MONITORED`].
     Monitor,
 }
 
@@ -191,7 +191,7 @@ async fn route(
     }
 }
 
-/// Whether the node takes requests, or why not.
+/// Answers `/health/ready`: success if the node takes requests, or else the reason why not.
 fn ready(node: &NodeState) -> Result<Response<Answer>, Problem> {
     if node.is_draining() {
         return Err(Problem::busy("the node is draining"));
@@ -224,7 +224,7 @@ fn render_metrics(node: &NodeState, headers: &HeaderMap) -> Result<Response<Answ
     Ok(text(StatusCode::OK, content_type, body.into()))
 }
 
-/// The statistics in JSON. Clients that accept `application/rkyv` get those of the feed as one message.
+/// Answers `/api/stats` in JSON. A client that accepts `application/rkyv` gets the feed's statistics message instead.
 fn statistics(node: &NodeState, headers: &HeaderMap) -> Result<Response<Answer>, Problem> {
     let accept = headers.get(ACCEPT).and_then(|accept| accept.to_str().ok());
     let snapshot = Snapshot::take(node);

@@ -25,7 +25,7 @@ use crate::http::purge::preview_document;
 use crate::objects::MissingMember;
 use crate::state::NodeState;
 
-/// Rows of an answer when the request does not say.
+/// Rows in an answer if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 1000;
 /// Most rows of an answer. Each has about 500 bytes.
 pub(crate) const MAX_LIMIT: usize = 100_000;

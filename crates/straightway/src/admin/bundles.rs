@@ -42,14 +42,14 @@ const IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long the rest of a refused bundle is read. A connection that is closed with unread bytes may lose the answer.
 const LINGER: Duration = Duration::from_secs(5);
 
-/// Imports and exports at a time. Each may hold the manifests of a bundle in memory.
+/// Limits concurrent imports and exports, because each may hold the manifests of a bundle in memory.
 static TRANSFERS: Semaphore = Semaphore::const_new(8);
 
 /// Longest request for an export. It may list all files of earlier bundles.
 const MAX_REQUEST_BYTES: usize = 96 << 20;
 /// Most versions that a message names.
 const MAX_NAMED: usize = 50;
-/// Most warnings of an export. With the names, they stay below the 100 header lines that clients read.
+/// Most warnings in the response headers of an export. With the left-out names, they stay below the 100 header lines that clients read.
 const MAX_WARNINGS: usize = 30;
 const NOT_KEPT: &str = "the import is not kept, so it may be evicted, and the node cannot fetch it again; repeat it with --keep forever";
 
@@ -58,12 +58,12 @@ const NOT_KEPT: &str = "the import is not kept, so it may be evicted, and the no
 struct ImportAnswer {
     #[serde(flatten)]
     report: ImportReport,
-    /// The versions of offline mirrors that have made room for it.
+    /// The versions of offline mirrors that were evicted to make room for the import.
     evicted: BTreeSet<String>,
     warnings: Vec<String>,
 }
 
-/// Answers POST with the bundle. If a file is lost after that, the body ends before its length.
+/// Answers `POST /api/export` with the bundle. If a file is lost during the transfer, the body ends before its announced length.
 pub(super) async fn export(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -113,7 +113,7 @@ pub(super) async fn export(
     Ok(response.map(|_| StreamBody::new(frames).boxed_unsync()))
 }
 
-/// Answers POST.
+/// Answers `POST /api/import`.
 pub(super) async fn import(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -208,7 +208,7 @@ fn skip_warning(skipped: &BTreeSet<String>) -> Option<String> {
     ))
 }
 
-/// `None`: there are no versions.
+/// The first [`MAX_NAMED`] versions as a list for a message. `None`: there are no versions.
 fn listed(versions: &BTreeSet<String>) -> Option<String> {
     let mut names: Vec<_> = versions.iter().take(MAX_NAMED).cloned().collect();
     names.extend(
@@ -217,7 +217,8 @@ fn listed(versions: &BTreeSet<String>) -> Option<String> {
     (!names.is_empty()).then(|| names.join(", "))
 }
 
-/// An import opens content to all readers of a mirror, and an export shows that of all logins. So both are for admins.
+/// Checks that an import or export may start, and takes its permit. Both are for admins only, because an import opens content to all
+/// readers of a mirror, and an export reveals the content of all logins.
 fn admit<'a>(
     node: &'a NodeState,
     head: &Parts,

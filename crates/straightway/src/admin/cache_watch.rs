@@ -17,7 +17,7 @@ const PERIOD: Duration = Duration::from_secs(2);
 /// Time between two checks of the disk.
 const DISK_PERIOD: Duration = Duration::from_secs(1);
 
-/// What happens while the disk is stalled, and what to do.
+/// The message for a stalled disk, with its effects and the remedy.
 pub(super) const STALLED: &str = "the disk of the cache file does not answer: requests behind routes pass by the cache, and changes of \
      objects are refused; thaw its file system, or check the device";
 

@@ -8,9 +8,9 @@ use crate::auth::Act;
 use crate::http::problem::Problem;
 use crate::state::NodeState;
 
-/// Entries of an answer when the request does not say.
+/// Entries in an answer if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 50;
-/// Requests that have a copy of the history at a time. The listener limits those that wait.
+/// Limits the requests that hold a copy of the history at a time. The listener's connection limit bounds the waiting ones.
 static READERS: Semaphore = Semaphore::const_new(4);
 
 pub(super) async fn answer(

@@ -12,7 +12,7 @@ const SCRIPT: &str = "text/javascript; charset=utf-8";
 const TEXT: &str = "text/plain; charset=utf-8";
 const STYLE: &str = "text/css; charset=utf-8";
 
-/// No resources of other sites, no inline scripts, no embedding in other pages.
+/// The Content Security Policy: no resources of other sites, no inline scripts, no embedding in other pages.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
 
@@ -23,7 +23,7 @@ macro_rules! files {
     };
 }
 
-/// Path, media type, content.
+/// The path, media type and content of each file of the dashboard.
 const FILES: &[(&str, &str, &str)] = files! {
     HTML: "index.html";
     STYLE: "dashboard.css" "views.css" "uplot/uPlot.min.css";

@@ -13,12 +13,12 @@ use crate::objects::cluster::usage::surveys;
 use crate::objects::usage::{Counted, survey};
 use crate::state::NodeState;
 
-/// Rows of an answer when the request does not say.
+/// Rows in an answer if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 50;
-/// Longest wait for earlier surveys and for the own one.
+/// Longest time that a request waits for earlier usage surveys and for its own.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// An answer.
+/// The answer to `/api/du`.
 #[derive(Debug, Serialize)]
 pub(super) struct Answer {
     #[serde(flatten)]
@@ -50,7 +50,7 @@ pub(super) async fn answer(node: &NodeState, query: &str) -> Result<Answer, Prob
     Ok(Answer { usage: UsageReport::of(&surveys, limit), missing_members })
 }
 
-/// The prefix with the host, and the limit.
+/// Parses the query into `((prefix, host), limit)`.
 fn parse(query: &str) -> Result<((String, String), usize), Problem> {
     let mut prefix = String::new();
     let mut host = String::new();

@@ -233,7 +233,7 @@ fn upgrade(
     Ok(response)
 }
 
-/// The socket, and the bytes that were read after the request.
+/// Takes an upgraded connection from hyper. Returns its socket, and the bytes that were read after the request.
 async fn take_over(
     upgrading: OnUpgrade,
 ) -> Result<(std::net::TcpStream, Bytes), Box<dyn std::error::Error + Send + Sync>> {
@@ -299,7 +299,7 @@ fn stream(
     Ok(response)
 }
 
-/// One reader of the ring.
+/// The state of one stream of server-sent events, which reads the feed's ring buffer.
 struct Reading {
     source: Source,
     filter: Filter,

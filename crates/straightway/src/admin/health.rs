@@ -28,7 +28,7 @@ pub(crate) enum Status {
     Failing = 2,
 }
 
-/// What a reason is about.
+/// The part of the node that a health reason is about.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Draining,
@@ -53,14 +53,14 @@ pub(crate) struct Reason {
     text: String,
 }
 
-/// The verdict.
+/// A node's health, as the list of reasons why it is not well.
 #[derive(Debug, Default)]
 pub(crate) struct Health {
-    /// The worst ones first.
+    /// The reasons why the node is not well, the worst first.
     pub(crate) reasons: Vec<Reason>,
 }
 
-/// All that the verdict depends on.
+/// The inputs from which a node's health is judged.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Signs<'a> {
     pub(super) is_draining: bool,
@@ -102,7 +102,7 @@ impl Status {
 }
 
 impl Kind {
-    /// All of them, with their names.
+    /// All kinds, with their names.
     pub(crate) const ALL: [(Self, &str); 9] = [
         (Self::Draining, "draining"),
         (Self::Disk, "disk"),
@@ -145,7 +145,7 @@ impl Health {
         health
     }
 
-    /// That of the worst reason.
+    /// The status of the worst reason.
     pub(crate) fn status(&self) -> Status {
         self.reasons.first().map_or(Status::Ok, |reason| reason.status)
     }

@@ -29,17 +29,17 @@ const PERIOD: Duration = Duration::from_secs(5);
 const SAMPLES: usize = 1440;
 /// Older samples are combined into periods of this length.
 const LONG_PERIOD: Duration = Duration::from_mins(5);
-/// Those that are kept: the rest of a day, in 110 KiB.
+/// Combined samples that are kept: the rest of a day, in 110 KiB.
 const LONG_SAMPLES: usize = 265;
 /// The longest range of an answer.
 const MAX_RANGE_S: u64 = 86_400;
 /// Time between two records of origins and routes.
 const RECORD_EVERY_MS: u64 = 300_000;
-/// Records that are kept at that distance: two hours and one.
+/// Recent records that are kept: enough to span two hours.
 const RECORDS: usize = 25;
-/// Of older records, one is kept for each such time.
+/// Time between the records that are kept beyond two hours.
 const OLD_RECORD_EVERY_MS: u64 = 3_600_000;
-/// Those that are kept: the rest of a day.
+/// Older records that are kept: the rest of a day.
 const OLD_RECORDS: usize = 24;
 /// Steps of an answer, at most.
 const POINTS: u64 = 120;
@@ -55,11 +55,11 @@ pub(super) struct History(Mutex<Kept>);
 #[derive(Debug)]
 struct Kept {
     samples: VecDeque<Sample>,
-    /// The time before those.
+    /// Combined samples for the time before `samples`.
     long_samples: VecDeque<Sample>,
     /// The counters when the newest sample was taken.
     last: Option<(Instant, Figures)>,
-    /// With their times in milliseconds since 1970.
+    /// The recent counters of origins and routes, each with its time in milliseconds since 1970.
     records: VecDeque<(u64, Record)>,
     old_records: VecDeque<(u64, Record)>,
 }
@@ -81,22 +81,22 @@ struct Moment {
     record: Record,
 }
 
-/// An answer. All figures are increases of counters, except for the quantiles of latencies.
+/// The answer to `/api/history`. All figures are increases of counters, except for the quantiles of latencies.
 #[derive(Debug, Serialize)]
 pub(super) struct Answer {
     now_ms: u64,
     range_s: u64,
     step_s: u64,
-    /// The last seconds, as many as `seconds` in it says.
+    /// The figures of the last few seconds. The entry `seconds` says how many.
     now: BTreeMap<&'static str, Value>,
-    /// The whole range, up to this moment.
+    /// The figures of the whole range, up to this moment.
     total: BTreeMap<&'static str, Value>,
     /// By name, one number for each step. `time_s` is when the step began, in seconds since 1970; `seconds` is how much of it the
     /// numbers cover.
     steps: BTreeMap<&'static str, Vec<Value>>,
-    /// Origins that were asked in this time.
+    /// The figures of each origin that was asked during the range.
     origins: BTreeMap<String, Value>,
-    /// All routes to origins, by name.
+    /// The figures of each route to an origin, by the route's name.
     routes: BTreeMap<String, Value>,
 }
 

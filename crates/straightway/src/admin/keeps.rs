@@ -22,15 +22,15 @@ use crate::state::NodeState;
 
 /// Largest body in bytes, which is enough for about 150,000 paths.
 const MAX_BODY_BYTES: usize = 32 << 20;
-/// Bodies that are in memory at a time.
+/// Limits the request bodies that are in memory at a time.
 static BODIES: Semaphore = Semaphore::const_new(2);
-/// Further ones with at most [`SHORT_PATHS`], once they are read.
+/// Separate permits for bodies that have been read and have at most [`SHORT_PATHS`] paths.
 static SHORT_BODIES: Semaphore = Semaphore::const_new(32);
 const SHORT_PATHS: usize = 10_000;
 /// How long a request may take to get its turn and send its body.
 const BODY_TIMEOUT: std::time::Duration = std::time::Duration::from_mins(1);
 
-/// Answers any method.
+/// Answers `/api/keeps`, for all methods.
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -134,7 +134,8 @@ pub(super) fn member_token(node: &NodeState, headers: &HeaderMap) -> Option<Head
     headers.get(AUTHORIZATION).filter(|_| node.tokens.guard_reads()).cloned()
 }
 
-/// Exchanges the turn of a short body, because replicas may take hours, during which other runs of `warm` renew their leases.
+/// Exchanges the permit of a short body for one of [`SHORT_BODIES`], if one is free. Making replicas may take hours, during which other
+/// runs of `warm` need the first permit to renew their leases.
 fn lasting_turn(
     turn: Option<SemaphorePermit<'static>>,
     paths: usize,

@@ -169,7 +169,7 @@ fn cluster(encoder: &mut DescriptorEncoder, metrics: &Metrics) -> fmt::Result {
     wire(encoder, &metrics.wire)
 }
 
-/// How long messages between members are, and how long it takes to hand them on.
+/// Encodes the histograms of the messages between members: their lengths, and the time to hand them on.
 fn wire(encoder: &mut DescriptorEncoder, wire: &WireSnapshot) -> fmt::Result {
     let help = "Messages on the lanes between members, by the length of their payload.";
     let name = "cluster_wire_message";
@@ -294,7 +294,7 @@ fn latency_histogram(
     metric.encode_histogram::<NoLabelSet>(sum_s, latency.iter().sum(), &buckets, None)
 }
 
-/// How requests behind routes were answered, and how the origins did.
+/// Encodes the metrics of the routes and their origins.
 fn routes(encoder: &mut DescriptorEncoder, routed: &Routed) -> fmt::Result {
     group(encoder, "route", ROUTES, routed)?;
     for stat in RESULT {

@@ -15,12 +15,12 @@ use crate::http::problem::Problem;
 use crate::objects::{self, Cursor, MissingMember};
 use crate::state::NodeState;
 
-/// Objects on a page when the request does not say.
+/// Objects on a page if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 100;
 /// Most objects on a page.
 const MAX_LIMIT: usize = 1000;
 
-/// One page.
+/// One page of the answer to `/api/objects`.
 #[derive(Debug, Serialize)]
 pub(super) struct Page {
     objects: Vec<ListedObject>,
@@ -39,7 +39,7 @@ struct ListedObject {
     last_modified_ms: u64,
     expires_ms: Option<u64>,
     tags: Vec<String>,
-    /// Only for a mirror's name, whose `len` is that of its file: how much of that is stored.
+    /// The stored bytes of the file behind a mirror's name, whose length is in `len`. `None` for other objects.
     #[serde(skip_serializing_if = "Option::is_none")]
     stored_bytes: Option<u64>,
 }

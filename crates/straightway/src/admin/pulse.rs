@@ -24,7 +24,7 @@ pub(super) async fn outlived<F: Future>(pulse: &Pulse, mut lifetime: impl FnMut(
 
 /// Keeps the connection of a request open for as long as `work` takes. All its waits have limits of their own.
 pub(super) async fn with_pulse<T>(request: &http::Extensions, work: impl Future<Output = T>) -> T {
-    /// Far below the lifetime of a connection.
+    /// Time between two signs of life, which is far below the lifetime of a connection.
     const BEAT: std::time::Duration = std::time::Duration::from_secs(30);
     let mut work = Box::pin(work);
     loop {

@@ -34,7 +34,7 @@ struct Wanted {
     dry_run: bool,
 }
 
-/// Answers POST.
+/// Answers `POST /api/purge`.
 pub(super) async fn answer(
     node: &Arc<NodeState>,
     request: Request<Incoming>,

@@ -4,7 +4,7 @@ use percent_encoding::percent_decode_str;
 
 use crate::http::problem::Problem;
 
-/// Each name with its decoded value. A name alone has an empty one.
+/// Each parameter's name with its decoded value. A name without `=` has an empty value.
 pub(super) fn parameters(query: &str) -> impl Iterator<Item = Result<(&str, String), Problem>> {
     query.split('&').filter(|pair| !pair.is_empty()).map(|pair| {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));

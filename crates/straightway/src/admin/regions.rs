@@ -21,12 +21,12 @@ struct Segment {
     kind: &'static str,
     live_bytes: u64,
     open: bool,
-    /// Only if the regions of its disk are smaller than the largest.
+    /// The bytes in each region of the segment. `None`: the size is the largest of all disks.
     #[serde(skip_serializing_if = "Option::is_none")]
     region_size: Option<u64>,
 }
 
-/// The map at this moment.
+/// The map of the cache's regions at this moment.
 pub(super) fn current(node: &NodeState) -> Regions {
     let size = node.storage.info().region_size;
     let mut all = Regions { count: 0, size, segments: Vec::new() };

@@ -31,14 +31,14 @@ struct Change {
     adaptive: Option<bool>,
 }
 
-/// Answers GET.
+/// Answers `GET /api/config`.
 pub(super) fn current(node: &NodeState) -> Settings {
     let ZeroCopyConfig { mmap_threshold, enable_sendfile, adaptive } =
         node.storage.zero_copy(None).config();
     Settings { mmap_threshold, enable_sendfile, adaptive }
 }
 
-/// Answers PATCH.
+/// Answers `PATCH /api/config`.
 pub(super) async fn change(
     node: &Arc<NodeState>,
     request: Request<Incoming>,
@@ -56,7 +56,8 @@ pub(super) async fn change(
     json(&current(node))
 }
 
-/// Answers POST, whose body is not read. It also takes a new admin token, because the operator may have overwritten the old one.
+/// Answers `POST /api/config` by reloading the settings, and ignores the body. An admin token that is only in its file so far is accepted
+/// too, because the operator may have overwritten the old one.
 pub(super) async fn reload(
     node: &Arc<NodeState>,
     request: Request<Incoming>,

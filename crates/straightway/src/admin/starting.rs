@@ -20,7 +20,7 @@ use super::limits::{BUFFER_BYTES, HEADER_TIMEOUT, MAX_CONNECTIONS, PAUSE};
 use super::messages::{self, Answer};
 use crate::http::problem::Problem;
 
-/// Answers until it is dropped or [`Self::end`] is called.
+/// The admin server of a node that is still starting. It answers until it is dropped or [`Self::end`] is called.
 #[derive(Debug)]
 pub(crate) struct Starting {
     stop: watch::Sender<bool>,
@@ -34,7 +34,7 @@ impl Starting {
         Self { stop, task: tokio::spawn(accept(listener, stopped)) }
     }
 
-    /// Returns the listener. New connections wait until it accepts them.
+    /// Stops answering and returns the listener. New connections wait in its queue.
     pub(crate) async fn end(self) -> io::Result<TcpListener> {
         drop(self.stop);
         self.task.await.map_err(io::Error::other)

@@ -217,7 +217,7 @@ pub(crate) struct Snapshot {
     pub(super) routes: Routed,
     pub(crate) feed: FeedStats,
     pub(crate) encoding: Vec<(String, Encoded)>,
-    /// `None`: the node is in no cluster.
+    /// The statistics of the cluster member. `None`: the node is in no cluster.
     pub(crate) cluster: Option<Metrics>,
     pub(crate) uptime_s: f64,
     pub(super) health: Health,

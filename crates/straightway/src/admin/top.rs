@@ -16,12 +16,12 @@ use crate::http::problem::Problem;
 use crate::state::NodeState;
 use crate::top::{Counts, KEPT, Url, WINDOW_S};
 
-/// URLs in an answer when the request does not say.
+/// URLs in an answer if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 20;
 
 type Measure = fn(&Counts) -> u64;
 
-/// Needs a token if the node has one, like the feed, because it also shows URLs that are never stored.
+/// Answers `/api/top`. Like the feed, it needs a token if the node has one, because it also shows URLs that are never stored.
 pub(super) async fn answer(
     node: &NodeState,
     headers: &HeaderMap,

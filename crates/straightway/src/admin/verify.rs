@@ -22,7 +22,7 @@ use crate::state::NodeState;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Runs at a time. Each reads as fast as the disks allow.
+/// Limits concurrent verifications, because each reads as fast as the disks allow.
 static RUNS: Semaphore = Semaphore::const_new(4);
 
 pub(super) async fn answer(

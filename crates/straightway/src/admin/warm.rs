@@ -37,7 +37,7 @@ struct WarmRequest {
     names: Vec<String>,
     /// The host by which clients reach the node.
     host: Option<String>,
-    /// As the value of `--keep`.
+    /// How long to keep the files, written like the value of `--keep`.
     keep: Option<String>,
 }
 
@@ -120,7 +120,7 @@ fn usual_host(node: &NodeState, headers: &HeaderMap) -> String {
     data.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"))
 }
 
-/// The `host` of the mirror for a target, with the port of `usual`, if no such mirror takes the requests for `usual`.
+/// The host under which a mirror serves `target`: `usual` if possible, or else a route's `host` with the port of `usual`.
 fn host_of_mirror(node: &NodeState, usual: &str, target: &WarmTarget) -> Option<String> {
     let proxy = node.proxied()?;
     let kind = target.name()?.kind;

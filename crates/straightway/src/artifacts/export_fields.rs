@@ -1,12 +1,12 @@
 //! The fields in the head of the answer to `/api/export`.
 
-/// The number of artifacts in the bundle.
+/// The header with the number of artifacts in the bundle.
 pub(crate) const EXPORTED: &str = "straightway-artifacts";
-/// The number of those that a partial export has left out.
+/// The header with the number of artifacts that a partial export has left out.
 pub(crate) const LEFT_OUT: &str = "straightway-left-out";
-/// One line for each of the first of them, with its percent-encoded name.
+/// The header with the percent-encoded name of a left-out artifact. It is repeated, up to a limit.
 pub(crate) const LEFT_OUT_NAME: &str = "straightway-left-out-name";
-/// The number of members without whose answers a partial export was made.
+/// The header with the number of members that did not answer during a partial export.
 pub(crate) const MISSING_MEMBERS: &str = "straightway-missing-members";
-/// One line for each of the first warnings, with its percent-encoded text.
+/// The header with the percent-encoded text of a warning. It is repeated, up to a limit.
 pub(crate) const WARNING: &str = "straightway-warning";

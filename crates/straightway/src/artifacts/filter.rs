@@ -6,9 +6,9 @@ use straightway_proxy::Routes;
 /// Where the mirrors of one kind are. It is the answer of `/api/resolve?kind=`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct MirrorPlaces {
-    /// Their paths at the node.
+    /// The paths under which the node serves the mirrors.
     pub(crate) paths: Vec<String>,
-    /// How the keys for their origins begin.
+    /// The prefixes of the cache keys for the mirrors' origins.
     pub(crate) keys: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ impl NameFilter {
         })
     }
 
-    /// Whether the key of a response is. That of a blob has no name.
+    /// Whether the key of a response belongs to the name. The key of a blob belongs to none.
     pub(crate) fn has_key(&self, key: &str) -> bool {
         let url = key.split(['#', '?']).next().unwrap_or_default();
         let place = |host: Option<&str>, path: &str| Place {

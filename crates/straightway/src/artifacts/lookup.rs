@@ -10,7 +10,7 @@ use crate::http::problem::Problem;
 use crate::objects::MissingMember;
 use crate::state::NodeState;
 
-/// The name that a text is, unless it is the key of an object or the prefix of one.
+/// Parses `typed` as an artifact's name. `None`: it is no name, or it is the key of an object (with `is_beginning`, the prefix of a key).
 pub(crate) async fn name_unless_key(
     node: &NodeState,
     typed: &str,

@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// How long a stop waits for the file.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The task that writes the counts. It also ends if this is dropped.
+/// The task that saves the counts of pulls. Dropping this handle also ends the task.
 #[derive(Debug)]
 pub(crate) struct SavedTables {
     stop: oneshot::Sender<()>,

@@ -15,7 +15,7 @@ use crate::objects::MissingMember;
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct ArtifactList {
     pub(crate) artifacts: Vec<ArtifactRow>,
-    /// All that match, also beyond the limit.
+    /// The number of matching artifacts, including those beyond the limit.
     pub(crate) total: usize,
     /// The members whose files count as missing.
     pub(crate) missing_members: Vec<MissingMember>,
@@ -28,30 +28,30 @@ pub(crate) struct ArtifactRow {
     /// The name of this version alone.
     pub(crate) versioned_name: String,
     pub(crate) revision: Option<String>,
-    /// The branches and tags that lead to it.
+    /// The branches and tags that lead to this version.
     pub(crate) pointers: Vec<String>,
     pub(crate) platforms: Vec<String>,
     pub(crate) route: String,
     pub(crate) bytes: Option<u64>,
     pub(crate) stored_bytes: u64,
     pub(crate) complete: bool,
-    /// Whether its list, manifests or index page are stored.
+    /// Whether the version's file list, manifests or index page are stored.
     pub(crate) listed: bool,
     pub(crate) kept: bool,
-    /// `None` if it is kept for ever, or not at all.
+    /// When the version's keep ends, in milliseconds since 1970. `None`: it is kept forever, or not at all.
     pub(crate) kept_until_ms: Option<u64>,
-    /// Set if some of its kept files have too few replicas.
+    /// The lack of replicas among the version's kept files. `None`: all have enough.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) shortage: Option<ReplicaShortage>,
     #[serde(flatten)]
     pub(crate) state: KeptState,
-    /// When it was first kept or imported, or else stored.
+    /// When the version was first kept or imported, or else stored, in milliseconds since 1970.
     pub(crate) arrived_ms: Option<u64>,
     pub(crate) pulls: u64,
     pub(crate) last_pulled_ms: Option<u64>,
     pub(crate) last_client: Option<IpAddr>,
     pub(crate) last_token: Option<String>,
-    /// The newest first.
+    /// The clients that last pulled the version, the most recent first.
     #[serde(default)]
     pub(crate) recent_clients: Vec<PullClient>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -62,9 +62,9 @@ pub(crate) struct ArtifactRow {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct KeptState {
-    /// All files that the node knows of.
+    /// The number of files that the version is known to have.
     pub(crate) total_files: usize,
-    /// Those that are left out by choice.
+    /// The number of files that were left out by choice.
     pub(crate) omitted_files: usize,
     pub(crate) kept_files: usize,
     /// The bytes of the kept files that are there.
@@ -72,7 +72,7 @@ pub(crate) struct KeptState {
     pub(crate) lost_files: usize,
     /// Whether a kept file or list is missing.
     pub(crate) lost: bool,
-    /// Whether its mirror cannot fetch.
+    /// Whether the version's mirror is offline, and so cannot fetch missing files.
     pub(crate) offline: bool,
 }
 
@@ -80,18 +80,19 @@ pub(crate) struct KeptState {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct FileRow {
     pub(crate) name: String,
-    /// At the node.
+    /// The path under which the node serves the file.
     pub(crate) path: String,
     pub(crate) bytes: Option<u64>,
     pub(crate) stored_bytes: u64,
     pub(crate) missing: Option<MissingReason>,
     #[serde(default)]
     pub(crate) kept: bool,
-    /// The digest that its service states.
+    /// The digest that the hub or registry states for the file.
     pub(crate) digest: Option<String>,
-    /// The oldest check of its replicas. `None`: one has not been read back from its disk yet.
+    /// When the file's least recently checked replica was checked, in milliseconds since 1970. `None`: a replica has not been read back
+    /// from its disk yet.
     pub(crate) checked_ms: Option<u64>,
-    /// The stem of its body, if that is stored whole.
+    /// The stem (the common prefix of the cache keys) of the file's body. `None`: the body is not stored whole.
     #[serde(skip)]
     pub(crate) stem: Option<String>,
 }

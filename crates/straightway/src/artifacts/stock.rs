@@ -8,7 +8,8 @@ use straightway_proxy::probe::InventoryError;
 use super::lookup::with_inventory;
 use crate::state::NodeState;
 
-/// It leaves out the repositories whose names are all kept, because a keep also protects the bodies that it knows.
+/// The stored versions of the offline mirrors at one moment. Repositories whose names are all kept are left out, because a keep also
+/// protects their bodies from eviction.
 pub(crate) struct OfflineStock {
     repositories: Repositories,
     entries: StockEntries,
@@ -17,7 +18,7 @@ pub(crate) struct OfflineStock {
 
 /// The names of some repositories of each kind.
 type Repositories = Vec<(&'static dyn Preset, HashSet<String>)>;
-/// By route and name. A version has an entry for its revision, and one for each branch and tag.
+/// The stored versions by route and name. A version has an entry for its revision, and one for each branch and tag.
 type StockEntries = BTreeMap<(String, String), StockEntry>;
 
 struct StockEntry {
@@ -27,7 +28,7 @@ struct StockEntry {
 }
 
 impl OfflineStock {
-    /// `None`: a cache cannot be read.
+    /// Lists the versions that are stored now. `None`: a cache cannot be read.
     pub(crate) async fn take(node: &NodeState) -> Option<Self> {
         let listing = with_inventory(node, |inventory| {
             let unkept = |kind| Ok((kind, inventory.with_unkept_names(&ArtifactName::all(kind))?));
@@ -40,7 +41,7 @@ impl OfflineStock {
         Some(Self { repositories, entries, missing_members })
     }
 
-    /// The versions of which less is stored by now. `None`: that cannot be found out.
+    /// The versions that have lost content since [`Self::take`]. `None`: a cache cannot be read, or a member has stopped answering.
     pub(crate) async fn evicted(self, node: &NodeState) -> Option<BTreeSet<String>> {
         let Self { repositories, entries: earlier, missing_members } = self;
         let listing = with_inventory(node, move |inventory| entries_of(inventory, &repositories));

@@ -5,7 +5,7 @@ use straightway_artifacts::commands::VerifyReport;
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct VerifyRequest {
-    /// Whole names, or their beginnings.
+    /// The names of the artifacts to verify, or prefixes of names.
     pub(crate) names: Vec<String>,
 }
 

@@ -7,13 +7,13 @@ use std::time::Duration;
 pub struct Options {
     /// Number of connections. Each has one request at a time.
     pub connections: usize,
-    /// When it ends.
+    /// When the run ends.
     pub until: Until,
     /// Bytes of each object.
     pub size: usize,
-    /// Objects.
+    /// The number of distinct objects.
     pub keys: usize,
-    /// Reads and writes.
+    /// The ratio of reads to writes.
     pub mix: Mix,
     /// The prefix of all keys.
     pub prefix: String,
@@ -52,9 +52,9 @@ pub enum Until {
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mix {
-    /// Parts of reads.
+    /// The weight of reads in the ratio.
     pub get: u32,
-    /// Parts of writes.
+    /// The weight of writes in the ratio.
     pub put: u32,
 }
 
@@ -83,7 +83,7 @@ impl FromStr for Mix {
     }
 }
 
-/// xorshift64*, because the order of the keys need not be unpredictable.
+/// A pseudo-random generator (xorshift64*). The order of the keys need not be unpredictable.
 #[derive(Debug)]
 pub(super) struct Random(u64);
 

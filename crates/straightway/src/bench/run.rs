@@ -37,7 +37,7 @@ impl Live {
 /// The results of the reads or of the writes.
 #[derive(Debug, Clone, Default)]
 pub struct Side {
-    /// Latencies of the successful ones.
+    /// Latencies of the successful requests.
     pub latencies: Latencies,
     /// Bytes of objects.
     pub bytes: u64,
@@ -53,15 +53,15 @@ impl Side {
 /// The results of a run.
 #[derive(Debug, Clone, Default)]
 pub struct Outcome {
-    /// Reads.
+    /// The results of the reads.
     pub get: Side,
-    /// Writes.
+    /// The results of the writes.
     pub put: Side,
     /// Number of failures by status code or other cause.
     pub errors: BTreeMap<String, u64>,
     /// The message of one failure.
     pub example: Option<String>,
-    /// From the first request to the last answer.
+    /// The time from the first request to the last answer.
     pub elapsed: Duration,
 }
 
@@ -102,7 +102,7 @@ struct Workload {
 }
 
 impl Bench {
-    /// Nothing is sent yet.
+    /// Prepares the keys and the body of a run, without sending a request.
     pub fn new(client: Client, options: Options) -> Result<Self, ClientError> {
         let key = |n: usize| {
             let path = Client::key_path(&format!("{}{n:08}", options.prefix));

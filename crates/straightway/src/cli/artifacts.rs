@@ -36,7 +36,8 @@ pub(super) fn has_kind(typed: &str) -> bool {
     ArtifactName::beginning(typed) != Err(NameError::NoKind)
 }
 
-/// The name that a text is, if the node has a mirror of its kind and no object with that key or prefix. Otherwise it is a key.
+/// Parses `typed` as an artifact's name. `None`: it is a key, because the node has no mirror of its kind, or has an object with that key or
+/// prefix.
 pub(super) async fn name_in(
     admin: &Client,
     typed: &str,
@@ -113,7 +114,7 @@ fn no_match(name: &ArtifactName) -> Box<dyn std::error::Error + Send + Sync> {
     no_match_text(name).into()
 }
 
-/// `ls`.
+/// Prints the artifacts that match `name`, for `ls`.
 pub(super) async fn list(
     global: &Global,
     admin: &Client,
@@ -166,7 +167,7 @@ pub(super) fn print_list(global: &Global, list: ArtifactList) -> Result<(), Fail
     Ok(())
 }
 
-/// `stat`. Without a version, it is about the default one if that is stored, and else about all.
+/// Describes an artifact, for `stat`. A name without a version means the default version if that is stored, and else all versions.
 pub(super) async fn describe(
     global: &Global,
     admin: &Client,
@@ -215,7 +216,8 @@ pub(super) async fn describe(
     Err(Failure::Error(format!("{} {fault}; {remedy}", row.versioned_name).into()))
 }
 
-/// `rm`. Returns whether all of it was there, and is gone. A name that matches nothing does not end the command.
+/// Removes the artifacts that match `name` and prints the result, for `rm`. Returns `false` if nothing matches or a member did not answer,
+/// so that the command can go on with other names.
 pub(super) async fn remove_and_say(
     global: &Global,
     admin: &Client,
@@ -240,7 +242,7 @@ pub(super) async fn remove_and_say(
     Ok(is_complete)
 }
 
-/// `None`: nothing matches.
+/// Asks the node to remove the artifacts that match `name`. `None`: nothing matches.
 pub(super) async fn remove(
     admin: &Client,
     name: &ArtifactName,
@@ -354,7 +356,7 @@ fn print_clients(row: &ArtifactRow) -> std::io::Result<()> {
     print_table(&["PULLED BY", "TOKEN", "LAST PULL"], &rows)
 }
 
-/// With the branches that lead to it. The tag of an image is part of its name.
+/// A row's revision as text, with the branches and tags that lead to it, unless the row's name shows them already.
 fn revision(row: &ArtifactRow, is_short: bool) -> String {
     let revision = row.revision.as_deref().unwrap_or("-");
     let digits = revision.rsplit(':').next().unwrap_or(revision);

@@ -6,13 +6,13 @@ use straightway_mirrors::bundle::{BundleReader, ImportMode};
 use super::output::harmless;
 use crate::config::units::human_bytes;
 
-/// Reads the artifacts from the beginning of a bundle that passes by.
+/// Collects the list of artifacts from the beginning of a bundle while the bundle is streamed.
 pub(super) struct BundleListing {
-    /// `None`: it has got as far as it can.
+    /// The parser of the bundle. `None`: it has finished or failed.
     reader: Option<BundleReader>,
     held: Vec<u8>,
     pub(super) artifacts: Vec<Value>,
-    /// The number and the bytes of the files that it leaves to earlier bundles.
+    /// The number and the total bytes of the files that are omitted because earlier bundles have them.
     pub(super) reused: (usize, u64),
 }
 

@@ -71,7 +71,7 @@ impl Du {
     }
 }
 
-/// The rows and their rest, then the sum of each route if there are several, then the total.
+/// The lines that `du` prints: the rows, the sum of the omitted rows, the sum of each route if there are several, and the total.
 fn table(usage: &UsageReport) -> Vec<Vec<String>> {
     let line = |amount: UsageAmount, route: &str, what: &str| {
         let share = 100.0 * amount.bytes as f64 / usage.total.bytes.max(1) as f64;

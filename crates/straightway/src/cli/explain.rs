@@ -74,7 +74,8 @@ impl Explain {
         Ok(())
     }
 
-    /// `node` is the URL of the data listener, whose host and scheme hold for a path.
+    /// The query for `/api/explain`. `node` is the URL of the data listener, which supplies the host and scheme if the user typed only a
+    /// path.
     fn query(&self, node: &str) -> String {
         let scheme = if node.starts_with("https:") { "https" } else { "http" };
         // The first one counts, so that of the user comes before it.

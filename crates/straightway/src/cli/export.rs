@@ -143,7 +143,7 @@ impl Export {
         Ok(files)
     }
 
-    /// Returns the answer, whose body has been read.
+    /// Requests the bundle and writes it to the output. Returns the node's reply, whose body has been read.
     async fn write(
         &self,
         global: &Global,
@@ -205,7 +205,7 @@ impl Export {
     }
 }
 
-/// The file gets its name once it is whole and flushed, so a failure leaves an earlier bundle as it was.
+/// Writes the bundle to `PATH.part`, and renames that once it is whole and flushed, so a failure leaves an earlier bundle intact.
 async fn replace(
     reply: &mut Reply,
     path: &Path,

@@ -17,7 +17,7 @@ pub(super) struct LocalFile {
 pub(super) struct Skipped {
     pub(super) path: PathBuf,
     pub(super) why: String,
-    /// Whether the node lacks an object because of it.
+    /// Whether skipping the path is an error, because the node then lacks an object. Otherwise it is a warning.
     pub(super) is_failure: bool,
 }
 
@@ -149,7 +149,7 @@ enum Target {
     Other(FileType),
 }
 
-/// Follows a link. Its file is stored as if it were here.
+/// The type of the file at `path`. A symbolic link is followed, so that its target is stored under the link's name.
 fn target(path: &Path, kind: FileType) -> io::Result<Target> {
     if !kind.is_symlink() {
         return Ok(if kind.is_dir() { Target::Folder } else { Target::Other(kind) });

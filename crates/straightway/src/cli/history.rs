@@ -21,9 +21,9 @@ const ENDPOINT: &str = "/api/changes";
 const HEADINGS: [&str; 5] = ["TIME (UTC)", "TOKEN", "CLIENT", "ACTION", "WHAT"];
 /// Most artifacts that the table shows of one change.
 const MAX_ARTIFACTS: usize = 20;
-/// The digits that it shows of a commit or a digest.
+/// Digits of a commit or a digest that the table shows.
 const SHORT_DIGITS: usize = 12;
-/// Those of a whole commit.
+/// Digits of a whole commit hash.
 const COMMIT_DIGITS: usize = 40;
 
 /// Arguments of `history`.
@@ -62,7 +62,8 @@ impl History {
     }
 }
 
-/// The node asks for its token only if it is told that the clients are wanted.
+/// Fetches the changes with their clients, or without them if that is not authorized. The node asks for a token only if the request asks
+/// for the clients.
 async fn fetch(admin: &Client, path: &str) -> Result<ChangeList, Failure> {
     let with_clients = format!("{path}&clients=true");
     match admin.expect_success(Method::GET, ENDPOINT, &with_clients, HeaderMap::new(), None).await {
@@ -73,7 +74,7 @@ async fn fetch(admin: &Client, path: &str) -> Result<ChangeList, Failure> {
     }
 }
 
-/// Each row is whole, so that `grep` finds who and when.
+/// The table rows for one change. Each repeats who made the change and when, so that it makes sense in the output of `grep`.
 fn rows(change: &ListedChange) -> Vec<Vec<String>> {
     let shown = change.artifacts.iter().take(MAX_ARTIFACTS);
     let mut subjects: Vec<_> =
@@ -122,7 +123,7 @@ fn shortened(text: &str) -> &str {
     if is_digest { &text[..start + SHORT_DIGITS] } else { text }
 }
 
-/// What the table lacks.
+/// Notes about the changes that the table does not show.
 fn notes(list: &ChangeList, name: &str) -> Vec<String> {
     let total = list.total;
     let mut notes = Vec::new();

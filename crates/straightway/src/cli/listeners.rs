@@ -49,7 +49,7 @@ pub(super) async fn admin_to_read(
     Ok(client(global, &url, token)?.keep_token_back())
 }
 
-/// A client with the given token. Only the node of the configuration file gets that file's token in its place.
+/// A client with the given token. Without one, it uses the token of the configuration file, but only for that file's node.
 fn client(global: &Global, url: &str, mut token: Option<Secret>) -> Result<Client, Failure> {
     let ca_file = global.ca_file.as_deref();
     let node = match &global.local {
@@ -86,7 +86,7 @@ fn client(global: &Global, url: &str, mut token: Option<Secret>) -> Result<Clien
     Ok(client.with_note(Some(note.as_str())))
 }
 
-/// Readers seldom need the token, so a file that only the environment names may be out of their reach.
+/// The token for a command that only reads. Such a command seldom needs one, so an unreadable file is ignored if the environment names it.
 fn token_to_read(token_file: Option<&PathBuf>) -> Result<Option<Secret>, ConfigError> {
     let Some(path) = token_file else { return Ok(None) };
     let is_of_environment =

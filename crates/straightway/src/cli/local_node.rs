@@ -18,22 +18,22 @@ const CONFIG_VARIABLE: &str = "STRAIGHTWAY_CONFIG";
 #[derive(Debug, Clone)]
 pub(super) struct LocalNode {
     pub(super) file: PathBuf,
-    /// Whether the user has named the file, and so trusts it.
+    /// Whether the user has named the configuration file, and so trusts it.
     is_named: bool,
     /// The scheme and address of each data listener, the best one for commands first.
     data: Vec<(&'static str, SocketAddr)>,
     admin: SocketAddr,
     /// Whether `admin` is set, and not the default.
     pub(super) has_admin: bool,
-    /// Whether its first cache file exists, so that it has run on this machine.
+    /// Whether the node's first cache file exists, which shows that it has run on this machine.
     pub(super) has_cache: bool,
     pub(super) certificate: Option<PathBuf>,
-    /// That of the token with the most rights.
+    /// The file of the token with the most rights.
     pub(super) token_file: Option<PathBuf>,
 }
 
 impl LocalNode {
-    /// `None`: there is no file. The error says why one is not used.
+    /// Reads the node from the configuration file. `None`: there is no such file. An error says why the file is not used.
     pub(super) fn find() -> Option<Result<Self, String>> {
         let variable = |name: &str| std::env::var(name).ok().filter(|text| !text.is_empty());
         let named = variable(CONFIG_VARIABLE);
@@ -135,12 +135,12 @@ impl LocalNode {
         reachable(self.admin)
     }
 
-    /// `None`: the system chooses the port.
+    /// The URL of the preferred data listener. `None`: the system chooses the port.
     pub(super) fn url(&self) -> Option<String> {
         self.data.first().map(|(scheme, address)| format!("{scheme}://{}", reachable(*address)))
     }
 
-    /// `None`: the system chooses the port.
+    /// The URL of the admin listener. `None`: the system chooses the port.
     pub(super) fn admin_url(&self) -> Option<String> {
         (self.admin.port() != 0).then(|| format!("http://{}", reachable(self.admin)))
     }
@@ -156,7 +156,8 @@ impl LocalNode {
         })
     }
 
-    /// Reads the token. Settings that the user has not named cannot pass off any file of the user as one.
+    /// Reads the token in `file`. Unless the user has named the configuration file, `file` must be below its folder or end in `.token`, so
+    /// that foreign settings cannot have any file of the user sent as a token.
     pub(super) fn token(&self, file: &Path) -> Result<Secret, String> {
         check_regular(file)?;
         let real = file.canonicalize().map_err(|error| format!("{}: {error}", file.display()))?;
@@ -173,13 +174,13 @@ impl LocalNode {
     }
 }
 
-/// Commands prefer a listener without TLS, then the one that they take without a file, and then one on loopback.
+/// The sort key of a data listener. Commands prefer one without TLS, then the default address, and then one on loopback.
 fn rank((scheme, address): &(&'static str, SocketAddr)) -> [bool; 3] {
     let is_default = NodeSettings::default().listen.contains(&reachable(*address));
     [*scheme == "https", !is_default, !address.ip().is_loopback()]
 }
 
-/// Loopback for a listener on all addresses.
+/// The address at which to reach a listener: loopback if it listens on all addresses, or else its own.
 pub(super) fn reachable(listener: SocketAddr) -> SocketAddr {
     if listener.ip().is_unspecified() {
         (Ipv4Addr::LOCALHOST, listener.port()).into()
@@ -188,7 +189,8 @@ pub(super) fn reachable(listener: SocketAddr) -> SocketAddr {
     }
 }
 
-/// Asks the routing table, and sends no packet. Binding would prove nothing on a system with `ip_nonlocal_bind`.
+/// Whether an address belongs to this machine. Asks the routing table, and sends no packet. Binding would prove nothing on a system with
+/// `ip_nonlocal_bind`.
 fn is_of_this_machine(address: SocketAddr) -> bool {
     let any: IpAddr =
         if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };

@@ -7,7 +7,7 @@ use tracing_subscriber::fmt::format::{DefaultFields, Writer};
 
 use crate::shown::{harmless, harmless_json};
 
-/// The fields of a line of text.
+/// Formats the fields of a line of the text log, with control characters escaped.
 pub(super) struct EscapedFields;
 
 impl<'writer> FormatFields<'writer> for EscapedFields {
@@ -22,7 +22,7 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     }
 }
 
-/// Standard error for JSON. Each write is a whole line.
+/// Writes the JSON log to standard error, with control characters escaped. Each write is a whole line.
 pub(super) struct EscapedJson;
 
 impl io::Write for EscapedJson {

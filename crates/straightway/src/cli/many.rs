@@ -11,7 +11,7 @@ use super::files::{LocalFile, Skipped};
 use super::output::{Bar, harmless, print_error};
 use crate::client::{ClientError, Progress};
 
-/// The part of one file in the progress of all.
+/// Adds the progress of one file to the bar for all files.
 pub(super) struct Share {
     bar: Arc<Bar>,
     done: AtomicU64,
@@ -24,7 +24,7 @@ impl Share {
 }
 
 impl Progress for Share {
-    /// The bar knows the length of all files together.
+    /// Does nothing, because the bar already knows the total length of all files.
     fn total(&self, _bytes: u64) {}
 
     fn done(&self, bytes: u64) {
@@ -65,7 +65,7 @@ fn is_of_one_file(error: &(dyn std::error::Error + 'static)) -> bool {
     }
 }
 
-/// Prints the paths that are not stored. Returns whether the node still has all objects.
+/// Prints the paths that are not stored. Returns whether all of them are only warnings.
 pub(super) fn tell_skipped(skipped: &[Skipped], quiet: bool) -> bool {
     for Skipped { path, why, is_failure } in skipped {
         let word = if *is_failure { "error" } else { "warning" };

@@ -1,4 +1,4 @@
-//! What the start of a node says about its mirrors.
+//! The lines and warnings about mirrors that a node prints at its start.
 use straightway_mirrors::Preset;
 use straightway_proxy::PublicUrl;
 
@@ -9,7 +9,7 @@ use crate::mirror_list::{self, ListedMirror};
 
 /// A mirror of models or images should store files of this size.
 const LARGE_FILE_BYTES: u64 = 8 << 30;
-/// A cache whose largest object is at least that by default.
+/// A cache size whose default limit on objects is at least [`LARGE_FILE_BYTES`].
 const LARGE_CACHE: &str = "12GiB";
 
 /// The mirrors that requests can reach.

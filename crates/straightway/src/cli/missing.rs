@@ -15,7 +15,7 @@ impl Missing {
         Self(members.into_iter().map(|member| (member.id, member)).collect())
     }
 
-    /// Adds those of a field `missing_members`.
+    /// Adds the members in the field `missing_members` of an answer.
     pub(super) fn add(&mut self, members: Value) {
         let members: Vec<MissingMember> = serde_json::from_value(members).unwrap_or_default();
         self.0.extend(members.into_iter().map(|member| (member.id, member)));

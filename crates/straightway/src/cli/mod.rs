@@ -129,7 +129,7 @@ enum Command {
 }
 
 impl Command {
-    /// Whether its standard output has only a report, without errors or data. The other commands handle `--quiet` themselves.
+    /// Whether the command's standard output has only a report, without errors or data. The other commands handle `--quiet` themselves.
     fn only_reports(&self) -> bool {
         matches!(
             self,
@@ -196,7 +196,7 @@ pub fn main() -> ExitCode {
     code
 }
 
-/// Also prints the error.
+/// The exit code for a command's outcome. Also prints the error, if there is one.
 fn exit_code(outcome: Result<(), Failure>, global: &Global) -> ExitCode {
     match outcome {
         Ok(()) => ExitCode::SUCCESS,

@@ -38,7 +38,7 @@ pub(super) struct Remover<'a> {
     client: &'a Client,
     /// The value of [`COMMAND`].
     kind: &'static str,
-    /// Whether the node is known to keep a `DELETE` with that field from its origins.
+    /// Whether the node is known not to forward a `DELETE` with the header [`COMMAND`] to an origin.
     is_safe: bool,
 }
 
@@ -68,7 +68,7 @@ impl<'a> Remover<'a> {
         }
     }
 
-    /// Returns the kept artifacts that it has taken. `None`: there was no object that meets the conditions in `headers`.
+    /// Removes an object, and returns the kept artifacts that this affects. `None`: no object meets the conditions in `headers`.
     pub(super) async fn remove(
         &mut self,
         name: &str,
@@ -143,7 +143,7 @@ pub(super) async fn prefixes(
     Ok(prefixes)
 }
 
-/// An answer in JSON.
+/// Sends a `GET` for `path`, and parses the answer as JSON.
 pub(super) async fn fetch_json<T: for<'de> Deserialize<'de>>(
     client: &Client,
     path: &str,

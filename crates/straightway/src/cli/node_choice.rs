@@ -15,7 +15,7 @@ use crate::client::{Client, address_of};
 use crate::config::settings::NodeSettings;
 use crate::state::addresses::{NodeAddresses, config_id};
 
-/// For an answer of a listener on this machine.
+/// How long to wait for a listener on this machine to answer.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The worst that a command can do to the content of a wrong node.
@@ -27,7 +27,7 @@ enum Harm {
 }
 
 impl Harm {
-    /// `None`: the command talks to no node.
+    /// The harm that the command in `matches` can do. `None`: the command talks to no node.
     fn of(matches: &ArgMatches) -> Option<Self> {
         let (name, arguments) = matches.subcommand()?;
         Some(match name {
@@ -42,10 +42,10 @@ impl Harm {
     }
 }
 
-/// The listeners of this machine. They get no token.
+/// Queries the listeners of this machine, without sending a token.
 trait Machine {
     fn accepts(&self, listener: SocketAddr) -> bool;
-    /// `None`: there is no node, or it is starting, or it is of an earlier release.
+    /// Asks an admin listener for its node's addresses. `None`: there is no node, or it is starting, or it is of an earlier release.
     fn ask(&self, admin: SocketAddr) -> Option<NodeAddresses>;
 }
 

@@ -89,7 +89,7 @@ pub(super) struct Ls {
 #[derive(Debug, Deserialize)]
 struct Page {
     objects: Vec<Value>,
-    /// A number, or a key.
+    /// Where the next page begins, as a number or a key. `None`: this is the last page.
     cursor: Option<Value>,
     #[serde(default)]
     missing_members: Value,
@@ -185,7 +185,8 @@ async fn list_noting(
     Ok(objects)
 }
 
-/// The keys of the node's own objects stay whole, because scripts pass them to other commands.
+/// An object's key for display, with the secrets of a URL redacted. The keys of the node's own objects stay whole, because scripts pass
+/// them to other commands.
 fn shown_key(object: &Value) -> Cow<'_, str> {
     let key = object["key"].as_str().unwrap_or_default();
     if is_url(key) { Cow::Owned(redacted_key(key)) } else { Cow::Borrowed(key) }

@@ -11,7 +11,7 @@ use crate::http::command::{COMMAND, OWN, PUT_GOES, ROUTED, TO_ORIGIN};
 #[derive(Debug)]
 pub(super) struct OwnKeys<'a> {
     client: &'a Client,
-    /// Whether the node is known to refuse other keys itself.
+    /// Whether the node is known to refuse the keys behind routes by itself.
     node_refuses: AtomicBool,
 }
 
@@ -20,7 +20,7 @@ impl<'a> OwnKeys<'a> {
         Self { client, node_refuses: AtomicBool::new(false) }
     }
 
-    /// Fails if a route takes the path of this key, unless the node is known to see to that.
+    /// Fails if a route takes the path of this key. Skips the check if the node is known to refuse such keys by itself.
     pub(super) async fn check(&self, key: &str) -> Result<(), Failure> {
         if self.node_refuses.load(Ordering::Relaxed) {
             return Ok(());

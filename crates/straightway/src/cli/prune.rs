@@ -148,7 +148,8 @@ impl Prune {
     }
 }
 
-/// Other tools read `30` as days and `6m` as months. As seconds and minutes, they would remove nearly everything.
+/// Parses an age, and refuses `30` and `6m`. Other tools read these as days and months, but as seconds and minutes they would remove nearly
+/// everything.
 fn age(typed: &str) -> Result<Duration, String> {
     let time = duration(typed)?;
     let unit = clean(typed).trim_start_matches(|char: char| !char.is_alphabetic());

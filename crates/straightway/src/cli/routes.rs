@@ -1,4 +1,4 @@
-//! What the start of a node says about its routes.
+//! The lines about routes that a node prints at its start.
 use straightway_proxy::Route;
 
 use crate::config::settings::RouteSettings;

@@ -52,7 +52,7 @@ pub(super) struct Serve {
 }
 
 impl Serve {
-    /// `warnings` are logged at the start.
+    /// Runs the node until it stops. `warnings` are logged at the start.
     pub(super) fn run(
         mut self,
         global: &Global,

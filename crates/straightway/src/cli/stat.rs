@@ -216,7 +216,7 @@ fn number(all: &Value, path: &str) -> u64 {
     all.pointer(path).and_then(Value::as_u64).unwrap_or(0)
 }
 
-/// The verdict, and below it each reason and its advice. Older nodes have none.
+/// The lines about the node's health: the status, then each reason and its advice. Older nodes report no health.
 fn health(all: &Value) -> Vec<(&'static str, String)> {
     let Some(status) = all["health"]["status"].as_str() else { return Vec::new() };
     let mut parts = vec![("health", status.to_owned())];
@@ -280,7 +280,7 @@ fn cluster(all: &Value) -> Option<(&'static str, String)> {
     ))
 }
 
-/// What has gone wrong since the start.
+/// A summary of the faults since the node started. `None`: there were none.
 fn faults(all: &Value) -> Option<String> {
     let counts = [
         ("/cache/checksum_failures", "damaged object", ""),

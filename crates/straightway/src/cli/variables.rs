@@ -7,7 +7,7 @@ const PREFIX: &str = "STRAIGHTWAY_";
 /// Variables that belong to no flag.
 const WITHOUT_FLAG: [&str; 2] = ["STRAIGHTWAY_LOG", "STRAIGHTWAY_LOGIN"];
 
-/// A warning for each such variable of this process.
+/// A warning for each environment variable of this process that looks like a misspelling of ours.
 pub(super) fn warnings(command: &Command) -> Vec<String> {
     let mut known = WITHOUT_FLAG.to_vec();
     collect(command, &mut known);
@@ -20,7 +20,8 @@ fn collect<'a>(command: &'a Command, known: &mut Vec<&'a str>) {
     command.get_subcommands().for_each(|inner| collect(inner, known));
 }
 
-/// Names that resemble none of ours may be another program's: Kubernetes sets `STRAIGHTWAY_PORT` for a service of that name.
+/// The warning for a variable whose name is close to a known one. Other names may be another program's: Kubernetes sets `STRAIGHTWAY_PORT`
+/// for a service of that name.
 fn warning(name: &str, known: &[&str]) -> Option<String> {
     let typed = name.to_ascii_uppercase();
     let is_ours = strsim::osa_distance(typed.get(..PREFIX.len())?, PREFIX) <= 3;

@@ -8,10 +8,10 @@ use super::names;
 use crate::artifacts::filter::NameFilter;
 use crate::client::Client;
 
-/// What the operator's prefix stands for.
+/// Selects the events that match the prefix or name given to `watch`.
 #[derive(Debug)]
 pub(super) enum EventFilter {
-    /// The beginnings of keys, or that of the paths of requests. They are sorted.
+    /// The sorted prefixes of keys, or the prefix of the paths of requests.
     Prefixes(Vec<String>),
     Name(NameFilter),
 }

@@ -30,7 +30,7 @@ pub enum ClientError {
     Url {
         /// The URL.
         url: String,
-        /// Why it is not usable.
+        /// Why the URL is not usable.
         reason: String,
     },
     /// The node cannot be reached.
@@ -129,7 +129,7 @@ pub enum ClientError {
     /// The node's answer is not valid.
     #[error("the node's answer is not understood: {reason}; is it a Straightway node?")]
     Answer {
-        /// Why it is not valid.
+        /// Why the answer is not valid.
         reason: &'static str,
     },
 }

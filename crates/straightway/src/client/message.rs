@@ -30,7 +30,7 @@ pub enum FeedView<'a> {
 }
 
 impl FeedMessage {
-    /// Its offset in the stream.
+    /// The message's offset in the stream.
     pub fn offset(&self) -> u64 {
         match &self.0 {
             Form::Archive { header, .. } => header.offset,
@@ -38,7 +38,7 @@ impl FeedMessage {
         }
     }
 
-    /// Milliseconds since the Unix epoch.
+    /// The message's time, in milliseconds since the Unix epoch.
     pub fn timestamp(&self) -> u64 {
         match &self.0 {
             Form::Archive { header, .. } => header.time_us / 1000,

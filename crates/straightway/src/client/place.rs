@@ -5,9 +5,9 @@ use std::time::Duration;
 use straightway_codec::event::Subscribe;
 use tokio::time::Instant;
 
-/// The longest first pause before an attempt to connect. The limit doubles with each attempt ...
+/// The longest first pause before an attempt to connect. The limit doubles with each attempt.
 const FIRST_PAUSE: Duration = Duration::from_millis(500);
-/// ... up to this time.
+/// The longest pause before any attempt to connect.
 const LONGEST_PAUSE: Duration = Duration::from_secs(30);
 /// A connection that lasted this long counts as good, and resets the pauses.
 const GOOD_AFTER: Duration = Duration::from_mins(1);

@@ -168,10 +168,10 @@ fn describe(options: &PutOptions) -> Result<HeaderMap, ClientError> {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 struct Partial {
     key: String,
-    /// Empty if the download cannot be resumed.
+    /// The object's `ETag`. Empty if the download cannot be resumed.
     etag: String,
     total: u64,
-    /// An origin's `ETag` is no digest, even if it looks like one.
+    /// Whether the response came from an origin, whose `ETag` is no digest even if it looks like one.
     #[serde(default)]
     is_of_origin: bool,
 }
@@ -282,7 +282,7 @@ pub(crate) async fn download_to_writer(
 /// The destination of a download.
 trait Sink {
     async fn put(&mut self, bytes: &[u8]) -> Result<(), ClientError>;
-    /// The object's identity is known. `restart`: the bytes received so far belong to another version.
+    /// Tells the sink which version it receives. `restart`: the bytes received so far belong to another version.
     async fn identify(&mut self, partial: &Partial, restart: bool) -> Result<(), ClientError>;
 }
 

@@ -53,7 +53,7 @@ mod tests {
     /// Made by `openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 36500 -subj /CN=localhost -addext
     /// subjectAltName=DNS:localhost,IP:127.0.0.1`.
     const SELF_SIGNED: &str = "tests/fixtures/tls-self-signed.pem";
-    /// The same without `-addext`.
+    /// A certificate made like [`SELF_SIGNED`], but without `-addext`.
     const NAMELESS: &str = "tests/fixtures/tls-nameless.pem";
 
     fn verify(

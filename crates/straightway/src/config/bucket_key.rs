@@ -58,7 +58,7 @@ impl KeyParts {
         if parts.id.is_none() && parts.secret.is_none() { Err(NO_KEY) } else { Ok(parts) }
     }
 
-    /// The parser has limited the depth.
+    /// Adds the parts of a key from a JSON object and the objects in it. The JSON parser has limited the depth of this recursion.
     fn add_json(&mut self, json: &Value) -> Result<(), &'static str> {
         json.as_object().into_iter().flatten().try_for_each(|(name, value)| match value {
             Value::String(text) => self.add(name, text),
@@ -66,7 +66,7 @@ impl KeyParts {
         })
     }
 
-    /// The console's CSV. Excel saves it with semicolons in some countries.
+    /// Adds the parts of a key from the CSV file of the AWS console. Excel saves it with semicolons in some countries.
     fn add_table(&mut self, names: &str, rows: &[&str]) -> Result<(), &'static str> {
         let separator = if names.contains(',') { ',' } else { ';' };
         rows.iter().try_for_each(|row| {
@@ -80,7 +80,7 @@ impl KeyParts {
         })
     }
 
-    /// A profile, or the variables of a shell.
+    /// Adds the parts of a key from an AWS profile, or from assignments of shell variables.
     fn add_assignments(&mut self, lines: &[&str]) -> Result<(), &'static str> {
         if lines.iter().filter(|line| line.starts_with('[')).count() > 1 {
             return Err(SEVERAL);
@@ -95,7 +95,7 @@ impl KeyParts {
         Ok(())
     }
 
-    /// Passes over the names that are no part of a key, such as `region`.
+    /// Sets the part of the key that `name` stands for. Ignores other names, such as `region`.
     fn add(&mut self, name: &str, value: &str) -> Result<(), &'static str> {
         let part = match &*plain_name(name) {
             _ if value.is_empty() => return Ok(()),

@@ -23,7 +23,7 @@ pub(super) fn disks(text: &str) -> Result<Vec<DiskSettings>, String> {
     Ok(all)
 }
 
-/// A size needs its unit, and a file that has the whole text as its name is meant as that.
+/// Parses `FILE` or `FILE=SIZE`. The whole line is the path if the size has no unit, or if a file of that name exists.
 fn disk(line: &str) -> DiskSettings {
     let whole = path(line);
     let sized = line.rsplit_once('=').filter(|(file, bytes)| {

@@ -32,13 +32,13 @@ use findings::Findings;
 /// A configuration file that was read, with its faults.
 #[derive(Debug, Default)]
 pub(crate) struct ConfigFile {
-    /// Its path.
+    /// The file's path.
     pub(crate) path: PathBuf,
-    /// Its options. Those that cannot be read are left out.
+    /// The file's options, without the unreadable ones.
     pub(crate) options: ServeOptions,
-    /// Its further options and its routes.
+    /// The file's further options and its routes.
     pub(crate) more: MoreOptions,
-    /// Its faults, in the order of its lines.
+    /// The file's faults, in the order of its lines.
     pub(crate) findings: Vec<Finding>,
     /// Line and column of the value of each setting, and under `TABLE FILE` of each file that a table names.
     places: BTreeMap<String, (usize, usize)>,

@@ -63,9 +63,9 @@ pub(crate) struct Requests {
 pub(crate) struct Storage {
     /// The first cache file or block device.
     pub(crate) path: PathBuf,
-    /// All of them.
+    /// All cache files and block devices.
     pub(crate) disks: Vec<DiskSettings>,
-    /// `None`: an existing cache keeps its size.
+    /// The size of the cache in bytes. `None`: an existing cache keeps its size.
     pub(crate) size: Option<u64>,
     /// Percent of the free space, in the place of `size`.
     pub(crate) size_share: Option<u8>,

@@ -24,13 +24,13 @@ const OTHER_KEYS: [&str; 7] = [
 pub(crate) struct NamedFile {
     /// The key of the setting, or the name of its table.
     pub(crate) setting: String,
-    /// Its path as typed.
+    /// The file's path as typed.
     pub(crate) name: String,
     has_token: bool,
 }
 
 impl NamedFile {
-    /// Those of the settings in `text`.
+    /// All files that the settings in `text` name, sorted and without duplicates.
     pub(crate) fn all(text: &toml::Table) -> Vec<Self> {
         let mut all = Self::of_table(None, text);
         for (setting, value) in text {
@@ -55,7 +55,8 @@ impl NamedFile {
         files.collect()
     }
 
-    /// A digest of its content that ignores how an editor has saved it. A pipe has none, because it can be read only once.
+    /// A digest of the file's content that ignores how an editor has saved it. `None` for an unreadable file, and for a pipe, which can be
+    /// read only once.
     pub(crate) fn digest(&self) -> Option<[u8; 32]> {
         let path = path(&self.name);
         let bytes = path.is_file().then(|| std::fs::read(&path))?.ok()?;

@@ -10,7 +10,7 @@ use toml::de::DeTable;
 use super::disks::disks;
 use super::values::{listener, path, text_of};
 
-/// Of a configuration file, a token file or a certificate chain.
+/// The largest configuration file, token file or certificate chain that is read.
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
 /// The text of a configuration file.

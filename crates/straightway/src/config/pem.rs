@@ -77,7 +77,7 @@ fn private_key_in(bytes: &[u8]) -> Result<PrivateKeyDer<'static>, Error> {
     Err(missing("private key", other.as_ref()))
 }
 
-/// DER begins with a sequence and its length.
+/// Whether the bytes look like DER, which begins with a sequence and its length.
 fn is_der(bytes: &[u8]) -> bool {
     match bytes {
         [0x30, 0x81..=0x84, ..] => true,
@@ -101,7 +101,7 @@ fn fault(line: usize, what: &str) -> Error {
     Error::Io(io::Error::new(ErrorKind::InvalidData, format!("line {line}: {what}")))
 }
 
-/// Reports the content that the file has instead.
+/// The error for a file that lacks `what`. It names the block that the file has `instead`.
 fn missing(what: &str, instead: Option<&Block<'_>>) -> Error {
     match instead {
         Some(block) if block.label == "ENCRYPTED PRIVATE KEY" => encrypted(block.line),

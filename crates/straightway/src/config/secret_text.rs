@@ -8,13 +8,13 @@ const VARIABLE_WORDS: [&str; 9] =
 /// Some tokens end with `=CHECKSUM`, after far more characters than this.
 const MAX_VARIABLE_BYTES: usize = 32;
 
-/// What a text holds.
+/// A token or a login, in the form in which it was written.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Credentials<'a> {
     Token(&'a str),
     /// `USER:PASSWORD`.
     Login(&'a str),
-    /// The same in Base64.
+    /// `USER:PASSWORD` in Base64.
     Basic(&'a str),
 }
 
@@ -147,7 +147,7 @@ pub(super) fn unquoted(text: &str) -> &str {
     inner.next().map_or(text, str::trim)
 }
 
-/// What follows a beginning in any case.
+/// The text after the prefix `start`, which is compared without case. `None`: the text begins otherwise.
 pub(super) fn behind<'a>(text: &'a str, start: &str) -> Option<&'a str> {
     let (beginning, rest) = text.split_at_checked(start.len())?;
     beginning.eq_ignore_ascii_case(start).then(|| rest.trim_start())

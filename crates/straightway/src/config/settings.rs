@@ -77,7 +77,7 @@ pub struct NodeSettings {
     pub max_connections: usize,
     /// Identity and log of a cluster node.
     pub data_dir: PathBuf,
-    /// The cluster that it is a member of.
+    /// The cluster that the node is a member of.
     pub cluster: Option<ClusterSettings>,
     /// The node's name in events; the host's name when `None`.
     pub node_name: Option<String>,
@@ -94,7 +94,7 @@ pub struct NodeSettings {
 /// How a node takes part in a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterSettings {
-    /// Whether it starts a cluster or joins one.
+    /// Whether the node starts a cluster or joins one.
     pub start: Start,
     /// The address of the cluster listener. Port 0 means the port of the last start, otherwise 8082, otherwise any free one.
     pub listen: SocketAddr,

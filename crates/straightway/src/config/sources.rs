@@ -26,11 +26,11 @@ pub(crate) struct Sources {
 #[derive(Debug)]
 pub(crate) struct Loaded {
     pub(crate) settings: Settings,
-    /// The same as text.
+    /// The settings as text, before they were checked.
     pub(crate) options: ServeOptions,
     /// Further settings as text.
     pub(crate) more_options: MoreOptions,
-    /// The file.
+    /// The path of the configuration file.
     pub(crate) path: PathBuf,
     /// Warnings about the file. A file with errors is not loaded.
     pub(crate) findings: Vec<Finding>,

@@ -5,7 +5,7 @@ use super::secret_text::node_token;
 use super::settings::Secret;
 use super::values::text_of;
 
-/// A file with more lines is probably something else, such as a key.
+/// Most tokens in one file. A file with more lines is probably something else, such as a key.
 const MAX_TOKENS: usize = 4;
 /// Tokens of this length are taken to be random, and not words.
 pub(crate) const RANDOM_BYTES: usize = 32;
@@ -22,7 +22,8 @@ pub(crate) fn tokens(secret: &Secret) -> impl Iterator<Item = &str> {
     secret.expose().split('\n')
 }
 
-/// The token that a lower tier sends during a rotation. `None`: the lines may be something else, such as a user and a password.
+/// The first token of a file, which a node sends to an upstream node during a rotation. `None`: the file is unusable, or its lines are
+/// short enough to be a user and a password.
 pub(super) fn first_of_several(path: &Path) -> Option<Secret> {
     let secret = path.is_file().then(|| read(path))?.ok()?;
     let are_random = tokens(&secret).all(|token| token.len() >= RANDOM_BYTES);

@@ -1,4 +1,4 @@
-//! The side that answers.
+//! The listener that answers probes.
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

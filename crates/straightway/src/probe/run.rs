@@ -1,4 +1,4 @@
-//! The side that asks.
+//! Sends probes and measures their answers.
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -22,7 +22,7 @@ pub struct Options {
     pub count: u32,
     /// Probes a second.
     pub rate: u64,
-    /// How long to ask as fast as answers come, for each size.
+    /// How long to send probes as fast as they are answered, for each size.
     pub flood: Duration,
     /// How long an answer may take.
     pub timeout: Duration,
@@ -46,7 +46,7 @@ impl Default for Options {
 /// The results for all sizes.
 #[derive(Debug, Clone, Default)]
 pub struct Report {
-    /// By size.
+    /// The results for each size of probe.
     pub sizes: Vec<SizeReport>,
     /// The longest packet that arrives in one piece, IP header included, if it could be found.
     pub path_mtu: Option<usize>,
@@ -59,9 +59,9 @@ pub struct SizeReport {
     pub size: usize,
     /// The probes sent one after the other.
     pub tally: Tally,
-    /// Probes answered a second when asked as fast as answers come.
+    /// Probes answered per second while they are sent as fast as answers come.
     pub pps: f64,
-    /// Their bytes a second.
+    /// Bytes per second in the probes that `pps` counts.
     pub bytes_per_second: f64,
 }
 
@@ -78,9 +78,9 @@ impl Report {
     }
 }
 
-/// Probes that may be out at once when asking fast.
+/// Most unanswered probes at a time during a flood.
 const WINDOW: u64 = 64;
-/// How long all of them may stay out before they count as lost.
+/// The time without an answer after which the pending probes of a flood count as lost.
 const STALLED: Duration = Duration::from_millis(100);
 /// Bytes of the headers of IP and UDP, for IPv4 and IPv6.
 const HEADERS: [usize; 2] = [28, 48];
@@ -151,7 +151,7 @@ impl Prober {
         u64::try_from(self.started.elapsed().as_nanos()).unwrap_or(u64::MAX)
     }
 
-    /// Queues a probe. One that finds no room has its number all the same, and counts as lost: the socket takes none.
+    /// Queues a probe. If the queue is full, the probe still uses up its number, and counts as lost.
     fn queue(&mut self, size: usize) -> Result<(), ProbeError> {
         let duration_ms = self.started.elapsed().as_millis();
         let heartbeat = Heartbeat { duration_ms, id: self.next_id, hops: 0, source: self.session };
@@ -185,7 +185,7 @@ impl Prober {
         Ok(())
     }
 
-    /// Three probes, one of which has to be answered.
+    /// Checks that a listener answers, with up to three probes.
     fn greet(&mut self, timeout: Duration) -> Result<(), ProbeError> {
         const TRIES: u64 = 3;
         for _ in 0..TRIES {
@@ -244,7 +244,7 @@ impl Prober {
         Ok((good > MIN_PROBE).then_some(good + headers))
     }
 
-    /// A series at an even pace.
+    /// Sends a series of probes at an even pace, and tallies the answers.
     fn one_by_one(
         &mut self,
         size: usize,
@@ -280,7 +280,7 @@ impl Prober {
         }
     }
 
-    /// Answers a second, with a window of probes always out.
+    /// Keeps [`WINDOW`] probes in flight for `time`, and returns the answers per second.
     fn flood(&mut self, size: usize, time: Duration) -> Result<f64, ProbeError> {
         let started = Instant::now();
         // Ignores duplicate answers, and answers to probes that were not sent.

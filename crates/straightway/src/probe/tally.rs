@@ -32,12 +32,12 @@ impl Tally {
         Self { first, ..Self::default() }
     }
 
-    /// The next probe was sent.
+    /// Notes that the next probe was sent.
     pub fn sent(&mut self, at_ns: u64) {
         self.waiting.push(Some(at_ns));
     }
 
-    /// An answer came; `false` when it belongs to no probe that waits.
+    /// Notes an answer. Returns `false` if it belongs to no pending probe.
     pub fn answered(&mut self, id: u32, at_ns: u64) -> bool {
         let index = id.wrapping_sub(self.first);
         let slot = usize::try_from(index).ok().and_then(|index| self.waiting.get_mut(index));
@@ -88,7 +88,7 @@ impl RoundTrips {
         Self(times_ns)
     }
 
-    /// All of them, sorted.
+    /// All round-trip times in nanoseconds, sorted.
     pub fn sorted_ns(&self) -> &[u64] {
         &self.0
     }
@@ -104,8 +104,8 @@ impl RoundTrips {
         self.0.get(rank.clamp(1, self.0.len().max(1)) - 1).copied().unwrap_or(0)
     }
 
-    /// How many lie in each of the ranges from one power of two to the next, with the lower bound of each in
-    /// nanoseconds; empty ranges at the ends are left out.
+    /// The number of round trips for each power of two, with the lower bound of its range in nanoseconds. Empty ranges at the ends are left
+    /// out.
     pub fn histogram(&self) -> Vec<(u64, u64)> {
         let mut counts = [0u64; 64];
         for time in &self.0 {

@@ -19,11 +19,12 @@ const LEASES: &str = "/api/leases";
 /// Longest answer that is read.
 const MAX_ANSWER_BYTES: usize = 128 << 20;
 
-/// A listener of a node.
+/// The transport by which the `warm` command reaches a listener of a node over HTTP.
 pub(crate) struct Remote(pub(crate) Client);
 
 impl Remote {
-    /// Tells the admin listener that models have just the wanted files. Returns whether it has noted that.
+    /// Tells the admin listener which files of some models were chosen, so that the models count as complete. Returns whether the request
+    /// succeeded.
     pub(crate) async fn choose(&self, choice: &ChoiceRequest) -> bool {
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/json"))]);

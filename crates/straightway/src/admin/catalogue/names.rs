@@ -13,19 +13,19 @@ use crate::objects::MissingMember;
 use crate::state::NodeState;
 use crate::state::catalogue::NameRow;
 
-/// Rows of an answer when the request does not say.
+/// Rows in an answer if the request has no `limit`.
 const DEFAULT_LIMIT: usize = 50;
 const MAX_LIMIT: usize = 1000;
 /// Longest wait for the requests of other visitors.
 const TURN_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// One page.
+/// One page of the answer to `/api/catalogue`.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Catalogue {
     names: Vec<NameRow>,
-    /// The names on all pages.
+    /// The number of names on all pages.
     total: usize,
-    /// Their versions.
+    /// The number of versions of the names on all pages.
     versions: usize,
     /// How many names of each kind the search finds, whichever kind is chosen.
     kinds: BTreeMap<&'static str, usize>,
@@ -101,7 +101,7 @@ impl Order {
         }
     }
 
-    /// The rows come in the order of their names, and equal ones stay in it.
+    /// Sorts rows that arrive in the order of their names. The sort is stable, so ties stay in that order.
     fn sort(self, rows: &mut [&NameRow]) {
         match self {
             Self::Name => {}

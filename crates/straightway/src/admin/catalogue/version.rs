@@ -19,12 +19,12 @@ use crate::http::problem::Problem;
 use crate::mirror_list::ListedMirror;
 use crate::state::NodeState;
 
-/// Cards that are read at a time.
+/// Limits the model cards that are read at a time.
 static CARDS: Semaphore = Semaphore::const_new(2);
-/// After this time, the answer goes without its card. A member that has it may be away.
+/// How long to wait for a model card before answering without it. The member that stores the card may be down.
 const CARD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The answer.
+/// The answer to `/api/catalogue/version`.
 #[derive(Debug, Serialize)]
 pub(super) struct VersionDetails {
     holds: Vec<HoldSummary>,

@@ -9,25 +9,25 @@ const MIB: u64 = 1 << 20;
 const SIZE_PER_OBJECT: u64 = 4;
 const FOR_ALL: &str = "All clients then get the same response, also one that was fetched with a cookie or an API key, so do this only for \
                        paths that are the same for all users.";
-/// `/a*` takes `/account` too, which may be personal.
+/// A caution for an advised path pattern: `/a*` also matches `/account`, which may be personal.
 const STAR: &str = " Check what else its path takes: the star stands for any text without a slash.";
-/// It overrides `Cache-Control` and `Expires` for the node alone.
+/// The advised response header for a lifetime. It overrides `Cache-Control` and `Expires` for the node alone.
 const LIFETIME: &str = "cdn-cache-control = \"max-age=600\"";
 
-/// What an operator can do.
+/// The changes by which an operator can turn a request into a hit.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Advice {
     #[serde(rename = "advice")]
     pub(super) sentences: Vec<String>,
-    /// Flags of `serve` that would change it.
+    /// The advised flags of `serve`.
     pub(super) flags: Option<String>,
-    /// A line for the route's table that would.
+    /// The advised line for the route's `[[route]]` table.
     pub(super) setting: Option<String>,
-    /// A whole table that would, for a route without one.
+    /// The advised `[[route]]` table, for a route that has none.
     pub(super) table: Option<String>,
 }
 
-/// `path` is that of the client's request.
+/// The advice for a request with this finding. `path` is the path that the client requested.
 pub(super) fn of(finding: &RequestFinding, route: &Route, path: &str) -> Advice {
     let mut advisor = Advisor { finding, route, path, advice: Advice::default() };
     if finding.is_evicted() {
@@ -212,7 +212,7 @@ impl Advisor<'_> {
         self.advice.setting = Some(setting.to_owned());
     }
 
-    /// A sentence that ends with a colon is continued by the next one.
+    /// Adds a sentence to the advice. If the previous one ends with a colon, the new one continues it.
     fn say(&mut self, sentence: impl Into<String>) {
         let sentence = sentence.into();
         match self.advice.sentences.last_mut().filter(|last| last.ends_with(':')) {
@@ -222,7 +222,7 @@ impl Advisor<'_> {
     }
 }
 
-/// For the reasons that no single setting removes.
+/// The advice for a reason that no single setting removes.
 fn remark(reason: Reason) -> &'static str {
     match reason {
         Reason::NotYetStored => {

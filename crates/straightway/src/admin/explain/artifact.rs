@@ -8,9 +8,9 @@ use crate::http::problem::Problem;
 use crate::shown::counted;
 use crate::state::NodeState;
 
-/// What is said about a name before its file is explained.
+/// The state of a named artifact, and the file that is explained on its behalf.
 pub(super) struct NameFinding {
-    /// The path or URL of that file.
+    /// The path or URL of the file to explain.
     pub(super) target: String,
     pub(super) summary: String,
     pub(super) advice: Option<String>,

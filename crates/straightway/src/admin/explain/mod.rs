@@ -26,11 +26,11 @@ use crate::objects::names::is_url;
 use crate::shown::redacted_key;
 use crate::state::NodeState;
 
-/// The answer.
+/// The answer to `/api/explain`.
 #[derive(Debug, Serialize)]
 pub(super) struct Explanation {
     url: String,
-    /// `None`: the node's own objects.
+    /// The name of the route that takes the request. `None`: the request is for the node's own objects.
     route: Option<String>,
     key: String,
     result: Served,

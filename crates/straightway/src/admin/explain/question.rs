@@ -6,7 +6,7 @@ use straightway_proxy::key::{KeyForm, ResponseKey};
 use crate::admin::query::{bad, parameters, unknown};
 use crate::http::problem::Problem;
 
-/// Most fields of the request.
+/// Most header fields of the request to explain.
 const MAX_FIELDS: usize = 100;
 
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(super) struct Question {
 }
 
 impl Question {
-    /// `node` is the URL of the node's data listener.
+    /// Parses the query of `/api/explain`. `node` is the URL of the node's data listener.
     pub(super) fn parse(query: &str, node: &str) -> Result<Self, Problem> {
         let mut typed = String::new();
         let mut host = host_in(node);

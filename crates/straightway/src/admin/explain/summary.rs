@@ -72,7 +72,7 @@ fn refusal(last: &Refusal, max_object: u64) -> String {
     format!("The last response, {ago} ago, was not stored, because {why}.{since}")
 }
 
-/// Follows "because".
+/// The clause that explains a reason after the word "because".
 fn cause(reason: Reason) -> &'static str {
     match reason {
         Reason::NotYetStored => "nothing is stored for this URL",

@@ -8,7 +8,7 @@ use crate::admin::table::by_route::{FAMILIES, Family};
 use crate::admin::table::routes::{Routed, origin};
 use crate::counters::{OriginStats, RouteCounts};
 
-/// The default is the record of a node that has just started.
+/// The counters of each origin and route at one moment. The default describes a node that has just started.
 #[derive(Debug, Default)]
 pub(super) struct Record {
     pub(super) origins: Vec<OriginStats>,

@@ -77,7 +77,7 @@ impl Figures {
         figures
     }
 
-    /// Their growth since an earlier moment.
+    /// The growth of the counters since an earlier moment.
     pub(super) fn since(&self, earlier: &Self) -> Self {
         let mut grown = self.clone();
         for (figure, before) in grown.0.iter_mut().zip(&earlier.0) {

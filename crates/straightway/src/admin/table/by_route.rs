@@ -11,14 +11,14 @@ use crate::served::Served;
 /// Counts, each with the value of its label.
 type Labelled = Vec<(&'static str, u64)>;
 
-/// The routes that have one name, at one moment.
+/// The statistics of the routes that share one name, at one moment.
 #[derive(Debug)]
 pub(in crate::admin) struct NamedRoute {
     id: RouteId,
     pub(in crate::admin) name: Arc<str>,
     is_mirror: bool,
     is_offline: bool,
-    /// As the statistics of origins name them.
+    /// The origins of these routes, named as in the statistics of origins.
     origins: Vec<String>,
     pub(in crate::admin) counts: RouteCounts,
 }
@@ -30,7 +30,7 @@ pub(in crate::admin) struct Family {
     pub(in crate::admin) read: fn(&RouteCounts) -> Labelled,
 }
 
-/// Group `routes.by_route`, then the route's name.
+/// The counters of each route: group `routes.by_route`, then the route's name.
 pub(in crate::admin) const FAMILIES: [Family; 3] = [
     Family {
         stats: stats! { Counter requests "" "Requests behind one route, by result." |count| *count; },
@@ -49,7 +49,7 @@ pub(in crate::admin) const FAMILIES: [Family; 3] = [
     },
 ];
 
-/// The routes to origins, one for each name that is counted apart.
+/// The statistics of the routes to origins, with one entry for each route name that has its own counters.
 pub(in crate::admin) fn named(routes: &Routes, served: &ServedStats) -> Vec<NamedRoute> {
     let mut named: Vec<NamedRoute> = Vec::new();
     for route in routes.iter().filter(|route| !route.settings.origins.is_empty()) {
@@ -90,7 +90,7 @@ pub(in crate::admin) fn reasons(counts: &RouteCounts) -> Labelled {
     Reason::ALL.map(Reason::name).into_iter().zip(counts.reasons).collect()
 }
 
-/// Rows for the documentation.
+/// Appends the statistics of each route to the Markdown table of the documentation.
 pub(super) fn rows(out: &mut String) {
     for Family { stats, label, .. } in FAMILIES {
         stat::rows_by(out, "by_route", "routes.by_route.ROUTE", &label.to_uppercase(), stats);

@@ -75,7 +75,7 @@ pub(in crate::admin) const MEMORY: &[Stat<MemoryStats>] = stats! {
     Counter miss_bytes "bytes" "Bytes that were read from the disk into it for a reader." |s| s.bytes_from_disk;
 };
 
-/// Statistics of the ways out of the cache: group `zero_copy`.
+/// Statistics of the methods by which stored bytes are sent: group `zero_copy`.
 pub const ZERO_COPY: &[Stat<ZeroCopyStats>] = stats! {
     Counter mmap_reads "" "Reads answered by a slice of the mapping or of a frame." |s| s.mmap_reads;
     Counter mmap_bytes "bytes" "Bytes of those reads." |s| s.mmap_bytes;

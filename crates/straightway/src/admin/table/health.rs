@@ -2,7 +2,7 @@
 use super::stat::{self, Kind, Stat};
 use crate::admin::health::{self, Health};
 
-/// Group `health`.
+/// Statistics of the node's health: group `health`.
 pub(in crate::admin) const HEALTH: &[Stat<Health>] = stats! {
     Gauge status "" "Health status: 0 is `ok`, 1 `degraded`, 2 `failing`." |health| health.status() as u64;
 };
@@ -24,7 +24,7 @@ pub(in crate::admin) fn reasons(health: &Health) -> [(String, u64); health::Kind
     })
 }
 
-/// Rows for the documentation.
+/// Appends the health statistics to the Markdown table of the documentation.
 pub(super) fn rows(out: &mut String) {
     stat::rows(out, "health", "health", HEALTH);
     stat::rows(out, "health", "health", &[REASONS]);

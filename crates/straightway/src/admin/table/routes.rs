@@ -24,7 +24,7 @@ pub(in crate::admin) struct Routed {
 /// Requests and sent bytes of one result.
 pub(in crate::admin) type Result = (u64, u64);
 
-/// Group `routes`.
+/// Statistics of all routes together: group `routes`.
 pub(in crate::admin) const ROUTES: &[Stat<Routed>] = stats! {
     Gauge configured "" "Routes that the node has." |s| s.configured as u64;
     Counter wrong_digests "" "Files of mirrors that did not have the digest that their origin promised, and were discarded." |s| s.wrong_digests;
@@ -32,13 +32,13 @@ pub(in crate::admin) const ROUTES: &[Stat<Routed>] = stats! {
     Gauge background_tasks "" "Requests to origins that no client waits for, such as revalidations and the lists that mirrors fetch." |s| s.background_tasks as u64;
 };
 
-/// By result: group `routes`, then the name, then the result.
+/// Statistics for each result, such as a hit: group `routes`, then the statistic's name, then the result.
 pub(in crate::admin) const RESULT: &[Stat<Result>] = stats! {
     Counter requests "" "Requests behind routes, by result: `hit`, `stale`, `revalidated`, `miss`, `joined` (answered by the request of another client), `bypass` (not cacheable) or `failed` (no origin answered)." |(requests, _)| *requests;
     Counter sent_bytes "bytes" "Bytes sent to their clients, headers included, by result." |(_, bytes)| *bytes;
 };
 
-/// By reason: group `routes`, then the name, then the reason.
+/// Statistics for each reason why a request was no hit: group `routes`, then the statistic's name, then the reason.
 pub(in crate::admin) const BY_REASON: &[Stat<u64>] = stats! {
     Counter reasons "" "Responses behind routes that were no fresh hits, by the reason that `Cache-Status` names." |count| *count;
 };
@@ -115,7 +115,7 @@ pub(in crate::admin) fn errors(stats: &OriginStats) -> Vec<(&'static str, u64)> 
     OriginFault::ALL.into_iter().map(OriginFault::name).zip(stats.faults).collect()
 }
 
-/// Rows for the documentation.
+/// Appends the statistics of routes and origins to the Markdown table of the documentation.
 pub(super) fn rows(out: &mut String) {
     stat::rows(out, "route", "routes", ROUTES);
     stat::rows_by(out, "route", "routes", "RESULT", RESULT);

@@ -38,7 +38,8 @@ pub(super) fn rows<S>(out: &mut String, prefix: &str, path: &str, table: &[Stat<
     rows_by(out, prefix, path, "", table);
 }
 
-/// `by`: the suffix of the name, if the statistic is an object with several values.
+/// Appends a Markdown row for each statistic of `table`. `by` ends the JSON path of a statistic with several values, and is otherwise
+/// empty.
 pub(super) fn rows_by<S>(out: &mut String, prefix: &str, path: &str, by: &str, table: &[Stat<S>]) {
     let dot = if by.is_empty() { "" } else { "." };
     for Stat { name, unit, kind, help, .. } in table {

@@ -14,7 +14,7 @@ use super::source::{BundleSource, SourceError, check_blobs, read_up_to, unreadab
 /// The offset and the length of each file in an archive.
 type EntryPlaces = BTreeMap<EntryName, (u64, u64)>;
 
-/// `-` is standard input.
+/// Opens the bundle at `path`. `-` is standard input.
 pub(super) fn open(path: &Path) -> Result<BundleSource, SourceError> {
     if path.as_os_str() == "-" {
         return open_pipe(path, Box::new(io::stdin()));
@@ -29,7 +29,7 @@ pub(super) fn open(path: &Path) -> Result<BundleSource, SourceError> {
     in_file(path, file, &places)
 }
 
-/// Reads an export only up to its first file, so its beginning is enough.
+/// Reads the manifests of a bundle. A bundle from `export` is read only up to its first file, so its beginning is enough.
 pub(super) fn contents(path: &Path) -> Result<BundleContents, SourceError> {
     if path.is_file() {
         let mut file = File::open(path).map_err(unreadable(path))?;
@@ -54,7 +54,8 @@ fn read_head(path: &Path, mut input: impl Read) -> Result<BundleContents, Source
     }
 }
 
-/// An export passes through. Any other archive may have its index at the end, so it is copied to a file.
+/// Opens a bundle in a pipe. One from `export` is streamed. Any other archive may have its index at the end, so it is copied to a temporary
+/// file.
 fn open_pipe(path: &Path, mut pipe: Box<dyn Read + Send>) -> Result<BundleSource, SourceError> {
     let first = read_up_to(&mut pipe, 512).map_err(unreadable(path))?;
     let is_export = first == first_block();

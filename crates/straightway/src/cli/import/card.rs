@@ -3,7 +3,8 @@ use straightway_mirrors::record::{ServiceEntry, card_description};
 
 use super::scan::{FolderScan, FoundFile, document};
 
-/// Warns of a card whose metadata cannot be read. A file that cannot be read at all is reported when it is hashed.
+/// The description in a model's card, `README.md`. Warns if the card's metadata is invalid. An unreadable file is reported later, when it
+/// is hashed.
 pub(super) fn description(files: &[FoundFile], scan: &mut FolderScan) -> Option<ServiceEntry> {
     let card = files.iter().find(|file| file.name == "README.md")?;
     card_description(&document(&card.path).ok()??).unwrap_or_else(|error| {

@@ -9,7 +9,7 @@ use super::scan::{FolderScan, document, len_of};
 use super::source::{BundleSource, SourceError, check_blobs};
 use super::{hub_cache, own_model};
 
-/// `name` is that of the own model that the folder is to become.
+/// Opens a folder as a bundle. With `name`, the folder becomes an own model of that name.
 pub(super) fn open(
     folder: &Path,
     name: Option<String>,

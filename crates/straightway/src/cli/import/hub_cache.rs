@@ -15,7 +15,7 @@ use super::source::{BundleSource, SourceError, unreadable};
 const KIND: RecordKind = RecordKind::HuggingFace;
 /// Files in one manifest, so that it stays below its limit.
 const FILES_AT_ONCE: usize = 10_000;
-/// File managers leave these behind.
+/// Names of files that file managers leave behind.
 const IGNORED: [&str; 3] = [".DS_Store", "Thumbs.db", "desktop.ini"];
 
 /// A commit with the files that its list names, and the files that the cache has of it.
@@ -93,7 +93,8 @@ pub(super) fn repositories(folder: &Path) -> Result<Vec<(PathBuf, String)>, Sour
     Ok(folders.filter_map(|path| repository_of(&path).map(|name| (path, name))).collect())
 }
 
-/// The cache names each blob by its digest. Unfinished downloads have other names.
+/// The files in a repository's `blobs` folder that are named by their SHA-256, in groups that each fit a manifest. Unfinished downloads
+/// have other names.
 fn large_files(
     folder: &Path,
     repository: &str,

@@ -1,4 +1,4 @@
-//! Decides whether the files of a folder are a whole model. All of it blocks.
+//! Decides whether the files of a folder are a whole model. The functions here do blocking I/O.
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader, Read as _, Seek as _, SeekFrom};
@@ -10,18 +10,18 @@ use straightway_mirrors::bundle::MAX_DOCUMENT_BYTES;
 use super::source::{SourceError, read_up_to};
 use super::weights::{BYTE_ORDER_MARK, StatedLength, shards_in, stated_length};
 
-/// How the text begins that a clone without Git LFS has in place of a large file, and its greatest length.
+/// The beginning of a Git LFS pointer, which a clone without Git LFS has in place of a large file.
 const POINTER: &[u8] = b"version https://git-lfs.github.com/spec/";
 const MAX_POINTER_BYTES: u64 = 1024;
-/// How a checkpoint of PyTorch begins, and how the record at its end does. A comment of 64 KiB may follow that.
+/// The first bytes of a zip archive, the format of a PyTorch checkpoint. A comment of 64 KiB may follow the archive's end record.
 const ZIP_START: &[u8] = b"PK\x03\x04";
 const ZIP_END: &[u8] = b"PK\x05\x06";
 const MAX_ZIP_END_BYTES: u64 = 22 + 0xffff;
-/// How a checkpoint from before PyTorch 1.6 begins.
+/// The first byte of a pickle, the format of a checkpoint before PyTorch 1.6.
 const PICKLE_START: &[u8] = b"\x80";
 const WEIGHT_EXTENSIONS: &str =
     "safetensors bin pt pth ckpt gguf onnx h5 msgpack npz ot pb tflite keras nemo pdparams engine";
-/// How the names begin of what a trainer saves beside the weights, in the same formats.
+/// Name prefixes of the files that a trainer saves beside the weights, in the same formats.
 const TRAINING_STATE: [&str; 5] =
     ["training_args", "optimizer", "scheduler", "scaler", "rng_state"];
 /// Most files that a refusal names.
@@ -36,7 +36,7 @@ enum Finding {
     Fault(String),
     /// The file does not have the form that its name promises. That is a fault only in a shard of an index.
     Doubt(String),
-    /// A doubt that is also a fault if no sound weights lie beside the file.
+    /// The file seems truncated. That counts as a `Doubt`, and also as a fault if no sound weights lie beside the file.
     Cut(String),
 }
 
@@ -118,7 +118,7 @@ impl Inspection<'_> {
         })
     }
 
-    /// Without an index, files with these extensions may have any format.
+    /// Checks that each PyTorch shard of an index is a zip archive or a pickle. Other files with these extensions may have any format.
     fn check_torch_shards(&mut self) {
         for name in self.shards.iter().filter(|name| self.files.contains_key(*name)) {
             if matches!(extension(name), "bin" | "pt" | "pth")
@@ -253,7 +253,7 @@ struct Series<'a> {
 }
 
 impl<'a> Series<'a> {
-    /// Also returns the number of this file.
+    /// Parses a shard's name into its series and its number. `None`: the name has another form.
     fn of(name: &'a str) -> Option<(Self, usize)> {
         let (beginning, ending) = name.rsplit_once("-of-")?;
         let (prefix, number) = beginning.rsplit_once('-')?;

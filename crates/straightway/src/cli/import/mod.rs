@@ -181,7 +181,7 @@ pub(super) fn contents_of(
     Ok(archive::contents(path)?)
 }
 
-/// Checks the text, which the node reads again.
+/// Validates the value of `--keep`. It stays text, because the node parses it again.
 fn keep_time(text: &str) -> Result<String, String> {
     match crate::warm::keep_time(text) {
         Ok(KeepTime::Millis(_) | KeepTime::Forever) => Ok(text.to_owned()),

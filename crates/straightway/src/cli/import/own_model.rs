@@ -12,7 +12,7 @@ use super::scan::{FolderScan, FoundFile, len_of, name_of};
 use super::secrets::holds_secrets;
 use super::source::{BundleSource, SourceError};
 
-/// Where git, `hf download --local-dir` and file managers have their own state.
+/// Names of the files and folders in which git, `hf download --local-dir` and file managers keep their state.
 const IGNORED: [&str; 5] = [".git", ".cache", ".DS_Store", "Thumbs.db", "desktop.ini"];
 
 /// Reads the value of `--as`, and returns the repository.
@@ -60,7 +60,7 @@ fn list_without_secrets(
     Ok(found)
 }
 
-/// Hashes the files, unless they are no whole model.
+/// Checks that the files make a whole model, and hashes them.
 fn check_model(
     folder: &Path,
     found: &[FoundFile],
@@ -77,7 +77,8 @@ fn check_model(
     Ok(files)
 }
 
-/// Clients pin commits, so this must never change. The files are sorted, and no name has a line break.
+/// Derives a model's commit hash from its files, which must be sorted and have no line break in a name. Clients pin commits, so the formula
+/// must never change.
 fn commit_of(files: &[RecordedFile]) -> String {
     let mut hasher = Sha256::new();
     for file in files {

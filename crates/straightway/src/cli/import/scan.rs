@@ -1,4 +1,4 @@
-//! [`FolderScan`]: finds and hashes the files of a folder before any is sent, and leaves out the bad ones. All of it blocks.
+//! [`FolderScan`]: finds and hashes the files of a folder before any is sent, and leaves out the bad ones. It does blocking I/O.
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Display;
 use std::fs::{self, File};
@@ -20,30 +20,30 @@ const MAX_ENCODED_BYTES: usize = 1536;
 
 /// A file that is yet to be read.
 pub(super) struct FoundFile {
-    /// Its name in its model.
+    /// The file's name within its model.
     pub(super) name: String,
     pub(super) path: PathBuf,
-    /// The digest that it must have.
+    /// The digest that the file must have, if one is known.
     pub(super) promised: Option<Digest>,
 }
 
-/// The reading of one folder.
+/// The state of the scan that finds and hashes the files of one folder.
 pub(super) struct FolderScan {
     bar: Bar,
     entries: usize,
-    /// By the target of the link and the promise, because the snapshots of a cache share their files.
+    /// The files hashed so far, by link target and expected digest, because the snapshots of a cache share their files.
     hashed: HashMap<(PathBuf, Option<Digest>), RecordedFile>,
     /// The file of each blob.
     paths: BTreeMap<String, PathBuf>,
     report: ScanReport,
 }
 
-/// What the operator has to know about a folder.
+/// The problems that the scan of a folder reports to the operator.
 #[derive(Default)]
 pub(super) struct ScanReport {
     /// The reason for each bad file.
     pub(super) left_out: BTreeMap<String, String>,
-    /// These do not fail the import.
+    /// Problems that do not fail the import.
     pub(super) warnings: Vec<String>,
 }
 
@@ -128,7 +128,7 @@ impl FolderScan {
         self.bar.total(files.filter_map(|file| len_of(&file.path)).fold(0, u64::saturating_add));
     }
 
-    /// The sound ones of these files.
+    /// Hashes the files and returns the sound ones. The others are reported as left out.
     pub(super) fn check(&mut self, files: &[FoundFile]) -> Vec<RecordedFile> {
         let check = |file: &FoundFile| {
             self.check_one(file).inspect_err(|error| self.leave_out(&file.path, error)).ok()
@@ -197,7 +197,7 @@ impl FolderScan {
     }
 }
 
-/// Empty for a path that is no folder.
+/// The paths in a folder, at most one more than [`MAX_ENTRIES`]. Empty if `folder` is not a folder.
 pub(super) fn children(folder: &Path) -> io::Result<Vec<PathBuf>> {
     if !folder.is_dir() {
         return Ok(Vec::new());
@@ -205,17 +205,17 @@ pub(super) fn children(folder: &Path) -> io::Result<Vec<PathBuf>> {
     fs::read_dir(folder)?.take(MAX_ENTRIES + 1).map(|entry| Ok(entry?.path())).collect()
 }
 
-/// Empty for a name that is not UTF-8.
+/// The last component of a path. Empty if it is not UTF-8.
 pub(super) fn name_of(path: &Path) -> &str {
     path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
 }
 
-/// `None`: it is no plain file.
+/// The length of a file in bytes. `None`: there is no regular file at `path`.
 pub(super) fn len_of(path: &Path) -> Option<u64> {
     fs::metadata(path).ok().filter(fs::Metadata::is_file).map(|metadata| metadata.len())
 }
 
-/// The first bytes of a plain file: one more than a document may have.
+/// Reads a small file, up to one byte more than a document may have. `None`: there is no regular file at `path`.
 pub(super) fn document(path: &Path) -> Result<Option<Vec<u8>>, SourceError> {
     let read = |_| read_up_to(&mut File::open(path)?, MAX_DOCUMENT_BYTES + 1);
     len_of(path).map(read).transpose().map_err(unreadable(path))

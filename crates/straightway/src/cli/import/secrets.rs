@@ -5,23 +5,23 @@ use std::path::Path;
 use super::scan::name_of;
 use super::source::read_up_to;
 
-/// In lower case. Each also stands for its copies and variants, such as `.env.local` and `.netrc~`.
+/// Names of secret files and folders, in lower case. Each also stands for its copies and variants, such as `.env.local` and `.netrc~`.
 const STEMS: &str = ".env .envrc .secret .secrets .token .hf_token .huggingface .kaggle .netrc _netrc .git-credentials \
     .npmrc .pypirc .pgpass .htpasswd .vault-token .ssh .gnupg .aws .azure .boto .s3cfg .kube .docker .dockercfg \
     .bash_history .zsh_history .python_history id_rsa id_dsa id_ecdsa id_ed25519 stored_tokens kaggle.json rclone.conf \
     credentials.json application_default_credentials.json secrets.json secrets.toml secrets.yaml secrets.yml";
-/// Only files of exactly these names, because those of tokenizers begin alike.
+/// Names of secret files that must match exactly, because the files of tokenizers begin alike.
 const FILE_NAMES: [&str; 4] = ["token", "credentials", "hf_token", "hf_token.txt"];
 const JSON_PREFIXES: [&str; 2] = ["client_secret", "service-account"];
 const SECRET_EXTENSIONS: [&str; 4] = ["env", "p12", "pfx", "ppk"];
-/// These variants are made to be shared.
+/// Extensions that mark a variant of a secret file as meant for sharing.
 const PUBLIC_EXTENSIONS: [&str; 4] = ["example", "sample", "template", "pub"];
-/// Certificates and the data of some models have these too, so the content decides.
+/// Extensions of private keys. Certificates and the data of some models have them too, so the content decides.
 const KEY_EXTENSIONS: [&str; 2] = ["pem", "key"];
 /// Most bytes that are searched for a private key, which may follow a chain of certificates.
 const MAX_KEY_BYTES: u64 = 64 << 10;
 
-/// A link is judged by the name of its target too.
+/// Whether a file or folder holds secrets by convention. A symbolic link is judged by its target too.
 pub(super) fn holds_secrets(path: &Path) -> bool {
     is_secret(path)
         || path.is_symlink() && path.canonicalize().is_ok_and(|target| is_secret(&target))

@@ -1,4 +1,4 @@
-//! [`BundleSource`]: where the bytes of a bundle are, and how they are sent in the order of an export. All of it blocks.
+//! [`BundleSource`]: where the bytes of a bundle are, and how they are sent in the order of an export. It does blocking I/O.
 use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read, Seek as _, SeekFrom};
@@ -41,13 +41,13 @@ pub(super) enum SourceError {
     BrokenModel(PathBuf, String),
 }
 
-/// A bundle.
+/// The place from which the bytes of a bundle are read.
 pub(super) enum BundleSource {
-    /// It is in order already.
+    /// A stream whose entries are already in the order of an export.
     Stream(PathBuf, Box<dyn Read + Send>),
     /// A file, with the offset of each blob.
     Archive(PathBuf, BundleContents, File, BTreeMap<String, u64>),
-    /// With the file of each blob.
+    /// A folder, with the path of each blob.
     Folder(BundleContents, BTreeMap<String, PathBuf>),
 }
 
@@ -62,7 +62,7 @@ impl BundleSource {
         }
     }
 
-    /// Ends early, and without an error, if the node takes no more.
+    /// Sends the bundle in the order of an export. Ends early, and without an error, if the node takes no more.
     pub(super) fn send(self, to: &Sender<Bytes>) -> Result<(), SourceError> {
         match self {
             Self::Stream(path, mut input) => {
@@ -117,7 +117,7 @@ fn copy(from: &mut impl Read, max_bytes: u64, to: &Sender<Bytes>) -> io::Result<
     }
 }
 
-/// Fewer bytes mean that the input has ended.
+/// Reads `len` bytes, or fewer if the input ends first.
 pub(super) fn read_up_to(from: &mut impl Read, len: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::with_capacity(usize::try_from(len.min(READ_BYTES)).unwrap_or_default());
     from.take(len).read_to_end(&mut bytes)?;

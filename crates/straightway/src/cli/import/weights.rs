@@ -6,9 +6,9 @@ use std::io::{BufRead as _, BufReader, Read};
 use serde::de::{Error as _, IgnoredAny, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 
-/// The format's limit for a header. An index gets the same.
+/// The safetensors format's limit on the length of a header. It is applied to an index too.
 const MAX_JSON_BYTES: u64 = 100_000_000;
-/// The names of shards count them with five digits.
+/// Most shards of a model, because their names number them with five digits.
 const MAX_SHARDS: usize = 100_000;
 pub(super) const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 

@@ -14,7 +14,7 @@ pub(super) enum Effect {
 
 /// A declared setting. `Options` holds its text, `Settings` its checked value.
 pub(in crate::config) struct Setting<Options, Settings> {
-    /// Its name in the file.
+    /// The setting's name in the configuration file.
     pub(in crate::config) key: &'static str,
     pub(super) effect: Effect,
     pub(super) texts: fn(&Options) -> &[String],

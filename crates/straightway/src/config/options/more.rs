@@ -161,7 +161,7 @@ impl MoreOptions {
     }
 }
 
-/// Adds an address to the route for all requests, the only one so far.
+/// Adds an origin to the route for all requests, and creates that route if needed. No other route exists at this point.
 fn add_origin(routes: &mut Vec<RouteSettings>, text: &str) -> Result<(), String> {
     let origin = text.parse()?;
     match routes.first_mut() {
@@ -186,7 +186,7 @@ fn authorities(file: &str) -> Result<RouteTls, String> {
     route_tls(&certificates, None, None)
 }
 
-/// Templates also separate names by spaces or lines, and leave a comma at the end.
+/// Parses the names of peers, separated by commas or white space. Accepts a trailing comma, which templates often leave.
 fn peer_names(text: &str) -> Result<Vec<PeerName>, String> {
     let names = clean(text).split(',').flat_map(str::split_whitespace).map(str::parse::<PeerName>);
     names.collect::<Result<_, _>>().map_err(|error| error.to_string())

@@ -15,9 +15,9 @@ pub struct Network(IpNet);
 /// Peers whose connections begin with a header of the PROXY protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProxyPeers {
-    /// Their addresses.
+    /// The addresses of the peers.
     pub network: Network,
-    /// The listener that they connect to. `None`: all data listeners.
+    /// The port of the listener that the peers connect to. `None`: all data listeners.
     pub port: Option<u16>,
 }
 
@@ -25,25 +25,25 @@ pub struct ProxyPeers {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ClientLimits {
-    /// Rate of its requests.
+    /// The highest rate of a client's requests. `None`: no limit.
     pub requests: Option<RequestRate>,
-    /// Requests beyond the rate that it may send at once. `None`: as many as the rate names.
+    /// Requests beyond the rate that a client may send at once. `None`: as many as the rate names.
     pub burst: Option<u32>,
-    /// Bytes of responses per second, over all its connections.
+    /// Bytes of responses per second, over all connections of a client.
     pub bandwidth: Option<u64>,
 }
 
 /// A number of requests in some time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RequestRate {
-    /// The requests.
+    /// The number of requests in each period.
     pub count: NonZeroU32,
-    /// The time.
+    /// The length of the period.
     pub period: Duration,
 }
 
 impl Network {
-    /// Whether the address belongs to it. An IPv4 address may be written as one of IPv6.
+    /// Whether the address belongs to this network. An IPv4 address may be written as one of IPv6.
     pub fn contains(&self, address: IpAddr) -> bool {
         self.0.contains(&address.to_canonical())
     }
@@ -64,7 +64,7 @@ impl FromStr for Network {
     }
 }
 
-/// A network of IPv4 addresses in their own form, in which they are compared.
+/// Converts a network of IPv4-mapped IPv6 addresses to IPv4, the form in which addresses are compared.
 fn canonical(network: IpNet) -> IpNet {
     match (network, network.addr().to_canonical(), network.prefix_len().checked_sub(96)) {
         (IpNet::V6(_), IpAddr::V4(address), Some(len)) => {

@@ -91,7 +91,7 @@ pub struct MoreSettings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct DiskSettings {
     pub(crate) path: PathBuf,
-    /// Its own size, in the place of `--size`.
+    /// The size of this disk in bytes. `None`: `--size` applies.
     pub(crate) size: Option<u64>,
 }
 

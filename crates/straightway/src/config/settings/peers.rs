@@ -3,7 +3,7 @@ use straightway_cluster::ClusterError;
 use straightway_cluster::net::ClusterSecret;
 use straightway_cluster::node::{PeerList, PeerName};
 
-/// Two settings that need each other, but may come from different sources.
+/// The names of the peers and the cluster's secret. They need each other, but may come from different sources.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct PeerSettings {
     pub(crate) names: Vec<PeerName>,
@@ -11,7 +11,7 @@ pub(crate) struct PeerSettings {
 }
 
 impl PeerSettings {
-    /// Both together; `None` if neither is set. An error's message follows the key `cluster_peers`.
+    /// Combines the names and the secret. `None`: neither is set. An error's message follows the key `cluster_peers`.
     pub(crate) fn list(&self) -> Result<Option<PeerList>, ClusterError> {
         let what = match (&self.secret, self.names.is_empty()) {
             (None, true) => return Ok(None),

@@ -12,11 +12,11 @@ use super::Secret;
 pub struct TokenSettings {
     /// The token itself.
     pub secret: Secret,
-    /// Prefixes of the paths that it is for. Empty: all paths.
+    /// Prefixes of the paths that the token is for. Empty: all paths.
     pub paths: Vec<PathPrefix>,
-    /// The requests that it allows there.
+    /// The requests that the token allows for its paths.
     pub access: TokenAccess,
-    /// What logs call it. `None`: its access.
+    /// The token's name in logs. `None`: logs show its access level.
     pub(crate) name: Option<String>,
 }
 
@@ -42,13 +42,13 @@ impl TokenSettings {
         Self { secret, paths: Vec::new(), access, name: None }
     }
 
-    /// Names it after its file, unless it has a name.
+    /// Names the token after its file, unless it has a name.
     pub(crate) fn of_file(mut self, file: &Path) -> Self {
         self.name = self.name.or_else(|| Some(file.file_stem()?.to_string_lossy().into_owned()));
         self
     }
 
-    /// Its name as one word, which cannot end a field of a log.
+    /// The token's name as one word, which cannot end a field of a log.
     pub(crate) fn shown_name(&self) -> String {
         let name = self.name.as_deref().unwrap_or(match self.access {
             TokenAccess::Read => "read",
